@@ -1,0 +1,123 @@
+import {
+  functionalUpdate,
+  getCoreRowModel,
+  getPaginationRowModel,
+  useReactTable,
+} from "@tanstack/react-table";
+import { ArrowDown, ArrowUp } from "lucide-react";
+import { type ReactNode, useEffect, useState } from "react";
+import { Empty } from "./Empty";
+import { Pager } from "./Pager";
+import { ScrollArea } from "./ScrollArea";
+import { type List, PAGE_SIZE } from "./useList";
+
+export interface Column<Row> {
+  header: string;
+  cell(row: Row): ReactNode;
+  /** The server's sort key. It requires `list`. */
+  sort?: string;
+  align?: "end";
+  /** Hides the column on a phone. */
+  wide?: boolean;
+}
+
+interface Props<Row> {
+  label: string;
+  rows: Row[];
+  columns: Column<Row>[];
+  rowKey(row: Row, index: number): string | number;
+  empty?: ReactNode;
+  /** With `list`, `rows` is one page out of `total` rows. Without it, the table pages `rows`. */
+  list?: List;
+  total?: number | null;
+}
+
+function classes({ align, wide }: Column<never>): string {
+  return `${align ?? ""} ${wide ? "wide" : ""}`;
+}
+
+export function Table<Row>({ label, rows, columns, rowKey, empty, list, total }: Props<Row>) {
+  const [localOffset, setLocalOffset] = useState(0);
+  const offset = list?.query.offset ?? localOffset;
+  const setOffset = list?.setOffset ?? setLocalOffset;
+  const rowCount = (list && total) ?? rows.length;
+  const sort = list?.query.sort;
+  const sorting = sort ? [{ id: sort.replace(/^-/, ""), desc: sort.startsWith("-") }] : [];
+  const table = useReactTable({
+    data: rows,
+    columns: columns.map((column, index) => ({ id: column.sort ?? String(index) })),
+    state: {
+      sorting,
+      pagination: { pageIndex: Math.floor(offset / PAGE_SIZE), pageSize: PAGE_SIZE },
+    },
+    onSortingChange: (update) => {
+      const [next] = functionalUpdate(update, sorting);
+      list?.setSort(next ? `${next.desc ? "-" : ""}${next.id}` : "");
+    },
+    getRowId: (row, index) => String(rowKey(row, index)),
+    getCoreRowModel: getCoreRowModel(),
+    getPaginationRowModel: getPaginationRowModel(),
+    manualPagination: list !== undefined,
+    manualSorting: true,
+    sortDescFirst: false,
+    autoResetPageIndex: false,
+  });
+
+  // A live update can remove the page that is shown.
+  useEffect(() => {
+    if (offset > 0 && offset >= rowCount) {
+      setOffset(Math.max(0, Math.ceil(rowCount / PAGE_SIZE) - 1) * PAGE_SIZE);
+    }
+  }, [offset, rowCount, setOffset]);
+
+  if (rowCount === 0) {
+    if (typeof empty === "string") return <Empty title={empty} />;
+    return empty ?? <Empty title={`No ${label.toLowerCase()}`} />;
+  }
+  return (
+    <div className="table">
+      <ScrollArea label={`${label} table`}>
+        <table aria-label={label}>
+          <thead>
+            <tr>
+              {columns.map((column) => {
+                const sortable = list && column.sort ? table.getColumn(column.sort) : undefined;
+                const order = sortable?.getIsSorted();
+                return (
+                  <th
+                    key={column.header}
+                    scope="col"
+                    className={classes(column)}
+                    aria-sort={order ? `${order}ending` : undefined}
+                  >
+                    {sortable ? (
+                      <button type="button" onClick={() => sortable.toggleSorting()}>
+                        {column.header}
+                        {order === "asc" && <ArrowUp size={12} />}
+                        {order === "desc" && <ArrowDown size={12} />}
+                      </button>
+                    ) : (
+                      column.header || <span className="visually-hidden">Actions</span>
+                    )}
+                  </th>
+                );
+              })}
+            </tr>
+          </thead>
+          <tbody>
+            {table.getRowModel().rows.map((row) => (
+              <tr key={row.id}>
+                {columns.map((column) => (
+                  <td key={column.header} className={classes(column)}>
+                    {column.cell(row.original)}
+                  </td>
+                ))}
+              </tr>
+            ))}
+          </tbody>
+        </table>
+      </ScrollArea>
+      <Pager label={label} offset={offset} total={rowCount} onOffset={setOffset} />
+    </div>
+  );
+}

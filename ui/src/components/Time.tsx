@@ -1,0 +1,34 @@
+import { useSyncExternalStore } from "react";
+import { duration } from "@/format";
+
+const listeners = new Set<() => void>();
+let now = Date.now();
+
+setInterval(() => {
+  now = Date.now();
+  for (const listener of listeners) listener();
+}, 1000);
+
+function subscribe(listener: () => void): () => void {
+  listeners.add(listener);
+  return () => listeners.delete(listener);
+}
+
+function relative(date: Date): string {
+  const age = now - date.getTime();
+  if (Math.abs(age) < 5000) return "just now";
+  const [span] = duration(Math.abs(age)).split(" ");
+  return age > 0 ? `${span} ago` : `in ${span}`;
+}
+
+/** A relative time that stays current, with the exact time as its tooltip. */
+export function Time({ at }: { at: string | number | null | undefined }) {
+  const date = new Date(at ?? Number.NaN);
+  const text = useSyncExternalStore(subscribe, () => relative(date));
+  if (Number.isNaN(date.getTime())) return <span className="muted">–</span>;
+  return (
+    <time dateTime={date.toISOString()} title={date.toString()}>
+      {text}
+    </time>
+  );
+}

@@ -1,0 +1,62 @@
+import Anser from "anser";
+
+export type Stream = "stdout" | "stderr";
+
+export interface Line {
+  key: string;
+  stream: Stream;
+  /** RFC 3339, or "" if the agent records no times. */
+  time: string;
+  /** `time` in milliseconds, or that of the previous line, for merging the streams. */
+  order: number;
+  text: string;
+}
+
+export const MAX_LINES = 10_000;
+export const MAX_BYTES = 4 * 1024 * 1024;
+const MAX_LINE_LENGTH = 16 * 1024;
+
+/** Splits one stream into lines, and retains the newest within fixed limits. */
+export class LineBuffer {
+  private complete: Line[] = [];
+  private partial = "";
+  private size = 0;
+  private count = 0;
+
+  constructor(
+    private readonly stream: Stream,
+    private readonly hasTimes: boolean,
+  ) {}
+
+  append(chunk: string): void {
+    const pieces = (this.partial + chunk).split("\n");
+    this.partial = (pieces.pop() ?? "").slice(0, MAX_LINE_LENGTH + 1);
+    for (const piece of pieces) {
+      const line = this.parse(piece);
+      this.complete.push(line);
+      this.size += line.text.length;
+      this.count += 1;
+    }
+    let excess = 0;
+    while (this.complete.length - excess > MAX_LINES || this.size > MAX_BYTES) {
+      this.size -= this.complete[excess++]?.text.length ?? 0;
+    }
+    this.complete.splice(0, excess);
+  }
+
+  /** Includes an unterminated last line, which is often the message of a crash. */
+  lines(): Line[] {
+    return this.complete.concat(this.partial ? [this.parse(this.partial)] : []);
+  }
+
+  private parse(raw: string): Line {
+    const time = (this.hasTimes && /^\d{4}-\S+Z(?= )/.exec(raw)?.[0]) || "";
+    const body = raw.slice(time ? time.length + 1 : 0, MAX_LINE_LENGTH).replace(/\r$/, "");
+    const plain = body.includes("\x1b") ? Anser.ansiToText(body) : body;
+    const text = raw.length > MAX_LINE_LENGTH ? `${plain} [line truncated]` : plain;
+    const order = Date.parse(time) || (this.complete.at(-1)?.order ?? 0);
+    // Keys are reused, which bounds the cache of line heights on an endless stream.
+    const key = this.stream + (this.count % (2 * MAX_LINES));
+    return { key, stream: this.stream, time, order, text };
+  }
+}

@@ -1,0 +1,116 @@
+import { useMutation } from "@tanstack/react-query";
+import { Download } from "lucide-react";
+import { useMemo, useState } from "react";
+import type { Schemas } from "@/api/client";
+import { Badge } from "@/components/Badge";
+import { ErrorState } from "@/components/ErrorState";
+import { CheckFilter, SearchFilter, SelectFilter, Toolbar } from "@/components/filters";
+import { Notice } from "@/components/Notice";
+import { count, humanize } from "@/format";
+import { useParam } from "@/shell/useParam";
+import { type Line, MAX_LINES, type Stream } from "./LineBuffer";
+import { LogLines } from "./LogLines";
+import { downloadLog } from "./request";
+import { useLog } from "./useLog";
+
+const STREAMS: Stream[] = ["stdout", "stderr"];
+const TONES = {
+  connecting: "muted",
+  streaming: "ok",
+  reconnecting: "warn",
+  ended: "muted",
+  failed: "bad",
+} as const;
+
+function compile(text: string, isRegex: boolean): { pattern?: RegExp; invalid?: string } {
+  if (!text) return {};
+  try {
+    return {
+      pattern: new RegExp(isRegex ? text : text.replace(/[\\^$.*+?()[\]{}|]/g, "\\$&"), "gi"),
+    };
+  } catch (error) {
+    return { invalid: error instanceof Error ? error.message : String(error) };
+  }
+}
+
+export function Logs({ task }: { task: Schemas["TaskRow"] }) {
+  const stdout = useLog(task.id, "stdout");
+  const stderr = useLog(task.id, "stderr");
+  const { state, error } = stderr.error || stdout.state === "ended" ? stderr : stdout;
+  const [q] = useParam("q");
+  const [stream] = useParam("stream");
+  const isRegex = useParam("regex")[0] === "true";
+  const { pattern, invalid } = useMemo(() => compile(q, isRegex), [q, isRegex]);
+  const download = useMutation({ mutationFn: (name: Stream) => downloadLog(task.id, name) });
+
+  const latest = useMemo(
+    () => stdout.lines.concat(stderr.lines).sort((a, b) => a.order - b.order),
+    [stdout.lines, stderr.lines],
+  );
+  // A paused view is a snapshot, so that new output cannot evict the lines being read.
+  const [snapshot, setSnapshot] = useState<Line[]>();
+  const all = snapshot ?? latest;
+  const lines = useMemo(
+    () =>
+      all.filter(
+        (line) =>
+          (!stream || line.stream === stream) && (!pattern || line.text.search(pattern) >= 0),
+      ),
+    [all, stream, pattern],
+  );
+  const isFull = Math.max(stdout.lines.length, stderr.lines.length) >= MAX_LINES;
+  const noOutput =
+    state === "streaming" || state === "ended" ? "The task has written no output." : "";
+
+  return (
+    <>
+      <Toolbar>
+        <SearchFilter label="Search the log" />
+        <CheckFilter label="Regex" name="regex" />
+        <SelectFilter label="Stream" name="stream" options={STREAMS} unset="stdout and stderr" />
+        <span className="muted log-count">
+          {lines.length < all.length && `${count(lines.length)} of `}
+          {isFull && "the last "}
+          {count(all.length, "line")}
+        </span>
+        <Badge tone={TONES[state]}>{humanize(state)}</Badge>
+        <button
+          type="button"
+          className="button"
+          aria-pressed={!snapshot}
+          onClick={() => setSnapshot(snapshot ? undefined : latest)}
+        >
+          Follow
+        </button>
+        {STREAMS.map((name) => (
+          <button
+            key={name}
+            type="button"
+            className="button"
+            aria-label={`Download ${name}`}
+            disabled={download.isPending}
+            onClick={() => download.mutate(name)}
+          >
+            <Download size={14} />
+            {name}
+          </button>
+        ))}
+      </Toolbar>
+      {invalid && <Notice tone="warn">{invalid}</Notice>}
+      {state === "reconnecting" && (
+        <Notice tone="warn">
+          The log is unavailable: {error instanceof Error ? error.message : String(error)}
+        </Notice>
+      )}
+      {state === "failed" && <ErrorState error={error} />}
+      {download.error && <ErrorState error={download.error} />}
+      <LogLines
+        lines={lines}
+        pattern={pattern}
+        follows={!snapshot}
+        onFollow={(follows) => setSnapshot(follows ? undefined : all)}
+        empty={all.length > 0 ? "No lines match." : noOutput}
+      />
+    </>
+  );
+}

@@ -1,0 +1,112 @@
+import { lazy, Suspense } from "react";
+import { Link } from "wouter";
+import type { Schemas } from "@/api/client";
+import { useApi } from "@/api/useApi";
+import { Card } from "@/components/Card";
+import { ErrorState } from "@/components/ErrorState";
+import { Facts } from "@/components/Facts";
+import { Labels } from "@/components/Labels";
+import { Loaded } from "@/components/Loaded";
+import { type ObjectKey, objectHref } from "@/components/links";
+import { Message } from "@/components/Message";
+import { Notice } from "@/components/Notice";
+import { StateBadge } from "@/components/StateBadge";
+import { count } from "@/format";
+import { TaskTable } from "@/pages/tasks/TaskTable";
+import { scoped } from "@/shell/useNamespace";
+import { Provenance } from "./Provenance";
+import { RolloutSteps } from "./RolloutSteps";
+import { TaskCounts } from "./TaskCounts";
+import { Why } from "./Why";
+
+const DependencyGraph = lazy(async () => ({
+  default: (await import("./DependencyGraph")).DependencyGraph,
+}));
+
+interface Props {
+  object: ObjectKey;
+  view: Schemas["ObjectView"];
+  hasTasks: boolean;
+}
+
+function CurrentTasks({ object, status }: { object: ObjectKey; status: Schemas["ObjectStatus"] }) {
+  // Past failures of a workload that has recovered would read as current ones.
+  const all =
+    status.tasks.running < Math.max(status.tasks.desired, 1) || status.health === "Degraded";
+  const query = useApi(
+    "/v1/tasks",
+    { ...object, all, sort: "state", limit: 10 },
+    { keepPrevious: true },
+  );
+  const more = (query.data?.total ?? 0) - (query.data?.items.length ?? 0);
+  return (
+    <Card
+      flush
+      title="Tasks"
+      actions={
+        <Link href={objectHref(object, "tasks")}>
+          {more > 0 ? `${count(more)} more` : "Details"}
+        </Link>
+      }
+    >
+      <Loaded query={query}>
+        {({ items }) => <TaskTable rows={items} omit={["Workload", "Requests", "Status"]} />}
+      </Loaded>
+    </Card>
+  );
+}
+
+export function Summary({ object, view, hasTasks }: Props) {
+  const { status, quarantine } = view;
+  const graph = useApi("/v1/object/dependencies", object);
+  return (
+    <div className="split">
+      <div className="stack">
+        {quarantine?.generation === status.generation && (
+          <Notice tone="bad" title={`Generation ${quarantine.generation} was rolled back`}>
+            <Message text={quarantine.reason} />
+          </Notice>
+        )}
+        {status.sync === "OutOfSync" && (
+          <Notice tone="warn" title="This object differs from git">
+            The <Link href={scoped("/drift", { namespace: object.namespace })}>drift report</Link>{" "}
+            shows manual changes, and its{" "}
+            <Link href={scoped(status.source ? `/sources/${status.source}` : "/sources")}>
+              source
+            </Link>{" "}
+            shows commits that are not applied.
+          </Notice>
+        )}
+        <Why object={object} />
+        {object.kind === "Service" && <RolloutSteps view={view} />}
+        {graph.error && !graph.data && <ErrorState error={graph.error} />}
+        {graph.data && graph.data.edges.length > 0 && (
+          <Suspense>
+            <DependencyGraph graph={graph.data} current={object} />
+          </Suspense>
+        )}
+        {hasTasks && <CurrentTasks object={object} status={status} />}
+      </div>
+      <div className="stack">
+        <Card title="Details">
+          <Facts
+            items={[
+              ["Tasks", hasTasks && <TaskCounts status={status} />],
+              ["Rollout", status.rollout && <StateBadge state={status.rollout.state} />],
+              ["Generation", status.generation],
+              [
+                "Last healthy",
+                view.goodGeneration > 0 &&
+                  view.goodGeneration !== status.generation &&
+                  `Generation ${view.goodGeneration}`,
+              ],
+              ["Drift policy", view.metadata.lifecycle.drift],
+              ["Labels", status.labels && <Labels labels={status.labels} />],
+            ]}
+          />
+        </Card>
+        <Provenance view={view} />
+      </div>
+    </div>
+  );
+}

@@ -1,0 +1,42 @@
+import { useApi } from "@/api/useApi";
+import { Card } from "@/components/Card";
+import { CopyButton } from "@/components/CopyButton";
+import { Loaded } from "@/components/Loaded";
+import type { ObjectKey } from "@/components/links";
+import { Message } from "@/components/Message";
+import { humanize } from "@/format";
+
+/** The answer of `kelson why`, which also covers objects that were rejected or removed. */
+export function Why({ object, title = "Diagnosis" }: { object: ObjectKey; title?: string }) {
+  // Back-offs and deadlines advance without a change of the replicated state.
+  const query = useApi("/v1/why", object, { pollMs: 15_000 });
+  const command = `kelson why ${object.kind}/${object.name} -n ${object.namespace}`;
+  return (
+    <Card
+      flush
+      title={title}
+      actions={
+        query.data && (
+          <span className="muted mono wide">
+            {command} <CopyButton text={command} />
+          </span>
+        )
+      }
+    >
+      <Loaded query={query}>
+        {({ lines }) => (
+          <ul className="item-list why">
+            {[...lines.entries()].map(([position, { reason, message }]) => (
+              <li key={position}>
+                <strong>{humanize(reason)}</strong>
+                <p>
+                  <Message text={message} />
+                </p>
+              </li>
+            ))}
+          </ul>
+        )}
+      </Loaded>
+    </Card>
+  );
+}
