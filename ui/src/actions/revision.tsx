@@ -1,0 +1,143 @@
+import { Check, ChevronsRight, PinOff, Undo2 } from "lucide-react";
+import { api, type Schemas, unwrap } from "@/api/client";
+import { HoldNotice } from "@/changes/HoldNotice";
+import { Notice } from "@/components/Notice";
+import type { Action, Proposal } from "./action";
+import { EXPIRY, REASON } from "./fields";
+import { isSuspended, pinnedRevision } from "./overrides";
+import { trackedRevision } from "./sync";
+
+type Status = Schemas["SourceStatus"];
+
+function pinning(status: Status, revision: string): Proposal {
+  const source = status.name;
+  return {
+    effect: (
+      <>
+        <p>
+          The source is pinned to <code>{revision.slice(0, 7)}</code>, bypassing approval and sync
+          windows. New commits wait until you unpin it.
+        </p>
+        {isSuspended(status) && (
+          <Notice tone="warn">
+            The source is suspended. The pin takes effect when you resume it.
+          </Notice>
+        )}
+      </>
+    ),
+    plan: { source, revision, ignoredHolds: ["Approval", "Window"] },
+    fields: [REASON, EXPIRY],
+    request: ({ reason, lasts }) => ({
+      setOverride: { source, order: { pin: revision }, reason, lasts },
+    }),
+  };
+}
+
+/** Pins a revision that was applied before; by default the target of `kelson rollback`. */
+export function rollBack(status: Status, chosen?: string): Action {
+  return {
+    label: chosen ? "Pin" : "Roll back",
+    icon: Undo2,
+    title: chosen ? `Pin ${status.name} to ${chosen.slice(0, 7)}` : `Roll back ${status.name}`,
+    done: `Pinned ${status.name}`,
+    async propose() {
+      if (chosen) return pinning(status, chosen);
+      const query = { source: status.name };
+      const { revision } = await unwrap(api.GET("/v1/history/rollback", { params: { query } }));
+      if (revision) return pinning(status, revision);
+      return {
+        effect: (
+          <Notice tone="warn" title="No rollback target">
+            No revision was healthy before the last change. Pin a revision on the History page, or
+            revert the commit in git.
+          </Notice>
+        ),
+      };
+    },
+  };
+}
+
+export function unpin(status: Status, pin: string): Action {
+  const source = status.name;
+  return {
+    label: "Unpin",
+    icon: PinOff,
+    title: `Unpin ${source}`,
+    done: `Unpinned ${source}`,
+    propose: () => ({
+      effect: (
+        <p>
+          The source returns to the revision that it tracks, even if that is the one that was rolled
+          back.
+        </p>
+      ),
+      plan: { source, revision: trackedRevision(status) },
+      request: () => ({ setOverride: { source, order: { pin }, lifts: true } }),
+    }),
+  };
+}
+
+/** Releases one hold. The kernel rejects the digest if the hold has changed since it was shown. */
+export function release(source: string, revision: string, hold: Schemas["Held"]): Action {
+  const isApproval = hold.reason === "Approval";
+  const target = `${revision.slice(0, 7)} for ${source}`;
+  return {
+    label: isApproval ? "Approve" : "Confirm",
+    icon: Check,
+    title: `${isApproval ? "Approve" : "Confirm"} ${target}`,
+    done: `${isApproval ? "Approved" : "Confirmed"} ${target}`,
+    style: isApproval ? "primary" : "danger",
+    propose: () => ({
+      effect: isApproval ? (
+        <p>You approve these changes. A commit with other changes needs a new approval.</p>
+      ) : (
+        <HoldNotice hold={hold} />
+      ),
+      plan: { source, revision, ignoredHolds: [hold.reason] },
+      request: () => ({ confirm: { source, revision, hold: hold.digest ?? hold.reason } }),
+    }),
+  };
+}
+
+export function promote(status: Status, from: Status, revision: string): Action {
+  const source = status.name;
+  const isForced = from.health !== "Healthy" || from.isOffTrial === true;
+  const target = `${revision.slice(0, 7)} to ${source}`;
+  return {
+    label: isForced ? "Force promotion" : "Promote",
+    icon: ChevronsRight,
+    title: `Promote ${target}`,
+    done: `Promoted ${target}`,
+    style: isForced ? "danger" : "primary",
+    propose: () => ({
+      effect: (
+        <>
+          <p>
+            The revision skips the rest of its soak in {from.name}. Approval and sync windows still
+            apply.
+          </p>
+          {isForced && (
+            <Notice tone="bad" title="This skips the health check">
+              {from.name} is{" "}
+              {from.health === "Healthy"
+                ? "suspended, pinned or otherwise different from its branch"
+                : from.health}
+              .
+            </Notice>
+          )}
+          {pinnedRevision(status) && (
+            <Notice tone="warn">
+              {source} is pinned. The promotion takes effect when you unpin it.
+            </Notice>
+          )}
+        </>
+      ),
+      plan: { source, revision },
+      fields: [{ ...REASON, required: isForced }],
+      request: ({ reason = `from ${from.name}` }) => ({
+        // With a soak, the kernel checks that the revision is still healthy.
+        setOverride: { source, order: { promote: revision }, reason, soak: isForced ? null : "0s" },
+      }),
+    }),
+  };
+}

@@ -1,0 +1,14 @@
+import { PlanChanges } from "./PlanChanges";
+import { PlanSummary } from "./PlanSummary";
+import type { Plan } from "./usePlan";
+
+/** A plan in an action's dialog, without the holds that the action itself releases. */
+export function PlanEffect({ plan, ignoredHolds }: { plan: Plan; ignoredHolds?: string[] }) {
+  const holds = plan.holds.filter(({ reason }) => !ignoredHolds?.includes(reason));
+  return (
+    <>
+      <PlanSummary plan={{ ...plan, holds }} />
+      <PlanChanges plan={plan} />
+    </>
+  );
+}
