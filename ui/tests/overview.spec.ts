@@ -7,6 +7,7 @@ test("the overview explains what is broken and links to the failing task's log",
   const card = (name: string) => page.getByRole("region", { name });
   await expect(card("Capacity").getByRole("img", { name: "Memory used" })).toBeVisible();
   await expect(card("Recent commits")).toContainText("Platform Team");
+  await expect(card("Needs attention")).not.toContainText("default/platform");
   await checkAccessibility(page);
 
   await page.getByLabel("Namespace", { exact: true }).selectOption("shop");
@@ -19,7 +20,7 @@ test("the overview explains what is broken and links to the failing task's log",
   await expect(page.getByRole("alert")).toContainText("Exit code 1");
 });
 
-test("a user of one namespace starts there and is denied nothing", async ({ pageAs }) => {
+test("a user of one namespace starts there and is denied nothing @slow", async ({ pageAs }) => {
   const page = await pageAs("tenant");
   const denied: string[] = [];
   page.on("response", (response) => response.status() === 403 && denied.push(response.url()));

@@ -22,7 +22,7 @@ test("the keyboard reaches pages, rows, tabs and any ID", async ({ page, cluster
   await expect(heading).toHaveText("markup.0");
 });
 
-test("data stays and is marked stale while the cluster is unreachable", async ({
+test("data stays and is marked stale while the cluster is unreachable @slow", async ({
   page,
   context,
 }) => {
@@ -35,7 +35,7 @@ test("data stays and is marked stale while the cluster is unreachable", async ({
   await expect(page.getByText("This data may be stale.")).toBeHidden();
 });
 
-test("the chosen theme persists, and pages fit a phone", async ({ page }) => {
+test("the chosen theme persists, and pages fit a phone @slow", async ({ page }) => {
   await page.setViewportSize({ width: 375, height: 740 });
   await page.goto("/ui/");
   await page.getByRole("button", { name: "Use the dark theme" }).click();

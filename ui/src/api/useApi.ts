@@ -40,7 +40,8 @@ export function useApi<P extends ReadPath>(
     enabled,
     meta: { live },
     refetchOnWindowFocus: live,
-    refetchInterval: ({ state }) => (isTransient(state.error) ? RECOVERY_MS : (pollMs ?? false)),
+    refetchInterval: ({ state: { error } }) =>
+      error ? isTransient(error) && RECOVERY_MS : (pollMs ?? false),
     placeholderData: keepPrevious ? keepPreviousData : undefined,
   });
 }

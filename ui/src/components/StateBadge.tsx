@@ -6,7 +6,10 @@ const STATES: [Tone, string[]][] = [
   ["ok", ["healthy", "synced", "running", "ready", "complete", "succeeded", "done", "healed"]],
   ["ok", ["leader", "follower", "alive"]],
   ["info", ["progressing", "staging", "starting", "creating", "waiting", "active"]],
-  ["warn", ["outofsync", "suspended", "paused", "stopping", "draining", "unready", "open"]],
+  [
+    "warn",
+    ["outofsync", "suspended", "paused", "stopping", "draining", "cordoned", "unready", "open"],
+  ],
   ["bad", ["degraded", "missing", "failed", "lost", "unhealthy", "unreachable", "rolledback"]],
 ];
 

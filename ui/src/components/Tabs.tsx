@@ -1,7 +1,6 @@
-import { type KeyboardEvent, type ReactNode, Suspense, useId } from "react";
+import { type KeyboardEvent, type ReactNode, useId } from "react";
 import { count } from "@/format";
 import { setParams, useParam } from "@/shell/useParam";
-import { Skeleton } from "./Skeleton";
 
 export interface Tab {
   id: string;
@@ -48,10 +47,14 @@ export function Tabs({ label, tabs: entries }: { label: string; tabs: (Tab | fal
           </button>
         ))}
       </div>
-      <div id={id} className="stack" role="tabpanel" aria-labelledby={id + active.id}>
-        <Suspense key={active.id} fallback={<Skeleton />}>
-          {active.content}
-        </Suspense>
+      <div
+        key={active.id}
+        id={id}
+        className="stack"
+        role="tabpanel"
+        aria-labelledby={id + active.id}
+      >
+        {active.content}
       </div>
     </div>
   );

@@ -1,9 +1,8 @@
 import { Compass } from "lucide-react";
-import { Suspense, useEffect, useRef } from "react";
+import { useEffect, useRef } from "react";
 import { Link, Route, Switch, useLocation } from "wouter";
 import { Empty } from "@/components/Empty";
 import { Page } from "@/components/Page";
-import { Skeleton } from "@/components/Skeleton";
 import { ErrorBoundary } from "./ErrorBoundary";
 import { ROUTES } from "./routes";
 
@@ -21,22 +20,20 @@ export function Content() {
   return (
     <main id="main" ref={main} tabIndex={-1}>
       <ErrorBoundary key={path}>
-        <Suspense fallback={<Skeleton />}>
-          <Switch>
-            {Object.entries(ROUTES).map(([pattern, Component]) => (
-              <Route key={pattern} path={pattern}>
-                <Component />
-              </Route>
-            ))}
-            <Route>
-              <Page title="Page not found">
-                <Empty icon={Compass} title="This address has no page">
-                  Press <kbd>/</kbd> to search, or go to the <Link href="/">overview</Link>.
-                </Empty>
-              </Page>
+        <Switch>
+          {Object.entries(ROUTES).map(([pattern, Component]) => (
+            <Route key={pattern} path={pattern}>
+              <Component />
             </Route>
-          </Switch>
-        </Suspense>
+          ))}
+          <Route>
+            <Page title="Page not found">
+              <Empty icon={Compass} title="This address has no page">
+                Press <kbd>/</kbd> to search, or go to the <Link href="/">overview</Link>.
+              </Empty>
+            </Page>
+          </Route>
+        </Switch>
       </ErrorBoundary>
     </main>
   );

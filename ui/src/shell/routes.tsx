@@ -1,11 +1,12 @@
-import { type ComponentType, lazy } from "react";
+import type { ComponentType } from "react";
+import { deferred } from "@/components/deferred";
 import { OverviewPage } from "@/pages/overview/OverviewPage";
 
 function page<Name extends string>(
   name: Name,
   load: () => Promise<Record<NoInfer<Name>, ComponentType>>,
 ) {
-  return lazy<ComponentType>(async () => ({ default: (await load())[name] }));
+  return deferred<object>(async () => (await load())[name]);
 }
 
 /** The page of each path under `/ui`. */

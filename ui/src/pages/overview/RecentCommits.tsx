@@ -52,7 +52,7 @@ function CommitItem({ source, revision, outcome, author, at }: Entry) {
         <div className="clamp">{commit?.subject ?? source}</div>
         <div className="row muted">
           <RevisionLink revision={revision} source={source} />
-          <span>{commit ? `${commit.author} · ${source}` : author}</span>
+          <span>{commit ? `${commit.author} · ${source.replace(/^Source[/]/, "")}` : author}</span>
           {at && <Time at={at} />}
         </div>
       </div>

@@ -63,6 +63,7 @@ export function Totals({ overview }: { overview: Schemas["Overview"] }) {
           path="/agents"
           parts={[
             part("ready", cluster.ready),
+            part("cordoned", cluster.cordoned),
             part("draining", cluster.draining),
             part("unreachable", cluster.unreachable),
           ]}

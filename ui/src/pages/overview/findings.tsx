@@ -80,11 +80,20 @@ function ofObject({ object, task }: Schemas["Problem"]): Finding {
   };
 }
 
+/** A source's object only reflects its errors and workloads, which have findings of their own. */
+function repeatsSource(
+  { kind, namespace, name }: Schemas["ObjectStatus"],
+  { status }: Schemas["Overview"],
+): boolean {
+  const source = namespace === "default" ? `${kind}/${name}` : `${kind}/${namespace}/${name}`;
+  return status.sources?.some((it) => it.name === source) ?? false;
+}
+
 /** Lists failures before warnings, and likely causes before their effects. */
 export function findings(overview: Schemas["Overview"]): Finding[] {
   return [
     ...ofCluster(overview),
     ...(overview.status.sources ?? []).flatMap(ofSource),
-    ...overview.problems.map(ofObject),
+    ...overview.problems.filter(({ object }) => !repeatsSource(object, overview)).map(ofObject),
   ].sort((a, b) => Number(b.tone === "bad") - Number(a.tone === "bad"));
 }

@@ -64,6 +64,9 @@ interface Props {
 }
 
 export function TaskTable({ omit, ...rest }: Props) {
-  const columns = COLUMNS.filter(({ header }) => !omit.includes(header));
+  const hasStatus = rest.rows.some((row) => outcome(row) || row.message);
+  const columns = COLUMNS.filter(
+    ({ header }) => !omit.includes(header) && (hasStatus || header !== "Status"),
+  );
   return <Table label="Tasks" columns={columns} rowKey={(row) => row.id} {...rest} />;
 }

@@ -1,9 +1,7 @@
 // Each panel has a large library of its own, which loads when the panel is first shown.
 import "./tasks.css";
-import { lazy } from "react";
+import { deferred } from "@/components/deferred";
 
-export const Logs = lazy(async () => ({ default: (await import("./logs/Logs")).Logs }));
-export const Usage = lazy(async () => ({ default: (await import("./usage/Usage")).Usage }));
-export const Terminal = lazy(async () => ({
-  default: (await import("./terminal/Terminal")).Terminal,
-}));
+export const Logs = deferred(async () => (await import("./logs/Logs")).Logs);
+export const Usage = deferred(async () => (await import("./usage/Usage")).Usage);
+export const Terminal = deferred(async () => (await import("./terminal/Terminal")).Terminal);

@@ -22,6 +22,8 @@ interface Plan {
   phases: Phase[];
 }
 
+const ORDER: Plan["state"][] = ["underWay", "stopped", "complete", "notStarted"];
+
 function displayed(state: string): string {
   return state === "underWay" ? "progressing" : state;
 }
@@ -61,19 +63,21 @@ export function StatefulPlans({ object }: { object: ObjectKey }) {
   return (
     <Loaded query={query}>
       {({ items }) =>
-        items.map((plan) => (
-          <Card
-            key={plan.name}
-            title={plan.name}
-            actions={<StateBadge state={plan.paused ? "paused" : displayed(plan.state)} />}
-          >
-            {plan.phases.length > 0 ? (
-              <Steps steps={plan.phases.map((phase) => stepOf(plan, phase))} />
-            ) : (
-              <p className="muted">This plan has no phases.</p>
-            )}
-          </Card>
-        ))
+        items
+          .toSorted((a, b) => ORDER.indexOf(a.state) - ORDER.indexOf(b.state))
+          .map((plan) => (
+            <Card
+              key={plan.name}
+              title={plan.name}
+              actions={<StateBadge state={plan.paused ? "paused" : displayed(plan.state)} />}
+            >
+              {plan.phases.length > 0 ? (
+                <Steps steps={plan.phases.map((phase) => stepOf(plan, phase))} />
+              ) : (
+                <p className="muted">This plan has no phases.</p>
+              )}
+            </Card>
+          ))
       }
     </Loaded>
   );

@@ -1,8 +1,8 @@
-import { lazy, Suspense } from "react";
 import { Link } from "wouter";
 import type { Schemas } from "@/api/client";
 import { useApi } from "@/api/useApi";
 import { Card } from "@/components/Card";
+import { deferred } from "@/components/deferred";
 import { ErrorState } from "@/components/ErrorState";
 import { Facts } from "@/components/Facts";
 import { Labels } from "@/components/Labels";
@@ -19,9 +19,7 @@ import { RolloutSteps } from "./RolloutSteps";
 import { TaskCounts } from "./TaskCounts";
 import { Why } from "./Why";
 
-const DependencyGraph = lazy(async () => ({
-  default: (await import("./DependencyGraph")).DependencyGraph,
-}));
+const DependencyGraph = deferred(async () => (await import("./DependencyGraph")).DependencyGraph);
 
 interface Props {
   object: ObjectKey;
@@ -35,7 +33,7 @@ function CurrentTasks({ object, status }: { object: ObjectKey; status: Schemas["
     status.tasks.running < Math.max(status.tasks.desired, 1) || status.health === "Degraded";
   const query = useApi(
     "/v1/tasks",
-    { ...object, all, sort: "state", limit: 10 },
+    { ...object, all, sort: all ? "-id" : "state", limit: 10 },
     { keepPrevious: true },
   );
   const more = (query.data?.total ?? 0) - (query.data?.items.length ?? 0);
@@ -58,6 +56,7 @@ function CurrentTasks({ object, status }: { object: ObjectKey; status: Schemas["
 
 export function Summary({ object, view, hasTasks }: Props) {
   const { status, quarantine } = view;
+  const { run } = view.spec as { run?: Record<string, unknown> };
   const graph = useApi("/v1/object/dependencies", object);
   return (
     <div className="split">
@@ -81,9 +80,7 @@ export function Summary({ object, view, hasTasks }: Props) {
         {object.kind === "Service" && <RolloutSteps view={view} />}
         {graph.error && !graph.data && <ErrorState error={graph.error} />}
         {graph.data && graph.data.edges.length > 0 && (
-          <Suspense>
-            <DependencyGraph graph={graph.data} current={object} />
-          </Suspense>
+          <DependencyGraph graph={graph.data} current={object} />
         )}
         {hasTasks && <CurrentTasks object={object} status={status} />}
       </div>
@@ -93,6 +90,8 @@ export function Summary({ object, view, hasTasks }: Props) {
             items={[
               ["Tasks", hasTasks && <TaskCounts status={status} />],
               ["Rollout", status.rollout && <StateBadge state={status.rollout.state} />],
+              ["Image", typeof run?.image === "string" && <code>{run.image}</code>],
+              ["Command", typeof run?.command === "string" && <code>{run.command}</code>],
               ["Generation", status.generation],
               [
                 "Last healthy",

@@ -5,7 +5,8 @@ import { useApi } from "@/api/useApi";
 import { Empty } from "@/components/Empty";
 import { Toolbar } from "@/components/filters";
 import { Loaded } from "@/components/Loaded";
-import { AgentLink, type ObjectKey, objectHref } from "@/components/links";
+import { AgentLink, type ObjectKey, objectHref, TaskLink } from "@/components/links";
+import { Notice } from "@/components/Notice";
 import { TaskState } from "@/pages/tasks/TaskState";
 import { useParam } from "@/shell/useParam";
 
@@ -55,12 +56,18 @@ export function TaskPicker({ object, runningOnly, preferFailed, panel: Panel }: 
                 ))}
               </select>
               <TaskState task={task} />
-              <span className="muted">on</span>
-              <AgentLink id={task.agent} name={task.agentName} />
+              <span className="row muted">
+                on <AgentLink id={task.agent} name={task.agentName} />
+              </span>
               {total > listed.length && (
                 <Link href={objectHref(object, "tasks")}>Find an older task</Link>
               )}
             </Toolbar>
+            {chosen && !listed.some(({ id }) => id === chosen) && chosen !== task.id && (
+              <Notice tone="warn">
+                <TaskLink id={chosen} /> is not among the recent tasks. This is {task.id}.
+              </Notice>
+            )}
             <Panel key={task.id} task={task} />
           </>
         ) : (

@@ -28,7 +28,7 @@ export function Why({ object, title = "Diagnosis" }: { object: ObjectKey; title?
           <ul className="item-list why">
             {[...lines.entries()].map(([position, { reason, message }]) => (
               <li key={position}>
-                <strong>{humanize(reason)}</strong>
+                <strong>{reason === "AsItShouldBe" ? "No problems" : humanize(reason)}</strong>
                 <p>
                   <Message text={message} />
                 </p>

@@ -1,10 +1,10 @@
 import "./workloads.css";
-import { lazy } from "react";
 import { useParams } from "wouter";
 import { WorkloadActions } from "@/actions/WorkloadActions";
 import { ApiError, type Schemas } from "@/api/client";
 import { useApi } from "@/api/useApi";
 import { Badge } from "@/components/Badge";
+import { deferred } from "@/components/deferred";
 import { Loaded } from "@/components/Loaded";
 import { type ObjectKey, objectId } from "@/components/links";
 import { Page } from "@/components/Page";
@@ -23,7 +23,7 @@ import { Summary } from "./Summary";
 import { TaskPicker } from "./TaskPicker";
 import { Why } from "./Why";
 
-const Manifest = lazy(async () => ({ default: (await import("./Manifest")).Manifest }));
+const Manifest = deferred(async () => (await import("./Manifest")).Manifest);
 
 /** The kinds that Kelson handles without a scheduler. */
 const TASKLESS = [

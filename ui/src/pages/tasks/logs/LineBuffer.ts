@@ -22,6 +22,7 @@ export class LineBuffer {
   private partial = "";
   private size = 0;
   private count = 0;
+  private received = 0;
 
   constructor(
     private readonly stream: Stream,
@@ -29,6 +30,7 @@ export class LineBuffer {
   ) {}
 
   append(chunk: string): void {
+    this.received += chunk.length;
     const pieces = (this.partial + chunk).split("\n");
     this.partial = (pieces.pop() ?? "").slice(0, MAX_LINE_LENGTH + 1);
     for (const piece of pieces) {
@@ -42,6 +44,11 @@ export class LineBuffer {
       this.size -= this.complete[excess++]?.text.length ?? 0;
     }
     this.complete.splice(0, excess);
+  }
+
+  /** Whether a limit was reached, so that older lines may be missing. */
+  isFull(): boolean {
+    return this.count >= MAX_LINES || this.received >= MAX_BYTES;
   }
 
   /** Includes an unterminated last line, which is often the message of a crash. */

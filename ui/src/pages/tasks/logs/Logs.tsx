@@ -8,7 +8,7 @@ import { CheckFilter, SearchFilter, SelectFilter, Toolbar } from "@/components/f
 import { Notice } from "@/components/Notice";
 import { count, humanize } from "@/format";
 import { useParam } from "@/shell/useParam";
-import { type Line, MAX_LINES, type Stream } from "./LineBuffer";
+import type { Line, Stream } from "./LineBuffer";
 import { LogLines } from "./LogLines";
 import { downloadLog } from "./request";
 import { useLog } from "./useLog";
@@ -58,7 +58,7 @@ export function Logs({ task }: { task: Schemas["TaskRow"] }) {
       ),
     [all, stream, pattern],
   );
-  const isFull = Math.max(stdout.lines.length, stderr.lines.length) >= MAX_LINES;
+  const isPartial = stdout.isPartial || stderr.isPartial;
   const noOutput =
     state === "streaming" || state === "ended" ? "The task has written no output." : "";
 
@@ -70,7 +70,7 @@ export function Logs({ task }: { task: Schemas["TaskRow"] }) {
         <SelectFilter label="Stream" name="stream" options={STREAMS} unset="stdout and stderr" />
         <span className="muted log-count">
           {lines.length < all.length && `${count(lines.length)} of `}
-          {isFull && "the last "}
+          {isPartial && "the last "}
           {count(all.length, "line")}
         </span>
         <Badge tone={TONES[state]}>{humanize(state)}</Badge>

@@ -8,6 +8,8 @@ export interface Log {
   lines: Line[];
   state: "connecting" | "streaming" | "reconnecting" | "ended" | "failed";
   error?: unknown;
+  /** Whether older output exists or was rotated away. */
+  isPartial?: boolean;
 }
 
 const RENDER_MS = 100;
@@ -18,9 +20,10 @@ type Update = (change: Partial<Log>) => void;
 
 async function read(response: Response, buffer: LineBuffer, update: Update): Promise<void> {
   const reader = response.body?.pipeThrough(new TextDecoderStream()).getReader();
+  const isRotated = response.headers.has("kelson-truncated");
   let hasNews = false;
   const flush = () => {
-    if (hasNews) update({ lines: buffer.lines() });
+    if (hasNews) update({ lines: buffer.lines(), isPartial: isRotated || buffer.isFull() });
     hasNews = false;
   };
   const timer = setInterval(flush, RENDER_MS);

@@ -48,7 +48,7 @@ function options(resource: Props["resource"], width: number): uPlot.Options {
       x: {
         range: ({ data: [times] }) => {
           const end = times.at(-1) ?? 0;
-          return [Math.min(times[0] ?? 0, end - 60), end];
+          return [Math.min(times[0] ?? 0, end - 20), end];
         },
       },
       y: { range: (_plot, _min, max) => [0, max * 1.1 || 1] },

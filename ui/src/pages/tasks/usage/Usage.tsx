@@ -62,8 +62,8 @@ export function Usage({ object, task }: { object: ObjectKey; task?: string }) {
             empty={<Empty title="Nothing to measure">Only running tasks report their usage.</Empty>}
           />
           <p className="muted">
-            Sampled every {duration(intervalMs)} while this tab is open. For a longer history,
-            scrape <code>/metrics</code> with Prometheus.
+            Sampled every {duration(intervalMs)} while this tab is open. Click a legend entry to
+            hide its line. For a longer history, scrape <code>/metrics</code> with Prometheus.
           </p>
         </>
       )}
