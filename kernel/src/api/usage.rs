@@ -9,7 +9,7 @@ use axum::http::Uri;
 use futures_util::{StreamExt, stream};
 use kelson_model::id::AgentId;
 use kelson_model::task::TaskState;
-use kelson_model::usage::{Usage, UsageRow};
+use kelson_model::usage::{Usage, UsageRow, UsageTotal};
 use kelson_proto::StreamError;
 use kelson_proto::v1::{self, stream_request::Request};
 use kelson_state::access::Who;
@@ -17,7 +17,7 @@ use kelson_state::{State, TaskRef};
 use prost::Message as _;
 use tokio::time::{Instant, timeout_at};
 
-use super::http::{Answered, Asked, list};
+use super::http::{Answered, Asked, Failure, list, reply};
 use super::read_audit::{Read, ReadAudit};
 use crate::kernel::Kernel;
 
@@ -38,7 +38,36 @@ pub(super) async fn list_usage(
     Extension(audit): Extension<ReadAudit>,
     asked: Asked,
 ) -> Answered {
-    let (state, namespace) = (asked.state(&kernel).await?, asked.namespace()?);
+    list("UsageList", selected(&kernel, &who, &audit, &asked).await?)
+}
+
+pub(super) async fn total_usage(
+    Shared(kernel): Shared<Kernel>,
+    Extension(who): Extension<Who>,
+    Extension(audit): Extension<ReadAudit>,
+    asked: Asked,
+) -> Answered {
+    let rows = selected(&kernel, &who, &audit, &asked).await?;
+    let mut total = UsageTotal {
+        tasks: rows.len(),
+        ..UsageTotal::default()
+    };
+    for usage in rows.iter().filter_map(|row| row.usage) {
+        total.measured += 1;
+        total.milli_cpus = total.milli_cpus.saturating_add(usage.milli_cpus);
+        total.memory_bytes = total.memory_bytes.saturating_add(usage.memory_bytes);
+    }
+    reply(total)
+}
+
+/// Measures the tasks that a query selects, and audits the read.
+async fn selected(
+    kernel: &Kernel,
+    who: &Who,
+    audit: &ReadAudit,
+    asked: &Asked,
+) -> Result<Vec<UsageRow>, Failure> {
+    let (state, namespace) = (asked.state(kernel).await?, asked.namespace()?);
     let object = asked
         .name
         .as_ref()
@@ -53,12 +82,9 @@ pub(super) async fn list_usage(
     // A namespace that does not exist must not get a share of the audit log.
     if !tasks.is_empty() {
         let scope = object.map(|it| it.key.namespace.clone()).or(namespace);
-        audit.record(&kernel, &who, Read::Usage(scope)).await;
+        audit.record(kernel, who, Read::Usage(scope)).await;
     }
-    list(
-        "UsageList",
-        measure(&kernel, tasks, INTERVAL_MS, LIST_TIMEOUT).await,
-    )
+    Ok(measure(kernel, tasks, INTERVAL_MS, LIST_TIMEOUT).await)
 }
 
 /// Measures the agents of this member only, so that each task is exported once.

@@ -1,11 +1,12 @@
 //! The measured resource usage of tasks, GET /v1/usage.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::object::ObjectKey;
 
 /// A running task.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct UsageRow {
     /// `tsk_7`.
@@ -27,7 +28,7 @@ pub struct UsageRow {
 }
 
 /// One measurement.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Usage {
     /// The current CPU rate, in thousandths of a core.
@@ -38,4 +39,18 @@ pub struct Usage {
     pub memory_bytes: u64,
     /// The number of processes.
     pub processes: u64,
+}
+
+/// The sum over running tasks, GET /v1/usage/total.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct UsageTotal {
+    /// The number of running tasks.
+    pub tasks: usize,
+    /// How many of them could be measured.
+    pub measured: usize,
+    /// Their CPU rate, in thousandths of a core.
+    pub milli_cpus: u64,
+    /// Their working sets.
+    pub memory_bytes: u64,
 }
