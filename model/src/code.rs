@@ -135,6 +135,8 @@ codes! {
         BadRoute = "K0147", "Invalid or conflicting Route";
         /// A Route names a service or a port that does not exist.
         NoBackend = "K0148", "Route has no backend";
+        /// The leader cannot read a branch or commit for a diff or plan.
+        UnreadableRevision = "K0149", "Revision cannot be read";
     }
     Requests {
         /// A plan that was made against another state than the present one.

@@ -17,7 +17,9 @@ mod security;
 mod values;
 mod workloads;
 
-pub use api::{event, preview, report, request, tunnel, usage, view};
+pub use api::{
+    dependencies, event, preview, report, repository, request, selector, summary, tunnel, usage, view,
+};
 pub use gitops::{declared, drift, guard, history, overrides, reason, source};
 pub use network::{address_range, discovery, endpoints, host_claims, route};
 pub use nodes::{agent, archive, cluster, doctor, member, pool, session};

@@ -84,6 +84,13 @@ const ROUTES: &[Route] = &[
     route("/metrics", READER, Scope::Everywhere),
     route("/v1/status", READER, Scope::Namespace),
     route("/v1/tasks", READER, Scope::Namespace),
+    route("/v1/task", READER, Scope::Task),
+    route("/v1/overview", READER, Scope::Namespace),
+    // The handler filters the results by the caller's roles.
+    route("/v1/search", READER, Scope::Nowhere),
+    route("/v1/map", READER, Scope::Everywhere),
+    route("/v1/changes", READER, Scope::Nowhere),
+    route("/v1/openapi.json", READER, Scope::Nowhere),
     route("/v1/agents", READER, Scope::Everywhere),
     route("/v1/namespaces", READER, Scope::Namespace),
     route("/v1/endpoints", READER, Scope::MaybeObject),
@@ -105,10 +112,17 @@ const ROUTES: &[Route] = &[
     route("/v1/frameworks/call", OPERATOR, Scope::Namespace),
     route("/v1/rebalance", READER, Scope::Everywhere),
     route("/v1/history", READER, Scope::Everywhere),
+    route("/v1/history/rollback", READER, Scope::Everywhere),
+    route("/v1/git/branches", READER, Scope::Everywhere),
+    route("/v1/git/commits", READER, Scope::Everywhere),
+    route("/v1/git/diff", READER, Scope::Everywhere),
+    route("/v1/git/plan", READER, Scope::Everywhere),
+    route("/v1/sources", READER, Scope::Namespace),
     route("/v1/drift", READER, Scope::Namespace),
     route("/v1/events", READER, Scope::MaybeObject),
     route("/v1/objects", READER, Scope::Namespace),
     route("/v1/object", READER, Scope::Object),
+    route("/v1/object/dependencies", READER, Scope::Object),
     route("/v1/why", READER, Scope::Object),
     route("/v1/fetch", READER, Scope::Object),
     route("/v1/kinds", READER, Scope::Nowhere),
@@ -122,6 +136,7 @@ const ROUTES: &[Route] = &[
     route("/v1/exec", OPERATOR, Scope::Task),
     route("/v1/port-forward", OPERATOR, Scope::Task),
     route("/v1/usage", READER, Scope::MaybeObject),
+    route("/v1/usage/total", READER, Scope::MaybeObject),
     route("/v1/watch", READER, Scope::Namespace),
     route("/v1/info", READER, Scope::Nowhere),
     route("/v1/snapshot", ADMIN, Scope::Everywhere),
@@ -229,6 +244,10 @@ fn place_of(scope: Scope, uri: &Uri, state: &State) -> Place {
 
 /// The roles of which a request wants one, and where it looks.
 fn wanted(method: &Method, uri: &Uri, state: &State) -> (&'static [Role], Place) {
+    // The web UI's static files and login contain no cluster data.
+    if matches!(uri.path(), "/" | "/ui") || uri.path().starts_with("/ui/") {
+        return (ANYBODY, Place::Nowhere);
+    }
     let Some(route) = ROUTES.iter().find(|route| route.path == uri.path()) else {
         // Nobody has said who may ask for it. What is not there at all is said to whoever may do
         // everything.

@@ -9,13 +9,16 @@ use axum::http::Uri;
 use futures_util::future::join_all;
 use kelson_model::audit::{AuditList, AuditRow, RefusedList, RefusedRow};
 use kelson_model::id::{Index, MemberId};
+use kelson_model::summary::Paged;
 use kelson_state::State;
 use kelson_state::record::Deed;
 use serde::Deserialize;
 use tokio::time::timeout;
 
 use super::forward::{hand_on, hops};
-use super::http::{Answered, Failure, reply};
+use super::http::{Answered, Failure, offload, reply};
+use super::lists::filter::Terms;
+use super::lists::page::{Paging, SortKey};
 use super::reads::{self, Freshness};
 use crate::kernel::Kernel;
 
@@ -38,6 +41,9 @@ struct Question {
     limit: Option<usize>,
     /// Whether to wait for a change where there is none.
     wait: bool,
+    q: Option<String>,
+    sort: Option<String>,
+    offset: Option<usize>,
 }
 
 /// Changes: the oldest after an entry, or the newest of all.
@@ -45,6 +51,9 @@ pub(super) async fn list(Shared(kernel): Shared<Kernel>, uri: Uri) -> Answered {
     let question = Query::<Question>::try_from_uri(&uri);
     let Query(question) = question.map_err(|error| Failure::bad(error.body_text()))?;
     let mut state = reads::state(&kernel, Freshness::Linearizable).await?;
+    if question.q.is_some() || question.sort.is_some() || question.offset.is_some() {
+        return offload(move || page(&state, &question)).await;
+    }
     if let Some(since) = question.since.filter(|_| question.wait) {
         let mut view = kernel.watch();
         let is_news = |state: &State| state.audit.last().is_some_and(|it| it.index.0 > since);
@@ -71,6 +80,38 @@ pub(super) async fn list(Shared(kernel): Shared<Kernel>, uri: Uri) -> Answered {
         .since
         .is_some_and(|since| since < state.audit_floor.0);
     reply(AuditList::new(index, gap, rows))
+}
+
+/// A page of the retained entries that match `q`.
+fn page(state: &State, question: &Question) -> Answered {
+    if question.since.is_some() || question.wait {
+        return Err(Failure::bad(
+            "`since` and `wait` cannot be combined with `q`, `sort` or `offset`",
+        ));
+    }
+    let mut terms = Terms::parse(question.q.as_deref())?;
+    let rows = state.audit.iter().map(|it| &**it).filter(|it| {
+        terms.occur_in(format_args!(
+            "{} {} {} {}",
+            it.by.actor, it.by.via, it.what, it.about
+        ))
+    });
+    let paging = Paging {
+        sort: question.sort.as_deref(),
+        offset: question.offset,
+        limit: Some(question.limit.unwrap_or(MOST).min(MOST)),
+    };
+    let (page, total) = paging.apply::<&Deed>(
+        rows.collect(),
+        &[
+            ("index", &|it| SortKey::Number(it.index.0)),
+            ("actor", &|it| SortKey::text(&it.by.actor)),
+            ("what", &|it| SortKey::text(&it.what)),
+        ],
+    )?;
+    let gap = state.audit_floor.0 > 0;
+    let list = AuditList::new(state.index.0, gap, page.into_iter().map(row).collect());
+    reply(Paged { list, total })
 }
 
 fn row(deed: &Deed) -> AuditRow {

@@ -1,18 +1,14 @@
 //! HTTP handlers for endpoints, virtual IPs and Prometheus HTTP service discovery.
 
-use std::collections::BTreeMap;
-
 use axum::extract::State as Shared;
-use kelson_kernel_runtime::blocking::blocking;
 use kelson_model::discovery::EndpointPort;
-use kelson_model::endpoints::{EndpointView, VirtualIpReport, VirtualIpView};
+use kelson_model::endpoints::{EndpointView, TargetGroup, VirtualIpReport, VirtualIpView};
 use kelson_model::template::Protocol;
 use kelson_state::State;
 use kelson_state::endpoints::{endpoints_of, service_view};
 use kelson_state::object::Object;
-use serde::Serialize;
 
-use crate::api::http::{Answered, Asked, Failure, list, reply};
+use crate::api::http::{Answered, Asked, list, offload, reply};
 use crate::kernel::Kernel;
 
 /// Builds a response from the named object, or else from the workloads with ports. It runs on its
@@ -23,7 +19,7 @@ async fn respond(
     build: fn(&State, &Asked, Vec<&Object>) -> Answered,
 ) -> Answered {
     let (state, namespace) = (asked.state(kernel).await?, asked.namespace()?);
-    let answer = blocking(move || {
+    offload(move || {
         let is_selected = |it: &&Object| {
             it.has_ports()
                 && namespace
@@ -40,10 +36,8 @@ async fn respond(
                 .collect(),
         };
         build(&state, &asked, objects)
-    });
-    answer
-        .await
-        .map_err(|error| Failure::unavailable(error.to_string()))?
+    })
+    .await
 }
 
 pub(super) async fn services(Shared(kernel): Shared<Kernel>, asked: Asked) -> Answered {
@@ -72,7 +66,7 @@ pub(super) async fn prometheus(Shared(kernel): Shared<Kernel>, asked: Asked) -> 
                 .filter(|it| it.state != "starting")
             {
                 let ports = endpoint.ports.iter().filter(is_selected);
-                groups.extend(ports.map(|port| TargetGroup::new(object, endpoint, port)));
+                groups.extend(ports.map(|port| target_group(object, endpoint, port)));
             }
         }
         reply(groups)
@@ -80,34 +74,26 @@ pub(super) async fn prometheus(Shared(kernel): Shared<Kernel>, asked: Asked) -> 
     .await
 }
 
-#[derive(Serialize)]
-struct TargetGroup {
-    targets: [String; 1],
-    labels: BTreeMap<String, String>,
-}
-
-impl TargetGroup {
-    fn new(object: &Object, endpoint: &EndpointView, port: &EndpointPort) -> Self {
-        let fixed = [
-            ("namespace", object.key.namespace.to_string()),
-            ("kind", object.key.kind.clone()),
-            ("name", object.key.name.clone()),
-            ("task", endpoint.task.clone()),
-            ("slot", endpoint.slot.to_string()),
-            ("generation", endpoint.generation.to_string()),
-            ("agent", endpoint.agent.clone()),
-            ("port_name", port.name.clone()),
-            ("ready", endpoint.is_ready.to_string()),
-        ];
-        let fixed = fixed.map(|(name, value)| (format!("__meta_kelson_{name}"), value));
-        let own = object.labels.iter().map(|(name, value)| {
-            let name = name.replace(|c: char| !c.is_ascii_alphanumeric(), "_");
-            (format!("__meta_kelson_label_{name}"), value.clone())
-        });
-        Self {
-            targets: [endpoint.target(port)],
-            labels: own.chain(fixed).collect(),
-        }
+fn target_group(object: &Object, endpoint: &EndpointView, port: &EndpointPort) -> TargetGroup {
+    let fixed = [
+        ("namespace", object.key.namespace.to_string()),
+        ("kind", object.key.kind.clone()),
+        ("name", object.key.name.clone()),
+        ("task", endpoint.task.clone()),
+        ("slot", endpoint.slot.to_string()),
+        ("generation", endpoint.generation.to_string()),
+        ("agent", endpoint.agent.clone()),
+        ("port_name", port.name.clone()),
+        ("ready", endpoint.is_ready.to_string()),
+    ];
+    let fixed = fixed.map(|(name, value)| (format!("__meta_kelson_{name}"), value));
+    let own = object.labels.iter().map(|(name, value)| {
+        let name = name.replace(|c: char| !c.is_ascii_alphanumeric(), "_");
+        (format!("__meta_kelson_label_{name}"), value.clone())
+    });
+    TargetGroup {
+        targets: [endpoint.target(port)],
+        labels: own.chain(fixed).collect(),
     }
 }
 

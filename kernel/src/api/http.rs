@@ -4,6 +4,7 @@ use axum::extract::{FromRequestParts, Query};
 use axum::http::StatusCode;
 use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
+use kelson_kernel_runtime::blocking::blocking;
 use kelson_model::code::Code;
 use kelson_model::id::Index;
 use kelson_model::object::{Namespace, ObjectKey};
@@ -90,6 +91,12 @@ pub(super) fn list<T: serde::Serialize>(kind: &str, items: Vec<T>) -> Answered {
     reply(List::new(kind, items))
 }
 
+/// Builds a response on a blocking thread, where a scan of a large state delays no other request.
+pub(super) async fn offload(build: impl FnOnce() -> Answered + Send + 'static) -> Answered {
+    let built = blocking(build).await;
+    built.map_err(|error| Failure::unavailable(error.to_string()))?
+}
+
 /// What may stand behind the question mark; each route reads what it needs.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -115,6 +122,19 @@ pub(super) struct Asked {
     pub(super) most: Option<usize>,
     pub(super) empty: Option<bool>,
     pub(super) port: Option<String>,
+    pub(super) q: Option<String>,
+    pub(super) sort: Option<String>,
+    pub(super) offset: Option<usize>,
+    pub(super) limit: Option<usize>,
+    pub(super) selector: Option<String>,
+    pub(super) agent: Option<String>,
+    #[serde(rename = "state")]
+    pub(super) states: Option<String>,
+    pub(super) health: Option<String>,
+    pub(super) sync: Option<String>,
+    pub(super) source: Option<String>,
+    pub(super) group: Option<String>,
+    pub(super) workloads: Option<bool>,
 }
 
 impl Asked {

@@ -9,7 +9,8 @@
 //! `archive.rs` gives the whole cluster as one file, `reads.rs` says how fresh an answer is,
 //! `forward.rs` takes to another member what only that one can answer, `previews.rs` says
 //! whose preview is next. `task_access.rs` serves exec and port-forward over `websocket.rs`, and
-//! `usage.rs` measures tasks.
+//! `usage.rs` measures tasks. `lists/` filters and pages, `summaries/` aggregates for the web UI,
+//! and `openapi/` describes all routes.
 //!
 //! `access.rs` says which route wants which role, `grants.rs` is about who was given one,
 //! `audit.rs` about what was changed and refused,
@@ -23,22 +24,27 @@ mod audit;
 mod authorities;
 mod clients;
 mod cluster;
+mod dependencies;
 mod doors;
 mod endpoints;
 mod enrolment;
 mod forward;
 mod frameworks;
+mod git;
+mod git_port;
 mod grants;
 mod guard;
 mod history;
 mod http;
 mod images;
 mod lasting;
+mod lists;
 mod logs;
 mod members;
 mod monitoring;
 #[cfg(feature = "faults")]
 mod next;
+mod openapi;
 mod previews;
 mod queries;
 mod racks;
@@ -49,7 +55,9 @@ mod routes;
 mod secrets;
 mod serve;
 mod sessions;
+mod sources;
 mod streaming;
+mod summaries;
 mod task_access;
 mod tokens;
 mod usage;
@@ -62,10 +70,11 @@ mod writes;
 
 pub(crate) use authorities::hand_secretly;
 pub use doors::let_members_in;
+pub use git_port::{GitCall, GitError, GitFuture, GitPort};
 #[cfg(feature = "faults")]
 pub(crate) use next::asked_at;
 pub(crate) use secrets::secret_recipient;
-pub use serve::{run_api, serve_api};
+pub use serve::{run_api, serve_api, serve_with_ui};
 #[cfg(test)]
 pub(crate) use sessions::AgentService;
 pub use sessions::run_dispatch;

@@ -1,4 +1,4 @@
-//! The table of HTTP routes. Each also needs a row in `access.rs`.
+//! The table of HTTP routes. Each also needs a row in `access.rs` and in `openapi/operations.rs`.
 
 use axum::extract::DefaultBodyLimit;
 use axum::routing::{get, post};
@@ -8,8 +8,8 @@ use crate::api::forward::to_leader;
 use crate::api::guard::refuse_foreign;
 use crate::api::read_audit::ReadAudit;
 use crate::api::{
-    archive, audit, authorities, cluster, endpoints, enrolment, frameworks, grants, members,
-    monitoring, queries, secrets, streaming, tokens, why, writes,
+    archive, audit, authorities, cluster, endpoints, enrolment, frameworks, grants, lists, members,
+    monitoring, queries, secrets, streaming, summaries, tokens, why, writes,
 };
 use crate::kernel::Kernel;
 
@@ -19,7 +19,7 @@ const MAX_BODY: usize = 64 << 20;
 /// All routes.
 pub(crate) fn routes(kernel: Kernel) -> Router {
     // Whoever asks is not known yet, and has little to say.
-    let joining = post(enrolment::enrol).layer(DefaultBodyLimit::max(enrolment::MAX_BODY));
+    let joining = DefaultBodyLimit::max(enrolment::MAX_BODY);
     let audited = Extension(super::task_access::AuditedForwards::default());
     let of_leader = Router::new()
         .route("/v1/frameworks", get(queries::list_frameworks))
@@ -33,6 +33,10 @@ pub(crate) fn routes(kernel: Kernel) -> Router {
         )
         .route("/v1/why", get(why::why))
         .route("/v1/fetch", get(queries::last_fetch))
+        .route("/v1/git/branches", get(super::git::branches))
+        .route("/v1/git/commits", get(super::git::commits))
+        .route("/v1/git/diff", get(super::git::diff))
+        .route("/v1/git/plan", get(super::git::plan))
         .route("/v1/images/resolve", post(super::images::resolve))
         .route("/v1/images/prefetch", post(super::images::prefetch))
         .route("/v1/plan", post(super::previews::plan))
@@ -47,20 +51,29 @@ pub(crate) fn routes(kernel: Kernel) -> Router {
         .route("/healthz", get(monitoring::healthz))
         .route("/readyz", get(monitoring::readyz))
         .route("/metrics", get(monitoring::metrics))
-        .route("/v1/status", get(queries::status))
-        .route("/v1/tasks", get(queries::tasks))
-        .route("/v1/agents", get(queries::agents))
+        .route("/v1/status", get(lists::objects::status))
+        .route("/v1/tasks", get(lists::tasks::list))
+        .route("/v1/task", get(lists::tasks::get))
+        .route("/v1/overview", get(summaries::overview::get))
+        .route("/v1/search", get(summaries::search::get))
+        .route("/v1/map", get(summaries::map::get))
+        .route("/v1/changes", get(summaries::changes::wait))
+        .route("/v1/openapi.json", get(queries::openapi))
+        .route("/v1/agents", get(lists::agents::list))
         .route("/v1/namespaces", get(queries::namespaces))
         .route("/v1/endpoints", get(endpoints::services))
         .route("/v1/endpoints/prometheus", get(endpoints::prometheus))
         .route("/v1/virtual-ips", get(endpoints::virtual_ips))
-        .route("/v1/volumes", get(queries::volumes))
+        .route("/v1/volumes", get(lists::volumes::list))
         .route("/v1/rebalance", get(queries::rebalance))
         .route("/v1/drift", get(queries::drift))
+        .route("/v1/sources", get(super::sources::list_sources))
+        .route("/v1/history/rollback", get(super::sources::rollback_target))
         .route("/v1/history", get(super::history::list))
-        .route("/v1/events", get(queries::events))
-        .route("/v1/objects", get(queries::objects))
+        .route("/v1/events", get(lists::events::list))
+        .route("/v1/objects", get(lists::objects::list))
         .route("/v1/object", get(queries::object))
+        .route("/v1/object/dependencies", get(super::dependencies::get))
         .route("/v1/kinds", get(queries::kinds))
         .route("/v1/frameworks/call", get(frameworks::call))
         .route("/v1/client", get(writes::client))
@@ -72,6 +85,7 @@ pub(crate) fn routes(kernel: Kernel) -> Router {
             get(super::task_access::port_forward).layer(audited),
         )
         .route("/v1/usage", get(super::usage::list_usage))
+        .route("/v1/usage/total", get(super::usage::total_usage))
         .route("/v1/watch", get(streaming::watch_rows))
         .route("/v1/info", get(monitoring::info))
         .route("/v1/snapshot", get(archive::snapshot))
@@ -98,7 +112,7 @@ pub(crate) fn routes(kernel: Kernel) -> Router {
         )
         .route("/v1/cluster/program", get(cluster::program))
         .route("/v1/renew", post(enrolment::renew))
-        .route("/v1/enrol", joining);
+        .route("/v1/enrol", post(enrolment::enrol).layer(joining));
     #[cfg(feature = "faults")]
     let routes = crate::api::next::with_notes(routes);
     routes

@@ -1,7 +1,6 @@
 //! Views: objects, agents, frameworks and events in the shapes of `kelson_model::view`.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use kelson_model::agent::AgentDescription;
 use kelson_model::event::Event;
@@ -12,9 +11,9 @@ use kelson_model::report::API_VERSION;
 use kelson_model::resources::Amount;
 use kelson_model::time::{ClusterTime, WallTime};
 use kelson_model::view::{
-    AgentView, DeviceView, DrainView, EventView, FrameworkRow, FrameworkView, GenerationView,
-    Metadata, NamespaceView, ObjectRow, ObjectView, QuarantineView, SeatState, SeatView,
-    StrangerView, VolumeView,
+    AgentView, CordonView, DeviceView, DrainView, EventView, FrameworkRow, FrameworkView,
+    GenerationView, Metadata, NamespaceView, ObjectRow, ObjectView, QuarantineView, SeatState,
+    SeatView, StrangerView, VolumeView,
 };
 use kelson_scheduling::round::RoundMemory;
 use kelson_state::object::Object;
@@ -93,6 +92,11 @@ pub(crate) fn agent_view(state: &State, agent: &Agent) -> AgentView {
         state: agent.state,
         since: agent.state_at.to_string(),
         drain: agent.drain.as_deref().map(drain_view),
+        cordon: agent.cordon.as_deref().map(|cordon| CordonView {
+            by: cordon.by.clone(),
+            reason: Some(cordon.reason.clone()).filter(|it| !it.is_empty()),
+            at: cordon.at.to_string(),
+        }),
         address: description.address,
         pid: description.pid,
         version: description.version,
@@ -190,17 +194,16 @@ pub(crate) fn namespace_views(state: &State, within: Option<&Namespace>) -> Vec<
     names.into_iter().map(view).collect()
 }
 
-/// All volumes, or those of one namespace.
-pub(crate) fn volume_views(state: &State, namespace: Option<&Namespace>) -> Vec<VolumeView> {
-    let is_wanted = |volume: &&Arc<Volume>| {
-        namespace.is_none_or(|namespace| volume.object.namespace == *namespace)
-    };
-    let view = |volume: &Arc<Volume>| VolumeView {
+/// One volume.
+pub(crate) fn volume_view(state: &State, volume: &Volume) -> VolumeView {
+    let agent = state.agents.get(&volume.agent);
+    VolumeView {
         id: volume.id.to_string(),
         name: volume.name.clone(),
         object: volume.object.clone(),
         slot: volume.slot,
         agent: volume.agent.to_string(),
+        agent_name: agent.map(|it| it.description.name.clone()),
         size: volume.size,
         state: volume.state,
         made_at: volume.made.to_string(),
@@ -209,8 +212,7 @@ pub(crate) fn volume_views(state: &State, namespace: Option<&Namespace>) -> Vec<
             .users_of(volume)
             .next()
             .map(|task| task.id().to_string()),
-    };
-    state.volumes.values().filter(is_wanted).map(view).collect()
+    }
 }
 
 /// One framework with its seats, as `kelson frameworks` prints it.

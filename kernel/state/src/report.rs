@@ -20,8 +20,7 @@ use kelson_model::overrides::{Order, Override};
 use kelson_model::reason::HoldReason;
 use kelson_model::report::{
     API_VERSION, DriftReport, DriftRow, DriftSummary, ExitRow, LossReport, ObjectStatus, Rollout,
-    SourceStatus, Standing, StatusReport, StopRow, TaskCounts, TaskList, TaskRow,
-    WORKLOADS_ISOLATED,
+    SourceStatus, Standing, StatusReport, StopRow, TaskCounts, TaskRow, WORKLOADS_ISOLATED,
 };
 use kelson_model::resources::Resources;
 use kelson_model::route::ROUTES_SINCE;
@@ -42,12 +41,8 @@ pub use self::conditions::{explain_hands, explain_limits};
 pub use self::promotion::explain_promotion;
 pub use self::wording::{few, few_objects, line, named};
 
-/// `GET /v1/status`; `namespace` absent: all.
+/// `GET /v1/status` for a namespace or all of them. The caller fills `objects` with a page of rows.
 pub fn status_report(state: &State, namespace: Option<&Namespace>, now: WallTime) -> StatusReport {
-    let objects = state
-        .objects
-        .values()
-        .filter(|object| namespace.is_none_or(|wanted| object.key.namespace == *wanted));
     let sources: Vec<SourceStatus> = sources_with_sync(state, now)
         .filter(|(it, _)| namespace.is_none_or(|wanted| state.is_told_of(&it.name, wanted)))
         .map(|(it, sync)| source_status(state, it, sync, now))
@@ -58,7 +53,7 @@ pub fn status_report(state: &State, namespace: Option<&Namespace>, now: WallTime
         index: state.index.0,
         source: sources.first().cloned(),
         sources,
-        objects: objects.map(|object| object_status(state, object)).collect(),
+        objects: Vec::new(),
         late: Vec::new(),
         members: Vec::new(),
         losses: loss_report(state),
@@ -449,22 +444,11 @@ fn task_counts(state: &State, object: &Object) -> TaskCounts {
     counts
 }
 
-/// `GET /v1/tasks`; ended tasks only with `is_all`.
-pub fn task_list(state: &State, namespace: Option<&Namespace>, is_all: bool) -> TaskList {
-    let wanted = |task: &TaskRef<'_>| {
-        namespace.is_none_or(|wanted| task.object().namespace == *wanted)
-            && (is_all || !task.state().is_terminal())
-    };
-    TaskList {
-        api_version: API_VERSION.to_owned(),
-        kind: "TaskList".to_owned(),
-        index: state.index.0,
-        items: state
-            .tasks
-            .iter()
-            .filter(wanted)
-            .map(|task| task_row(state, task))
-            .collect(),
+/// The state that reports show: a live task with a stop order is stopping.
+pub fn shown_state(task: TaskRef<'_>) -> TaskState {
+    match task.state() {
+        state if task.stop().is_some() && !state.is_terminal() => TaskState::Stopping,
+        state => state,
     }
 }
 
@@ -472,17 +456,15 @@ pub fn task_list(state: &State, namespace: Option<&Namespace>, is_all: bool) -> 
 pub fn task_row(state: &State, task: TaskRef<'_>) -> TaskRow {
     let said = |text: &str| (!text.is_empty()).then(|| text.to_owned());
     let is_ended = task.state().is_terminal();
+    let agent = state.agents.get(&task.agent());
     TaskRow {
         id: task.id().to_string(),
         name: task.name(),
         workload: task.object().clone(),
         generation: task.generation(),
         agent: task.agent().to_string(),
-        state: if task.stop().is_some() && !is_ended {
-            TaskState::Stopping
-        } else {
-            task.state()
-        },
+        agent_name: agent.map(|agent| agent.description.name.clone()),
+        state: shown_state(task),
         health: if is_ended {
             CheckState::Unknown
         } else {
@@ -490,10 +472,7 @@ pub fn task_row(state: &State, task: TaskRef<'_>) -> TaskRow {
         },
         ready: task.is_ready(),
         pid: task.pid().filter(|_| !is_ended),
-        address: state
-            .agents
-            .get(&task.agent())
-            .map(|agent| agent.description.address.clone()),
+        address: agent.map(|agent| agent.description.address.clone()),
         ports: task.ports(),
         resources: Some(task.resources().clone()),
         started_at: task.started_at().map(|at| at.to_string()),

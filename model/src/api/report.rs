@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::member::MemberRow;
@@ -26,7 +27,7 @@ pub fn gating_health(kind: &str, health: Health, reason: Option<&str>) -> Health
 }
 
 /// `kelson status -o json`, GET /v1/status.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct StatusReport {
     /// Always [`API_VERSION`].
@@ -58,7 +59,7 @@ pub struct StatusReport {
 }
 
 /// So many agents went at once that nothing there is replaced by itself.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct LossReport {
     /// Agents that can be reached.
@@ -72,7 +73,7 @@ pub struct LossReport {
 }
 
 /// How a loop of the kernel does.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct LoopReport {
     /// `rounds`, `leases`, `reconciler`, …
@@ -105,7 +106,7 @@ impl std::fmt::Display for LoopReport {
 }
 
 /// Whether a loop goes on.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum LoopState {
     /// It was heard of in time.
@@ -119,7 +120,7 @@ pub enum LoopState {
 }
 
 /// A source in a status report.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SourceStatus {
     /// `dev`.
@@ -166,7 +167,7 @@ pub struct SourceStatus {
 }
 
 /// GET /v1/fetch: the leader's last fetch of the repository that a source reads.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct FetchReport {
     /// The Source that names the repository; absent where none is fetched.
@@ -180,7 +181,7 @@ pub struct FetchReport {
 }
 
 /// One object in a status report.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ObjectStatus {
     /// `Service`.
@@ -244,7 +245,7 @@ impl ObjectStatus {
 
 /// What the kernel itself says of an object. Whoever decides, decides by this: `reason` may be any
 /// word that a scheduler has chosen.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum Standing {
     /// No manifest wants it any more; its tasks have to end.
@@ -257,7 +258,7 @@ pub enum Standing {
 }
 
 /// How many tasks there should be and are.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TaskCounts {
     /// Wished.
@@ -272,7 +273,7 @@ pub struct TaskCounts {
 }
 
 /// Where a rollout stands.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Rollout {
     /// The state.
@@ -280,7 +281,7 @@ pub struct Rollout {
 }
 
 /// `kelson tasks -o json`, GET /v1/tasks.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TaskList {
     /// Always [`API_VERSION`].
@@ -294,7 +295,7 @@ pub struct TaskList {
 }
 
 /// One task in a task list.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TaskRow {
     /// `tsk_1`.
@@ -309,6 +310,9 @@ pub struct TaskRow {
     /// `agt_1`.
     #[serde(default)]
     pub agent: String,
+    /// The agent's name, if the agent is still registered.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub agent_name: Option<String>,
     /// `running`.
     pub state: crate::task::TaskState,
     /// `healthy`.
@@ -356,7 +360,7 @@ pub struct TaskRow {
 }
 
 /// Why and by whom a task is asked to end.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct StopRow {
     /// Why.
@@ -366,7 +370,7 @@ pub struct StopRow {
 }
 
 /// How a task ended; all null while it runs.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ExitRow {
     /// The exit status.
@@ -380,7 +384,7 @@ pub struct ExitRow {
 }
 
 /// `kelson drift -o json`, GET /v1/drift.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DriftReport {
     /// Always [`API_VERSION`].
@@ -396,7 +400,7 @@ pub struct DriftReport {
 }
 
 /// How many items there are.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DriftSummary {
     /// Still there.
@@ -406,7 +410,7 @@ pub struct DriftSummary {
 }
 
 /// One item of a drift report: [`crate::drift::DriftItem`] with ids and times as text.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DriftRow {
     /// The object.

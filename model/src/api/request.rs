@@ -2,6 +2,7 @@
 //!
 //! They travel as JSON, over gRPC and over HTTP alike; the kernel turns each into one command.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -16,7 +17,7 @@ use crate::source::{Fault, Held, Kept};
 use crate::time::ClusterTime;
 
 /// A request with who asks, and the (client, sequence) by which a repeated one is carried out once.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Submission {
     /// A random name of the client's own, at most 64 bytes.
@@ -38,7 +39,7 @@ impl Submission {
 }
 
 /// What a client is told before its first request.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Beginning {
     /// The cluster.
@@ -49,7 +50,7 @@ pub struct Beginning {
 }
 
 /// What may be asked.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub enum Request {
     /// Lays one part of a revision's objects beside the state; changes nothing that runs.
@@ -70,6 +71,8 @@ pub enum Request {
     SetNamespace(SetNamespace),
     /// Lets the tasks of an agent move off.
     DrainAgent(DrainAgent),
+    /// Stops scheduling on an agent without moving its tasks.
+    CordonAgent(CordonAgent),
     /// Lets tasks go to an agent again.
     ResumeAgent(ResumeAgent),
     /// Says that an agent will not come back.
@@ -103,7 +106,7 @@ pub enum Request {
 }
 
 /// Says how the applied revision of a source has turned out.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct RecordFate {
     /// The source's name.
@@ -117,7 +120,7 @@ pub struct RecordFate {
 }
 
 /// Has the repository of a source looked at now, by whichever member leads.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct AskFetch {
     /// The source's name.
@@ -125,7 +128,7 @@ pub struct AskFetch {
 }
 
 /// Declares a source by hand, or changes one that was.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct DeclareSource {
     /// A Source, normalised.
@@ -133,7 +136,7 @@ pub struct DeclareSource {
 }
 
 /// Replaces the tasks of a workload, following its update policy.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct RestartWorkload {
     /// The workload.
@@ -141,7 +144,7 @@ pub struct RestartWorkload {
 }
 
 /// Removes an orphan, or a source that was declared by hand.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct RemoveObject {
     /// Which.
@@ -149,7 +152,7 @@ pub struct RemoveObject {
 }
 
 /// Keeps the specification of a workload from its scheduler, which fails over it, until it changes.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct SkipWorkload {
     /// Which.
@@ -159,7 +162,7 @@ pub struct SkipWorkload {
 }
 
 /// One part of a revision's objects; small enough for one log entry.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Stage {
     /// The source's name.
@@ -181,7 +184,7 @@ impl Stage {
 }
 
 /// Flips to a staged revision.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Accept {
     /// The source's name.
@@ -219,7 +222,7 @@ pub struct Accept {
 }
 
 /// What the reconciler sees of its source.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct SourceReport {
     /// The source's name.
@@ -256,7 +259,7 @@ pub struct SourceReport {
 }
 
 /// The drift of one source.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct DriftReportUpdate {
     /// The source's name.
@@ -269,7 +272,7 @@ pub struct DriftReportUpdate {
 }
 
 /// Changes one field of an object by hand.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct SetField {
     /// The object.
@@ -288,7 +291,7 @@ impl SetField {
 }
 
 /// Ends one task by hand.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct StopTask {
     /// The task.
@@ -296,7 +299,7 @@ pub struct StopTask {
 }
 
 /// Releases one hold of a revision.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Confirm {
     /// The source's name; empty: the source that holds this revision.
@@ -311,7 +314,7 @@ pub struct Confirm {
 }
 
 /// Sets the weight of a namespace in fair share.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct SetNamespace {
     /// The namespace.
@@ -322,7 +325,7 @@ pub struct SetNamespace {
 
 /// Lets the tasks of an agent move off, at the pace that their schedulers keep; it is offered no
 /// more.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct DrainAgent {
     /// The agent.
@@ -335,8 +338,19 @@ pub struct DrainAgent {
     pub deadline: Option<Millis>,
 }
 
+/// Stops scheduling on an agent without moving its tasks.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct CordonAgent {
+    /// The agent.
+    pub agent: AgentId,
+    /// The reason to record.
+    #[serde(default)]
+    pub reason: String,
+}
+
 /// Lets tasks go to an agent again.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ResumeAgent {
     /// The agent.
@@ -344,7 +358,7 @@ pub struct ResumeAgent {
 }
 
 /// Says that an agent will not come back: its tasks are lost at once.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct DeclareGone {
     /// The agent, which cannot be reached.
@@ -352,7 +366,7 @@ pub struct DeclareGone {
 }
 
 /// Sets the range of virtual IPs. Services with an address outside it get a new one.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct SetVirtualIpRange {
     /// The new range.
@@ -360,7 +374,7 @@ pub struct SetVirtualIpRange {
 }
 
 /// Declares that every agent added after the restored snapshot has rejoined or is down.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct FinishRestore {
     /// The workload to release, or all of them if absent.
@@ -370,7 +384,7 @@ pub struct FinishRestore {
 
 /// Sets how large a share of all agents may be lost at once before nothing there is replaced by
 /// itself.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct SetLossLimit {
     /// 0 to 100; one agent may always be lost.
@@ -379,7 +393,7 @@ pub struct SetLossLimit {
 
 /// Lets tasks go elsewhere that might stay, at the pace that their schedulers keep. Those that
 /// cannot move, as what has a volume, are left out.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct MoveTasks {
     /// Which; of more than [`MoveTasks::MOST`] the first.
@@ -393,7 +407,7 @@ impl MoveTasks {
 
 /// Gives a volume up: what is in it is deleted, and its slot begins anew. A task that has it ends
 /// first.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct DeleteVolume {
     /// The volume.
@@ -405,7 +419,7 @@ pub struct DeleteVolume {
 
 /// Asks a framework's scheduler for something that may change something. The request is done once
 /// the call is recorded; its answer is read under the index that is told then.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct CallFramework {
     /// The framework's name.
@@ -420,7 +434,7 @@ pub struct CallFramework {
 }
 
 /// What became of a call of a framework, GET /v1/frameworks/call.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct CallReport {
     /// Whether it still waits for an answer.
@@ -430,7 +444,7 @@ pub struct CallReport {
 }
 
 /// What became of a request.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub enum Answer {
     /// It is done, as of this state.
@@ -445,7 +459,7 @@ pub enum Answer {
 }
 
 /// Why a request was refused.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[error("{code}: {message}")]
 pub struct Refusal {

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -32,8 +33,9 @@ use crate::time::WallTime;
 use crate::volume::VolumeState;
 
 /// A list with its kind: `{"apiVersion":"kelson/v1","kind":"AgentList","items":[…]}`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
+#[schemars(rename = "{T}List")]
 pub struct List<T> {
     /// Always [`API_VERSION`].
     pub api_version: String,
@@ -55,7 +57,7 @@ impl<T> List<T> {
 }
 
 /// Why an object's newest version is not tried again.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct QuarantineView {
     /// The version.
@@ -138,7 +140,7 @@ pub struct ObjectRow {
 }
 
 /// An object as `kelson get -o json` prints it, GET /v1/object.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ObjectView {
     /// Always [`API_VERSION`].
@@ -164,7 +166,7 @@ pub struct ObjectView {
 }
 
 /// `metadata` of a manifest.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Metadata {
     /// The name.
@@ -178,7 +180,7 @@ pub struct Metadata {
 }
 
 /// One version that is kept.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct GenerationView {
     /// Its number.
@@ -186,7 +188,7 @@ pub struct GenerationView {
 }
 
 /// One agent, GET /v1/agents.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct AgentView {
     /// `agt_1`.
@@ -201,6 +203,9 @@ pub struct AgentView {
     /// Who wants its tasks to move off, and why; absent: nobody.
     #[serde(default)]
     pub drain: Option<DrainView>,
+    /// Present while it is cordoned.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cordon: Option<CordonView>,
     /// The address under which its tasks are reached.
     pub address: String,
     /// The process id of the agent.
@@ -234,7 +239,7 @@ pub struct AgentView {
 }
 
 /// A device of an agent.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DeviceView {
     /// What its agent calls it.
@@ -246,7 +251,7 @@ pub struct DeviceView {
 }
 
 /// A task of another cluster.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct StrangerView {
     /// `tsk_7`; `kelson stop` ends it.
@@ -258,7 +263,7 @@ pub struct StrangerView {
 }
 
 /// That the tasks of an agent are to move off.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DrainView {
     /// Whose wish that is.
@@ -269,6 +274,17 @@ pub struct DrainView {
     pub at: String,
     /// When what is left there is ended (RFC 3339); absent: it is waited for.
     pub deadline: Option<String>,
+}
+
+/// The cordon of an agent.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct CordonView {
+    /// Who set it.
+    pub by: Principal,
+    /// The recorded reason.
+    pub reason: Option<String>,
+    /// When it was set (RFC 3339).
+    pub at: String,
 }
 
 /// What `kelson agents drain`, `resume` and `gone` answer.
@@ -332,7 +348,7 @@ impl FrameworkRow {
 }
 
 /// One namespace, GET /v1/namespaces.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct NamespaceView {
     /// Its path.
@@ -354,7 +370,7 @@ pub struct NamespaceView {
 }
 
 /// One volume, GET /v1/volumes.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct VolumeView {
     /// `vol_3`.
@@ -367,6 +383,9 @@ pub struct VolumeView {
     pub slot: u32,
     /// `agt_2`.
     pub agent: String,
+    /// The agent's name, if the agent is still registered.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub agent_name: Option<String>,
     /// The disk that is kept for it.
     pub size: Bytes,
     /// Where it stands.
@@ -390,7 +409,7 @@ pub struct VolumeAnswer {
 }
 
 /// One framework with its seats, GET /v1/frameworks.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct FrameworkView {
     /// The name of its object.
@@ -416,7 +435,7 @@ pub struct FrameworkView {
 }
 
 /// One seat of a framework.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SeatView {
     /// The namespace.
@@ -440,7 +459,7 @@ pub struct SeatView {
 }
 
 /// What a seat does now.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum SeatState {
     /// It waits after void turns.
@@ -463,7 +482,7 @@ impl SeatState {
 }
 
 /// One thing that has happened, GET /v1/events.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct EventView {
     /// The log entry that made it so.
@@ -481,7 +500,7 @@ pub struct EventView {
 }
 
 /// One kind and whose it is, GET /v1/kinds.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct KindView {
     /// The framework's name.
@@ -491,7 +510,7 @@ pub struct KindView {
 }
 
 /// Why an object is as it is, GET /v1/why.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct WhyReport {
     /// The object.
@@ -501,7 +520,7 @@ pub struct WhyReport {
 }
 
 /// One link of the chain from an object to what it waits for.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Explanation {
     /// One word: `NoRoom`, `Paused`, `RolledBack`.
@@ -511,7 +530,7 @@ pub struct Explanation {
 }
 
 /// One line that a scheduler wrote for its author, GET /v1/frameworks/logs.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct LogLineView {
     /// The namespace of the seat that wrote it.
@@ -529,7 +548,7 @@ pub struct LogLineView {
 }
 
 /// Which seats are to be tried again at once, POST /v1/frameworks/reset.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ResetRequest {
     /// The framework's name.
@@ -540,7 +559,7 @@ pub struct ResetRequest {
 }
 
 /// The seats that are tried again, its answer.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ResetReport {
     /// `service@shop`.
@@ -548,7 +567,7 @@ pub struct ResetReport {
 }
 
 /// What a framework's scheduler is asked, POST /v1/frameworks/query.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct QueryRequest {
     /// The framework's name.
@@ -563,7 +582,7 @@ pub struct QueryRequest {
 }
 
 /// What it says, its answer.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct QueryReport {
     /// Any JSON.
@@ -571,7 +590,7 @@ pub struct QueryReport {
 }
 
 /// A member of a cluster and its state, GET /v1/info.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct MemberInfo {
     /// The cluster's id.
@@ -594,7 +613,7 @@ pub struct MemberInfo {
 }
 
 /// Whether every loop of a member goes on, GET /readyz.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Readiness {
     /// Always [`API_VERSION`].
@@ -620,7 +639,7 @@ impl Readiness {
 }
 
 /// An answer that is no: every one over HTTP but those of POST /v1/requests.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ErrorReport {
     /// Why.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -13,7 +14,9 @@ use crate::spec::Spec;
 use crate::time::WallTime;
 
 /// Where the difference was seen.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "camelCase")]
 pub enum Plane {
     /// A kernel object differs from git.
@@ -25,7 +28,9 @@ pub enum Plane {
 }
 
 /// How much a difference matters.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "camelCase")]
 pub enum Severity {
     /// A task was ended, and its scheduler replaces it.
@@ -41,7 +46,9 @@ pub enum Severity {
 pub const OF_PROGRAM: &str = "run/";
 
 /// Whether the difference is still there.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "camelCase")]
 pub enum DriftState {
     /// It is.
@@ -107,7 +114,7 @@ pub fn is_within(pointer: &str, other: &str) -> bool {
 }
 
 /// One field that differs.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct FieldDrift {
     /// A JSON pointer into the object (`/spec/instances`), or a name on the agent
@@ -126,7 +133,7 @@ pub struct FieldDrift {
 
 /// One item of the drift report. Object, task, plane and paths name it while it is open; on the
 /// specification plane the paths may change as long as one stays: see [`DriftItem::is_same_as`].
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct DriftItem {
     /// The object that differs.

@@ -1,5 +1,6 @@
 //! History: what has become of the revisions of sources, with who and when.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::id::{Digest, Index, Revision};
@@ -8,7 +9,9 @@ use crate::principal::Principal;
 use crate::time::{WallTime, rfc3339};
 
 /// What has happened.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "camelCase")]
 pub enum Outcome {
     /// A revision, or a part of it, was accepted.
@@ -55,7 +58,7 @@ impl Outcome {
 }
 
 /// What was done to an object.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum Operation {
     /// It was made.
@@ -80,7 +83,7 @@ impl Operation {
 }
 
 /// One object that was touched.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Change {
     /// Which.
@@ -103,7 +106,7 @@ impl Change {
 }
 
 /// One row of the history; `kelson history -o json` prints one a line.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Happening {
     /// Counts up from 1, without gaps.
@@ -112,6 +115,7 @@ pub struct Happening {
     pub index: Index,
     /// When.
     #[serde(with = "rfc3339")]
+    #[schemars(with = "String")]
     pub at: WallTime,
     /// Who: a person, the author of the commit, or the reconciler.
     pub by: Principal,
@@ -146,4 +150,39 @@ impl Happening {
     pub fn named(&self) -> usize {
         self.changes.iter().map(|it| 1 + it.fields.len()).sum()
     }
+}
+
+/// The newest revision that was healthy before the last change, and has not failed since. `rows`:
+/// the newest first. Going back is no change, so that a second rollback goes further.
+pub fn last_good(rows: &[Happening]) -> Option<&Revision> {
+    let is_applied = |row: &Happening| row.outcome == Outcome::Applied;
+    let came = |revision: &Option<Revision>| {
+        rows.iter()
+            .rposition(|row| is_applied(row) && row.revision == *revision)
+    };
+    let current = came(&rows.iter().find(|row| is_applied(row))?.revision)?;
+    let has_changed = |(place, row): &(usize, &Happening)| {
+        is_applied(row)
+            && !row.changes.is_empty()
+            && came(&row.revision) >= Some(current.max(*place))
+    };
+    let changed = came(&rows.iter().enumerate().find(has_changed)?.1.revision)?;
+    let is_good = |(place, row): &(usize, &Happening)| {
+        row.outcome == Outcome::Healthy
+            && came(&row.revision) > Some(changed)
+            && !has_failed(row, rows.iter().take(*place).rev())
+    };
+    let (_, good) = rows.iter().enumerate().skip(changed).find(is_good)?;
+    good.revision.as_ref()
+}
+
+/// Whether the revision of a row is degraded in the rows after it, the oldest first: itself, or one
+/// that has taken its place and changed nothing.
+fn has_failed<'a>(row: &Happening, mut later: impl Iterator<Item = &'a Happening>) -> bool {
+    let mut still_runs = true;
+    later.any(|it| {
+        let is_same = it.revision == row.revision;
+        still_runs &= is_same || it.outcome != Outcome::Applied || it.changes.is_empty();
+        it.outcome == Outcome::Degraded && (is_same || still_runs)
+    })
 }

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::id::{Digest, Revision};
@@ -11,7 +12,7 @@ use crate::quantity::Millis;
 use crate::time::{WallTime, rfc3339};
 
 /// What an override says.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub enum Order {
     /// Nothing is applied and nothing put back: of this object, or of the whole source.
@@ -57,7 +58,7 @@ impl fmt::Display for Order {
 }
 
 /// An order with its author, reason and end.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Override {
     /// What it says.
@@ -68,6 +69,7 @@ pub struct Override {
     pub reason: String,
     /// When.
     #[serde(with = "rfc3339")]
+    #[schemars(with = "String")]
     pub at: WallTime,
     /// How long it holds from then; absent: until it is lifted.
     pub lasts: Option<Millis>,
@@ -105,7 +107,7 @@ impl fmt::Display for Override {
 }
 
 /// Begins or ends an override.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct SetOverride {
     /// The source's name.

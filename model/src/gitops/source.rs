@@ -1,5 +1,6 @@
 //! Sources: where manifests come from, and what the reconciler last said about them.
 
+use schemars::JsonSchema;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -13,7 +14,7 @@ use crate::time::WallTime;
 
 /// One thing that is wrong with a manifest, a commit or a request; every one has a page under
 /// docs/errors.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Fault {
     /// What kind of thing is wrong.
@@ -84,7 +85,7 @@ impl Fault {
 }
 
 /// Another place that has to do with a fault.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Related {
     /// Relative to the repository's root.
@@ -98,7 +99,7 @@ pub struct Related {
 }
 
 /// What to write in place of a part of the fault's file.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Replacement {
     /// The line of the first character that goes; begins at 1.
@@ -125,7 +126,7 @@ pub(crate) fn is_zero<T: Default + PartialEq>(number: &T) -> bool {
 }
 
 /// Why a revision, or a part of it, is not applied although it could be.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Held {
     /// `PruneGuard`, `ForcePush`, …
@@ -186,7 +187,7 @@ pub struct Pruned {
 }
 
 /// One object that a plan leaves as it is, and why.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Kept {
     /// The object; it may never have been accepted.

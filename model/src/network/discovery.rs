@@ -3,6 +3,7 @@
 use core::net::{IpAddr, Ipv4Addr};
 use std::fmt;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::id::TaskId;
@@ -76,7 +77,7 @@ pub struct Service {
 }
 
 /// A port of a task.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct EndpointPort {
     /// Its name in the template.
@@ -125,7 +126,7 @@ pub enum Reachability {
 }
 
 /// A further name of a service, which selects some of its slots: one slot, a group or a primary.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Subset {
     /// Its DNS label.

@@ -2,6 +2,7 @@
 
 use core::net::Ipv4Addr;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::address_range::AddressRange;
@@ -10,7 +11,7 @@ use crate::object::ObjectKey;
 use crate::view::Explanation;
 
 /// A workload with ports, and its endpoints.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ServiceView {
     /// The workload.
@@ -28,7 +29,7 @@ pub struct ServiceView {
 }
 
 /// A live task with ports.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct EndpointView {
     /// The task's ID.
@@ -60,7 +61,7 @@ impl EndpointView {
 }
 
 /// The allocated virtual IPs.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct VirtualIpReport {
     /// The cluster's range.
@@ -70,11 +71,20 @@ pub struct VirtualIpReport {
 }
 
 /// One allocated virtual IP.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct VirtualIpView {
     /// The address.
     pub address: Ipv4Addr,
     /// The DNS name that resolves to it.
     pub host_name: String,
+}
+
+/// One target in the format of Prometheus' HTTP service discovery.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct TargetGroup {
+    /// `HOST:PORT`.
+    pub targets: [String; 1],
+    /// The `__meta_kelson_*` labels.
+    pub labels: std::collections::BTreeMap<String, String>,
 }

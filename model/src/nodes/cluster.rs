@@ -3,6 +3,7 @@
 
 use std::fmt;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::id::{AgentId, Digest, MemberId};
@@ -48,7 +49,7 @@ impl ClusterSpec {
 }
 
 /// Names a program.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ProgramName {
     /// What `kelson version` says.
     pub version: String,
@@ -65,7 +66,7 @@ impl fmt::Display for ProgramName {
 }
 
 /// A signer's word that machines may run a program.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SignedProgram {
     /// Which.
@@ -74,13 +75,14 @@ pub struct SignedProgram {
     pub size: u64,
     /// When it was signed.
     #[serde(with = "crate::time::rfc3339")]
+    #[schemars(with = "String")]
     pub signed_at: WallTime,
     /// Ed25519 of the above, in hex digits.
     pub signature: String,
 }
 
 /// A program that the members hold.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Program {
     /// What it is.
@@ -97,7 +99,7 @@ impl Program {
 }
 
 /// What people may ask of upgrades, POST /v1/cluster.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub enum ClusterChange {
     /// Keeps a program whose parts are stored.
@@ -107,7 +109,7 @@ pub enum ClusterChange {
 }
 
 /// Such a change, with who asks.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ClusterRequest {
     /// Who asks.
@@ -135,7 +137,7 @@ impl fmt::Display for Machine {
 }
 
 /// What a machine is to know, GET /v1/cluster/replacement.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ReplacementAnswer {
     /// The program with which the cluster counts on it; absent: it does not, or with none.
@@ -145,7 +147,7 @@ pub struct ReplacementAnswer {
 }
 
 /// Tells a machine to run another program.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ReplacementOrder {
     /// When it was given, which names it.
@@ -164,7 +166,7 @@ pub struct ReplacementOrder {
 }
 
 /// What a machine says, POST /v1/cluster/replacement.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub enum ProgramNews {
     /// A member has started with this program, or installed it. An agent says it when it attaches.

@@ -1,5 +1,6 @@
 //! Members of the kernel: what each says about itself, and what people may ask of them.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::id::MemberId;
@@ -7,7 +8,7 @@ use crate::principal::Principal;
 use crate::report::API_VERSION;
 
 /// Which versions of the cluster a program can work with.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Supports {
     /// The lowest.
@@ -17,7 +18,7 @@ pub struct Supports {
 }
 
 /// What a member says about itself.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct MemberDescription {
     /// A name for people, `[a-z0-9-]`, 1 to 63 characters.
@@ -62,7 +63,7 @@ fn short(text: &str) -> String {
 }
 
 /// What people may ask of the members.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub enum MemberChange {
     /// Makes room for a further member, which comes by itself once it runs there.
@@ -90,7 +91,7 @@ pub enum MemberChange {
 }
 
 /// A change of the members, with who asks.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct MemberRequest {
     /// Who asks.
@@ -100,7 +101,7 @@ pub struct MemberRequest {
 }
 
 /// Which member a change was about.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct MemberAnswer {
     /// Its id: `mbr_4`.
@@ -108,7 +109,7 @@ pub struct MemberAnswer {
 }
 
 /// Whether a member's confirmation counts.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum MemberRole {
     /// It does.
@@ -118,7 +119,7 @@ pub enum MemberRole {
 }
 
 /// How a member does.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum MemberState {
     /// It leads.
@@ -130,7 +131,7 @@ pub enum MemberState {
 }
 
 /// One member.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct MemberRow {
     /// `mbr_1`.
@@ -152,7 +153,7 @@ pub struct MemberRow {
 }
 
 /// All members.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct MemberList {
     /// `kelson/v1`.

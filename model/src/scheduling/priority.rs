@@ -3,6 +3,7 @@
 
 use std::fmt;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::namespace::NamespaceSpec;
@@ -14,7 +15,18 @@ pub const LONGEST_GRACE: Millis = Millis(60_000);
 /// A number from -1000 to 1000: who has the higher one comes first. Below 0, a task gives way to
 /// whoever has 0 or more.
 #[derive(
-    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    Default,
+    Serialize,
+    Deserialize,
+    JsonSchema,
 )]
 #[serde(try_from = "i32", into = "i32")]
 pub struct Priority(i32);

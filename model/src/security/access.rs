@@ -4,6 +4,7 @@ use std::borrow::Borrow;
 use std::fmt;
 use std::str::FromStr;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The name of the administrator whom a cluster certifies when it is founded.
@@ -11,7 +12,9 @@ pub const FIRST_ADMIN: &str = "admin";
 
 /// What somebody is to a cluster. A role of people holds those before it: an administrator may do
 /// what an operator may. The roles of machines hold no other.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "lowercase")]
 pub enum Role {
     /// Sees everything but secrets.
@@ -74,7 +77,9 @@ impl fmt::Display for Role {
 /// Whom a rule is about: a person or a machine by the name that a certificate or a token gives
 /// them (`alice`, `agt_7`), a person by that of the identity provider
 /// (`oidc:alice@example.com`), or all of one of its groups (`group:shop-team`).
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(try_from = "String", into = "String")]
 pub struct Subject(String);
 

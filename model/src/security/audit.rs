@@ -1,11 +1,12 @@
 //! The audit, as people see it: what was changed, and what was refused.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::report::API_VERSION;
 
 /// One change that somebody asked for.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct AuditRow {
     /// The entry of the log.
@@ -27,7 +28,7 @@ pub struct AuditRow {
 }
 
 /// Changes in the order in which they were made, GET /v1/audit.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct AuditList {
     /// Always [`API_VERSION`].
@@ -56,7 +57,7 @@ impl AuditList {
 }
 
 /// Something that somebody was refused.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RefusedRow {
     /// When, RFC 3339.
@@ -76,7 +77,7 @@ pub struct RefusedRow {
 }
 
 /// What the members have refused, GET /v1/audit/refused.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RefusedList {
     /// Always [`API_VERSION`].

@@ -1,5 +1,6 @@
 //! The CAs of a cluster, as people see them and replace one by another.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::id::Digest;
@@ -7,7 +8,7 @@ use crate::principal::Principal;
 use crate::report::API_VERSION;
 
 /// Replaces the CA of a cluster, step by step, POST /v1/ca.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct CaRequest {
     /// Who asks, where the connection does not say it.
@@ -17,7 +18,7 @@ pub struct CaRequest {
 }
 
 /// A step from one CA to the next.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub enum CaChange {
     /// A new CA is made, and believed beside the one that certifies.
@@ -35,7 +36,7 @@ pub enum CaChange {
 }
 
 /// The CAs of a cluster, GET /v1/ca.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct CaReport {
     /// Always [`API_VERSION`].
@@ -68,7 +69,7 @@ impl CaReport {
 }
 
 /// A CA that a cluster believes.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct CaView {
     /// The digest of its certificate.

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::access::Role;
@@ -9,7 +10,7 @@ use crate::id::{Digest, Index};
 use crate::member::MemberDescription;
 
 /// What a machine joins as.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub enum Joining {
     /// An agent.
@@ -42,7 +43,7 @@ impl Joining {
 }
 
 /// A machine joins, POST /v1/enrol.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct EnrolRequest {
     /// The line of a token.
@@ -62,7 +63,7 @@ impl fmt::Debug for EnrolRequest {
 
 /// What a machine is from now on. Asked again with the same token and key, the answer names the
 /// same id.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct EnrolAnswer {
     /// `agt_7`, `mbr_2`.
@@ -90,7 +91,7 @@ impl fmt::Debug for EnrolAnswer {
 }
 
 /// A machine that is known wants a new certificate, POST /v1/renew.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct RenewRequest {
     /// As in [`EnrolRequest`].
@@ -98,7 +99,7 @@ pub struct RenewRequest {
 }
 
 /// The CAs of a cluster, GET /v1/authorities.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct AuthoritiesAnswer {
     /// As PEM.
@@ -113,7 +114,7 @@ pub struct AuthoritiesAnswer {
 
 /// A machine believes the CAs that it was told and is certified as it was told, POST
 /// /v1/authorities/followed.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct FollowRequest {
     /// As in [`AuthoritiesAnswer`].

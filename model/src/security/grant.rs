@@ -1,5 +1,6 @@
 //! Grants: who has which role where, as people ask for them and see them.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::access::{Role, Subject};
@@ -8,7 +9,7 @@ use crate::principal::Principal;
 use crate::report::API_VERSION;
 
 /// Changes who may do what, POST /v1/access.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct AccessRequest {
     /// Who asks, where the connection does not say it.
@@ -18,7 +19,7 @@ pub struct AccessRequest {
 }
 
 /// A change of who may do what.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub enum AccessChange {
     /// Gives somebody a role; one that they were given for the same place before is replaced.
@@ -58,7 +59,7 @@ pub enum AccessChange {
 }
 
 /// An identity provider whose tokens let people in.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ProviderView {
     /// What its tokens say of who has issued them.
@@ -78,7 +79,7 @@ pub struct ProviderView {
 }
 
 /// A change that was made.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct AccessAnswer {
     /// The revision of the rules from now on.
@@ -86,7 +87,7 @@ pub struct AccessAnswer {
 }
 
 /// A role that somebody was given.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct GrantView {
     /// Who has it.
@@ -102,7 +103,7 @@ pub struct GrantView {
 }
 
 /// Somebody who is locked out.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct LockoutView {
     /// Who.
@@ -114,7 +115,7 @@ pub struct LockoutView {
 }
 
 /// Who may do what beside what certificates and tokens say, GET /v1/access.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct AccessList {
     /// Always [`API_VERSION`].
@@ -146,7 +147,7 @@ impl AccessList {
 }
 
 /// Whether somebody has a role somewhere, and why, GET /v1/access/check.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct AccessCheck {
     /// Always [`API_VERSION`].
@@ -168,7 +169,7 @@ pub struct AccessCheck {
 }
 
 /// A role that somebody has, and by what.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RightView {
     /// Which.

@@ -5,6 +5,7 @@
 
 use std::fmt;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -26,7 +27,7 @@ pub const MAX_FILE: usize = 160 << 10;
 pub const MOST_OF_TASK: usize = 64;
 
 /// What a secret is called: it is opened for its own namespace, and for no other.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct SecretName {
     /// `shop`.
@@ -104,7 +105,7 @@ pub fn key_id(public: &str) -> String {
 }
 
 /// The answer of `/v1/secrets/keys`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct KeysReport {
     /// The oldest first.
@@ -116,7 +117,7 @@ pub struct KeysReport {
 }
 
 /// One key of a cluster.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct KeyView {
     /// See [`key_id`].
@@ -126,7 +127,7 @@ pub struct KeyView {
 }
 
 /// What is sent to `/v1/secrets/keys`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct KeysRequest {
     /// Who asks.
@@ -136,7 +137,7 @@ pub struct KeysRequest {
 }
 
 /// A change of the keys of a cluster.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub enum KeysChange {
     /// Makes one more, the newest.
@@ -151,7 +152,7 @@ pub enum KeysChange {
 }
 
 /// What is sent to `/v1/secrets/show`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ShowRequest {
     /// Who asks.
@@ -165,7 +166,7 @@ pub struct ShowRequest {
 }
 
 /// The answer to it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ShowAnswer {
     /// The same secret, for that key.

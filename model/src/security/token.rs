@@ -1,5 +1,6 @@
 //! Tokens, as people ask for them and see them.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::access::Role;
@@ -9,7 +10,7 @@ use crate::quantity::Millis;
 use crate::report::API_VERSION;
 
 /// Asks for a token, POST /v1/tokens.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct TokenRequest {
     /// What whoever shows it becomes.
@@ -27,7 +28,7 @@ pub struct TokenRequest {
 }
 
 /// A token that was made. This is the only time that it is told.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TokenAnswer {
     /// Always [`API_VERSION`].
@@ -53,7 +54,7 @@ impl TokenAnswer {
 }
 
 /// A token as it is listed, GET /v1/tokens: without its secret, which nobody has any more.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TokenView {
     /// `tok_7`.
@@ -77,7 +78,7 @@ pub struct TokenView {
 }
 
 /// Takes a token away, POST /v1/tokens/revoke.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct RevokeRequest {
     /// Which one.
@@ -85,7 +86,7 @@ pub struct RevokeRequest {
 }
 
 /// A token that was taken away.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RevokeAnswer {
     /// `tok_7`.

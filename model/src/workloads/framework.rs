@@ -3,6 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -28,7 +29,9 @@ pub struct Description {
 }
 
 /// How grave a line is that a scheduler wrote for its author.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "camelCase")]
 pub enum LogLevel {
     /// For its author while he looks for something.
@@ -64,7 +67,7 @@ impl LogLevel {
 }
 
 /// What the turns of one seat have used under this leader, GET /v1/frameworks/usage.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SeatUsage {
     /// `service@shop`.
@@ -88,7 +91,7 @@ pub struct SeatUsage {
 }
 
 /// One kind of a framework.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct KindDescription {
     /// Upper camel case, `Service`.
@@ -128,7 +131,7 @@ impl KindDescription {
 }
 
 /// What a component may use; each a limit per turn or per seat.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Limits {
     /// Linear memory of one instance.
@@ -441,7 +444,7 @@ impl FrameworkSpec {
 }
 
 /// Begins or ends to record the turns of a seat, POST /v1/frameworks/recording.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct RecordRequest {
     /// The framework's name.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -19,7 +20,7 @@ pub const HOOK_VARIABLES: [&str; 2] = ["KELSON_REVISION", "KELSON_RELEASE"];
 pub type SecretFiles = BTreeMap<Digest, Vec<u8>>;
 
 /// An image reference with its credentials.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ImageQuery {
     /// As in the manifest.
@@ -45,7 +46,7 @@ impl ImageQuery {
 }
 
 /// The body of `POST /v1/images/resolve`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ResolveRequest {
     /// What to resolve.
@@ -56,7 +57,7 @@ pub struct ResolveRequest {
 }
 
 /// The answer to a [`ResolveRequest`].
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum Resolution {
     /// What the tag names now.
@@ -66,14 +67,14 @@ pub enum Resolution {
 }
 
 /// The response of `POST /v1/images/prefetch`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PrefetchStatus {
     /// False while the agents are still downloading.
     pub done: bool,
 }
 
 /// Why an image, an artifact or a component is not available.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Delay {
     /// The progress, or the error.

@@ -1,5 +1,6 @@
 //! `metadata.lifecycle`: how an object is treated, alike for every kind.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::object::{DriftPolicy, Namespace, ObjectKey, PrunePolicy};
@@ -7,7 +8,7 @@ use crate::source::is_zero;
 use crate::spec::Spec;
 
 /// `metadata.lifecycle`.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Lifecycle {
     /// What happens when no manifest wants the object any more.
@@ -34,7 +35,7 @@ pub struct Lifecycle {
 }
 
 /// The former name of an object; its kind is the same.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct MovedFrom {
     /// Absent: the same.
@@ -46,7 +47,7 @@ pub struct MovedFrom {
 }
 
 /// An object that another one waits for.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Dependency {
     /// Its kind.
@@ -70,7 +71,7 @@ impl Dependency {
 }
 
 /// What is waited for of an object.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum Condition {
     /// That it is healthy with what git asks of it.
@@ -81,7 +82,7 @@ pub enum Condition {
 }
 
 /// When a hook runs.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum Hook {
     /// Before the changes of a revision.
@@ -93,7 +94,7 @@ pub enum Hook {
 }
 
 /// A field that is somebody else's.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Ignored {
     /// A JSON pointer, `/spec/instances`.

@@ -6,6 +6,7 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::id::{Digest, ParseIdError};
@@ -13,7 +14,9 @@ pub use crate::lifecycle::Lifecycle;
 use crate::spec::Spec;
 
 /// A namespace: a path of names, `shop/checkout`.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(try_from = "String")]
 pub struct Namespace(Arc<str>);
 
@@ -106,7 +109,9 @@ impl fmt::Display for Namespace {
 }
 
 /// What names an object: no two objects of a cluster share one.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ObjectKey {
     /// `Service`, `Framework`, or a kind that a framework brings; upper camel case.
@@ -135,7 +140,7 @@ impl fmt::Display for ObjectKey {
 }
 
 /// Where in the commit an object stands.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Origin {
     /// Relative to the repository's root.
@@ -148,7 +153,7 @@ pub struct Origin {
 }
 
 /// What happens to an object that no manifest wants.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum PrunePolicy {
     /// It goes.
@@ -161,7 +166,7 @@ pub enum PrunePolicy {
 }
 
 /// What happens to a change that was made by hand.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum DriftPolicy {
     /// It is undone.
@@ -173,7 +178,7 @@ pub enum DriftPolicy {
 
 /// One object as a revision asks for it: defaults applied, quantities canonical, files pinned by
 /// digest.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct DesiredObject {
     /// What names it.
@@ -214,7 +219,9 @@ impl DesiredObject {
 }
 
 /// How well an object does what it is for: an axis of its own beside [`Sync`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize, JsonSchema,
+)]
 pub enum Health {
     /// As it should be.
     Healthy,
@@ -232,7 +239,9 @@ pub enum Health {
 }
 
 /// Whether what is accepted is what git asks for.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize, JsonSchema,
+)]
 pub enum Sync {
     /// It is.
     Synced,
@@ -244,7 +253,9 @@ pub enum Sync {
 }
 
 /// Where a rollout stands.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "camelCase")]
 pub enum RolloutState {
     /// Tasks are being replaced or started.

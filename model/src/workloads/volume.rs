@@ -1,5 +1,6 @@
 //! Volumes: disk on an agent that outlives the tasks of a slot.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::id::VolumeId;
@@ -11,7 +12,9 @@ use crate::quantity::Bytes;
 pub const KEEPS_VOLUMES: &str = "isolation.volumes";
 
 /// Where a volume stands.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "camelCase")]
 pub enum VolumeState {
     /// It is made with the first task that has it, which has not run yet.

@@ -1,0 +1,148 @@
+//! The filters that lists share.
+
+use std::fmt::{Arguments, Write};
+
+use kelson_model::object::{Namespace, ObjectKey};
+use kelson_model::selector::{Selector, SelectorError};
+use serde::de::DeserializeOwned;
+use serde::de::value::{Error, StrDeserializer};
+
+use crate::api::http::{Asked, Failure};
+
+/// Bounds the work per row.
+const MAX_FILTER_BYTES: usize = 1024;
+
+fn bounded<'a>(parameter: &str, value: Option<&'a str>) -> Result<&'a str, Failure> {
+    let value = value.unwrap_or_default();
+    if value.len() > MAX_FILTER_BYTES {
+        return Err(Failure::bad(format!(
+            "`{parameter}` is longer than {MAX_FILTER_BYTES} bytes"
+        )));
+    }
+    Ok(value)
+}
+
+/// The `q` parameter: terms that must all occur in a row, ignoring ASCII case.
+pub(crate) struct Terms {
+    terms: Vec<String>,
+    buffer: String,
+}
+
+impl Terms {
+    pub(crate) fn parse(query: Option<&str>) -> Result<Self, Failure> {
+        let terms = bounded("q", query)?.split_whitespace();
+        Ok(Self {
+            terms: terms.map(str::to_ascii_lowercase).collect(),
+            buffer: String::new(),
+        })
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.terms.is_empty()
+    }
+
+    pub(crate) fn occur_in(&mut self, row: Arguments<'_>) -> bool {
+        if self.is_empty() {
+            return true;
+        }
+        self.buffer.clear();
+        let written = self.buffer.write_fmt(row);
+        self.buffer.make_ascii_lowercase();
+        written.is_ok()
+            && self
+                .terms
+                .iter()
+                .all(|it| self.buffer.contains(it.as_str()))
+    }
+
+    /// Ranks a matching row by its worst term: 0 for a whole word, 1 for a prefix, otherwise 2.
+    pub(crate) fn rank(&mut self, row: Arguments<'_>) -> Option<usize> {
+        if !self.occur_in(row) {
+            return None;
+        }
+        let rank = |term: &String| {
+            let rests = self
+                .buffer
+                .split(' ')
+                .filter_map(|it| it.strip_prefix(term.as_str()));
+            rests.map(|rest| rest.len().min(1)).min().unwrap_or(2)
+        };
+        self.terms.iter().map(rank).max()
+    }
+}
+
+/// A comma-separated list of accepted values. An empty one accepts all.
+pub(crate) struct AnyOf<T>(Vec<T>);
+
+impl<T: DeserializeOwned> AnyOf<T> {
+    pub(crate) fn parse(parameter: &str, list: Option<&str>) -> Result<Self, Failure> {
+        let values = bounded(parameter, list)?
+            .split(',')
+            .filter(|it| !it.is_empty());
+        let parsed: Result<_, Error> = values
+            .map(|it| T::deserialize(StrDeserializer::new(it)))
+            .collect();
+        parsed
+            .map(Self)
+            .map_err(|error| Failure::bad(format!("invalid `{parameter}`: {error}")))
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(crate) fn accepts(&self, matches: impl Fn(&T) -> bool) -> bool {
+        self.is_empty() || self.0.iter().any(matches)
+    }
+}
+
+pub(super) fn selector(asked: &Asked) -> Result<Selector, Failure> {
+    let parsed = bounded("selector", asked.selector.as_deref())?.parse();
+    parsed.map_err(|error: SelectorError| Failure::bad(error.to_string()))
+}
+
+/// The `namespace`, `kind` and `name` parameters.
+pub(super) struct KeyFilter<'a> {
+    namespace: Option<Namespace>,
+    kinds: AnyOf<String>,
+    name: Option<&'a str>,
+}
+
+impl<'a> KeyFilter<'a> {
+    pub(super) fn parse(asked: &'a Asked) -> Result<Self, Failure> {
+        Ok(Self {
+            namespace: asked.namespace()?,
+            kinds: AnyOf::parse("kind", asked.kind.as_deref())?,
+            name: asked.name.as_deref(),
+        })
+    }
+
+    pub(super) fn accepts(&self, key: &ObjectKey) -> bool {
+        self.namespace
+            .as_ref()
+            .is_none_or(|it| key.namespace == *it)
+            && self.name.is_none_or(|it| key.name == it)
+            && self.kinds.accepts(|it| it.eq_ignore_ascii_case(&key.kind))
+    }
+}
+
+/// Rejects filters that a list does not have. Ignoring one would return rows that the caller
+/// takes for matches.
+pub(crate) fn allow_only(asked: &Asked, supported: &[&str]) -> Result<(), Failure> {
+    let given = [
+        ("agent", asked.agent.is_some()),
+        ("health", asked.health.is_some()),
+        ("selector", asked.selector.is_some()),
+        ("source", asked.source.is_some()),
+        ("state", asked.states.is_some()),
+        ("sync", asked.sync.is_some()),
+        ("workloads", asked.workloads.is_some()),
+    ];
+    match given
+        .iter()
+        .find(|(name, is_given)| *is_given && !supported.contains(name))
+    {
+        Some((name, _)) => Err(Failure::bad(format!("this list has no filter `{name}`"))),
+        None => Ok(()),
+    }
+}

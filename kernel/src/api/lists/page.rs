@@ -1,0 +1,86 @@
+//! Sorting and paging.
+
+use crate::api::http::{Asked, Failure};
+
+/// What a row is sorted by. All rows of a column use the same variant.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum SortKey<'a> {
+    Number(u64),
+    /// A string, and a number that breaks ties.
+    Text(&'a str, u64),
+}
+
+impl<'a> SortKey<'a> {
+    pub(crate) fn text(text: &'a str) -> Self {
+        Self::Text(text, 0)
+    }
+
+    /// Sorts `node-2` before `node-10`.
+    pub(super) fn name(name: &'a str) -> Self {
+        let stem = name.trim_end_matches(|it: char| it.is_ascii_digit());
+        let number = name.strip_prefix(stem).and_then(|it| it.parse().ok());
+        Self::Text(stem, number.unwrap_or(0))
+    }
+}
+
+/// A value of `sort`, and the key that it selects.
+pub(crate) type Column<'f, 'a, T> = (&'static str, &'f dyn Fn(T) -> SortKey<'a>);
+
+/// The `sort`, `offset` and `limit` parameters.
+pub(crate) struct Paging<'q> {
+    pub(crate) sort: Option<&'q str>,
+    pub(crate) offset: Option<usize>,
+    pub(crate) limit: Option<usize>,
+}
+
+impl<'q> Paging<'q> {
+    pub(super) fn of(asked: &'q Asked) -> Self {
+        Self {
+            sort: asked.sort.as_deref(),
+            offset: asked.offset,
+            limit: asked.limit,
+        }
+    }
+
+    /// Returns the requested rows and, if they are a page, the number of all rows. Ties keep the
+    /// input order, reversed in a descending sort, so pages of one state never overlap.
+    pub(crate) fn apply<'a, T: Copy>(
+        &self,
+        rows: Vec<T>,
+        columns: &[Column<'_, 'a, T>],
+    ) -> Result<(Vec<T>, Option<usize>), Failure> {
+        let total = self.limit.or(self.offset).map(|_| rows.len());
+        let (offset, limit) = (self.offset.unwrap_or(0), self.limit.unwrap_or(usize::MAX));
+        let Some(sort) = self.sort.filter(|it| !it.is_empty()) else {
+            return Ok((rows.into_iter().skip(offset).take(limit).collect(), total));
+        };
+        let name = sort.strip_prefix('-').unwrap_or(sort);
+        let Some((_, key)) = columns.iter().find(|(known, _)| *known == name) else {
+            let known: Vec<&str> = columns.iter().map(|(known, _)| *known).collect();
+            let known = known.join(", ");
+            return Err(Failure::bad(format!(
+                "cannot sort by {name:?}: expected one of {known}"
+            )));
+        };
+        let mut keys: Vec<_> = rows.iter().copied().map(key).zip(0..).collect();
+        keep_first(&mut keys, offset.saturating_add(limit), name != sort);
+        let page = keys
+            .iter()
+            .skip(offset)
+            .filter_map(|(_, at)| rows.get(*at).copied());
+        Ok((page.collect(), total))
+    }
+}
+
+/// Keeps the first `count` keys in order, without sorting the others.
+fn keep_first(keys: &mut Vec<(SortKey<'_>, usize)>, count: usize, is_descending: bool) {
+    let order = |a: &_, b: &_| match is_descending {
+        true => Ord::cmp(b, a),
+        false => Ord::cmp(a, b),
+    };
+    if count < keys.len() {
+        keys.select_nth_unstable_by(count, order);
+        keys.truncate(count);
+    }
+    keys.sort_unstable_by(order);
+}

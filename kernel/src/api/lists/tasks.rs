@@ -1,0 +1,143 @@
+//! GET /v1/tasks and GET /v1/task.
+
+use std::collections::HashSet;
+
+use axum::Extension;
+use axum::extract::State as Shared;
+use axum::http::StatusCode;
+use kelson_model::code::Code;
+use kelson_model::id::{TaskId, WorkloadId};
+use kelson_model::report::{API_VERSION, TaskList};
+use kelson_model::summary::Paged;
+use kelson_model::task::{CheckState, TaskState};
+use kelson_state::TaskRef;
+use kelson_state::access::Who;
+use kelson_state::{State, report};
+
+use super::agents::{AgentFilter, AgentNames};
+use super::filter::{AnyOf, KeyFilter, Terms, allow_only, selector};
+use super::page::{Paging, SortKey};
+use crate::api::http::{Answered, Asked, Failure, offload, reply};
+use crate::api::reads;
+use crate::kernel::Kernel;
+
+pub(crate) async fn list(
+    Shared(kernel): Shared<Kernel>,
+    Extension(who): Extension<Who>,
+    asked: Asked,
+) -> Answered {
+    let (state, namespace) = (asked.state(&kernel).await?, asked.namespace()?);
+    let state = reads::as_seen_by(&kernel, &who, state, namespace.as_ref());
+    offload(move || {
+        let (page, total) = select(&state, &asked)?;
+        let list = TaskList {
+            api_version: API_VERSION.to_owned(),
+            kind: "TaskList".to_owned(),
+            index: state.index.0,
+            items: page
+                .iter()
+                .map(|it| report::task_row(&state, *it))
+                .collect(),
+        };
+        reply(Paged { list, total })
+    })
+    .await
+}
+
+pub(crate) async fn get(
+    Shared(kernel): Shared<Kernel>,
+    Extension(who): Extension<Who>,
+    asked: Asked,
+) -> Answered {
+    let id = asked.task.as_deref().unwrap_or_default().parse::<TaskId>();
+    let id = id.map_err(|error| Failure::bad(format!("invalid `task`: {error}")))?;
+    let state = asked.state(&kernel).await?;
+    let Some(task) = state.tasks.get(id) else {
+        let hint = "terminated tasks are garbage-collected; see `kelson tasks --all`";
+        let message = format!("task {id} does not exist");
+        return Err(Failure::new(
+            StatusCode::NOT_FOUND,
+            Code::NoSuchTask,
+            message,
+            hint,
+        ));
+    };
+    let redacted = reads::as_seen_by(&kernel, &who, state.clone(), Some(&task.object().namespace));
+    reply(report::task_row(&redacted, task))
+}
+
+/// Whether a live task fails its health check.
+pub(crate) fn is_unhealthy(task: TaskRef<'_>) -> bool {
+    task.health() == CheckState::Unhealthy && !task.state().is_terminal()
+}
+
+/// Orders the tasks that need attention first.
+fn state_rank(task: TaskRef<'_>) -> u64 {
+    match report::shown_state(task) {
+        TaskState::Failed => 0,
+        TaskState::Lost => 1,
+        TaskState::Running if is_unhealthy(task) => 2,
+        TaskState::Staging => 3,
+        TaskState::Starting => 4,
+        TaskState::Stopping => 5,
+        TaskState::Running => 6,
+        TaskState::Killed => 7,
+        TaskState::Finished => 8,
+    }
+}
+
+fn select<'a>(
+    state: &'a State,
+    asked: &Asked,
+) -> Result<(Vec<TaskRef<'a>>, Option<usize>), Failure> {
+    allow_only(asked, &["agent", "selector", "state"])?;
+    let (keys, selector) = (KeyFilter::parse(asked)?, selector(asked)?);
+    let states = AnyOf::<TaskState>::parse("state", asked.states.as_deref())?;
+    let includes_terminated = asked.all == Some(true) || !states.is_empty();
+    let (agents, names) = (AgentFilter::parse(state, asked), AgentNames::of(state));
+    let mut terms = Terms::parse(asked.q.as_deref())?;
+    let selected: Option<HashSet<WorkloadId>> = (!selector.is_empty()).then(|| {
+        let objects = state
+            .objects
+            .values()
+            .filter(|it| selector.matches(&it.labels));
+        objects.filter_map(|it| it.workload).collect()
+    });
+    let mut has_terms = |it: TaskRef<'_>| {
+        terms.is_empty() || {
+            let (id, object, slot, agent) = (it.id(), it.object(), it.slot(), it.agent());
+            terms.occur_in(format_args!(
+                "{id} {object}.{slot} {agent} {}",
+                names.get(agent)
+            ))
+        }
+    };
+    let rows = state.tasks.iter().filter(|task| {
+        (includes_terminated || !task.state().is_terminal())
+            && agents.accepts(task.agent())
+            && keys.accepts(task.object())
+            && states.accepts(|it| *it == report::shown_state(*task))
+            && selected
+                .as_ref()
+                .is_none_or(|it| it.contains(&task.workload()))
+            && has_terms(*task)
+    });
+    Paging::of(asked).apply::<TaskRef<'a>>(
+        rows.collect(),
+        &[
+            ("id", &|it| SortKey::Number(it.id().0)),
+            ("name", &|it| {
+                SortKey::Text(&it.object().name, it.slot().into())
+            }),
+            ("namespace", &|it| {
+                SortKey::text(it.object().namespace.as_str())
+            }),
+            ("state", &|it| SortKey::Number(state_rank(it))),
+            ("agent", &|it| SortKey::name(names.get(it.agent()))),
+            ("restarts", &|it| SortKey::Number(it.attempts().into())),
+            ("started", &|it| {
+                SortKey::Number(it.started_at().map_or(u64::MAX, |at| at.0))
+            }),
+        ],
+    )
+}

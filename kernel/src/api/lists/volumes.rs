@@ -1,0 +1,52 @@
+//! GET /v1/volumes.
+
+use axum::extract::State as Shared;
+use kelson_model::summary::Paged;
+use kelson_model::view::List;
+use kelson_model::volume::VolumeState;
+use kelson_state::record::Volume;
+
+use super::agents::{AgentFilter, AgentNames};
+use super::filter::{AnyOf, KeyFilter, Terms, allow_only};
+use super::page::{Paging, SortKey};
+use crate::api::http::{Answered, Asked, offload, reply};
+use crate::api::views;
+use crate::kernel::Kernel;
+
+pub(crate) async fn list(Shared(kernel): Shared<Kernel>, asked: Asked) -> Answered {
+    allow_only(&asked, &["agent", "state"])?;
+    let state = asked.state(&kernel).await?;
+    offload(move || {
+        let keys = KeyFilter::parse(&asked)?;
+        let (agents, names) = (AgentFilter::parse(&state, &asked), AgentNames::of(&state));
+        let states = AnyOf::<VolumeState>::parse("state", asked.states.as_deref())?;
+        let mut terms = Terms::parse(asked.q.as_deref())?;
+        let rows = state.volumes.values().map(|it| &**it).filter(|volume| {
+            let (id, name, object, agent) = (volume.id, &volume.name, &volume.object, volume.agent);
+            keys.accepts(object)
+                && agents.accepts(agent)
+                && states.accepts(|it| *it == volume.state)
+                && terms.occur_in(format_args!(
+                    "{id} {name} {object} {agent} {}",
+                    names.get(agent)
+                ))
+        });
+        let (page, total) = Paging::of(&asked).apply::<&Volume>(
+            rows.collect(),
+            &[
+                ("id", &|it| SortKey::Number(it.id.0)),
+                ("name", &|it| SortKey::name(&it.name)),
+                ("object", &|it| {
+                    SortKey::Text(&it.object.name, it.slot.into())
+                }),
+                ("agent", &|it| SortKey::name(names.get(it.agent))),
+                ("size", &|it| SortKey::Number(it.size.0)),
+                ("state", &|it| SortKey::text(it.state.word())),
+            ],
+        )?;
+        let items = page.iter().map(|it| views::volume_view(&state, it));
+        let list = List::new("VolumeList", items.collect());
+        reply(Paged { list, total })
+    })
+    .await
+}
