@@ -21,6 +21,7 @@ use kelson_state::version::CLUSTER_VERSION;
 use kelson_trust::{KeyringFile, TrustError};
 use tokio::sync::watch;
 
+use crate::api::GitPort;
 use crate::attendance::Roll;
 use crate::blobs::{BlobError, Blobs, Fetching, Handed};
 use crate::clock::Clock;
@@ -205,6 +206,7 @@ pub(crate) struct Inner {
     cluster: ClusterId,
     links: Links,
     relays: Relays,
+    git_port: OnceLock<Box<dyn GitPort>>,
 }
 
 impl Kernel {
@@ -273,6 +275,7 @@ impl Kernel {
             wall,
             tenure: watch::Sender::new(None),
             poke: watch::Sender::new(0),
+            git_port: OnceLock::new(),
             cluster,
         };
         let kernel = Self {
@@ -284,6 +287,15 @@ impl Kernel {
             kernel.found(&tenure).await?;
         }
         Ok(kernel)
+    }
+
+    /// Enables the `/v1/git` routes. Only the first call has an effect.
+    pub fn set_git_port(&self, port: impl GitPort + 'static) {
+        self.inner.git_port.get_or_init(|| Box::new(port));
+    }
+
+    pub(crate) fn git_port(&self) -> Option<&dyn GitPort> {
+        Some(self.inner.git_port.get()?.as_ref())
     }
 
     /// Writes what a cluster begins with, and lets it have all that this program knows, and know

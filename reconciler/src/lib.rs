@@ -18,9 +18,11 @@
 //!    switches objects, inventory and revision atomically.
 //! 6. [`notify`] reports the outcome.
 //!
-//! `dry_run/` runs steps 3 and 4 for `kelson validate` and `kelson plan`.
+//! `dry_run/` runs steps 3 and 4 for `kelson validate` and `kelson plan`. [`browse`] reads
+//! commits, diffs and plans for the HTTP API.
 
 mod apply;
+pub mod browse;
 /// The way to the kernel.
 pub mod client;
 mod config;
@@ -62,4 +64,6 @@ pub use observed::rows::RowError;
 pub use planning::{Circumstances, Lineage, plan_revision};
 pub use sync::event_loop::run_reconciler;
 pub use sync::fetcher::FetchEnd;
-pub use sync::supervisor::{Declaration, Declarations, Means, report_blocked, run_sources};
+pub use sync::supervisor::{
+    Declaration, Declarations, Means, read_rows, report_blocked, run_sources,
+};

@@ -158,6 +158,8 @@ async fn serve_as(
     let timers = arguments.timers()?;
     files::make_own_folder(&arguments.data_dir)?;
     let doors = doors::open(&arguments.data_dir, typed, invitation).await?;
+    let tls = doors.renewal.as_ref().and_then(|it| it.server.as_ref());
+    let web_ui = arguments.web_ui.load(tls).await?;
     let (address, is_secure) = (doors.address, doors.renewal.is_some());
     if !is_secure && !arguments.supervised {
         tracing::warn!(
@@ -194,13 +196,19 @@ async fn serve_as(
     if let Some(entrance) = doors.entrance {
         api::let_members_in(&member, entrance);
     }
+    member.set_git_port(super::git_port::MemberRepositories {
+        local: arguments.local_source(),
+        own: doors.own.clone(),
+    });
     let trust = doors.trust.clone();
     let (farewell, said) = oneshot::channel::<()>();
     let mut parts: JoinSet<Result<&'static str>> = JoinSet::new();
     let own = member.clone();
     parts.spawn(async move {
         let shutdown = async move { drop(said.await) };
-        api::serve_api(own, doors.listener, doors.trust, shutdown).await?;
+        web_ui
+            .serve(own, doors.listener, doors.trust, shutdown)
+            .await?;
         Ok("the API")
     });
     if let Some(trust) = trust {
@@ -413,12 +421,7 @@ fn announce(data_dir: &Path, address: SocketAddr, is_secure: bool) -> Result<()>
 /// Follows the declared sources while this member leads, and the repository where one is given:
 /// clients of this kernel like any other, but for the sandbox that they ask.
 fn reconcilers(arguments: &Run, own: &Dialer) -> Vec<Duty> {
-    let local = arguments.repo.clone().map(|repository| Config {
-        branch: arguments.branch.clone(),
-        subpath: arguments.path.clone(),
-        prune_window: arguments.prune_window,
-        ..Config::dev(repository)
-    });
+    let local = arguments.local_source();
     let of_local = local.clone().map(|config| {
         if let Err(error) = config.open() {
             tracing::warn!(%error, "where this member leads, nothing comes of --repo");

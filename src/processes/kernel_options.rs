@@ -7,8 +7,10 @@ use clap::Args;
 use kelson_kernel::raft::Timers;
 use kelson_model::framework::Ceiling;
 use kelson_model::quantity::Millis;
+use kelson_reconciler::Config;
 
 use super::registry_flags::RegistryFlags;
+use super::web_ui::WebUiFlags;
 use crate::exit::Failure;
 
 /// What may be typed to run a member.
@@ -54,12 +56,24 @@ pub(super) struct Run {
     pub(super) election_timeout: Option<Millis>,
     #[command(flatten)]
     pub(super) registries: RegistryFlags,
+    #[command(flatten)]
+    pub(super) web_ui: WebUiFlags,
     /// Exit when stdin closes
     #[arg(long, hide = true)]
     pub(super) supervised: bool,
 }
 
 impl Run {
+    /// The source that `--repo` names.
+    pub(super) fn local_source(&self) -> Option<Config> {
+        Some(Config {
+            branch: self.branch.clone(),
+            subpath: self.path.clone(),
+            prune_window: self.prune_window,
+            ..Config::dev(self.repo.clone()?)
+        })
+    }
+
     pub(super) fn timers(&self) -> Result<Timers, Failure> {
         let (default, duration) = (Timers::default(), |it: Millis| Duration::from_millis(it.0));
         let heartbeat = self

@@ -199,7 +199,7 @@ fn hooks_of(member: &Member, source: &str) -> Hooks {
     }
 }
 
-fn declarations(state: &State) -> Declarations {
+pub(super) fn declarations(state: &State) -> Declarations {
     let objects = [SOURCE, ENVIRONMENT]
         .into_iter()
         .flat_map(|kind| state.objects_of_kind(kind));

@@ -21,6 +21,8 @@ struct Question {
     before: Option<u64>,
     /// Only those of this source.
     source: Option<String>,
+    /// The maximum number of rows.
+    limit: Option<usize>,
 }
 
 /// The newest rows that are asked for, the newest first; none: there are no more.
@@ -38,6 +40,7 @@ pub(super) async fn list(Shared(kernel): Shared<Kernel>, uri: Uri) -> Answered {
                 .as_ref()
                 .is_none_or(|name| it.source == *name)
         })
+        .take(question.limit.unwrap_or(PAGE))
         .take_while(|it| {
             let has_room = told < PAGE;
             told += 1 + it.named();

@@ -76,21 +76,30 @@ pub(super) async fn resolve(
     let namespace = asked
         .namespace()?
         .unwrap_or_else(Namespace::default_namespace);
-    let ResolveRequest { query, files } =
-        serde_json::from_slice(&body).map_err(|error| Failure::bad(error.to_string()))?;
+    let request = serde_json::from_slice(&body).map_err(|error| Failure::bad(error.to_string()))?;
+    reply(resolve_as(&kernel, &who, &namespace, request).await)
+}
+
+/// Resolves a tag as far as the caller's role allows.
+pub(super) async fn resolve_as(
+    kernel: &Kernel,
+    who: &Who,
+    namespace: &Namespace,
+    ResolveRequest { query, files }: ResolveRequest,
+) -> Resolution {
     let is_operator = kernel
-        .allow(&who, &[Role::Operator], &Place::In(namespace.clone()))
+        .allow(who, &[Role::Operator], &Place::In(namespace.clone()))
         .is_ok();
     // Otherwise a reader could probe any address from the leader.
-    if !is_operator && !is_in_use(&kernel.state(), &namespace, &query) {
-        return reply(Resolution::Unresolved(Delay::transient(format!(
+    if !is_operator && !is_in_use(&kernel.state(), namespace, &query) {
+        return Resolution::Unresolved(Delay::transient(format!(
             "image \"{}\" is resolved after the commit: only an operator can try a new registry or pull secret",
             query.image
-        ))));
+        )));
     }
-    let _turn = LOOKUPS.of(&namespace).acquire_owned().await;
-    let resolved = kernel.resolve_image(&namespace, &query, &files).await;
-    reply(resolved.map_or_else(Resolution::Unresolved, Resolution::Digest))
+    let _turn = LOOKUPS.of(namespace).acquire_owned().await;
+    let resolved = kernel.resolve_image(namespace, &query, &files).await;
+    resolved.map_or_else(Resolution::Unresolved, Resolution::Digest)
 }
 
 /// Whether an object of the namespace already uses this registry, with the same secret.

@@ -66,8 +66,23 @@ pub(super) async fn plan(
     if let Some(namespace) = &namespace {
         ensure_within(&kernel, &request, namespace)?;
     }
+    let mut preview = simulate(kernel, &who, tenant, request, asked).await?;
+    if let Some(namespace) = &namespace {
+        narrow(&mut preview, namespace);
+    }
+    reply(preview)
+}
+
+/// Waits for a turn and runs the schedulers. `admission` is held until they have finished.
+pub(super) async fn simulate(
+    kernel: Kernel,
+    who: &Who,
+    tenant: Option<&Namespace>,
+    request: PlanRequest,
+    admission: impl Send + 'static,
+) -> Result<Preview, Failure> {
     super::frameworks::wait_for_built_ins(&kernel).await?;
-    let (candidates, compiling) = candidates(&kernel, &who, &request).await;
+    let (candidates, compiling) = candidates(&kernel, who, &request).await;
     let tenant_turn = match tenant {
         Some(tenant) => TENANT_RUNNING.of(tenant).acquire_owned().await.ok(),
         None => None,
@@ -77,7 +92,7 @@ pub(super) async fn plan(
     // A compiler would inherit the priority, and has a limit in time.
     let gives_way = compiling.is_none();
     let shown = aside(gives_way, move |is_given_up| {
-        let _held = (asked, compiling, turn);
+        let _held = (admission, compiling, turn);
         let (state, host) = (kernel.state(), kernel.host());
         let (now, wall) = (kernel.now(), kernel.wall());
         preview(
@@ -90,15 +105,9 @@ pub(super) async fn plan(
             is_given_up,
         )
     });
-    match shown.await? {
-        Ok(mut preview) => {
-            if let Some(namespace) = &namespace {
-                narrow(&mut preview, namespace);
-            }
-            reply(preview)
-        }
-        Err(refusal) => Err(Failure::of(StatusCode::CONFLICT, refusal)),
-    }
+    shown
+        .await?
+        .map_err(|refusal| Failure::of(StatusCode::CONFLICT, refusal))
 }
 
 /// A refusal of the fork would tell of what is named, so nothing of other namespaces may be. This
@@ -180,7 +189,7 @@ impl Drop for Waiting {
 
 /// Does work on a thread of its own: one that has given way cannot take that back. The work is
 /// told when it is given up, since its client has left or it takes too long.
-async fn aside<T: Send + 'static>(
+pub(super) async fn aside<T: Send + 'static>(
     gives_way: bool,
     work: impl FnOnce(Arc<AtomicBool>) -> T + Send + 'static,
 ) -> Result<T, Failure> {

@@ -31,6 +31,11 @@ use crate::source::{Artifact, ManifestSource, SourceError};
 ///
 /// *Assumes*: pure; it may take some time, and is called where blocking is allowed.
 pub trait Components: Send + Sync + 'static {
+    /// Whether this sandbox runs a component. If not, its framework's active component is used.
+    fn can_run(&self, _component: &Digest) -> bool {
+        true
+    }
+
     /// What a component says about itself.
     ///
     /// # Errors
@@ -133,6 +138,7 @@ impl<'a> Checking<'a> {
             rows: frameworks.clone(),
             heard: BTreeSet::new(),
             faults: Vec::new(),
+            warnings: Vec::new(),
             wanted: desired.loaded.wanted().into_iter().cloned().collect(),
             leaving: BTreeSet::new(),
         };
@@ -171,6 +177,7 @@ impl<'a> Checking<'a> {
         let templates = template_warnings(&desired.loaded, source, asked.as_ref());
         desired.warnings.extend(templates);
         desired.warnings.extend(loader.empty_file_warnings());
+        desired.warnings.extend(hearing.warnings);
         desired.components = hearing.faults;
         desired.components.extend(unusable);
         Ok((Foretold { desired, kinds }, hearing.rows))
@@ -228,6 +235,7 @@ struct Hearing {
     /// The components that can be asked now.
     heard: BTreeSet<Digest>,
     faults: Vec<Fault>,
+    warnings: Vec<Fault>,
     /// What the source asks for.
     wanted: Vec<ObjectKey>,
     /// The frameworks that it has no more: each stays in force for the objects that nobody else
@@ -326,6 +334,16 @@ impl Hearing {
                 |it| (it.limits, it.namespaces),
             );
         let component = Digest::of(&artifact.bytes);
+        if !components.can_run(&component) {
+            self.warnings.push(fault_at(
+                object,
+                "/spec/component/path",
+                Code::Unlikely,
+                format!("the new component of {key} was not used to validate this plan"),
+                "run `kelson plan` in a clone to try it".to_owned(),
+            ));
+            return;
+        }
         let described = components.describe(&component, &artifact.bytes, &limits);
         if described.is_ok() {
             self.heard.insert(component.clone());

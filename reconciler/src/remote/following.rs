@@ -207,6 +207,25 @@ impl Remote {
         self.keep(revision).await
     }
 
+    /// Returns the tips of the remote branches, by name.
+    pub(crate) async fn branches(&self) -> Result<BTreeMap<String, Revision>, RemoteError> {
+        let listed = self.list(&self.access().await?, &["--heads"], &[]).await?;
+        let branch =
+            |(name, tip): (String, _)| Some((name.strip_prefix(BRANCHES)?.to_owned(), tip));
+        Ok(listed.ids.into_iter().filter_map(branch).collect())
+    }
+
+    /// Fetches a commit without keeping it, so that it displaces no rollback target. The next
+    /// repack deletes it.
+    pub(crate) async fn fetch_temporarily(&self, revision: &Revision) -> Result<(), RemoteError> {
+        if self.mirror.has(revision).await? {
+            return Ok(());
+        }
+        let incoming = self.mirror.incoming().await?;
+        self.search(&self.access().await?, &incoming, revision)
+            .await
+    }
+
     /// Keeps a commit with its history, whatever becomes of the repository, until 100 others have
     /// been kept after it.
     ///

@@ -1,5 +1,6 @@
 //! Commits: how they stand to each other, who made them, and what people call them.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use git2::{BranchType, Commit, ErrorCode, ObjectType};
@@ -86,6 +87,24 @@ impl GitSource {
                 }
             }
             Ok(names)
+        })
+    }
+
+    /// Returns the tips of the local branches, by name.
+    pub(crate) fn branches(&self) -> Result<BTreeMap<String, Revision>, SourceError> {
+        self.read(|repository| {
+            let what = || SourceError::git("to list the branches");
+            let mut tips = BTreeMap::new();
+            for branch in repository
+                .branches(Some(BranchType::Local))
+                .map_err(what())?
+            {
+                let (branch, _) = branch.map_err(what())?;
+                if let (Ok(Some(name)), Some(tip)) = (branch.name(), branch.get().target()) {
+                    tips.insert(name.to_owned(), revision_of(tip)?);
+                }
+            }
+            Ok(tips)
         })
     }
 

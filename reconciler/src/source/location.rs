@@ -52,7 +52,11 @@ pub fn open_repository(repo: &Path, path: Option<&str>) -> Result<GitSource, Sou
     open_within(repo, path, Limits::default())
 }
 
-fn open_within(repo: &Path, path: Option<&str>, limits: Limits) -> Result<GitSource, SourceError> {
+pub(crate) fn open_within(
+    repo: &Path,
+    path: Option<&str>,
+    limits: Limits,
+) -> Result<GitSource, SourceError> {
     match GitSource::open_with(repo, None, path, limits) {
         // Which branch it would follow does not matter here.
         Err(SourceError::DetachedHead { .. }) => {

@@ -51,6 +51,7 @@ pub use git::{CommitFiles, GitSource, Tip};
 pub use history::CommitInfo;
 pub use limits::Limits;
 pub use listing::{Artifact, FaultCause, FileMode, Listing, ManifestSource, TreeFault, TreeFile};
+pub(crate) use location::open_within;
 pub use location::{ManifestLocation, open_repository};
 pub use object_id::{BlobId, ParseObjectIdError};
 pub use repository::READABLE_FORMATS;

@@ -64,7 +64,7 @@ pub struct Means {
 
 /// The repository that a source reads.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Repository {
+pub(crate) enum Repository {
     /// That of the Source with this name.
     Of(String, Box<Git>, Verify),
     /// The one that members are started with.
@@ -209,15 +209,20 @@ pub(crate) async fn end_soaks(port: &dyn KernelPort, hooks: &Hooks) {
 
 /// Reads the status of every source.
 async fn source_rows(port: &dyn KernelPort) -> Mirror {
+    read_rows(port, &[RowKind::Source]).await
+}
+
+/// Reads all rows of these kinds once.
+pub async fn read_rows(port: &dyn KernelPort, kinds: &[RowKind]) -> Mirror {
     let mut mirror = Mirror::default();
-    let mut rows = port.watch(&[RowKind::Source]);
+    let mut rows = port.watch(kinds);
     while !mirror.is_current() {
         if let Some(batch) = rows.next().await {
             mirror.take_in(batch, now());
         } else {
-            tracing::warn!("the watch on sources ended; retrying");
+            tracing::warn!(?kinds, "the watch ended; retrying");
             tokio::time::sleep(AGAIN).await;
-            rows = port.watch(&[RowKind::Source]);
+            rows = port.watch(kinds);
         }
     }
     mirror
@@ -328,7 +333,7 @@ fn fetcher(means: &Means, name: &str, git: Git, reach: Result<Reach, RemoteError
 }
 
 /// The repository and the overlay that a source reads.
-fn reads(name: &str, all: &Declarations) -> Option<(Repository, Option<String>)> {
+pub(crate) fn reads(name: &str, all: &Declarations) -> Option<(Repository, Option<String>)> {
     let overlay = all.get(name)?.spec.overlay.clone();
     let find = |name: &str| all.get(name).map(|it| (it.spec.clone(), it.owner.clone()));
     let (at, spec) = declared::repository_of(name, find);

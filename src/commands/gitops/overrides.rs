@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result};
 use clap::Args;
 use kelson_client::Client;
 use kelson_model::declared::{self, ENVIRONMENT, SourceSpec};
-use kelson_model::history::{Happening, Outcome};
+use kelson_model::history::last_good;
 use kelson_model::id::Revision;
 use kelson_model::object::{Health, ObjectKey};
 use kelson_model::overrides::{Order, Override, SetOverride};
@@ -297,41 +297,6 @@ pub(crate) async fn rollback(arguments: &Rollback, context: &Context) -> Result<
     submit(&client, context, set, &pinned(&source)).await
 }
 
-/// The newest revision that was healthy before the last change, and has not failed since. `rows`:
-/// the newest first. Going back is no change, so that a second rollback goes further.
-fn last_good(rows: &[Happening]) -> Option<&Revision> {
-    let is_applied = |row: &Happening| row.outcome == Outcome::Applied;
-    let came = |revision: &Option<Revision>| {
-        rows.iter()
-            .rposition(|row| is_applied(row) && row.revision == *revision)
-    };
-    let current = came(&rows.iter().find(|row| is_applied(row))?.revision)?;
-    let has_changed = |(place, row): &(usize, &Happening)| {
-        is_applied(row)
-            && !row.changes.is_empty()
-            && came(&row.revision) >= Some(current.max(*place))
-    };
-    let changed = came(&rows.iter().enumerate().find(has_changed)?.1.revision)?;
-    let is_good = |(place, row): &(usize, &Happening)| {
-        row.outcome == Outcome::Healthy
-            && came(&row.revision) > Some(changed)
-            && !has_failed(row, rows.iter().take(*place).rev())
-    };
-    let (_, good) = rows.iter().enumerate().skip(changed).find(is_good)?;
-    good.revision.as_ref()
-}
-
-/// Whether the revision of a row is degraded in the rows after it, the oldest first: itself, or one
-/// that has taken its place and changed nothing.
-fn has_failed<'a>(row: &Happening, mut later: impl Iterator<Item = &'a Happening>) -> bool {
-    let mut still_runs = true;
-    later.any(|it| {
-        let is_same = it.revision == row.revision;
-        still_runs &= is_same || it.outcome != Outcome::Applied || it.changes.is_empty();
-        it.outcome == Outcome::Degraded && (is_same || still_runs)
-    })
-}
-
 pub(crate) async fn promote(arguments: &Promote, context: &Context) -> Result<Exit> {
     let client = context.client().await?;
     let named = |source: String| Which {
@@ -438,6 +403,7 @@ fn move_tag(tag: &str, revision: &Revision) -> Result<()> {
 mod tests {
     #![expect(clippy::unwrap_used, reason = "tests")]
     use clap::Parser;
+    use kelson_model::history::Happening;
     use serde_json::json;
 
     use super::*;

@@ -1,0 +1,113 @@
+//! The interface through which `git.rs` reads repositories, which the kernel cannot do itself.
+
+use std::sync::Arc;
+
+use axum::http::StatusCode;
+use futures_util::future::BoxFuture;
+use kelson_model::code::Code;
+use kelson_model::image_pins::{Resolution, ResolveRequest};
+use kelson_model::object::Namespace;
+use kelson_model::preview::{PlanRequest, Preview};
+use kelson_model::repository::{Branch, Commit, RevisionDiff, RevisionPlan};
+use kelson_model::view::NamespaceView;
+use kelson_state::access::Who;
+use tokio::sync::SemaphorePermit;
+
+use super::http::Failure;
+use super::{images, previews, views};
+use crate::kernel::Kernel;
+
+/// The result of a [`GitPort`] method. Dropping it cancels the request.
+pub type GitFuture<'a, T> = BoxFuture<'a, Result<T, GitError>>;
+
+/// Reads the repositories of sources on the leader. A revision is a branch name or a commit hash.
+pub trait GitPort: Send + Sync {
+    /// Lists the branches.
+    fn branches(&self, call: GitCall) -> GitFuture<'_, Vec<Branch>>;
+
+    /// Lists a revision and its first-parent ancestors.
+    fn commits(&self, call: GitCall, revision: String, limit: usize) -> GitFuture<'_, Vec<Commit>>;
+
+    /// Compares two revisions. `from` defaults to the parent of `to`.
+    fn diff(&self, call: GitCall, from: Option<String>, to: String) -> GitFuture<'_, RevisionDiff>;
+
+    /// Plans a revision against the cluster.
+    fn plan(&self, call: GitCall, revision: String) -> GitFuture<'_, RevisionPlan>;
+}
+
+/// An error response.
+pub struct GitError(pub(super) Failure);
+
+impl GitError {
+    /// The source or revision does not exist.
+    pub fn not_found(message: String, hint: &str) -> Self {
+        Self(Failure::new(
+            StatusCode::NOT_FOUND,
+            Code::NoSuchObject,
+            message,
+            hint,
+        ))
+    }
+
+    /// The repository or commit cannot be read.
+    pub fn unreadable(message: String, hint: &str) -> Self {
+        Self(Failure::new(
+            StatusCode::CONFLICT,
+            Code::UnreadableRevision,
+            message,
+            hint,
+        ))
+    }
+}
+
+/// One authorized request. Its methods act with the caller's roles.
+pub struct GitCall {
+    /// This member.
+    pub kernel: Kernel,
+    /// The name of an existing source.
+    pub source: String,
+    pub(super) who: Who,
+    pub(super) slot: Arc<SemaphorePermit<'static>>,
+}
+
+impl GitCall {
+    /// Runs blocking work at low priority. The work keeps the request's slot if the client leaves.
+    ///
+    /// # Errors
+    /// The work timed out, or no thread could be started.
+    pub async fn compute<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, GitError> {
+        let slot = Arc::clone(&self.slot);
+        let done = previews::aside(true, move |_| {
+            let _slot = slot;
+            work()
+        });
+        done.await.map_err(GitError)
+    }
+
+    /// Runs the schedulers on a copy of the state, like `POST /v1/plan`.
+    ///
+    /// # Errors
+    /// The kernel would reject the change, or the preview timed out.
+    pub async fn preview(&self, request: PlanRequest) -> Result<Preview, GitError> {
+        let slot = Arc::clone(&self.slot);
+        let preview = previews::simulate(self.kernel.clone(), &self.who, None, request, slot);
+        preview.await.map_err(GitError)
+    }
+
+    /// Resolves an image tag, like `POST /v1/images/resolve`.
+    pub async fn resolve_image(
+        &self,
+        namespace: &Namespace,
+        request: ResolveRequest,
+    ) -> Resolution {
+        images::resolve_as(&self.kernel, &self.who, namespace, request).await
+    }
+
+    /// The quotas and usage of all namespaces.
+    pub fn namespaces(&self) -> Vec<NamespaceView> {
+        views::namespace_views(&self.kernel.state(), None)
+    }
+}

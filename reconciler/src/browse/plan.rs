@@ -1,0 +1,77 @@
+//! Converts the report of a dry run into a response of bounded size.
+
+use std::collections::BTreeMap;
+
+use kelson_model::id::Revision;
+use kelson_model::repository::{
+    Commit, PlannedChange, PlannedField, PlannedOperation, RevisionPlan, TextChange,
+};
+use kelson_model::source::Kept;
+use kelson_reconciler_core::plan::{FieldChange, StepKind};
+use kelson_reconciler_core::render::Texts;
+use serde_json::Value;
+
+use super::budget::{Budget, MAX_TEXT_BYTES};
+use crate::dry_run::report::PlanReport;
+
+/// Describes the plan of `commit` for a source that is at `applied`. The kernel adds the agents.
+pub fn revision_plan(
+    report: PlanReport,
+    texts: &Texts,
+    commit: Commit,
+    applied: Option<Revision>,
+) -> RevisionPlan {
+    let mut budget = Budget::default();
+    let changes = report.plan.all_steps().filter_map(|step| {
+        let operation = match step.kind {
+            StepKind::Create => PlannedOperation::Create,
+            StepKind::Update => PlannedOperation::Update,
+            StepKind::Delete => PlannedOperation::Delete,
+            StepKind::Transfer => PlannedOperation::Transfer,
+            StepKind::Move => return None,
+        };
+        budget.admit(|| PlannedChange {
+            object: step.object.clone(),
+            operation,
+            origin: step.origin.clone(),
+            fields: step.fields.iter().map(|it| field(it, texts)).collect(),
+        })
+    });
+    let changes = changes.collect();
+    let kept = report.plan.report.into_iter().filter_map(|line| {
+        budget.admit(|| Kept {
+            object: line.object,
+            reason: line.why.reason(),
+            message: line.message,
+        })
+    });
+    let kept = kept.collect();
+    RevisionPlan {
+        commit,
+        applied,
+        summary: report.summary,
+        errors: report.errors,
+        warnings: report.warnings,
+        holds: report.plan.holds,
+        changes,
+        kept,
+        omitted: budget.omitted,
+        preview: report.preview,
+        task_agents: BTreeMap::new(),
+        agent_names: BTreeMap::new(),
+    }
+}
+
+fn field(change: &FieldChange, texts: &Texts) -> PlannedField {
+    let content = |digest: &Option<Value>| {
+        let text = texts.get(digest.as_ref()?.as_str()?)?;
+        (text.len() <= MAX_TEXT_BYTES).then(|| text.clone())
+    };
+    let text = content(&change.before).zip(content(&change.after));
+    PlannedField {
+        path: change.at.clone(),
+        before: change.before.clone(),
+        after: change.after.clone(),
+        text: text.map(|(before, after)| TextChange { before, after }),
+    }
+}

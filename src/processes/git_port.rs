@@ -1,0 +1,223 @@
+//! Connects the kernel's `/v1/git` routes to the reconciler's repositories and planner.
+
+use std::sync::Arc;
+
+use futures_util::stream::{self, StreamExt as _};
+use kelson_kernel::Kernel;
+use kelson_kernel::api::{GitCall, GitError, GitFuture, GitPort};
+use kelson_model::framework::{Description, Limits};
+use kelson_model::id::Digest;
+use kelson_model::principal::Principal;
+use kelson_model::repository::{Branch, Commit, RevisionDiff, RevisionPlan};
+use kelson_model::spec::Spec;
+use kelson_model::time::WallTime;
+use kelson_reconciler::browse::{BrowseError, Repository, revision_plan};
+use kelson_reconciler::client::{GrpcKernel, RowKind};
+use kelson_reconciler::source::{ManifestLocation, SourceError};
+use kelson_reconciler::{
+    Components, Config, Draft, ManifestChecker, Mirror, PlanOptions, Planner, Problem, Resolutions,
+    read_rows,
+};
+use kelson_trust::Dialer;
+
+use super::sources::{declarations, home};
+use crate::commands::manifests::local::ask;
+
+const LOCAL_PLAN: &str = "run `kelson plan` in a clone of the repository";
+
+/// The repositories that a member can read.
+pub(super) struct MemberRepositories {
+    /// The `--repo` repository.
+    pub(super) local: Option<Config>,
+    /// Connects to this member.
+    pub(super) own: Dialer,
+}
+
+impl MemberRepositories {
+    async fn open(&self, call: &GitCall) -> Result<Repository, GitError> {
+        let state = call.kernel.state();
+        let known = state
+            .history
+            .iter()
+            .filter_map(|it| it.revision.clone())
+            .collect();
+        let (all, home) = (declarations(&state), home(&call.kernel));
+        let opened = Repository::open(&call.source, &all, &home, self.local.as_ref(), known);
+        opened.await.map_err(failure)
+    }
+
+    async fn cluster(&self) -> Mirror {
+        let port = GrpcKernel::new(self.own.clone(), Principal::reconciler());
+        read_rows(
+            &port,
+            &[RowKind::Object, RowKind::Source, RowKind::Framework],
+        )
+        .await
+    }
+}
+
+impl GitPort for MemberRepositories {
+    fn branches(&self, call: GitCall) -> GitFuture<'_, Vec<Branch>> {
+        Box::pin(async move { self.open(&call).await?.branches().await.map_err(failure) })
+    }
+
+    fn commits(&self, call: GitCall, revision: String, limit: usize) -> GitFuture<'_, Vec<Commit>> {
+        Box::pin(async move {
+            let repository = self.open(&call).await?;
+            repository.log(&revision, limit).await.map_err(failure)
+        })
+    }
+
+    fn diff(&self, call: GitCall, from: Option<String>, to: String) -> GitFuture<'_, RevisionDiff> {
+        Box::pin(async move {
+            let repository = self.open(&call).await?;
+            let to = repository.resolve_verified(&to).await.map_err(failure)?;
+            let from = match from.or(to.parent.as_ref().map(ToString::to_string)) {
+                Some(from) => Some(repository.resolve_verified(&from).await.map_err(failure)?),
+                None => None,
+            };
+            let cluster = self.cluster().await;
+            let diff = call.compute(move || repository.diff(&cluster, from, to));
+            diff.await?.map_err(failure)
+        })
+    }
+
+    fn plan(&self, call: GitCall, revision: String) -> GitFuture<'_, RevisionPlan> {
+        Box::pin(async move {
+            let repository = self.open(&call).await?;
+            let commit = repository
+                .resolve_verified(&revision)
+                .await
+                .map_err(failure)?;
+            let cluster = self.cluster().await;
+            let built_in = cluster
+                .frameworks()
+                .filter(|it| it.built_in)
+                .cloned()
+                .collect();
+            let components = Arc::new(ActiveComponents(call.kernel.clone()));
+            let run = Arc::new(DryRun {
+                cluster,
+                location: repository.location(&commit),
+                checker: ManifestChecker::new(components, built_in),
+                now: call.kernel.wall(),
+            });
+            let draft = run.draft(&call).await?;
+            let request = run.planner().preview_request(&draft);
+            let preview = match request {
+                Some(request) => Some(call.preview(request).await?),
+                None => None,
+            };
+            let namespaces = call.namespaces();
+            let plan = call.compute(move || {
+                let (texts, applied) = (run.planner().texts(&draft), draft.record.applied.clone());
+                let report = run.planner().report(draft, preview, &namespaces);
+                report.map(|it| revision_plan(it, &texts, commit, applied))
+            });
+            plan.await?.map_err(failure)
+        })
+    }
+}
+
+/// Owns the inputs of a [`Planner`], so that they can move to a worker thread.
+struct DryRun {
+    cluster: Mirror,
+    location: ManifestLocation,
+    checker: ManifestChecker,
+    now: WallTime,
+}
+
+impl DryRun {
+    fn planner(&self) -> Planner<'_> {
+        Planner {
+            in_force: &self.cluster,
+            scope: None,
+            location: &self.location,
+            checker: &self.checker,
+            now: self.now,
+        }
+    }
+
+    /// Plans repeatedly until every image lookup has an answer.
+    async fn draft(self: &Arc<Self>, call: &GitCall) -> Result<Draft, GitError> {
+        let mut resolved = Resolutions::new();
+        loop {
+            let (run, source, images) = (Arc::clone(self), call.source.clone(), resolved.clone());
+            let draft = call.compute(move || {
+                run.planner().draft(PlanOptions {
+                    source: Some(&source),
+                    is_saved: false,
+                    images: Some(&images),
+                })
+            });
+            let draft = draft.await?;
+            let draft = draft.map_err(|it| GitError::unreadable(it.to_string(), LOCAL_PLAN))?;
+            if draft.unresolved.is_empty() {
+                return Ok(draft);
+            }
+            let mut lookups = Vec::new();
+            for lookup in draft.unresolved.clone() {
+                let request = draft.resolve_request(&lookup.1);
+                lookups.push(async move {
+                    let answer = call.resolve_image(&lookup.0, request).await;
+                    (lookup, answer)
+                });
+            }
+            let answers: Vec<_> = stream::iter(lookups).buffer_unordered(8).collect().await;
+            resolved.extend(answers);
+        }
+    }
+}
+
+/// The components that the member already runs. A reader must not make the leader compile others.
+struct ActiveComponents(Kernel);
+
+impl ActiveComponents {
+    fn description(&self, component: &Digest) -> Option<Description> {
+        let state = self.0.state();
+        let mut frameworks = state.frameworks.values();
+        let active = frameworks.find(|it| it.component.as_ref() == Some(component))?;
+        active.description.as_deref().cloned()
+    }
+}
+
+impl Components for ActiveComponents {
+    fn can_run(&self, component: &Digest) -> bool {
+        self.description(component).is_some()
+    }
+
+    fn describe(&self, component: &Digest, _: &[u8], _: &Limits) -> Result<Description, String> {
+        let description = self.description(component);
+        description.ok_or_else(|| "it was replaced while the plan was made".to_owned())
+    }
+
+    fn validate(
+        &self,
+        component: &Digest,
+        kind: &str,
+        spec: &Spec,
+        before: Option<&Spec>,
+    ) -> Vec<Problem> {
+        match self.0.components().contains(component) {
+            true => ask(self.0.host().as_ref(), component, kind, spec, before),
+            false => Vec::new(),
+        }
+    }
+}
+
+fn failure(error: impl Into<BrowseError>) -> GitError {
+    let error = error.into();
+    let message = error.to_string();
+    match error {
+        BrowseError::NoSuchRevision(_)
+        | BrowseError::Source(SourceError::NoSuchRevision { .. }) => {
+            let hint = "push the branch, or use at least seven digits of a commit hash";
+            GitError::not_found(message, hint)
+        }
+        BrowseError::Unverified(_) => GitError::unreadable(message, LOCAL_PLAN),
+        BrowseError::Remote(error) => GitError::unreadable(message, &error.hint()),
+        BrowseError::NoRepository(..) | BrowseError::Source(_) | BrowseError::Interrupted(_) => {
+            GitError::unreadable(message, "`kelson source` shows the status of the source")
+        }
+    }
+}
