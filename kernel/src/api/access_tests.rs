@@ -125,6 +125,7 @@ fn a_machine_asks_for_what_is_its_own_and_for_nothing_of_people() {
         "/kelson.v1.Kernel/GetBlob",
         "/kelson.v1.Agents/Session",
         "/kelson.v1.Agents/Rack",
+        "/kelson.v1.Discovery/Watch",
         "/kelson.v1.Secrets/Get",
     ];
     assert_eq!(open, own);

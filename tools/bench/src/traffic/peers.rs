@@ -67,7 +67,7 @@ impl Peer {
 
 impl Drop for Peer {
     fn drop(&mut self) {
-        processes::signal(self.0.id(), Signal::TERM);
+        let _ = processes::signal(self.0.id(), Signal::TERM);
         drop(self.0.wait());
     }
 }
