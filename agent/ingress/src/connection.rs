@@ -6,6 +6,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto::Builder;
@@ -37,6 +38,7 @@ pub(crate) async fn serve(
     builder
         .http1()
         .header_read_timeout(None)
+        .writev(false)
         .max_buf_size(MAX_HEADER_BYTES as usize);
     builder
         .http2()
@@ -58,11 +60,17 @@ pub(crate) async fn serve(
             sleep(CLOSE_NOTICE).await;
         }
     };
+    // The set polls these only when they wake, not with each read and write of the connection.
+    let mut closing = FuturesUnordered::from_iter([async {
+        tokio::select! {
+            () = stalled(&client) => CLOSE_NOTICE.min(limits.first_request),
+            () = drain => limits.drain,
+        }
+    }]);
     let grace = tokio::select! {
         biased;
         ended = &mut connection => return ended.map_err(io::Error::other),
-        () = stalled(&client) => CLOSE_NOTICE.min(limits.first_request),
-        () = drain => limits.drain,
+        Some(grace) = closing.next() => grace,
     };
     connection.as_mut().graceful_shutdown();
     tokio::select! {

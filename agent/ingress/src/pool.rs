@@ -64,6 +64,7 @@ impl Pool {
         if !is_http2 {
             let (sender, connection) = http1::Builder::new()
                 .title_case_headers(true)
+                .writev(false)
                 .handshake(stream)
                 .await?;
             tokio::spawn(connection.with_upgrades());
