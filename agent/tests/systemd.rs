@@ -184,6 +184,10 @@ impl Node {
     async fn survives_everything(&self) {
         let (unit, tasks) = (self.unit, format!("{}-tasks", self.unit));
         let pid = self.run(1).await;
+        let shims = format!("/sys/fs/cgroup/system.slice/{tasks}.service/shims/cgroup.procs");
+        let find = format!("ps -wwo pid,args $(cat {shims}) | grep network-proxy || true");
+        let is_found = |it: &String| !it.is_empty();
+        let proxy = wait_for("the proxy", || Some(sh(&find)).filter(is_found)).await;
         self.restart(&format!("systemctl restart {unit}")).await;
         self.restart(&format!("systemctl kill --signal=KILL {unit}"))
             .await;
@@ -192,6 +196,7 @@ impl Node {
         sh(&format!("kill {}", main_pid(&tasks)));
         self.assert_oom_spares_the_agent(2, self.run(2).await).await;
         self.assert_isolated(pid);
+        assert_eq!(sh(&find), proxy);
         assert_eq!(
             self.kernel.seen().last(1).unwrap().state,
             TaskState::Running
