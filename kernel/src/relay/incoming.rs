@@ -173,6 +173,7 @@ fn may_be_handed_on(command: &Command) -> bool {
         | Command::Confirm(_)
         | Command::SetNamespace(_)
         | Command::DrainAgent(_)
+        | Command::CordonAgent(_)
         | Command::ResumeAgent(_)
         | Command::DeclareGone(_)
         | Command::SetLossLimit(_)

@@ -541,6 +541,7 @@ impl Command {
             }
             Self::Confirm(_)
             | Self::DrainAgent(_)
+            | Self::CordonAgent(_)
             | Self::ResumeAgent(_)
             | Self::DeclareGone(_)
             | Self::MoveTasks(_) => (Role::Operator, Place::Everywhere),

@@ -84,6 +84,7 @@ impl Command {
             Self::Confirm(confirm) => format!("{} {}", confirm.source, confirm.revision),
             Self::SetNamespace(set) => format!("{} weight {}", set.namespace, set.weight),
             Self::DrainAgent(drain) => drain.agent.to_string(),
+            Self::CordonAgent(cordon) => cordon.agent.to_string(),
             Self::ResumeAgent(resume) => resume.agent.to_string(),
             Self::DeclareGone(gone) => gone.agent.to_string(),
             Self::FinishRestore(it) => it

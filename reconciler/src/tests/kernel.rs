@@ -91,6 +91,7 @@ fn name_of(request: &Request) -> &'static str {
         Request::Confirm(_) => "confirm",
         Request::SetNamespace(_) => "namespace",
         Request::DrainAgent(_)
+        | Request::CordonAgent(_)
         | Request::ResumeAgent(_)
         | Request::DeclareGone(_)
         | Request::SetLossLimit(_)

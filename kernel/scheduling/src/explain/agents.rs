@@ -39,6 +39,13 @@ pub(super) fn explain_agents(
                     let kept = volume_of(state, tasks);
                     Some(drained(agent, drain, &names, kept, now))
                 }
+                (None, AgentState::Ready) => {
+                    let message = format!(
+                        "{names} on {id}, which is cordoned: no replacement starts there until \
+                         `kelson uncordon {id}`"
+                    );
+                    Some(line("AgentCordoned", message))
+                }
                 _ => Some(away(state, agent, tasks, &names, now)),
             }
         })

@@ -151,10 +151,13 @@ pub(super) fn explain_with(
         |agent| agent.state == AgentState::Ready,
     );
     if is_none_reached
-        || sieve.is_empty_without(|agents| format!("{agents} drained"), Agent::takes_tasks)
+        || sieve.is_empty_without(|agents| format!("{agents} drained"), Agent::keeps_tasks)
+        || sieve.is_empty_without(|agents| format!("{agents} cordoned"), Agent::takes_tasks)
     {
         let mut agents = state.agents.values();
-        let why = if agents.any(|agent| agent.state == AgentState::Ready) {
+        let why = if state.agents.values().any(|agent| agent.keeps_tasks()) {
+            "every reachable agent is cordoned or drained"
+        } else if agents.any(|agent| agent.state == AgentState::Ready) {
             "every agent that can be reached is drained"
         } else {
             "no agent can be reached"

@@ -82,7 +82,7 @@ pub(super) fn explain_home(state: &State, demand: &Demand) -> Option<Explanation
     let id = demand.agent?;
     let agent = state.agents.get(&id)?;
     let why = match (agent.state, &agent.drain) {
-        (AgentState::Ready, None) => return None,
+        (AgentState::Ready, None) => format!("which {} cordoned", agent.cordon.as_ref()?.by),
         (AgentState::Ready, Some(drain)) => format!("which {} drains", drain.by),
         (AgentState::Unreachable, _) => "which cannot be reached".to_owned(),
         (AgentState::Gone, _) => "which is gone".to_owned(),

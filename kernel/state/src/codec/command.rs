@@ -120,6 +120,7 @@ commands! {
     91 MoveTasks "moveTasks" SECOND;
     92 EnforceLimit "enforceLimit" SECOND;
     93 RestartWorkload "restartWorkload" &[3];
+    94 CordonAgent "cordonAgent" &[3];
     100 SetOverride "setOverride" SECOND;
     101 RecordFate "recordFate" SECOND;
     102 DeclareSource "declareSource" SECOND;

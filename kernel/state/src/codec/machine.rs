@@ -7,7 +7,7 @@ use kelson_model::framework::{Ceiling, Description, FaultCause, KindDescription,
 use kelson_model::member::{MemberDescription, Supports};
 use kelson_model::namespace::Reservation;
 use kelson_model::request::{
-    DeclareGone, DrainAgent, FinishRestore, MoveTasks, ResumeAgent, SetLossLimit,
+    CordonAgent, DeclareGone, DrainAgent, FinishRestore, MoveTasks, ResumeAgent, SetLossLimit,
 };
 use kelson_model::session::SessionEnd;
 
@@ -20,7 +20,7 @@ use crate::command::{
     OfAgent, Preempt, RecordAgentDrift, RecordMember, RecordProxy, RegisterAgent, SetAgentState,
     SetClock, SetClusterVersion, SettleAgents, Together,
 };
-use crate::record::{Agent, Claim, Drain, Framework, HeldDevice, MemberRecord};
+use crate::record::{Agent, Claim, Cordon, Drain, Framework, HeldDevice, MemberRecord};
 use crate::version::CLUSTER_VERSION;
 
 form!(FoundCluster { cluster });
@@ -140,6 +140,7 @@ form!(Agent {
     id, token, speaker, incarnation, session, description, attributes as Name, state, state_since, state_at,
     is_written_off, is_awaited, drain, used, used_ports, used_in_range, last_port, taken_ports, room_version,
     used_devices since 2, claim since 2, unfit_until since 2, reservations since 2, proxy since 3,
+    cordon since 3,
 });
 form!(ProxyReport {
     dns,
@@ -171,6 +172,8 @@ form!(Drain {
     deadline
 });
 form!(DrainAgent { agent, reason as Name, deadline });
+form!(Cordon { by, reason as Name, at });
+form!(CordonAgent { agent, reason as Name });
 form!(ResumeAgent { agent });
 form!(DeclareGone { agent });
 form!(SetLossLimit { percent });

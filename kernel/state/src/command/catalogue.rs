@@ -11,7 +11,7 @@ use crate::command::access::{
     revoke_token, set_provider, unlock, use_token,
 };
 use crate::command::agents::{
-    agent_state, batch, declare_gone, drain_agent, record_agent_drift, record_proxy,
+    agent_state, batch, cordon_agent, declare_gone, drain_agent, record_agent_drift, record_proxy,
     record_unknown_tasks, register_agent, set_loss_limit, settle_agents,
 };
 use crate::command::cluster::{
@@ -111,6 +111,9 @@ pub enum Command {
     /// Lets the tasks of an agent move off.
     #[serde(skip)]
     DrainAgent(request::DrainAgent),
+    /// Stops scheduling on an agent without moving its tasks.
+    #[serde(skip)]
+    CordonAgent(request::CordonAgent),
     /// Lets tasks go to an agent again.
     #[serde(skip)]
     ResumeAgent(request::ResumeAgent),
@@ -243,6 +246,7 @@ impl From<Request> for Command {
             Request::Confirm(confirm) => Self::Confirm(confirm),
             Request::SetNamespace(set) => Self::SetNamespace(set),
             Request::DrainAgent(drain) => Self::DrainAgent(drain),
+            Request::CordonAgent(cordon) => Self::CordonAgent(cordon),
             Request::ResumeAgent(resume) => Self::ResumeAgent(resume),
             Request::DeclareGone(gone) => Self::DeclareGone(gone),
             Request::FinishRestore(finish) => Self::FinishRestore(finish),
@@ -298,6 +302,7 @@ impl Command {
             Self::ForgetBlobs(command) => forget_blobs::apply(state, context, command),
             Self::SettleAgents(command) => Ok(settle_agents::apply(state, context, command)),
             Self::DrainAgent(command) => drain_agent::apply(state, context, command),
+            Self::CordonAgent(command) => cordon_agent::apply(state, context, command),
             Self::ResumeAgent(command) => drain_agent::apply_resume(state, context, command),
             Self::DeclareGone(command) => declare_gone::apply(state, context, command),
             Self::FinishRestore(command) => finish_restore::apply(state, context, command),

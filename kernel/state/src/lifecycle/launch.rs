@@ -102,6 +102,9 @@ pub(crate) fn launch(
     if host.drain.is_some() {
         return Err(no_place("the agent is drained".to_owned()));
     }
+    if host.cordon.is_some() {
+        return Err(no_place("the agent is cordoned".to_owned()));
+    }
     // Since it was offered, a task may have come that this one keeps away from.
     for constraint in &spec.placement.constraints {
         let asked = Matcher::of(state, Some(&object.key.namespace), constraint);

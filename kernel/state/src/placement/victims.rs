@@ -520,5 +520,5 @@ fn serves(state: &State, task: TaskRef<'_>) -> bool {
     task.is_ready()
         && task.healthy_since().is_some()
         && task.stop().is_none()
-        && agent().is_some_and(|agent| agent.takes_tasks())
+        && agent().is_some_and(|agent| agent.keeps_tasks())
 }

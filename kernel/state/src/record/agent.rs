@@ -52,6 +52,9 @@ pub struct Agent {
     /// Who wants its tasks to move off, and why; absent: nobody.
     #[serde(default)]
     pub drain: Option<Arc<Drain>>,
+    /// Present while it is cordoned.
+    #[serde(skip)]
+    pub cordon: Option<Arc<Cordon>>,
     /// Room that it makes for somebody; absent: for nobody.
     #[serde(skip)]
     pub claim: Option<Arc<Claim>>,
@@ -85,6 +88,11 @@ pub struct Agent {
 impl Agent {
     /// Whether new tasks may go there.
     pub fn takes_tasks(&self) -> bool {
+        self.keeps_tasks() && self.cordon.is_none()
+    }
+
+    /// Whether its running tasks can stay.
+    pub fn keeps_tasks(&self) -> bool {
         self.state == AgentState::Ready && self.drain.is_none()
     }
 
@@ -120,6 +128,17 @@ pub struct HeldDevice {
     pub id: String,
     /// How much of it.
     pub share: Amount,
+}
+
+/// An operator's decision that an agent gets no new tasks.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Cordon {
+    /// Who made it.
+    pub by: Principal,
+    /// The reason, which may be empty.
+    pub reason: String,
+    /// When it was made.
+    pub at: WallTime,
 }
 
 /// A person's word that an agent is offered no more and its tasks move off.

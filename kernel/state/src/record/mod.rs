@@ -16,7 +16,7 @@ pub use self::access::{
     MOST_LOCKOUTS, MOST_TOKENS, Provider, TokenRecord,
 };
 pub use self::acme::{AcmeRecord, IssuedCertificate};
-pub use self::agent::{Agent, Claim, Drain, HeldDevice};
+pub use self::agent::{Agent, Claim, Cordon, Drain, HeldDevice};
 pub use self::cluster::{Client, MemberRecord, NamespaceRecord, Staged};
 pub use self::framework::{
     CALL_PATIENCE, Call, Framework, Isolation, Seat, Talk, TaskWords, WorkloadFailure,

@@ -87,7 +87,7 @@ impl State {
         object.is_some_and(|it| !it.is_removed && it.generation_since <= dry_run.time)
             && self.tasks_of(workload).all(|task| {
                 let agent = self.agents.get(&task.agent());
-                let stays = agent.is_some_and(|it| it.takes_tasks() && it.claim.is_none());
+                let stays = agent.is_some_and(|it| it.keeps_tasks() && it.claim.is_none());
                 task.changed() <= dry_run.index && (stays || task.state().is_terminal())
             })
     }

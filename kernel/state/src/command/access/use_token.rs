@@ -154,6 +154,7 @@ fn admit_agent(
         is_written_off: true,
         is_awaited: false,
         drain: None,
+        cordon: None,
         claim: None,
         used: Resources::default(),
         used_ports: OrdMap::new(),

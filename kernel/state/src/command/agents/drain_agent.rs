@@ -48,7 +48,7 @@ pub(crate) fn apply_resume(
     command: &ResumeAgent,
 ) -> Result<Reply, Refusal> {
     let agent = known(state, command.agent)?;
-    if agent.drain.is_some() {
+    if agent.drain.is_some() || agent.cordon.is_some() {
         put(state, &agent, None);
         let message = format!("{} takes tasks again", command.agent);
         state.push_event(context.event("AgentResumed", None, message));
@@ -57,10 +57,12 @@ pub(crate) fn apply_resume(
     Ok(context.done(None))
 }
 
+/// A drain replaces a cordon, and resuming ends both.
 fn put(state: &mut State, agent: &Agent, drain: Option<Drain>) {
     let room_version = state.next_room_version();
     state.put_agent(Agent {
         drain: drain.map(Arc::new),
+        cordon: None,
         room_version,
         ..agent.clone()
     });

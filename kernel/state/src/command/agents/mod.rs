@@ -2,6 +2,7 @@
 
 pub(super) mod agent_state;
 pub(super) mod batch;
+pub(super) mod cordon_agent;
 pub(super) mod declare_gone;
 pub(super) mod drain_agent;
 pub(super) mod record_agent_drift;

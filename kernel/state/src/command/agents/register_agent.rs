@@ -122,6 +122,7 @@ pub(crate) fn apply(state: &mut State, context: &Context, command: &RegisterAgen
             is_written_off: false,
             is_awaited: false,
             drain: None,
+            cordon: None,
             claim: None,
             used: Resources::default(),
             used_ports: OrdMap::new(),

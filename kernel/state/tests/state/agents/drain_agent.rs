@@ -4,12 +4,12 @@ use kelson_model::agent::AgentState;
 use kelson_model::code::Code;
 use kelson_model::id::AgentId;
 use kelson_model::quantity::Millis;
-use kelson_model::request::{DeclareGone, DrainAgent, ResumeAgent};
+use kelson_model::request::{CordonAgent, DeclareGone, DrainAgent, ResumeAgent};
 use kelson_model::task::{StopReason, TaskState};
 use kelson_state::assignment::{Order, assignment};
-use kelson_state::command::{Command, SettleAgents};
+use kelson_state::command::{Command, SetClusterVersion, SettleAgents};
 
-use crate::support::world::{World, launch, service, spec};
+use crate::support::world::{World, launch, service, spec, through_snapshot};
 
 fn drain(agent: AgentId, deadline: Option<Millis>) -> Command {
     Command::DrainAgent(DrainAgent {
@@ -34,6 +34,23 @@ fn a_drained_agent_gets_nothing_new_and_ends_nothing_by_itself() {
     world.wait(10_000_000);
     let agents = vec![agent];
     world.done(Command::SettleAgents(SettleAgents { agents }));
+    assert_eq!(world.task(task).stop, None);
+    world.done(Command::ResumeAgent(ResumeAgent { agent }));
+    world.launch(&service("web"), 1, agent);
+}
+
+#[test]
+fn a_cordoned_agent_keeps_its_tasks_and_refuses_launches_until_it_is_resumed() {
+    let mut world = World::new();
+    world.done(Command::SetClusterVersion(SetClusterVersion { version: 3 }));
+    let agent = world.agent(4, 1024);
+    let workload = world.serve(&service("web"), spec("a", 2));
+    let task = world.launch(&service("web"), 0, agent);
+    let reason = "bad fan".to_owned();
+    world.done(Command::CordonAgent(CordonAgent { agent, reason }));
+    world.state = through_snapshot(&world.state);
+    let refused = world.operate("default", vec![launch(workload, 1, 1, agent)]);
+    assert_eq!(refused[0].reason, "the agent is cordoned");
     assert_eq!(world.task(task).stop, None);
     world.done(Command::ResumeAgent(ResumeAgent { agent }));
     world.launch(&service("web"), 1, agent);

@@ -478,6 +478,10 @@ pub(crate) fn commands() -> Vec<Command> {
         crate::agents::proxy_reports::report(&["a problem"], 1),
         Command::FinishRestore(kelson_model::request::FinishRestore { object: None }),
         Command::SetVirtualIpRange(Default::default()),
+        Command::CordonAgent(kelson_model::request::CordonAgent {
+            agent: AgentId(1),
+            reason: "bad fan".to_owned(),
+        }),
     ]
     .into_iter()
     .chain(super::sources::commands())

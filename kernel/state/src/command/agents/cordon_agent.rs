@@ -1,0 +1,37 @@
+//! CordonAgent: an agent gets no new tasks and keeps those that it has. ResumeAgent undoes it.
+
+use std::sync::Arc;
+
+use kelson_model::request::{CordonAgent, Refusal};
+use kelson_model::text;
+
+use super::declare_gone::known;
+use crate::context::Context;
+use crate::record::{Agent, Cordon};
+use crate::reply::Reply;
+use crate::state::State;
+
+pub(crate) fn apply(
+    state: &mut State,
+    context: &Context,
+    command: &CordonAgent,
+) -> Result<Reply, Refusal> {
+    let agent = known(state, command.agent)?;
+    let cordon = Cordon {
+        by: context.principal.clone(),
+        reason: text::message(&command.reason),
+        at: context.wall,
+    };
+    let message = match cordon.reason.as_str() {
+        "" => format!("{} is cordoned", command.agent),
+        reason => format!("{} is cordoned: {reason}", command.agent),
+    };
+    let room_version = state.next_room_version();
+    state.put_agent(Agent {
+        cordon: Some(Arc::new(cordon)),
+        room_version,
+        ..Agent::clone(&agent)
+    });
+    state.push_event(context.event("AgentCordoned", None, message));
+    Ok(context.done(None))
+}
