@@ -42,6 +42,9 @@ pub(crate) struct Ready {
     /// The address of the ingress for TLS, as `HOST:PORT`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) ingress_tls: Option<String>,
+    /// The URL of the web UI.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) ui: Option<String>,
 }
 
 /// What `dev` writes to `starting.json` while it holds the data directory and is not ready.
@@ -186,6 +189,7 @@ mod tests {
             dns: None,
             ingress: None,
             ingress_tls: None,
+            ui: None,
             event: "ready".into(),
             address: "http://127.0.0.1:7460".into(),
             pid,

@@ -23,6 +23,8 @@ pub struct Address {
     dialer: Dialer,
     /// Goes with each request.
     bearer: Option<Secret>,
+    /// The command that printed `bearer`, if any.
+    token_command: Option<String>,
     supervisor: Option<Arc<dyn Supervisor>>,
 }
 
@@ -39,6 +41,7 @@ impl Address {
         Self {
             dialer: Dialer::plain(addresses),
             bearer: None,
+            token_command: None,
             supervisor: None,
         }
     }
@@ -81,8 +84,23 @@ impl Address {
         Ok(Self {
             dialer: Dialer::secure(addresses, tls),
             bearer,
+            token_command: match &credentials.proof {
+                Proof::Command(command) => Some(command.clone()),
+                Proof::Certificate(_) | Proof::Token(_) => None,
+            },
             supervisor: None,
         })
+    }
+
+    /// Runs the credentials' token command again, if they have one. Blocks until it exits.
+    ///
+    /// # Errors
+    /// The command fails or prints no token.
+    pub fn with_fresh_token(mut self) -> Result<Self, ClientError> {
+        if let Some(command) = &self.token_command {
+            self.bearer = Some(told_by(command)?);
+        }
+        Ok(self)
     }
 
     /// That of the cluster whose CA has this fingerprint; who asks is said by a token in what is
@@ -96,6 +114,7 @@ impl Address {
         Ok(Self {
             dialer: Dialer::secure(addresses, tls),
             bearer: None,
+            token_command: None,
             supervisor: None,
         })
     }

@@ -12,6 +12,7 @@
 mod address;
 mod api;
 mod error;
+mod relay;
 mod retry;
 mod stream;
 mod task_output;

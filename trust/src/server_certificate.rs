@@ -125,3 +125,23 @@ impl<F: Fn(&str) -> Option<ServerCertificate> + Send + Sync> ResolvesServerCert 
         (self.0)(hello.server_name().unwrap_or_default()).map(|it| it.key)
     }
 }
+
+/// The certificate that an operator has supplied for browsers, if any.
+pub(crate) type PublicCertificate = tokio::sync::watch::Sender<Option<ServerCertificate>>;
+
+/// Selects the public certificate for the names that it covers, and otherwise the member's own.
+#[derive(Debug)]
+pub(crate) struct MemberResolver {
+    pub(crate) own: Arc<dyn ResolvesServerCert>,
+    pub(crate) public: PublicCertificate,
+}
+
+impl ResolvesServerCert for MemberResolver {
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        let public = self.public.borrow().clone();
+        match public.filter(|it| hello.server_name().is_some_and(|name| it.covers(name))) {
+            Some(public) => Some(public.key),
+            None => self.own.resolve(hello),
+        }
+    }
+}

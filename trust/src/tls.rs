@@ -16,6 +16,7 @@ use crate::bundle::CaBundle;
 use crate::error::TrustError;
 use crate::identity::member_host;
 use crate::keyed::KeyedCertificate;
+use crate::server_certificate::{MemberResolver, PublicCertificate, ServerCertificate};
 
 /// What is spoken over a connection; both sides agree on it in the handshake.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,6 +45,7 @@ impl Protocol {
 #[derive(Debug, Clone)]
 pub struct ServerTls {
     served: watch::Sender<Served>,
+    public: PublicCertificate,
 }
 
 /// What counts at the moment.
@@ -55,9 +57,13 @@ struct Served {
 }
 
 impl Served {
-    fn new(identity: &KeyedCertificate, bundle: &CaBundle) -> Result<Self, TrustError> {
+    fn new(
+        identity: &KeyedCertificate,
+        bundle: &CaBundle,
+        public: &PublicCertificate,
+    ) -> Result<Self, TrustError> {
         Ok(Self {
-            config: Arc::new(server_config(identity, bundle)?),
+            config: Arc::new(server_config(identity, bundle, public)?),
             believed: bundle.names(),
         })
     }
@@ -70,8 +76,15 @@ impl ServerTls {
     /// # Errors
     /// Certificates that TLS cannot be served with.
     pub fn new(identity: &KeyedCertificate, bundle: &CaBundle) -> Result<Self, TrustError> {
-        let served = watch::Sender::new(Served::new(identity, bundle)?);
-        Ok(Self { served })
+        let public = PublicCertificate::new(None);
+        let served = watch::Sender::new(Served::new(identity, bundle, &public)?);
+        Ok(Self { served, public })
+    }
+
+    /// Serves `certificate` to clients whose server name (SNI) it covers. Nodes and the CLI send no
+    /// server name, so they keep getting the member's own certificate.
+    pub fn set_public_certificate(&self, certificate: ServerCertificate) {
+        self.public.send_replace(Some(certificate));
     }
 
     /// Serves as `identity` from the next handshake on, and believes what `bundle` certifies.
@@ -84,7 +97,8 @@ impl ServerTls {
         identity: &KeyedCertificate,
         bundle: &CaBundle,
     ) -> Result<(), TrustError> {
-        self.served.send_replace(Served::new(identity, bundle)?);
+        self.served
+            .send_replace(Served::new(identity, bundle, &self.public)?);
         Ok(())
     }
 
@@ -190,6 +204,7 @@ pub fn install_tls_provider() {
 fn server_config(
     identity: &KeyedCertificate,
     bundle: &CaBundle,
+    public: &PublicCertificate,
 ) -> Result<ServerConfig, TrustError> {
     let unusable = |error: String| TrustError::unusable("the certificate of this member", error);
     let roots = Arc::new(bundle.roots()?);
@@ -204,6 +219,10 @@ fn server_config(
         // The whole chain: who joins knows the fingerprint of the CA and has to see it.
         .with_single_cert(identity.chain().to_vec(), identity.key().to_der())
         .map_err(|error| unusable(error.to_string()))?;
+    config.cert_resolver = Arc::new(MemberResolver {
+        own: Arc::clone(&config.cert_resolver),
+        public: public.clone(),
+    });
     config.alpn_protocols = [Protocol::Http2, Protocol::Http1, Protocol::Log]
         .map(Protocol::name)
         .to_vec();

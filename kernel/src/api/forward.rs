@@ -86,6 +86,8 @@ pub(super) async fn hand_on(
     for name in &OF_CONNECTION {
         parts.headers.remove(name);
     }
+    // This member has checked the origin, which would not match the next member's host.
+    parts.headers.remove(header::ORIGIN);
     parts.headers.insert(HOPS, hops);
     // Without it, it is this member that asks.
     if let Some(who) = parts.extensions.get::<Who>() {

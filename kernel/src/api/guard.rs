@@ -8,7 +8,7 @@
 //! known.
 
 use axum::extract::Request;
-use axum::http::{StatusCode, Uri, header};
+use axum::http::{HeaderValue, StatusCode, Uri, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use kelson_model::code::Code;
@@ -20,8 +20,8 @@ use crate::api::http::Failure;
 pub(crate) async fn refuse_foreign(request: Request, next: Next) -> Response {
     let (host, origin) = named(&request);
     let is_local = matches!(request.extensions().get::<Who>(), Some(Who::Local));
-    if is_own(host.as_deref(), origin.as_deref(), is_local) {
-        return next.run(request).await;
+    if is_own(host.as_deref(), origin.as_deref(), is_local) && !is_embedded(&request) {
+        return with_browser_defaults(next.run(request).await);
     }
     let message = format!(
         "a web page of {} may not ask",
@@ -34,6 +34,31 @@ pub(crate) async fn refuse_foreign(request: Request, next: Next) -> Response {
         "use the command line, or a program on this machine",
     )
     .into_response()
+}
+
+/// Whether another origin loads this as an image, script or frame, which sends no `Origin`.
+fn is_embedded(request: &Request) -> bool {
+    let is = |name: &str, value: &str| request.headers().get(name).is_some_and(|it| it == value);
+    let is_foreign = is("sec-fetch-site", "cross-site") || is("sec-fetch-site", "same-site");
+    is_foreign && !is("sec-fetch-dest", "document")
+}
+
+/// Keeps a browser from running or caching a response, such as a log that contains markup.
+fn with_browser_defaults(mut response: Response) -> Response {
+    for (name, value) in [
+        (header::CACHE_CONTROL, "no-store"),
+        (
+            header::CONTENT_SECURITY_POLICY,
+            "default-src 'none'; frame-ancestors 'none'",
+        ),
+        (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
+    ] {
+        response
+            .headers_mut()
+            .entry(name)
+            .or_insert(HeaderValue::from_static(value));
+    }
+    response
 }
 
 /// The host and the origin that a request names.

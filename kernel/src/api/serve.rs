@@ -3,10 +3,10 @@
 use std::future::Future;
 use std::io;
 
-use axum::Extension;
 use axum::extract::{MatchedPath, Request, State};
-use axum::middleware::{Next, from_fn_with_state};
+use axum::middleware::{Next, from_fn, from_fn_with_state};
 use axum::response::Response;
+use axum::{Extension, Router};
 use kelson_proto::v1::agents_server::AgentsServer;
 use kelson_proto::v1::discovery_server::DiscoveryServer;
 use kelson_proto::v1::kernel_server::KernelServer;
@@ -47,6 +47,20 @@ pub async fn serve_api(
     trust: Option<Trust>,
     shutdown: impl Future<Output = ()> + Send + 'static,
 ) -> io::Result<()> {
+    serve_with_ui(kernel, listener, trust, Router::new(), shutdown).await
+}
+
+/// Like [`serve_api`], with the routes of the web UI. Only `/` and paths under `/ui` are public.
+///
+/// # Errors
+/// The listener failed.
+pub async fn serve_with_ui(
+    kernel: Kernel,
+    listener: Listener,
+    trust: Option<Trust>,
+    ui: Router,
+    shutdown: impl Future<Output = ()> + Send + 'static,
+) -> io::Result<()> {
     let agents = AgentsServer::new(sessions::AgentService::new(kernel.clone()))
         .max_decoding_message_size(kelson_proto::MAX_MESSAGE)
         .max_encoding_message_size(kelson_proto::MAX_MESSAGE);
@@ -77,6 +91,7 @@ pub async fn serve_api(
             .send_away("this member ends", &own.addresses());
     };
     let router = super::routes::routes(kernel.clone())
+        .merge(ui.layer(from_fn(super::guard::refuse_foreign)))
         .merge(grpc)
         .fallback(http::no_such_route)
         .layer(Extension(Trusted(trust)))

@@ -269,6 +269,7 @@ mod tests {
             dns: None,
             ingress: None,
             ingress_tls: None,
+            ui: None,
             event: "ready".into(),
             address: "http://127.0.0.1:1".into(),
             pid: std::process::id(),

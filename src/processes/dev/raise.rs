@@ -165,6 +165,7 @@ pub(crate) async fn run(arguments: Dev, context: &Context) -> Result<Exit> {
         dns: proxy.dns,
         ingress: proxy.ingress,
         ingress_tls: proxy.ingress_tls,
+        ui: Some(format!("http://{address}/ui/")),
     };
     directory.say_ready(&ready)?;
     voice.ready(&ready)?;
@@ -173,6 +174,7 @@ pub(crate) async fn run(arguments: Dev, context: &Context) -> Result<Exit> {
             ("DNS at ", &ready.dns),
             ("Routes at http://", &ready.ingress),
             ("Routes at https://", &ready.ingress_tls),
+            ("the web UI at ", &ready.ui),
         ];
         let listeners = listeners.map(|(what, at)| Some(format!("{what}{}", at.as_ref()?)));
         let listeners = Vec::from_iter(listeners.into_iter().flatten()).join(", ");

@@ -43,7 +43,7 @@ pub struct Call<'a> {
     pub url: &'a str,
     /// Names and values.
     pub headers: &'a [(&'static str, &'a str)],
-    /// JSON.
+    /// JSON, unless `headers` has a `content-type`.
     pub body: Option<String>,
     /// How long all of it may take.
     pub patience: Duration,
@@ -248,7 +248,8 @@ fn request(call: Call<'_>, uri: &Uri) -> Result<Request<Bytes>, CallError> {
         .header(header::HOST, host)
         .header(header::USER_AGENT, "kelson")
         .header(header::ACCEPT, "application/json");
-    if call.body.is_some() {
+    let has_media_type = call.headers.iter().any(|it| header::CONTENT_TYPE == it.0);
+    if call.body.is_some() && !has_media_type {
         request = request.header(header::CONTENT_TYPE, "application/json");
     }
     for (name, value) in call.headers {

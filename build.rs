@@ -1,0 +1,34 @@
+//! Lists the committed web UI bundle for `src/processes/web_ui.rs`, so a build needs no Node.js.
+
+use std::path::{Path, PathBuf};
+use std::{env, fs, io};
+
+const BUNDLE: &str = "ui/generated";
+
+fn main() -> Result<(), Box<dyn std::error::Error>> {
+    println!("cargo::rerun-if-changed={BUNDLE}");
+    let mut files = Vec::new();
+    collect(Path::new(BUNDLE), &mut files)
+        .map_err(|error| format!("cannot list {BUNDLE}: {error}"))?;
+    files.sort();
+    let mut table = String::new();
+    for file in &files {
+        let name = file.strip_prefix(BUNDLE)?;
+        let path = format!(r#"concat!(env!("CARGO_MANIFEST_DIR"), "/", {file:?})"#);
+        table.push_str(&format!("({name:?}, include_bytes!({path})),\n"));
+    }
+    let output = Path::new(&env::var("OUT_DIR")?).join("ui_bundle.rs");
+    Ok(fs::write(output, format!("&[\n{table}]"))?)
+}
+
+fn collect(directory: &Path, files: &mut Vec<PathBuf>) -> io::Result<()> {
+    for entry in fs::read_dir(directory)? {
+        let path = entry?.path();
+        if path.is_dir() {
+            collect(&path, files)?;
+        } else {
+            files.push(path);
+        }
+    }
+    Ok(())
+}
