@@ -33,6 +33,8 @@ impl<'a> Files<'a> {
                 "py" | "pyi" => files.python.push(file),
                 "sh" => files.shell.push(file),
                 _ if matches!(file, ".ci/run" | ".ci/rustc") => files.shell.push(file),
+                // Biome finds these itself.
+                "ts" | "tsx" | "mjs" if file.starts_with("ui/") => {}
                 other if UNCHECKED.contains(&other) => {
                     bail!(
                         "{file}: no linter checks .{other} files; add one to {}",
@@ -80,6 +82,7 @@ pub(crate) fn run(root: &Path) -> Result<()> {
         ));
         outcomes.push(python_types(root, &files.python));
     }
+    outcomes.push(crate::ui::lint(root));
     outcomes.push(advisories(root));
     let failures: Vec<String> = outcomes
         .iter()

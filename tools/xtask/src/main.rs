@@ -5,6 +5,7 @@
 
 mod bench;
 mod chaos;
+mod chromium;
 mod demo;
 mod dev_tools;
 mod layers;
@@ -15,6 +16,7 @@ mod shell;
 mod suites;
 mod test;
 mod toolchains;
+mod ui;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -26,7 +28,7 @@ Usage: cargo xtask TASK
 
   test [FILTER…]        set up what is missing, then run the tests of the whole workspace
        [--full]         also run every slow suite
-       [--suite NAME]…  run these slow suites alone: languages, upgrade, stability, release
+       [--suite NAME]…  run these slow suites alone: languages, upgrade, stability, release, ui
   lint                  check non-Rust files, licences of dependencies and the manual
   demo [--check]        play the acts on a cluster of its own; then stay up, or with --check end
        [--act NAME]…    play the first act and these only

@@ -13,7 +13,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 
-use crate::{shell, toolchains};
+use crate::{chromium, shell, toolchains};
 
 /// How far libraries of libraries are followed.
 const DEPTH: usize = 4;
@@ -135,7 +135,8 @@ const SERVERS: &[Server] = &[
 
 /// Unpacks what is not there yet. What cannot be had is said; in CI it is an error.
 pub(crate) fn ensure_all(root: &Path) -> Result<()> {
-    ensure_those(root, |_| true)
+    ensure_those(root, |_| true)?;
+    crate::ui::install(root).map(drop)
 }
 
 /// The same, for the tools that build, serve and run images, and the demo's database.
@@ -178,6 +179,7 @@ fn ensure_those(root: &Path, is_wanted: fn(&str) -> bool) -> Result<()> {
     let (pypi, npm) = (toolchains::of_pypi(root)?, toolchains::of_npm(root)?);
     ensure("pypi", &pypi, &|own| toolchains::pip(own, &pypi))?;
     ensure("npm", &npm, &|own| toolchains::npm(own, &npm))?;
+    ensure("chromium", &[], &|own| chromium::provide(&folder, own))?;
     if !missing.is_empty() && kelson_testkit::is_ci() {
         bail!("in CI these must be there: {}", missing.join(", "));
     }
@@ -193,7 +195,7 @@ fn unpack(folder: &Path, server: &Server) -> Result<()> {
     let root = folder.join(server.name);
     let archives = folder.join("archives").join(server.name);
     std::fs::create_dir_all(&archives)?;
-    let apt = Apt::with_lists(folder, server)?;
+    let apt = Apt::with_lists(folder, server.packages)?;
 
     let mut fetched = BTreeSet::new();
     let mut wanted: Vec<String> = server
@@ -204,17 +206,7 @@ fn unpack(folder: &Path, server: &Server) -> Result<()> {
     for _ in 0..DEPTH {
         apt.fetch(&archives, &wanted)?;
         fetched.extend(wanted);
-        for archive in std::fs::read_dir(&archives)? {
-            let archive = archive?.path();
-            shell::output(
-                folder,
-                Command::new("dpkg-deb")
-                    .arg("--extract")
-                    .arg(&archive)
-                    .arg(&root),
-            )?;
-            std::fs::remove_file(archive)?;
-        }
+        extract_all(&archives, &root)?;
         let Err(problem) = starts(&root, server) else {
             return Ok(());
         };
@@ -228,6 +220,22 @@ fn unpack(folder: &Path, server: &Server) -> Result<()> {
         }
     }
     starts(&root, server)
+}
+
+/// Unpacks and deletes each package file in `archives`.
+pub(crate) fn extract_all(archives: &Path, into: &Path) -> Result<()> {
+    for archive in std::fs::read_dir(archives)? {
+        let archive = archive?.path();
+        shell::output(
+            archives,
+            Command::new("dpkg-deb")
+                .arg("--extract")
+                .arg(&archive)
+                .arg(into),
+        )?;
+        std::fs::remove_file(archive)?;
+    }
+    Ok(())
 }
 
 fn starts(root: &Path, server: &Server) -> Result<()> {
@@ -281,16 +289,16 @@ fn library_folders(root: &Path) -> Vec<PathBuf> {
 }
 
 /// apt with the lists of the system, or with lists of its own where that has none.
-struct Apt {
+pub(crate) struct Apt {
     options: Vec<String>,
 }
 
 impl Apt {
-    fn with_lists(folder: &Path, server: &Server) -> Result<Apt> {
+    pub(crate) fn with_lists(folder: &Path, packages: &[&str]) -> Result<Apt> {
         let system = Apt {
             options: Vec::new(),
         };
-        if server.packages.iter().all(|package| {
+        if packages.iter().all(|package| {
             system
                 .libraries_of(&BTreeSet::from([(*package).to_owned()]))
                 .is_ok()
@@ -316,7 +324,20 @@ impl Apt {
         Ok(own)
     }
 
-    fn fetch(&self, into: &Path, packages: &[String]) -> Result<()> {
+    /// The packages that an installation of these would add or upgrade.
+    pub(crate) fn needed_for(&self, packages: &[&str]) -> Result<Vec<String>> {
+        let mut command = Command::new("apt-get");
+        command
+            .args(&self.options)
+            .args(["--simulate", "--no-install-recommends", "install"]);
+        let plan = shell::output(Path::new("/"), command.args(packages))?;
+        let names = plan
+            .lines()
+            .filter_map(|line| line.strip_prefix("Inst ")?.split(' ').next());
+        Ok(names.map(str::to_owned).collect())
+    }
+
+    pub(crate) fn fetch(&self, into: &Path, packages: &[String]) -> Result<()> {
         shell::output(
             into,
             Command::new("apt-get")

@@ -66,6 +66,12 @@ pub(crate) const SUITES: &[Suite] = &[
         prepare: |_, _| Ok(()),
     },
     Suite {
+        name: "ui",
+        about: "runs the slow browser tests of the web UI",
+        tests: &["web_ui::slow_"],
+        prepare: |_, _| Ok(()),
+    },
+    Suite {
         name: "vm",
         about: "runs agents under systemd with cgroup v2, in an emulated machine",
         tests: &["::in_a_vm_"],

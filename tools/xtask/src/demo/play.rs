@@ -46,6 +46,7 @@ pub(crate) fn run(root: &Path, args: &[&str]) -> Result<()> {
 
     let started = Instant::now();
     let mut stage = Stage::raise(root)?;
+    println!("The web UI is at {}/ui/", stage.dev.address());
     let mut played = 0;
     for (number, act) in acts::ACTS.iter().enumerate() {
         // The first act raises what the others play with.

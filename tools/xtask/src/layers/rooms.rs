@@ -111,6 +111,10 @@ pub(crate) const ROOMS: &[Room] = &[
             "kelson-kernel",
         ],
     ),
+    room(
+        "kelson-web",
+        &["kelson-model", "kelson-trust", "kelson-client"],
+    ),
     room("kelson-http", &[]),
     room("kelson-images", &["kelson-model", "kelson-trust"]),
     room(
@@ -236,6 +240,7 @@ pub(crate) const PURE: &[&str] = &[
     "jsonschema",
     "regex",
     "saphyr-parser",
+    "schemars",
     "semver",
     "serde",
     "serde_json",

@@ -118,7 +118,7 @@ fn every(folder: &Path, into: &mut Vec<PathBuf>) -> Result<()> {
         }
         if path.is_dir() {
             if name.is_some_and(|name| {
-                !["target", "generated"].contains(&name) && !name.starts_with('.')
+                !["target", "generated", "node_modules"].contains(&name) && !name.starts_with('.')
             }) {
                 every(&path, into)?;
             }
