@@ -16,10 +16,9 @@ use crate::{commands, processes};
     max_term_width = 110,
     disable_help_subcommand = true
 )]
-#[command(
-    after_help = "Exit codes: 0 success; 1 check failed; 2 usage or local setup error; 3 cannot connect; \
-4 timed out; 5 refused; 130 interrupted."
-)]
+#[command(after_help = "`kelson COMMAND --help` shows options and examples.\n\n\
+Exit codes: 0 success; 1 check failed; 2 usage or local setup error; 3 cannot connect; \
+4 timed out; 5 refused; 130 interrupted.")]
 pub(crate) struct Arguments {
     /// What every verb takes.
     #[command(flatten)]
@@ -31,9 +30,19 @@ pub(crate) struct Arguments {
 
 /// What every verb takes.
 #[derive(Debug, Clone, Args)]
+#[command(next_help_heading = "Global options")]
 pub(crate) struct Common {
+    /// Named context to use [default: see `kelson context`]
+    #[arg(
+        long,
+        global = true,
+        env = "KELSON_CONTEXT",
+        hide_env_values = true,
+        value_name = "NAME"
+    )]
+    context: Option<String>,
     /// Comma-separated member addresses [default: this repository's `kelson dev`, then the
-    /// credentials file, then 127.0.0.1:7460]
+    /// current context, then the credentials file, then 127.0.0.1:7460]
     #[arg(
         long,
         global = true,
@@ -78,6 +87,13 @@ pub(crate) struct Common {
     pub(crate) output: Output,
 }
 
+impl Common {
+    /// The context that `--context` or `KELSON_CONTEXT` names.
+    pub(crate) fn context_name(&self) -> Option<&str> {
+        self.context.as_deref().filter(|name| !name.is_empty())
+    }
+}
+
 /// What to do.
 #[derive(Debug, Subcommand)]
 #[expect(clippy::large_enum_variant, reason = "there is one value per process")]
@@ -102,9 +118,9 @@ pub(crate) enum Verb {
     Comment(commands::manifests::comment::Comment),
     /// Show the sync status, health and tasks of sources and objects
     Status(commands::inspect::status::Status),
-    /// Print an object as stored in the cluster
+    /// Print an object, or list the objects of a kind
     Get(commands::inspect::get::Get),
-    /// Show the details of an object
+    /// Show the details of an object, task or agent
     Describe(commands::inspect::describe::Describe),
     /// List tasks
     Tasks(commands::inspect::tasks::Tasks),
@@ -115,7 +131,7 @@ pub(crate) enum Verb {
     /// Inspect, build, test and certify frameworks
     #[command(visible_alias = "framework")]
     Frameworks(commands::framework::command::Frameworks),
-    /// Promote, pause or resume a Service rollout
+    /// Follow, promote, pause or resume a rollout
     Rollout(commands::workloads::rollout::Rollout),
     /// Run a Service action once
     Run(commands::workloads::run::Run),
@@ -193,9 +209,23 @@ pub(crate) enum Verb {
     Audit(commands::security::audit::Audit),
     /// Log in to a cluster and save the credentials
     Login(commands::security::login::Login),
+    /// Open the web UI in a browser, logged in with your credentials
+    Ui(commands::ui::Ui),
+    /// List, save and switch between named clusters
+    #[command(visible_alias = "contexts")]
+    Context(commands::security::contexts::ContextCommand),
+    /// Stop scheduling on an agent, and leave its tasks running
+    Cordon(commands::cluster::agents::Cordon),
+    /// Allow scheduling on a cordoned or drained agent again
+    Uncordon(commands::cluster::agents::Resume),
+    /// Change a workload's instance count in its manifest
+    Scale(commands::manifests::scale::Scale),
+    /// Show the documentation of a kind or field
+    Explain(commands::manifests::explain::Explain),
     /// Print the JSON Schema for manifests
     Schema(commands::manifests::schema::Schema),
     /// Generate shell completions
+    #[command(visible_alias = "completion")]
     Completions(commands::completions::Completions),
     /// Print the version
     Version(commands::version::Version),
@@ -287,6 +317,12 @@ mod tests {
                 "access",
                 "audit",
                 "login",
+                "ui",
+                "context",
+                "cordon",
+                "uncordon",
+                "scale",
+                "explain",
                 "schema",
                 "completions",
                 "version"

@@ -14,6 +14,7 @@ mod connect;
 mod context;
 mod dev_directory;
 mod exit;
+mod help;
 mod output;
 mod processes;
 mod runtime;
@@ -21,10 +22,10 @@ mod runtime;
 use std::process::ExitCode;
 
 use anyhow::Result;
-use clap::Parser as _;
+use clap::{ArgMatches, FromArgMatches as _};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use arguments::{Arguments, Verb};
+use arguments::{Arguments, Common, Verb};
 use context::Context;
 use exit::{Exit, exit_of};
 use output::{Output, Palette};
@@ -43,8 +44,10 @@ fn main() -> ExitCode {
     if let Some(exit) = processes::shim::run() {
         return exit;
     }
-    let Arguments { common, verb } = Arguments::parse();
-    match run(verb, &Context { common }) {
+    let matches = help::command().get_matches();
+    let parsed = Arguments::from_arg_matches(&matches);
+    let Arguments { common, verb } = parsed.unwrap_or_else(|error| error.exit());
+    match context_for(&verb, common, &matches).and_then(|context| run(verb, &context)) {
         Ok(exit) => exit,
         Err(error) => {
             let exit = exit_of(&error);
@@ -54,6 +57,33 @@ fn main() -> ExitCode {
             exit.into()
         }
     }
+}
+
+/// Applies the named context. Nodes and offline commands do not depend on that file.
+fn context_for(verb: &Verb, mut common: Common, matches: &ArgMatches) -> Result<Context> {
+    let is_independent = matches!(
+        verb,
+        Verb::Dev(_)
+            | Verb::Kernel(_)
+            | Verb::Agent(_)
+            | Verb::Probe(_)
+            | Verb::CompileComponent(_)
+            | Verb::Doctor(_)
+            | Verb::Init(_)
+            | Verb::Validate(_)
+            | Verb::Render(_)
+            | Verb::Schema(_)
+            | Verb::Completions(_)
+            | Verb::Version(_)
+            | Verb::Login(_)
+    );
+    let is_named_login = matches!(verb, Verb::Login(_)) && common.context_name().is_some();
+    if is_named_login || matches!(verb, Verb::Context(_)) {
+        connect::contexts::keep_only_flags(&mut common, matches);
+    } else if !is_independent {
+        connect::contexts::apply(&mut common, matches)?;
+    }
+    Ok(Context { common })
 }
 
 fn run(verb: Verb, context: &Context) -> Result<ExitCode> {
@@ -143,6 +173,14 @@ fn run(verb: Verb, context: &Context) -> Result<ExitCode> {
             runtime::of_verb(commands::cluster::snapshot::run(&snapshot, context))
         }
         Verb::Login(login) => runtime::of_verb(commands::security::login::run(&login, context)),
+        Verb::Context(command) => commands::security::contexts::run(&command, context),
+        Verb::Cordon(cordon) => runtime::of_verb(cordon.run(context)),
+        Verb::Uncordon(resume) => runtime::of_verb(resume.run(context)),
+        Verb::Scale(scale) => commands::manifests::scale::run(&scale, context),
+        Verb::Explain(explain) => {
+            runtime::of_verb(commands::manifests::explain::run(&explain, context))
+        }
+        Verb::Ui(ui) => runtime::of_verb(commands::ui::run(&ui, context)),
         Verb::Source(source) => runtime::of_verb(commands::gitops::source::run(&source, context)),
         Verb::Secret(secret) => runtime::of_verb(commands::security::secret::run(&secret, context)),
         Verb::Apply(apply) => runtime::of_verb(commands::manifests::apply::run(&apply, context)),

@@ -9,5 +9,6 @@ pub(crate) mod inspect;
 pub(crate) mod manifests;
 pub(crate) mod options;
 pub(crate) mod security;
+pub(crate) mod ui;
 pub(crate) mod version;
 pub(crate) mod workloads;

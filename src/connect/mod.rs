@@ -1,6 +1,7 @@
 //! How a command finds its cluster and credentials, and reports that it is reconnecting. The
 //! requests themselves are in `kelson-client`.
 
+pub(crate) mod contexts;
 mod credentials;
 mod discovery;
 mod retry;

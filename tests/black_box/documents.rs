@@ -428,9 +428,8 @@ fn the_reference_of_verbs_names_every_verb_and_flag() {
     let all = help(&[]);
     let verbs: Vec<&str> = all
         .lines()
-        .skip_while(|line| !line.starts_with("Commands:"))
-        .skip(1)
-        .take_while(|line| !line.trim().is_empty())
+        .take_while(|line| !line.starts_with("Global options:"))
+        .filter(|line| line.starts_with("  ") && !line.starts_with("   "))
         .filter_map(|line| line.split_whitespace().next())
         .collect();
     assert!(verbs.contains(&"dev") && verbs.contains(&"wait"), "{all}");
@@ -447,6 +446,11 @@ fn the_reference_of_verbs_names_every_verb_and_flag() {
             .unwrap_or_else(|| panic!("docs/reference/cli.md has no {heading:?}"));
         let section = section.split("\n### ").next().unwrap();
         let text = help(&[verb]);
+        assert!(
+            text.contains(&format!("\nExamples:\n  kelson {verb}")),
+            "{text}"
+        );
+        assert!(text.contains("\nGlobal options:\n"), "{text}");
         for flag in flags(&text)
             .into_iter()
             .filter(|flag| !common.contains(flag))

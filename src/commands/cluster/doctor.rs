@@ -10,6 +10,7 @@ use kelson_model::text::number;
 
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
+use crate::output::Progress;
 use crate::output::print;
 
 /// What may be typed behind `doctor`.
@@ -26,6 +27,7 @@ pub(crate) struct Doctor {
 }
 
 pub(crate) fn run(doctor: &Doctor, context: &Context) -> Result<Exit> {
+    let _progress = Progress::start("Checking the data directory");
     let report = examine_directory(&doctor.data_dir).map_err(|error| {
         Failure::usage(format!(
             "{} cannot be examined: {error}",

@@ -19,7 +19,7 @@ use kelson_trust::PinnedSigner;
 
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
-use crate::output::{print, say};
+use crate::output::{Progress, print, say};
 use crate::processes::founding::Founding;
 use crate::processes::log;
 use crate::processes::whereabouts::Typed;
@@ -166,11 +166,14 @@ fn create(path: &Path) -> Result<File> {
 
 async fn save(part: &Path, context: &Context) -> Result<ArchiveSaved> {
     let client = context.client().await?;
+    let (progress, mut received) = (Progress::start("Saving the snapshot"), 0);
     let mut pieces = client.stream("/v1/snapshot", &[]).await?;
     let failed = || format!("cannot write {}", part.display());
     let mut out = BufWriter::new(create(part)?);
     while let Some(piece) = pieces.chunk().await? {
         out.write_all(&piece).with_context(failed)?;
+        received += piece.len();
+        progress.set(format!("Saving the snapshot: {} MiB", received >> 20));
     }
     let out = out.into_inner().with_context(failed)?;
     out.sync_all().with_context(failed)?;

@@ -21,7 +21,7 @@ use serde_json::json;
 use crate::arguments::Arguments;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
-use crate::output::{emit, print, say};
+use crate::output::{Progress, emit, print, say};
 
 /// Most bytes of a signature's file.
 const SIGNED_BYTES: u64 = 4 << 10;
@@ -83,6 +83,7 @@ pub(crate) async fn run(arguments: &Cluster, context: &Context) -> Result<Exit> 
         }
         ClusterVerb::Upload { file } => {
             let client = context.client().await?;
+            let _progress = Progress::start("Uploading the binary");
             let program = store(&client, file).await?;
             let signed = program.signed.clone();
             ask(&client, ClusterChange::Upload(program)).await?;

@@ -27,7 +27,7 @@ use crate::commands::manifests::init::make_repository;
 use crate::commands::manifests::local::open_checker;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
-use crate::output::{Format, Palette, Tint, emit, plain_lines, print, say};
+use crate::output::{Format, Palette, Progress, Tint, emit, plain_lines, print, say};
 use crate::processes::compile::compiler;
 
 /// Lines of a transcript that are shown before its failure.
@@ -340,6 +340,7 @@ fn certify(arguments: &Certify, host: &Arc<WasmHost>, context: &Context) -> Resu
         previous: previous.as_ref().map(|(subject, _)| subject),
     };
     let (format, palette) = (context.format(), context.palette());
+    let _progress = Progress::start("Certifying");
     let certificate = kelson_workbench::certify(&subject, terms, |check| {
         if is_for_people(format) {
             // The end is printed too, and says so where nobody reads.

@@ -2,6 +2,7 @@
 
 use anyhow::Result;
 use clap::Args;
+use kelson_client::Client;
 use kelson_model::drift::DriftState;
 use kelson_model::object::ObjectKey;
 use kelson_model::report::{DriftReport, DriftRow, ObjectStatus, TaskList};
@@ -12,20 +13,24 @@ use super::events;
 use super::events::EventList;
 use super::status as status_verb;
 use super::tasks as tasks_verb;
-use super::why;
+use super::{describe_agent, describe_task, why};
 use crate::commands::gitops::drift;
+use crate::commands::options::agent::find_agent;
+use crate::commands::options::kind::find_kind;
 use crate::commands::options::stale::Freshness;
-use crate::commands::options::target::{Target, query_of, scope, status, tasks};
+use crate::commands::options::target::{Target, keys, newest_task, query_of, scope, status, tasks};
 use crate::context::Context;
-use crate::exit::Exit;
+use crate::exit::{Exit, Failure};
 use crate::output::{Palette, Tint, plain, print, to_yaml};
 
 /// What may be typed behind `describe`.
 #[derive(Debug, Args)]
 pub(crate) struct Describe {
-    /// The object
+    /// An object, a task (tsk_7, web.0) or an agent (agt_2, agent/NAME)
     #[arg(value_name = "[KIND/]NAME")]
-    object: Target,
+    subject: String,
+    /// The name, if the first argument is a kind, "task" or "agent"
+    name: Option<String>,
     #[command(flatten)]
     freshness: Freshness,
 }
@@ -46,7 +51,46 @@ const EVENTS: usize = 20;
 
 pub(crate) async fn run(arguments: &Describe, context: &Context) -> Result<Exit> {
     let client = arguments.freshness.of(context.client().await?);
-    let key = arguments.object.find(&client, context).await?;
+    let subject = match &arguments.name {
+        Some(name) => format!("{}/{name}", arguments.subject),
+        None => arguments.subject.clone(),
+    };
+    let mut failure: anyhow::Error = match subject.parse::<Target>() {
+        Ok(target) => {
+            let limit = context.limit()?;
+            let keys = keys(&status(&client, limit.as_ref()).await?)?;
+            match target.among(keys.iter().cloned())? {
+                Some(key) => return describe_object(key, client, context).await,
+                None => target.missing(limit.as_ref(), &keys).into(),
+            }
+        }
+        Err(error) => Failure::usage(error).into(),
+    };
+    let (kind, name) = match subject.split_once('/') {
+        Some((kind, name)) => (find_kind(kind, ["task", "agent", "node"]), name),
+        None if subject.starts_with("tsk_") => (Some("task"), subject.as_str()),
+        None if subject.starts_with("agt_") => (Some("agent"), subject.as_str()),
+        None => (None, subject.as_str()),
+    };
+    // A bare name with a dot is a slot, or else an agent's host name.
+    let is_bare = kind.is_none() && name == subject;
+    if kind == Some("task") || is_bare && name.contains('.') {
+        match newest_task(&client, context, name).await {
+            Ok((task, _)) => return describe_task::run(&task, &client, context).await,
+            Err(error) => failure = error,
+        }
+    }
+    if is_bare || matches!(kind, Some("agent" | "node")) {
+        match find_agent(&client, name).await {
+            Ok(agent) => return describe_agent::run(&agent, &client, context).await,
+            Err(error) if is_bare && error.exit == Exit::Refused => {}
+            Err(error) => failure = error.into(),
+        }
+    }
+    Err(failure)
+}
+
+async fn describe_object(key: ObjectKey, client: Client, context: &Context) -> Result<Exit> {
     let namespace = Some(&key.namespace);
     let report = status(&client, namespace).await?;
     let row = report

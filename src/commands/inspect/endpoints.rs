@@ -9,6 +9,7 @@ use kelson_model::endpoints::ServiceView;
 use kelson_model::template::Protocol;
 use kelson_model::view::List;
 
+use crate::commands::options::agent::label_agents;
 use crate::commands::options::stale::Freshness;
 use crate::commands::options::target::{Target, query_of, scope};
 use crate::context::Context;
@@ -33,7 +34,7 @@ pub(crate) async fn run(arguments: &Endpoints, context: &Context) -> Result<Exit
         arguments.freshness.of(context.client().await?),
         context.limit()?,
     );
-    let list: List<ServiceView> = match &arguments.object {
+    let mut list: List<ServiceView> = match &arguments.object {
         Some(target) => {
             let key = target.find(&client, context).await?;
             client.get_as("/v1/endpoints", &query_of(&key)).await?
@@ -44,6 +45,10 @@ pub(crate) async fn run(arguments: &Endpoints, context: &Context) -> Result<Exit
                 .await?
         }
     };
+    if arguments.object.is_some() {
+        let endpoints = list.items.iter_mut().flat_map(|it| &mut it.endpoints);
+        label_agents(&client, context, endpoints.map(|it| &mut it.agent)).await;
+    }
     let palette = context.palette();
     print(context.format(), &list, |_| {
         let mut tables = vec![summary(&list.items, palette)];

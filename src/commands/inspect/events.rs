@@ -6,9 +6,11 @@ use anyhow::Result;
 use clap::Args;
 use kelson_client::{Client, WatchBatch};
 use kelson_model::object::Namespace;
+use kelson_model::time::WallTime;
 use kelson_model::view::{EventView, List};
 use serde_json::Value;
 
+use super::log_selection::parse_since;
 use crate::commands::options::stale::Freshness;
 use crate::commands::options::target::{Target, scope};
 use crate::connect::Patience;
@@ -28,14 +30,50 @@ pub(crate) struct Events {
     /// Filter by object
     #[arg(value_name = "[KIND/]NAME")]
     object: Option<Target>,
-    /// Show only events after this state index
-    #[arg(long, value_name = "INDEX", default_value_t = 0)]
-    since: u64,
+    /// Show only events after a state index (42), within a duration (10m) or since an RFC 3339 time
+    #[arg(long, value_name = "WHEN", default_value = "0", value_parser = Since::parse)]
+    since: Since,
     /// Stream new events (one per line with -o json)
     #[arg(short, long, short_alias = 'f', alias = "follow")]
     watch: bool,
     #[command(flatten)]
     freshness: Freshness,
+}
+
+/// The start of a listing. A plain number is an index.
+#[derive(Debug, Clone, Copy)]
+struct Since {
+    index: u64,
+    time: WallTime,
+}
+
+impl Since {
+    fn parse(text: &str) -> Result<Self, String> {
+        let (index, time) = match text.parse() {
+            Ok(index) => (index, WallTime(0)),
+            Err(_) => (
+                0,
+                parse_since(text).map_err(|error| format!("{error}, or an index"))?,
+            ),
+        };
+        Ok(Self { index, time })
+    }
+
+    fn includes(self, event: &EventView) -> bool {
+        parse_since(&event.at).ok().is_none_or(|at| at >= self.time)
+    }
+}
+
+/// The latest events whose message has one of `names` as a whole word.
+pub(super) fn mentioning(mut list: EventList, names: &[&str]) -> Vec<EventView> {
+    const LIMIT: usize = 20;
+    list.items.retain(|event| {
+        let mut words = event
+            .message
+            .split(|c: char| !c.is_alphanumeric() && !"._-".contains(c));
+        words.any(|word| names.contains(&word.trim_end_matches('.')))
+    });
+    list.items.split_off(list.items.len().saturating_sub(LIMIT))
 }
 
 /// What the kernel says has happened, oldest first.
@@ -60,9 +98,9 @@ pub(crate) async fn run(arguments: &Events, context: &Context) -> Result<Exit> {
         })?;
         return Ok(Exit::Done);
     }
-    let mut resume = arguments.since;
+    let mut resume = arguments.since.index;
     let mut news = News {
-        shown: (arguments.since, u32::MAX),
+        shown: (arguments.since.index, u32::MAX),
         has_begun: false,
     };
     let mut patience = Patience::default();
@@ -78,7 +116,9 @@ pub(crate) async fn run(arguments: &Events, context: &Context) -> Result<Exit> {
                 let index = batch.index;
                 for row in news.take(batch) {
                     let event: EventView = client.parsed("/v1/watch", row)?;
-                    if is_wanted(&event, limit.as_ref(), arguments) {
+                    if is_wanted(&event, limit.as_ref(), arguments)
+                        && arguments.since.includes(&event)
+                    {
                         emit(&line(&event, context.format(), palette)?)?;
                     }
                 }
@@ -146,12 +186,13 @@ fn is_wanted(event: &EventView, limit: Option<&Namespace>, arguments: &Events) -
 async fn fetch(client: &Client, context: &Context, arguments: &Events) -> Result<EventList> {
     // What is about no object belongs to no namespace: it is left out where one is named.
     let (limit, named) = (context.limit()?, context.explicit_limit()?);
-    let since = arguments.since.to_string();
+    let since = arguments.since.index.to_string();
     let mut query = scope(named.as_ref());
     query.push(("since", &since));
     let mut list: EventList = client.get_as("/v1/events", &query).await?;
-    list.items
-        .retain(|event| is_wanted(event, limit.as_ref(), arguments));
+    list.items.retain(|event| {
+        is_wanted(event, limit.as_ref(), arguments) && arguments.since.includes(event)
+    });
     Ok(list)
 }
 

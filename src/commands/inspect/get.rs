@@ -1,57 +1,154 @@
-//! `kelson get`: an object as the kernel has it.
+//! `kelson get`: an object as the kernel has it, or a list of objects.
 
 use anyhow::Result;
 use clap::Args;
-use kelson_model::view::{List, ObjectView};
+use kelson_client::Client;
+use kelson_model::object::ObjectKey;
+use kelson_model::view::{KindView, List, ObjectView};
+use kelson_reconciler_core::manifest::Kinds;
 
+use super::tasks::{self, Tasks};
+use crate::commands::cluster::agents;
+use crate::commands::options::kind::find_kind;
+use crate::commands::options::selector::Selecting;
 use crate::commands::options::stale::Freshness;
-use crate::commands::options::target::{Target, query_of, scope};
+use crate::commands::options::target::{Target, keys, query_of, scope, status};
 use crate::commands::options::watch::Watching;
 use crate::context::Context;
-use crate::exit::Exit;
+use crate::exit::{Exit, Failure};
 use crate::output::{Cell, Palette, Table, say, to_yaml};
 
 /// What may be typed behind `get`.
 #[derive(Debug, Args)]
 pub(crate) struct Get {
-    /// Object to print [default: all]
-    #[arg(value_name = "[KIND/]NAME")]
+    /// Object to print, or else a kind to list [default: all objects]
+    #[arg(value_name = "[KIND/]NAME|KIND", value_parser = parse_subject)]
     object: Option<Target>,
+    /// Object of that kind to print
+    #[arg(conflicts_with = "selector")]
+    name: Option<String>,
+    #[command(flatten)]
+    selecting: Selecting,
     #[command(flatten)]
     watching: Watching,
     #[command(flatten)]
     freshness: Freshness,
 }
 
+/// Unlike a name, a kind may contain capital letters.
+fn parse_subject(text: &str) -> Result<Target, String> {
+    match !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric()) {
+        true => Ok(Target {
+            kind: None,
+            name: text.to_owned(),
+        }),
+        false => text.parse(),
+    }
+}
+
 pub(crate) async fn run(arguments: &Get, context: &Context) -> Result<Exit> {
     let client = arguments.freshness.of(context.client().await?);
-    let palette = context.palette();
-    let Some(object) = &arguments.object else {
-        let limit = context.limit()?;
-        let fetch = async || {
-            let list: List<ObjectView> =
-                client.get_as("/v1/objects", &scope(limit.as_ref())).await?;
-            Ok(list)
-        };
-        let list = arguments
-            .watching
-            .show(&client, context, limit.as_ref(), fetch, |list, _| {
-                table(list, palette)
-            })
-            .await?;
-        if list.items.is_empty() {
-            say("no objects; -A shows all namespaces");
-        }
-        return Ok(Exit::Done);
+    let Some(target) = &arguments.object else {
+        return list(None, arguments, &client, context).await;
     };
-    let key = object.find(&client, context).await?;
+    let limit = context.limit()?;
+    let keys = keys(&status(&client, limit.as_ref()).await?)?;
+    if arguments.name.is_none()
+        && let Some(key) = target.among(keys.iter().cloned())?
+    {
+        return show(&key, arguments, &client, context).await;
+    }
+    let installed: List<KindView> = client.get_as("/v1/kinds", &[]).await?;
+    let (core, _) = Kinds::new([]);
+    let kinds = installed.items.iter().map(|it| it.kind.kind.as_str());
+    let kinds = kinds
+        .chain(core.names())
+        .chain(keys.iter().map(|it| it.kind.as_str()));
+    let word = target.to_string();
+    let (selecting, watching) = (&arguments.selecting, arguments.watching);
+    match (find_kind(&word, kinds), &arguments.name) {
+        (Some(kind), None) => list(Some(kind), arguments, &client, context).await,
+        (Some(kind), Some(name)) => {
+            let target: Target = format!("{kind}/{name}").parse().map_err(Failure::usage)?;
+            show(
+                &target.find(&client, context).await?,
+                arguments,
+                &client,
+                context,
+            )
+            .await
+        }
+        (None, Some(_)) => Err(Failure::usage(format!("unknown kind {word:?}"))
+            .with_hint("for one task or agent, use `kelson describe`")
+            .into()),
+        (None, None) => match find_kind(&word, ["task", "agent", "node"]) {
+            Some("task") => {
+                tasks::run(
+                    &Tasks::all(selecting.clone(), watching, arguments.freshness),
+                    context,
+                )
+                .await
+            }
+            Some(_) => agents::list::run(&client, watching, false, selecting, context).await,
+            None => {
+                let not_a_name =
+                    |error| Failure::usage(format!("unknown kind {word:?}, and {error}"));
+                word.parse::<Target>().map_err(not_a_name)?;
+                Err(target.missing(limit.as_ref(), &keys).into())
+            }
+        },
+    }
+}
+
+async fn list(
+    kind: Option<&str>,
+    arguments: &Get,
+    client: &Client,
+    context: &Context,
+) -> Result<Exit> {
+    let limit = context.limit()?;
     let fetch = async || {
-        let view: ObjectView = client.get_as("/v1/object", &query_of(&key)).await?;
+        let mut list: List<ObjectView> =
+            client.get_as("/v1/objects", &scope(limit.as_ref())).await?;
+        list.items.retain(|it| {
+            kind.is_none_or(|kind| it.kind == kind)
+                && arguments.selecting.matches(&it.metadata.labels)
+        });
+        Ok(list)
+    };
+    let list = arguments
+        .watching
+        .show(client, context, limit.as_ref(), fetch, |list, _| {
+            table(list, context.palette())
+        })
+        .await?;
+    if list.items.is_empty() {
+        let is_filtered = kind.is_some() || arguments.selecting.is_set();
+        let verb = if is_filtered { " match" } else { "" };
+        say(&format!("no objects{verb}; -A shows all namespaces"));
+    }
+    Ok(Exit::Done)
+}
+
+async fn show(
+    key: &ObjectKey,
+    arguments: &Get,
+    client: &Client,
+    context: &Context,
+) -> Result<Exit> {
+    if arguments.selecting.is_set() {
+        let failure = Failure::usage(format!("--selector filters lists, but {key} is one object"));
+        return Err(failure
+            .with_hint("name a kind, such as Service, or nothing")
+            .into());
+    }
+    let fetch = async || {
+        let view: ObjectView = client.get_as("/v1/object", &query_of(key)).await?;
         Ok(view)
     };
     arguments
         .watching
-        .show(&client, context, Some(&key.namespace), fetch, |view, _| {
+        .show(client, context, Some(&key.namespace), fetch, |view, _| {
             document(view)
         })
         .await?;

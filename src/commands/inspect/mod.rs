@@ -1,6 +1,8 @@
 //! Read-only commands for objects and tasks.
 
 pub(crate) mod describe;
+mod describe_agent;
+mod describe_task;
 pub(crate) mod endpoints;
 pub(crate) mod events;
 pub(crate) mod get;

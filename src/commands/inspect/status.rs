@@ -10,6 +10,7 @@ use kelson_model::report::{ObjectStatus, SourceStatus, StatusReport};
 
 use super::rollup::{self, By};
 use crate::commands::cluster::members;
+use crate::commands::options::selector::Selecting;
 use crate::commands::options::stale::Freshness;
 use crate::commands::options::target::{Target, keys, status};
 use crate::commands::options::watch::Watching;
@@ -27,6 +28,8 @@ pub(crate) struct Status {
     /// Group health by source, namespace, folder, or label:KEY
     #[arg(long, value_name = "WHAT")]
     by: Option<By>,
+    #[command(flatten)]
+    selecting: Selecting,
     #[command(flatten)]
     watching: Watching,
     #[command(flatten)]
@@ -57,6 +60,9 @@ pub(crate) async fn run(arguments: &Status, context: &Context) -> Result<Exit> {
                 }
             }
         }
+        report
+            .objects
+            .retain(|it| arguments.selecting.matches(&it.labels));
         Ok(report)
     };
     if let Some(by) = &arguments.by {
@@ -78,7 +84,9 @@ pub(crate) async fn run(arguments: &Status, context: &Context) -> Result<Exit> {
             |report, is_wide| table(report, is_wide, palette),
         )
         .await?;
-    if report.objects.is_empty() {
+    if report.objects.is_empty() && arguments.selecting.is_set() {
+        say("no objects match the selector; -A searches all namespaces");
+    } else if report.objects.is_empty() {
         match &limit {
             Some(namespace) => say(&format!(
                 "no objects in namespace {namespace}; -A shows all namespaces"

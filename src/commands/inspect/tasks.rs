@@ -2,9 +2,12 @@
 
 use anyhow::Result;
 use clap::Args;
+use kelson_model::code::Code;
 use kelson_model::report::{ExitRow, TaskList, TaskRow};
 use kelson_model::task::{CheckState, TaskState};
 
+use crate::commands::options::agent::{agent_label, find_agent};
+use crate::commands::options::selector::Selecting;
 use crate::commands::options::stale::Freshness;
 use crate::commands::options::target::{Target, tasks};
 use crate::commands::options::watch::Watching;
@@ -21,15 +24,43 @@ pub(crate) struct Tasks {
     /// Show only active tasks
     #[arg(long)]
     live: bool,
+    /// Only the tasks on this agent (ID or name), in all namespaces unless -n is given
+    #[arg(long, value_name = "AGENT")]
+    agent: Option<String>,
+    #[command(flatten)]
+    selecting: Selecting,
     #[command(flatten)]
     watching: Watching,
     #[command(flatten)]
     freshness: Freshness,
 }
 
+impl Tasks {
+    /// The equivalent of `kelson get tasks`.
+    pub(super) fn all(selecting: Selecting, watching: Watching, freshness: Freshness) -> Self {
+        Self {
+            objects: Vec::new(),
+            live: false,
+            agent: None,
+            selecting,
+            watching,
+            freshness,
+        }
+    }
+}
+
 pub(crate) async fn run(arguments: &Tasks, context: &Context) -> Result<Exit> {
     let client = arguments.freshness.of(context.client().await?);
-    let limit = context.limit()?;
+    let (limit, agent) = match &arguments.agent {
+        None => (context.limit()?, None),
+        Some(name) => match find_agent(&client, name).await {
+            // A user of one namespace cannot list agents, but sees their names on its tasks.
+            Err(failure) if failure.code == Some(Code::Denied.into()) => {
+                (context.limit()?, Some(name.clone()))
+            }
+            found => (context.explicit_limit()?, Some(found?.id)),
+        },
+    };
     let palette = context.palette();
     let all = tasks(&client, limit.as_ref()).await?;
     for target in &arguments.objects {
@@ -49,6 +80,13 @@ pub(crate) async fn run(arguments: &Tasks, context: &Context) -> Result<Exit> {
                     .any(|target| target.is(&task.workload.kind, &task.workload.name));
             is_named && !(arguments.live && task.state.is_terminal())
         });
+        if let Some(agent) = &agent {
+            list.items
+                .retain(|it| it.agent == *agent || it.agent_name.as_ref() == Some(agent));
+        }
+        if let Some(selected) = arguments.selecting.objects(&client, limit.as_ref()).await? {
+            list.items.retain(|task| selected.contains(&task.workload));
+        }
         Ok(list)
     };
     let list = arguments
@@ -57,7 +95,9 @@ pub(crate) async fn run(arguments: &Tasks, context: &Context) -> Result<Exit> {
             table(list, is_wide, palette)
         })
         .await?;
-    if list.items.is_empty() {
+    if list.items.is_empty() && (agent.is_some() || arguments.selecting.is_set()) {
+        say("no tasks match");
+    } else if list.items.is_empty() {
         match &limit {
             Some(namespace) => say(&format!(
                 "no tasks in namespace {namespace}; -A shows all namespaces"
@@ -107,7 +147,7 @@ pub(crate) fn table(list: &TaskList, is_wide: bool, palette: Palette) -> String 
             } else {
                 Cell::new(check_word(task.health), tint_of_check(task.health))
             },
-            task.agent.as_str().into(),
+            agent_label(&task.agent, task.agent_name.as_deref()).into(),
             Cell::maybe(task.pid.map(|pid| pid.to_string())),
             ports.join(",").into(),
             Cell::maybe(task.started_at.as_deref().map(|at| age(at, now))),
@@ -173,7 +213,7 @@ pub(crate) fn tint_of_state(state: TaskState) -> Tint {
     }
 }
 
-fn check_word(check: CheckState) -> &'static str {
+pub(super) fn check_word(check: CheckState) -> &'static str {
     match check {
         CheckState::Unknown => "unknown",
         CheckState::Healthy => "healthy",

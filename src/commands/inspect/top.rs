@@ -9,6 +9,8 @@ use kelson_model::quantity::Bytes;
 use kelson_model::usage::UsageRow;
 use kelson_model::view::List;
 
+use crate::commands::options::agent::label_agents;
+use crate::commands::options::selector::Selecting;
 use crate::commands::options::target::{Target, query_of, scope};
 use crate::context::Context;
 use crate::exit::Exit;
@@ -26,6 +28,8 @@ pub(crate) struct Top {
     /// Column to sort by, highest first
     #[arg(long, value_enum, default_value = "cpu")]
     sort: Column,
+    #[command(flatten)]
+    selecting: Selecting,
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -43,6 +47,15 @@ pub(crate) async fn run(arguments: &Top, context: &Context) -> Result<Exit> {
         }
         None => client.get_as("/v1/usage", &scope(limit.as_ref())).await?,
     };
+    if let Some(selected) = arguments.selecting.objects(&client, limit.as_ref()).await? {
+        list.items.retain(|task| selected.contains(&task.workload));
+    }
+    label_agents(
+        &client,
+        context,
+        list.items.iter_mut().map(|it| &mut it.agent),
+    )
+    .await;
     list.items.sort_by_key(|row| {
         Reverse(row.usage.map(|usage| match arguments.sort {
             Column::Cpu => usage.milli_cpus,
@@ -53,7 +66,7 @@ pub(crate) async fn run(arguments: &Top, context: &Context) -> Result<Exit> {
         table(&list.items, context.palette())
     })?;
     if list.items.is_empty() {
-        match limit.filter(|_| arguments.object.is_none()) {
+        match limit.filter(|_| arguments.object.is_none() && !arguments.selecting.is_set()) {
             Some(namespace) => say(&format!(
                 "no running tasks in namespace {namespace}; -A shows all namespaces"
             )),

@@ -30,12 +30,12 @@ use crate::commands::options::target::{Target, status};
 use crate::connect::{Patience, dev_here};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
-use crate::output::{Palette, fault, print, say};
+use crate::output::{Palette, Progress, fault, print, say};
 
 /// What may be typed behind `wait`.
 #[derive(Debug, Args)]
 pub(crate) struct Wait {
-    /// Object to print [default: all]
+    /// Object to wait for [default: all]
     #[arg(value_name = "[KIND/]NAME")]
     object: Option<Target>,
     /// Condition to wait for
@@ -55,22 +55,50 @@ pub(crate) struct Wait {
 
 /// Longer than a rollout without progress takes to fail by default, so that its failure is the
 /// answer.
-const TIMEOUT: &str = "15m";
+pub(crate) const TIMEOUT: &str = "15m";
 
-fn parse_duration(text: &str) -> Result<Duration, String> {
+pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
     Millis::from_str(text)
         .map(|millis| Duration::from_millis(millis.0))
         .map_err(|error| error.to_string())
 }
 
 pub(crate) async fn run(arguments: &Wait, context: &Context) -> Result<Exit> {
-    let client = context.client().await?;
+    let (answer, line) = until(arguments, &context.client().await?, context).await?;
+    print(context.format(), &answer, |_| line)?;
+    Ok(Exit::Done)
+}
+
+/// Waits as `kelson wait OBJECT` does, without printing the result.
+pub(crate) async fn until_healthy(
+    object: &Target,
+    timeout: Duration,
+    client: &Client,
+    context: &Context,
+) -> Result<()> {
+    let arguments = Wait {
+        object: Some(object.clone()),
+        what: Wanted::Healthy,
+        revision: None,
+        source: None,
+        timeout,
+    };
+    until(&arguments, client, context).await.map(drop)
+}
+
+/// Returns the result, and the line that reports it.
+async fn until(
+    arguments: &Wait,
+    client: &Client,
+    context: &Context,
+) -> Result<(WaitAnswer, String)> {
+    let _progress = Progress::start(&format!("Waiting until {}", arguments.what.word()));
     let (revision, repository) = match arguments.revision.as_deref() {
         Some(text) => {
             let (revision, repository) = resolve_revision(text)?;
             (Some(revision), Some(repository))
         }
-        None => newest_here(&client).unzip(),
+        None => newest_here(client).unzip(),
     };
     let repository = repository.flatten();
     let is_in = |other: &str| contains(repository.as_ref(), revision.as_deref(), other);
@@ -92,7 +120,7 @@ pub(crate) async fn run(arguments: &Wait, context: &Context) -> Result<Exit> {
             && (revision.is_some() || arguments.source.is_some()),
     };
     let mut waiting = Waiting::new("nothing was heard of it");
-    let asking = ask(&client, &question, &sources, &mut waiting);
+    let asking = ask(client, &question, &sources, &mut waiting);
     match timeout(arguments.timeout, asking).await {
         Ok(answer) => {
             let report = answer?;
@@ -111,8 +139,7 @@ pub(crate) async fn run(arguments: &Wait, context: &Context) -> Result<Exit> {
                 revision: revision.clone(),
                 index: report.index,
             };
-            print(context.format(), &answer, |_| line)?;
-            Ok(Exit::Done)
+            Ok((answer, line))
         }
         Err(_) => Err(Failure::new(
             Exit::TimedOut,

@@ -2,9 +2,11 @@
 
 pub(crate) mod apply;
 pub(crate) mod comment;
+pub(crate) mod explain;
 pub(crate) mod init;
 pub(crate) mod local;
 pub(crate) mod plan;
 pub(crate) mod render;
+pub(crate) mod scale;
 pub(crate) mod schema;
 pub(crate) mod validate;

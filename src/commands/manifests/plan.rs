@@ -22,9 +22,10 @@ use kelson_reconciler_core::render::{Mark, Texts, plan_lines};
 
 use super::local::{Where, open_checker};
 use super::validate::warned;
+use crate::commands::options::agent::label_agents;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
-use crate::output::{Palette, Tint, emit, fault, plain, print, reviewed, say};
+use crate::output::{Palette, Progress, Tint, emit, fault, plain, print, reviewed, say};
 
 /// What may be typed behind `plan`.
 #[derive(Debug, Args)]
@@ -52,6 +53,7 @@ pub(crate) async fn run(arguments: &Plan, context: &Context) -> Result<Exit> {
     // What is wrong here is told before a kernel is looked for.
     arguments.place.open()?;
     let client = context.client().await?;
+    let _progress = Progress::start("Planning");
     let (in_force, scope) = observe_allowed(&client, context).await?;
     let planner = Planner {
         in_force: &in_force,
@@ -100,7 +102,10 @@ pub(crate) async fn run(arguments: &Plan, context: &Context) -> Result<Exit> {
         namespaces = now.items;
     }
     let (source, texts) = (draft.record.name.clone(), planner.texts(&draft));
-    let report = planner.report(draft, preview, &namespaces)?;
+    let mut report = planner.report(draft, preview, &namespaces)?;
+    let steps = report.preview.iter_mut().flat_map(|it| &mut it.steps);
+    let launches = steps.flat_map(|it| &mut it.launches);
+    label_agents(&client, context, launches.map(|it| &mut it.agent)).await;
     let palette = context.palette();
     let review = report.review(&source, &texts);
     match reviewed(context.common.output, review) {

@@ -14,7 +14,9 @@ use kelson_reconciler_core::render::replacement;
 use super::local::{Where, of_overlay, open_checker};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
-use crate::output::{Output, Palette, Tint, emit, fault, github, plain, print, sarif, say};
+use crate::output::{
+    Output, Palette, Progress, Tint, emit, fault, github, plain, print, sarif, say,
+};
 
 /// What may be typed behind `validate`.
 #[derive(Debug, Args)]
@@ -31,6 +33,7 @@ pub(crate) struct Validate {
 }
 
 pub(crate) fn run(arguments: &Validate, context: &Context) -> Result<Exit> {
+    let _progress = Progress::start("Validating");
     let schedulers = open_checker()?;
     let check = || -> Result<(Validation, Kinds)> {
         let source = arguments.place.open()?;

@@ -10,6 +10,7 @@ use kelson_model::id::Digest;
 use kelson_model::view::MemberInfo;
 use kelson_trust::{Addresses, CaBundle, Credentials, Proof, Token};
 
+use crate::connect::contexts::{self, Contexts};
 use crate::connect::own_credentials;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
@@ -78,9 +79,12 @@ fn proof(arguments: &Login) -> Result<(Proof, Digest), Failure> {
 
 pub(crate) async fn run(arguments: &Login, context: &Context) -> Result<Exit> {
     let (proof, authority) = proof(arguments)?;
-    let file: PathBuf = match &context.common.credentials {
-        Some(file) => file.clone(),
-        None => own_credentials().context(
+    let name = context.common.context_name();
+    let named_file = name.map(contexts::credentials_file).transpose()?;
+    let file: PathBuf = match (&context.common.credentials, named_file) {
+        (Some(file), _) => file.clone(),
+        (None, Some(file)) => file,
+        (None, None) => own_credentials().context(
             "HOME does not say where to keep credentials; name a file with --credentials",
         )?,
     };
@@ -114,5 +118,25 @@ pub(crate) async fn run(arguments: &Login, context: &Context) -> Result<Exit> {
         file.display(),
         info.cluster
     ));
+    if let Some(name) = name {
+        Contexts::update(|all| {
+            let saved = all.contexts.entry(name.to_owned()).or_default();
+            saved.addr = None;
+            saved.credentials = Some(std::path::absolute(&file)?);
+            if let Some(namespace) = context.explicit_limit()? {
+                saved.namespace = Some(namespace.to_string());
+            }
+            Ok(())
+        })?;
+        say(&format!(
+            "saved as a context; `kelson context use {name}` selects it"
+        ));
+    } else if context.common.credentials.is_none()
+        && let Some(current) = Contexts::load()?.current
+    {
+        say(&format!(
+            "warning: commands use the context {current:?} until `kelson context unset`"
+        ));
+    }
     Ok(Exit::Done)
 }

@@ -3,6 +3,7 @@
 pub(crate) mod access;
 pub(crate) mod audit;
 pub(crate) mod ca;
+pub(crate) mod contexts;
 pub(crate) mod login;
 pub(crate) mod secret;
 pub(crate) mod token;

@@ -4,6 +4,7 @@ pub(crate) mod jobs;
 pub(crate) mod rebalance;
 pub(crate) mod restart;
 pub(crate) mod rollout;
+mod rollout_status;
 pub(crate) mod run;
 pub(crate) mod set;
 mod set_images;

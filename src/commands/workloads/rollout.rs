@@ -4,6 +4,7 @@ use anyhow::Result;
 use clap::{Args, Subcommand};
 use serde_json::json;
 
+use super::rollout_status::{self, RolloutStatus};
 use crate::commands::framework::command::call_about;
 use crate::context::Context;
 use crate::exit::Exit;
@@ -17,6 +18,8 @@ pub(crate) struct Rollout {
 
 #[derive(Debug, Subcommand)]
 enum RolloutVerb {
+    /// Follow a rollout until it completes or fails
+    Status(RolloutStatus),
     /// Advance the rollout past its current step
     Promote(Which),
     /// Stop updating further slots
@@ -34,6 +37,7 @@ struct Which {
 
 pub(crate) async fn run(arguments: &Rollout, context: &Context) -> Result<Exit> {
     let (verb, Which { name }) = match &arguments.verb {
+        RolloutVerb::Status(status) => return rollout_status::run(status, context).await,
         RolloutVerb::Promote(which) => ("promote", which),
         RolloutVerb::Pause(which) => ("pause", which),
         RolloutVerb::Resume(which) => ("resume", which),

@@ -9,6 +9,7 @@ use kelson_model::request::{DeleteVolume, Request};
 use kelson_model::view::{List, VolumeAnswer, VolumeView};
 use kelson_model::volume::VolumeState;
 
+use crate::commands::options::agent::agent_label;
 use crate::commands::options::stale::Freshness;
 use crate::commands::options::target::{scope, status};
 use crate::context::Context;
@@ -127,7 +128,7 @@ fn plan(volume: &VolumeView) -> String {
     ))
 }
 
-fn table(list: &List<VolumeView>, palette: Palette) -> String {
+pub(crate) fn table(list: &List<VolumeView>, palette: Palette) -> String {
     let mut table = Table::new([
         "ID",
         "NAME",
@@ -152,7 +153,7 @@ fn table(list: &List<VolumeView>, palette: Palette) -> String {
             slot.into(),
             volume.object.namespace.as_str().into(),
             volume.size.for_people().into(),
-            volume.agent.as_str().into(),
+            agent_label(&volume.agent, volume.agent_name.as_deref()).into(),
             Cell::new(volume.state.word(), tint),
             age(&volume.made_at, now).into(),
             Cell::maybe(volume.orphaned_at.as_deref().map(|at| age(at, now))),

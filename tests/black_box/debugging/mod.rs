@@ -6,5 +6,5 @@ mod logs;
 mod members;
 mod port_forward;
 mod restart;
-mod support;
+pub(crate) mod support;
 mod top;

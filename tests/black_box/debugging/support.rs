@@ -24,7 +24,7 @@ pub(super) fn script(script: &str) -> Value {
 }
 
 /// Reads until the result is accepted.
-pub(super) fn until<T: std::fmt::Debug>(read: impl Fn() -> T, accept: impl Fn(&T) -> bool) -> T {
+pub(crate) fn until<T: std::fmt::Debug>(read: impl Fn() -> T, accept: impl Fn(&T) -> bool) -> T {
     let found = wait_for("the expected result", DEADLINE, || {
         let seen = read();
         Ok(match accept(&seen) {
@@ -36,14 +36,14 @@ pub(super) fn until<T: std::fmt::Debug>(read: impl Fn() -> T, accept: impl Fn(&T
 }
 
 /// The CLI on a pseudoterminal of 100 by 30; killed when dropped.
-pub(super) struct Terminal {
+pub(crate) struct Terminal {
     child: Child,
     pub(super) master: File,
     screen: Arc<Mutex<Vec<u8>>>,
 }
 
 impl Terminal {
-    pub(super) fn run(cli: &Cli, args: &[&str]) -> Self {
+    pub(crate) fn run(cli: &Cli, args: &[&str]) -> Self {
         let flags = OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC;
         let master = File::from(openpt(flags).unwrap());
         unlockpt(&master).unwrap();
@@ -72,7 +72,7 @@ impl Terminal {
     }
 
     /// Waits for a string, and returns the whole output.
-    pub(super) fn shows(&self, text: &str) -> String {
+    pub(crate) fn shows(&self, text: &str) -> String {
         let read = || String::from_utf8_lossy(&self.screen.lock().unwrap()).into_owned();
         until(read, |screen| screen.contains(text))
     }
@@ -84,7 +84,7 @@ impl Terminal {
         rustix::process::kill_process(pid, rustix::process::Signal::WINCH).unwrap();
     }
 
-    pub(super) fn exit_code(&mut self) -> Option<i32> {
+    pub(crate) fn exit_code(&mut self) -> Option<i32> {
         let status = wait_for("the command exits", DEADLINE, || {
             Ok(self
                 .child

@@ -203,6 +203,7 @@ fn items(list: &Value) -> Result<Vec<Value>> {
 pub(crate) fn isolate(command: &mut Command) {
     for variable in [
         "KELSON_ADDR",
+        "KELSON_CONTEXT",
         "KELSON_CREDENTIALS",
         "KELSON_NAMESPACE",
         "KELSON_DATA_DIR",

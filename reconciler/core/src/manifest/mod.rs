@@ -13,6 +13,7 @@ mod overlay;
 mod patch;
 mod pointer;
 mod policy;
+mod scale;
 mod schema;
 mod yaml;
 
@@ -52,9 +53,10 @@ pub use overlay::{Folder, Layout, OVERLAY, Overlays, Tree, amended, is_within};
 pub use patch::patch_of;
 pub use pointer::join as pointer_join;
 pub use policy::Policies;
+pub use scale::scaled;
 pub use schema::editor::editor_schema;
 pub use schema::kinds::{Kinds, KindsError, Standing};
-pub use schema::reference::reference;
+pub use schema::reference::{Field, fields_of, reference};
 pub use schema::validate::{Changed, Unfit};
 pub use yaml::encoding::Utf16;
 pub use yaml::parse::{

@@ -7,13 +7,16 @@ use kelson_model::agent::AgentState;
 use kelson_model::id::AgentId;
 use kelson_model::quantity::Millis;
 use kelson_model::report::{TaskList, TaskRow};
-use kelson_model::request::{DeclareGone, DrainAgent, Request, ResumeAgent, SetLossLimit};
+use kelson_model::request::{
+    CordonAgent, DeclareGone, DrainAgent, Request, ResumeAgent, SetLossLimit,
+};
 use kelson_model::text::number;
 use kelson_model::view::{AgentAnswer, AgentView, List};
 
+use crate::commands::options::agent::find_agent;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
-use crate::output::{plain, print, say};
+use crate::output::{Progress, plain, print, say};
 
 /// Tasks that are named, at most.
 const SHOWN: usize = 20;
@@ -41,9 +44,31 @@ pub(super) struct Drain {
 
 /// What may be typed behind `resume`.
 #[derive(Debug, Args)]
-pub(super) struct Resume {
+pub(crate) struct Resume {
     /// Agent ID (agt_2) or unique name
     agent: String,
+}
+
+impl Resume {
+    pub(crate) async fn run(&self, context: &Context) -> Result<Exit> {
+        Change::new(context).await?.resume(self).await
+    }
+}
+
+/// The arguments of `cordon`.
+#[derive(Debug, Args)]
+pub(crate) struct Cordon {
+    /// Agent ID (agt_2) or unique name
+    agent: String,
+    /// Reason to record
+    #[arg(long, value_name = "TEXT")]
+    reason: Option<String>,
+}
+
+impl Cordon {
+    pub(crate) async fn run(&self, context: &Context) -> Result<Exit> {
+        Change::new(context).await?.cordon(self).await
+    }
 }
 
 /// What may be typed behind `gone`.
@@ -97,6 +122,17 @@ impl<'a> Change<'a> {
         })
     }
 
+    pub(super) async fn cordon(&self, cordon: &Cordon) -> Result<Exit> {
+        let (agent, tasks) = self.find(&cordon.agent).await?;
+        let reason = cordon.reason.clone().unwrap_or_default();
+        self.client
+            .submit(Request::CordonAgent(CordonAgent { agent, reason }))
+            .await?;
+        self.answer(agent, true, &tasks, || {
+            format!("{agent} is cordoned: it gets no new tasks until `kelson uncordon {agent}`\n")
+        })
+    }
+
     pub(super) async fn resume(&self, resume: &Resume) -> Result<Exit> {
         let (agent, tasks) = self.find(&resume.agent).await?;
         let request = Request::ResumeAgent(ResumeAgent { agent });
@@ -139,25 +175,7 @@ impl<'a> Change<'a> {
 
     /// The agent that is meant, and the tasks there that have not ended.
     async fn find(&self, name: &str) -> Result<(AgentId, Vec<TaskRow>)> {
-        let list = self.agents().await?;
-        let mut found = list
-            .iter()
-            .filter(|agent| agent.id == name || agent.name == name);
-        let agent = match (found.next(), found.next()) {
-            (Some(agent), None) => agent,
-            (Some(_), Some(_)) => {
-                let message = format!("several agents are called '{}'", plain(name));
-                return Err(Failure::usage(message)
-                    .with_hint("name it by its id, as `kelson agents` shows it")
-                    .into());
-            }
-            (None, _) => {
-                let message = format!("there is no agent '{}'", plain(name));
-                return Err(Failure::new(Exit::Refused, message)
-                    .with_hint("see `kelson agents`")
-                    .into());
-            }
-        };
+        let agent = find_agent(&self.client, name).await?;
         let mut tasks: TaskList = self.client.get_as("/v1/tasks", &[]).await?;
         tasks.items.retain(|task| task.agent == agent.id);
         Ok((agent.id.parse()?, tasks.items))
@@ -172,6 +190,7 @@ impl<'a> Change<'a> {
     async fn wait_until_empty(&self, id: AgentId) -> Result<()> {
         // First the watch, then the look: what changes in between is seen.
         let mut changes = self.client.watch("agent,task", None, None).await?;
+        let _progress = Progress::start(&format!("Draining {id}"));
         let mut told = None;
         while changes.changed().await? {
             let agents = self.agents().await?;

@@ -3,8 +3,9 @@
 use anyhow::Result;
 use clap::{Args, Subcommand};
 
-use super::change::{Change, Drain, Gone, Limit, Resume};
+use super::change::{Change, Cordon, Drain, Gone, Limit, Resume};
 use super::list;
+use crate::commands::options::selector::Selecting;
 use crate::commands::options::stale::Freshness;
 use crate::commands::options::watch::Watching;
 use crate::context::Context;
@@ -20,6 +21,8 @@ pub(crate) struct Agents {
     #[arg(long)]
     all: bool,
     #[command(flatten)]
+    selecting: Selecting,
+    #[command(flatten)]
     watching: Watching,
     #[command(flatten)]
     freshness: Freshness,
@@ -29,7 +32,10 @@ pub(crate) struct Agents {
 enum Verb {
     /// Stop scheduling on an agent and move its tasks within their disruption budgets
     Drain(Drain),
+    /// Stop scheduling on an agent, and leave its tasks running
+    Cordon(Cordon),
     /// Allow scheduling on an agent again
+    #[command(visible_alias = "uncordon")]
     Resume(Resume),
     /// Mark an agent as permanently lost and replace its tasks immediately
     Gone(Gone),
@@ -40,11 +46,19 @@ enum Verb {
 pub(crate) async fn run(arguments: &Agents, context: &Context) -> Result<Exit> {
     let Some(verb) = &arguments.verb else {
         let client = arguments.freshness.of(context.client().await?);
-        return list::run(&client, arguments.watching, arguments.all, context).await;
+        return list::run(
+            &client,
+            arguments.watching,
+            arguments.all,
+            &arguments.selecting,
+            context,
+        )
+        .await;
     };
     let change = Change::new(context).await?;
     match verb {
         Verb::Drain(drain) => change.drain(drain).await,
+        Verb::Cordon(cordon) => change.cordon(cordon).await,
         Verb::Resume(resume) => change.resume(resume).await,
         Verb::Gone(gone) => change.gone(gone).await,
         Verb::Limit(limit) => change.limit(limit).await,

@@ -6,20 +6,26 @@ use kelson_model::agent::AgentState;
 use kelson_model::text::number;
 use kelson_model::view::{AgentView, List};
 
+use crate::commands::options::selector::Selecting;
 use crate::commands::options::watch::Watching;
 use crate::context::Context;
 use crate::exit::Exit;
 use crate::output::{Cell, Palette, Table, Tint, clock, plain, say};
 
 /// Lists them; those that are gone and have no tasks are in the table only if `is_whole`.
-pub(super) async fn run(
+pub(crate) async fn run(
     client: &Client,
     watching: Watching,
     is_whole: bool,
+    selecting: &Selecting,
     context: &Context,
 ) -> Result<Exit> {
     let palette = context.palette();
-    let fetch = async || Ok(client.get_as("/v1/agents", &[]).await?);
+    let fetch = async || {
+        let mut list: List<AgentView> = client.get_as("/v1/agents", &[]).await?;
+        list.items.retain(|it| selecting.matches(&it.attributes));
+        Ok(list)
+    };
     let list: List<AgentView> = watching
         .show(client, context, None, fetch, |list, is_wide| {
             if is_whole {
@@ -29,7 +35,9 @@ pub(super) async fn run(
             table(&shown, is_wide, palette) + &left_out
         })
         .await?;
-    if list.items.is_empty() {
+    if list.items.is_empty() && selecting.is_set() {
+        say("no agents match the selector");
+    } else if list.items.is_empty() {
         say("no agents; `kelson agent` makes this machine one");
     }
     Ok(Exit::Done)
@@ -73,15 +81,7 @@ fn table(list: &List<AgentView>, is_wide: bool, palette: Palette) -> String {
     }
     let mut table = Table::new(heads);
     for agent in &list.items {
-        let (state, tint) = match agent.state {
-            AgentState::Ready if agent.drain.is_some() && agent.tasks == 0 => {
-                ("drained", Tint::Warn)
-            }
-            AgentState::Ready if agent.drain.is_some() => ("draining", Tint::Warn),
-            AgentState::Ready => ("ready", Tint::Good),
-            AgentState::Unreachable => ("unreachable", Tint::Warn),
-            AgentState::Gone => ("gone", Tint::Bad),
-        };
+        let (state, tint) = state_of(agent);
         let mut row: Vec<Cell> = vec![
             agent.id.as_str().into(),
             agent.name.as_str().into(),
@@ -140,6 +140,17 @@ fn table(list: &List<AgentView>, is_wide: bool, palette: Palette) -> String {
     text + &strangers(list)
 }
 
+pub(crate) fn state_of(agent: &AgentView) -> (&'static str, Tint) {
+    match agent.state {
+        AgentState::Ready if agent.drain.is_some() && agent.tasks == 0 => ("drained", Tint::Warn),
+        AgentState::Ready if agent.drain.is_some() => ("draining", Tint::Warn),
+        AgentState::Ready if agent.cordon.is_some() => ("cordoned", Tint::Warn),
+        AgentState::Ready => ("ready", Tint::Good),
+        AgentState::Unreachable => ("unreachable", Tint::Warn),
+        AgentState::Gone => ("gone", Tint::Bad),
+    }
+}
+
 /// `1.5/2 gpus, 0/4 tapes`.
 fn others(agent: &AgentView) -> String {
     let all = agent.resources.others.iter();
@@ -148,14 +159,14 @@ fn others(agent: &AgentView) -> String {
 }
 
 /// `shop (db), data (cache)`.
-fn reserved(agent: &AgentView) -> String {
+pub(crate) fn reserved(agent: &AgentView) -> String {
     let all = agent.reservations.iter();
     let all = all.map(|one| format!("{} ({})", one.namespace, one.name));
     all.collect::<Vec<_>>().join(", ")
 }
 
 /// `gpus/0=1 gpus/1=0.5`.
-fn devices(agent: &AgentView) -> String {
+pub(crate) fn devices(agent: &AgentView) -> String {
     let all = agent.devices.iter().flat_map(|(resource, devices)| {
         let devices = devices.iter();
         devices.map(move |device| format!("{resource}/{}={}", device.id, device.used))

@@ -2,6 +2,7 @@
 
 mod change;
 mod command;
-mod list;
+pub(crate) mod list;
 
+pub(crate) use change::{Cordon, Resume};
 pub(crate) use command::{Agents, run};

@@ -28,6 +28,17 @@ pub fn amended(
     live: Value,
     pointers: &[&str],
 ) -> Option<String> {
+    let after = amended_text(object, text, live, pointers)?;
+    Some(unified(object.overlay()?, text, &after))
+}
+
+/// Like [`amended`], but returns the new content of the file.
+pub(crate) fn amended_text(
+    object: &LoadedObject,
+    text: &str,
+    live: Value,
+    pointers: &[&str],
+) -> Option<String> {
     // Drift says so where more fields differ than it names.
     if pointers.contains(&"/spec") {
         return None;
@@ -56,8 +67,7 @@ pub fn amended(
             .push(json!({"target": target, how: what}));
     }
     let after = with_patches(text, &new)?;
-    let file = object.overlay()?;
-    (read_value(&after).ok()? == wanted).then(|| unified(file, text, &after))
+    (read_value(&after).ok()? == wanted).then_some(after)
 }
 
 /// A merge for fields, and JSON patches for lists that are written: a merge would keep their items.

@@ -21,6 +21,7 @@ mod share;
 mod variables;
 
 pub use amend::amended;
+pub(crate) use amend::amended_text;
 pub use bases::{Folder, Tree, is_within};
 pub use declaration::OVERLAY;
 pub(crate) use declaration::{Overlay, overlay_schema};

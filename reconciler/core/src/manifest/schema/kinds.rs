@@ -231,6 +231,11 @@ impl Kinds {
         self.get(kind)?.framework.as_deref()
     }
 
+    /// The JSON pointer to the number of tasks in a kind's specification, if it has one.
+    pub fn count_pointer(&self, kind: &str) -> Option<&str> {
+        self.get(kind)?.described.as_ref()?.count.as_deref()
+    }
+
     /// Whether a kind is the built-in Route.
     pub(crate) fn is_route(&self, kind: &str) -> bool {
         kind == ROUTE && self.framework_of(kind).is_none()

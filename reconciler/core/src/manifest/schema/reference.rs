@@ -1,5 +1,6 @@
 //! The manifest reference, written from the schemas.
 
+use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::envelope::envelope_schema;
@@ -13,6 +14,37 @@ const MAX_DEPTH: usize = 12;
 
 /// The path of a field, and its other cells.
 type Row = (String, String);
+
+/// The documentation of one field.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Field {
+    /// The dotted path, with `[]` after a list; empty for the whole document.
+    pub path: String,
+    /// The values that it accepts, in words.
+    #[serde(rename = "type")]
+    pub values: String,
+    /// The default value, unless that is an empty list or mapping.
+    pub default: Option<String>,
+    /// Whether a manifest must set it.
+    pub required: bool,
+    /// What it means.
+    pub description: String,
+}
+
+/// The document of a kind with this `spec` schema, followed by all of its fields.
+pub fn fields_of(spec: &Value) -> Vec<Field> {
+    let envelope = envelope_schema();
+    let mut found = vec![Field {
+        path: String::new(),
+        values: schema_descriptions::schema(&envelope),
+        default: None,
+        required: false,
+        description: schema_descriptions::description(spec).unwrap_or_default(),
+    }];
+    rows(&mut found, &envelope, &envelope, "", MAX_DEPTH);
+    rows(&mut found, spec, spec, "spec", MAX_DEPTH);
+    found
+}
 
 /// Markdown: one table of fields for the envelope, one for the task template and one for each kind.
 pub fn reference(kinds: &Kinds) -> String {
@@ -76,10 +108,27 @@ fn table(page: &mut String, rows: &[Row]) {
 fn all_rows(schema: &Value, prefix: &str) -> Vec<Row> {
     let mut found = Vec::new();
     rows(&mut found, schema, schema, prefix, MAX_DEPTH);
-    found
+    found.into_iter().map(markdown_row).collect()
 }
 
-fn rows(found: &mut Vec<Row>, root: &Value, schema: &Value, prefix: &str, depth: usize) {
+fn markdown_row(field: Field) -> Row {
+    let default = match field.default {
+        Some(default) => format!("`{default}`"),
+        None if field.required => "required".to_owned(),
+        None => String::new(),
+    };
+    let cell = |text: &str| text.replace('|', "\\|").replace('\n', " ");
+    (
+        field.path,
+        format!(
+            "{} | {default} | {}",
+            cell(&field.values),
+            cell(&field.description)
+        ),
+    )
+}
+
+fn rows(found: &mut Vec<Field>, root: &Value, schema: &Value, prefix: &str, depth: usize) {
     if depth == 0 {
         return;
     }
@@ -102,24 +151,21 @@ fn rows(found: &mut Vec<Row>, root: &Value, schema: &Value, prefix: &str, depth:
         } else {
             format!("{prefix}.{name}")
         };
-        let default = match written.get("default").or_else(|| below.get("default")) {
-            Some(Value::Object(map)) if map.is_empty() => String::new(),
-            Some(Value::Array(list)) if list.is_empty() => String::new(),
-            Some(Value::String(text)) => format!("`{text}`"),
-            Some(value) => format!("`{value}`"),
-            None if required.contains(&name) => "required".to_owned(),
-            None => String::new(),
-        };
-        let about = schema_descriptions::description(written)
-            .or_else(|| schema_descriptions::description(below))
-            .unwrap_or_default();
-        let cell = |text: &str| text.replace('|', "\\|").replace('\n', " ");
-        let cells = format!(
-            "{} | {default} | {}",
-            cell(&schema_descriptions::schema(below)),
-            cell(&about)
-        );
-        found.push((path.clone(), cells));
+        let default = written.get("default").or_else(|| below.get("default"));
+        found.push(Field {
+            path: path.clone(),
+            values: schema_descriptions::schema(below),
+            default: default.and_then(|default| match default {
+                Value::Object(map) if map.is_empty() => None,
+                Value::Array(list) if list.is_empty() => None,
+                Value::String(text) => Some(text.clone()),
+                value => Some(value.to_string()),
+            }),
+            required: default.is_none() && required.contains(&name),
+            description: schema_descriptions::description(written)
+                .or_else(|| schema_descriptions::description(below))
+                .unwrap_or_default(),
+        });
         rows(found, root, below, &path, depth - 1);
         if let Some(items) = below.get("items") {
             rows(found, root, items, &format!("{path}[]"), depth - 1);

@@ -1,0 +1,68 @@
+//! `kelson describe` for an agent.
+
+use anyhow::Result;
+use kelson_client::Client;
+use kelson_model::report::TaskList;
+use kelson_model::view::{AgentView, List, VolumeView};
+use serde_json::json;
+
+use super::{events, tasks};
+use crate::commands::cluster::agents::list::{devices, reserved, state_of};
+use crate::commands::workloads::volumes;
+use crate::context::Context;
+use crate::exit::Exit;
+use crate::output::{Palette, details, plain, print, section};
+
+pub(super) async fn run(agent: &AgentView, client: &Client, context: &Context) -> Result<Exit> {
+    let mut tasks: TaskList = client.get_as("/v1/tasks", &[]).await?;
+    tasks.items.retain(|it| it.agent == agent.id);
+    let mut volumes: List<VolumeView> = client.get_as("/v1/volumes", &[]).await?;
+    volumes.items.retain(|it| it.agent == agent.id);
+    let events = events::mentioning(client.get_as("/v1/events", &[]).await?, &[&agent.id]);
+    let palette = context.palette();
+    let answer =
+        json!({"agent": agent, "tasks": tasks.items, "volumes": volumes.items, "events": events});
+    print(context.format(), &answer, |is_wide| {
+        let attributes = agent.attributes.iter();
+        let attributes = attributes.map(|(name, value)| plain(&format!("  {name}={value}")) + "\n");
+        summary(agent, palette)
+            + &section("Attributes", &String::from_iter(attributes), palette)
+            + &section("Tasks", &tasks::table(&tasks, is_wide, palette), palette)
+            + &section("Volumes", &volumes::table(&volumes, palette), palette)
+            + &section("Events", &events::table(&events, is_wide, palette), palette)
+    })?;
+    Ok(Exit::Done)
+}
+
+fn summary(agent: &AgentView, palette: Palette) -> String {
+    let (cordon, drain) = (agent.cordon.as_ref(), agent.drain.as_ref());
+    let rows = [
+        ("State", Some(state_of(agent).0.to_owned())),
+        (
+            "Cordoned",
+            cordon.map(|it| format!("by {} at {}", it.by, it.at)),
+        ),
+        ("Reason", cordon.and_then(|it| it.reason.clone())),
+        (
+            "Drained",
+            drain.map(|it| format!("by {} at {}", it.by, it.at)),
+        ),
+        ("Reason", drain.and_then(|it| it.reason.clone())),
+        ("Deadline", drain.and_then(|it| it.deadline.clone())),
+        ("Address", Some(agent.address.clone())),
+        ("Version", Some(agent.version.clone())),
+        ("Capacity", Some(agent.resources.to_string())),
+        ("Requested", Some(agent.used.to_string())),
+        ("Reserved", Some(reserved(agent))),
+        ("Devices", Some(devices(agent))),
+        (
+            "Ports",
+            Some(format!("{}-{}", agent.ports.first, agent.ports.last)),
+        ),
+    ];
+    details(
+        &format!("Agent {} ({})", agent.id, agent.name),
+        &rows,
+        palette,
+    )
+}

@@ -1,0 +1,75 @@
+//! `kelson describe` for a task.
+
+use anyhow::Result;
+use kelson_client::Client;
+use kelson_model::report::TaskRow;
+use serde_json::json;
+
+use super::events::{self, EventList};
+use super::tasks::{check_word, remark, state_word, table};
+use crate::commands::options::agent::agent_label;
+use crate::commands::options::target::{scope, tasks};
+use crate::context::Context;
+use crate::exit::Exit;
+use crate::output::{Palette, details, print, section};
+
+pub(super) async fn run(task: &TaskRow, client: &Client, context: &Context) -> Result<Exit> {
+    let namespace = Some(&task.workload.namespace);
+    let mut slot = tasks(client, namespace).await?;
+    slot.items
+        .retain(|it| it.workload == task.workload && it.name == task.name && it.id != task.id);
+    let mut list: EventList = client.get_as("/v1/events", &scope(namespace)).await?;
+    list.items
+        .retain(|it| it.object.as_ref() == Some(&task.workload));
+    let events = events::mentioning(list, &[&task.id, &task.name]);
+    let palette = context.palette();
+    let answer = json!({"task": task, "slotTasks": slot.items, "events": events});
+    print(context.format(), &answer, |is_wide| {
+        summary(task, palette)
+            + &section(
+                "Other tasks of this slot",
+                &table(&slot, is_wide, palette),
+                palette,
+            )
+            + &section("Events", &events::table(&events, is_wide, palette), palette)
+    })?;
+    Ok(Exit::Done)
+}
+
+fn summary(task: &TaskRow, palette: Palette) -> String {
+    let ports = Vec::from_iter(
+        task.ports
+            .iter()
+            .map(|(name, port)| format!("{name}:{port}")),
+    );
+    let readiness = if task.ready { "ready" } else { "not ready" };
+    let health = format!("{}, {readiness}", check_word(task.health));
+    let rows = [
+        (
+            "Workload",
+            Some(format!("{}, generation {}", task.workload, task.generation)),
+        ),
+        ("State", Some(state_word(task.state).to_owned())),
+        ("Health", (!task.state.is_terminal()).then_some(health)),
+        ("Message", Some(remark(task))),
+        (
+            "Agent",
+            Some(agent_label(&task.agent, task.agent_name.as_deref())),
+        ),
+        ("Started", task.started_at.clone()),
+        ("Restarts", Some(task.restarts.to_string())),
+        ("PID", task.pid.map(|it| it.to_string())),
+        ("Address", task.address.clone()),
+        ("Ports", Some(ports.join(", "))),
+        ("Requests", task.resources.as_ref().map(ToString::to_string)),
+        ("Isolation", task.isolation.clone()),
+        (
+            "Logs",
+            Some(format!(
+                "kelson logs {} -n {}",
+                task.id, task.workload.namespace
+            )),
+        ),
+    ];
+    details(&format!("Task {} ({})", task.id, task.name), &rows, palette)
+}

@@ -1,0 +1,53 @@
+//! Agents by ID or name.
+
+use std::collections::BTreeMap;
+
+use kelson_client::Client;
+use kelson_model::view::{AgentView, List};
+
+use crate::context::Context;
+use crate::exit::{Exit, Failure};
+use crate::output::{Output, plain};
+
+/// The agent with this ID or unique name.
+pub(crate) async fn find_agent(client: &Client, name: &str) -> Result<AgentView, Failure> {
+    let list: List<AgentView> = client.get_as("/v1/agents", &[]).await?;
+    let mut found = list
+        .items
+        .into_iter()
+        .filter(|it| it.id == name || it.name == name);
+    match (found.next(), found.next()) {
+        (Some(agent), None) => Ok(agent),
+        (Some(_), Some(_)) => {
+            let message = format!("several agents are called '{}'", plain(name));
+            Err(Failure::usage(message).with_hint("name it by its id, as `kelson agents` shows it"))
+        }
+        (None, _) => {
+            let message = format!("there is no agent '{}'", plain(name));
+            Err(Failure::new(Exit::Refused, message).with_hint("see `kelson agents`"))
+        }
+    }
+}
+
+/// `agt_1 (node-1)`, or only the ID.
+pub(crate) fn agent_label(id: &str, name: Option<&str>) -> String {
+    name.map_or_else(|| id.to_owned(), |name| format!("{id} ({name})"))
+}
+
+/// Adds names to agent IDs that go into a table, if the caller may list agents.
+pub(crate) async fn label_agents(
+    client: &Client,
+    context: &Context,
+    ids: impl Iterator<Item = &mut String>,
+) {
+    let mut ids = ids.peekable();
+    if ids.peek().is_some()
+        && matches!(context.common.output, Output::Table | Output::Wide)
+        && let Ok(list) = client.get_as::<List<AgentView>>("/v1/agents", &[]).await
+    {
+        let names = BTreeMap::from_iter(list.items.into_iter().map(|it| (it.id, it.name)));
+        for id in ids {
+            *id = agent_label(id, names.get(id).map(String::as_str));
+        }
+    }
+}

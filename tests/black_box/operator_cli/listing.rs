@@ -1,0 +1,88 @@
+//! Kinds, selectors, `describe`, `events --since` and `rollout status`.
+
+use kelson_testkit::Cli;
+
+use super::support::{SLEEPER, check};
+use crate::cluster::{Cluster, text};
+use crate::images::manifest;
+
+fn names(cli: &Cli, line: &str) -> String {
+    let list = cli.json(&Vec::from_iter(line.split(' '))).unwrap();
+    let items = list
+        .get("items")
+        .or(list.get("objects"))
+        .unwrap()
+        .as_array()
+        .unwrap();
+    let mut names = Vec::from_iter(
+        items
+            .iter()
+            .map(|it| text(it.get("metadata").unwrap_or(it), "/name")),
+    );
+    names.sort_unstable();
+    names.join(" ")
+}
+
+#[test]
+fn objects_tasks_and_agents_are_listed_selected_and_described() {
+    let Cluster { repo, dev } = &Cluster::empty();
+    let all = [
+        manifest("Service", "web, labels: {team: shop}", SLEEPER),
+        manifest("Service", "daemon, labels: {team: data}", SLEEPER),
+        manifest("Daemon", "logs, labels: {team: shop}", SLEEPER),
+    ];
+    repo.commit_file("kelson/all.yaml", all.concat(), "deploy")
+        .unwrap();
+    dev.ok(&["wait", "--revision", "HEAD", "--timeout", "3m"])
+        .unwrap();
+    let node = names(dev, "agents");
+    for (line, expected) in [
+        ("get services", "daemon web"),
+        ("get Service -l team=shop", "web"),
+        ("get daemons", "logs"),
+        ("get policies", ""),
+        ("get nodes", &node),
+        ("get tasks -l team=data", "daemon.0"),
+        ("status -l team -l team!=data", "logs web"),
+        ("top -l team=data", "daemon.0"),
+        ("agents -l zone=mars", ""),
+        (&format!("tasks web --agent {node}"), "web.0"),
+    ] {
+        assert_eq!(names(dev, line), expected, "{line}");
+    }
+    let label = format!("agt_1 ({node})");
+    let task = text(&dev.json(&["describe", "web.0"]).unwrap(), "/task/id").to_owned();
+    for (line, code, expected) in [
+        ("get daemon", 0, "kind: Service"),
+        ("get service web", 0, "name: web"),
+        ("get wbe", 5, "did you mean"),
+        ("get Servise", 2, "unknown kind"),
+        ("get web -l team=shop", 2, "filters lists"),
+        ("get -l =", 2, "selector"),
+        ("tasks", 0, &label),
+        ("top", 0, &label),
+        ("top -o json", 0, "\"agt_1\""),
+        ("tasks --agent absent", 5, "no agent"),
+        (&format!("describe {task}"), 0, &label),
+        (&format!("describe {node}"), 0, "web.0"),
+        ("describe agent agt_1", 0, "Capacity:"),
+        ("describe service web", 0, "Specification"),
+        ("describe agt_9", 5, "no agent"),
+        ("describe web.9", 5, "no task"),
+        ("describe wbe", 5, "did you mean"),
+        ("events web --since 1h", 0, "default/web"),
+        (
+            "events --since 2999-01-01T00:00:00Z -o yaml",
+            0,
+            "items: []",
+        ),
+        ("events --since 999999 -o yaml", 0, "items: []"),
+        ("events --since soon", 2, "a duration"),
+        ("restart web", 0, "generation 2"),
+        ("rollout status web", 0, "rollout complete, generation 2"),
+        ("rollout status absent", 5, "there is no"),
+        ("explain Unknown", 5, "Stateful"),
+    ] {
+        check(dev, line, code, expected);
+    }
+}

@@ -1,0 +1,8 @@
+//! The commands that operators know from other cluster managers.
+
+mod contexts;
+mod cordon;
+mod explain;
+mod listing;
+mod scale;
+mod support;
