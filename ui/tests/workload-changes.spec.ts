@@ -70,7 +70,7 @@ test("a busy log is bounded, pauses on scrolling and follows again @slow", async
   page,
   cluster,
 }) => {
-  const script = String.raw`seq 30000; while printf '\033[32mtick\033[0m %s\n' $((n+=1)); do sleep 0.2; done`;
+  const script = String.raw`seq 30000; while printf '\033[32mtick\033[0m %s\n' $$((n+=1)); do sleep 0.2; done`;
   await cluster.commit(
     {
       "kelson/verbose.yaml": manifest("Service", "default/verbose", {
