@@ -4,7 +4,7 @@ import { useApi } from "./useApi";
 
 type Name = string | null | undefined;
 
-/** The subject and author of a commit, if the user may read the repository and it has the commit. */
+/** The subject and author of a commit, if it exists and the user may read the repository. */
 export function useCommit(source: Name, revision: Name): Schemas["Commit"] | undefined {
   const enabled = useIsClusterReader() && Boolean(source && revision);
   const query = { source: source ?? "", revision: revision ?? "", limit: 1 };
