@@ -125,7 +125,7 @@ test("a large cluster is a heatmap and a paged list @slow", async ({ page, nodes
   nodes.spawn("fleet", ["simulate", "--agents", "120", "--addr", new URL(cluster.url).host]);
   const map = page.getByRole("button", { name: /Map of 120 agents/ });
   await expect(map).toBeVisible();
-  await cluster.kelson("agents", "drain", "agt_2", "--yes");
+  await cluster.kelson("agents", "drain", "agt_2");
   await cluster.kelson("cordon", "agt_3");
   await expect(page.getByRole("article")).toHaveText([/agt_2.*Draining/, /agt_3.*Cordoned/]);
   await checkAccessibility(page);

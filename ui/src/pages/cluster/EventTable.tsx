@@ -5,10 +5,10 @@ import { Card } from "@/components/Card";
 import { SearchFilter, Toolbar } from "@/components/filters";
 import { Loaded } from "@/components/Loaded";
 import { ObjectLink } from "@/components/links";
-import { Message } from "@/components/Message";
 import { type Column, Table } from "@/components/Table";
 import { Time } from "@/components/Time";
 import { useList } from "@/components/useList";
+import { LinkedMessage } from "./LinkedMessage";
 
 const FAILURE = /Fail|Lost|Unreachable|Unhealthy|Refused|RolledBack|Degraded|Gone|Quarantine/;
 
@@ -18,14 +18,25 @@ const COLUMNS: Column<Schemas["EventView"]>[] = [
     header: "Reason",
     sort: "reason",
     wide: true,
-    cell: ({ reason }) => <Badge tone={FAILURE.test(reason) ? "bad" : "muted"}>{reason}</Badge>,
+    cell: ({ reason, message }) => (
+      <Badge tone={FAILURE.test(reason) || message.includes(" failed") ? "bad" : "muted"}>
+        {reason}
+      </Badge>
+    ),
   },
   {
     header: "Object",
     cell: ({ object }) =>
       object ? <ObjectLink object={object} /> : <span className="muted">Cluster</span>,
   },
-  { header: "Message", cell: ({ message }) => <Message text={message} /> },
+  {
+    header: "Message",
+    cell: ({ message }) => (
+      <p>
+        <LinkedMessage text={message} />
+      </p>
+    ),
+  },
   { header: "By", wide: true, cell: ({ by }) => <span className="muted">{by.actor}</span> },
 ];
 
