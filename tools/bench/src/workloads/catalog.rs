@@ -35,6 +35,7 @@ const ALL: &[(&str, Benchmark)] = &[
     ("services", super::services::main),
     ("snapshot", super::snapshot::main),
     ("storm", super::storm::main),
+    ("ui", super::ui::main),
     ("wasm-tax", super::wasm_tax::main),
 ];
 

@@ -31,6 +31,7 @@ mod recovery;
 mod services;
 mod snapshot;
 mod storm;
+mod ui;
 mod wasm_tax;
 
 pub use catalog::run;
