@@ -106,7 +106,7 @@ pub(crate) fn dev_here(address: &Address) -> Option<Ready> {
         .or_else(|| holding(&here).and_then(is_it))
 }
 
-pub(super) fn living_here() -> Option<Living> {
+pub(crate) fn living_here() -> Option<Living> {
     named().or_else(|| holding(&std::env::current_dir().ok()?.canonicalize().ok()?))
 }
 

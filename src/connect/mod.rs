@@ -7,5 +7,5 @@ mod discovery;
 mod retry;
 
 pub(crate) use credentials::own_file as own_credentials;
-pub(crate) use discovery::{address_here, dev_here};
+pub(crate) use discovery::{address_here, dev_here, living_here};
 pub(crate) use retry::Patience;

@@ -72,6 +72,11 @@ fn steps(document: &str) -> Vec<Step> {
 /// A line with what differs from one run to the next made alike: ids of tasks and commits, times,
 /// numbers of ports and processes, paths, and how far columns stand apart.
 fn alike(line: &str) -> String {
+    // The agent is named after its host.
+    let unnamed = line.split_once("agt_1 (").and_then(|(before, rest)| {
+        Some(format!("{before}agt_1 (host){}", rest.split_once(')')?.1))
+    });
+    let line = unnamed.as_deref().unwrap_or(line);
     let words = line.split_whitespace().map(|word| match word {
         path if path.starts_with('/') && path.len() > 1 => "<path>".to_owned(),
         word => word

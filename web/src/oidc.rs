@@ -106,7 +106,7 @@ async fn token(
     State(login): State<Arc<Login>>,
     Json(grant): Json<Grant>,
 ) -> Result<Json<Value>, WebError> {
-    // The client secret must not redeem codes that were issued to another application.
+    // A member does not know its public names, so the provider checks the host.
     if !grant.redirect_uri.ends_with(CALLBACK) || !(43..=128).contains(&grant.verifier.len()) {
         return Err(WebError::invalid(format!(
             "a login needs a PKCE verifier and a redirect to {CALLBACK}"

@@ -6,6 +6,7 @@ use std::path::Path;
 use anyhow::{Context as _, Result};
 use clap::Args;
 use kelson_model::object::ObjectKey;
+use kelson_node::files;
 use kelson_reconciler::source::WorkTree;
 use kelson_reconciler::{Desired, overlay_of};
 use kelson_reconciler_core::manifest::{Kinds, LoadedObject, scaled};
@@ -82,7 +83,9 @@ pub(crate) fn run(arguments: &Scale, context: &Context) -> Result<Exit> {
             pointer: &pointer,
             count,
         };
-        edit.apply(&path, || Ok(load(overlay.as_deref())?.desired))?;
+        edit.apply(&path.canonicalize()?, || {
+            Ok(load(overlay.as_deref())?.desired)
+        })?;
     }
     let here = std::env::current_dir()?;
     let shown = quoted(&path.strip_prefix(here).unwrap_or(&path).to_string_lossy());
@@ -172,12 +175,12 @@ impl Edit<'_> {
         let original = std::fs::read_to_string(path).with_context(failed)?;
         let (known, mut errors) = (self.before.errors(), None);
         for candidate in scaled(self.object, &original, self.pointer, self.count) {
-            std::fs::write(path, candidate).with_context(failed)?;
+            files::replace(path, candidate.as_bytes())?;
             let after = load();
             if after.as_ref().is_ok_and(|after| self.is_exact(after)) {
                 return Ok(());
             }
-            std::fs::write(path, &original).with_context(failed)?;
+            files::replace(path, original.as_bytes())?;
             errors.get_or_insert(after?.errors());
         }
         let mut errors = errors.unwrap_or_default();

@@ -9,6 +9,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use crate::connect::contexts::{Contexts, NamedContext, check_name};
+use crate::connect::living_here;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{Cell, Table, plain, print, say};
@@ -96,6 +97,9 @@ fn current(context: &Context) -> Result<Exit> {
 }
 
 fn warn_of_overrides() {
+    if living_here().is_some() {
+        say("warning: a running `kelson dev` overrides the current context here");
+    }
     for variable in ["KELSON_CONTEXT", "KELSON_ADDR", "KELSON_CREDENTIALS"] {
         if std::env::var_os(variable).is_some_and(|it| !it.is_empty()) {
             say(&format!(

@@ -19,7 +19,7 @@ fn a_cordon_keeps_running_tasks_and_holds_new_ones_until_it_is_lifted() {
         .unwrap();
     dev.ok(&["wait", "--revision", "HEAD", "--timeout", "3m"])
         .unwrap();
-    let pids = || ["web", "db", "logs"].map(|name| cluster.pids(name));
+    let pids = || ["Service/web", "Service/db", "Daemon/logs"].map(|name| cluster.pids(name));
     let before = pids();
 
     check(dev, "cordon agt_1 --reason bad-fan", 0, "cordoned");

@@ -17,6 +17,7 @@ function LoginError({ error }: { error: unknown }): ReactNode {
       title={rejected ? "The token is invalid, expired or revoked" : "Login failed"}
     >
       <p>
+        {problem?.code && `${problem.code}: `}
         <Message text={error instanceof Error ? error.message : String(error)} />
       </p>
       {!rejected && problem?.hint && (
