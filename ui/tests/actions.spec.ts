@@ -92,7 +92,7 @@ test("a rollout is steered, a workload suspended and a task stopped @slow", asyn
   await expect(page.getByText("Killed", { exact: true }).first()).toBeVisible();
 });
 
-test("an agent is drained and resumed @slow", async ({ page, cluster }) => {
+test("an agent is cordoned, drained and resumed @slow", async ({ page, cluster }) => {
   const drain = async (): Promise<unknown> => {
     const { items } = await cluster.json<{ items: { name: string; drain: unknown }[] }>("agents");
     return items.find(({ name }) => name === "node-3")?.drain;
@@ -100,6 +100,8 @@ test("an agent is drained and resumed @slow", async ({ page, cluster }) => {
   await page.goto("/ui/agents");
   await page.getByRole("link", { name: "node-3" }).click();
   await expect(page.getByRole("heading", { name: "node-3" })).toBeVisible();
+  await act(page, "Cordon", "no new tasks");
+  expect(await cluster.kelson("agents")).toContain("cordoned");
   await act(page, "Drain", "affected task", { Reason: "new disk" });
   expect(await drain()).toMatchObject({ reason: "new disk" });
   await act(page, "Resume", "accepts new tasks");

@@ -131,7 +131,10 @@ test("a source is rolled back, unpinned, suspended and confirmed @slow", async (
   await project.healthy(first);
 });
 
-test("drift shows both values and the author, and can be reverted", async ({ page, project }) => {
+test("drift shows both values and the author, and can be reverted @slow", async ({
+  page,
+  project,
+}) => {
   await project.deploy(
     { "app.yaml": project.service("v1", { instances: 0 }, { drift: "report" }) },
     "Add the app",

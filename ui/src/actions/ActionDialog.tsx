@@ -51,7 +51,9 @@ export function ActionDialog({ action, onClose, onDone }: Props) {
 
   const footer = (
     <>
-      <span className="action-note muted wide">Recorded in the audit log. Git is not changed.</span>
+      <span className="action-note muted wide">
+        {!action.isUnaudited && "Recorded in the audit log. "}Git is not changed.
+      </span>
       <button type="button" className="button" disabled={sending.isPending} onClick={onClose}>
         {isUnknown ? "Close" : "Cancel"}
       </button>

@@ -1,4 +1,4 @@
-import { LogOut, Play } from "lucide-react";
+import { Ban, LogOut, Play } from "lucide-react";
 import type { Schemas } from "@/api/client";
 import { ActionButton } from "./ActionButton";
 import { type Action, idNumber } from "./action";
@@ -35,6 +35,25 @@ function drain({ id, name }: Agent): Action {
   };
 }
 
+function cordon({ id, name }: Agent): Action {
+  return {
+    label: "Cordon",
+    icon: Ban,
+    title: `Cordon ${name}`,
+    done: `Cordoned ${name}`,
+    propose: () => ({
+      effect: (
+        <p>
+          The agent gets no new tasks until you resume it. Its tasks keep running, but Daemon tasks
+          and tasks with volumes are neither restarted nor updated: one that crashes stays down.
+        </p>
+      ),
+      fields: [{ ...REASON, required: false }],
+      request: ({ reason }) => ({ cordonAgent: { agent: idNumber(id), reason } }),
+    }),
+  };
+}
+
 function resume({ id, name }: Agent): Action {
   return {
     label: "Resume",
@@ -50,5 +69,11 @@ function resume({ id, name }: Agent): Action {
 
 export function AgentActions({ agent, small }: { agent: Agent; small?: boolean }) {
   if (agent.state === "gone") return null;
-  return <ActionButton action={agent.drain ? resume(agent) : drain(agent)} small={small} />;
+  const actions = [
+    agent.drain || agent.cordon ? resume(agent) : cordon(agent),
+    !agent.drain && drain(agent),
+  ];
+  return actions.map(
+    (action) => action && <ActionButton key={action.label} action={action} small={small} />,
+  );
 }

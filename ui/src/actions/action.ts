@@ -33,6 +33,8 @@ export interface Action {
   /** The message after the request is committed. */
   done: string;
   style?: "primary" | "danger";
+  /** Whether the kernel omits the request from the audit log. */
+  isUnaudited?: boolean;
   /** The required role; `operator` by default. */
   role?: "admin";
   /** Where the role is required; cluster-wide by default. */

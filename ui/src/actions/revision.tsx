@@ -15,7 +15,7 @@ function pinning(status: Status, revision: string): Proposal {
     effect: (
       <>
         <p>
-          The source is pinned to <code>{revision.slice(0, 7)}</code>, bypassing approval and sync
+          This pins the source to <code>{revision.slice(0, 7)}</code>, bypassing approval and sync
           windows. New commits wait until you unpin it.
         </p>
         {isSuspended(status) && (

@@ -80,6 +80,7 @@ export function fetchNow({ status, settings }: Schemas["SourceView"]): Action {
   return {
     label: "Fetch",
     icon: RefreshCw,
+    isUnaudited: true,
     title: `Fetch ${status.name}`,
     done: `Requested a fetch of ${status.name}`,
     namespace: settings?.object.namespace,

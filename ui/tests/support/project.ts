@@ -67,6 +67,7 @@ export const test = base.extend<{ project: Project }>({
       "main",
       "--all-kinds",
     );
+    await expect.poll(() => cluster.kelson("source")).toContain(project.source);
     await use(project);
     await cluster.kelson("source", "remove", project.source);
     type Row = Record<"kind" | "namespace" | "name", string>;

@@ -39,7 +39,15 @@ const COLUMNS: Column<Schemas["Happening"]>[] = [
     cell: (row) => <RevisionLink source={row.source} revision={row.revision} />,
   },
   { header: "Details", cell: (row) => <Details row={row} /> },
-  { header: "By", wide: true, cell: (row) => <Author by={row.by} /> },
+  {
+    header: "By",
+    wide: true,
+    cell: (row) => (
+      <span className="nowrap">
+        <Author by={row.by} />
+      </span>
+    ),
+  },
 ];
 
 /** The rows of `kelson history`, newest first. */

@@ -34,7 +34,7 @@ const COLUMNS: Column<Source>[] = [
   {
     header: "Tracks",
     wide: true,
-    cell: ({ status, settings }) => settings?.after ?? status.branch,
+    cell: ({ status, settings }) => settings?.after?.split("/").at(-1) ?? status.branch,
   },
   {
     header: "Applied",

@@ -23,7 +23,9 @@ function Soak({ since, total }: { since: string; total: number }) {
   return (
     <div className="row">
       <progress className="grow" aria-label="Soak" value={elapsed} max={total} />
-      <span className="muted">{duration(total - elapsed)} left</span>
+      <span className="muted">
+        {elapsed < total ? `Soaking, ${duration(total - elapsed)} left` : "Soaked"}
+      </span>
     </div>
   );
 }
@@ -41,25 +43,14 @@ export function Stage({ source, previous }: { source: Source; previous?: Source 
   ];
   const holds = status.holds.filter(({ reason }) => !(isPending && reason === "Promotion"));
   return (
-    <Card
-      title={<Link href={scoped(`/sources/${name}`)}>{name.replace("Environment/", "")}</Link>}
-      actions={<SourceBadges status={status} />}
-    >
+    <Card title={<Link href={scoped(`/sources/${name}`)}>{name.replace("Environment/", "")}</Link>}>
       <div className="stack">
         <Facts
           items={[
+            ["Status", <SourceBadges key="status" status={status} />],
             [
               "Applied",
-              applied ? (
-                <Revision
-                  key="applied"
-                  source={name}
-                  revision={applied}
-                  author={status.appliedBy}
-                />
-              ) : (
-                "None"
-              ),
+              applied ? <Revision key="applied" source={name} revision={applied} /> : "None",
             ],
             [
               "Waiting",
@@ -67,6 +58,7 @@ export function Stage({ source, previous }: { source: Source; previous?: Source 
                 <Revision key="waiting" source={name} revision={observed} />
               ),
             ],
+            ["Author", status.appliedBy],
             ["Tracks", settings?.after?.replace("Environment/", "") ?? status.branch],
             ["Gates", settings && (gates.filter(Boolean).join(", ") || "None")],
             ["Objects", count(objects)],
@@ -85,11 +77,12 @@ export function Stage({ source, previous }: { source: Source; previous?: Source 
             <Revision source={previous.status.name} revision={candidate} />
             {soakingSince && settings?.soakMs ? (
               <Soak since={soakingSince} total={settings.soakMs} />
-            ) : null}
-            {nextPromotion && (
-              <p className="muted">
-                <Message text={nextPromotion} />
-              </p>
+            ) : (
+              nextPromotion && (
+                <p className="muted">
+                  <Message text={nextPromotion} />
+                </p>
+              )
             )}
           </div>
         )}
