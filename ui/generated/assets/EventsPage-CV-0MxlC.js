@@ -1,1 +1,0 @@
-import{F as e,k as r,lt as n}from"./index-CxGhu7Si.js";import{t}from"./EventTable-s-oltjSY.js";var i=n();function a(){return i.jsx(e,{title:`Events`,subtitle:`The cluster retains its 1,000 most recent events.`,children:i.jsx(t,{namespace:r()})})}export{a as EventsPage};
