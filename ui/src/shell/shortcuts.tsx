@@ -1,4 +1,4 @@
-import { useEffect, useEffectEvent, useRef } from "react";
+import { useLayoutEffect, useEffectEvent, useRef } from "react";
 import { useLocation } from "wouter";
 import { Dialog } from "@/components/Dialog";
 import { useDestinations } from "./destinations";
@@ -43,7 +43,8 @@ export function useShortcuts(open: (dialog: "search" | "shortcuts") => void): vo
     event.preventDefault();
     action();
   });
-  useEffect(() => {
+  // A passive effect would miss a key that is pressed right after the first paint.
+  useLayoutEffect(() => {
     addEventListener("keydown", onKeyDown);
     return () => removeEventListener("keydown", onKeyDown);
   }, []);

@@ -1,1 +1,0 @@
-import{F as e,k as r,lt as n}from"./index-DGny38dq.js";import{t}from"./EventTable-C3z82RfH.js";var i=n();function a(){return i.jsx(e,{title:`Events`,subtitle:`The cluster retains its 1,000 most recent events.`,children:i.jsx(t,{namespace:r()})})}export{a as EventsPage};

@@ -1,1 +1,0 @@
-import{I as e,lt as t}from"./index-DGny38dq.js";var n=t();function r(){return n.jsxs(e,{title:`No sources`,children:[`Add a git repository with `,n.jsx(`code`,{children:`kelson source add NAME URL`}),`.`]})}export{r as t};

@@ -1,1 +1,0 @@
-import{F as e,lt as n}from"./index-DGny38dq.js";import{t}from"./TaskBrowser-Cw09EwXm.js";var r=n();function i(){return r.jsx(e,{title:`Tasks`,children:r.jsx(t,{})})}export{i as TasksPage};

@@ -1,1 +1,0 @@
-import{F as e,k as r,lt as n}from"./index-DGny38dq.js";import{t}from"./VolumeTable-DwVTp_eB.js";var i=n();function a(){return i.jsx(e,{title:`Volumes`,subtitle:`Local storage that outlives tasks.`,children:i.jsx(t,{namespace:r()})})}export{a as VolumesPage};
