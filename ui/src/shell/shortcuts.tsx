@@ -1,4 +1,4 @@
-import { useLayoutEffect, useEffectEvent, useRef } from "react";
+import { useEffectEvent, useLayoutEffect, useRef } from "react";
 import { useLocation } from "wouter";
 import { Dialog } from "@/components/Dialog";
 import { useDestinations } from "./destinations";
