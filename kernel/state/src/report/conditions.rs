@@ -72,9 +72,14 @@ pub(crate) fn explain_reservations(
     let mut keepers = state.keepers_of(namespace.as_str());
     if let Some(away) = keepers.find(|agent| !agent.takes_tasks()) {
         let id = away.id;
-        let message = format!(
-            "{id} keeps room for it and takes no tasks now: another one is chosen once it is gone (`kelson agents gone {id}`)"
-        );
+        let message = match away.cordon {
+            Some(_) => {
+                format!("{id} holds its reservation and is cordoned; run `kelson uncordon {id}`")
+            }
+            None => format!(
+                "{id} keeps room for it and takes no tasks now: another one is chosen once it is gone (`kelson agents gone {id}`)"
+            ),
+        };
         return Some((Health::Degraded, line("Reservation", message)));
     }
     let mut keepers = state.keepers_of(namespace.as_str());
