@@ -184,8 +184,8 @@ impl Node {
     async fn survives_everything(&self) {
         let (unit, tasks) = (self.unit, format!("{}-tasks", self.unit));
         let pid = self.run(1).await;
-        let shims = format!("/sys/fs/cgroup/system.slice/{tasks}.service/shims/cgroup.procs");
-        let find = format!("ps -wwo pid,args $(cat {shims}) | grep network-proxy || true");
+        let shims = format!("/sys/fs/cgroup/*.slice/{tasks}.service/shims/cgroup.procs");
+        let find = format!("ps -wwo pid,args $(cat {shims}) | grep 'network-prox[y]' || true");
         let is_found = |it: &String| !it.is_empty();
         let proxy = wait_for("the proxy", || Some(sh(&find)).filter(is_found)).await;
         self.restart(&format!("systemctl restart {unit}")).await;

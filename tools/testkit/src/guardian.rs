@@ -15,10 +15,23 @@ const SCRIPT: &str = r#"
 read -r data || exit 0
 read -r folder || exit 0
 cat >/dev/null
+# Shims have no environment, and a container outlives its shim.
+end_tasks() {
+    for cmdline in $(grep -lsaF -e "$data/" /proc/[0-9]*/cmdline); do
+        grep -qsx kelson-shim "${cmdline%cmdline}comm" || continue
+        pid=${cmdline#/proc/}
+        for status in $(grep -lsx "PPid:.${pid%/cmdline}" /proc/[0-9]*/status); do
+            pid=${status#/proc/}
+            kill -9 "${pid%/status}" 2>/dev/null
+        done
+    done
+}
 rounds=0
 while [ $rounds -lt 100 ]; do
     found=
     for environ in $(grep -lsaF -e "$data" /proc/[0-9]*/environ); do
+        # It removes its firewall rules and exits once its folder is gone.
+        grep -qsazx network-proxy "${environ%environ}cmdline" && continue
         pid=${environ#/proc/}
         kill -9 "${pid%/environ}" 2>/dev/null && found=yes
     done
@@ -26,7 +39,8 @@ while [ $rounds -lt 100 ]; do
     rounds=$((rounds + 1))
     sleep 0.05
 done
-rm -rf "$folder"
+end_tasks
+rm -rf "$folder" "$data/agent/proxy"
 "#;
 
 /// A shell in a process group of its own, so that a Ctrl-C at the owner's terminal does not reach

@@ -125,10 +125,11 @@ pub fn kill_all(folder: &Path, deadline: Duration) -> Result<()> {
         if found.is_empty() {
             break;
         }
-        for process in &found {
-            cgroups.extend(cgroups_of(process.pid));
+        let pids = containers_of(&found).into_iter();
+        for pid in pids.chain(found.iter().map(|it| it.pid)) {
+            cgroups.extend(cgroups_of(pid));
             // One that has ended by itself in the meantime is as good.
-            let _was_there = signal(process.pid, Signal::KILL);
+            let _was_there = signal(pid, Signal::KILL);
         }
         if started.elapsed() > deadline {
             bail!("these cannot be killed: {found:?}");
@@ -141,6 +142,19 @@ pub fn kill_all(folder: &Path, deadline: Duration) -> Result<()> {
         .rev()
         .for_each(|cgroup| drop(std::fs::remove_dir(cgroup)));
     Ok(())
+}
+
+/// The children of these shims. A container outlives its shim, and does not name the folder.
+fn containers_of(processes: &[Process]) -> Vec<u32> {
+    let shims = processes.iter().filter(|it| it.is_kelson("shim"));
+    let parents: BTreeSet<String> = shims.map(|it| format!("PPid:\t{}", it.pid)).collect();
+    let all = std::fs::read_dir("/proc").into_iter().flatten().flatten();
+    all.filter_map(|entry| {
+        let pid = entry.file_name().to_str()?.parse().ok()?;
+        let status = std::fs::read_to_string(entry.path().join("status")).ok()?;
+        status.lines().any(|it| parents.contains(it)).then_some(pid)
+    })
+    .collect()
 }
 
 /// The folders of the cgroups of a process whose name says that Kelson made them.
