@@ -204,8 +204,9 @@ impl Node {
 
         sh(&format!("systemctl kill --signal=KILL {tasks}"));
         self.kernel.wait_over(1).await;
-        wait_for("a new task unit", || {
-            (main_pid(&tasks) != "0").then_some(())
+        // A new proxy keeps the unit active if it enters before systemd finds the unit empty.
+        wait_for("an active task unit", || {
+            (main_pid(&tasks) != "0" || is_found(&sh(&find))).then_some(())
         })
         .await;
         let pid = self.run(3).await;
