@@ -61,6 +61,7 @@ pub(crate) struct Starting {
 
 /// A `dev` that is alive.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[expect(clippy::large_enum_variant, reason = "only a few exist at a time")]
 pub(crate) enum Living {
     /// It is ready.
     Ready(Ready),

@@ -85,9 +85,7 @@ impl Contents {
                 self.edit(name, changed, |it| it.service = service);
             }
             Change::RemoveService(name) => {
-                if self.remove(&name).is_some() {
-                    changed.services.insert(name);
-                }
+                changed.services.extend(self.remove(&name).map(|_| name));
             }
             Change::PutEndpoint(name, new) => self.edit(name, changed, |it| it.put_endpoint(new)),
             Change::RemoveEndpoint(name, task) => {

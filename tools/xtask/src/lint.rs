@@ -13,8 +13,21 @@ use kelson_testkit::programs::Package;
 use crate::{dev_tools, packages, shell};
 
 /// Extensions of source files for which no linter is configured.
-const UNCHECKED: &[&str] = &[
-    "c", "cjs", "go", "h", "java", "js", "jsx", "mjs", "mts", "ts", "tsx",
+const UNCHECKED: &[&str] = &["cjs", "h", "js", "jsx", "mjs", "mts", "ts", "tsx"];
+
+/// The linters of single-file programs: an extension, a tool and its arguments.
+const PROGRAM_LINTERS: [(&str, &str, &[&str]); 3] = [
+    (
+        ".c",
+        "cc",
+        &["-fsyntax-only", "-Wall", "-Wextra", "-Werror"],
+    ),
+    (".go", "go", &["vet"]),
+    (
+        ".java",
+        "javac",
+        &["-Xlint:all", "-Werror", "-d", "target/lint-classes"],
+    ),
 ];
 
 /// The files to check, by language.
@@ -22,6 +35,7 @@ const UNCHECKED: &[&str] = &[
 struct Files<'a> {
     python: Vec<&'a str>,
     shell: Vec<&'a str>,
+    programs: Vec<&'a str>,
 }
 
 impl<'a> Files<'a> {
@@ -31,6 +45,7 @@ impl<'a> Files<'a> {
         for file in all.filter(|it| !exempt.contains(it) && !it.contains("/generated/")) {
             match file.rsplit('.').next().unwrap_or_default() {
                 "py" | "pyi" => files.python.push(file),
+                "c" | "go" | "java" => files.programs.push(file),
                 "sh" => files.shell.push(file),
                 _ if matches!(file, ".ci/run" | ".ci/rustc") => files.shell.push(file),
                 // Biome finds these itself.
@@ -74,6 +89,15 @@ pub(crate) fn run(root: &Path) -> Result<()> {
             &["check", "bans", "licenses", "sources"],
         ),
     ];
+    for (extension, tool, args) in PROGRAM_LINTERS {
+        for file in files.programs.iter().filter(|it| it.ends_with(extension)) {
+            if shell::has(tool) || kelson_testkit::is_ci() {
+                outcomes.push(shell::run(root, Command::new(tool).args(args).arg(file)));
+            } else {
+                eprintln!("SKIPPED {file}: {tool} is not installed");
+            }
+        }
+    }
     if !files.python.is_empty() {
         outcomes.push(check(
             root,
@@ -149,14 +173,14 @@ mod tests {
 
     #[test]
     fn new_files_are_linted_and_a_language_without_a_linter_is_an_error() {
-        let all = ["old.py", "old.go", "tests/new.py", "new.sh", "README.md"];
-        let files = Files::select(all.into_iter(), "old.py\nold.go\n").unwrap();
+        let all = ["old.py", "old.js", "tests/new.py", "new.sh", "README.md"];
+        let files = Files::select(all.into_iter(), "old.py\nold.js\n").unwrap();
         assert_eq!(
             (files.python, files.shell),
             (vec!["tests/new.py"], vec!["new.sh"])
         );
         assert!(is_test("tests/new.py") && !is_test("sdk/python/kelson/testing.py"));
         let error = Files::select(all.into_iter(), "").unwrap_err();
-        assert!(error.to_string().starts_with("old.go: no linter"));
+        assert!(error.to_string().starts_with("old.js: no linter"));
     }
 }
