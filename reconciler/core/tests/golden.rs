@@ -187,6 +187,8 @@ fn every_code_is_met_by_a_golden_manifest_or_made_in_tests() {
         Code::SecurityViolation,
         // In tests/black_box/images.rs.
         Code::DownloadFailed,
+        // In tests/black_box/git_api.rs.
+        Code::UnreadableRevision,
     ];
     let mut met: BTreeSet<ToldCode> = elsewhere.into_iter().map(ToldCode::from).collect();
     for path in cases() {
