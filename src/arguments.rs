@@ -1,5 +1,5 @@
-//! The command line: what can be typed, and what it means. A flag wins over its variable, a
-//! variable over the default.
+//! Defines the command line. A flag overrides its environment variable, which overrides the
+//! default.
 
 use std::path::PathBuf;
 
@@ -253,12 +253,12 @@ mod tests {
     }
 
     #[test]
-    fn the_definition_holds_together() {
+    fn the_definition_is_consistent() {
         Arguments::command().debug_assert();
     }
 
     #[test]
-    fn every_verb_of_the_contract_is_there() {
+    fn every_documented_command_exists() {
         let command = Arguments::command();
         let verbs: Vec<&str> = command
             .get_subcommands()
@@ -338,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn common_flags_stand_before_and_behind_the_verb() {
+    fn global_flags_work_before_and_after_the_command() {
         for line in [
             "kelson -n shop -o json status",
             "kelson status -n shop -o json",
@@ -361,7 +361,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_is_a_matter_of_usage() {
+    fn invalid_arguments_are_usage_errors() {
         for line in [
             "kelson",
             "kelson frobnicate",

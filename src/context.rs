@@ -1,46 +1,46 @@
-//! What a verb has at hand: the common flags, a client, a palette.
+//! The context of a command: global flags, API client and palette.
 
 use anyhow::Result;
 use kelson_client::Client;
 use kelson_model::object::Namespace;
 
 use crate::arguments::Common;
-use crate::connect::address_here;
+use crate::connect::resolve_address;
 use crate::exit::Failure;
 use crate::output::{Format, Palette};
 
-/// What a verb has at hand.
+/// The context that every command receives.
 pub(crate) struct Context {
-    /// The common flags.
+    /// The global flags.
     pub(crate) common: Common,
 }
 
 impl Context {
-    /// In which form to answer.
+    /// The output format.
     pub(crate) fn format(&self) -> Format {
         self.common.output.format().unwrap_or_default()
     }
 
     /// The colours of stdout.
     pub(crate) fn palette(&self) -> Palette {
-        Palette::of_stdout()
+        Palette::for_stdout()
     }
 
-    /// A client of the kernel that the flags, the environment or the current directory name.
+    /// A client for the kernel selected by the flags, the environment or the current directory.
     ///
     /// # Errors
-    /// When what they name is no address, or they name none and a cluster of another repository
-    /// would be taken.
+    /// The address is invalid, or none is given and the default would reach another repository's
+    /// cluster.
     pub(crate) async fn client(&self) -> Result<Client> {
         let credentials = self.common.credentials.as_deref();
-        let address = address_here(self.common.addr.as_deref(), credentials).await?;
+        let address = resolve_address(self.common.addr.as_deref(), credentials).await?;
         Ok(Client::new(address)?)
     }
 
     /// The namespace that objects are looked up in.
     ///
     /// # Errors
-    /// When it is no name.
+    /// Its name is invalid.
     pub(crate) fn namespace(&self) -> Result<Namespace, Failure> {
         match self
             .common
@@ -55,13 +55,13 @@ impl Context {
         }
     }
 
-    /// The namespace that was named with `-n`; `None` for all.
+    /// The namespace given with `-n`; `None` for all.
     ///
     /// # Errors
-    /// When it is no name.
-    pub(crate) fn explicit_limit(&self) -> Result<Option<Namespace>, Failure> {
+    /// Its name is invalid.
+    pub(crate) fn explicit_namespace_filter(&self) -> Result<Option<Namespace>, Failure> {
         match &self.common.namespace {
-            Some(_) => self.limit(),
+            Some(_) => self.namespace_filter(),
             None => Ok(None),
         }
     }
@@ -69,8 +69,8 @@ impl Context {
     /// The namespace that lists are limited to; `None` for all.
     ///
     /// # Errors
-    /// When it is no name.
-    pub(crate) fn limit(&self) -> Result<Option<Namespace>, Failure> {
+    /// Its name is invalid.
+    pub(crate) fn namespace_filter(&self) -> Result<Option<Namespace>, Failure> {
         if self.common.all_namespaces {
             Ok(None)
         } else {

@@ -1,9 +1,8 @@
-//! Where a `dev` keeps its data, and how a client finds the `dev` of the repository that it stands
-//! in.
+//! Locates the data directory of `kelson dev`, so that a client finds the cluster of the current
+//! repository.
 //!
-//! A repository's own folder is `${XDG_STATE_HOME:-~/.local/state}/kelson/dev/<hash of its path>`.
-//! A `dev` with another data directory leaves a note there (`elsewhere.json`), so that clients find
-//! it as well.
+//! The default is `${XDG_STATE_HOME:-~/.local/state}/kelson/dev/<hash of the repository's path>`. A
+//! `dev` with another data directory leaves a pointer there (`elsewhere.json`).
 
 use std::path::{Path, PathBuf};
 
@@ -13,7 +12,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-/// What `dev` says on its first line of output, and writes to `ready.json`.
+/// The record that `dev` prints as its first line and writes to `ready.json`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Ready {
@@ -25,16 +24,16 @@ pub(crate) struct Ready {
     pub(crate) pid: u32,
     /// Its data directory.
     pub(crate) data_dir: PathBuf,
-    /// The repository that it follows.
+    /// The repository that it tracks.
     pub(crate) repository: PathBuf,
-    /// The branch that it follows.
+    /// The branch that it tracks.
     pub(crate) branch: String,
     /// The manifest directory, if `--path` names one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) path: Option<String>,
     /// `agt_1`.
     pub(crate) agent: String,
-    /// The version of the program.
+    /// The version of the binary.
     pub(crate) version: String,
     /// The address of the DNS server, as `HOST:PORT`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -58,21 +57,21 @@ pub(crate) struct Starting {
     pub(crate) pid: u32,
     /// Its data directory.
     pub(crate) data_dir: PathBuf,
-    /// The repository that it follows.
+    /// The repository that it tracks.
     pub(crate) repository: PathBuf,
 }
 
 /// A `dev` that is alive.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[expect(clippy::large_enum_variant, reason = "only a few exist at a time")]
-pub(crate) enum Living {
+pub(crate) enum LiveDev {
     /// It is ready.
     Ready(Ready),
-    /// It will be.
+    /// It is still starting.
     Starting(Starting),
 }
 
-impl Living {
+impl LiveDev {
     fn repository(&self) -> &Path {
         match self {
             Self::Ready(ready) => &ready.repository,
@@ -83,18 +82,18 @@ impl Living {
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Elsewhere {
+struct DataDirPointer {
     data_dir: PathBuf,
 }
 
 const READY: &str = "ready.json";
 const STARTING: &str = "starting.json";
-const ELSEWHERE: &str = "elsewhere.json";
+const POINTER_FILE: &str = "elsewhere.json";
 
-/// The folder of all states: `$XDG_STATE_HOME`, else `~/.local/state`.
+/// The base directory for state: `$XDG_STATE_HOME`, else `~/.local/state`.
 ///
 /// # Errors
-/// When neither variable is set.
+/// Neither `XDG_STATE_HOME` nor `HOME` is set.
 pub(crate) fn state_home() -> Result<PathBuf> {
     let absolute = |name: &str| {
         std::env::var_os(name)
@@ -107,63 +106,63 @@ pub(crate) fn state_home() -> Result<PathBuf> {
 }
 
 /// The data directory of `dev` for a repository at `repository` (canonical), below `state_home`.
-pub(crate) fn of_repository(state_home: &Path, repository: &Path) -> PathBuf {
+pub(crate) fn default_data_dir(state_home: &Path, repository: &Path) -> PathBuf {
     let hash = Sha256::digest(repository.as_os_str().as_encoded_bytes());
     let name = hex::encode(hash.get(..8).unwrap_or_default());
     state_home.join("kelson/dev").join(name)
 }
 
-/// Where the ready line of a data directory stands.
+/// The path of `ready.json`.
 pub(crate) fn ready_file(data_dir: &Path) -> PathBuf {
     data_dir.join(READY)
 }
 
-/// Where a `dev` that is not ready yet leaves its mark.
+/// The path of `starting.json`.
 pub(crate) fn starting_file(data_dir: &Path) -> PathBuf {
     data_dir.join(STARTING)
 }
 
-/// Leaves a note in the repository's own folder that its `dev` keeps its data in `data_dir`.
+/// Writes a pointer to `data_dir` into the repository's default data directory.
 ///
 /// # Errors
-/// When the note cannot be written.
-pub(crate) fn note_elsewhere(own: &Path, data_dir: &Path) -> Result<()> {
+/// The file cannot be written.
+pub(crate) fn write_pointer(own: &Path, data_dir: &Path) -> Result<()> {
     std::fs::create_dir_all(own).with_context(|| format!("cannot create {}", own.display()))?;
-    let note = Elsewhere {
+    let pointer = DataDirPointer {
         data_dir: data_dir.to_owned(),
     };
-    files::replace(&own.join(ELSEWHERE), &serde_json::to_vec(&note)?)
+    files::replace(&own.join(POINTER_FILE), &serde_json::to_vec(&pointer)?)
 }
 
-/// What a `dev` with this data directory has said, if it is alive.
+/// The ready record in this data directory, if its `dev` is alive.
 pub(crate) fn ready_in(data_dir: &Path) -> Option<Ready> {
     let ready: Ready = read(&ready_file(data_dir))?;
     is_alive(ready.pid).then_some(ready)
 }
 
-/// The living `dev` with this data directory.
-pub(crate) fn living_in(data_dir: &Path) -> Option<Living> {
+/// The live `dev` with this data directory.
+pub(crate) fn live_in(data_dir: &Path) -> Option<LiveDev> {
     let starting = || {
         let starting: Starting = read(&starting_file(data_dir))?;
-        is_alive(starting.pid).then_some(Living::Starting(starting))
+        is_alive(starting.pid).then_some(LiveDev::Starting(starting))
     };
-    // The one is written before the other goes.
-    let ready = || ready_in(data_dir).map(Living::Ready);
+    // `ready.json` is written before `starting.json` is removed, so a second check closes the race.
+    let ready = || ready_in(data_dir).map(LiveDev::Ready);
     ready().or_else(starting).or_else(ready)
 }
 
-/// The living `dev` whose repository holds `folder` (canonical).
-pub(crate) fn living_for(state_home: &Path, folder: &Path) -> Option<Living> {
-    folder.ancestors().find_map(|repository| {
-        let own = of_repository(state_home, repository);
-        let at_home = living_in(&own);
-        let elsewhere = || {
-            let note: Elsewhere = read(&own.join(ELSEWHERE))?;
-            living_in(&note.data_dir)
+/// The live `dev` whose repository contains `directory` (canonical).
+pub(crate) fn find_live(state_home: &Path, directory: &Path) -> Option<LiveDev> {
+    directory.ancestors().find_map(|repository| {
+        let own = default_data_dir(state_home, repository);
+        let in_default = live_in(&own);
+        let via_pointer = || {
+            let pointer: DataDirPointer = read(&own.join(POINTER_FILE))?;
+            live_in(&pointer.data_dir)
         };
-        at_home
-            .or_else(elsewhere)
-            .filter(|living| living.repository() == repository)
+        in_default
+            .or_else(via_pointer)
+            .filter(|live| live.repository() == repository)
     })
 }
 
@@ -172,12 +171,12 @@ fn read<T: DeserializeOwned>(file: &Path) -> Option<T> {
     serde_json::from_slice(&bytes).ok()
 }
 
-/// Whether a process with this id lives and is more than a zombie.
+/// Whether this process exists and is not a zombie.
 pub(crate) fn is_alive(pid: u32) -> bool {
     let Ok(stat) = std::fs::read_to_string(format!("/proc/{pid}/stat")) else {
         return false;
     };
-    // The state follows the name, which stands in parentheses and may hold any character.
+    // The state follows the name, which is in parentheses and may contain any character.
     stat.rsplit(')')
         .next()
         .is_some_and(|rest| !matches!(rest.trim_start().chars().next(), Some('Z' | 'X') | None))
@@ -222,31 +221,37 @@ mod tests {
 
     #[test]
     fn a_client_deep_in_a_repository_finds_its_dev() {
-        let folder = tempfile::tempdir().unwrap();
-        let (state, repository) = (folder.path().join("state"), folder.path().join("repo"));
-        let own = of_repository(&state, &repository);
+        let directory = tempfile::tempdir().unwrap();
+        let (state, repository) = (
+            directory.path().join("state"),
+            directory.path().join("repo"),
+        );
+        let own = default_data_dir(&state, &repository);
         write(&own, &ready(&own, &repository, std::process::id()));
-        let found = living_for(&state, &repository.join("kelson/deep")).unwrap();
+        let found = find_live(&state, &repository.join("kelson/deep")).unwrap();
         assert_eq!(found.repository(), repository);
-        assert_eq!(living_for(&state, &folder.path().join("other")), None);
+        assert_eq!(find_live(&state, &directory.path().join("other")), None);
     }
 
     #[test]
-    fn a_dev_with_its_data_elsewhere_is_found_by_its_note() {
-        let folder = tempfile::tempdir().unwrap();
-        let (state, repository) = (folder.path().join("state"), folder.path().join("repo"));
-        let data = folder.path().join("data");
+    fn a_dev_with_a_custom_data_directory_is_found_by_its_pointer() {
+        let directory = tempfile::tempdir().unwrap();
+        let (state, repository) = (
+            directory.path().join("state"),
+            directory.path().join("repo"),
+        );
+        let data = directory.path().join("data");
         write(&data, &ready(&data, &repository, std::process::id()));
-        note_elsewhere(&of_repository(&state, &repository), &data).unwrap();
-        assert!(living_for(&state, &repository).is_some());
+        write_pointer(&default_data_dir(&state, &repository), &data).unwrap();
+        assert!(find_live(&state, &repository).is_some());
     }
 
     #[test]
     fn a_dev_that_has_died_is_not_found() {
-        let folder = tempfile::tempdir().unwrap();
-        let own = of_repository(folder.path(), Path::new("/repo"));
+        let directory = tempfile::tempdir().unwrap();
+        let own = default_data_dir(directory.path(), Path::new("/repo"));
         // No process has the highest id: the system's limit is below it.
         write(&own, &ready(&own, Path::new("/repo"), u32::MAX));
-        assert_eq!(living_for(folder.path(), Path::new("/repo")), None);
+        assert_eq!(find_live(directory.path(), Path::new("/repo")), None);
     }
 }

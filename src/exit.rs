@@ -1,4 +1,4 @@
-//! How a verb ends: the exit codes of the whole program, in this one place.
+//! All exit codes of the binary, and the errors that map to them.
 
 use std::fmt;
 use std::process::ExitCode;
@@ -6,39 +6,39 @@ use std::process::ExitCode;
 use kelson_client::{ClientError, ErrorKind};
 use kelson_model::code::ToldCode;
 
-/// How a verb ended, as scripts see it.
+/// A command's exit status.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Exit {
-    /// Yes, or done.
-    Done,
-    /// The answer is no: invalid, drifted or changed with `--exit-code`, a wait that failed.
-    No,
-    /// Wrong usage, or something local is not set up.
+    /// The command succeeded.
+    Success,
+    /// A negative result: invalid manifests, drift or changes with `--exit-code`, or a failed wait.
+    CheckFailed,
+    /// A usage or local setup error.
     Usage,
     /// Nothing is listening at the address.
-    NothingListens,
+    CannotConnect,
     /// It took too long.
     TimedOut,
     /// The kernel refused: conflict, held, not found.
     Refused,
-    /// A signal ended it.
+    /// A signal interrupted it.
     Interrupted,
     /// The status of the command that `exec` ran.
-    OfCommand(u8),
+    RemoteStatus(u8),
 }
 
 impl Exit {
     /// The number that the process exits with.
-    pub(crate) fn number(self) -> u8 {
+    pub(crate) fn code(self) -> u8 {
         match self {
-            Self::Done => 0,
-            Self::No => 1,
+            Self::Success => 0,
+            Self::CheckFailed => 1,
             Self::Usage => 2,
-            Self::NothingListens => 3,
+            Self::CannotConnect => 3,
             Self::TimedOut => 4,
             Self::Refused => 5,
             Self::Interrupted => 130,
-            Self::OfCommand(status) => status,
+            Self::RemoteStatus(status) => status,
         }
     }
 }
@@ -47,7 +47,7 @@ impl From<ErrorKind> for Exit {
     fn from(kind: ErrorKind) -> Self {
         match kind {
             ErrorKind::Invalid => Self::Usage,
-            ErrorKind::Unavailable => Self::NothingListens,
+            ErrorKind::Unavailable => Self::CannotConnect,
             ErrorKind::TimedOut => Self::TimedOut,
             ErrorKind::Refused => Self::Refused,
         }
@@ -56,20 +56,19 @@ impl From<ErrorKind> for Exit {
 
 impl From<Exit> for ExitCode {
     fn from(exit: Exit) -> Self {
-        Self::from(exit.number())
+        Self::from(exit.code())
     }
 }
 
-/// Why a verb could not do its work, in the words that are shown, with the exit code that it ends
-/// with.
+/// A user-facing command error with its exit code.
 ///
-/// Any other error ends with [`Exit::Usage`]: what fails without the kernel's doing is a matter of
-/// usage or of local set-up.
+/// Any other error exits with [`Exit::Usage`], since a failure that does not involve the kernel is
+/// a usage or local setup error.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Failure {
     /// The exit code.
     pub(crate) exit: Exit,
-    /// What kind of thing is wrong, where the error has a page.
+    /// The error code, if the error has a reference page.
     pub(crate) code: Option<ToldCode>,
     /// What is wrong.
     pub(crate) message: String,
@@ -78,7 +77,7 @@ pub(crate) struct Failure {
 }
 
 impl Failure {
-    /// Makes a failure without a code and a hint.
+    /// Creates a failure without a code or hint.
     pub(crate) fn new(exit: Exit, message: impl Into<String>) -> Self {
         Self {
             exit,
@@ -88,18 +87,18 @@ impl Failure {
         }
     }
 
-    /// Makes a failure of usage or of local set-up.
+    /// Creates a usage or local setup failure.
     pub(crate) fn usage(message: impl Into<String>) -> Self {
         Self::new(Exit::Usage, message)
     }
 
-    /// Adds the code of its page.
+    /// Adds an error code.
     pub(crate) fn with_code(mut self, code: impl Into<ToldCode>) -> Self {
         self.code = Some(code.into());
         self
     }
 
-    /// Adds what to do about it; an empty hint is none.
+    /// Adds a hint, unless it is empty.
     pub(crate) fn with_hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into()).filter(|hint| !hint.is_empty());
         self
@@ -129,8 +128,8 @@ impl fmt::Display for Failure {
 impl std::error::Error for Failure {}
 
 /// The exit code of an error: that of the [`Failure`] in it, else [`Exit::Usage`].
-pub(crate) fn exit_of(error: &anyhow::Error) -> Exit {
-    if let Some(failure) = failure_of(error) {
+pub(crate) fn exit_for_error(error: &anyhow::Error) -> Exit {
+    if let Some(failure) = find_failure(error) {
         return failure.exit;
     }
     let is_closed_pipe = error.chain().any(|cause| {
@@ -138,16 +137,16 @@ pub(crate) fn exit_of(error: &anyhow::Error) -> Exit {
             .downcast_ref::<std::io::Error>()
             .is_some_and(|error| error.kind() == std::io::ErrorKind::BrokenPipe)
     });
-    // Whoever read our output had enough of it.
+    // The reader closed the pipe because it needs no more output.
     if is_closed_pipe {
-        Exit::Done
+        Exit::Success
     } else {
         Exit::Usage
     }
 }
 
-/// The [`Failure`] in an error, whatever was said around it.
-pub(crate) fn failure_of(error: &anyhow::Error) -> Option<Failure> {
+/// Finds the [`Failure`] in an error's chain of causes.
+pub(crate) fn find_failure(error: &anyhow::Error) -> Option<Failure> {
     error.chain().find_map(as_failure)
 }
 
@@ -167,40 +166,40 @@ mod tests {
     #[test]
     fn the_exit_codes_are_the_documented_ones() {
         let numbers = [
-            Exit::Done,
-            Exit::No,
+            Exit::Success,
+            Exit::CheckFailed,
             Exit::Usage,
-            Exit::NothingListens,
+            Exit::CannotConnect,
             Exit::TimedOut,
             Exit::Refused,
             Exit::Interrupted,
         ]
-        .map(Exit::number);
+        .map(Exit::code);
         assert_eq!(numbers, [0, 1, 2, 3, 4, 5, 130]);
     }
 
     #[test]
     fn not_found_and_conflict_are_refusals_and_a_bad_request_is_usage() {
-        assert_eq!(Exit::from(ErrorKind::of_status(404)), Exit::Refused);
-        assert_eq!(Exit::from(ErrorKind::of_status(409)), Exit::Refused);
-        assert_eq!(Exit::from(ErrorKind::of_status(400)), Exit::Usage);
-        assert_eq!(Exit::from(ErrorKind::of_status(504)), Exit::TimedOut);
+        assert_eq!(Exit::from(ErrorKind::from_status(404)), Exit::Refused);
+        assert_eq!(Exit::from(ErrorKind::from_status(409)), Exit::Refused);
+        assert_eq!(Exit::from(ErrorKind::from_status(400)), Exit::Usage);
+        assert_eq!(Exit::from(ErrorKind::from_status(504)), Exit::TimedOut);
     }
 
     #[test]
-    fn a_failure_keeps_its_exit_code_through_what_is_said_around_it() {
+    fn a_failure_keeps_its_exit_code_under_added_context() {
         let error = Err::<(), _>(Failure::new(Exit::TimedOut, "too late"))
             .context("while waiting")
             .err();
-        assert_eq!(error.as_ref().map(exit_of), Some(Exit::TimedOut));
+        assert_eq!(error.as_ref().map(exit_for_error), Some(Exit::TimedOut));
     }
 
     #[test]
-    fn an_error_of_the_machine_is_a_matter_of_set_up_and_a_closed_pipe_is_none() {
+    fn an_io_error_is_a_setup_error_and_a_closed_pipe_is_success() {
         let denied =
             anyhow::Error::from(std::io::Error::from(std::io::ErrorKind::PermissionDenied));
-        assert_eq!(exit_of(&denied), Exit::Usage);
+        assert_eq!(exit_for_error(&denied), Exit::Usage);
         let closed = anyhow::Error::from(std::io::Error::from(std::io::ErrorKind::BrokenPipe));
-        assert_eq!(exit_of(&closed), Exit::Done);
+        assert_eq!(exit_for_error(&closed), Exit::Success);
     }
 }

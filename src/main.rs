@@ -27,15 +27,15 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use arguments::{Arguments, Common, Verb};
 use context::Context;
-use exit::{Exit, exit_of};
+use exit::{Exit, exit_for_error};
 use output::{Output, Palette};
 
-/// A kernel that places many tasks spends a sixth less time than with the system's.
+/// A kernel that places many tasks takes a sixth less time than with the system allocator.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    // A dump of the memory would have keys and secrets in it.
+    // A core dump would contain keys and secrets.
     let none = Rlimit {
         current: Some(0),
         ..getrlimit(Resource::Core)
@@ -50,9 +50,9 @@ fn main() -> ExitCode {
     match context_for(&verb, common, &matches).and_then(|context| run(verb, &context)) {
         Ok(exit) => exit,
         Err(error) => {
-            let exit = exit_of(&error);
-            if exit != Exit::Done {
-                output::say(output::failure(&error, Palette::of_stderr()).trim_end());
+            let exit = exit_for_error(&error);
+            if exit != Exit::Success {
+                output::eprint_line(output::render_error(&error, Palette::for_stderr()).trim_end());
             }
             exit.into()
         }
@@ -89,9 +89,9 @@ fn context_for(verb: &Verb, mut common: Common, matches: &ArgMatches) -> Result<
 
 fn run(verb: Verb, context: &Context) -> Result<ExitCode> {
     let output = context.common.output;
-    let is_its_own = matches!(verb, Verb::Plan(_))
+    let supports_format = matches!(verb, Verb::Plan(_))
         || matches!(verb, Verb::Validate(_)) && output != Output::Markdown;
-    if output.format().is_none() && !is_its_own {
+    if output.format().is_none() && !supports_format {
         let message = "only `kelson plan` prints markdown, and only it and `kelson validate` \
                        print sarif and github";
         return Err(exit::Failure::usage(message)
@@ -100,11 +100,11 @@ fn run(verb: Verb, context: &Context) -> Result<ExitCode> {
     }
     let exit = match verb {
         Verb::CompileComponent(compile) => return Ok(processes::compile::run(&compile)),
-        Verb::Dev(dev) => runtime::of_process(processes::dev::run(dev, context)),
-        Verb::Kernel(kernel) => runtime::of_process(processes::kernel::run(kernel)),
-        Verb::Agent(agent) => runtime::of_process(processes::agent::run(agent)),
+        Verb::Dev(dev) => runtime::run_daemon(processes::dev::run(dev, context)),
+        Verb::Kernel(kernel) => runtime::run_daemon(processes::kernel::run(kernel)),
+        Verb::Agent(agent) => runtime::run_daemon(processes::agent::run(agent)),
         Verb::Simulate(simulate) => {
-            runtime::of_process(processes::simulate::run(simulate, context))
+            runtime::run_daemon(processes::simulate::run(simulate, context))
         }
         Verb::Init(init) => commands::manifests::init::run(&init, context),
         Verb::Validate(validate) => commands::manifests::validate::run(&validate, context),
@@ -114,97 +114,117 @@ fn run(verb: Verb, context: &Context) -> Result<ExitCode> {
         Verb::Schema(schema) => commands::manifests::schema::run(&schema, context),
         Verb::Completions(completions) => commands::completions::run(&completions),
         Verb::Version(version) => commands::version::run(&version, context),
-        Verb::Plan(plan) => runtime::of_verb(commands::manifests::plan::run(&plan, context)),
+        Verb::Plan(plan) => runtime::run_command(commands::manifests::plan::run(&plan, context)),
         Verb::Comment(comment) => {
-            runtime::of_verb(commands::manifests::comment::run(&comment, context))
+            runtime::run_command(commands::manifests::comment::run(&comment, context))
         }
-        Verb::Package(package) => runtime::of_verb(commands::package::run(&package, context)),
-        Verb::Status(status) => runtime::of_verb(commands::inspect::status::run(&status, context)),
-        Verb::Get(get) => runtime::of_verb(commands::inspect::get::run(&get, context)),
+        Verb::Package(package) => runtime::run_command(commands::package::run(&package, context)),
+        Verb::Status(status) => {
+            runtime::run_command(commands::inspect::status::run(&status, context))
+        }
+        Verb::Get(get) => runtime::run_command(commands::inspect::get::run(&get, context)),
         Verb::Describe(describe) => {
-            runtime::of_verb(commands::inspect::describe::run(&describe, context))
+            runtime::run_command(commands::inspect::describe::run(&describe, context))
         }
-        Verb::Tasks(tasks) => runtime::of_verb(commands::inspect::tasks::run(&tasks, context)),
-        Verb::Agents(agents) => runtime::of_verb(commands::cluster::agents::run(&agents, context)),
+        Verb::Tasks(tasks) => runtime::run_command(commands::inspect::tasks::run(&tasks, context)),
+        Verb::Agents(agents) => {
+            runtime::run_command(commands::cluster::agents::run(&agents, context))
+        }
         Verb::Members(members) => {
-            runtime::of_verb(commands::cluster::members::run(&members, context))
+            runtime::run_command(commands::cluster::members::run(&members, context))
         }
         Verb::Frameworks(list) => commands::framework::command::run(&list, context),
         Verb::Rollout(rollout) => {
-            runtime::of_verb(commands::workloads::rollout::run(&rollout, context))
+            runtime::run_command(commands::workloads::rollout::run(&rollout, context))
         }
-        Verb::Run(run) => runtime::of_verb(commands::workloads::run::run(&run, context)),
-        Verb::Probe(probe) => runtime::of_verb(commands::inspect::probe::run(&probe)),
-        Verb::Jobs(jobs) => runtime::of_verb(commands::workloads::jobs::run(&jobs, context)),
+        Verb::Run(run) => runtime::run_command(commands::workloads::run::run(&run, context)),
+        Verb::Probe(probe) => runtime::run_command(commands::inspect::probe::run(&probe)),
+        Verb::Jobs(jobs) => runtime::run_command(commands::workloads::jobs::run(&jobs, context)),
         Verb::Namespaces(list) => {
-            runtime::of_verb(commands::cluster::namespaces::run(&list, context))
+            runtime::run_command(commands::cluster::namespaces::run(&list, context))
         }
         Verb::Volumes(volumes) => {
-            runtime::of_verb(commands::workloads::volumes::run(&volumes, context))
+            runtime::run_command(commands::workloads::volumes::run(&volumes, context))
         }
-        Verb::Drift(drift) => runtime::of_verb(commands::gitops::drift::run(&drift, context)),
-        Verb::Why(why) => runtime::of_verb(commands::inspect::why::run(&why, context)),
-        Verb::Events(events) => runtime::of_verb(commands::inspect::events::run(&events, context)),
-        Verb::Logs(logs) => runtime::of_verb(commands::inspect::logs::run(&logs, context)),
-        Verb::Top(top) => runtime::of_verb(commands::inspect::top::run(&top, context)),
+        Verb::Drift(drift) => runtime::run_command(commands::gitops::drift::run(&drift, context)),
+        Verb::Why(why) => runtime::run_command(commands::inspect::why::run(&why, context)),
+        Verb::Events(events) => {
+            runtime::run_command(commands::inspect::events::run(&events, context))
+        }
+        Verb::Logs(logs) => runtime::run_command(commands::inspect::logs::run(&logs, context)),
+        Verb::Top(top) => runtime::run_command(commands::inspect::top::run(&top, context)),
         Verb::Endpoints(endpoints) => {
-            runtime::of_verb(commands::inspect::endpoints::run(&endpoints, context))
+            runtime::run_command(commands::inspect::endpoints::run(&endpoints, context))
         }
         Verb::VirtualIps(addresses) => {
-            runtime::of_verb(commands::cluster::virtual_ips::run(&addresses, context))
+            runtime::run_command(commands::cluster::virtual_ips::run(&addresses, context))
         }
-        Verb::Exec(exec) => runtime::of_verb(commands::debug::exec::run(&exec, context)),
+        Verb::Exec(exec) => runtime::run_command(commands::debug::exec::run(&exec, context)),
         Verb::PortForward(forward) => {
-            runtime::of_verb(commands::debug::port_forward::run(&forward, context))
+            runtime::run_command(commands::debug::port_forward::run(&forward, context))
         }
         Verb::Restart(restart) => {
-            runtime::of_verb(commands::workloads::restart::run(&restart, context))
+            runtime::run_command(commands::workloads::restart::run(&restart, context))
         }
-        Verb::Wait(wait) => runtime::of_verb(commands::inspect::wait::run(&wait, context)),
-        Verb::Set(set) => runtime::of_verb(commands::workloads::set::run(&set, context)),
-        Verb::Stop(stop) => runtime::of_verb(commands::workloads::stop::run(&stop, context)),
+        Verb::Wait(wait) => runtime::run_command(commands::inspect::wait::run(&wait, context)),
+        Verb::Set(set) => runtime::run_command(commands::workloads::set::run(&set, context)),
+        Verb::Stop(stop) => runtime::run_command(commands::workloads::stop::run(&stop, context)),
         Verb::Rebalance(moves) => {
-            runtime::of_verb(commands::workloads::rebalance::run(&moves, context))
+            runtime::run_command(commands::workloads::rebalance::run(&moves, context))
         }
-        Verb::Audit(audit) => runtime::of_verb(commands::security::audit::run(&audit, context)),
-        Verb::Access(access) => runtime::of_verb(commands::security::access::run(&access, context)),
-        Verb::Token(token) => runtime::of_verb(commands::security::token::run(&token, context)),
+        Verb::Audit(audit) => runtime::run_command(commands::security::audit::run(&audit, context)),
+        Verb::Access(access) => {
+            runtime::run_command(commands::security::access::run(&access, context))
+        }
+        Verb::Token(token) => runtime::run_command(commands::security::token::run(&token, context)),
         Verb::Cluster(cluster) => {
-            runtime::of_verb(commands::cluster::upgrade::run(&cluster, context))
+            runtime::run_command(commands::cluster::upgrade::run(&cluster, context))
         }
         Verb::Snapshot(snapshot) => {
-            runtime::of_verb(commands::cluster::snapshot::run(&snapshot, context))
+            runtime::run_command(commands::cluster::snapshot::run(&snapshot, context))
         }
-        Verb::Login(login) => runtime::of_verb(commands::security::login::run(&login, context)),
+        Verb::Login(login) => runtime::run_command(commands::security::login::run(&login, context)),
         Verb::Context(command) => commands::security::contexts::run(&command, context),
-        Verb::Cordon(cordon) => runtime::of_verb(cordon.run(context)),
-        Verb::Uncordon(resume) => runtime::of_verb(resume.run(context)),
+        Verb::Cordon(cordon) => runtime::run_command(cordon.run(context)),
+        Verb::Uncordon(resume) => runtime::run_command(resume.run(context)),
         Verb::Scale(scale) => commands::manifests::scale::run(&scale, context),
         Verb::Explain(explain) => {
-            runtime::of_verb(commands::manifests::explain::run(&explain, context))
+            runtime::run_command(commands::manifests::explain::run(&explain, context))
         }
-        Verb::Ui(ui) => runtime::of_verb(commands::ui::run(&ui, context)),
-        Verb::Source(source) => runtime::of_verb(commands::gitops::source::run(&source, context)),
-        Verb::Secret(secret) => runtime::of_verb(commands::security::secret::run(&secret, context)),
-        Verb::Apply(apply) => runtime::of_verb(commands::manifests::apply::run(&apply, context)),
+        Verb::Ui(ui) => runtime::run_command(commands::ui::run(&ui, context)),
+        Verb::Source(source) => {
+            runtime::run_command(commands::gitops::source::run(&source, context))
+        }
+        Verb::Secret(secret) => {
+            runtime::run_command(commands::security::secret::run(&secret, context))
+        }
+        Verb::Apply(apply) => {
+            runtime::run_command(commands::manifests::apply::run(&apply, context))
+        }
         Verb::Suspend(what) => {
-            runtime::of_verb(commands::gitops::overrides::suspend(&what, context))
+            runtime::run_command(commands::gitops::overrides::suspend(&what, context))
         }
-        Verb::Resume(what) => runtime::of_verb(commands::gitops::overrides::resume(&what, context)),
-        Verb::Pin(pin) => runtime::of_verb(commands::gitops::overrides::pin(&pin, context)),
-        Verb::Unpin(which) => runtime::of_verb(commands::gitops::overrides::unpin(&which, context)),
+        Verb::Resume(what) => {
+            runtime::run_command(commands::gitops::overrides::resume(&what, context))
+        }
+        Verb::Pin(pin) => runtime::run_command(commands::gitops::overrides::pin(&pin, context)),
+        Verb::Unpin(which) => {
+            runtime::run_command(commands::gitops::overrides::unpin(&which, context))
+        }
         Verb::Rollback(back) => {
-            runtime::of_verb(commands::gitops::overrides::rollback(&back, context))
+            runtime::run_command(commands::gitops::overrides::rollback(&back, context))
         }
         Verb::Promote(what) => {
-            runtime::of_verb(commands::gitops::overrides::promote(&what, context))
+            runtime::run_command(commands::gitops::overrides::promote(&what, context))
         }
         Verb::History(history) => {
-            runtime::of_verb(commands::gitops::history::run(&history, context))
+            runtime::run_command(commands::gitops::history::run(&history, context))
         }
-        Verb::Trace(trace) => runtime::of_verb(commands::gitops::history::trace(&trace, context)),
+        Verb::Trace(trace) => {
+            runtime::run_command(commands::gitops::history::trace(&trace, context))
+        }
         Verb::Confirm(confirm) => {
-            runtime::of_verb(commands::gitops::confirm::run(&confirm, context))
+            runtime::run_command(commands::gitops::confirm::run(&confirm, context))
         }
     };
     exit.map(Into::into)

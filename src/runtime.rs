@@ -1,4 +1,4 @@
-//! The runtimes: one thread for a verb, several for a process; and the log.
+//! Creates the Tokio runtime: single-threaded for a CLI command, multi-threaded for a daemon.
 
 use std::future::Future;
 
@@ -7,34 +7,34 @@ use tokio::runtime::Builder;
 
 use crate::exit::Exit;
 
-/// Runs a verb that talks to a kernel; an interrupt ends it.
+/// Runs a CLI command until it completes or is interrupted.
 ///
 /// # Errors
-/// Those of the verb.
-pub(crate) fn of_verb(verb: impl Future<Output = Result<Exit>>) -> Result<Exit> {
+/// Those of the command.
+pub(crate) fn run_command(command: impl Future<Output = Result<Exit>>) -> Result<Exit> {
     let runtime = Builder::new_current_thread()
         .enable_all()
         .build()
         .context("cannot start the runtime")?;
     let exit = runtime.block_on(async {
         tokio::select! {
-            exit = verb => exit,
+            exit = command => exit,
             interrupt = tokio::signal::ctrl_c() => {
                 interrupt.context("cannot install the interrupt handler")?;
                 Ok(Exit::Interrupted)
             }
         }
     });
-    // Nothing that still reads a file holds up the end.
+    // Do not let a blocked file read delay the exit.
     runtime.shutdown_background();
     exit
 }
 
-/// Runs a process that takes its signals itself, with a log on stderr.
+/// Runs a daemon, which handles its own signals and logs to stderr.
 ///
 /// # Errors
-/// Those of the process.
-pub(crate) fn of_process(process: impl Future<Output = Result<Exit>>) -> Result<Exit> {
+/// Those of the daemon.
+pub(crate) fn run_daemon(process: impl Future<Output = Result<Exit>>) -> Result<Exit> {
     let runtime = Builder::new_multi_thread()
         .enable_all()
         .build()

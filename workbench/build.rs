@@ -1,4 +1,4 @@
-//! Lists the SDKs and their templates for `src/project/carried.rs` to embed.
+//! Lists the SDKs and their templates for `src/project/embedded.rs` to embed.
 
 #[path = "src/project/files.rs"]
 mod files;

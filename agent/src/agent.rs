@@ -1,4 +1,4 @@
-//! Raising an agent and putting it down.
+//! Starts and stops an agent.
 
 use std::future::Future;
 use std::path::PathBuf;
@@ -13,25 +13,25 @@ use tokio::task::{JoinHandle, JoinSet};
 use tonic::transport::Channel;
 
 use crate::config::{AgentConfig, AgentError, ShutdownMode};
-use crate::connection::{Attachment, Told, channel, run_connection};
+use crate::connection::{AssignmentProgress, SessionContext, channel, run_connection};
 use crate::driver::remove_firewall;
 use crate::identity::{Identity, lock_directory};
 use crate::isolation::Isolation;
 use crate::launch::Launcher;
 use crate::layout::Layout;
-use crate::lease::LeaseKeeper;
+use crate::lease::LeaseWriter;
 use crate::proxy::{self, Supervision};
 use crate::recovery::recover;
 use crate::shim_binary;
-use crate::supervisor::{Notice, Supervisor};
+use crate::supervisor::{Supervisor, SupervisorEvent};
 
 /// A running agent.
 ///
-/// Dropping it ends the agent and leaves its tasks to be adopted, as a crash would.
+/// Dropping it stops the agent and leaves its tasks to be adopted, as a crash would.
 #[derive(Debug)]
 pub struct Agent {
     registered: watch::Receiver<Option<AgentId>>,
-    notices: mpsc::Sender<Notice>,
+    notices: mpsc::Sender<SupervisorEvent>,
     supervisor: JoinHandle<()>,
     connection: JoinHandle<AgentError>,
     collector: JoinHandle<()>,
@@ -41,20 +41,20 @@ pub struct Agent {
 }
 
 impl Agent {
-    /// Locks the data directory, finds out what can be isolated, takes over the tasks of an
-    /// earlier run, and goes looking for the kernel.
+    /// Locks the data directory, detects the available isolation, adopts the tasks of a previous
+    /// run, and starts connecting to the kernel.
     ///
-    /// The kernel need not be there: tasks run without it, and statuses wait.
+    /// The kernel need not be reachable: tasks run without it, and status updates are queued.
     ///
     /// # Errors
-    /// Where another agent has the data directory, or it cannot be used.
+    /// The data directory is unusable or locked by another agent.
     pub async fn start(config: AgentConfig) -> Result<Self, AgentError> {
-        let (dialer, authorities) = (config.kernel.clone(), config.authorities.clone());
-        let replace = config.replace.clone();
+        let (dialer, authorities) = (config.kernel.clone(), config.ca_updates.clone());
+        let replace = config.upgrade_requested.clone();
         let (network, is_strict) = (config.proxy.clone(), config.requires_listeners);
         let kernel = channel(&dialer);
         let prepared = tokio::task::spawn_blocking(move || Prepared::new(config, kernel)).await;
-        let prepared = prepared.map_err(|_| AgentError::Ended("its preparation"))??;
+        let prepared = prepared.map_err(|_| AgentError::UnexpectedExit("its preparation"))??;
         let ((link, links), mut proxy) = (watch::channel(None), JoinSet::new());
         if let Some(settings) = network {
             let (launcher, address) = (&prepared.launcher, &prepared.description.address);
@@ -74,8 +74,8 @@ impl Agent {
         );
         supervisor.adopt(recovered);
         let (registered, registered_receiver) = watch::channel(None);
-        let attachment = Attachment {
-            given: dialer.addresses(),
+        let attachment = SessionContext {
+            configured_addresses: dialer.addresses(),
             dialer,
             identity: prepared.identity,
             root: prepared.launcher.layout.root().to_owned(),
@@ -84,10 +84,10 @@ impl Agent {
             images: prepared.launcher.images.clone(),
             supervisor: notices.clone(),
             registered,
-            told: Told::default(),
-            lease: LeaseKeeper::spawn(prepared.launcher.layout.root().to_owned()),
-            authorities,
-            replace,
+            progress: AssignmentProgress::default(),
+            lease: LeaseWriter::spawn(prepared.launcher.layout.root().to_owned()),
+            ca_updates: authorities,
+            upgrade_requested: replace,
             link,
         };
         Ok(Self {
@@ -102,31 +102,31 @@ impl Agent {
         })
     }
 
-    /// Waits until the kernel has registered this agent; gives its id.
+    /// Waits until the kernel has registered this agent, and returns its ID.
     ///
     /// # Errors
-    /// Where the session has ended for good before.
+    /// The session was closed permanently before that.
     pub async fn registered(&self) -> Result<AgentId, AgentError> {
         let mut registered = self.registered.clone();
         let id = registered.wait_for(Option::is_some).await;
         id.ok()
             .and_then(|id| *id)
-            .ok_or(AgentError::Ended("its session"))
+            .ok_or(AgentError::UnexpectedExit("its session"))
     }
 
-    /// Waits until the agent ends by itself, which it does only where it must not go on.
-    pub async fn ended(&mut self) -> AgentError {
+    /// Waits until the agent stops by itself, which happens only on a fatal error.
+    pub async fn wait_for_failure(&mut self) -> AgentError {
         tokio::select! {
-            error = &mut self.connection => error.unwrap_or(AgentError::Ended("its session")),
-            _ = &mut self.supervisor => AgentError::Ended("its supervisor"),
-            Some(_) = self.proxy.join_next() => AgentError::Ended("the supervision of its proxy"),
+            error = &mut self.connection => error.unwrap_or(AgentError::UnexpectedExit("its session")),
+            _ = &mut self.supervisor => AgentError::UnexpectedExit("its supervisor"),
+            Some(_) = self.proxy.join_next() => AgentError::UnexpectedExit("the supervision of its proxy"),
         }
     }
 
-    /// Puts the agent down; with `StopTasks` it comes back when all tasks have ended and the
-    /// kernel, where there is one, was told.
+    /// Stops the agent. With `StopTasks`, returns once all tasks have exited and that was reported
+    /// to the kernel, if it is connected.
     pub async fn stop(mut self, mode: ShutdownMode) {
-        let _ = self.notices.send(Notice::Shutdown(mode)).await;
+        let _ = self.notices.send(SupervisorEvent::Shutdown(mode)).await;
         if !self.supervisor.is_finished() {
             let _ = (&mut self.supervisor).await;
         }
@@ -148,7 +148,7 @@ impl Drop for Agent {
     }
 }
 
-/// What can be done before anything runs.
+/// The result of the blocking part of startup.
 struct Prepared {
     launcher: Arc<Launcher>,
     identity: Identity,
@@ -161,13 +161,13 @@ impl Prepared {
         let lock = lock_directory(&config.data_dir)?;
         config.data_dir = absolute(&config.data_dir)?;
         config.shim_exe = config.shim_exe.as_deref().map(absolute).transpose()?;
-        let identity = Identity::begin(&config.data_dir)?;
+        let identity = Identity::next_incarnation(&config.data_dir)?;
         let isolation = if config.use_cgroups {
-            Isolation::find_out(&identity.token, shim_binary::path(), &config.data_dir)
+            Isolation::detect(&identity.token, shim_binary::path(), &config.data_dir)
         } else {
             Isolation::none()
         };
-        let isolation = isolation.remember(&config.data_dir);
+        let isolation = isolation.with_recorded_parents(&config.data_dir);
         let mut attributes = isolation.attributes();
         let launcher = Launcher::new(&config, isolation, kernel, lock);
         attributes.extend(launcher.drivers.all().flat_map(|it| it.attributes()));
@@ -205,20 +205,20 @@ fn absolute(path: &std::path::Path) -> Result<PathBuf, AgentError> {
     })
 }
 
-/// Runs an agent until `shutdown` says how to end it.
+/// Runs an agent until `shutdown` resolves.
 ///
 /// # Errors
-/// Where it cannot be started, or the kernel dismisses it for good. Its tasks go on in both cases,
-/// unless it is configured to end them when nobody asks for them any more.
+/// The agent cannot start, or the kernel rejects it permanently. Its tasks keep running in both
+/// cases, unless it is configured to stop tasks that no cluster manages.
 pub async fn run_agent(
     config: AgentConfig,
     shutdown: impl Future<Output = ShutdownMode>,
 ) -> Result<(), AgentError> {
-    let dismissed = config.dismissed;
+    let dismissed = config.on_rejection;
     let mut agent = Agent::start(config).await?;
     tokio::pin!(shutdown);
     let ended = tokio::select! {
-        error = agent.ended() => Err(error),
+        error = agent.wait_for_failure() => Err(error),
         mode = &mut shutdown => Ok(mode),
     };
     match ended {
@@ -227,7 +227,7 @@ pub async fn run_agent(
             Ok(())
         }
         Err(error) => {
-            if dismissed == ShutdownMode::StopTasks && is_alone(&error) {
+            if dismissed == ShutdownMode::StopTasks && leaves_tasks_unmanaged(&error) {
                 tracing::warn!(%error, "the tasks are stopped");
                 agent.stop(dismissed).await;
             }
@@ -236,12 +236,12 @@ pub async fn run_agent(
     }
 }
 
-/// Whether nobody asks any more for the tasks of an agent that has ended so. Those of another
-/// process, or of another data directory, are not its own to end.
-fn is_alone(error: &AgentError) -> bool {
+/// Whether no cluster manages the agent's tasks after this error. Tasks that belong to another
+/// process or data directory must not be stopped.
+fn leaves_tasks_unmanaged(error: &AgentError) -> bool {
     matches!(
         error,
-        AgentError::Dismissed {
+        AgentError::Rejected {
             end: SessionEnd::UnknownAgent | SessionEnd::OtherCluster,
             ..
         }

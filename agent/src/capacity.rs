@@ -1,4 +1,4 @@
-//! What this machine has to give.
+//! Detects the node's allocatable resources.
 
 use std::fs;
 use std::path::Path;
@@ -11,14 +11,14 @@ use crate::config::AgentConfig;
 use crate::gpus::find_gpus;
 use crate::isolation::memory_limits;
 
-/// Of memory and disk a sixteenth is kept for the machine itself, the agent and its shims, but no
-/// more than this.
-const MOST_MEMORY_KEPT: u64 = 1 << 30;
-const MOST_DISK_KEPT: u64 = 8 << 30;
-/// Which part of it.
-const PART_KEPT: u64 = 16;
+/// A sixteenth of memory and disk is reserved for the system, the agent and its shims, up to these
+/// caps.
+const MAX_RESERVED_MEMORY: u64 = 1 << 30;
+const MAX_RESERVED_DISK: u64 = 8 << 30;
+/// The reserve is the total divided by this.
+const RESERVE_DIVISOR: u64 = 16;
 
-/// The machine's name.
+/// The node's host name.
 pub fn host_name() -> String {
     rustix::system::uname()
         .nodename()
@@ -26,11 +26,10 @@ pub fn host_name() -> String {
         .into_owned()
 }
 
-/// The devices that the agent gives: those that it was told of, and the machine's gpus unless it
-/// was told which or how many.
+/// The configured devices, plus the detected GPUs unless their IDs or count are configured.
 pub(crate) fn devices(config: &AgentConfig) -> Devices {
     let mut devices = config.devices.clone();
-    if !devices.contains_key(GPUS) && !config.others.contains_key(GPUS) {
+    if !devices.contains_key(GPUS) && !config.custom_resources.contains_key(GPUS) {
         let found = find_gpus();
         if !found.is_empty() {
             devices.insert(GPUS.to_owned(), found);
@@ -39,24 +38,24 @@ pub(crate) fn devices(config: &AgentConfig) -> Devices {
     devices
 }
 
-/// What the agent gives: what it was told to, or what the machine has, minus a reserve.
+/// The allocatable resources: as configured, or else the node's totals minus a reserve.
 ///
-/// Totals count, never what is free at the moment: that is less by what this agent's own tasks use.
+/// The currently free amount is never used, because it excludes what this agent's own tasks use.
 pub(crate) fn resources(config: &AgentConfig, devices: &Devices) -> Resources {
     let cpus = || {
         let count = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
         MilliCpus(u64::try_from(count).unwrap_or(1).saturating_mul(1000))
     };
-    let memory = || without_reserve(usable_memory(), MOST_MEMORY_KEPT);
-    let disk = || without_reserve(disk_of(&config.data_dir), MOST_DISK_KEPT);
+    let memory = || without_reserve(usable_memory(), MAX_RESERVED_MEMORY);
+    let disk = || without_reserve(disk_capacity(&config.data_dir), MAX_RESERVED_DISK);
     let common = Resources::new(
         config.cpus.unwrap_or_else(cpus),
         config.memory.unwrap_or_else(memory),
         config.disk.unwrap_or_else(disk),
     );
-    let others = config.others.iter();
+    let others = config.custom_resources.iter();
     let resources = Resources {
-        others: others
+        custom: others
             .map(|(name, amount)| (name.as_str().into(), *amount))
             .collect(),
         ..common
@@ -64,11 +63,11 @@ pub(crate) fn resources(config: &AgentConfig, devices: &Devices) -> Resources {
     resources.with_devices(devices)
 }
 
-fn without_reserve(total: u64, most: u64) -> Bytes {
-    Bytes(total.saturating_sub((total / PART_KEPT).min(most)))
+fn without_reserve(total: u64, max_reserve: u64) -> Bytes {
+    Bytes(total.saturating_sub((total / RESERVE_DIVISOR).min(max_reserve)))
 }
 
-/// The machine's memory, or what the agent's own cgroup, and each one above it, may use of it.
+/// The node's memory, capped by the limits of the agent's cgroup and its ancestors.
 fn usable_memory() -> u64 {
     let text = fs::read_to_string("/proc/meminfo").unwrap_or_default();
     let total = parse_total(&text).unwrap_or(1 << 30);
@@ -83,8 +82,8 @@ fn parse_total(meminfo: &str) -> Option<u64> {
     kib.checked_mul(1024)
 }
 
-/// The size of the file system that a directory is in, without what only root may use.
-fn disk_of(directory: &Path) -> u64 {
+/// The size of a directory's file system, without the blocks reserved for root.
+fn disk_capacity(directory: &Path) -> u64 {
     rustix::fs::statvfs(directory).map_or(0, |found| {
         let for_root = found.f_bfree.saturating_sub(found.f_bavail);
         let blocks = found.f_blocks.saturating_sub(for_root);
@@ -98,14 +97,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_sixteenth_is_kept_and_never_more_than_the_most() {
+    fn a_sixteenth_is_reserved_up_to_the_cap() {
         assert_eq!(without_reserve(1600, 1000), Bytes(1500));
         assert_eq!(without_reserve(160_000, 1000), Bytes(159_000));
         assert_eq!(without_reserve(0, 1000), Bytes(0));
     }
 
     #[test]
-    fn the_machine_has_the_same_to_give_whatever_is_free_at_the_moment() {
+    fn capacity_does_not_depend_on_current_usage() {
         let directory = tempfile::tempdir().unwrap();
         let config = AgentConfig::new(
             directory.path().to_owned(),

@@ -1,17 +1,16 @@
-//! The machine's boot clock: milliseconds since the machine's start, the time that it slept
-//! included.
+//! Reads the boot clock: milliseconds since boot, including suspend.
 
 use std::time::Duration;
 
-use kelson_agent_core::Moment;
+use kelson_agent_core::BootTime;
 
-/// The moment on the boot clock. All processes of a machine read the same one.
-pub(crate) fn now() -> Moment {
-    Moment(kelson_shim::lease::boot_ms())
+/// The current time on the boot clock, which all processes of a node share.
+pub(crate) fn now() -> BootTime {
+    BootTime(kelson_shim::lease::boot_ms())
 }
 
-/// When a moment comes, as far as the machine stays awake; absent: it is too far away to be said.
-pub(crate) fn instant_of(moment: Moment) -> Option<tokio::time::Instant> {
+/// Converts a boot clock time to an `Instant`, assuming no suspend; `None` on overflow.
+pub(crate) fn to_instant(moment: BootTime) -> Option<tokio::time::Instant> {
     let wait = moment.since(now()).0;
     tokio::time::Instant::now().checked_add(Duration::from_millis(wait))
 }
@@ -22,10 +21,10 @@ mod tests {
     use kelson_model::quantity::Millis;
 
     #[test]
-    fn the_boot_clock_counts_as_process_starts_do() {
+    fn the_boot_clock_agrees_with_process_start_times() {
         let own = kelson_shim::proc::stat(std::process::id());
         let started =
-            Moment(own.map_or(0, |stat| stat.start_ticks * kelson_shim::proc::MS_PER_TICK));
+            BootTime(own.map_or(0, |stat| stat.start_ticks * kelson_shim::proc::MS_PER_TICK));
         let now = now();
         assert!(started.0 > 0 && started <= now.after(Millis(20)), "{now:?}");
     }

@@ -1,4 +1,4 @@
-//! What an agent is started with, and why it could not be.
+//! The agent's configuration and errors.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -12,35 +12,33 @@ use kelson_trust::Dialer;
 use tokio::sync::watch;
 
 use crate::driver::ContainerSettings;
-use crate::ended::KeptOutputs;
+use crate::log_retention::LogRetention;
 use crate::record::LogLimit;
 
-/// What an agent is started with.
+/// The agent's configuration.
 #[derive(Debug, Clone)]
 pub struct AgentConfig {
-    /// Everything that survives the agent; locked while it runs.
+    /// Holds all state that survives a restart; locked while the agent runs.
     pub data_dir: PathBuf,
-    /// The way to the kernel.
+    /// Connects to the kernel.
     pub kernel: Dialer,
-    /// The machine's name, for people.
+    /// The node's display name.
     pub name: String,
     /// The address under which its tasks are reached, and that they bind to (`HOST`).
     pub address: String,
-    /// What it gives; absent: the machine's processors.
+    /// Allocatable CPU; by default all of the node's.
     pub cpus: Option<MilliCpus>,
-    /// What it gives; absent: the machine's memory, or what its own cgroup may use of it, minus a
-    /// reserve.
+    /// Allocatable memory; by default the node's, or the agent's cgroup limit, minus a reserve.
     pub memory: Option<Bytes>,
-    /// What it gives; absent: the file system of the data directory, minus a reserve.
+    /// Allocatable disk; by default the data directory's file system, minus a reserve.
     pub disk: Option<Bytes>,
-    /// What else it gives, by name.
-    pub others: BTreeMap<String, Amount>,
-    /// The devices that make up some of that. Where nothing is said of gpus, here or there, they
-    /// are those of the machine.
+    /// Custom resources, by name.
+    pub custom_resources: BTreeMap<String, Amount>,
+    /// The devices behind some custom resources. GPUs are detected unless either field sets them.
     pub devices: Devices,
-    /// The ports it gives.
+    /// The range of ports that it allocates to tasks.
     pub ports: PortRange,
-    /// Labels, beside those about isolation.
+    /// Labels, in addition to the detected ones.
     pub attributes: BTreeMap<String, String>,
     /// A binary that supervises tasks instead of the embedded shim.
     pub shim_exe: Option<PathBuf>,
@@ -58,24 +56,24 @@ pub struct AgentConfig {
     pub dependency_cache: Option<PathBuf>,
     /// How much of each task's output is kept.
     pub logs: LogLimit,
-    /// How much is kept of the outputs of ended tasks.
-    pub kept_outputs: KeptOutputs,
-    /// Whether cgroups are used, and volumes bound, where they can be.
+    /// The retention limits for logs of terminated tasks.
+    pub log_retention: LogRetention,
+    /// Whether to use cgroups and bind-mount volumes, if supported.
     pub use_cgroups: bool,
-    /// Its version, for people.
+    /// Its version, for display.
     pub version: String,
-    /// Hears of each change of the cluster's CAs: the entry that has made it.
-    pub authorities: watch::Sender<Index>,
-    /// Hears whether it is this agent's turn to run another program.
-    pub replace: watch::Sender<bool>,
-    /// What happens to the tasks when nobody asks for them any more: the kernel does not know this
-    /// agent, or is that of another cluster.
-    pub dismissed: ShutdownMode,
+    /// Publishes the log index of each change to the cluster's CAs.
+    pub ca_updates: watch::Sender<Index>,
+    /// Publishes whether it is this agent's turn to upgrade its binary.
+    pub upgrade_requested: watch::Sender<bool>,
+    /// What happens to the tasks if the kernel does not know this agent or belongs to another
+    /// cluster.
+    pub on_rejection: ShutdownMode,
 }
 
 impl AgentConfig {
-    /// A configuration with the defaults of the contract: loopback, all of the machine, ports 20000
-    /// to 31999, the embedded shim.
+    /// The default configuration: loopback, all of the node's resources, ports 20000 to 31999, the
+    /// embedded shim.
     pub fn new(data_dir: PathBuf, kernel: Dialer) -> Self {
         Self {
             data_dir,
@@ -85,7 +83,7 @@ impl AgentConfig {
             cpus: None,
             memory: None,
             disk: None,
-            others: BTreeMap::new(),
+            custom_resources: BTreeMap::new(),
             devices: Devices::new(),
             ports: PortRange {
                 first: 20_000,
@@ -100,34 +98,34 @@ impl AgentConfig {
             images: kelson_images::StoreSettings::default(),
             dependency_cache: None,
             logs: LogLimit::default(),
-            kept_outputs: KeptOutputs::default(),
+            log_retention: LogRetention::default(),
             use_cgroups: true,
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            authorities: watch::Sender::new(Index(0)),
-            replace: watch::Sender::new(false),
-            dismissed: ShutdownMode::LeaveTasks,
+            ca_updates: watch::Sender::new(Index(0)),
+            upgrade_requested: watch::Sender::new(false),
+            on_rejection: ShutdownMode::LeaveTasks,
         }
     }
 }
 
-/// What happens to the tasks when the agent ends.
+/// What happens to the tasks when the agent stops.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ShutdownMode {
-    /// They are stopped, each with its grace.
+    /// They are stopped, each with its grace period.
     StopTasks,
-    /// They go on; the next agent on this data directory adopts them.
+    /// They keep running, and the next agent on this data directory adopts them.
     LeaveTasks,
 }
 
-/// An agent could not be started, or had to end.
+/// An agent failed to start or had to stop.
 #[derive(Debug, thiserror::Error)]
 pub enum AgentError {
     /// Another agent uses the data directory.
     #[error("the data directory {path} is used by another agent (pid {pid})", path = .path.display())]
-    Held {
+    DirectoryLocked {
         /// The data directory.
         path: PathBuf,
-        /// The other agent, `unknown` where it does not say.
+        /// The other agent's PID, or `unknown`.
         pid: String,
     },
     /// The data directory cannot be used.
@@ -135,19 +133,19 @@ pub enum AgentError {
     Io {
         /// Which file or directory.
         path: PathBuf,
-        /// What the system says.
+        /// The underlying error.
         #[source]
         source: std::io::Error,
     },
     /// A file of the data directory cannot be read.
     #[error("{0}")]
     Record(String),
-    /// The kernel will not have this agent any more.
+    /// The kernel has rejected this agent permanently.
     #[error("the kernel closed the session permanently: {message}")]
-    Dismissed {
-        /// Why.
+    Rejected {
+        /// The reason.
         end: SessionEnd,
-        /// The same for people, with what to do.
+        /// A human-readable reason, with a hint.
         message: String,
     },
     /// The data directory belongs to another cluster, whose tasks may run here.
@@ -161,10 +159,10 @@ pub enum AgentError {
         path: PathBuf,
         /// The cluster that it belongs to.
         own: String,
-        /// The cluster that answers.
+        /// The cluster of the kernel that it connected to.
         found: String,
     },
-    /// The data directory was made on another machine, whose agent may run.
+    /// The data directory was created on another host, whose agent may still be running.
     #[error(
         "the data directory {path} belongs to another machine, according to /etc/machine-id: use \
          an empty data directory; or, if it was moved here and the original agent no longer \
@@ -175,7 +173,7 @@ pub enum AgentError {
     OtherMachine {
         /// The data directory.
         path: PathBuf,
-        /// The file that says so.
+        /// The file that records the host.
         record: PathBuf,
     },
     /// Isolation is the default, but the node does not support it.
@@ -188,7 +186,7 @@ pub enum AgentError {
     /// The network proxy cannot use an address.
     #[error(transparent)]
     Proxy(#[from] kelson_agent_proxy::StartError),
-    /// Something that must not end has ended.
+    /// An essential background task has exited.
     #[error("the agent stopped unexpectedly: {0}")]
-    Ended(&'static str),
+    UnexpectedExit(&'static str),
 }

@@ -15,9 +15,9 @@ use tokio::time::{Instant, sleep};
 const INSTALL_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 /// How long a task waits for the installations of other tasks and agents.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60 * 60);
-const POLL: Duration = Duration::from_millis(200);
-const COLLECT_EVERY: Duration = Duration::from_secs(10 * 60);
-/// Most clients that run in parallel.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+const GC_INTERVAL: Duration = Duration::from_secs(10 * 60);
+/// Maximum number of package clients that run in parallel.
 const MAX_CLIENTS: usize = 4;
 
 /// The dependency cache of an agent.
@@ -78,7 +78,7 @@ impl Dependencies {
                     has_reported = true;
                 }
             }
-            sleep(POLL).await;
+            sleep(POLL_INTERVAL).await;
         }
         Err(Error::Timeout(WAIT_TIMEOUT))
     }
@@ -112,7 +112,7 @@ impl Dependencies {
         let cache = Arc::clone(&self.cache);
         async move {
             loop {
-                sleep(COLLECT_EVERY).await;
+                sleep(GC_INTERVAL).await;
                 let cache = Arc::clone(&cache);
                 if let Err(error) = blocking(move || cache.collect_garbage()).await {
                     tracing::warn!(%error, "cannot collect unused dependencies");

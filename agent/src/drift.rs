@@ -1,5 +1,5 @@
-//! Drift on the plane of the agent: limits that somebody has changed by hand, and what `started.rs`
-//! finds.
+//! Detects drift on the node: manually changed cgroup limits, and changes to a task's program since
+//! its start.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,34 +9,34 @@ use kelson_proto::v1::AgentDrift;
 
 use crate::driver::Repair;
 use crate::isolation::{Difference, Limit};
-use crate::started::Started;
+use crate::program_drift::ProgramBaseline;
 use kelson_shim::proc;
 
-/// Most reports that wait for a session.
-const MAX_WAITING: usize = 1000;
+/// Maximum number of reports queued for a session.
+const MAX_PENDING_REPORTS: usize = 1000;
 
-/// What is compared, for one task.
+/// The expected state of one task.
 #[derive(Debug, Clone)]
-pub(crate) struct Watched {
+pub(crate) struct DriftTarget {
     pub(crate) task: TaskId,
     /// Its program.
     pub(crate) pid: Option<u32>,
     pub(crate) limits: Vec<Limit>,
-    pub(crate) started: Arc<Started>,
+    pub(crate) started: Arc<ProgramBaseline>,
     pub(crate) is_enforced: bool,
 }
 
-/// What was found for one task: differences, and whether each was put back.
+/// A task's differences, and whether each was reverted.
 #[derive(Debug, Clone)]
-pub(crate) struct Seen {
+pub(crate) struct DriftObservation {
     task: TaskId,
-    /// Whether its program has ended and its shim has not reaped it yet.
+    /// Whether its program has exited and its shim has not reaped it yet.
     pub(crate) is_unreaped: bool,
     differences: Vec<(Difference, bool)>,
 }
 
-impl Seen {
-    /// Which task.
+impl DriftObservation {
+    /// The task's ID.
     pub(crate) fn task(&self) -> TaskId {
         self.task
     }
@@ -54,8 +54,9 @@ impl Seen {
     }
 }
 
-/// Compares, and puts back what is enforced. Reads one small file per limit, and one per program.
-pub(crate) fn compare(watched: &[Watched]) -> Vec<Seen> {
+/// Compares the live state and reverts enforced limits. Reads one small file per limit, and one per
+/// program.
+pub(crate) fn compare(watched: &[DriftTarget]) -> Vec<DriftObservation> {
     watched
         .iter()
         .map(|one| {
@@ -65,11 +66,11 @@ pub(crate) fn compare(watched: &[Watched]) -> Vec<Seen> {
                     one.is_enforced && limit.set().is_ok() && limit.difference().is_none();
                 Some((difference, is_healed))
             });
-            let of_program = one.started.differences(one.pid).map(|it| (it, false));
-            Seen {
+            let program_differences = one.started.differences(one.pid).map(|it| (it, false));
+            DriftObservation {
                 task: one.task,
                 is_unreaped: one.pid.is_some_and(is_unreaped),
-                differences: differences.chain(of_program).collect(),
+                differences: differences.chain(program_differences).collect(),
             }
         })
         .collect()
@@ -77,28 +78,28 @@ pub(crate) fn compare(watched: &[Watched]) -> Vec<Seen> {
 
 /// Whether a program has exited and its shim is not waiting for the rest of its process group.
 fn is_unreaped(program: u32) -> bool {
-    let Some(ended) = proc::stat(program).filter(|it| it.is_over()) else {
+    let Some(ended) = proc::stat(program).filter(|it| it.is_zombie()) else {
         return false;
     };
     // The shim leads the session.
     let mut others = proc::children_of(ended.session)
         .into_iter()
         .filter_map(proc::stat);
-    proc::name_of(ended.session).is_some_and(proc::is_stopped)
-        || !others.any(|it| it.group == program && !it.is_over())
+    proc::identify(ended.session).is_some_and(proc::is_stopped)
+        || !others.any(|it| it.group == program && !it.is_zombie())
 }
 
-/// The differences that are open, and the reports that the kernel has not been sent.
+/// Unresolved differences, and reports not yet sent to the kernel.
 #[derive(Debug, Default)]
-pub(crate) struct DriftBook {
+pub(crate) struct DriftTracker {
     open: BTreeMap<(TaskId, String), Difference>,
-    waiting: Vec<AgentDrift>,
+    pending: Vec<AgentDrift>,
 }
 
-impl DriftBook {
-    /// Takes what was found; reports what is new, what has changed, and what is healed.
-    pub(crate) fn record(&mut self, seen: Vec<Seen>) {
-        for one in seen {
+impl DriftTracker {
+    /// Records observations and reports new, changed and healed differences.
+    pub(crate) fn record(&mut self, observations: Vec<DriftObservation>) {
+        for one in observations {
             let mut still_open = std::collections::BTreeSet::new();
             for (difference, is_healed) in one.differences {
                 let key = (one.task, difference.field.clone());
@@ -127,13 +128,13 @@ impl DriftBook {
         }
     }
 
-    /// Drops a task that has ended.
+    /// Drops a terminated task.
     pub(crate) fn forget(&mut self, task: TaskId) {
         self.open.retain(|(open, _), _| *open != task);
     }
 
-    /// Says everything that is open again, to a new session.
-    pub(crate) fn repeat_open(&mut self) {
+    /// Queues all unresolved differences again, for a new session.
+    pub(crate) fn resend_open(&mut self) {
         let open: Vec<(TaskId, Difference)> = self
             .open
             .iter()
@@ -144,17 +145,17 @@ impl DriftBook {
         }
     }
 
-    /// Gives the oldest report that waits.
-    pub(crate) fn take(&mut self) -> Option<AgentDrift> {
-        (!self.waiting.is_empty()).then(|| self.waiting.remove(0))
+    /// Takes the oldest pending report.
+    pub(crate) fn pop_report(&mut self) -> Option<AgentDrift> {
+        (!self.pending.is_empty()).then(|| self.pending.remove(0))
     }
 
     fn report(&mut self, task: TaskId, difference: &Difference, healed: bool) {
-        if self.waiting.len() >= MAX_WAITING {
-            self.waiting.remove(0);
+        if self.pending.len() >= MAX_PENDING_REPORTS {
+            self.pending.remove(0);
         }
         tracing::info!(%task, field = difference.field, healed, "the task has drifted from its assignment");
-        self.waiting.push(AgentDrift {
+        self.pending.push(AgentDrift {
             task: task.0,
             field: difference.field.clone(),
             desired_json: difference.desired.to_string(),
@@ -169,14 +170,14 @@ mod tests {
     #![expect(clippy::unwrap_used, reason = "tests")]
     use super::*;
 
-    fn watch(directory: &std::path::Path, is_enforced: bool) -> Vec<Watched> {
+    fn watch(directory: &std::path::Path, is_enforced: bool) -> Vec<DriftTarget> {
         let limit = Limit {
             path: directory.to_owned(),
             file: "memory.max".to_owned(),
             value: 8192,
         };
         limit.set().unwrap();
-        vec![Watched {
+        vec![DriftTarget {
             task: TaskId(1),
             pid: None,
             limits: vec![limit],
@@ -185,39 +186,39 @@ mod tests {
         }]
     }
 
-    fn reports(book: &mut DriftBook) -> Vec<(String, bool)> {
-        std::iter::from_fn(|| book.take())
+    fn reports(tracker: &mut DriftTracker) -> Vec<(String, bool)> {
+        std::iter::from_fn(|| tracker.pop_report())
             .map(|drift| (drift.live_json, drift.healed))
             .collect()
     }
 
     #[test]
-    fn a_change_is_reported_once_and_then_that_it_is_gone() {
+    fn drift_and_its_resolution_are_each_reported_once() {
         let directory = tempfile::tempdir().unwrap();
         let watched = watch(directory.path(), false);
-        let mut book = DriftBook::default();
-        book.record(compare(&watched));
-        assert!(reports(&mut book).is_empty());
+        let mut tracker = DriftTracker::default();
+        tracker.record(compare(&watched));
+        assert!(reports(&mut tracker).is_empty());
         std::fs::write(directory.path().join("memory.max"), "4096").unwrap();
-        book.record(compare(&watched));
-        book.record(compare(&watched));
-        assert_eq!(reports(&mut book), [("4096".to_owned(), false)]);
-        book.repeat_open();
-        assert_eq!(reports(&mut book).len(), 1, "a new session hears it");
+        tracker.record(compare(&watched));
+        tracker.record(compare(&watched));
+        assert_eq!(reports(&mut tracker), [("4096".to_owned(), false)]);
+        tracker.resend_open();
+        assert_eq!(reports(&mut tracker).len(), 1, "a new session hears it");
         std::fs::write(directory.path().join("memory.max"), "8192").unwrap();
-        book.record(compare(&watched));
-        assert_eq!(reports(&mut book), [("4096".to_owned(), true)]);
+        tracker.record(compare(&watched));
+        assert_eq!(reports(&mut tracker), [("4096".to_owned(), true)]);
     }
 
     #[test]
-    fn an_enforced_limit_is_put_back_and_both_are_told() {
+    fn an_enforced_limit_is_reverted_and_both_changes_are_reported() {
         let directory = tempfile::tempdir().unwrap();
         let watched = watch(directory.path(), true);
-        let mut book = DriftBook::default();
+        let mut tracker = DriftTracker::default();
         std::fs::write(directory.path().join("memory.max"), "max").unwrap();
-        book.record(compare(&watched));
+        tracker.record(compare(&watched));
         assert_eq!(
-            reports(&mut book),
+            reports(&mut tracker),
             [("\"max\"".to_owned(), false), ("\"max\"".to_owned(), true)]
         );
         assert_eq!(

@@ -9,16 +9,16 @@ use kelson_agent_core::{
 };
 use kelson_dependencies::{Lockfile, MAX_LOCKFILE_BYTES};
 use kelson_images::{CachedArtifact, Image, Pull};
-use kelson_model::interpolation::{Piece, pieces};
+use kelson_model::interpolation::{InterpolationToken, tokenize};
 use kelson_model::template::Artifact;
-use kelson_shim::Bundle;
+use kelson_shim::SecretBundle;
 
 use crate::launch::Launcher;
 
-/// Largest template of a file, in bytes.
+/// Maximum size of a file template, in bytes.
 const MAX_TEMPLATE: u64 = 16 << 20;
 
-/// What a file of a task holds.
+/// The content of a task's file.
 #[derive(Debug)]
 pub(crate) enum Content {
     Text(Cursor<Vec<u8>>),
@@ -26,7 +26,7 @@ pub(crate) enum Content {
 }
 
 impl Content {
-    /// All of it, as text of a bounded length.
+    /// Reads the content into a string of bounded length.
     fn text(&mut self) -> std::io::Result<String> {
         let mut text = String::new();
         self.take(MAX_TEMPLATE + 1).read_to_string(&mut text)?;
@@ -51,7 +51,7 @@ impl Read for Content {
 pub(crate) struct Fetched {
     /// The files that go to the disk, by their paths.
     pub(crate) files: Vec<(String, Content)>,
-    pub(crate) secrets: Bundle,
+    pub(crate) secrets: SecretBundle,
     pub(crate) artifacts: Vec<(Artifact, CachedArtifact)>,
     /// The cache's directory for each of the step's dependencies.
     pub(crate) dependencies: Vec<(PlannedDependency, PathBuf)>,
@@ -70,11 +70,11 @@ impl Launcher {
         plan: &LaunchPlan,
         report: Report<'_>,
     ) -> Result<Vec<Fetched>, String> {
-        self.drivers.of(order).check()?;
+        self.drivers.for_order(order).check()?;
         let mut all = Vec::new();
         for step in plan.steps() {
             let fetched = self.fetch_step(order, step, report).await;
-            all.push(fetched.map_err(|error| step.blame(error))?);
+            all.push(fetched.map_err(|error| step.annotate_error(error))?);
         }
         Ok(all)
     }
@@ -179,8 +179,11 @@ impl Launcher {
         &self,
         order: &TaskOrder,
         plan: &StepPlan,
-    ) -> Result<(Vec<(String, Content)>, Bundle), String> {
-        let (mut files, mut secrets) = (Vec::with_capacity(plan.files.len()), Bundle::default());
+    ) -> Result<(Vec<(String, Content)>, SecretBundle), String> {
+        let (mut files, mut secrets) = (
+            Vec::with_capacity(plan.files.len()),
+            SecretBundle::default(),
+        );
         for (variable, name) in &plan.secrets {
             let value = self.secrets.get(order, name).await?;
             let no_text = || {
@@ -193,12 +196,13 @@ impl Launcher {
         environment.extend(secrets.environment.clone());
         for file in &plan.files {
             let path = file.path.clone();
-            let say = |what: &dyn std::fmt::Display| format!("the file '{}': {what}", file.path);
+            let describe =
+                |what: &dyn std::fmt::Display| format!("the file '{}': {what}", file.path);
             let mut content = match &file.content {
                 FileContent::Text(text) => Content::Text(Cursor::new(text.clone().into_bytes())),
                 FileContent::Blob(digest) => {
                     let fetched = self.blobs.get(digest).await;
-                    Content::Blob(fetched.map_err(|error| say(&error))?)
+                    Content::Blob(fetched.map_err(|error| describe(&error))?)
                 }
                 FileContent::Secret(name) => {
                     let value = self.secrets.get(order, name).await?;
@@ -207,11 +211,10 @@ impl Launcher {
                 }
             };
             if file.is_template {
-                let text = content.text().map_err(|error| say(&error))?;
-                let done = interpolate(&text, &environment).map_err(|error| say(&error))?;
-                let is_secret =
-                    |it| matches!(it, Ok(Piece::Name(it)) if plan.secrets.contains_key(it));
-                if pieces(&text).any(is_secret) {
+                let text = content.text().map_err(|error| describe(&error))?;
+                let done = interpolate(&text, &environment).map_err(|error| describe(&error))?;
+                let is_secret = |it| matches!(it, Ok(InterpolationToken::Name(it)) if plan.secrets.contains_key(it));
+                if tokenize(&text).any(is_secret) {
                     secrets.add_file(path, done.into_bytes())?;
                     continue;
                 }

@@ -1,20 +1,20 @@
-//! The gpus of this machine.
+//! Detects the node's NVIDIA GPUs.
 
 use std::fs;
 use std::path::Path;
 
-/// The gpus that the nvidia driver has and whose devices are here, by their ids: in a container
-/// that may be some of the machine's. Blocks, for seconds where nobody has used them yet.
+/// The UUIDs of the driver's GPUs that have a device node; in a container that may be a subset.
+/// Blocks, for seconds if they have not been used yet.
 pub(crate) fn find_gpus() -> Vec<String> {
     let wake = |device: &Path| drop(fs::File::open(device));
     let driver = Path::new("/proc/driver/nvidia/gpus");
-    gpus_of(driver, Path::new("/dev"), wake)
+    scan_gpus(driver, Path::new("/dev"), wake)
 }
 
-/// A driver says the id of a gpu once its device was opened: `wake` does that. No number takes the
-/// place of an id: programs count gpus in another order, and the next agent would find the same one
-/// under its id.
-fn gpus_of(driver: &Path, devices: &Path, wake: impl Fn(&Path)) -> Vec<String> {
+/// The driver reports a GPU's UUID only after its device was opened, which `wake` does. A number is
+/// never used instead: programs number GPUs differently, and a restarted agent would find the same
+/// GPU under its UUID.
+fn scan_gpus(driver: &Path, devices: &Path, wake: impl Fn(&Path)) -> Vec<String> {
     let entries = fs::read_dir(driver).into_iter().flatten().flatten();
     let read = |gpu: &Path| parse_gpu(&fs::read_to_string(gpu.join("information")).ok()?);
     let mut found = Vec::new();
@@ -42,7 +42,7 @@ fn gpus_of(driver: &Path, devices: &Path, wake: impl Fn(&Path)) -> Vec<String> {
     found.into_iter().map(|(_, id)| id).collect()
 }
 
-/// The number of its device, and the id that programs know it by, where the driver says it.
+/// Parses the device's minor number and, if the driver reports it, the UUID.
 fn parse_gpu(information: &str) -> Option<(u32, Option<String>)> {
     let field = |name: &str| {
         let mut lines = information.lines();
@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_gpus_of_the_driver_whose_devices_are_here_are_told_by_their_ids_used_or_not() {
+    fn gpus_with_a_device_node_are_listed_by_uuid_even_if_never_used() {
         let directory = tempfile::tempdir().unwrap();
         let (driver, devices) = (directory.path().join("gpus"), directory.path().join("dev"));
         fs::create_dir_all(&devices).unwrap();
@@ -83,8 +83,8 @@ mod tests {
                 say("0000:08:00.0", "GPU-77d1e0c3", 1);
             }
         };
-        let found = gpus_of(&driver, &devices, wake);
+        let found = scan_gpus(&driver, &devices, wake);
         assert_eq!(found, ["GPU-ffe01c22", "GPU-77d1e0c3", "GPU-5a5ba4b9"]);
-        assert!(gpus_of(&directory.path().join("none"), &devices, wake).is_empty());
+        assert!(scan_gpus(&directory.path().join("none"), &devices, wake).is_empty());
     }
 }

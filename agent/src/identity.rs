@@ -1,4 +1,4 @@
-//! Who this agent is: kept for ever in its data directory.
+//! Stores the agent's permanent identity and locks its data directory.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions};
@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use kelson_model::id::{AgentId, TaskId};
 use kelson_model::quantity::Millis;
-use kelson_model::template::LeaseEnd;
+use kelson_model::template::LeaseExpiryPolicy;
 use rustix::fs::{FlockOperation, flock};
 use serde::{Deserialize, Serialize};
 
@@ -18,16 +18,16 @@ use crate::config::AgentError;
 use crate::layout::Layout;
 use crate::lease::read_lease;
 use crate::record::{RECORD_VERSION, SPEC, SpecRecord, read_record, write_record};
-use crate::strangers::write_strangers;
+use crate::unknown_tasks::write_unknown_tasks;
 
 const FILE: &str = "agent.json";
 const LOCK: &str = "agent.lock";
-/// How long after its end a lease has been noticed to be over by every shim.
-const CLOSING: Millis = Millis(1000);
-/// How long a lock is waited for whose holder lives.
-const PATIENCE: Duration = Duration::from_millis(300);
-/// How long where it does not.
-const PATIENCE_WITH_THE_DEAD: Duration = Duration::from_secs(5);
+/// The time that every shim needs to notice an expired lease.
+const FENCING_MARGIN: Millis = Millis(1000);
+/// How long to wait for a lock whose holder is alive.
+const LOCK_TIMEOUT: Duration = Duration::from_millis(300);
+/// How long to wait for a lock whose holder has exited.
+const STALE_LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// `agent.json`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,17 +36,17 @@ pub(crate) struct Identity {
     version: u32,
     /// 0: not registered yet.
     pub(crate) agent: u64,
-    /// Names the data directory.
+    /// Identifies the data directory.
     pub(crate) token: String,
     /// Grows with each start.
     pub(crate) incarnation: u64,
-    /// The cluster that has registered it; absent: none yet, or one that was asked before this was
-    /// kept.
+    /// The cluster that registered it; absent before registration, or if the record predates this
+    /// field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) cluster: Option<String>,
 }
 
-/// Holds the data directory while it lives.
+/// Keeps the data directory locked until it is dropped.
 #[derive(Debug)]
 pub(crate) struct DirectoryLock {
     _file: File,
@@ -59,7 +59,7 @@ fn io(path: &Path) -> impl Fn(std::io::Error) -> AgentError + '_ {
     }
 }
 
-/// Makes and locks the data directory.
+/// Creates and locks the data directory.
 pub(crate) fn lock_directory(root: &Path) -> Result<DirectoryLock, AgentError> {
     fs::DirBuilder::new()
         .recursive(true)
@@ -75,7 +75,7 @@ pub(crate) fn lock_directory(root: &Path) -> Result<DirectoryLock, AgentError> {
         .mode(0o600)
         .open(&path)
         .map_err(io(&path))?;
-    wait_for_lock(&mut file).map_err(|pid| AgentError::Held {
+    wait_for_lock(&mut file).map_err(|pid| AgentError::DirectoryLocked {
         path: root.to_owned(),
         pid,
     })?;
@@ -86,10 +86,10 @@ pub(crate) fn lock_directory(root: &Path) -> Result<DirectoryLock, AgentError> {
     Ok(DirectoryLock { _file: file })
 }
 
-/// Takes the lock, or gives the process id of who has it.
+/// Takes the lock, or returns the PID of its holder.
 ///
-/// A child of an agent holds its files until it has become the shim: where the agent was killed in
-/// that moment, its lock outlives it by some milliseconds.
+/// A forked child holds the agent's descriptors until it execs the shim. If the agent is killed in
+/// that window, its lock outlives it by a few milliseconds.
 fn wait_for_lock(file: &mut File) -> Result<(), String> {
     let begin = Instant::now();
     loop {
@@ -106,12 +106,12 @@ fn wait_for_lock(file: &mut File) -> Result<(), String> {
             .ok()
             .and_then(kelson_shim::proc::stat);
         let is_alive = holder.is_some_and(|stat| !matches!(stat.state, 'Z' | 'X'));
-        let patience = if is_alive {
-            PATIENCE
+        let timeout = if is_alive {
+            LOCK_TIMEOUT
         } else {
-            PATIENCE_WITH_THE_DEAD
+            STALE_LOCK_TIMEOUT
         };
-        if begin.elapsed() > patience {
+        if begin.elapsed() > timeout {
             let pid = pid.trim();
             return Err(if pid.is_empty() { "unknown" } else { pid }.to_owned());
         }
@@ -120,17 +120,17 @@ fn wait_for_lock(file: &mut File) -> Result<(), String> {
 }
 
 impl Identity {
-    /// Reads the identity, or makes one, and begins the next incarnation durably.
-    pub(crate) fn begin(root: &Path) -> Result<Self, AgentError> {
-        let mut identity = Self::read(root)?;
+    /// Loads or creates the identity, and increments the incarnation durably.
+    pub(crate) fn next_incarnation(root: &Path) -> Result<Self, AgentError> {
+        let mut identity = Self::load_or_create(root)?;
         identity.incarnation = identity.incarnation.saturating_add(1);
-        identity.keep(root)?;
+        identity.save(root)?;
         Ok(identity)
     }
 
-    /// Reads the identity, or makes one, durably; that of another machine is refused.
-    fn read(root: &Path) -> Result<Self, AgentError> {
-        crate::machine::bind(root)?;
+    /// Loads the identity or creates it durably. Rejects a directory from another host.
+    fn load_or_create(root: &Path) -> Result<Self, AgentError> {
+        crate::machine_id::bind(root)?;
         let record = |error: crate::record::RecordError| AgentError::Record(error.to_string());
         if let Some(identity) = read_record::<Identity>(root, FILE).map_err(record)? {
             return Ok(identity);
@@ -142,17 +142,18 @@ impl Identity {
             incarnation: 0,
             cluster: None,
         };
-        identity.keep(root)?;
+        identity.save(root)?;
         Ok(identity)
     }
 
-    /// Takes what the kernel has answered to an Attach; keeps what is new durably.
+    /// Records the kernel's reply to an Attach, durably if anything changed.
     ///
-    /// Another cluster has tasks of the same names: what runs here is never taken for its own.
+    /// Task IDs repeat across clusters, so another cluster must never mistake this node's tasks for
+    /// its own.
     ///
     /// # Errors
-    /// Where it is not the cluster, or not the id, that this data directory belongs to.
-    pub(crate) fn settle(
+    /// The data directory belongs to another cluster, or cannot be written.
+    pub(crate) fn record_registration(
         &mut self,
         root: &Path,
         agent: u64,
@@ -165,35 +166,35 @@ impl Identity {
                 found: cluster.to_owned(),
             });
         }
-        let settled = Self {
+        let registered = Self {
             agent,
             cluster: (!cluster.is_empty()).then(|| cluster.to_owned()),
             ..self.clone()
         };
-        if settled != *self {
-            settled.keep(root)?;
-            *self = settled;
+        if registered != *self {
+            registered.save(root)?;
+            *self = registered;
         }
         Ok(())
     }
 
     /// Writes the identity durably.
-    pub(crate) fn keep(&self, root: &Path) -> Result<(), AgentError> {
+    pub(crate) fn save(&self, root: &Path) -> Result<(), AgentError> {
         write_record(root, FILE, self).map_err(|error| AgentError::Record(error.to_string()))
     }
 }
 
-/// Lets a data directory go over to another cluster: who it is and what it runs stays, and what
-/// that cluster does not know of goes on until somebody ends it, but for what is fenced: the lease
-/// is waited out that this agent had.
+/// Prepares a data directory to join another cluster. The identity and tasks stay, and tasks
+/// unknown to that cluster keep running until a user stops them. Fenced tasks are the exception:
+/// this waits for the old lease to expire.
 ///
 /// # Errors
 /// The directory cannot be used, or another agent uses it.
-pub fn take_over(root: &Path) -> Result<(), AgentError> {
+pub fn prepare_takeover(root: &Path) -> Result<(), AgentError> {
     let _lock = lock_directory(root)?;
-    let mut identity = Identity::read(root)?;
+    let mut identity = Identity::load_or_create(root)?;
     if identity.cluster.is_none() {
-        // A take-over that was cut off goes on with what it has written.
+        // An interrupted takeover resumes from what it has written.
         return Ok(());
     }
     let layout = Layout::new(root.to_owned());
@@ -203,35 +204,39 @@ pub fn take_over(root: &Path) -> Result<(), AgentError> {
     let is_fenced = |task: &TaskId| {
         let spec = read_record::<SpecRecord>(&layout.task(*task), SPEC);
         spec.is_ok_and(|spec| {
-            spec.is_some_and(|spec| spec.order.template.unreachable.tasks == LeaseEnd::Fence)
+            spec.is_some_and(|spec| {
+                spec.order.template.unreachable.tasks == LeaseExpiryPolicy::Fence
+            })
         })
     };
     if tasks.iter().any(is_fenced) {
-        while read_lease(root).is_some_and(|lease| lease.end.after(CLOSING) > clock::now()) {
-            std::thread::sleep(PATIENCE);
+        while read_lease(root)
+            .is_some_and(|lease| lease.expires_at.after(FENCING_MARGIN) > clock::now())
+        {
+            std::thread::sleep(LOCK_TIMEOUT);
         }
     }
-    write_strangers(root, tasks).map_err(|error| AgentError::Record(error.to_string()))?;
+    write_unknown_tasks(root, tasks).map_err(|error| AgentError::Record(error.to_string()))?;
     identity.cluster = None;
-    identity.keep(root)
+    identity.save(root)
 }
 
-/// What names a data directory towards the cluster; it is made and named where it was not.
+/// Returns the token that identifies a data directory to the cluster, creating both if needed.
 ///
 /// # Errors
 /// The directory cannot be used, or another agent uses it.
-pub fn directory_name(root: &Path) -> Result<String, AgentError> {
+pub fn directory_token(root: &Path) -> Result<String, AgentError> {
     let _lock = lock_directory(root)?;
-    Ok(Identity::read(root)?.token)
+    Ok(Identity::load_or_create(root)?.token)
 }
 
-/// Keeps the id that a cluster has given to this data directory.
+/// Saves the agent ID that a cluster has assigned to this data directory.
 ///
 /// # Errors
 /// The directory belongs to another cluster, or cannot be written.
-pub fn keep_id(root: &Path, agent: AgentId, cluster: &str) -> Result<(), AgentError> {
+pub fn save_agent_id(root: &Path, agent: AgentId, cluster: &str) -> Result<(), AgentError> {
     let _lock = lock_directory(root)?;
-    Identity::read(root)?.settle(root, agent.0, cluster)
+    Identity::load_or_create(root)?.record_registration(root, agent.0, cluster)
 }
 
 fn new_token() -> std::io::Result<String> {
@@ -249,8 +254,8 @@ mod tests {
     #[test]
     fn the_token_stays_and_the_incarnation_grows() {
         let directory = tempfile::tempdir().unwrap();
-        let first = Identity::begin(directory.path()).unwrap();
-        let second = Identity::begin(directory.path()).unwrap();
+        let first = Identity::next_incarnation(directory.path()).unwrap();
+        let second = Identity::next_incarnation(directory.path()).unwrap();
         assert_eq!((first.incarnation, second.incarnation), (1, 2));
         assert_eq!(first.token, second.token);
         assert_eq!(first.token.len(), 32);
@@ -259,13 +264,19 @@ mod tests {
     #[test]
     fn a_data_directory_belongs_to_the_cluster_that_has_registered_it() {
         let directory = tempfile::tempdir().unwrap();
-        let mut first = Identity::begin(directory.path()).unwrap();
-        first.settle(directory.path(), 7, "c-1").unwrap();
-        let mut second = Identity::begin(directory.path()).unwrap();
+        let mut first = Identity::next_incarnation(directory.path()).unwrap();
+        first
+            .record_registration(directory.path(), 7, "c-1")
+            .unwrap();
+        let mut second = Identity::next_incarnation(directory.path()).unwrap();
         assert_eq!((second.agent, second.cluster.as_deref()), (7, Some("c-1")));
-        let error = second.settle(directory.path(), 7, "c-2").unwrap_err();
+        let error = second
+            .record_registration(directory.path(), 7, "c-2")
+            .unwrap_err();
         assert!(matches!(error, AgentError::OtherCluster { .. }), "{error}");
-        second.settle(directory.path(), 7, "c-1").unwrap();
+        second
+            .record_registration(directory.path(), 7, "c-1")
+            .unwrap();
     }
 
     #[test]
@@ -273,26 +284,30 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let old = r#"{"version":1,"agent":3,"token":"t","incarnation":4}"#;
         fs::write(directory.path().join(FILE), old).unwrap();
-        let mut identity = Identity::begin(directory.path()).unwrap();
-        identity.settle(directory.path(), 3, "c-1").unwrap();
+        let mut identity = Identity::next_incarnation(directory.path()).unwrap();
+        identity
+            .record_registration(directory.path(), 3, "c-1")
+            .unwrap();
         assert_eq!(identity.cluster.as_deref(), Some("c-1"));
     }
 
     #[test]
-    fn a_directory_of_another_machine_is_refused_until_somebody_says_that_it_has_moved() {
+    fn a_directory_from_another_host_is_rejected_until_its_record_is_removed() {
         let directory = tempfile::tempdir().unwrap();
-        let first = Identity::begin(directory.path()).unwrap();
+        let first = Identity::next_incarnation(directory.path()).unwrap();
         let file = directory.path().join("machine.json");
         fs::write(&file, r#"{"version":1,"machine":"another"}"#).unwrap();
-        let error = Identity::begin(directory.path()).unwrap_err().to_string();
+        let error = Identity::next_incarnation(directory.path())
+            .unwrap_err()
+            .to_string();
         assert!(error.contains(file.to_str().unwrap()), "{error}");
         fs::remove_file(file).unwrap();
-        let second = Identity::begin(directory.path()).unwrap();
+        let second = Identity::next_incarnation(directory.path()).unwrap();
         assert_eq!((second.token, second.incarnation), (first.token, 2));
     }
 
     #[test]
-    fn a_directory_is_held_by_one_agent_which_is_named() {
+    fn the_directory_lock_is_exclusive_and_names_its_holder() {
         let directory = tempfile::tempdir().unwrap();
         let _held = lock_directory(directory.path()).unwrap();
         let error = lock_directory(directory.path()).unwrap_err();

@@ -1,13 +1,14 @@
-//! Ending what carries a task's id, whoever holds it, and whatever of its records can be read.
+//! Finds and kills all processes of a task, even if its shim is stuck or its records are
+//! unreadable.
 //!
-//! *Flow*: everything that runs of a task is found by what the task's id gives: its cgroups, whose
-//! names follow from it; the marks that stand in the environment of every process that the task has
-//! started; the session that its shim leads. The program goes first, so that its shim can still
-//! record how; a shim that does not do so goes last.
+//! *Flow*: processes are found through the task's cgroups, whose names derive from its ID; through
+//! marker variables in their environment; and through the session that the shim leads. The program
+//! is killed first, so that the shim can still record the exit. A shim that fails to do so is
+//! killed last.
 //!
-//! *Guarantees*: no process is taken for another that had its number before: it is pinned, and its
-//! start compared, before it is killed. What cannot be killed (a process that waits for a disk) is
-//! never said to be gone.
+//! *Guarantees*: PID reuse is safe: a process is pinned with a pidfd, and its start time compared,
+//! before it is killed. A process that cannot be killed (it is blocked on a disk) is never reported
+//! as gone.
 //!
 //! *Caveats*: without cgroups, a process that has both left the session and cleared its environment
 //! is not found.
@@ -20,37 +21,37 @@ use std::time::{Duration, Instant};
 use kelson_model::id::TaskId;
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 
-use crate::isolation::{Groups, Isolation};
+use crate::isolation::{Isolation, TaskCgroups};
 use crate::layout::Layout;
-use crate::record::{ProcessName, RUNNING, RunningRecord, SPEC, SpecRecord, WORK, read_record};
+use crate::record::{ProcessIdentity, RUNNING, RunningRecord, SPEC, SpecRecord, WORK, read_record};
 use kelson_shim::proc;
 use kelson_shim::{Command, send_command};
 
-/// How long a shim may take to record an end before it counts as stuck.
-const SHIM_PATIENCE: Duration = Duration::from_secs(3);
+/// How long a shim may take to record an exit before it counts as stuck.
+const SHIM_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long processes may take to die in one attempt.
-const DEATH_PATIENCE: Duration = Duration::from_secs(5);
-/// Between two looks.
-const PAUSE: Duration = Duration::from_millis(5);
+const KILL_TIMEOUT: Duration = Duration::from_secs(5);
+/// The polling interval while waiting for processes to exit.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// What carries one task's id.
+/// Everything that identifies the processes of one task.
 #[derive(Debug, Clone)]
-pub(crate) struct Carriers {
+pub(crate) struct TaskProcesses {
     task: TaskId,
     directory: PathBuf,
-    groups: Groups,
-    /// Its shim, as far as the records can be read: the leader of a session.
-    shim: Option<ProcessName>,
-    /// Its program. That of a container has neither the session nor the marks.
-    program: Option<ProcessName>,
+    groups: TaskCgroups,
+    /// Its shim, which is a session leader, if the records are readable.
+    shim: Option<ProcessIdentity>,
+    /// Its program. A container's has neither the shim's session nor the marker variables.
+    program: Option<ProcessIdentity>,
 }
 
-impl Carriers {
-    /// Finds out by what the task's processes are known. Reads what can be read of its records, and
-    /// needs none of them.
-    pub(crate) fn of(layout: &Layout, isolation: &Isolation, task: TaskId) -> Self {
+impl TaskProcesses {
+    /// Collects what identifies the task's processes. Uses its records if they are readable, but
+    /// requires none.
+    pub(crate) fn for_task(layout: &Layout, isolation: &Isolation, task: TaskId) -> Self {
         let directory = layout.task(task);
-        let mut groups = isolation.groups_of(task);
+        let mut groups = isolation.task_cgroups(task);
         if let Ok(Some(spec)) = read_record::<SpecRecord>(&directory, SPEC) {
             for group in spec.launch.groups.groups {
                 if !groups.groups.iter().any(|known| known.path == group.path) {
@@ -66,9 +67,8 @@ impl Carriers {
         let program = running.as_ref().map(|record| record.task);
         let shim = running
             .map(|record| record.shim)
-            // Where a process has the shim's number now, the number is another's, and so may be the
-            // session.
-            .filter(|shim| proc::name_of(shim.pid).is_none_or(|now| now == *shim));
+            // If the shim's PID was reused, the session ID may belong to another process too.
+            .filter(|shim| proc::identify(shim.pid).is_none_or(|now| now == *shim));
         Self {
             task,
             directory,
@@ -78,59 +78,59 @@ impl Carriers {
         }
     }
 
-    /// Ends all of it, through the shim where that answers and without it where it does not; says
-    /// whether nothing is left. Blocks for seconds at the worst.
-    pub(crate) fn end(&self) -> bool {
+    /// Kills everything, through the shim if it responds and directly otherwise. Returns whether
+    /// all processes are gone. May block for seconds.
+    pub(crate) fn kill_all(&self) -> bool {
         let shims = self.shims();
-        let is_asked = send_command(&self.directory, Command::Kill).is_ok();
+        let is_sent = send_command(&self.directory, Command::Kill).is_ok();
         let may_answer = shims.iter().any(|shim| !proc::is_stopped(*shim));
-        if is_asked && may_answer && wait_gone(&shims, SHIM_PATIENCE) {
-            // It has recorded the end and swept before it went; what its groups do not show, only a
-            // look at all processes would.
+        if is_sent && may_answer && wait_for_exit(&shims, SHIM_TIMEOUT) {
+            // The shim recorded the exit and killed the orphans. Anything outside the cgroups could
+            // be found only by scanning all processes.
             return if self.has_groups() {
-                self.end_groups()
+                self.kill_cgroups()
             } else {
-                self.end_program()
+                self.kill_program()
             };
         }
-        if !self.end_program() {
+        if !self.kill_program() {
             return false;
         }
-        // Nothing of the program lives: a shim that can still work has only its record to write.
+        // The program is gone, so a working shim only has to write its record.
         for shim in &shims {
             signal_exactly(*shim, Signal::CONT);
         }
-        if !wait_gone(&shims, SHIM_PATIENCE) {
+        if !wait_for_exit(&shims, SHIM_TIMEOUT) {
             tracing::warn!(task = %self.task, "the task's shim does not respond; killing it");
             for shim in &shims {
                 signal_exactly(*shim, Signal::KILL);
             }
         }
-        // A shim dies in the middle of a start, perhaps: its gate is in its session.
-        wait_gone(&shims, DEATH_PATIENCE) && self.end_program()
+        // The shim may have died during a start, leaving its gate in its session.
+        wait_for_exit(&shims, KILL_TIMEOUT) && self.kill_program()
     }
 
-    /// Ends what runs of the task but for its shim; says whether nothing of that is left.
-    pub(crate) fn end_program(&self) -> bool {
+    /// Kills all of the task's processes except its shim, and returns whether they are gone.
+    pub(crate) fn kill_program(&self) -> bool {
         let begin = Instant::now();
         loop {
-            self.end_groups();
-            let marked = self.marked();
-            if marked.is_empty() && self.groups.is_empty() {
+            self.kill_cgroups();
+            let processes = self.find_processes();
+            if processes.is_empty() && self.groups.is_empty() {
                 return true;
             }
-            for process in marked {
+            for process in processes {
                 signal_exactly(process, Signal::KILL);
             }
-            if begin.elapsed() > DEATH_PATIENCE {
+            if begin.elapsed() > KILL_TIMEOUT {
                 return false;
             }
-            std::thread::sleep(PAUSE);
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 
-    /// Ends what is in its cgroups; says whether nothing is.
-    pub(crate) fn end_groups(&self) -> bool {
+    /// Kills the processes in its cgroups, and returns whether these are empty.
+    pub(crate) fn kill_cgroups(&self) -> bool {
         self.groups.kill().1
     }
 
@@ -138,17 +138,17 @@ impl Carriers {
         !self.groups.groups.is_empty()
     }
 
-    /// Removes its cgroups, as far as they are empty.
+    /// Removes those of its cgroups that are empty.
     pub(crate) fn remove_groups(&self) {
         self.groups.remove();
     }
 
-    /// The shims that hold its directory: one, or none.
-    pub(crate) fn shims(&self) -> Vec<ProcessName> {
+    /// The shim that supervises its directory, if any.
+    pub(crate) fn shims(&self) -> Vec<ProcessIdentity> {
         if let Some(shim) = self.shim {
             return Some(shim)
                 .into_iter()
-                .filter(|shim| proc::is_there(*shim))
+                .filter(|shim| proc::is_alive(*shim))
                 .collect();
         }
         let all = shims().into_iter();
@@ -157,13 +157,13 @@ impl Carriers {
             .collect()
     }
 
-    /// What stands in the shim's session, and what was started with the environment of this very
-    /// task.
-    fn marked(&self) -> Vec<ProcessName> {
+    /// Finds the processes in the shim's session and those started with this task's marker
+    /// variables.
+    fn find_processes(&self) -> Vec<ProcessIdentity> {
         let id = format!("KELSON_TASK_ID={}", self.task);
         let work = self.directory.join(WORK);
         let homes = ["TMPDIR", "HOME"].map(|name| format!("{name}={}", work.display()));
-        let mut out = Vec::from_iter(self.program.filter(|it| proc::is_there(*it)));
+        let mut out = Vec::from_iter(self.program.filter(|it| proc::is_alive(*it)));
         // A container that has no cgroup and is not on record yet is known by a file mounted in it.
         let inode = |path: PathBuf| std::fs::metadata(path).ok().map(|it| (it.dev(), it.ino()));
         let mounted = inode(self.directory.join("hostname")).filter(|_| !self.has_groups());
@@ -171,16 +171,16 @@ impl Carriers {
             mounted.is_some() && mounted == inode(format!("/proc/{pid}/root/etc/hostname").into())
         };
         for pid in proc::pids() {
-            let Some(stat) = proc::stat(pid).filter(|stat| !stat.is_over()) else {
+            let Some(stat) = proc::stat(pid).filter(|stat| !stat.is_zombie()) else {
                 continue;
             };
             let session = self.shim.map(|shim| shim.pid);
             let is_shim = session == Some(pid);
             let is_in_session = session == Some(stat.session);
             if !is_shim
-                && (is_in_session || is_inside(pid) || proc::environment_holds(pid, &id, &homes))
+                && (is_in_session || is_inside(pid) || proc::environment_contains(pid, &id, &homes))
             {
-                out.push(ProcessName {
+                out.push(ProcessIdentity {
                     pid,
                     start_ticks: stat.start_ticks,
                 });
@@ -190,14 +190,14 @@ impl Carriers {
     }
 }
 
-/// All living shims of this machine, each with the directory that it holds: `… shim DIRECTORY`.
-pub(crate) fn shims() -> Vec<(ProcessName, PathBuf)> {
+/// All live shims on this node, each with the directory from its command line: `… shim DIRECTORY`.
+pub(crate) fn shims() -> Vec<(ProcessIdentity, PathBuf)> {
     let shim = |pid: u32| {
-        let words = proc::command_line(pid);
-        let mode = words.iter().position(|word| word == "shim")?;
-        let directory = PathBuf::from(words.get(mode + 1)?);
-        let stat = proc::stat(pid).filter(|stat| !stat.is_over())?;
-        let name = ProcessName {
+        let arguments = proc::command_line(pid);
+        let mode = arguments.iter().position(|word| word == "shim")?;
+        let directory = PathBuf::from(arguments.get(mode + 1)?);
+        let stat = proc::stat(pid).filter(|stat| !stat.is_zombie())?;
+        let name = ProcessIdentity {
             pid,
             start_ticks: stat.start_ticks,
         };
@@ -206,32 +206,32 @@ pub(crate) fn shims() -> Vec<(ProcessName, PathBuf)> {
     proc::pids().into_iter().filter_map(shim).collect()
 }
 
-/// Sends a signal to this process and to no other that has its number by now.
-pub(crate) fn signal_exactly(process: ProcessName, signal: Signal) {
+/// Signals a process, unless its PID has been reused.
+pub(crate) fn signal_exactly(process: ProcessIdentity, signal: Signal) {
     let Some(pid) = i32::try_from(process.pid).ok().and_then(Pid::from_raw) else {
         return;
     };
-    // The pidfd first: it pins the process, so that what is compared next is the same one.
+    // Open the pidfd first, so that the start time check applies to the pinned process.
     if let Ok(pidfd) = pidfd_open(pid, PidfdFlags::empty())
-        && proc::name_of(process.pid) == Some(process)
+        && proc::identify(process.pid) == Some(process)
     {
         let _ = pidfd_send_signal(&pidfd, signal);
     }
 }
 
-/// Waits until these have ended; says whether they have.
-fn wait_gone(processes: &[ProcessName], patience: Duration) -> bool {
+/// Waits for the processes to exit, and returns whether they did in time.
+fn wait_for_exit(processes: &[ProcessIdentity], timeout: Duration) -> bool {
     let begin = Instant::now();
-    let mut left: BTreeSet<ProcessName> = processes.iter().copied().collect();
+    let mut left: BTreeSet<ProcessIdentity> = processes.iter().copied().collect();
     loop {
-        left.retain(|process| proc::is_there(*process));
+        left.retain(|process| proc::is_alive(*process));
         if left.is_empty() {
             return true;
         }
-        if begin.elapsed() > patience {
+        if begin.elapsed() > timeout {
             return false;
         }
-        std::thread::sleep(PAUSE);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 
@@ -254,13 +254,13 @@ mod tests {
     }
 
     #[test]
-    fn a_shim_that_never_answers_is_killed_after_its_program_and_no_stranger_is() {
+    fn an_unresponsive_shim_is_killed_after_its_program_and_other_processes_are_spared() {
         let directory = tempfile::tempdir().unwrap();
         let layout = Layout::new(directory.path().to_owned());
         let work = layout.work(TaskId(1));
         std::fs::create_dir_all(&work).unwrap();
         let mut program = sleeper(&work);
-        // A task of the same name, of another agent.
+        // Another agent's task with the same ID.
         let mut stranger = sleeper(directory.path());
         let mut shim = std::process::Command::new("sh")
             .args(["-c", "read forever", "shim"])
@@ -268,16 +268,16 @@ mod tests {
             .stdin(Stdio::piped())
             .spawn()
             .unwrap();
-        let carriers = Carriers::of(&layout, &Isolation::none(), TaskId(1));
-        // A process shows its words and its environment only a moment after it was started.
+        let carriers = TaskProcesses::for_task(&layout, &Isolation::none(), TaskId(1));
+        // A process's command line and environment appear shortly after it is spawned.
         let begin = Instant::now();
-        while carriers.shims().is_empty() || carriers.marked().is_empty() {
+        while carriers.shims().is_empty() || carriers.find_processes().is_empty() {
             assert!(begin.elapsed() < Duration::from_secs(60));
             std::thread::yield_now();
         }
         let held = carriers.shims();
         assert_eq!(held.first().map(|shim| shim.pid), Some(shim.id()));
-        assert!(carriers.end());
+        assert!(carriers.kill_all());
         for ended in [&mut program, &mut shim] {
             assert!(!ended.wait().unwrap().success());
         }
@@ -288,16 +288,16 @@ mod tests {
     }
 
     #[test]
-    fn a_number_that_is_another_process_by_now_is_left_alone() {
+    fn a_reused_pid_is_not_signalled() {
         let directory = tempfile::tempdir().unwrap();
         let mut child = sleeper(directory.path());
-        let name = proc::name_of(child.id()).unwrap();
-        let earlier = ProcessName {
+        let name = proc::identify(child.id()).unwrap();
+        let earlier = ProcessIdentity {
             start_ticks: name.start_ticks - 1,
             ..name
         };
         signal_exactly(earlier, Signal::KILL);
-        assert!(proc::is_there(name) && !proc::is_there(earlier));
+        assert!(proc::is_alive(name) && !proc::is_alive(earlier));
         signal_exactly(name, Signal::KILL);
         assert!(!child.wait().unwrap().success());
     }

@@ -1,4 +1,4 @@
-//! Starting one task: its directory, its specification, its shim, and the word of its end.
+//! Launches a task: creates its directory and specification, starts its shim and reports its exit.
 
 use std::fs;
 use std::os::fd::AsFd;
@@ -8,14 +8,14 @@ use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kelson_agent_core::{Ending, Input, LaunchPlan, Moment, TaskOrder, VolumeOrder};
+use kelson_agent_core::{BootTime, Input, LaunchPlan, ProcessExit, TaskOrder, VolumeOrder};
 use kelson_images::Store;
 use kelson_model::id::TaskId;
 use kelson_model::task::ExitCause;
 use kelson_model::time::WallTime;
 use kelson_shim::ports::{PortGuard, PortRange};
 use kelson_shim::spec::InitStep;
-use kelson_shim::{Bundle, proc};
+use kelson_shim::{SecretBundle, proc};
 use rustix::io::Errno;
 use rustix::process::{Pid, PidfdFlags, pidfd_open};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, unix::AsyncFd};
@@ -23,41 +23,41 @@ use tokio::net::UnixStream;
 use tokio::sync::{Semaphore, mpsc};
 use tonic::transport::Channel;
 
-use crate::blob::Blobs;
+use crate::blob_cache::BlobCache;
 use crate::config::AgentConfig;
 use crate::dependencies::Dependencies;
 use crate::driver::{Drivers, Preparation, remove_tree};
-use crate::ended::EndedOutputs;
 use crate::fetch::Fetched;
 use crate::identity::DirectoryLock;
-use crate::isolation::{Groups, Isolation};
-use crate::kill::Carriers;
+use crate::isolation::{Isolation, TaskCgroups};
+use crate::kill::TaskProcesses;
 use crate::layout::Layout;
+use crate::log_retention::RetainedLogs;
 use crate::migration::has_unseen_oom_kill;
+use crate::program_drift::ProgramDigests;
 use crate::record::{
-    EXITED, ExitedRecord, LOCK, LOGS, LogLimit, ProcessName, RECORD_VERSION, RUNNING,
+    EXITED, ExitedRecord, LOCK, LOGS, LogLimit, ProcessIdentity, RECORD_VERSION, RUNNING,
     RunningRecord, SPEC, Spec, SpecRecord, WORK, read_bounded, read_record, replace_record,
 };
 use crate::secrets::Secrets;
 use crate::shim_binary;
-use crate::started::Programs;
 use crate::volumes::Volumes;
 
 /// The standard error of the shim.
 const SHIM_LOG: &str = "shim.log";
 /// How many tasks are prepared or started at the same time.
-const AT_ONCE: usize = 16;
-/// Between two attempts to end what cannot be killed.
-const END_AGAIN: Duration = Duration::from_secs(2);
-/// Between two checks of an adopted init step.
-const INIT_POLL: Duration = Duration::from_millis(200);
+const MAX_CONCURRENT_STARTS: usize = 16;
+/// The interval between attempts to kill processes that have not exited.
+const KILL_RETRY_INTERVAL: Duration = Duration::from_secs(2);
+/// The polling interval for an adopted init step.
+const INIT_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// What starting a task needs.
+/// The shared resources for launching tasks.
 #[derive(Debug)]
 pub(crate) struct Launcher {
     pub(crate) layout: Layout,
     pub(crate) isolation: Isolation,
-    pub(crate) blobs: Blobs,
+    pub(crate) blobs: BlobCache,
     pub(crate) secrets: Secrets,
     pub(crate) images: Store,
     pub(crate) dependencies: Dependencies,
@@ -66,11 +66,11 @@ pub(crate) struct Launcher {
     shim_exe: PathBuf,
     pub(crate) isolates_by_default: bool,
     pub(crate) logs: LogLimit,
-    pub(crate) programs: Arc<Programs>,
+    pub(crate) programs: Arc<ProgramDigests>,
     ports: PortGuard,
-    ended: EndedOutputs,
-    turn: Semaphore,
-    /// Released only when nobody can write into the data directory any more.
+    retained_logs: RetainedLogs,
+    start_permits: Semaphore,
+    /// Released only once nothing can write to the data directory any more.
     _lock: DirectoryLock,
 }
 
@@ -88,11 +88,11 @@ impl Launcher {
         Self {
             dependencies: Dependencies::new(cache.unwrap_or_else(|| layout.dependencies())),
             volumes: Volumes::new(layout.volumes()),
-            blobs: Blobs::new(layout.blobs(), kernel.clone()),
+            blobs: BlobCache::new(layout.blobs(), kernel.clone()),
             secrets: Secrets::new(kernel),
             images: Store::new(layout.images(), config.images.clone()),
             drivers: Drivers::detect(config, &isolation),
-            ended: EndedOutputs::open(layout.ended(), config.kept_outputs),
+            retained_logs: RetainedLogs::open(layout.retained_logs(), config.log_retention),
             layout,
             isolation,
             shim_exe: config
@@ -107,7 +107,7 @@ impl Launcher {
                 address: config.address.clone(),
                 range: PortRange { first, last },
             },
-            turn: Semaphore::new(AT_ONCE),
+            start_permits: Semaphore::new(MAX_CONCURRENT_STARTS),
             _lock: lock,
         }
     }
@@ -123,29 +123,28 @@ impl Launcher {
 
     /// Creates the empty directory of a task.
     pub(crate) async fn create_directory(self: &Arc<Self>, task: TaskId) -> Result<(), String> {
-        let _turn = self.turn.acquire().await;
+        let _permit = self.start_permits.acquire().await;
         self.blocking(move |this| create_directory(&this.layout.task(task)))
             .await
     }
 
-    /// Makes the cgroups of a task that was ordered then, has its driver lay it out, and writes the
-    /// specification, last.
+    /// Creates a task's cgroups, has its driver prepare it, and writes the specification last.
     ///
     /// # Errors
-    /// A sentence for people; nothing of the task is left then but its directory.
+    /// A human-readable message. Only the task's directory remains then.
     pub(crate) async fn prepare(
         self: &Arc<Self>,
         order: TaskOrder,
-        ordered_at: Moment,
+        ordered_at: BootTime,
         plan: Arc<LaunchPlan>,
         mut fetched: Vec<Fetched>,
         group_volumes: Vec<VolumeOrder>,
     ) -> Result<Spec, String> {
-        let _turn = self.turn.acquire().await;
+        let _permit = self.start_permits.acquire().await;
         self.blocking(move |this| {
             let groups = this.isolation.create(order.task, plan.cpus, plan.memory);
             let mut groups = groups.map_err(|error| format!("its cgroups: {error}"))?;
-            let written = this.write(
+            let written = this.write_spec(
                 &order,
                 ordered_at,
                 &plan,
@@ -162,14 +161,14 @@ impl Launcher {
         .await
     }
 
-    fn write(
+    fn write_spec(
         &self,
         order: &TaskOrder,
-        ordered_at: Moment,
+        ordered_at: BootTime,
         plan: &LaunchPlan,
         fetched: &mut [Fetched],
         group_volumes: &[VolumeOrder],
-        groups: &mut Groups,
+        groups: &mut TaskCgroups,
     ) -> Result<Spec, String> {
         let task = Preparation {
             launcher: self,
@@ -179,7 +178,7 @@ impl Launcher {
             group_volumes,
             groups,
         };
-        let mut prepared = self.drivers.of(order).prepare(task)?;
+        let mut prepared = self.drivers.for_order(order).prepare(task)?;
         let mut init: Vec<_> = fetched
             .iter_mut()
             .map(|it| std::mem::take(&mut it.secrets))
@@ -219,7 +218,7 @@ impl Launcher {
         replace_record(&self.layout.task(order.task), SPEC, &spec)
             .map_err(|error| error.to_string())?;
         if spec.launch.has_secrets {
-            self.secrets.keep(order.task, secrets);
+            self.secrets.stage(order.task, secrets);
         }
         Ok(spec.launch)
     }
@@ -229,21 +228,20 @@ impl Launcher {
         self.drivers.all().for_each(|driver| driver.release(task));
     }
 
-    /// Starts the shim when it is its turn, and reports what it says and how it ends; comes back
-    /// when it is gone.
+    /// Starts the shim once a permit is free, and reports its progress and the exit. Returns when
+    /// the shim is gone.
     pub(crate) async fn start(
         self: &Arc<Self>,
         task: TaskId,
         events: &mpsc::Sender<(TaskId, Input)>,
     ) {
-        // Held until the shim has said something: as many as there are turns start at a time, and
-        // the others wait.
-        let mut turn = self.turn.acquire().await.ok();
+        // Held until the shim reports a running program, to limit concurrent starts.
+        let mut permit = self.start_permits.acquire().await.ok();
         let (mut child, mut channel) = match self.spawn_shim(task) {
             Ok(spawned) => spawned,
             Err(error) => {
                 let reason = format!("its shim could not be started: {error}");
-                let _ = events.send((task, not_held(reason))).await;
+                let _ = events.send((task, shim_failure(reason))).await;
                 return;
             }
         };
@@ -266,7 +264,7 @@ impl Launcher {
                 let _ = writer.write_all(error.as_bytes()).await;
                 let _ = writer.shutdown().await;
             } else if let Some(step) = line.strip_prefix("init ") {
-                drop(turn.take());
+                drop(permit.take());
                 let _ = events
                     .send((task, Input::Initializing(step.to_owned())))
                     .await;
@@ -276,30 +274,30 @@ impl Launcher {
             }
         }
         drop(lines);
-        drop((turn, channel));
+        drop((permit, channel));
         let _ = child.wait().await;
-        self.report_end(task, events).await;
+        self.report_exit(task, events).await;
     }
 
-    /// Reports what the directory says, the shim being gone; where it has recorded nothing, what
-    /// may live of the task is ended first.
-    pub(crate) async fn report_end(
+    /// Reports the recorded exit after the shim is gone. Without a record, the task's remaining
+    /// processes are killed first.
+    pub(crate) async fn report_exit(
         self: &Arc<Self>,
         task: TaskId,
         events: &mpsc::Sender<(TaskId, Input)>,
     ) {
-        let said = ending(&self.layout.task(task));
-        if !matches!(said, Input::Ended(_)) {
-            self.end_for_good(task).await;
+        let input = read_exit(&self.layout.task(task));
+        if !matches!(input, Input::Exited(_)) {
+            self.kill_until_gone(task).await;
         }
         let launcher = Arc::clone(self);
         let _ = tokio::task::spawn_blocking(move || launcher.release(task)).await;
-        let _ = events.send((task, said)).await;
+        let _ = events.send((task, input)).await;
     }
 
     /// Reports the progress of an adopted shim through its init steps, until the main program
     /// starts or the shim is gone. Its channel ended with the earlier agent.
-    pub(crate) async fn follow_init(
+    pub(crate) async fn watch_init(
         &self,
         task: TaskId,
         steps: &[InitStep],
@@ -307,7 +305,7 @@ impl Launcher {
     ) {
         let directory = self.layout.task(task);
         while let Ok(Some(running)) = read_record::<RunningRecord>(&directory, RUNNING)
-            && proc::is_there(running.shim)
+            && proc::is_alive(running.shim)
         {
             let Some(step) = running.step.and_then(|step| steps.get(step)) else {
                 let (pid, at) = (running.task.pid, WallTime(running.started_at_ms));
@@ -317,27 +315,27 @@ impl Launcher {
             let _ = events
                 .send((task, Input::Initializing(step.name.clone())))
                 .await;
-            tokio::time::sleep(INIT_POLL).await;
+            tokio::time::sleep(INIT_POLL_INTERVAL).await;
         }
     }
 
-    /// Comes back when nothing runs of a task any more: nothing that may live is reported as
-    /// gone, or replaced.
-    pub(crate) async fn end_for_good(self: &Arc<Self>, task: TaskId) {
+    /// Returns only once all of a task's processes are gone, so that a live task is never reported
+    /// as gone or replaced.
+    pub(crate) async fn kill_until_gone(self: &Arc<Self>, task: TaskId) {
         loop {
             let launcher = Arc::clone(self);
-            let end = move || launcher.carriers(task).end();
+            let end = move || launcher.processes(task).kill_all();
             if tokio::task::spawn_blocking(end).await.unwrap_or(false) {
                 return;
             }
             tracing::warn!(%task, "some of the task's processes cannot be killed yet");
-            tokio::time::sleep(END_AGAIN).await;
+            tokio::time::sleep(KILL_RETRY_INTERVAL).await;
         }
     }
 
-    /// By what the processes of a task are known.
-    pub(crate) fn carriers(&self, task: TaskId) -> Carriers {
-        Carriers::of(&self.layout, &self.isolation, task)
+    /// Identifies the processes of a task.
+    pub(crate) fn processes(&self, task: TaskId) -> TaskProcesses {
+        TaskProcesses::for_task(&self.layout, &self.isolation, task)
     }
 
     fn spawn_shim(&self, task: TaskId) -> std::io::Result<(tokio::process::Child, UnixStream)> {
@@ -345,14 +343,14 @@ impl Launcher {
         let input = self
             .secrets
             .take(task)
-            .map(Bundle::into_input)
+            .map(SecretBundle::into_input)
             .transpose()?;
         let log = fs::OpenOptions::new()
             .create(true)
             .append(true)
             .mode(0o600)
             .open(directory.join(LOGS).join(SHIM_LOG))?;
-        let mut command = shim_binary::command_of(&self.shim_exe, "shim");
+        let mut command = shim_binary::command_for(&self.shim_exe, "shim");
         command.arg(directory).stderr(log);
         command.stdin(input.map_or_else(Stdio::null, Stdio::from));
         let handles: Vec<_> = self.drivers.all().flat_map(|it| it.handles(task)).collect();
@@ -366,21 +364,21 @@ impl Launcher {
     pub(crate) fn remove(&self, task: TaskId) {
         let directory = self.layout.task(task);
         drop(self.secrets.take(task));
-        let carriers = self.carriers(task);
+        let processes = self.processes(task);
         // A shim that was killed has not swept, and a container without a cgroup outlives it.
         let is_unswept = directory.join(LOCK).exists() && !directory.join(EXITED).exists();
-        let is_ended = match is_unswept {
-            true => carriers.end_program(),
-            false => carriers.end_groups(),
+        let is_gone = match is_unswept {
+            true => processes.kill_program(),
+            false => processes.kill_cgroups(),
         };
-        if !is_ended {
+        if !is_gone {
             tracing::warn!(%task, "some processes of a deleted task cannot be killed");
         }
-        carriers.remove_groups();
+        processes.remove_groups();
         self.release(task);
         let spec = read_record::<SpecRecord>(&directory, SPEC).ok().flatten();
         let order = spec.map(|spec| spec.order);
-        self.ended.keep(&directory, task, order.as_ref());
+        self.retained_logs.retain(&directory, task, order.as_ref());
         if let Err(error) = remove_tree(&directory)
             && error.kind() != std::io::ErrorKind::NotFound
         {
@@ -394,7 +392,7 @@ fn create_directory(directory: &Path) -> Result<(), String> {
     if directory.join(RUNNING).exists() || directory.join(EXITED).exists() {
         return Err("it was already started once, and cannot be started again".to_owned());
     }
-    // What stands there without these never ran: an agent ended while it prepared it.
+    // A directory without these records never ran: an agent stopped while preparing it.
     if directory.exists() {
         remove_tree(directory).map_err(failed)?;
     }
@@ -417,10 +415,10 @@ fn parse_running(line: &str) -> Option<Input> {
     })
 }
 
-/// What a task directory says when its shim is gone.
-pub(crate) fn ending(directory: &Path) -> Input {
+/// Reads a task's outcome from its directory, after its shim is gone.
+pub(crate) fn read_exit(directory: &Path) -> Input {
     match read_record::<ExitedRecord>(directory, EXITED) {
-        Ok(Some(record)) => Input::Ended(Ending {
+        Ok(Some(record)) => Input::Exited(ProcessExit {
             code: record.code,
             signal: record.signal,
             oom: record.oom || (record.code != Some(0) && has_unseen_oom_kill(directory)),
@@ -430,7 +428,7 @@ pub(crate) fn ending(directory: &Path) -> Input {
             taken_ports: record.taken_ports,
             step: record.step,
         }),
-        Ok(None) if !directory.join(RUNNING).exists() => not_held(last_words(directory)),
+        Ok(None) if !directory.join(RUNNING).exists() => shim_failure(last_shim_error(directory)),
         Ok(None) => Input::SupervisorDied {
             reason: "supervisor died".to_owned(),
             cause: ExitCause::ShimDied,
@@ -442,9 +440,9 @@ pub(crate) fn ending(directory: &Path) -> Input {
     }
 }
 
-/// What is said of a task that was not laid out. What the system refused ends with its number: a
-/// disk that takes nothing is the machine's fault.
-pub(crate) fn not_laid(reason: String) -> Input {
+/// The event for a task that could not be prepared. An OS error's message ends with its number;
+/// disk errors are attributed to the node.
+pub(crate) fn prepare_failure(reason: String) -> Input {
     let disk = [Errno::NOSPC, Errno::DQUOT, Errno::IO, Errno::ROFS];
     let is_unfit = disk.iter().any(|errno| {
         let number = format!("(os error {})", errno.raw_os_error());
@@ -456,16 +454,16 @@ pub(crate) fn not_laid(reason: String) -> Input {
     }
 }
 
-/// What is said of a task whose shim has not come to start it: its program had no part in that.
-fn not_held(reason: String) -> Input {
+/// The event for a task whose shim failed before starting it, which is attributed to the node.
+fn shim_failure(reason: String) -> Input {
     Input::PrepareFailed {
         reason,
         cause: Some(ExitCause::MachineUnfit),
     }
 }
 
-/// What a shim wrote before it gave up.
-fn last_words(directory: &Path) -> String {
+/// The last line of a failed shim's log.
+fn last_shim_error(directory: &Path) -> String {
     let log = read_bounded(&directory.join(LOGS).join(SHIM_LOG))
         .ok()
         .flatten()
@@ -477,20 +475,20 @@ fn last_words(directory: &Path) -> String {
     }
 }
 
-/// A shim that this agent did not start, pinned.
+/// A pidfd for a shim that this agent did not start.
 #[derive(Debug)]
 pub(crate) struct AdoptedShim {
     pidfd: AsyncFd<std::os::fd::OwnedFd>,
 }
 
 impl AdoptedShim {
-    /// Pins a shim; `None` where it is gone, also where it is only waiting to be reaped.
-    pub(crate) fn pin(shim: ProcessName) -> Option<Self> {
+    /// Pins a shim; `None` if it is gone or a zombie.
+    pub(crate) fn pin(shim: ProcessIdentity) -> Option<Self> {
         let pid = i32::try_from(shim.pid).ok().and_then(Pid::from_raw)?;
-        // The pidfd first: it pins the process, so that what is compared next is the same one.
+        // Open the pidfd first, so that the start time check applies to the pinned process.
         let pidfd = pidfd_open(pid, PidfdFlags::NONBLOCK).ok()?;
         let now = proc::stat(shim.pid)?;
-        if now.start_ticks != shim.start_ticks || now.is_over() {
+        if now.start_ticks != shim.start_ticks || now.is_zombie() {
             return None;
         }
         #[expect(
@@ -502,8 +500,8 @@ impl AdoptedShim {
         })
     }
 
-    /// Waits for its end.
-    pub(crate) async fn ended(self) {
+    /// Waits for the shim to exit.
+    pub(crate) async fn wait(self) {
         let _ = self.pidfd.readable().await;
     }
 }
@@ -513,7 +511,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_disk_that_takes_nothing_is_the_machines_fault_and_a_missing_file_is_not() {
+    fn a_full_disk_is_a_node_failure_and_a_missing_file_is_not() {
         let unfit = Some(ExitCause::MachineUnfit);
         for (errno, cause) in [
             (Errno::NOSPC, unfit),
@@ -521,16 +519,16 @@ mod tests {
             (Errno::NOENT, None),
         ] {
             let reason = format!("spec.json: {}", std::io::Error::from(errno));
-            let said = Input::PrepareFailed {
+            let input = Input::PrepareFailed {
                 reason: reason.clone(),
                 cause,
             };
-            assert_eq!(not_laid(reason), said);
+            assert_eq!(prepare_failure(reason), input);
         }
     }
 
     #[test]
-    fn the_line_of_a_shim_is_read() {
+    fn the_shims_running_line_is_parsed() {
         let started = Input::Started {
             pid: 17,
             at: WallTime(99),

@@ -1,4 +1,4 @@
-//! Where things stand in the data directory.
+//! The paths within the agent's data directory.
 
 use std::path::{Path, PathBuf};
 
@@ -6,7 +6,7 @@ use kelson_model::id::TaskId;
 
 use crate::record::{LOGS, WORK};
 
-/// The data directory of one agent; absolute, since shims work elsewhere.
+/// The data directory of one agent; absolute, since shims have other working directories.
 #[derive(Debug, Clone)]
 pub(crate) struct Layout {
     root: PathBuf,
@@ -37,14 +37,14 @@ impl Layout {
         self.task(task).join(WORK)
     }
 
-    /// Where tasks have the sockets to their schedulers, and what they have said.
-    pub(crate) fn words(&self) -> PathBuf {
+    /// The directory of the tasks' message sockets and saved mailboxes.
+    pub(crate) fn messages(&self) -> PathBuf {
         self.root.join("words")
     }
 
     /// The directory with nothing but the socket of a task, if the task needs one.
     pub(crate) fn socket_directory(&self, task: TaskId) -> PathBuf {
-        self.words().join(task.to_string())
+        self.messages().join(task.to_string())
     }
 
     pub(crate) fn images(&self) -> PathBuf {
@@ -64,17 +64,17 @@ impl Layout {
         self.root.join("volumes")
     }
 
-    /// Where outputs of ended tasks are kept.
-    pub(crate) fn ended(&self) -> PathBuf {
+    /// The directory of the logs of terminated tasks.
+    pub(crate) fn retained_logs(&self) -> PathBuf {
         self.root.join("ended")
     }
 
-    /// The newest file of a stream, in the task's directory or, once that is gone, where it is
-    /// kept; `None` where it is not.
-    pub(crate) fn output(&self, task: TaskId, stream: &str) -> Option<PathBuf> {
+    /// The current log file of a stream, in the task's directory or else among the retained logs;
+    /// `None` if neither exists.
+    pub(crate) fn log_file(&self, task: TaskId, stream: &str) -> Option<PathBuf> {
         let places = [
             self.task(task).join(LOGS),
-            self.ended().join(task.to_string()),
+            self.retained_logs().join(task.to_string()),
         ];
         let place = places.into_iter().find(|place| place.is_dir())?;
         Some(place.join(format!("{stream}.log")))

@@ -1,30 +1,30 @@
-//! The agent's shell: supervisor, drivers, isolation, connection.
+//! The agent's I/O layer: supervisor, drivers, isolation and the connection to the kernel.
 //!
-//! This room does what the core decides: it lays out task directories, starts shims, watches them,
-//! probes, reads logs, and keeps the session with the kernel. It never decides what should run.
-//! Everything that must survive the agent stands in its data directory:
+//! This crate executes the core's decisions: it prepares task directories, starts and watches
+//! shims, runs probes, reads logs, and maintains the session with the kernel. It never decides what
+//! should run. Everything that must survive a restart is in the data directory:
 //!
 //! ```text
-//! agent.json            who this agent is: id, token, incarnation, and of which cluster
-//! machine.json          which machine it is on
-//! cgroups.json          below which cgroups it places its tasks, and has placed them
+//! agent.json            the agent's ID, token, incarnation and cluster
+//! machine.json          the host that the directory belongs to
+//! cgroups.json          the current and previous parent cgroups of its tasks
 //! blobs/                contents of files, by digest
 //! tasks/tsk_7/          spec.json, running.json, notes.json, exited.json, control, logs/, work/
 //! images/               layers and artifacts
 //! dependencies/         installed lockfiles, unless the cache is elsewhere
 //! network/              the API sockets of slirp4netns
 //! proxy/                the socket, catalog and log of the network proxy
-//! words/tsk_7.json      what a task has said to its scheduler, beside the socket to that
-//! ended/tsk_3/          the output of an ended task
-//! volumes/vol_4/        volume.json, data/: what a slot keeps when its task ends
+//! words/tsk_7.json      a task's messages to its scheduler, next to their socket
+//! ended/tsk_3/          the logs of a terminated task
+//! volumes/vol_4/        volume.json, data/: a slot's data, which outlives its tasks
 //! ```
 //!
-//! Read `supervisor.rs` first (one loop owns all tasks), then `driver/` (how a task is laid out),
-//! the crate `kelson-shim` (what holds a task), `recovery.rs` (how a new agent takes over) and
+//! Read `supervisor.rs` first (one loop owns all tasks), then `driver/` (how a task is prepared),
+//! the crate `kelson-shim` (what supervises a task), `recovery.rs` (adoption after a restart) and
 //! `isolation/mod.rs` (cgroups). The entry points are [`Agent`] and [`run_agent`].
 
 mod agent;
-mod blob;
+mod blob_cache;
 mod capacity;
 mod check;
 mod clock;
@@ -33,7 +33,6 @@ mod connection;
 mod dependencies;
 mod drift;
 mod driver;
-mod ended;
 mod fetch;
 mod gpus;
 mod host_network;
@@ -43,32 +42,33 @@ mod kill;
 mod launch;
 mod layout;
 mod lease;
-mod left;
-mod machine;
+mod leftovers;
+mod log_retention;
+mod machine_id;
 mod migration;
+mod program_drift;
 mod proxy;
 mod record;
 mod recovery;
 mod reset;
 mod secrets;
 mod shim_binary;
-mod started;
-mod strangers;
 mod supervisor;
+mod task_messages;
+mod unknown_tasks;
 mod volumes;
-mod words;
 
 pub use agent::{Agent, run_agent};
 pub use capacity::host_name;
 pub use check::probe_once;
 pub use config::{AgentConfig, AgentError, ShutdownMode};
 pub use driver::{ContainerSettings, remove_tree};
-pub use ended::KeptOutputs;
-pub use identity::{directory_name, keep_id, take_over};
+pub use identity::{directory_token, prepare_takeover, save_agent_id};
 pub use kelson_agent_network::Subnet;
-pub use kelson_shim::keep_descriptors;
-pub use left::{kept_volumes, still_running};
+pub use kelson_shim::set_descriptors_cloexec;
+pub use leftovers::{running_tasks, stored_volumes};
+pub use log_retention::LogRetention;
 pub use record::LogLimit;
 pub use recovery::address_of_tasks;
-pub use reset::end_everything;
+pub use reset::kill_all_tasks;
 pub use shim_binary::run_shim_mode;

@@ -1,12 +1,12 @@
-//! The records of a task that only the agent reads in full: its order and its notes.
+//! The task records that only the agent reads in full: the order and the checkpoint.
 //! `kelson_shim::record` has the others, and the guarantees of all.
 
 use std::path::Path;
 
-use kelson_agent_core::{StopNote, TaskNote, TaskOrder};
+use kelson_agent_core::{StopCheckpoint, TaskCheckpoint, TaskOrder};
 pub use kelson_shim::record::LogLimit;
 pub(crate) use kelson_shim::record::{
-    EXITED, ExitedRecord, LOCK, LOGS, ProcessName, RECORD_VERSION, RUNNING, RecordError,
+    EXITED, ExitedRecord, LOCK, LOGS, ProcessIdentity, RECORD_VERSION, RUNNING, RecordError,
     RunningRecord, SPEC, WORK, read_bounded, read_record, remove_record, replace_record, sync,
     write_record,
 };
@@ -15,17 +15,16 @@ use serde::{Deserialize, Serialize};
 
 use crate::driver::NetworkRecord;
 
-/// What a running task's agent leaves to the next one.
-const NOTES: &str = "notes.json";
+/// The checkpoint of a running task.
+const CHECKPOINT: &str = "notes.json";
 
-/// `spec.json`: what to run, written by the agent. Like all records of a task it leaves out what
-/// says nothing, and what only a later agent knows is passed over: whoever goes back to an earlier
-/// one keeps the tasks.
+/// `spec.json`: what to run, written by the agent. Like all task records it omits empty fields and
+/// ignores unknown ones, so tasks survive a downgrade of the agent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct SpecRecord {
     pub(crate) version: u32,
-    /// For an agent that takes over.
+    /// For an agent that adopts the task.
     pub(crate) order: TaskOrder,
     /// For the shim.
     pub(crate) launch: Spec,
@@ -34,42 +33,40 @@ pub(crate) struct SpecRecord {
     pub(crate) network: Option<NetworkRecord>,
 }
 
-/// `notes.json`: what a running task's agent leaves to the next one.
+/// `notes.json`: the checkpoint that a restarted agent resumes from.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct NotesRecord {
+pub(crate) struct CheckpointRecord {
     pub(crate) version: u32,
-    /// Its moments are of this start of the machine.
+    /// The boot that its timestamps belong to.
     pub(crate) boot_id: String,
-    pub(crate) note: TaskNote,
+    pub(crate) note: TaskCheckpoint,
 }
 
-/// Keeps what the next agent must know. It is not synced: where the machine dies, the task dies
-/// too.
-pub(crate) fn write_notes(
+/// Saves a checkpoint. It is not synced, because a node crash kills the task too.
+pub(crate) fn write_checkpoint(
     directory: &Path,
     boot_id: &str,
-    note: TaskNote,
+    note: TaskCheckpoint,
 ) -> Result<(), RecordError> {
-    let record = NotesRecord {
+    let record = CheckpointRecord {
         version: RECORD_VERSION,
         boot_id: boot_id.to_owned(),
         note,
     };
-    replace_record(directory, NOTES, &record)
+    replace_record(directory, CHECKPOINT, &record)
 }
 
-/// Reads what the agent before has noted on this start of the machine; what cannot be read was not
-/// noted.
-pub(crate) fn read_notes(directory: &Path, boot_id: &str) -> Option<TaskNote> {
-    let record = read_record::<NotesRecord>(directory, NOTES).ok()??;
+/// Reads the checkpoint from this boot. An unreadable one counts as missing.
+pub(crate) fn read_checkpoint(directory: &Path, boot_id: &str) -> Option<TaskCheckpoint> {
+    let record = read_record::<CheckpointRecord>(directory, CHECKPOINT).ok()??;
     (record.boot_id == boot_id).then_some(record.note)
 }
 
-/// What was noted of a stop, at whichever start of the machine: its moment says nothing, but why
-/// it was does.
-pub(crate) fn read_stop(directory: &Path) -> Option<StopNote> {
-    let record = read_record::<NotesRecord>(directory, NOTES).ok()??;
+/// Reads a checkpointed stop from any boot. Its deadline may be meaningless, but its reason is
+/// still valid.
+pub(crate) fn read_stop(directory: &Path) -> Option<StopCheckpoint> {
+    let record = read_record::<CheckpointRecord>(directory, CHECKPOINT).ok()??;
     record.note.stop
 }
 
@@ -83,7 +80,7 @@ mod tests {
     use super::*;
     use crate::volumes::{LABEL, LabelRecord};
 
-    fn reads_as_it_was_written<T>(golden: &str, name: &str)
+    fn assert_round_trip<T>(golden: &str, name: &str)
     where
         T: Serialize + DeserializeOwned,
     {
@@ -100,25 +97,25 @@ mod tests {
     }
 
     #[test]
-    fn records_of_version_1_are_read_and_written_as_they_stand_in_the_golden_files() {
-        reads_as_it_was_written::<SpecRecord>(include_str!("../golden/spec-1.json"), SPEC);
-        reads_as_it_was_written::<SpecRecord>(include_str!("../golden/spec-1-ports.json"), SPEC);
-        reads_as_it_was_written::<SpecRecord>(include_str!("../golden/spec-1-launch.json"), SPEC);
-        reads_as_it_was_written::<SpecRecord>(include_str!("../golden/spec-1-volumes.json"), SPEC);
-        reads_as_it_was_written::<SpecRecord>(include_str!("../golden/spec-1-ordered.json"), SPEC);
+    fn version_1_records_match_the_golden_files() {
+        assert_round_trip::<SpecRecord>(include_str!("../golden/spec-1.json"), SPEC);
+        assert_round_trip::<SpecRecord>(include_str!("../golden/spec-1-ports.json"), SPEC);
+        assert_round_trip::<SpecRecord>(include_str!("../golden/spec-1-launch.json"), SPEC);
+        assert_round_trip::<SpecRecord>(include_str!("../golden/spec-1-volumes.json"), SPEC);
+        assert_round_trip::<SpecRecord>(include_str!("../golden/spec-1-ordered.json"), SPEC);
         let label = include_str!("../golden/volume-1.json");
-        reads_as_it_was_written::<LabelRecord>(label, LABEL);
+        assert_round_trip::<LabelRecord>(label, LABEL);
         let ended = include_str!("../golden/exited-1-ports.json");
-        reads_as_it_was_written::<ExitedRecord>(ended, EXITED);
+        assert_round_trip::<ExitedRecord>(ended, EXITED);
         let fenced = include_str!("../golden/exited-1-fenced.json");
-        reads_as_it_was_written::<ExitedRecord>(fenced, EXITED);
-        reads_as_it_was_written::<RunningRecord>(include_str!("../golden/running-1.json"), RUNNING);
-        reads_as_it_was_written::<ExitedRecord>(include_str!("../golden/exited-1.json"), EXITED);
-        reads_as_it_was_written::<NotesRecord>(include_str!("../golden/notes-1.json"), NOTES);
+        assert_round_trip::<ExitedRecord>(fenced, EXITED);
+        assert_round_trip::<RunningRecord>(include_str!("../golden/running-1.json"), RUNNING);
+        assert_round_trip::<ExitedRecord>(include_str!("../golden/exited-1.json"), EXITED);
+        assert_round_trip::<CheckpointRecord>(include_str!("../golden/notes-1.json"), CHECKPOINT);
     }
 
     #[test]
-    fn what_only_a_later_agent_knows_keeps_no_task_from_being_read() {
+    fn unknown_fields_from_a_newer_agent_are_ignored() {
         let golden = include_str!("../golden/spec-1.json");
         let mut later: serde_json::Value = serde_json::from_str(golden).unwrap();
         for place in ["", "/order", "/launch", "/launch/groups"] {
@@ -131,19 +128,19 @@ mod tests {
     }
 
     #[test]
-    fn notes_of_another_start_of_the_machine_are_none() {
+    fn a_checkpoint_from_another_boot_is_ignored() {
         let directory = tempfile::tempdir().unwrap();
-        assert_eq!(read_notes(directory.path(), "a"), None);
-        let note = TaskNote::default();
-        write_notes(directory.path(), "a", note.clone()).unwrap();
-        assert_eq!(read_notes(directory.path(), "a"), Some(note));
-        assert_eq!(read_notes(directory.path(), "b"), None);
-        fs::write(directory.path().join(NOTES), "{").unwrap();
-        assert_eq!(read_notes(directory.path(), "a"), None);
+        assert_eq!(read_checkpoint(directory.path(), "a"), None);
+        let note = TaskCheckpoint::default();
+        write_checkpoint(directory.path(), "a", note.clone()).unwrap();
+        assert_eq!(read_checkpoint(directory.path(), "a"), Some(note));
+        assert_eq!(read_checkpoint(directory.path(), "b"), None);
+        fs::write(directory.path().join(CHECKPOINT), "{").unwrap();
+        assert_eq!(read_checkpoint(directory.path(), "a"), None);
     }
 
     #[test]
-    fn another_version_is_refused_by_its_number() {
+    fn an_unsupported_version_is_rejected() {
         let directory = tempfile::tempdir().unwrap();
         fs::write(
             directory.path().join(EXITED),

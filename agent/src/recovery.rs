@@ -1,65 +1,67 @@
-//! Taking over what an earlier run of the agent has left.
+//! Recovers the tasks of a previous run of the agent.
 //!
-//! *Flow*, per task directory: `exited.json` → told again; the shim's pidfd, then its start time,
-//! alive → adopted with what was noted of it; gone, another boot id, or a record that cannot be
-//! read → what may live of it is ended, then lost, with the cause. A directory without
-//! `running.json` never ran, unless its shim is just at it, which the lock tells: it is deleted,
-//! and the kernel's next list says whether it is to be started. Cgroups without a directory are
-//! killed.
+//! *Flow*, per task directory: an `exited.json` is reported again. A live shim, verified by pidfd
+//! and start time, is adopted with the task's checkpoint. If the shim is gone, the boot ID differs
+//! or a record is unreadable, the remaining processes are killed and the task is reported as lost,
+//! with the cause. A directory without `running.json` never ran, unless the lock shows that its
+//! shim is starting. It is deleted, and the kernel's next list decides whether the task starts.
+//! Cgroups without a directory are killed.
 //!
-//! *Guarantees*: idempotent; nothing is deleted or replaced that may live; a program is not started
-//! twice: a shim refuses a directory that has a `running.json`, and one that is so slow that its
-//! directory was deleted before it took the lock can write no `running.json` any more, so that its
-//! gate never opens.
+//! *Guarantees*: idempotent; nothing that may be alive is deleted or replaced; no program starts
+//! twice. A shim rejects a directory that has a `running.json`, and a slow shim whose directory was
+//! deleted before it took the lock cannot write one, so its gate never opens.
 
 use std::fs::{self, File};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use kelson_agent_core::{Adopted, Input, Moment, StopNote, TaskOrder};
+use kelson_agent_core::{AdoptedTask, BootTime, Input, StopCheckpoint, TaskOrder};
 use kelson_model::id::TaskId;
 use kelson_model::task::ExitCause;
 use kelson_model::time::WallTime;
 use rustix::fs::{FlockOperation, IFlags, flock, ioctl_getflags, ioctl_setflags};
 
-use crate::isolation::Groups;
-use crate::launch::{AdoptedShim, Launcher, ending};
+use crate::isolation::TaskCgroups;
+use crate::launch::{AdoptedShim, Launcher, read_exit};
 use crate::migration::migrate;
 use crate::record::{
-    EXITED, LOCK, RUNNING, RecordError, RunningRecord, SPEC, Spec, SpecRecord, read_notes,
+    EXITED, LOCK, RUNNING, RecordError, RunningRecord, SPEC, Spec, SpecRecord, read_checkpoint,
     read_record, read_stop,
 };
 use kelson_shim::proc;
 
 /// How long a shim that has just been started may take to write its record.
-const SHIM_DEADLINE: Duration = Duration::from_secs(10);
+const SHIM_START_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How a task was found.
+/// The state in which a task was found.
 #[derive(Debug)]
-pub(crate) enum Found {
-    /// Its shim lives.
+pub(crate) enum RecoveredState {
+    /// Its shim is alive.
     Running {
         shim: AdoptedShim,
-        adopted: Adopted,
+        adopted: AdoptedTask,
         /// The init step that runs.
         step: Option<usize>,
     },
-    /// It has ended, and was asked to before if there is a note of that.
-    Over { what: Input, stop: Option<StopNote> },
-    /// Nobody holds it; this is to be said once nothing of it lives.
-    Unheld { reason: String, cause: ExitCause },
+    /// It has exited; `stop` is the checkpointed stop request, if any.
+    Exited {
+        input: Input,
+        stop: Option<StopCheckpoint>,
+    },
+    /// It has no shim. The reason is reported once all its processes are gone.
+    Orphaned { reason: String, cause: ExitCause },
 }
 
 /// One task of an earlier run.
 #[derive(Debug)]
-pub(crate) struct Recovered {
+pub(crate) struct RecoveredTask {
     pub(crate) task: TaskId,
-    /// Absent: it cannot be read.
+    /// Absent if it is unreadable.
     pub(crate) order: Option<TaskOrder>,
-    /// What its shim was told; absent with the order.
+    /// The shim's specification; absent if the order is.
     pub(crate) launch: Option<Spec>,
-    pub(crate) groups: Groups,
-    pub(crate) found: Found,
+    pub(crate) groups: TaskCgroups,
+    pub(crate) found: RecoveredState,
 }
 
 /// Returns the address that the newest task in a data directory was told to bind to.
@@ -72,13 +74,13 @@ pub fn address_of_tasks(data_dir: &std::path::Path) -> Option<String> {
     addresses.max().map(|(_, address)| address)
 }
 
-/// Looks at every task directory. Blocks.
-pub(crate) fn recover(launcher: &Launcher) -> std::io::Result<Vec<Recovered>> {
+/// Inspects every task directory. Blocks.
+pub(crate) fn recover(launcher: &Launcher) -> std::io::Result<Vec<RecoveredTask>> {
     let tasks = launcher.layout.tasks();
     fs::create_dir_all(&tasks)?;
     // A hint that only ext4 takes: tasks in separate block groups allocate inodes faster.
-    let folder = File::open(&tasks)?;
-    let _ = ioctl_getflags(&folder).and_then(|it| ioctl_setflags(&folder, it | IFlags::TOPDIR));
+    let handle = File::open(&tasks)?;
+    let _ = ioctl_getflags(&handle).and_then(|it| ioctl_setflags(&handle, it | IFlags::TOPDIR));
     let boot_id = proc::boot_id();
     let (mut out, mut running) = (Vec::new(), Vec::new());
     for entry in fs::read_dir(&tasks)? {
@@ -92,17 +94,17 @@ pub(crate) fn recover(launcher: &Launcher) -> std::io::Result<Vec<Recovered>> {
         };
         let directory = entry.path();
         match read_record::<SpecRecord>(&directory, SPEC) {
-            Ok(Some(mut spec)) if spec.order.task == task => match find(&directory, &boot_id) {
+            Ok(Some(mut spec)) if spec.order.task == task => match inspect(&directory, &boot_id) {
                 Some(found) => {
-                    if matches!(found, Found::Running { .. })
+                    if matches!(found, RecoveredState::Running { .. })
                         && let Err(error) = migrate(&launcher.isolation, &directory, &mut spec)
                     {
                         tracing::warn!(%task, %error, "cannot move the task into the task unit; restart the task");
                     }
-                    if matches!(found, Found::Running { .. }) {
+                    if matches!(found, RecoveredState::Running { .. }) {
                         running.push(spec.clone());
                     }
-                    out.push(Recovered {
+                    out.push(RecoveredTask {
                         task,
                         found,
                         order: Some(spec.order),
@@ -116,7 +118,7 @@ pub(crate) fn recover(launcher: &Launcher) -> std::io::Result<Vec<Recovered>> {
                 }
             },
             // A power cut may tear one that no shim has synced yet.
-            Ok(None) | Err(RecordError::Json { .. }) if is_untouched(launcher, task) => {
+            Ok(None) | Err(RecordError::Json { .. }) if is_unstarted(launcher, task) => {
                 tracing::debug!(%task, "deleting a task whose preparation did not finish");
                 launcher.remove(task);
             }
@@ -142,99 +144,99 @@ pub(crate) fn recover(launcher: &Launcher) -> std::io::Result<Vec<Recovered>> {
     Ok(out)
 }
 
-/// A task of which nobody can say what it is: how it ended, where that is on record; else whatever
-/// lives of it must end.
-fn unreadable(launcher: &Launcher, task: TaskId, reason: String) -> Recovered {
+/// Recovers a task without a usable specification: as exited if that is recorded, otherwise as an
+/// orphan to kill.
+fn unreadable(launcher: &Launcher, task: TaskId, reason: String) -> RecoveredTask {
     tracing::error!(%task, reason, "cannot read the records of a task from a previous agent run");
     let directory = launcher.layout.task(task);
-    let found = match ending(&directory) {
-        Input::Ended(ending) => Found::Over {
-            what: Input::Ended(ending),
+    let found = match read_exit(&directory) {
+        Input::Exited(ending) => RecoveredState::Exited {
+            input: Input::Exited(ending),
             stop: read_stop(&directory),
         },
-        _ => Found::Unheld {
+        _ => RecoveredState::Orphaned {
             reason: format!("its records cannot be read: {reason}"),
             cause: ExitCause::RecordsUnreadable,
         },
     };
-    Recovered {
+    RecoveredTask {
         task,
         order: None,
         launch: None,
-        groups: Groups::default(),
+        groups: TaskCgroups::default(),
         found,
     }
 }
 
 /// Whether nothing was ever started in a task's directory, nor is about to be.
-fn is_untouched(launcher: &Launcher, task: TaskId) -> bool {
+fn is_unstarted(launcher: &Launcher, task: TaskId) -> bool {
     let directory = launcher.layout.task(task);
     let was_started = [RUNNING, EXITED]
         .iter()
         .any(|name| directory.join(name).exists());
-    !was_started && !is_held(&directory) && launcher.carriers(task).shims().is_empty()
+    !was_started && !is_locked(&directory) && launcher.processes(task).shims().is_empty()
 }
 
-/// How a task that was written down stands; `None` where it was never started.
-fn find(directory: &Path, boot_id: &str) -> Option<Found> {
+/// The state of a task that has a specification; `None` if it was never started.
+fn inspect(directory: &Path, boot_id: &str) -> Option<RecoveredState> {
     if directory.join(EXITED).exists() {
-        return Some(over(directory));
+        return Some(state_without_shim(directory));
     }
     match wait_for_running(directory) {
-        Ok(Some(record)) => Some(judge(directory, boot_id, &record)),
+        Ok(Some(record)) => Some(classify(directory, boot_id, &record)),
         Ok(None) => None,
-        Err((reason, cause)) => Some(Found::Unheld { reason, cause }),
+        Err((reason, cause)) => Some(RecoveredState::Orphaned { reason, cause }),
     }
 }
 
-/// What a directory says whose shim is gone.
-fn over(directory: &Path) -> Found {
-    match ending(directory) {
-        Input::SupervisorDied { reason, cause } => Found::Unheld { reason, cause },
-        what => Found::Over {
-            what,
+/// The state of a task whose shim is gone.
+fn state_without_shim(directory: &Path) -> RecoveredState {
+    match read_exit(directory) {
+        Input::SupervisorDied { reason, cause } => RecoveredState::Orphaned { reason, cause },
+        input => RecoveredState::Exited {
+            input,
             stop: read_stop(directory),
         },
     }
 }
 
-fn judge(directory: &Path, boot_id: &str, record: &RunningRecord) -> Found {
+fn classify(directory: &Path, boot_id: &str, record: &RunningRecord) -> RecoveredState {
     if record.boot_id != boot_id {
-        return Found::Unheld {
+        return RecoveredState::Orphaned {
             reason: "the node was rebooted".to_owned(),
             cause: ExitCause::MachineRestarted,
         };
     }
     match AdoptedShim::pin(record.shim) {
-        Some(shim) => Found::Running {
+        Some(shim) => RecoveredState::Running {
             shim,
             step: record.step,
-            adopted: Adopted {
+            adopted: AdoptedTask {
                 pid: record.task.pid,
                 at: WallTime(record.started_at_ms),
-                // The start of the program on the boot clock, by Linux' own books.
-                started: Moment(record.task.start_ticks.saturating_mul(proc::MS_PER_TICK)),
-                note: read_notes(directory, boot_id),
+                // The program's start time on the boot clock, according to Linux.
+                started: BootTime(record.task.start_ticks.saturating_mul(proc::MS_PER_TICK)),
+                checkpoint: read_checkpoint(directory, boot_id),
             },
         },
         // Read again: the shim may have written its record just now.
-        None => over(directory),
+        None => state_without_shim(directory),
     }
 }
 
 /// Whether a shim holds this directory.
-fn is_held(directory: &Path) -> bool {
+fn is_locked(directory: &Path) -> bool {
     File::open(directory.join(LOCK))
         .is_ok_and(|lock| flock(&lock, FlockOperation::NonBlockingLockShared).is_err())
 }
 
-/// Waits for a shim that holds the lock and has not written its record yet; `None` where nobody
-/// holds it.
+/// Waits for a shim that holds the lock to write its record; `None` if there is neither a record
+/// nor a lock holder.
 fn wait_for_running(directory: &Path) -> Result<Option<RunningRecord>, (String, ExitCause)> {
     let begin = Instant::now();
     loop {
-        // The lock first: where it is free, no shim will write a record any more.
-        let is_held = is_held(directory);
+        // Check the lock first: if it is free, no shim will write a record any more.
+        let is_held = is_locked(directory);
         let record = read_record::<RunningRecord>(directory, RUNNING).map_err(|error| {
             let reason = format!("its records cannot be read: {error}");
             (reason, ExitCause::RecordsUnreadable)
@@ -242,7 +244,7 @@ fn wait_for_running(directory: &Path) -> Result<Option<RunningRecord>, (String, 
         if record.is_some() || !is_held {
             return Ok(record);
         }
-        if begin.elapsed() > SHIM_DEADLINE {
+        if begin.elapsed() > SHIM_START_TIMEOUT {
             let reason = "its shim holds it and does not start it".to_owned();
             return Err((reason, ExitCause::ShimDied));
         }

@@ -1,4 +1,4 @@
-//! Ending everything that an agent's data directory stands for, without an agent.
+//! Kills all tasks of a data directory while no agent is running.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -9,16 +9,15 @@ use crate::config::AgentError;
 use crate::driver::remove_firewall;
 use crate::identity::lock_directory;
 use crate::isolation::Isolation;
-use crate::kill::{Carriers, shims};
+use crate::kill::{TaskProcesses, shims};
 use crate::layout::Layout;
 
-/// Ends the tasks of a data directory that nobody will use again: their programs and all that came
-/// of them, their shims, their cgroups. The directory itself stays. Blocks, for seconds at the
-/// worst.
+/// Kills the tasks of an abandoned data directory, with their descendants and shims, and removes
+/// their cgroups. The directory itself stays. May block for seconds.
 ///
 /// # Errors
-/// Where an agent has the directory, or something cannot be killed.
-pub fn end_everything(data_dir: &Path) -> Result<(), AgentError> {
+/// An agent holds the directory, or a process cannot be killed.
+pub fn kill_all_tasks(data_dir: &Path) -> Result<(), AgentError> {
     if !data_dir.is_dir() {
         return Ok(());
     }
@@ -28,15 +27,15 @@ pub fn end_everything(data_dir: &Path) -> Result<(), AgentError> {
         source,
     };
     let root = data_dir.canonicalize().map_err(io)?;
-    let isolation = Isolation::none().remember(&root);
+    let isolation = Isolation::none().with_recorded_parents(&root);
     let layout = Layout::new(root);
     let mut left = Vec::new();
-    for task in tasks_of(&layout, &isolation) {
-        let carriers = Carriers::of(&layout, &isolation, task);
-        if !carriers.end() {
+    for task in find_tasks(&layout, &isolation) {
+        let processes = TaskProcesses::for_task(&layout, &isolation, task);
+        if !processes.kill_all() {
             left.push(task.to_string());
         }
-        carriers.remove_groups();
+        processes.remove_groups();
     }
     crate::proxy::stop(layout.root());
     isolation.sweep(|_| false);
@@ -49,8 +48,8 @@ pub fn end_everything(data_dir: &Path) -> Result<(), AgentError> {
     Err(io(some))
 }
 
-/// All tasks of which there may be something: a directory, a cgroup, or a shim.
-fn tasks_of(layout: &Layout, isolation: &Isolation) -> BTreeSet<TaskId> {
+/// All tasks that have a directory, a cgroup or a shim.
+fn find_tasks(layout: &Layout, isolation: &Isolation) -> BTreeSet<TaskId> {
     let mut out: BTreeSet<TaskId> = isolation.tasks().into_iter().collect();
     let named = |path: &Path| path.file_name()?.to_str()?.parse::<TaskId>().ok();
     if let Ok(entries) = std::fs::read_dir(layout.tasks()) {

@@ -1,8 +1,8 @@
-//! The secrets of a task, from the kernel to its shim.
+//! Fetches a task's secrets from the kernel and passes them to its shim.
 //!
-//! *Flow:* they are asked for when the task is prepared, for a key that this process has made. They
-//! wait here until the shim is started, which gets them as its standard input; see
-//! `shim/src/secrets.rs`. *Guarantees:* no value is written to a disk, or is part of an error.
+//! *Flow:* they are requested when the task is prepared, encrypted to a key that this process
+//! generated. They stay in memory until the shim starts and receives them as its standard input;
+//! see `shim/src/secrets.rs`. *Guarantees:* no value is written to disk or included in an error.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -20,24 +20,24 @@ use tonic::Code;
 use tonic::transport::Channel;
 
 use crate::connection::Backoff;
-use kelson_shim::Bundle;
+use kelson_shim::SecretBundle;
 
-/// A secret that cannot be had for this long is given up.
-const DEADLINE: Duration = Duration::from_secs(60);
-/// A kernel that does not answer for this long is asked again.
-const STALL: Duration = Duration::from_secs(20);
-/// Most secrets of one namespace that are asked for at the same time. Namespaces share no limit,
-/// so that values that hang keep no other tenant waiting.
-const AT_ONCE: usize = 8;
+/// The total time allowed for fetching a secret.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(60);
+/// A request without a reply for this long is retried.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
+/// Maximum number of concurrent requests per namespace. Namespaces share no limit, so hung requests
+/// do not block other tenants.
+const MAX_FETCHES_PER_NAMESPACE: usize = 8;
 
 /// Fetches secrets, and keeps them for shims that are yet to be started.
 #[derive(Debug)]
 pub(crate) struct Secrets {
     channel: Channel,
     key: AgeKey,
-    /// Of each namespace that waits for a secret.
+    /// The concurrency limit of each namespace that has a request in flight.
     fetches: Mutex<BTreeMap<String, Weak<Semaphore>>>,
-    waiting: Mutex<BTreeMap<TaskId, Bundle>>,
+    staged: Mutex<BTreeMap<TaskId, SecretBundle>>,
 }
 
 impl Secrets {
@@ -46,41 +46,41 @@ impl Secrets {
             channel,
             key: AgeKey::generate(),
             fetches: Mutex::default(),
-            waiting: Mutex::default(),
+            staged: Mutex::default(),
         }
     }
 
-    fn waiting(&self) -> MutexGuard<'_, BTreeMap<TaskId, Bundle>> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    fn staged(&self) -> MutexGuard<'_, BTreeMap<TaskId, SecretBundle>> {
+        self.staged.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn fetches_of(&self, namespace: &str) -> Arc<Semaphore> {
+    fn namespace_limit(&self, namespace: &str) -> Arc<Semaphore> {
         let mut all = self.fetches.lock().unwrap_or_else(PoisonError::into_inner);
         all.retain(|_, fetches| fetches.strong_count() > 0);
         let known = all.get(namespace).and_then(Weak::upgrade);
-        let fetches = known.unwrap_or_else(|| Arc::new(Semaphore::new(AT_ONCE)));
+        let fetches = known.unwrap_or_else(|| Arc::new(Semaphore::new(MAX_FETCHES_PER_NAMESPACE)));
         all.insert(namespace.to_owned(), Arc::downgrade(&fetches));
         fetches
     }
 
-    /// Keeps what a task's shim is to be given.
-    pub(crate) fn keep(&self, task: TaskId, bundle: Bundle) {
-        self.waiting().insert(task, bundle);
+    /// Stores a task's secrets until its shim starts.
+    pub(crate) fn stage(&self, task: TaskId, bundle: SecretBundle) {
+        self.staged().insert(task, bundle);
     }
 
-    /// Gives that, once.
-    pub(crate) fn take(&self, task: TaskId) -> Option<Bundle> {
-        self.waiting().remove(&task)
+    /// Takes a task's staged secrets.
+    pub(crate) fn take(&self, task: TaskId) -> Option<SecretBundle> {
+        self.staged().remove(&task)
     }
 
-    /// The value of a secret that a task names. While the kernel cannot give it, it is asked again.
+    /// Fetches a secret that a task references, retrying transient errors.
     ///
     /// # Errors
-    /// A sentence for people.
+    /// A human-readable message.
     pub(crate) async fn get(&self, order: &TaskOrder, name: &str) -> Result<Plaintext, String> {
-        let say = |what: &dyn std::fmt::Display| format!("the secret '{name}': {what}");
+        let describe = |what: &dyn std::fmt::Display| format!("the secret '{name}': {what}");
         let secret = SecretName {
-            namespace: order.namespace.parse().map_err(|error| say(&error))?,
+            namespace: order.namespace.parse().map_err(|error| describe(&error))?,
             name: name.to_owned(),
         };
         let request = SecretRequest {
@@ -88,36 +88,38 @@ impl Secrets {
             name: name.to_owned(),
             recipient: self.key.public(),
         };
-        let (mut backoff, mut left) = (Backoff::default(), DEADLINE);
-        let fetches = self.fetches_of(&order.namespace);
+        let (mut backoff, mut left) = (Backoff::default(), FETCH_TIMEOUT);
+        let fetches = self.namespace_limit(&order.namespace);
         loop {
             let permit = fetches.acquire().await;
-            // Only from here does time count: before, others were waited for.
+            // The wait for a permit does not count against the timeout.
             let begun = Instant::now();
             let mut client = SecretsClient::new(self.channel.clone());
-            let answer = timeout(STALL, client.get(request.clone())).await;
+            let answer = timeout(REQUEST_TIMEOUT, client.get(request.clone())).await;
             drop(permit);
             let why = match answer {
                 Ok(Ok(wrapped)) => {
                     let opened = self.key.open(&secret, wrapped.get_ref().file.as_bytes());
-                    return opened.map_err(|error| say(&error));
+                    return opened.map_err(|error| describe(&error));
                 }
-                Ok(Err(status)) if is_final(status.code()) => return Err(say(&status.message())),
+                Ok(Err(status)) if is_permanent(status.code()) => {
+                    return Err(describe(&status.message()));
+                }
                 Ok(Err(status)) => status.message().to_owned(),
                 Err(_) => "the kernel does not respond".to_owned(),
             };
             tracing::info!(%secret, why, "a secret could not be fetched");
-            sleep(backoff.pause()).await;
+            sleep(backoff.next_delay()).await;
             left = left.saturating_sub(begun.elapsed());
             if left.is_zero() {
-                return Err(say(&why));
+                return Err(describe(&why));
             }
         }
     }
 }
 
-/// Whether the same question will get the same answer.
-fn is_final(code: Code) -> bool {
+/// Whether a retry would fail in the same way.
+fn is_permanent(code: Code) -> bool {
     matches!(
         code,
         Code::FailedPrecondition
@@ -132,11 +134,17 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_namespace_whose_secrets_hang_takes_no_turn_of_another() {
+    async fn hung_requests_in_one_namespace_do_not_block_another() {
         let secrets = Secrets::new(Channel::from_static("http://127.0.0.1:1").connect_lazy());
-        let shop = secrets.fetches_of("shop");
-        assert_eq!(shop.forget_permits(AT_ONCE), AT_ONCE);
-        assert_eq!(secrets.fetches_of("shop").available_permits(), 0);
-        assert_eq!(secrets.fetches_of("bank").available_permits(), AT_ONCE);
+        let shop = secrets.namespace_limit("shop");
+        assert_eq!(
+            shop.forget_permits(MAX_FETCHES_PER_NAMESPACE),
+            MAX_FETCHES_PER_NAMESPACE
+        );
+        assert_eq!(secrets.namespace_limit("shop").available_permits(), 0);
+        assert_eq!(
+            secrets.namespace_limit("bank").available_permits(),
+            MAX_FETCHES_PER_NAMESPACE
+        );
     }
 }

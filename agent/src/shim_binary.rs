@@ -14,7 +14,7 @@ use std::process::{Command, ExitCode};
 use std::sync::OnceLock;
 
 use kelson_agent_core::{TaskOrder, parse_signal};
-use kelson_model::template::LeaseEnd;
+use kelson_model::template::LeaseExpiryPolicy;
 use kelson_shim::channel::send_descriptors;
 use kelson_shim::spec::Supervision;
 use rustix::fs::Mode;
@@ -53,11 +53,11 @@ fn load() -> io::Result<(PathBuf, File)> {
 
 /// The command for a mode of the shim.
 pub(crate) fn command(mode: &str) -> Command {
-    command_of(path(), mode)
+    command_for(path(), mode)
 }
 
 /// The same for a given binary.
-pub(crate) fn command_of(binary: &Path, mode: &str) -> Command {
+pub(crate) fn command_for(binary: &Path, mode: &str) -> Command {
     let mut command = Command::new(binary);
     command.arg0("kelson-shim").arg(mode).env_clear();
     command
@@ -91,7 +91,7 @@ pub(crate) fn supervision(order: &TaskOrder) -> Supervision {
         ports: order.ports.clone(),
         stop_signal: parse_signal(&template.stop.signal).unwrap_or(15),
         grace_ms: template.stop.grace.0,
-        is_fenced: template.unreachable.tasks != LeaseEnd::Keep,
+        is_fenced: template.unreachable.tasks != LeaseExpiryPolicy::Keep,
     }
 }
 

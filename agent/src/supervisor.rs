@@ -1,12 +1,12 @@
-//! The one loop that owns all tasks of this agent.
+//! The event loop that owns all of the agent's tasks.
 //!
-//! *Flow*: what happens (orders, acknowledgements, shims, probes, time) comes in as messages; the
-//! machine of the task in question says what must be done; what takes time is done by spawned
-//! futures that answer with a message. After each message everything that the kernel has not
-//! heard yet is handed to the session, as far as that takes it.
+//! *Flow*: orders, acknowledgements, shim reports, probe results and timers arrive as messages. The
+//! task's state machine returns effects, and slow ones run in spawned futures that answer with a
+//! message. After each message, pending updates are passed to the session, as far as it has
+//! capacity.
 //!
-//! *Guarantees*: no task directory is deleted before the kernel has recorded the end. All spawned
-//! futures end with the loop; shims do not.
+//! *Guarantees*: no task directory is deleted before the kernel has recorded the exit. All spawned
+//! futures stop with the loop; shims do not.
 
 mod drain;
 mod duplicates;
@@ -19,8 +19,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use kelson_agent_core::{
-    Assignments, Batch, Decision, Effect, Input, LaunchPlan, Moment, Order, Task, TaskOrder,
-    TaskSettings, UpdateQueue, Which,
+    Assignments, Batch, BootTime, CheckKind, Decision, Effect, Input, LaunchPlan, Order, Task,
+    TaskOrder, TaskSettings, UpdateQueue,
 };
 use kelson_model::id::TaskId;
 use kelson_model::task::TaskState;
@@ -29,73 +29,73 @@ use kelson_model::volume::VolumeLabel;
 use kelson_proto::v1::{self, AgentMessage, agent_message};
 use tokio::sync::{Notify, mpsc};
 use tokio::task::{AbortHandle, JoinSet};
-use volumes::{Looked, Measured, VolumeBook};
+use volumes::{VolumeScan, VolumeTracker, VolumeUsage};
 
 use crate::check::Prober;
 use crate::clock;
 use crate::config::ShutdownMode;
-use crate::drift::{DriftBook, Seen};
-use crate::isolation::Groups;
-use crate::launch::{Launcher, not_laid};
+use crate::drift::{DriftObservation, DriftTracker};
+use crate::isolation::TaskCgroups;
+use crate::launch::{Launcher, prepare_failure};
+use crate::program_drift::ProgramBaseline;
 use crate::record::Spec;
-use crate::recovery::{Found, Recovered};
-use crate::started::Started;
-use crate::strangers::Strangers;
-use crate::words::Words;
+use crate::recovery::{RecoveredState, RecoveredTask};
+use crate::task_messages::TaskMessages;
+use crate::unknown_tasks::UnknownTasks;
 
-/// Between two comparisons of limits.
+/// The interval between drift checks.
 const DRIFT_INTERVAL: Duration = Duration::from_secs(3);
-/// Most statuses in one message.
-const STATUSES_AT_ONCE: usize = 512;
-/// How long the kernel may take to acknowledge the end of the last task.
-const LAST_WORDS: Duration = Duration::from_secs(2);
-/// Where the session is full, it is tried again after this.
-const FULL_PAUSE: Duration = Duration::from_millis(20);
+/// Maximum number of statuses in one message.
+const MAX_STATUSES_PER_MESSAGE: usize = 512;
+/// How long a shutdown waits for the kernel to acknowledge the last exit.
+const SHUTDOWN_FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
+/// The retry delay when the session's queue is full.
+const FLUSH_RETRY_DELAY: Duration = Duration::from_millis(20);
 
-/// What comes to the loop, but for what happens to tasks.
+/// An event for the loop, other than an input to a task's state machine.
 #[derive(Debug)]
-pub(crate) enum Notice {
-    /// A session stands; statuses go there.
+pub(crate) enum SupervisorEvent {
+    /// A session was established; updates go to this channel.
     SessionUp(mpsc::Sender<AgentMessage>),
-    /// It does not stand any more.
+    /// The session was closed.
     SessionDown,
     /// The kernel's orders.
     Orders(Batch),
-    /// What the kernel has recorded.
+    /// The kernel's acknowledgements of statuses.
     Acks(Vec<(TaskId, u64)>),
-    /// A task has said something to its scheduler, or taken what that says.
-    Words(TaskId),
-    /// What the kernel has recorded of such words.
-    WordAcks(v1::WordAcks),
-    /// What schedulers say to tasks.
-    Told(Vec<v1::Told>),
+    /// A task has sent or consumed a message.
+    MailboxChanged(TaskId),
+    /// The kernel's acknowledgements of task messages.
+    MessageAcks(v1::WordAcks),
+    /// Messages from schedulers to tasks.
+    SchedulerMessages(Vec<v1::Told>),
     /// The cgroups of a task that is prepared.
-    Groups(TaskId, Groups),
-    /// What was compared.
-    Drift(Vec<Seen>),
-    /// What was left of a task is deleted.
+    Groups(TaskId, TaskCgroups),
+    /// The results of a drift check.
+    Drift(Vec<DriftObservation>),
+    /// A task's remaining files were deleted.
     Deleted(TaskId),
     /// A volume may be gone.
     Volumes,
     /// The kernel wants these to be deleted.
-    GiveUpVolumes(Vec<VolumeLabel>),
-    /// What came of a look at the volumes' disk.
-    Looked(Looked),
+    DeleteVolumes(Vec<VolumeLabel>),
+    /// The result of a scan of the volumes.
+    VolumesScanned(VolumeScan),
     /// The volumes of a task were measured.
-    Measured(Measured),
-    /// The agent ends.
+    VolumesMeasured(VolumeUsage),
+    /// The agent is shutting down.
     Shutdown(ShutdownMode),
 }
 
-struct Held {
+struct TaskEntry {
     machine: Task,
     order: Option<TaskOrder>,
     plan: Option<Arc<LaunchPlan>>,
-    started: Arc<Started>,
-    groups: Groups,
+    baseline: Arc<ProgramBaseline>,
+    groups: TaskCgroups,
     is_omitted: bool,
-    /// Told when the task is to end: nobody waits for its files then.
-    halt: Arc<Notify>,
+    /// Notified when the task is stopped, which cancels the fetching of its files.
+    cancel: Arc<Notify>,
 }
 
 pub(crate) struct Supervisor {
@@ -106,44 +106,44 @@ pub(crate) struct Supervisor {
     boot_id: String,
     assignments: Assignments,
     queue: UpdateQueue,
-    tasks: BTreeMap<TaskId, Held>,
-    drift: DriftBook,
-    strangers: Strangers,
+    tasks: BTreeMap<TaskId, TaskEntry>,
+    drift: DriftTracker,
+    unknown_tasks: UnknownTasks,
     /// Tasks that wait for their slot or their group, and when they were assigned.
-    deferred: BTreeMap<TaskId, Moment>,
-    volumes: VolumeBook,
-    words: Words,
+    deferred: BTreeMap<TaskId, BootTime>,
+    volumes: VolumeTracker,
+    messages: TaskMessages,
     is_comparing: bool,
-    /// Tasks whose program had ended when it was last looked at, and whose shim has not said so.
+    /// Tasks whose program had exited at the last check, without a report from the shim.
     unreported: BTreeSet<TaskId>,
     prober: Arc<Prober>,
-    /// What is under way for a task; it ends with the task.
-    probes: BTreeMap<(TaskId, Which), AbortHandle>,
+    /// Operations in flight for a task, aborted when it terminates.
+    probes: BTreeMap<(TaskId, CheckKind), AbortHandle>,
     kills: BTreeMap<TaskId, AbortHandle>,
     drains: BTreeMap<TaskId, AbortHandle>,
     session: Option<mpsc::Sender<AgentMessage>>,
     stopping_since: Option<Instant>,
     work: JoinSet<()>,
     inputs: mpsc::Sender<(TaskId, Input)>,
-    notices: mpsc::Sender<Notice>,
+    notices: mpsc::Sender<SupervisorEvent>,
     incoming_inputs: mpsc::Receiver<(TaskId, Input)>,
-    incoming_notices: mpsc::Receiver<Notice>,
+    incoming_notices: mpsc::Receiver<SupervisorEvent>,
 }
 
 impl Supervisor {
-    /// A loop that owns nothing yet, and the way to talk to it.
+    /// Creates a supervisor without tasks, and the sender for its events.
     pub(crate) fn new(
         launcher: Arc<Launcher>,
         host: String,
         incarnation: u64,
-    ) -> (Self, mpsc::Sender<Notice>) {
+    ) -> (Self, mpsc::Sender<SupervisorEvent>) {
         let (inputs, incoming_inputs) = mpsc::channel(1024);
         let (notices, incoming_notices) = mpsc::channel(1024);
         let prober = Prober::new(launcher.layout.clone(), host.clone());
-        let strangers = Strangers::load(launcher.layout.root());
-        let words = Words::load(&launcher.layout, notices.clone());
+        let unknown_tasks = UnknownTasks::load(launcher.layout.root());
+        let messages = TaskMessages::load(&launcher.layout, notices.clone());
         let this = Self {
-            isolation: launcher.isolation.line(),
+            isolation: launcher.isolation.unenforced_summary(),
             path: launcher.dependencies.host().task_path(),
             launcher,
             host,
@@ -151,11 +151,11 @@ impl Supervisor {
             assignments: Assignments::new(),
             queue: UpdateQueue::new(incarnation),
             tasks: BTreeMap::new(),
-            drift: DriftBook::default(),
-            strangers,
+            drift: DriftTracker::default(),
+            unknown_tasks,
             deferred: BTreeMap::new(),
-            volumes: VolumeBook::default(),
-            words,
+            volumes: VolumeTracker::default(),
+            messages,
             is_comparing: false,
             unreported: BTreeSet::new(),
             prober: Arc::new(prober),
@@ -173,8 +173,8 @@ impl Supervisor {
         (this, notices)
     }
 
-    /// Takes over what an earlier run has left.
-    pub(crate) fn adopt(&mut self, mut recovered: Vec<Recovered>) {
+    /// Adopts the tasks of a previous run.
+    pub(crate) fn adopt(&mut self, mut recovered: Vec<RecoveredTask>) {
         recovered.sort_by_key(|it| it.task);
         // Effects wait until all tasks are known, because a drain covers a whole group.
         let mut pending = Vec::new();
@@ -189,13 +189,13 @@ impl Supervisor {
             };
             let (launcher, events) = (Arc::clone(&self.launcher), self.inputs.clone());
             let (machine, effects) = match one.found {
-                Found::Running {
+                RecoveredState::Running {
                     shim,
                     adopted,
                     step,
                 } => {
                     tracing::info!(%task, pid = adopted.pid, "adopted a running task");
-                    one.order.iter().for_each(|order| self.words.open(order));
+                    one.order.iter().for_each(|order| self.messages.open(order));
                     let steps = one
                         .launch
                         .as_ref()
@@ -204,59 +204,61 @@ impl Supervisor {
                     let name = step.and_then(|step| Some(steps.get(step)?.name.clone()));
                     self.work.spawn(async move {
                         if step.is_some() {
-                            launcher.follow_init(task, &steps, &events).await;
+                            launcher.watch_init(task, &steps, &events).await;
                         }
-                        shim.ended().await;
-                        launcher.report_end(task, &events).await;
+                        shim.wait().await;
+                        launcher.report_exit(task, &events).await;
                     });
                     match name {
                         Some(name) => Task::adopt_initializing(
                             task,
                             settings,
                             name,
-                            adopted.note.and_then(|it| it.stop),
+                            adopted.checkpoint.and_then(|it| it.stop),
                         ),
                         None => Task::adopt_running(task, settings, adopted, now),
                     }
                 }
-                Found::Over { what, stop } => Task::adopt_ended(task, settings, what, stop, now),
-                Found::Unheld { reason, cause } => {
+                RecoveredState::Exited { input: what, stop } => {
+                    Task::adopt_exited(task, settings, what, stop, now)
+                }
+                RecoveredState::Orphaned { reason, cause } => {
                     tracing::warn!(%task, reason, "stopping the remaining processes of an orphaned task");
                     self.work.spawn(async move {
-                        launcher.end_for_good(task).await;
+                        launcher.kill_until_gone(task).await;
                         let died = Input::SupervisorDied { reason, cause };
                         let _ = events.send((task, died)).await;
                     });
-                    (Task::adopt_unheld(task, settings), Vec::new())
+                    (Task::adopt_orphaned(task, settings), Vec::new())
                 }
             };
             self.tasks.insert(
                 task,
-                Held {
+                TaskEntry {
                     machine,
                     order: one.order,
-                    started: self.started(task, plan.as_deref(), one.launch.as_ref()),
+                    baseline: self.program_baseline(task, plan.as_deref(), one.launch.as_ref()),
                     plan,
                     groups: one.groups,
                     is_omitted: false,
-                    halt: Arc::default(),
+                    cancel: Arc::default(),
                 },
             );
             pending.push((task, effects, one.launch.and_then(|it| it.warning())));
         }
         for (task, effects, warning) in pending {
-            self.carry_out(task, effects);
+            self.run_effects(task, effects);
             if let Some(warning) = warning {
-                self.input(task, Input::Warning(warning));
+                self.handle_input(task, Input::Warning(warning));
             }
         }
         let tasks = &self.tasks;
-        self.words.keep(|task| tasks.contains_key(&task));
+        self.messages.retain(|task| tasks.contains_key(&task));
     }
 
     fn plan(&self, order: &TaskOrder) -> Result<Arc<LaunchPlan>, String> {
         let home = self.launcher.layout.work(order.task);
-        let socket = self.words.socket(order);
+        let socket = self.messages.socket(order);
         let is_private = crate::driver::has_network_namespace(order);
         let planned = order.plan_launch_on(
             if is_private { "0.0.0.0" } else { &self.host },
@@ -268,15 +270,15 @@ impl Supervisor {
         planned.map(Arc::new).map_err(|error| error.to_string())
     }
 
-    fn started(
+    fn program_baseline(
         &self,
         task: TaskId,
         plan: Option<&LaunchPlan>,
         launch: Option<&Spec>,
-    ) -> Arc<Started> {
+    ) -> Arc<ProgramBaseline> {
         let (layout, programs) = (&self.launcher.layout, &self.launcher.programs);
         let (plan, launch) = (plan.map(|it| &it.main), launch.map(|it| &it.main));
-        let of = |plan| Started::new(layout.task(task), plan, launch, programs);
+        let of = |plan| ProgramBaseline::new(layout.task(task), plan, launch, programs);
         Arc::new(plan.map(of).unwrap_or_default())
     }
 
@@ -287,52 +289,52 @@ impl Supervisor {
             stop_drain: self.drain_limit(order),
             health: plan
                 .and_then(|plan| plan.health.as_ref())
-                .map(|probe| probe.pace),
+                .map(|probe| probe.timing),
             readiness: plan
                 .and_then(|plan| plan.readiness.as_ref())
-                .map(|probe| probe.pace),
-            isolation: self.isolation_of(order),
+                .map(|probe| probe.timing),
+            isolation: self.unenforced_limits(order),
         }
     }
 
-    /// What of this order is not enforced here.
-    fn isolation_of(&self, order: &TaskOrder) -> String {
+    /// Describes the limits of this order that the agent does not enforce.
+    fn unenforced_limits(&self, order: &TaskOrder) -> String {
         let disk = (order.template.resources.disk.0 > 0).then_some("disk: none");
         let parts = [
             Some(self.isolation.as_str()).filter(|line| !line.is_empty()),
             disk,
-            self.launcher.drivers.of(order).unenforced(),
+            self.launcher.drivers.for_order(order).unenforced(),
         ];
         parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
     }
 
-    /// Runs until a shutdown is through.
+    /// Runs until a shutdown is complete.
     pub(crate) async fn run(mut self) {
-        self.clear_volumes();
+        self.purge_volumes();
         let mut compare = tokio::time::interval(DRIFT_INTERVAL);
         compare.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             self.resume_deferred();
             let is_blocked = self.flush();
-            if self.is_through() {
+            if self.is_shutdown_complete() {
                 break;
             }
             let wake = self.next_wake(is_blocked);
             tokio::select! {
                 biased;
                 notice = self.incoming_notices.recv() => match notice {
-                    Some(Notice::Shutdown(ShutdownMode::LeaveTasks)) | None => break,
-                    Some(notice) => self.notice(notice),
+                    Some(SupervisorEvent::Shutdown(ShutdownMode::LeaveTasks)) | None => break,
+                    Some(notice) => self.handle_event(notice),
                 },
                 input = self.incoming_inputs.recv() => {
                     if let Some((task, input)) = input {
-                        self.input(task, input);
+                        self.handle_input(task, input);
                     }
                 }
                 () = sleep_until(wake) => self.tick(),
                 _ = compare.tick() => {
-                    self.compare_limits();
-                    self.look_after_volumes();
+                    self.check_drift();
+                    self.maintain_volumes();
                 }
                 Some(_) = self.work.join_next(), if !self.work.is_empty() => {}
             }
@@ -346,27 +348,27 @@ impl Supervisor {
             .values()
             .filter_map(|entry| entry.machine.next_wake())
             .min();
-        let wake = tasks.and_then(clock::instant_of);
-        let soon = tokio::time::Instant::now() + FULL_PAUSE;
-        let is_pressed = is_blocked || self.stopping_since.is_some();
-        if is_pressed {
+        let wake = tasks.and_then(clock::to_instant);
+        let soon = tokio::time::Instant::now() + FLUSH_RETRY_DELAY;
+        let needs_polling = is_blocked || self.stopping_since.is_some();
+        if needs_polling {
             Some(wake.map_or(soon, |wake| wake.min(soon)))
         } else {
             wake
         }
     }
 
-    fn is_through(&self) -> bool {
+    fn is_shutdown_complete(&self) -> bool {
         let Some(since) = self.stopping_since else {
             return false;
         };
-        let is_over = |entry: &Held| entry.machine.state().is_terminal();
-        if !self.tasks.values().all(is_over) {
+        let is_terminal = |entry: &TaskEntry| entry.machine.state().is_terminal();
+        if !self.tasks.values().all(is_terminal) {
             return false;
         }
-        let is_told = self.queue.pending() == 0 && self.words.is_said();
-        let is_told = is_told || self.session.is_none();
-        is_told || since.elapsed() > LAST_WORDS
+        let is_flushed = self.queue.pending() == 0 && self.messages.is_flushed();
+        let is_flushed = is_flushed || self.session.is_none();
+        is_flushed || since.elapsed() > SHUTDOWN_FLUSH_TIMEOUT
     }
 
     fn tick(&mut self) {
@@ -378,75 +380,74 @@ impl Supervisor {
             .map(|(task, _)| *task)
             .collect();
         for task in due {
-            self.input(task, Input::Tick);
+            self.handle_input(task, Input::Tick);
         }
-        let is_over = self
+        let is_terminal = self
             .tasks
             .values()
             .all(|entry| entry.machine.state().is_terminal());
-        if !is_over && self.stopping_since.is_some() {
-            // The kernel's time for last words begins when the last task has ended.
+        if !is_terminal && self.stopping_since.is_some() {
+            // The flush timeout starts when the last task has exited.
             self.stopping_since = Some(Instant::now());
         }
     }
 
-    fn notice(&mut self, notice: Notice) {
+    fn handle_event(&mut self, notice: SupervisorEvent) {
         match notice {
-            Notice::SessionUp(session) => {
+            SupervisorEvent::SessionUp(session) => {
                 self.queue.resend_all();
-                self.strangers.await_list();
-                self.drift.repeat_open();
-                self.tell_volumes();
-                self.words.resend();
+                self.unknown_tasks.await_list();
+                self.drift.resend_open();
+                self.request_volume_report();
+                self.messages.resend();
                 self.session = Some(session);
             }
-            Notice::SessionDown => self.session = None,
-            Notice::Orders(batch) => self.orders(batch),
-            Notice::Acks(acks) => self.acks(&acks),
-            Notice::Words(task) => self.words.note(task),
-            Notice::WordAcks(acks) => self.words.record(acks),
-            Notice::Told(told) => self.words.tell(told),
-            Notice::Groups(task, groups) => {
+            SupervisorEvent::SessionDown => self.session = None,
+            SupervisorEvent::Orders(batch) => self.handle_orders(batch),
+            SupervisorEvent::Acks(acks) => self.handle_acks(&acks),
+            SupervisorEvent::MailboxChanged(task) => self.messages.mark_dirty(task),
+            SupervisorEvent::MessageAcks(acks) => self.messages.acknowledge(acks),
+            SupervisorEvent::SchedulerMessages(incoming) => self.messages.deliver(incoming),
+            SupervisorEvent::Groups(task, groups) => {
                 if let Some(entry) = self.tasks.get_mut(&task) {
                     entry.groups = groups;
                 }
             }
-            Notice::Drift(seen) => {
+            SupervisorEvent::Drift(seen) => {
                 self.is_comparing = false;
-                let running = |one: &Seen| {
+                let running = |one: &DriftObservation| {
                     self.tasks
                         .get(&one.task())
                         .is_some_and(|entry| !entry.machine.state().is_terminal())
                 };
-                let seen: Vec<Seen> = seen.into_iter().filter(running).collect();
-                self.end_unreported(&seen);
+                let seen: Vec<DriftObservation> = seen.into_iter().filter(running).collect();
+                self.kill_unreported(&seen);
                 self.drift.record(seen);
             }
-            Notice::Deleted(task) => {
+            SupervisorEvent::Deleted(task) => {
                 self.tasks.remove(&task);
-                self.strangers.drop_task(task);
-                self.words.close(task);
+                self.unknown_tasks.remove(task);
+                self.messages.close(task);
                 self.kills.remove(&task);
                 self.queue.forget(task);
             }
-            Notice::Volumes => self.tell_volumes(),
-            Notice::GiveUpVolumes(volumes) => self.give_up_volumes(volumes),
-            Notice::Looked(looked) => self.looked(looked),
-            Notice::Measured(measured) => self.measured(&measured),
-            Notice::Shutdown(_) => {
+            SupervisorEvent::Volumes => self.request_volume_report(),
+            SupervisorEvent::DeleteVolumes(volumes) => self.delete_volumes(volumes),
+            SupervisorEvent::VolumesScanned(scan) => self.handle_volume_scan(scan),
+            SupervisorEvent::VolumesMeasured(measured) => self.handle_volume_usage(&measured),
+            SupervisorEvent::Shutdown(_) => {
                 self.stopping_since = Some(Instant::now());
-                self.say_leaving();
+                self.send_leaving();
                 let tasks: Vec<TaskId> = self.tasks.keys().copied().collect();
                 for task in tasks {
-                    self.input(task, Input::AgentEnds);
+                    self.handle_input(task, Input::AgentShutdown);
                 }
             }
         }
     }
 
-    /// Tells the kernel not to start anything here any more; without a session there is nobody
-    /// who would.
-    fn say_leaving(&self) {
+    /// Asks the kernel to assign no more tasks. Without a session, none can arrive anyway.
+    fn send_leaving(&self) {
         let message =
             kelson_proto::v1::agent_message::Message::Leaving(kelson_proto::v1::Leaving {});
         if let Some(session) = &self.session
@@ -460,7 +461,7 @@ impl Supervisor {
         }
     }
 
-    fn orders(&mut self, mut batch: Batch) {
+    fn handle_orders(&mut self, mut batch: Batch) {
         if self.stopping_since.is_some() {
             return;
         }
@@ -475,7 +476,7 @@ impl Supervisor {
             }
         }
         if let Some(listed) = &batch.listed {
-            self.strangers.pass_list(listed);
+            self.unknown_tasks.apply_list(listed);
         }
         for decision in self.assignments.apply(batch) {
             match decision {
@@ -485,12 +486,12 @@ impl Supervisor {
                         entry.order = Some(*order);
                     }
                 }
-                Decision::Stop { task, reason } => self.input(task, Input::Stop { reason }),
+                Decision::Stop { task, reason } => self.handle_input(task, Input::Stop { reason }),
                 Decision::Refuse { task, reason } => {
-                    let (machine, effects) = Task::adopt_over(
+                    let (machine, effects) = Task::adopt_terminated(
                         task,
                         TaskSettings::default(),
-                        not_laid(reason),
+                        prepare_failure(reason),
                         clock::now(),
                     );
                     self.insert(task, machine, effects);
@@ -500,18 +501,18 @@ impl Supervisor {
                     self.assignments.adopt(task, 0);
                     self.insert(task, machine, effects);
                 }
-                Decision::Forget { task } => self.input(task, Input::Forget),
+                Decision::Forget { task } => self.handle_input(task, Input::Forget),
                 Decision::Omitted { task } => {
                     if let Some(entry) = self.tasks.get_mut(&task) {
                         entry.is_omitted = true;
                     }
-                    if self.strangers.contains(task) {
-                        // It goes on until it ends by itself, or by name.
+                    if self.unknown_tasks.contains(task) {
+                        // It runs until it exits or is stopped explicitly.
                         self.forget_omitted(task);
                         continue;
                     }
                     let reason = "the kernel does not list it".to_owned();
-                    self.input(task, Input::Stop { reason });
+                    self.handle_input(task, Input::Stop { reason });
                     self.forget_omitted(task);
                 }
             }
@@ -521,17 +522,17 @@ impl Supervisor {
     fn insert(&mut self, task: TaskId, machine: Task, effects: Vec<Effect>) {
         self.tasks.insert(
             task,
-            Held {
+            TaskEntry {
                 machine,
                 order: None,
                 plan: None,
-                started: Arc::default(),
-                groups: Groups::default(),
+                baseline: Arc::default(),
+                groups: TaskCgroups::default(),
                 is_omitted: false,
-                halt: Arc::default(),
+                cancel: Arc::default(),
             },
         );
-        self.carry_out(task, effects);
+        self.run_effects(task, effects);
     }
 
     fn start(&mut self, order: TaskOrder) {
@@ -541,60 +542,67 @@ impl Supervisor {
         let settings = self.settings(&order, planned.as_ref().ok());
         let (machine, effects) = match &planned {
             Ok(_) => {
-                self.words.open(&order);
+                self.messages.open(&order);
                 Task::new(task, settings)
             }
-            Err(reason) => Task::adopt_over(task, settings, not_laid(reason.clone()), now),
+            Err(reason) => {
+                Task::adopt_terminated(task, settings, prepare_failure(reason.clone()), now)
+            }
         };
-        let entry = Held {
+        let entry = TaskEntry {
             machine,
             order: Some(order),
-            started: self.started(task, planned.as_deref().ok(), None),
+            baseline: self.program_baseline(task, planned.as_deref().ok(), None),
             plan: planned.ok(),
-            groups: Groups::default(),
+            groups: TaskCgroups::default(),
             is_omitted: false,
-            halt: Arc::default(),
+            cancel: Arc::default(),
         };
         self.tasks.insert(task, entry);
-        self.carry_out(task, effects);
+        self.run_effects(task, effects);
     }
 
-    fn acks(&mut self, acks: &[(TaskId, u64)]) {
+    fn handle_acks(&mut self, acks: &[(TaskId, u64)]) {
         for (task, sequence) in acks {
             self.queue.acknowledge(*task, *sequence);
             self.forget_omitted(*task);
         }
     }
 
-    /// What the kernel does not list, has ended and is acknowledged, is as good as forgotten.
+    /// Forgets a task that the kernel does not list, once its exit is acknowledged.
     fn forget_omitted(&mut self, task: TaskId) {
         let is_done = self.tasks.get(&task).is_some_and(|entry| {
-            entry.is_omitted && entry.machine.state().is_terminal() && self.queue.is_told(task)
+            entry.is_omitted
+                && entry.machine.state().is_terminal()
+                && self.queue.is_acknowledged(task)
         });
         if is_done {
             self.assignments.forget(task);
-            self.input(task, Input::Forget);
+            self.handle_input(task, Input::Forget);
         }
     }
 
-    fn input(&mut self, task: TaskId, input: Input) {
+    fn handle_input(&mut self, task: TaskId, input: Input) {
         let now = clock::now();
         let Some(entry) = self.tasks.get_mut(&task) else {
             return;
         };
-        let is_stop = matches!(input, Input::Stop { .. } | Input::AgentEnds | Input::Forget);
+        let is_stop = matches!(
+            input,
+            Input::Stop { .. } | Input::AgentShutdown | Input::Forget
+        );
         if is_stop {
-            entry.halt.notify_one();
+            entry.cancel.notify_one();
         }
         let effects = entry.machine.apply(now, input);
-        self.carry_out(task, effects);
+        self.run_effects(task, effects);
         if is_stop {
             self.cancel_deferred(task);
         }
     }
 
-    /// What the kernel is told of a task that it does not know.
-    fn stranger(&self, task: TaskId) -> v1::Stranger {
+    /// The report of a task that the kernel does not know.
+    fn describe_unknown_task(&self, task: TaskId) -> v1::Stranger {
         let order = self.tasks.get(&task).and_then(|entry| entry.order.as_ref());
         let name = order.map(|order| {
             let TaskOrder {
@@ -612,7 +620,7 @@ impl Supervisor {
         }
     }
 
-    /// Hands over what the kernel has not heard; says whether the session could not take all of it.
+    /// Passes pending updates to the session, and returns whether its queue filled up.
     fn flush(&mut self) -> bool {
         let Some(session) = self.session.clone() else {
             return false;
@@ -626,7 +634,7 @@ impl Supervisor {
                     return false;
                 }
             };
-            let message = self.next_news();
+            let message = self.next_message();
             if message.is_none() {
                 return false;
             }
@@ -634,38 +642,38 @@ impl Supervisor {
         }
     }
 
-    /// One message of what the kernel has not heard.
-    fn next_news(&mut self) -> Option<agent_message::Message> {
-        // First of all: it says nothing of volumes that are made after it.
-        // A restored kernel takes it as the end of the inventory, so unmanaged tasks precede it.
-        if self.strangers.are_reported()
-            && let Some(volumes) = self.take_volume_news()
+    /// The next pending message for the kernel.
+    fn next_message(&mut self) -> Option<agent_message::Message> {
+        // The volume list goes first, because it omits volumes created after it. A restored kernel
+        // takes it as the end of the inventory, so unmanaged tasks precede it.
+        if self.unknown_tasks.are_reported()
+            && let Some(volumes) = self.take_volume_report()
         {
             return Some(agent_message::Message::Volumes(volumes));
         }
-        if let Some(words) = self.words.take_unsent() {
-            return Some(agent_message::Message::Words(words));
+        if let Some(messages) = self.messages.take_unsent() {
+            return Some(agent_message::Message::Words(messages));
         }
-        let is_said = |task| self.words.is_said_of(task);
+        let is_flushed = |task| self.messages.is_task_flushed(task);
         let statuses = self
             .queue
-            .take_unsent(clock::now(), STATUSES_AT_ONCE, is_said);
+            .take_unsent(clock::now(), MAX_STATUSES_PER_MESSAGE, is_flushed);
         if !statuses.is_empty() {
             return Some(agent_message::Message::Statuses(v1::StatusUpdates {
                 statuses: statuses.iter().map(v1::TaskStatus::from).collect(),
             }));
         }
-        if let Some(drift) = self.drift.take() {
+        if let Some(drift) = self.drift.pop_report() {
             return Some(agent_message::Message::Drift(drift));
         }
-        let strangers = self.strangers.take_news()?;
+        let unknown_tasks = self.unknown_tasks.take_report()?;
         // The old cluster may have replaced these, so they do not show where a workload runs.
-        let was_ended = |task: &TaskId| {
+        let was_stopped = |task: &TaskId| {
             let state = self.tasks.get(task).map(|it| it.machine.state());
             matches!(state, Some(TaskState::Lost | TaskState::Killed))
         };
-        let tasks = strangers.into_iter().filter(|task| !was_ended(task));
-        let tasks = tasks.map(|task| self.stranger(task));
+        let tasks = unknown_tasks.into_iter().filter(|task| !was_stopped(task));
+        let tasks = tasks.map(|task| self.describe_unknown_task(task));
         Some(agent_message::Message::Strangers(v1::Strangers {
             tasks: tasks.collect(),
         }))

@@ -14,7 +14,9 @@ async fn an_agent_tells_what_it_was_given_and_a_task_which_devices_are_its_own()
     let mut config = support::config(directory.path(), &kernel);
     let gpus = vec!["a".to_owned(), "b".to_owned()];
     config.devices.insert("gpus".to_owned(), gpus);
-    config.others.insert("tapes".to_owned(), Amount(1500));
+    config
+        .custom_resources
+        .insert("tapes".to_owned(), Amount(1500));
     let agent = kelson_agent::Agent::start(config).await.unwrap();
     kernel.wait_attached(1).await;
     let told = kernel.seen().attaches[0].description.clone().unwrap();

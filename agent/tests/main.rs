@@ -25,6 +25,6 @@ mod stuck;
 mod support;
 mod systemd;
 mod taken_over;
+mod task_messages;
 mod termination;
 mod volumes;
-mod words;

@@ -120,7 +120,7 @@ impl Drop for Node {
     fn drop(&mut self) {
         self.agent.kill().unwrap();
         self.agent.wait().unwrap();
-        kelson_agent::end_everything(&self.directory.path().join("agent")).unwrap();
+        kelson_agent::kill_all_tasks(&self.directory.path().join("agent")).unwrap();
     }
 }
 

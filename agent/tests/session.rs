@@ -103,7 +103,13 @@ async fn an_agent_whose_place_another_incarnation_has_taken_ends_and_leaves_its_
     let pid = kernel.wait_state(1, TaskState::Running).await.pid.unwrap();
     kernel.refuse(SessionEnd::Superseded, "a newer one has taken over");
     kernel.break_session();
-    assert!(agent.ended().await.to_string().contains("a newer one"));
+    assert!(
+        agent
+            .wait_for_failure()
+            .await
+            .to_string()
+            .contains("a newer one")
+    );
     drop(agent);
     assert!(is_alive(pid));
     // The lock is free at once: the next agent cleans up.
@@ -126,7 +132,7 @@ async fn an_agent_for_whose_tasks_nobody_asks_ends_them_if_it_was_told_to() {
     ] {
         kernel.refuse(end, "it is another one");
         let mut config = config(directory.path(), &kernel);
-        config.dismissed = dismissed;
+        config.on_rejection = dismissed;
         let ended = run_agent(config, std::future::pending()).await;
         assert!(ended.unwrap_err().to_string().contains("another one"));
         assert_eq!(is_alive(pid), goes_on, "{end:?}, {dismissed:?}");
@@ -155,7 +161,7 @@ async fn a_lease_is_kept_while_it_is_renewed_and_who_does_not_renew_it_is_left()
 async fn an_agent_hears_with_its_lease_that_the_cas_have_changed() {
     let (kernel, directory) = (FakeKernel::start().await, tempfile::tempdir().unwrap());
     let config = config(directory.path(), &kernel);
-    let authorities = config.authorities.subscribe();
+    let authorities = config.ca_updates.subscribe();
     let agent = Agent::start(config).await.unwrap();
     for index in [7, 12] {
         kernel.change_authorities(index);

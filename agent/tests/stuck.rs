@@ -6,7 +6,7 @@ use crate::support;
 use std::path::Path;
 use std::process::{Child, Command};
 
-use kelson_agent::{Agent, ShutdownMode, end_everything};
+use kelson_agent::{Agent, ShutdownMode, kill_all_tasks};
 use kelson_model::task::{ExitCause, TaskState};
 use support::{FakeKernel, is_alive, script, shim_exe, start, wait_for, wait_gone, wait_number};
 
@@ -196,7 +196,7 @@ async fn the_tasks_of_one_cluster_are_not_handed_to_another() {
     let mut stranger = Agent::start(support::config(directory.path(), &kernel))
         .await
         .unwrap();
-    let error = stranger.ended().await.to_string();
+    let error = stranger.wait_for_failure().await.to_string();
     assert!(
         error.contains("test") && error.contains("another"),
         "{error}"
@@ -224,13 +224,13 @@ async fn giving_up_a_data_directory_leaves_no_process_and_no_cgroup() {
         let mut pids = family(directory.path(), &kernel, 1).await;
         pids.extend(family(directory.path(), &kernel, 2).await);
         let groups = record(directory.path(), "spec.json")["launch"]["groups"]["groups"].clone();
-        let refused = end_everything(directory.path()).unwrap_err();
+        let refused = kill_all_tasks(directory.path()).unwrap_err();
         assert!(refused.to_string().contains("used by another agent"));
         agent.stop(ShutdownMode::LeaveTasks).await;
         // One of which nothing can be read, and one whose shim has died.
         std::fs::write(directory.path().join("tasks/tsk_2/spec.json"), "{").unwrap();
         signal(shim_of(directory.path()), "-9");
-        end_everything(directory.path()).unwrap();
+        kill_all_tasks(directory.path()).unwrap();
         for pid in pids {
             wait_gone(pid).await;
         }

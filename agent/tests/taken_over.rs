@@ -3,7 +3,7 @@
 
 use crate::support;
 
-use kelson_agent::{ShutdownMode, take_over};
+use kelson_agent::{ShutdownMode, prepare_takeover};
 use kelson_model::task::TaskState;
 use kelson_proto::v1::{TaskSpec, assignment};
 use support::{FakeKernel, is_alive, script, start, wait_gone};
@@ -18,7 +18,7 @@ async fn what_its_new_cluster_does_not_know_goes_on_until_it_is_stopped_by_name(
     let two = kernel.wait_state(2, TaskState::Running).await.pid.unwrap();
     agent.stop(ShutdownMode::LeaveTasks).await;
 
-    take_over(directory.path()).unwrap();
+    prepare_takeover(directory.path()).unwrap();
     kernel.become_cluster("another");
     kernel.omit(1);
     let told = async |times: usize| {
@@ -56,7 +56,7 @@ async fn a_task_does_not_start_beside_an_unmanaged_task_of_its_slot() {
     let successor = kernel.wait_state(3, TaskState::Running).await.pid.unwrap();
     agent.stop(ShutdownMode::LeaveTasks).await;
 
-    take_over(directory.path()).unwrap();
+    prepare_takeover(directory.path()).unwrap();
     kernel.become_cluster("restored");
     kernel.omit(3);
     kernel.assign(1, 1, order.clone());

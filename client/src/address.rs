@@ -1,4 +1,4 @@
-//! Where a kernel is, and how it is spoken to.
+//! A kernel's addresses, with the transport and credentials for connecting to it.
 
 use std::fmt;
 use std::path::Path;
@@ -9,19 +9,18 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use kelson_model::id::Digest;
 use kelson_model::time::WallTime;
-use kelson_trust::{Addresses, ClientTls, Credentials, Dialer, Proof, Protocol, Secret};
+use kelson_trust::{Addresses, ClientAuth, ClientTls, Credentials, Dialer, Protocol, Secret};
 
 use crate::error::ClientError;
 
-/// Where a kernel listens when nobody says otherwise.
+/// The default address of a kernel.
 pub const DEFAULT_ADDRESS: &str = "127.0.0.1:7460";
 
-/// The API of a kernel: the addresses of its members, and whether they are spoken to in plain or
-/// over TLS.
+/// A kernel's API endpoint: its members' addresses, over plaintext or TLS.
 #[derive(Debug, Clone)]
 pub struct Address {
     dialer: Dialer,
-    /// Goes with each request.
+    /// The bearer token sent with each request.
     bearer: Option<Secret>,
     /// The command that printed `bearer`, if any.
     token_command: Option<String>,
@@ -55,10 +54,10 @@ impl Address {
         }
     }
 
-    /// That of the cluster which credentials are for, at the addresses in them, or at `others`.
+    /// The endpoint for a credentials file, at its addresses or at `others`.
     ///
     /// # Errors
-    /// When their certificate has expired, or TLS cannot be spoken with it.
+    /// The credentials have expired or cannot be used for TLS.
     pub fn secure(
         credentials: &Credentials,
         file: &Path,
@@ -73,10 +72,10 @@ impl Address {
         if credentials.has_expired(WallTime(now)) {
             return Err(unusable("have expired".to_owned()));
         }
-        let (certificate, bearer) = match &credentials.proof {
-            Proof::Certificate(certificate) => (Some(&**certificate), None),
-            Proof::Token(token) => (None, Some(token.to_line())),
-            Proof::Command(command) => (None, Some(told_by(command)?)),
+        let (certificate, bearer) = match &credentials.auth {
+            ClientAuth::Certificate(certificate) => (Some(&**certificate), None),
+            ClientAuth::Token(token) => (None, Some(token.to_line())),
+            ClientAuth::Command(command) => (None, Some(run_token_command(command)?)),
         };
         let tls = ClientTls::new(&credentials.bundle, certificate, Protocol::Http1)
             .map_err(|error| unusable(format!("cannot be used: {error}")))?;
@@ -84,9 +83,9 @@ impl Address {
         Ok(Self {
             dialer: Dialer::secure(addresses, tls),
             bearer,
-            token_command: match &credentials.proof {
-                Proof::Command(command) => Some(command.clone()),
-                Proof::Certificate(_) | Proof::Token(_) => None,
+            token_command: match &credentials.auth {
+                ClientAuth::Command(command) => Some(command.clone()),
+                ClientAuth::Certificate(_) | ClientAuth::Token(_) => None,
             },
             supervisor: None,
         })
@@ -98,16 +97,16 @@ impl Address {
     /// The command fails or prints no token.
     pub fn with_fresh_token(mut self) -> Result<Self, ClientError> {
         if let Some(command) = &self.token_command {
-            self.bearer = Some(told_by(command)?);
+            self.bearer = Some(run_token_command(command)?);
         }
         Ok(self)
     }
 
-    /// That of the cluster whose CA has this fingerprint; who asks is said by a token in what is
-    /// asked, or nobody.
+    /// The endpoint of the cluster whose CA has this fingerprint. The client is anonymous unless
+    /// the request contains a token.
     ///
     /// # Errors
-    /// TLS cannot be spoken.
+    /// TLS cannot be configured.
     pub fn pinned(addresses: Addresses, authority: &Digest) -> Result<Self, ClientError> {
         let tls = ClientTls::pinned(authority, Protocol::Http1)
             .map_err(|error| ClientError::invalid(error.to_string()))?;
@@ -124,7 +123,7 @@ impl Address {
         self.supervisor.as_deref().filter(|it| it.is_running())
     }
 
-    /// `HOST:PORT` of the member that is asked first.
+    /// `HOST:PORT` of the preferred member.
     pub fn authority(&self) -> String {
         let preferred = self.dialer.preferred();
         preferred.map_or_else(
@@ -133,33 +132,33 @@ impl Address {
         )
     }
 
-    /// The way there.
+    /// The dialer that opens connections.
     pub fn dialer(&self) -> &Dialer {
         &self.dialer
     }
 
-    /// The token that goes with each request, where one is needed.
+    /// The bearer token, if one is needed.
     pub(crate) fn bearer(&self) -> Option<&Secret> {
         self.bearer.as_ref()
     }
 }
 
-/// The token that a command prints. It may ask the person at the terminal.
-fn told_by(command: &str) -> Result<Secret, ClientError> {
+/// Runs a command and returns the token that it prints. It may prompt on the terminal.
+fn run_token_command(command: &str) -> Result<Secret, ClientError> {
     let failed = |why: String| {
         ClientError::invalid(format!("the credential command returned no token: {why}"))
             .with_hint(format!("the command is: {command}"))
     };
-    let ended = Command::new("sh")
+    let output = Command::new("sh")
         .args(["-c", command])
         .stdin(Stdio::inherit())
         .stderr(Stdio::inherit())
         .output()
         .map_err(|error| failed(error.to_string()))?;
-    if !ended.status.success() {
-        return Err(failed(ended.status.to_string()));
+    if !output.status.success() {
+        return Err(failed(output.status.to_string()));
     }
-    let token = String::from_utf8(ended.stdout)
+    let token = String::from_utf8(output.stdout)
         .map_err(|_| failed("its output is not UTF-8".to_owned()))?;
     let token = Secret::new(token);
     match token.expose().trim() {
@@ -174,10 +173,10 @@ impl From<std::net::SocketAddr> for Address {
     }
 }
 
-/// Reads addresses as they are typed: one, or several with commas between.
+/// Parses one address or a comma-separated list.
 ///
 /// # Errors
-/// When one is none.
+/// An address is invalid.
 pub fn parse_addresses(text: &str) -> Result<Addresses, ClientError> {
     text.parse()
         .map_err(|error: kelson_trust::ParseAddressError| {
@@ -190,7 +189,7 @@ pub fn parse_addresses(text: &str) -> Result<Addresses, ClientError> {
 impl FromStr for Address {
     type Err = ClientError;
 
-    /// Reads addresses that are spoken to in plain.
+    /// Parses plaintext addresses.
     fn from_str(text: &str) -> Result<Self, ClientError> {
         if text.trim_start().starts_with("https://") {
             return Err(ClientError::invalid(format!("{text} requires credentials"))
@@ -212,7 +211,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_may_be_written_with_and_without_http_and_there_may_be_several() {
+    fn addresses_parse_with_or_without_a_scheme_and_as_a_list() {
         for text in [
             "127.0.0.1:7460",
             "http://127.0.0.1:7460",
@@ -232,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_address_says_why() {
+    fn an_invalid_address_is_explained() {
         for (text, why) in [
             ("localhost", "has no port"),
             ("localhost:0", "must be a number from 1 to 65535"),

@@ -1,4 +1,4 @@
-//! What can be asked of a kernel.
+//! The API client: reads, changes, uploads and watches.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -21,37 +21,37 @@ use tokio::time::sleep;
 use crate::address::Address;
 use crate::error::{ClientError, ErrorKind};
 use crate::stream::ByteStream;
-use crate::transport::{self, ANSWER, Arrived, TO_READ, percent_encoded};
+use crate::transport::{self, JsonResponse, READ_TIMEOUT, RESPONSE_TIMEOUT, percent_encoded};
 
 /// A client of one kernel. Each request has a connection of its own.
 pub struct Client {
     address: Address,
     name: String,
     sequence: AtomicU64,
-    /// When it began, once the kernel has told it.
+    /// The start of its session, once the kernel has reported it.
     since: OnceCell<ClusterTime>,
-    /// Where what one member has is enough when something is read: the index that it has to have.
+    /// Allows stale reads from a member that has reached this index.
     stale: Option<u64>,
 }
 
-/// How long a request whose outcome is not known is repeated.
-const PERSISTENCE: Duration = Duration::from_secs(10);
-/// Between two attempts.
-const PAUSE: Duration = Duration::from_millis(100);
+/// How long a request with an unknown outcome is retried.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
+/// The delay between attempts.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// One line of `/v1/watch`.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct WatchBatch {
-    /// The state that the client knows after it.
+    /// The state index that the client has reached after this batch.
     pub index: u64,
-    /// Whether what is known must be dropped first: what has changed since is not known any more.
+    /// Whether the client must drop its cache, because the changes since its index were compacted.
     #[serde(default)]
     pub restart: bool,
-    /// Whether the client now knows all of it.
+    /// Whether the client has caught up.
     #[serde(default)]
     pub current: bool,
-    /// What has changed.
+    /// The changed rows.
     #[serde(default)]
     pub rows: Vec<WatchRow>,
 }
@@ -62,28 +62,28 @@ pub struct WatchBatch {
 pub struct WatchRow {
     /// `object`, `task`, `event`, …
     pub kind: String,
-    /// Names it within its kind.
+    /// Its key within its kind.
     #[serde(default)]
     pub key: String,
-    /// The row; null: it is gone.
+    /// The row; null if it was deleted.
     #[serde(default)]
     pub json: Value,
 }
 
-/// A change that was made.
+/// The result of an applied change.
 #[derive(Debug, Clone, Copy, Deserialize)]
 pub struct Done {
-    /// The entry that made it.
+    /// The index of its entry.
     pub index: Index,
-    /// The generation that came of it, where an object changed.
+    /// The resulting generation, if an object changed.
     pub generation: Option<u64>,
 }
 
 impl Client {
-    /// Makes a client with a random name.
+    /// Creates a client with a random ID.
     ///
     /// # Errors
-    /// When the system has no random numbers.
+    /// The system's random source fails.
     pub fn new(address: Address) -> std::io::Result<Self> {
         let mut random = [0_u8; 12];
         rustix::rand::getrandom(&mut random, rustix::rand::GetRandomFlags::empty())?;
@@ -97,8 +97,8 @@ impl Client {
         })
     }
 
-    /// Reads what one member has, once that has come to this index; `None`: what a majority has
-    /// confirmed.
+    /// Allows stale reads from any member that has reached this index. `None` requires
+    /// quorum-confirmed reads.
     pub fn with_stale(self, stale: Option<u64>) -> Self {
         Self { stale, ..self }
     }
@@ -113,31 +113,32 @@ impl Client {
     /// # Errors
     /// When no response can be read.
     pub async fn member_info(&self) -> Result<Option<MemberInfo>, ClientError> {
-        let sent = transport::send(&self.address, Method::GET, "/v1/info", None, TO_READ);
-        let arrived = transport::read(&self.address, sent.await?).await?;
-        Ok(MemberInfo::deserialize(&arrived.body).ok())
+        let sent = transport::send(&self.address, Method::GET, "/v1/info", None, READ_TIMEOUT);
+        let received = transport::read(&self.address, sent.await?).await?;
+        Ok(MemberInfo::deserialize(&received.body).ok())
     }
 
-    /// Reads what is at a path.
+    /// Sends a GET request and returns the JSON body.
     ///
     /// # Errors
-    /// When nothing listens, or the kernel refuses.
+    /// No member can be reached, or the kernel refuses.
     pub async fn get(&self, path: &str, query: &[(&str, &str)]) -> Result<Value, ClientError> {
-        let least = self.stale.map(|index| index.to_string());
+        let min_index = self.stale.map(|index| index.to_string());
         let mut query = query.to_vec();
-        if let Some(least) = &least {
-            query.extend([("stale", "true"), ("min_index", least.as_str())]);
+        if let Some(min_index) = &min_index {
+            query.extend([("stale", "true"), ("min_index", min_index.as_str())]);
         }
         let target = target(path, &query);
-        let response = transport::send(&self.address, Method::GET, &target, None, TO_READ).await?;
-        let arrived = transport::read(&self.address, response).await?;
-        self.accepted(arrived)
+        let response =
+            transport::send(&self.address, Method::GET, &target, None, READ_TIMEOUT).await?;
+        let received = transport::read(&self.address, response).await?;
+        self.accepted(received)
     }
 
-    /// Reads what is at a path, in its form.
+    /// Sends a GET request and deserializes the response.
     ///
     /// # Errors
-    /// As [`Client::get`]; also when the kernel answers in a form that this version does not know.
+    /// As [`Client::get`], or the response has an unknown format.
     pub async fn get_as<T: DeserializeOwned>(
         &self,
         path: &str,
@@ -147,7 +148,7 @@ impl Client {
         self.parsed(path, value)
     }
 
-    /// Reads a value of the kernel in its form.
+    /// Deserializes a response body.
     pub fn parsed<T: DeserializeOwned>(&self, path: &str, value: Value) -> Result<T, ClientError> {
         serde_json::from_value(value).map_err(|error| {
             ClientError::new(
@@ -166,50 +167,56 @@ impl Client {
     /// # Errors
     /// As [`Client::get`].
     pub async fn post(&self, path: &str, body: &Value) -> Result<Value, ClientError> {
-        let response =
-            transport::send(&self.address, Method::POST, path, Some(body), ANSWER).await?;
-        let arrived = transport::read(&self.address, response).await?;
-        self.accepted(arrived)
+        let response = transport::send(
+            &self.address,
+            Method::POST,
+            path,
+            Some(body),
+            RESPONSE_TIMEOUT,
+        )
+        .await?;
+        let received = transport::read(&self.address, response).await?;
+        self.accepted(received)
     }
 
-    /// Sends a question to a path, and reads the answer in its form.
+    /// Sends a POST request and deserializes the response.
     ///
     /// # Errors
     /// As [`Client::get_as`].
     pub async fn post_as<T: DeserializeOwned>(
         &self,
         path: &str,
-        question: &impl Serialize,
+        request: &impl Serialize,
     ) -> Result<T, ClientError> {
-        let body = serde_json::to_value(question).map_err(|error| {
+        let body = serde_json::to_value(request).map_err(|error| {
             ClientError::invalid(format!("the request cannot be sent: {error}"))
         })?;
         let answer = self.post(path, &body).await?;
         self.parsed(path, answer)
     }
 
-    /// Stores a content on the members.
+    /// Uploads a blob to the members.
     ///
     /// # Errors
     /// As [`Client::get_as`].
     pub async fn store(&self, content: Bytes) -> Result<Digest, ClientError> {
         const PATH: &str = "/v1/blobs";
         let body = Some(("application/octet-stream", content));
-        let sent = transport::send_bytes(&self.address, Method::POST, PATH, body, ANSWER);
-        let arrived = transport::read(&self.address, sent.await?).await?;
-        self.parsed(PATH, self.accepted(arrived)?)
+        let sent = transport::send_bytes(&self.address, Method::POST, PATH, body, RESPONSE_TIMEOUT);
+        let received = transport::read(&self.address, sent.await?).await?;
+        self.parsed(PATH, self.accepted(received)?)
     }
 
-    /// Asks for a change. A request whose outcome is not known is repeated: it is carried out once.
+    /// Submits a change. It is retried while its outcome is unknown, and applied at most once.
     ///
     /// # Errors
-    /// When nothing listens, or the kernel refuses; nothing has changed then, unless the outcome is
-    /// still not known.
+    /// No member can be reached, or the kernel refuses. Nothing has changed then, unless the
+    /// outcome is still unknown.
     pub async fn submit(&self, request: Request) -> Result<Done, ClientError> {
         const PATH: &str = "/v1/requests";
         let since = self.since.get_or_try_init(|| async {
-            let told: Beginning = self.get_as("/v1/client", &[]).await?;
-            Ok::<_, ClientError>(told.since)
+            let parsed: Beginning = self.get_as("/v1/client", &[]).await?;
+            Ok::<_, ClientError>(parsed.since)
         });
         let submission = Submission {
             client: self.name.clone(),
@@ -222,22 +229,28 @@ impl Client {
             ClientError::invalid(format!("the request cannot be sent: {error}"))
         })?;
         let begun = Instant::now();
-        let arrived = loop {
+        let received = loop {
             let attempt = async {
-                let sent = transport::send(&self.address, Method::POST, PATH, Some(&body), ANSWER);
+                let sent = transport::send(
+                    &self.address,
+                    Method::POST,
+                    PATH,
+                    Some(&body),
+                    RESPONSE_TIMEOUT,
+                );
                 transport::read(&self.address, sent.await?).await
             };
-            let came = attempt.await;
-            let is_open = match &came {
-                Ok(arrived) => is_open(arrived),
+            let result = attempt.await;
+            let is_open = match &result {
+                Ok(received) => is_retryable(received),
                 Err(failure) => failure.kind == ErrorKind::Unavailable,
             };
-            if !is_open || begun.elapsed() >= PERSISTENCE {
-                break came?;
+            if !is_open || begun.elapsed() >= RETRY_TIMEOUT {
+                break result?;
             }
-            sleep(PAUSE).await;
+            sleep(RETRY_DELAY).await;
         };
-        let answer: Option<Answer> = serde_json::from_value(arrived.body.clone()).ok();
+        let answer: Option<Answer> = serde_json::from_value(received.body.clone()).ok();
         match answer {
             Some(Answer::Done { index, generation }) => Ok(Done { index, generation }),
             Some(Answer::Refused(refusal)) => {
@@ -246,13 +259,13 @@ impl Client {
                     .with_hint(refusal.hint))
             }
             None => {
-                let value = self.accepted(arrived)?;
+                let value = self.accepted(received)?;
                 self.parsed(PATH, value)
             }
         }
     }
 
-    /// Reads what goes on at a path, as it comes.
+    /// Opens a streaming response.
     ///
     /// # Errors
     /// As [`Client::get`].
@@ -262,12 +275,13 @@ impl Client {
         query: &[(&str, &str)],
     ) -> Result<ByteStream, ClientError> {
         let target = target(path, query);
-        let response = transport::send(&self.address, Method::GET, &target, None, ANSWER).await?;
+        let response =
+            transport::send(&self.address, Method::GET, &target, None, RESPONSE_TIMEOUT).await?;
         if response.status().is_success() {
             return Ok(ByteStream::new(self.address.clone(), response));
         }
-        let arrived = transport::read(&self.address, response).await?;
-        Err(transport::refusal(&self.address, &arrived))
+        let received = transport::read(&self.address, response).await?;
+        Err(transport::refusal(&self.address, &received))
     }
 
     /// Watches rows of these kinds, of one namespace or of all; all rows come first, or those after
@@ -288,19 +302,19 @@ impl Client {
         self.stream("/v1/watch", &query).await
     }
 
-    /// Says that what goes on has come to its end.
-    pub fn ended(&self) -> ClientError {
+    /// The error for a stream that the server has closed.
+    pub fn stream_closed(&self) -> ClientError {
         ClientError::new(
             ErrorKind::Unavailable,
             format!("{} closed the stream", self.address),
         )
     }
 
-    fn accepted(&self, arrived: Arrived) -> Result<Value, ClientError> {
-        if arrived.status.is_success() {
-            Ok(arrived.body)
+    fn accepted(&self, received: JsonResponse) -> Result<Value, ClientError> {
+        if received.status.is_success() {
+            Ok(received.body)
         } else {
-            Err(transport::refusal(&self.address, &arrived))
+            Err(transport::refusal(&self.address, &received))
         }
     }
 }
@@ -316,13 +330,13 @@ pub(crate) fn target(path: &str, query: &[(&str, &str)]) -> String {
     target
 }
 
-/// Whether the same request may still be answered when it is asked again.
-fn is_open(arrived: &Arrived) -> bool {
-    let told = ErrorReport::deserialize(&arrived.body);
-    told.is_ok_and(|told| told.error.code == Code::NoLeader)
+/// Whether retrying the same request may succeed.
+fn is_retryable(received: &JsonResponse) -> bool {
+    let parsed = ErrorReport::deserialize(&received.body);
+    parsed.is_ok_and(|parsed| parsed.error.code == Code::NoLeader)
 }
 
-/// Who types, for what is recorded of a change.
+/// The local user's name, for the audit log.
 pub fn user() -> String {
     let named = ["USER", "LOGNAME"]
         .iter()
@@ -334,7 +348,7 @@ pub fn user() -> String {
         .unwrap_or_else(|| format!("uid {id}"))
 }
 
-/// The name of a user in a list of the form of /etc/passwd.
+/// Looks up a user ID in the contents of /etc/passwd.
 fn user_in(list: &str, id: u32) -> Option<String> {
     let id = id.to_string();
     list.lines()
@@ -348,7 +362,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_query_is_spelled_out() {
+    fn a_query_is_encoded() {
         assert_eq!(target("/v1/kinds", &[]), "/v1/kinds");
         assert_eq!(
             target(
@@ -360,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn a_user_has_the_name_that_the_machine_knows() {
+    fn a_user_name_is_looked_up_by_id() {
         let list = "root:x:0:0:root:/root:/bin/sh\nalice:x:1000:1000::/home/alice:/bin/sh\n";
         assert_eq!(user_in(list, 1000).as_deref(), Some("alice"));
         assert_eq!(user_in(list, 7), None);

@@ -19,7 +19,7 @@ pub enum ErrorKind {
 
 impl ErrorKind {
     /// Classifies the HTTP status of a failed request.
-    pub fn of_status(status: u16) -> Self {
+    pub fn from_status(status: u16) -> Self {
         match status {
             400 | 405 | 413 | 415 | 422 => Self::Invalid,
             408 | 504 => Self::TimedOut,

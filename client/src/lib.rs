@@ -6,7 +6,7 @@
 //! [`Address`].
 //!
 //! Read `api.rs` first, then `transport.rs` (one request), `stream.rs` (streamed responses) and
-//! `task_output.rs` (logs that resume on another member). `tunnel.rs` is the WebSocket of exec and
+//! `task_logs.rs` (logs that resume on another member). `tunnel.rs` is the WebSocket of exec and
 //! port-forward.
 
 mod address;
@@ -15,7 +15,7 @@ mod error;
 mod relay;
 mod retry;
 mod stream;
-mod task_output;
+mod task_logs;
 mod transport;
 mod tunnel;
 
@@ -24,5 +24,5 @@ pub use api::{Client, Done, WatchBatch, WatchRow, user};
 pub use error::{ClientError, ErrorKind};
 pub use retry::{RETRY_PAUSE, RetryWindow};
 pub use stream::ByteStream;
-pub use task_output::{LogFilter, TaskOutput};
+pub use task_logs::{LogFilter, TaskLogStream};
 pub use tunnel::{TunnelReceiver, TunnelSender};

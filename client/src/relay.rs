@@ -6,7 +6,7 @@ use hyper::{Request, Response, header};
 
 use crate::address::Address;
 use crate::error::ClientError;
-use crate::transport::{ANSWER, send_request};
+use crate::transport::{RESPONSE_TIMEOUT, send_request};
 
 impl Address {
     /// Sends a request with these credentials, and returns the response whatever its status.
@@ -25,6 +25,6 @@ impl Address {
         }
         let body = (!request.body().is_empty()).then(|| (media_type, request.body().clone()));
         let target = request.uri().path_and_query().map_or("/", |it| it.as_str());
-        send_request(self, head, target, body, ANSWER).await
+        send_request(self, head, target, body, RESPONSE_TIMEOUT).await
     }
 }

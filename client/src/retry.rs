@@ -36,7 +36,7 @@ impl RetryWindow {
     pub fn allows(&mut self, kind: ErrorKind, code: Option<&ToldCode>) -> bool {
         let since = *self.since.get_or_insert_with(Instant::now);
         let is_transient = matches!(kind, ErrorKind::Unavailable | ErrorKind::TimedOut)
-            || code.is_some_and(|code| *code == Code::OutputAway);
+            || code.is_some_and(|code| *code == Code::LogsUnavailable);
         is_transient && self.has_answered && since.elapsed() < WINDOW
     }
 }

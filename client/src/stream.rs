@@ -1,4 +1,4 @@
-//! Answers that go on: bytes as they come, and lines of JSON.
+//! Reads streaming responses as chunks or JSON lines.
 
 use std::time::Duration;
 
@@ -14,14 +14,14 @@ use tokio::time::timeout;
 use crate::address::Address;
 use crate::api::WatchBatch;
 use crate::error::{ClientError, ErrorKind};
-use crate::transport::{ended_early, lost};
+use crate::transport::{lost, trailer_error};
 
-/// Longest line that is taken.
-const LINE_BYTES: usize = 64 << 20;
-/// Changes that come within this time of each other are one.
-const TOGETHER: Duration = Duration::from_millis(20);
+/// Maximum length of a line.
+const MAX_LINE_BYTES: usize = 64 << 20;
+/// Changes within this time of each other are coalesced.
+const DEBOUNCE: Duration = Duration::from_millis(20);
 
-/// An answer that goes on until either side ends it.
+/// A response that streams until either side closes it.
 pub struct ByteStream {
     address: Address,
     /// The member that answers.
@@ -45,10 +45,10 @@ impl ByteStream {
         }
     }
 
-    /// The next bytes; `None` at the end.
+    /// The next chunk; `None` at the end.
     ///
     /// # Errors
-    /// When the connection breaks off.
+    /// The connection is lost.
     pub async fn chunk(&mut self) -> Result<Option<Bytes>, ClientError> {
         loop {
             let Some(frame) = self.body.frame().await else {
@@ -61,7 +61,7 @@ impl ByteStream {
             match frame.into_data() {
                 Ok(data) => return Ok(Some(data)),
                 Err(frame) => {
-                    if let Some(failure) = frame.trailers_ref().and_then(ended_early) {
+                    if let Some(failure) = frame.trailers_ref().and_then(trailer_error) {
                         return Err(failure);
                     }
                 }
@@ -69,10 +69,10 @@ impl ByteStream {
         }
     }
 
-    /// The next line, read as JSON; `None` at the end.
+    /// The next line, parsed as JSON; `None` at the end.
     ///
     /// # Errors
-    /// When the connection breaks off, or a line is too long or something else.
+    /// The connection is lost, or the line is too long or invalid.
     pub async fn line<T: DeserializeOwned>(&mut self) -> Result<Option<T>, ClientError> {
         loop {
             let fresh = self.rest.get(self.scanned..).unwrap_or_default();
@@ -91,11 +91,11 @@ impl ByteStream {
                 });
             }
             self.scanned = self.rest.len();
-            if self.rest.len() > LINE_BYTES {
+            if self.rest.len() > MAX_LINE_BYTES {
                 return Err(ClientError::new(
                     ErrorKind::Refused,
                     format!(
-                        "{} sent a line of more than {LINE_BYTES} bytes",
+                        "{} sent a line of more than {MAX_LINE_BYTES} bytes",
                         self.address
                     ),
                 ));
@@ -107,8 +107,7 @@ impl ByteStream {
         }
     }
 
-    /// Waits for a change, on a stream of [`WatchBatch`]es, and for what comes along with it;
-    /// `false` at the end of the stream.
+    /// Waits for the next burst of [`WatchBatch`]es. Returns `false` at the end of the stream.
     ///
     /// # Errors
     /// As [`ByteStream::line`].
@@ -118,7 +117,7 @@ impl ByteStream {
         }
         // Under steady change it must still return.
         for _ in 0..50 {
-            match timeout(TOGETHER, self.line::<WatchBatch>()).await {
+            match timeout(DEBOUNCE, self.line::<WatchBatch>()).await {
                 Err(_) => break,
                 Ok(line) => {
                     if line?.is_none() {

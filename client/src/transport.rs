@@ -18,45 +18,43 @@ use tokio::time::{sleep, timeout};
 use crate::address::Address;
 use crate::error::{ClientError, ErrorKind};
 
-/// How long a supervised kernel may be away: longer than the longest wait before it is
-/// started again.
-const RESTART: Duration = Duration::from_secs(15);
-/// Between two attempts.
-const PAUSE: Duration = Duration::from_millis(100);
-/// How long an answer may take to begin where the kernel only has to read what it knows: longer
-/// than it waits for a leader.
-pub(crate) const TO_READ: Duration = Duration::from_secs(15);
-/// How long any other may take to begin, and each to arrive; a preview of a large cluster takes its
-/// time.
-pub(crate) const ANSWER: Duration = Duration::from_secs(120);
-/// Most bytes of an answer.
-const ANSWER_BYTES: usize = 64 << 20;
+/// How long to wait for a supervised kernel: longer than its maximum restart backoff.
+const RESTART_TIMEOUT: Duration = Duration::from_secs(15);
+/// The delay between attempts.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+/// The time allowed for the response to a plain read to begin: longer than the kernel waits for a
+/// leader.
+pub(crate) const READ_TIMEOUT: Duration = Duration::from_secs(15);
+/// The time allowed for any other response to begin, and for any body to arrive. Previewing a large
+/// cluster is slow.
+pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
+/// Maximum size of a response body.
+const MAX_RESPONSE_BYTES: usize = 64 << 20;
 
-/// An answer that has arrived.
-pub(crate) struct Arrived {
+/// A fully read response.
+pub(crate) struct JsonResponse {
     /// The HTTP status.
     pub(crate) status: StatusCode,
     /// The body as JSON; null where there is none.
     pub(crate) body: Value,
 }
 
-/// Sends a request and returns the answer, whose body has not been read, and which has to begin
-/// within `patience`.
+/// Sends a request and returns the response without reading its body.
 ///
 /// # Errors
-/// When nothing listens, or the answer does not begin in time.
+/// No member can be reached, or the response does not begin within `time_limit`.
 pub(crate) async fn send(
     address: &Address,
     method: Method,
     target: &str,
     body: Option<&Value>,
-    patience: Duration,
+    time_limit: Duration,
 ) -> Result<Response<Incoming>, ClientError> {
     let body = body.map(|body| ("application/json", body.to_string().into()));
-    send_bytes(address, method, target, body, patience).await
+    send_bytes(address, method, target, body, time_limit).await
 }
 
-/// The same, with a body of the media type that stands beside it.
+/// Like [`send`], with a body of the given media type.
 ///
 /// # Errors
 /// As [`send`].
@@ -65,19 +63,19 @@ pub(crate) async fn send_bytes(
     method: Method,
     target: &str,
     body: Option<(&str, Bytes)>,
-    patience: Duration,
+    time_limit: Duration,
 ) -> Result<Response<Incoming>, ClientError> {
     send_request(
         address,
         Request::builder().method(method),
         target,
         body,
-        patience,
+        time_limit,
     )
     .await
 }
 
-/// The same, for a request that has its method and headers of its own.
+/// Like [`send`], for a request with its own method and headers.
 ///
 /// # Errors
 /// As [`send`].
@@ -86,7 +84,7 @@ pub(crate) async fn send_request(
     request: hyper::http::request::Builder,
     target: &str,
     body: Option<(&str, Bytes)>,
-    patience: Duration,
+    time_limit: Duration,
 ) -> Result<Response<Incoming>, ClientError> {
     let client = HttpClient::over(connect(address).await?);
     let member = address.authority();
@@ -107,25 +105,25 @@ pub(crate) async fn send_request(
     let request = request
         .body(body.unwrap_or_default().1)
         .map_err(|error| ClientError::invalid(format!("cannot request {target}: {error}")))?;
-    timeout(patience, client.send(request))
+    timeout(time_limit, client.send(request))
         .await
-        .map_err(|_| silent(address, patience))?
+        .map_err(|_| response_timeout(address, time_limit))?
         .map_err(|error| lost(&member, &error))
 }
 
-/// Reads an answer to its end.
+/// Reads a response body.
 ///
 /// # Errors
-/// When it breaks off, is too long, is no JSON, or does not arrive in time.
+/// It is interrupted, too long, not JSON or too slow.
 pub(crate) async fn read(
     address: &Address,
     response: Response<Incoming>,
-) -> Result<Arrived, ClientError> {
+) -> Result<JsonResponse, ClientError> {
     let status = response.status();
-    let body = Limited::new(response.into_body(), ANSWER_BYTES).collect();
-    let bytes = timeout(ANSWER, body)
+    let body = Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect();
+    let bytes = timeout(RESPONSE_TIMEOUT, body)
         .await
-        .map_err(|_| too_late(address))?
+        .map_err(|_| body_timeout(address))?
         .map_err(|error| {
             ClientError::new(
                 ErrorKind::Unavailable,
@@ -138,7 +136,7 @@ pub(crate) async fn read(
     } else {
         match serde_json::from_slice(&bytes) {
             Ok(body) => body,
-            // Whoever refuses without JSON is named below with what it said.
+            // A non-JSON error body is quoted in the error message.
             Err(_) if !status.is_success() => {
                 Value::String(String::from_utf8_lossy(&bytes).chars().take(300).collect())
             }
@@ -151,30 +149,30 @@ pub(crate) async fn read(
             }
         }
     };
-    Ok(Arrived { status, body })
+    Ok(JsonResponse { status, body })
 }
 
-/// Why an answer ends early, as its trailer says.
-pub(crate) fn ended_early(trailers: &HeaderMap) -> Option<ClientError> {
-    let told = trailers.get("kelson-error")?;
-    let told: Refusal = serde_json::from_slice(told.as_bytes()).ok()?;
-    let failure = ClientError::new(ErrorKind::Refused, told.message);
-    Some(failure.with_code(told.code).with_hint(told.hint))
+/// The error in the trailers of an aborted response.
+pub(crate) fn trailer_error(trailers: &HeaderMap) -> Option<ClientError> {
+    let detail = trailers.get("kelson-error")?;
+    let detail: Refusal = serde_json::from_slice(detail.as_bytes()).ok()?;
+    let failure = ClientError::new(ErrorKind::Refused, detail.message);
+    Some(failure.with_code(detail.code).with_hint(detail.hint))
 }
 
-/// What a refusal says.
-pub(crate) fn refusal(address: &Address, arrived: &Arrived) -> ClientError {
-    let kind = ErrorKind::of_status(arrived.status.as_u16());
-    if let Ok(ErrorReport { error }) = ErrorReport::deserialize(&arrived.body) {
+/// Converts an error response to a client error.
+pub(crate) fn refusal(address: &Address, response: &JsonResponse) -> ClientError {
+    let kind = ErrorKind::from_status(response.status.as_u16());
+    if let Ok(ErrorReport { error }) = ErrorReport::deserialize(&response.body) {
         return ClientError::new(kind, error.message)
             .with_code(error.code)
             .with_hint(error.hint);
     }
-    let message = match arrived.body.as_str() {
+    let message = match response.body.as_str() {
         Some(text) if !text.trim().is_empty() => {
-            format!("{address} says {}: {}", arrived.status, text.trim())
+            format!("{address} says {}: {}", response.status, text.trim())
         }
-        _ => format!("{address} says {}", arrived.status),
+        _ => format!("{address} says {}", response.status),
     };
     ClientError::new(kind, message)
 }
@@ -182,20 +180,23 @@ pub(crate) fn refusal(address: &Address, arrived: &Arrived) -> ClientError {
 /// Connects, and waits for a supervised kernel to restart.
 async fn connect(address: &Address) -> Result<Connection, ClientError> {
     let since = Instant::now();
-    let mut is_told = false;
+    let mut has_notified = false;
     loop {
         let failure = match connect_once(address).await {
             Ok(stream) => return Ok(stream),
             Err(failure) => failure,
         };
-        let Some(supervisor) = address.supervisor().filter(|_| since.elapsed() < RESTART) else {
+        let Some(supervisor) = address
+            .supervisor()
+            .filter(|_| since.elapsed() < RESTART_TIMEOUT)
+        else {
             return Err(failure);
         };
-        if !is_told {
-            is_told = true;
+        if !has_notified {
+            has_notified = true;
             supervisor.on_wait();
         }
-        sleep(PAUSE).await;
+        sleep(RETRY_DELAY).await;
     }
 }
 
@@ -203,12 +204,12 @@ async fn connect_once(address: &Address) -> Result<Connection, ClientError> {
     let connected = address.dialer().connect().await;
     connected
         .map(|(connection, _)| connection)
-        .map_err(|error| unconnected(address, &error))
+        .map_err(|error| connect_error(address, &error))
 }
 
-fn unconnected(address: &Address, error: &DialError) -> ClientError {
+fn connect_error(address: &Address, error: &DialError) -> ClientError {
     let why = error.why();
-    if error.is_of_trust() {
+    if error.is_trust_failure() {
         let failure = ClientError::invalid(format!("no connection to {address}: {why}"));
         return if address.dialer().is_secure() {
             failure.with_hint("are these the credentials of that cluster?")
@@ -221,46 +222,46 @@ fn unconnected(address: &Address, error: &DialError) -> ClientError {
     } else {
         "start `kelson dev` in your repository, or name the kernel with --addr or KELSON_ADDR"
     };
-    let told = format!("nothing listens at {address}: {why}");
-    ClientError::new(ErrorKind::Unavailable, told).with_hint(hint)
+    let detail = format!("nothing listens at {address}: {why}");
+    ClientError::new(ErrorKind::Unavailable, detail).with_hint(hint)
 }
 
-fn silent(address: &Address, patience: Duration) -> ClientError {
+fn response_timeout(address: &Address, time_limit: Duration) -> ClientError {
     ClientError::new(
         ErrorKind::TimedOut,
         format!(
             "the kernel at {address} accepted the connection but did not respond within {} s",
-            patience.as_secs()
+            time_limit.as_secs()
         ),
     )
     .with_hint("its process may be stopped, or its host overloaded")
 }
 
-fn too_late(address: &Address) -> ClientError {
+fn body_timeout(address: &Address) -> ClientError {
     ClientError::new(
         ErrorKind::TimedOut,
         format!(
             "the response from {address} did not arrive within {} s",
-            ANSWER.as_secs()
+            RESPONSE_TIMEOUT.as_secs()
         ),
     )
 }
 
-/// Says that the connection to a member is gone, and why.
+/// The error for a lost connection to a member.
 pub(crate) fn lost(member: &str, error: &HttpError) -> ClientError {
     let why = match error.find::<io::Error>() {
-        Some(of_system) if of_system.kind() == io::ErrorKind::UnexpectedEof => {
+        Some(io_error) if io_error.kind() == io::ErrorKind::UnexpectedEof => {
             "it has shut down, or your access was revoked".to_owned()
         }
         // In TLS 1.3 a client learns only after its handshake that its certificate was rejected.
-        Some(of_system) if is_rejection(of_system) => {
+        Some(io_error) if is_rejection(io_error) => {
             return ClientError::invalid(format!(
                 "no connection to {member}: {}",
-                explain(of_system)
+                explain(io_error)
             ))
             .with_hint("are these the credentials of that cluster?");
         }
-        Some(of_system) => explain(of_system),
+        Some(io_error) => explain(io_error),
         None => error.to_string(),
     };
     ClientError::new(
@@ -269,7 +270,7 @@ pub(crate) fn lost(member: &str, error: &HttpError) -> ClientError {
     )
 }
 
-/// Makes any text fit for one part of a path or query.
+/// Percent-encodes a path segment or query value.
 pub(crate) fn percent_encoded(text: &str) -> String {
     let mut encoded = String::with_capacity(text.len());
     for byte in text.bytes() {
@@ -300,23 +301,28 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_kernel_that_takes_the_connection_and_says_nothing_is_named_as_such() {
-        // The system takes connections for a listener that never asks for them.
-        let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let address: Address = silent.local_addr().unwrap().to_string().parse().unwrap();
-        let patience = Duration::from_millis(20);
-        let answer = send(&address, Method::GET, "/v1/status", None, patience).await;
+    async fn a_kernel_that_accepts_but_never_responds_is_reported() {
+        // The OS completes connections even if the listener never accepts them.
+        let response_timeout = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let address: Address = response_timeout
+            .local_addr()
+            .unwrap()
+            .to_string()
+            .parse()
+            .unwrap();
+        let time_limit = Duration::from_millis(20);
+        let answer = send(&address, Method::GET, "/v1/status", None, time_limit).await;
         let failure = answer.unwrap_err();
         assert_eq!(failure.kind, ErrorKind::TimedOut);
-        let told = failure.to_string();
+        let detail = failure.to_string();
         assert!(
-            told.contains("accepted the connection but did not respond"),
-            "{told}"
+            detail.contains("accepted the connection but did not respond"),
+            "{detail}"
         );
     }
 
     #[tokio::test]
-    async fn a_member_that_is_down_is_no_matter_of_a_repository() {
+    async fn the_hint_for_a_down_member_does_not_mention_a_repository() {
         let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let place = free.local_addr().unwrap().to_string();
         drop(free);
@@ -329,36 +335,36 @@ mod tests {
     #[test]
     fn a_refusal_keeps_its_code_and_hint() {
         let address: Address = "127.0.0.1:1".parse().unwrap();
-        let arrived = Arrived {
+        let response = JsonResponse {
             status: StatusCode::NOT_FOUND,
             body: json!({"error": {"code": Code::NoSuchObject, "message": "there is no Service shop/x", "hint": "look at `kelson status`"}}),
         };
-        let failure = refusal(&address, &arrived);
+        let failure = refusal(&address, &response);
         assert_eq!(failure.kind, ErrorKind::Refused);
         assert_eq!(failure.to_string(), "K0302: there is no Service shop/x");
         assert_eq!(failure.hint.as_deref(), Some("look at `kelson status`"));
     }
 
     #[test]
-    fn an_answer_that_ends_early_says_why() {
+    fn an_aborted_response_reports_its_trailer_error() {
         let mut trailers = HeaderMap::new();
-        assert_eq!(ended_early(&trailers), None);
-        let told = json!({"code": Code::OutputAway, "message": "agt_1 cannot be reached", "hint": "try again"});
-        trailers.insert("kelson-error", told.to_string().parse().unwrap());
-        let failure = ended_early(&trailers).unwrap();
+        assert_eq!(trailer_error(&trailers), None);
+        let detail = json!({"code": Code::LogsUnavailable, "message": "agt_1 cannot be reached", "hint": "try again"});
+        trailers.insert("kelson-error", detail.to_string().parse().unwrap());
+        let failure = trailer_error(&trailers).unwrap();
         assert_eq!(failure.to_string(), "K0321: agt_1 cannot be reached");
         assert_eq!(failure.kind, ErrorKind::Refused);
     }
 
     #[test]
-    fn a_refusal_in_another_tongue_is_quoted() {
+    fn a_non_json_error_is_quoted() {
         let address: Address = "127.0.0.1:1".parse().unwrap();
-        let arrived = Arrived {
+        let response = JsonResponse {
             status: StatusCode::BAD_GATEWAY,
             body: json!("<html>no</html>\n"),
         };
         assert_eq!(
-            refusal(&address, &arrived).message,
+            refusal(&address, &response).message,
             "http://127.0.0.1:1 says 502 Bad Gateway: <html>no</html>"
         );
     }

@@ -13,7 +13,7 @@ use tokio_tungstenite::tungstenite::protocol::Role;
 
 use crate::api::{Client, target, user};
 use crate::error::{ClientError, ErrorKind};
-use crate::transport::{self, ANSWER};
+use crate::transport::{self, RESPONSE_TIMEOUT};
 
 type Socket = WebSocketStream<TokioIo<Upgraded>>;
 
@@ -48,7 +48,8 @@ impl Client {
             .header(header::SEC_WEBSOCKET_VERSION, "13")
             .header(header::SEC_WEBSOCKET_KEY, generate_key())
             .header(header::SEC_WEBSOCKET_PROTOCOL, PROTOCOL);
-        let response = transport::send_request(address, request, &target, None, ANSWER).await?;
+        let response =
+            transport::send_request(address, request, &target, None, RESPONSE_TIMEOUT).await?;
         if response.status() != StatusCode::SWITCHING_PROTOCOLS {
             return Err(transport::refusal(
                 address,

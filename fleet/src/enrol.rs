@@ -1,4 +1,4 @@
-//! Joining: one key for all agents of a rack, and a directory's name for each.
+//! Joins a rack's agents to the cluster, with one shared key and a data directory name for each.
 
 use kelson_model::enrol::{EnrolAnswer, EnrolRequest, Joining};
 use kelson_model::id::AgentId;
@@ -10,16 +10,16 @@ use crate::error::FleetError;
 use crate::exchange::exchange;
 use crate::plan::Plan;
 
-/// How agents are let in.
+/// How agents authenticate.
 #[derive(Debug, Clone)]
 pub enum Admission {
-    /// The kernel serves its own machine alone, in plain, and lets everybody in.
+    /// The kernel serves plaintext on its own host only, and admits every agent.
     Open(Addresses),
     /// Over TLS.
     ByToken {
-        /// Where members are.
+        /// The members' addresses.
         addresses: Addresses,
-        /// As many as [`Plan::tokens`] says.
+        /// As many as [`Plan::tokens`] requires.
         tokens: Vec<Token>,
     },
 }
@@ -28,24 +28,24 @@ pub enum Admission {
 #[derive(Debug)]
 pub(crate) struct Joined {
     pub(crate) dialer: Dialer,
-    /// The place of each agent among all, and its id; 0: it is given one when it attaches.
+    /// Each agent's index in the fleet and its ID; 0 if that is assigned when it attaches.
     pub(crate) agents: Vec<(usize, AgentId)>,
 }
 
-/// Lets the agents of a rack join.
+/// Joins the agents of a rack.
 ///
 /// # Errors
-/// The cluster does not let them in.
+/// The cluster rejects them.
 pub(crate) async fn join(
     plan: &Plan,
     admission: &Admission,
     rack: usize,
 ) -> Result<Joined, FleetError> {
-    // Each tries members in an order of its own, so that all of them have some.
+    // Each rack tries the members in its own order, which spreads the load.
     let name = plan.name_of(rack);
     let (addresses, tokens) = match admission {
         Admission::Open(addresses) => {
-            let agents = plan.places(rack).map(|place| (place, AgentId(0)));
+            let agents = plan.agent_indexes(rack).map(|index| (index, AgentId(0)));
             return Ok(Joined {
                 dialer: Dialer::plain(addresses.clone().for_name(&name)),
                 agents: agents.collect(),
@@ -53,19 +53,19 @@ pub(crate) async fn join(
         }
         Admission::ByToken { addresses, tokens } => (addresses.clone().for_name(&name), tokens),
     };
-    let token = tokens.get(rack / plan.racks_of_token());
-    let token = token.ok_or(FleetError::Nobody)?;
-    let pinned = ClientTls::pinned(&token.authority, Protocol::Http1)?;
+    let token = tokens.get(rack / plan.racks_per_token());
+    let token = token.ok_or(FleetError::NoAgents)?;
+    let pinned = ClientTls::pinned(&token.ca_fingerprint, Protocol::Http1)?;
     let dialer = Dialer::secure(addresses.clone(), pinned);
     let client = dialer.into_http_client();
     let key = PrivateKey::generate()?;
     let mut agents = Vec::new();
     let mut first: Option<EnrolAnswer> = None;
-    for place in plan.places(rack) {
-        let directory = plan.name_of(place);
+    for index in plan.agent_indexes(rack) {
+        let directory = plan.name_of(index);
         let request = EnrolRequest {
             token: token.to_line().expose().to_owned(),
-            request: key.request()?,
+            request: key.csr()?,
             joining: Joining::Agent {
                 name: directory.clone(),
                 directory,
@@ -74,15 +74,15 @@ pub(crate) async fn join(
         let body = serde_json::to_string(&request)?;
         let answer = exchange(&client, "POST", "/v1/enrol", body).await?;
         let answer: EnrolAnswer = serde_json::from_str(&answer)?;
-        agents.push((place, answer.id.parse()?));
+        agents.push((index, answer.id.parse()?));
         first.get_or_insert(answer);
     }
-    let first = first.ok_or(FleetError::Nobody)?;
+    let first = first.ok_or(FleetError::NoAgents)?;
     let bundle = CaBundle::from_pem(&first.authorities)?;
     let identity = KeyedCertificate::new(&first.certificate, key)?;
     let tls = ClientTls::new(&bundle, Some(&identity), Protocol::Http2)?;
     let addresses = match Addresses::new(&first.addresses) {
-        Ok(told) => told.for_name(&name).and(&addresses),
+        Ok(advertised) => advertised.for_name(&name).and(&addresses),
         Err(_) => addresses,
     };
     Ok(Joined {

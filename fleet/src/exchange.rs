@@ -5,8 +5,8 @@ use kelson_trust::{DialError, HttpClient};
 
 use crate::error::FleetError;
 
-/// Longest answer that is read, in bytes.
-const MOST: usize = 64 << 20;
+/// Maximum size of a response.
+const MAX_RESPONSE_BYTES: usize = 64 << 20;
 
 /// Sends a request and returns the response body.
 ///
@@ -20,9 +20,9 @@ pub async fn exchange(
 ) -> Result<String, FleetError> {
     let request = Request::builder().method(method).uri(path);
     let request = request.body(body.into()).map_err(std::io::Error::other)?;
-    let response = client.fetch(request, MOST).await;
+    let response = client.fetch(request, MAX_RESPONSE_BYTES).await;
     let response = response.map_err(|error| match error.find::<DialError>() {
-        Some(error) => FleetError::Silent(error.clone()),
+        Some(error) => FleetError::Unreachable(error.clone()),
         None => FleetError::Io(error.into()),
     })?;
     let answer = String::from_utf8_lossy(response.body()).into_owned();

@@ -1,4 +1,4 @@
-//! A fleet: many agents that pretend, with one board.
+//! Starts and controls a fleet of simulated agents.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,45 +7,44 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::board::Board;
 use crate::enrol::{Admission, Joined, join};
 use crate::error::FleetError;
+use crate::metrics::FleetMetrics;
 use crate::plan::Plan;
 use crate::rack::Rack;
-use crate::session::Wish;
+use crate::session::FleetControl;
 
 /// Racks that join at the same time.
-const JOINING: usize = 32;
-/// Agents that attach at the same time. They are one process, in which more of them would keep the
-/// others from their heartbeats.
-const ATTACHING: usize = 512;
+const MAX_CONCURRENT_JOINS: usize = 32;
+/// Agents that attach at the same time. They share one process, in which more would delay the
+/// others' heartbeats.
+const MAX_CONCURRENT_ATTACHES: usize = 512;
 
-/// Agents that pretend, and their connections.
+/// Simulated agents and their connections.
 ///
-/// *Guarantees*: all of them end when this is dropped. *Caveats*: an agent that pretends waits
-/// between attempts as a real one does, and looks for another member when its lease is not renewed;
-/// it keeps nothing on a disk.
+/// All stop when this is dropped. Like a real agent, each backs off between attempts and switches
+/// members if its lease is not renewed, but it stores nothing on disk.
 #[derive(Debug)]
 pub struct Fleet {
-    board: Arc<Board>,
-    wishes: watch::Sender<Wish>,
+    metrics: Arc<FleetMetrics>,
+    control: watch::Sender<FleetControl>,
     work: JoinSet<()>,
 }
 
 impl Fleet {
-    /// Lets all agents join, and begins to attach them. It wants a runtime of several threads.
+    /// Joins all agents and starts attaching them. It needs a multi-threaded runtime.
     ///
     /// # Errors
-    /// The cluster does not let them in.
-    pub async fn raise(plan: Plan, admission: Admission) -> Result<Self, FleetError> {
+    /// The cluster rejects them.
+    pub async fn start(plan: Plan, admission: Admission) -> Result<Self, FleetError> {
         let (plan, admission) = (Arc::new(plan), Arc::new(admission));
-        let board = Arc::new(Board::new(plan.agents));
-        let (wishes, wished) = watch::channel(Wish::default());
+        let metrics = Arc::new(FleetMetrics::new(plan.agents));
+        let (control, control_updates) = watch::channel(FleetControl::default());
         let mut racks = 0..plan.racks();
         let mut joining: JoinSet<Result<(usize, Joined), FleetError>> = JoinSet::new();
         let mut all = Vec::new();
         loop {
-            if joining.len() < JOINING
+            if joining.len() < MAX_CONCURRENT_JOINS
                 && let Some(rack) = racks.next()
             {
                 let (plan, admission) = (Arc::clone(&plan), Arc::clone(&admission));
@@ -54,43 +53,51 @@ impl Fleet {
             }
             match joining.join_next().await {
                 Some(Ok(joined)) => all.push(joined?),
-                // It was ended together with the runtime.
-                Some(Err(_)) => return Err(FleetError::Nobody),
+                // The task was cancelled with the runtime.
+                Some(Err(_)) => return Err(FleetError::NoAgents),
                 None => break,
             }
         }
         let mut work = JoinSet::new();
-        let attaching = Arc::new(Semaphore::new(ATTACHING));
+        let attaching = Arc::new(Semaphore::new(MAX_CONCURRENT_ATTACHES));
         for (rack, joined) in all {
-            Rack::begin(rack, joined, &plan, &board, &wished, &attaching, &mut work);
+            Rack::begin(
+                rack,
+                joined,
+                &plan,
+                &metrics,
+                &control_updates,
+                &attaching,
+                &mut work,
+            );
         }
         Ok(Self {
-            board,
-            wishes,
+            metrics,
+            control,
             work,
         })
     }
 
-    /// How the agents do.
+    /// The agents' metrics.
     #[must_use]
-    pub fn board(&self) -> &Board {
-        &self.board
+    pub fn metrics(&self) -> &FleetMetrics {
+        &self.metrics
     }
 
-    /// Lets all agents end and start again, as their processes would: their tasks go on.
+    /// Simulates a restart of every agent process. Their tasks keep running.
     pub fn restart(&self) {
-        self.wishes.send_modify(|wish| wish.restarts += 1);
+        self.control.send_modify(|desired| desired.restarts += 1);
     }
 
-    /// Lets all agents say that they leave: they are offered nothing more.
+    /// Makes all agents announce that they are leaving, so that they get no more tasks.
     pub fn leave(&self) {
-        self.wishes.send_modify(|wish| wish.leaves = true);
+        self.control.send_modify(|desired| desired.leaves = true);
     }
 
-    /// Waits until the kernel has ended the sessions of all agents that leave, which it does once
-    /// they are declared gone; whether that was so in time.
-    pub async fn ended(&mut self, patience: Duration) -> bool {
+    /// Waits until the kernel has closed the sessions of all leaving agents, which it does once
+    /// they are declared gone. Returns whether that happened in time.
+    pub async fn ended(&mut self, time_limit: Duration) -> bool {
         let ended = async { while self.work.join_next().await.is_some() {} };
-        timeout(patience, ended).await.is_ok()
+        timeout(time_limit, ended).await.is_ok()
     }
 }

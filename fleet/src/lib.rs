@@ -1,33 +1,30 @@
-//! Agents that pretend, by the thousand: they speak the protocol of agents with a real kernel, and
-//! start nothing.
+//! Thousands of simulated agents, which speak the agent protocol to a real kernel and run nothing.
 //!
-//! This room decides what an agent says that has nothing to run: it joins as a machine does, holds
-//! its session, and tells of each task what a script has in store for it. It never decides what
-//! should run, keeps nothing on a disk, and knows no kernel but by its protocol. `kelson simulate`
-//! and the benches use it.
+//! Each joins like a node, holds a session, and reports the task states that a script prescribes.
+//! The crate makes no scheduling decisions, stores nothing on disk, and knows the kernel only
+//! through its protocol. `kelson simulate` and the benchmarks use it.
 //!
-//! Read `plan.rs` first (how many agents, and of what kind), then `script.rs` (what becomes of
-//! them and tasks), then `fleet.rs`: `enrol.rs` lets racks of agents join, `rack.rs` holds the one
-//! connection of a rack, `wire.rs` carries messages over it,
-//! `session.rs` is one agent's end of its session, `work.rs` what it makes of
-//! its assignments, and `board.rs` is where all of them write down how they do.
+//! Read `plan.rs` (the number and kinds of agents), `script.rs` (their behaviour), then `fleet.rs`.
+//! `enrol.rs` joins *racks*, groups of agents that share a connection, which `rack.rs` maintains.
+//! `transport.rs` carries the messages, `session.rs` runs one agent's session, `tasks.rs` simulates
+//! its tasks, and `metrics.rs` collects the results.
 
-mod board;
 mod enrol;
 mod error;
 mod exchange;
 mod fleet;
+mod metrics;
 mod plan;
 mod rack;
 mod script;
 mod session;
-mod wire;
-mod work;
+mod tasks;
+mod transport;
 
-pub use board::{Board, Tally};
 pub use enrol::Admission;
 pub use error::FleetError;
 pub use exchange::exchange;
 pub use fleet::Fleet;
+pub use metrics::{FleetMetrics, FleetSummary};
 pub use plan::{Class, ParseClassError, Plan};
 pub use script::{ParseScriptError, Script, Share, Span};

@@ -1,4 +1,4 @@
-//! How many agents there are, and what each of them gives.
+//! The size of a fleet and the resources of its agents.
 
 use std::ops::Range;
 use std::str::FromStr;
@@ -6,19 +6,19 @@ use std::str::FromStr;
 use kelson_model::capability::Capability;
 use kelson_model::quantity::{Bytes, MilliCpus};
 use kelson_model::resources::GPUS;
-use kelson_model::volume::KEEPS_VOLUMES;
+use kelson_model::volume::VOLUMES_ATTRIBUTE;
 use kelson_proto::v1;
 
 use crate::script::Script;
 
-/// How many machines may join by one token.
-const USES: usize = 1000;
+/// How many nodes may join with one token.
+const MAX_TOKEN_USES: usize = 1000;
 /// The ports of every agent.
 const PORTS: (u32, u32) = (20_000, 31_999);
-/// The disk that every agent gives.
+/// The disk of every agent.
 const DISK: u64 = 1 << 40;
 
-/// What agents of one kind give. Where it has a name, they have the attribute `class`.
+/// The resources of one kind of agent. Its name, if any, becomes the attribute `class`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Class {
     /// Its name; empty: none.
@@ -29,7 +29,7 @@ pub struct Class {
     pub memory: Bytes,
 }
 
-/// A text is no class.
+/// A string is not a valid class.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("invalid class '{text}': use NAME=CPUS/MEMORY, such as small=8/30Gi")]
 pub struct ParseClassError {
@@ -41,8 +41,8 @@ impl FromStr for Class {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let read = || {
-            let (name, gives) = text.split_once('=')?;
-            let (cpus, memory) = gives.split_once('/')?;
+            let (name, resources) = text.split_once('=')?;
+            let (cpus, memory) = resources.split_once('/')?;
             (!name.is_empty()).then_some(Self {
                 name: name.to_owned(),
                 cpus: cpus.parse().ok()?,
@@ -55,33 +55,32 @@ impl FromStr for Class {
     }
 }
 
-/// A fleet that is to come about.
+/// The configuration of a fleet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Plan {
     /// How many agents there are.
     pub agents: usize,
     /// How many of them share a connection, as on a rack with a relay.
     pub each: usize,
-    /// Before the number in the name of each. Agents of the same name are the same ones, also of a
-    /// fleet that is gone.
+    /// The prefix of the agents' names. The same name is the same agent, even across fleets.
     pub name: String,
-    /// Which start of these agents it is: one that is older than another counts no more.
+    /// The agents' incarnation. A newer one supersedes an older one.
     pub incarnation: u64,
-    /// What they give, in turns; at least one.
+    /// The classes, assigned round-robin; at least one.
     pub classes: Vec<Class>,
     /// How many gpus each has, as devices.
     pub gpus: u8,
     /// Over how many zones each class is spread; 0: they have no attribute `zone`.
     pub zones: usize,
-    /// What becomes of tasks on them.
+    /// The behaviour of their tasks.
     pub script: Script,
-    /// Whether they say that they know volumes, and keep none: for a cluster without real agents.
+    /// Whether they advertise volume support without storing any, for clusters without real agents.
     pub keeps_volumes: bool,
 }
 
 impl Plan {
-    /// So many agents of 8 cpus and 30 GiB, of which so many share a connection, and where every
-    /// task runs at once and until it is stopped.
+    /// A plan for `agents` agents with 8 CPUs and 30 GiB, `each` per connection. Tasks start
+    /// immediately and run until stopped.
     #[must_use]
     pub fn new(agents: usize, each: usize) -> Self {
         Self {
@@ -101,54 +100,54 @@ impl Plan {
         }
     }
 
-    /// How many tokens let all of them in, and how many machines join by each. The agents of a
-    /// connection join by one.
+    /// The number of join tokens needed, and the uses of each. Agents that share a connection use
+    /// one token.
     #[must_use]
     pub fn tokens(&self) -> (usize, usize) {
-        let racks = self.racks_of_token();
-        (self.racks().div_ceil(racks), racks * self.on_a_rack())
+        let racks = self.racks_per_token();
+        (self.racks().div_ceil(racks), racks * self.rack_size())
     }
 
     /// How many agents are on a rack; on the last one there may be fewer.
-    fn on_a_rack(&self) -> usize {
-        self.each.clamp(1, USES)
+    fn rack_size(&self) -> usize {
+        self.each.clamp(1, MAX_TOKEN_USES)
     }
 
     pub(crate) fn racks(&self) -> usize {
-        self.agents.div_ceil(self.on_a_rack())
+        self.agents.div_ceil(self.rack_size())
     }
 
     /// How many racks join by the same token.
-    pub(crate) fn racks_of_token(&self) -> usize {
-        USES / self.on_a_rack()
+    pub(crate) fn racks_per_token(&self) -> usize {
+        MAX_TOKEN_USES / self.rack_size()
     }
 
-    /// The places of the agents of a rack.
-    pub(crate) fn places(&self, rack: usize) -> Range<usize> {
-        let first = rack * self.on_a_rack();
-        first..(first + self.on_a_rack()).min(self.agents)
+    /// The indexes of a rack's agents.
+    pub(crate) fn agent_indexes(&self, rack: usize) -> Range<usize> {
+        let first = rack * self.rack_size();
+        first..(first + self.rack_size()).min(self.agents)
     }
 
-    /// The name of the agent at a place, and of its directory.
-    pub(crate) fn name_of(&self, place: usize) -> String {
-        format!("{}-{place}", self.name)
+    /// The name of the agent at an index, and of its data directory.
+    pub(crate) fn name_of(&self, index: usize) -> String {
+        format!("{}-{index}", self.name)
     }
 
-    /// What the agent at a place says about itself.
-    pub(crate) fn description(&self, place: usize) -> v1::AgentDescription {
+    /// The description of the agent at an index.
+    pub(crate) fn description(&self, index: usize) -> v1::AgentDescription {
         let classes = self.classes.len().max(1);
-        let class = self.classes.get(place % classes);
+        let class = self.classes.get(index % classes);
         let named = class.filter(|class| !class.name.is_empty());
         let named = named.map(|class| ("class".to_owned(), class.name.clone()));
-        // The agents of one class take zones in turns.
-        let zone = (place / classes).checked_rem(self.zones);
+        // The agents of one class are assigned to zones round-robin.
+        let zone = (index / classes).checked_rem(self.zones);
         let zone = zone.map(|zone| ("zone".to_owned(), format!("zone-{}", zone + 1)));
-        let volumes = self.keeps_volumes.then_some(KEEPS_VOLUMES);
+        let volumes = self.keeps_volumes.then_some(VOLUMES_ATTRIBUTE);
         let volumes = volumes.map(|name| (name.to_owned(), "pretended".to_owned()));
         let ids: Vec<String> = (0..self.gpus).map(|id| id.to_string()).collect();
         let gpus = (self.gpus > 0).then(|| (GPUS.to_owned(), v1::Devices { ids }));
         v1::AgentDescription {
-            name: self.name_of(place),
+            name: self.name_of(index),
             address: "127.0.0.1".to_owned(),
             milli_cpus: class.map_or(0, |class| class.cpus.0),
             memory_bytes: class.map_or(0, |class| class.memory.0),
@@ -186,8 +185,8 @@ mod tests {
             ..Plan::new(90, 20)
         };
         let mut counts: BTreeMap<(String, String), usize> = BTreeMap::new();
-        for place in 0..plan.agents {
-            let description = plan.description(place);
+        for index in 0..plan.agents {
+            let description = plan.description(index);
             let attribute = |name: &str| description.attributes.get(name).unwrap().clone();
             *counts
                 .entry((attribute("class"), attribute("zone")))
@@ -202,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn gpus_are_devices_where_there_are_some() {
+    fn gpus_are_advertised_as_devices() {
         let mut plan = Plan::new(1, 1);
         assert!(plan.description(0).devices.is_empty());
         plan.gpus = 2;
@@ -214,16 +213,16 @@ mod tests {
     fn all_agents_are_on_a_rack_and_tokens_are_enough_for_them() {
         for (agents, each) in [(1, 1), (50, 20), (5000, 20), (2500, 1000), (3001, 7)] {
             let plan = Plan::new(agents, each);
-            let on_racks = (0..plan.racks()).flat_map(|rack| plan.places(rack));
+            let on_racks = (0..plan.racks()).flat_map(|rack| plan.agent_indexes(rack));
             assert!(on_racks.eq(0..agents));
             let (tokens, uses) = plan.tokens();
-            assert!(uses <= USES && plan.racks_of_token() * each <= uses);
-            assert!(tokens * plan.racks_of_token() >= plan.racks());
+            assert!(uses <= MAX_TOKEN_USES && plan.racks_per_token() * each <= uses);
+            assert!(tokens * plan.racks_per_token() >= plan.racks());
         }
     }
 
     #[test]
-    fn what_is_no_class_says_what_to_write() {
+    fn an_invalid_class_is_explained() {
         for text in [
             "",
             "small",

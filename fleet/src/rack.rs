@@ -1,4 +1,4 @@
-//! A rack: agents that share one connection.
+//! Maintains the connection that a rack of simulated agents shares.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -10,127 +10,131 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tonic::transport::{Channel, Endpoint};
 
-use crate::board::Board;
 use crate::enrol::Joined;
+use crate::metrics::FleetMetrics;
 use crate::plan::Plan;
-use crate::session::{Pretender, Wish};
-use crate::wire::Way;
+use crate::session::{FleetControl, SimulatedAgent};
+use crate::transport::SessionTransport;
 
-/// The first pause before a member is looked for, and the longest; half of each is drawn.
-const PAUSES: (u64, u64) = (100, 5000);
-/// How long a connection may take.
-const CONNECTING: Duration = Duration::from_secs(10);
-/// How often a silent connection is tried, and how long it may take to answer.
+/// The initial and maximum reconnect backoff. Half of each is jitter.
+const BACKOFF_MS: (u64, u64) = (100, 5000);
+/// The time allowed for connecting.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// The keep-alive interval and timeout.
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
-/// Bytes of one stream that may come without being read, and of all together.
+/// The flow-control windows of a stream and of the connection.
 const WINDOWS: (u32, u32) = (1 << 20, 64 << 20);
 
-/// A connection, and which one it is.
+/// A connection with its sequence number.
 #[derive(Debug, Clone)]
-pub(crate) struct Line {
+pub(crate) struct RackConnection {
     pub(crate) number: u64,
-    pub(crate) way: Way,
-    /// When in their interval all its agents beat, in thousandths of it: together, as behind a
-    /// relay, and not with those of other racks.
+    pub(crate) transport: SessionTransport,
+    /// The heartbeat phase of its agents, in thousandths of the interval. They beat together, as
+    /// behind a relay, but not with other racks.
     pub(crate) phase: u32,
 }
 
-/// What an agent says of a line.
+/// An agent's report about the connection.
 #[derive(Debug)]
-pub(crate) enum Complaint {
-    /// It is of no use any more.
-    Useless,
+pub(crate) enum ConnectionReport {
+    /// It is no longer usable.
+    Broken,
     /// Its member has more than its share of agents.
-    Crowded(v1::Elsewhere),
+    Overloaded(v1::Elsewhere),
 }
 
 /// Agents that share one connection.
 pub(crate) struct Rack {
     dialer: Dialer,
-    lines: watch::Sender<Option<Line>>,
-    /// Each with the number of its line.
-    complaints: mpsc::Receiver<(u64, Complaint)>,
+    connections: watch::Sender<Option<RackConnection>>,
+    /// Reports, each with its connection's number.
+    reports: mpsc::Receiver<(u64, ConnectionReport)>,
     seed: u64,
     agents: usize,
 }
 
 impl Rack {
-    /// Begins to keep a connection and the sessions of its agents; all of that ends with `work`, or
-    /// when all agents have left.
+    /// Spawns the connection and its agents' sessions. They stop with `work`, or when all agents
+    /// have left.
     pub(crate) fn begin(
         number: usize,
         joined: Joined,
         plan: &Plan,
-        board: &Arc<Board>,
-        wishes: &watch::Receiver<Wish>,
+        metrics: &Arc<FleetMetrics>,
+        control: &watch::Receiver<FleetControl>,
         attaching: &Arc<Semaphore>,
         work: &mut JoinSet<()>,
     ) {
         let agents = joined.agents.len();
-        let (complain, complaints) = mpsc::channel(agents.max(1));
+        let (report, reports) = mpsc::channel(agents.max(1));
         let dialer = match agents > 1 {
-            true => joined.dialer.gathering(),
+            true => joined.dialer.coalescing(),
             false => joined.dialer,
         };
-        let lines = watch::Sender::new(None);
-        for (place, agent) in joined.agents {
-            let pretender = Pretender::new(agent, place, plan, Arc::clone(board), wishes.clone());
+        let connections = watch::Sender::new(None);
+        for (index, agent) in joined.agents {
+            let simulated =
+                SimulatedAgent::new(agent, index, plan, Arc::clone(metrics), control.clone());
             let attaching = Arc::clone(attaching);
-            work.spawn(pretender.run(lines.subscribe(), complain.clone(), attaching));
+            work.spawn(simulated.run(connections.subscribe(), report.clone(), attaching));
         }
         let rack = Self {
             dialer,
-            lines,
-            complaints,
+            connections,
+            reports,
             agents,
             seed: u64::try_from(number).unwrap_or_default(),
         };
         work.spawn(rack.run());
     }
 
-    /// Keeps a line to some member until nobody is there who needs it.
+    /// Stays connected to a member for as long as any agent needs it.
     async fn run(mut self) {
         let mut number = 0;
         let mut attempts = 0_u32;
         let mut next = None;
-        while self.lines.receiver_count() > 0 {
+        while self.connections.receiver_count() > 0 {
             let begun = Instant::now();
             if next.is_none() {
                 next = connect(self.dialer.clone()).await.ok();
             }
             if let Some(channel) = next.take() {
                 number += 1;
-                let phase = u32::try_from(self.draw(1000)).unwrap_or_default();
-                let (way, carry) = Way::over(channel, self.agents > 1);
-                self.lines.send_replace(Some(Line { number, way, phase }));
+                let phase = u32::try_from(self.random_below(1000)).unwrap_or_default();
+                let (transport, carry) = SessionTransport::over(channel, self.agents > 1);
+                self.connections.send_replace(Some(RackConnection {
+                    number,
+                    transport,
+                    phase,
+                }));
                 next = tokio::select! {
-                    next = self.keep(number) => next,
+                    next = self.supervise(number) => next,
                     _ = carry => None,
                 };
-                self.lines.send_replace(None);
+                self.connections.send_replace(None);
                 if next.is_some() {
                     continue;
                 }
-                self.dialer.turn_away();
+                self.dialer.skip_preferred();
             }
-            if begun.elapsed() > Duration::from_millis(PAUSES.1) {
+            if begun.elapsed() > Duration::from_millis(BACKOFF_MS.1) {
                 attempts = 0;
             }
-            sleep(self.pause(attempts)).await;
+            sleep(self.backoff(attempts)).await;
             attempts += 1;
         }
     }
 
-    /// Keeps a line while it is of use, or until there is a connection to a member with fewer
-    /// agents; gives that.
-    async fn keep(&mut self, number: u64) -> Option<Channel> {
+    /// Runs until the connection breaks or one to a less loaded member is ready, which it returns.
+    async fn supervise(&mut self, number: u64) -> Option<Channel> {
         let mut reaching = JoinSet::new();
         loop {
             tokio::select! {
-                complaint = self.complaints.recv() => match complaint? {
+                complaint = self.reports.recv() => match complaint? {
                     (line, _) if line != number => {}
-                    (_, Complaint::Useless) => return None,
-                    (_, Complaint::Crowded(to)) => {
+                    (_, ConnectionReport::Broken) => return None,
+                    (_, ConnectionReport::Overloaded(to)) => {
                         let fits = u32::try_from(self.agents).is_ok_and(|all| all <= to.room);
                         if fits && reaching.is_empty() && let Ok(at) = to.address.parse::<Address>() {
                             let connecting = connect(self.dialer.at(at.clone()));
@@ -146,8 +150,8 @@ impl Rack {
         }
     }
 
-    /// A number below `limit`: good enough to spread racks, and the same in each run.
-    fn draw(&mut self, limit: u64) -> u64 {
+    /// A deterministic pseudo-random number below `limit`, good enough to spread racks.
+    fn random_below(&mut self, limit: u64) -> u64 {
         self.seed = self
             .seed
             .wrapping_mul(6_364_136_223_846_793_005)
@@ -155,17 +159,20 @@ impl Rack {
         (self.seed >> 33) % limit
     }
 
-    fn pause(&mut self, attempts: u32) -> Duration {
-        let whole = PAUSES.0.saturating_mul(1 << attempts.min(6)).min(PAUSES.1);
+    fn backoff(&mut self, attempts: u32) -> Duration {
+        let whole = BACKOFF_MS
+            .0
+            .saturating_mul(1 << attempts.min(6))
+            .min(BACKOFF_MS.1);
         let half = whole / 2;
-        Duration::from_millis(half + self.draw(half + 1))
+        Duration::from_millis(half + self.random_below(half + 1))
     }
 }
 
 async fn connect(dialer: Dialer) -> Result<Channel, tonic::transport::Error> {
-    // Where it goes is for the dialer to say.
+    // The dialer chooses the actual address.
     Endpoint::from_static("http://members.kelson.internal")
-        .connect_timeout(CONNECTING)
+        .connect_timeout(CONNECT_TIMEOUT)
         .initial_stream_window_size(WINDOWS.0)
         .initial_connection_window_size(WINDOWS.1)
         .http2_keep_alive_interval(KEEP_ALIVE)

@@ -1,5 +1,5 @@
-//! What becomes of tasks on agents that pretend: how long they take to start, whether they fail,
-//! and when they end. And of these agents: how far away they are, and when they die.
+//! Scripts the behaviour of simulated tasks (start delay, failures, run time) and agents (latency,
+//! crashes).
 
 use std::fmt;
 use std::str::FromStr;
@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use kelson_model::quantity::Millis;
 
-/// A text is none of what a script is made of; says what to write instead.
+/// An invalid script value, with the expected format.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("'{text}' is not {wanted}")]
 pub struct ParseScriptError {
@@ -24,27 +24,27 @@ impl ParseScriptError {
     }
 }
 
-/// A length of time, or any between two: `10m`, `50ms..200ms`.
+/// A duration or a range of durations: `10m`, `50ms..200ms`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Span {
-    least: Millis,
-    most: Millis,
+    min: Millis,
+    max: Millis,
 }
 
 impl Span {
-    /// Any length between these, both included.
+    /// An inclusive range.
     #[must_use]
-    pub fn new(least: Millis, most: Millis) -> Self {
+    pub fn new(min: Millis, max: Millis) -> Self {
         Self {
-            least,
-            most: most.max(least),
+            min,
+            max: max.max(min),
         }
     }
 
-    /// One of them; `draw` is any number.
-    fn at(self, draw: u64) -> Duration {
-        let width = self.most.0 - self.least.0;
-        Duration::from_millis(self.least.0 + draw % (width + 1))
+    /// Samples a duration from an arbitrary number.
+    fn sample(self, random: u64) -> Duration {
+        let width = self.max.0 - self.min.0;
+        Duration::from_millis(self.min.0 + random % (width + 1))
     }
 }
 
@@ -52,9 +52,9 @@ impl FromStr for Span {
     type Err = ParseScriptError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let (least, most) = text.split_once("..").unwrap_or((text, text));
-        match (least.parse::<Millis>(), most.parse::<Millis>()) {
-            (Ok(least), Ok(most)) if least <= most => Ok(Self { least, most }),
+        let (min, max) = text.split_once("..").unwrap_or((text, text));
+        match (min.parse::<Millis>(), max.parse::<Millis>()) {
+            (Ok(min), Ok(max)) if min <= max => Ok(Self { min, max }),
             _ => Err(ParseScriptError::new(
                 text,
                 "a duration such as 10m, or two such as 50ms..200ms",
@@ -65,11 +65,11 @@ impl FromStr for Span {
 
 impl fmt::Display for Span {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { least, most } = self;
-        if least == most {
-            write!(f, "{least}")
+        let Self { min, max } = self;
+        if min == max {
+            write!(f, "{min}")
         } else {
-            write!(f, "{least}..{most}")
+            write!(f, "{min}..{max}")
         }
     }
 }
@@ -78,12 +78,12 @@ impl fmt::Display for Span {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Share(u32);
 
-/// All of them.
+/// 100%, in millionths.
 const WHOLE: u32 = 1_000_000;
 
 impl Share {
-    fn holds(self, draw: u64) -> bool {
-        draw % u64::from(WHOLE) < u64::from(self.0)
+    fn holds(self, random: u64) -> bool {
+        random % u64::from(WHOLE) < u64::from(self.0)
     }
 }
 
@@ -111,76 +111,76 @@ impl FromStr for Share {
     }
 }
 
-/// What agents that pretend let become of their tasks. The same script does the same with a task of
-/// the same id, whichever agent it is on and whenever that is.
+/// The behaviour of simulated agents and tasks. A task's behaviour depends only on the script and
+/// its ID.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Script {
-    /// From its assignment until a task runs. Where it is nothing, the agent says at once that the
-    /// task runs; else it says before that it is starting, as real agents do.
+    /// The delay from assignment to running. If it is zero, a task is reported running immediately;
+    /// otherwise it is first reported starting, as by real agents.
     pub start: Span,
-    /// How long a task runs until it has finished by itself; absent: until it is stopped.
+    /// How long a task runs before it finishes; `None` means until stopped.
     pub run: Option<Span>,
-    /// How many fail instead of beginning to run.
+    /// The share of tasks that fail to start.
     pub failures: Share,
-    /// How much later an agent hears all that the kernel says: the way there and back. Each agent
-    /// keeps its own.
+    /// The round-trip latency, applied to messages from the kernel. It is constant per agent.
     pub latency: Span,
-    /// How long an agent lives until it dies, and its tasks with it; absent: for ever.
+    /// The time until an agent crashes with its tasks; `None` means never.
     pub up: Option<Span>,
-    /// How long it is dead then until it comes back; a second at the least.
+    /// Its downtime after a crash; at least a second.
     pub down: Span,
-    /// Another one draws otherwise.
+    /// The random seed.
     pub seed: u64,
 }
 
-/// What is in store for one task.
+/// The scripted behaviour of one task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Fate {
+pub(crate) struct TaskScript {
     /// From its assignment until it runs or fails.
     pub(crate) start: Duration,
     pub(crate) fails: bool,
-    /// How long it runs, where it ends by itself.
+    /// Its run time, if it finishes on its own.
     pub(crate) run: Option<Duration>,
 }
 
-/// What is in store for one agent, from a start of its machine to the next.
+/// The scripted behaviour of one agent, from one boot to the next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Life {
+pub(crate) struct AgentScript {
     pub(crate) latency: Duration,
-    /// Until it dies, where it does.
+    /// The time until it crashes, if it does.
     pub(crate) up: Option<Duration>,
-    /// From then until it comes back.
+    /// The downtime that follows.
     pub(crate) down: Duration,
 }
 
-/// Incarnations grow no faster than seconds, by which a later fleet of the same names counts.
-const LEAST_DOWN: Duration = Duration::from_secs(1);
+/// Incarnations must not grow faster than seconds, from which a later fleet with the same names
+/// derives its own.
+const MIN_DOWNTIME: Duration = Duration::from_secs(1);
 
 impl Script {
-    /// What is in store for the agent at a place that has died so often.
-    pub(crate) fn life(&self, place: usize, deaths: u64) -> Life {
-        let own = mixed(!self.seed ^ mixed(u64::try_from(place).unwrap_or_default()));
-        let draw = |which: u64| mixed(own ^ mixed(deaths.wrapping_mul(2).wrapping_add(which)));
-        Life {
-            latency: self.latency.at(own),
-            up: self.up.map(|up| up.at(draw(0))),
-            down: self.down.at(draw(1)).max(LEAST_DOWN),
+    /// The behaviour of the agent at an index after `deaths` crashes.
+    pub(crate) fn for_agent(&self, index: usize, deaths: u64) -> AgentScript {
+        let own = mixed(!self.seed ^ mixed(u64::try_from(index).unwrap_or_default()));
+        let random = |which: u64| mixed(own ^ mixed(deaths.wrapping_mul(2).wrapping_add(which)));
+        AgentScript {
+            latency: self.latency.sample(own),
+            up: self.up.map(|up| up.sample(random(0))),
+            down: self.down.sample(random(1)).max(MIN_DOWNTIME),
         }
     }
 
-    /// What is in store for a task.
-    pub(crate) fn fate(&self, task: u64) -> Fate {
-        let draw = |which: u64| mixed(self.seed ^ mixed(task.wrapping_mul(4).wrapping_add(which)));
-        Fate {
-            start: self.start.at(draw(0)),
-            fails: self.failures.holds(draw(1)),
-            run: self.run.map(|run| run.at(draw(2))),
+    /// The behaviour of a task.
+    pub(crate) fn for_task(&self, task: u64) -> TaskScript {
+        let random =
+            |which: u64| mixed(self.seed ^ mixed(task.wrapping_mul(4).wrapping_add(which)));
+        TaskScript {
+            start: self.start.sample(random(0)),
+            fails: self.failures.holds(random(1)),
+            run: self.run.map(|run| run.sample(random(2))),
         }
     }
 }
 
-/// Numbers that are near each other give numbers that have nothing to do with each other (the
-/// finalizer of SplitMix64).
+/// Maps nearby numbers to uncorrelated ones, with the SplitMix64 finalizer.
 fn mixed(number: u64) -> u64 {
     let bits = number.wrapping_add(0x9e37_79b9_7f4a_7c15);
     let bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_neither_says_what_to_write() {
+    fn invalid_spans_and_shares_are_explained() {
         for text in ["", "5", "2s..1s", "1s..", "1s...2s"] {
             let error = text.parse::<Span>().unwrap_err().to_string();
             assert!(error.contains("50ms..200ms"), "{error}");
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn a_seed_decides_what_becomes_of_each_task_and_all_keep_to_the_script() {
+    fn the_seed_determines_each_task_within_the_script() {
         let script = |seed| Script {
             start: "50ms..200ms".parse().unwrap(),
             run: Some("1s..3s".parse().unwrap()),
@@ -225,41 +225,49 @@ mod tests {
             seed,
             ..Script::default()
         };
-        let fates = |seed| -> Vec<Fate> { (1..=10_000).map(|id| script(seed).fate(id)).collect() };
+        let fates = |seed| -> Vec<TaskScript> {
+            (1..=10_000).map(|id| script(seed).for_task(id)).collect()
+        };
         let all = fates(7);
         assert_eq!(all, fates(7));
         assert_ne!(all, fates(8));
-        let starts = all.iter().map(|fate| fate.start.as_millis());
+        let starts = all.iter().map(|for_task| for_task.start.as_millis());
         assert_eq!(starts.clone().min(), Some(50));
         assert_eq!(starts.max(), Some(200));
-        let runs = all.iter().map(|fate| fate.run.unwrap().as_secs_f64());
+        let runs = all
+            .iter()
+            .map(|for_task| for_task.run.unwrap().as_secs_f64());
         let mean = runs.sum::<f64>() / 10_000.0;
         assert!((1.95..2.05).contains(&mean), "{mean}");
-        let failures = all.iter().filter(|fate| fate.fails).count();
+        let failures = all.iter().filter(|for_task| for_task.fails).count();
         assert!((900..1100).contains(&failures), "{failures}");
     }
 
     #[test]
-    fn each_agent_keeps_its_latency_and_each_of_its_lives_has_a_length_of_its_own() {
+    fn latency_is_constant_per_agent_and_uptime_varies() {
         let script = Script {
             latency: "1ms..1s".parse().unwrap(),
             up: Some("1m..1h".parse().unwrap()),
             ..Script::default()
         };
-        let (first, next, other) = (script.life(0, 0), script.life(0, 1), script.life(1, 0));
+        let (first, next, other) = (
+            script.for_agent(0, 0),
+            script.for_agent(0, 1),
+            script.for_agent(1, 0),
+        );
         assert_eq!(first.latency, next.latency);
         assert_ne!(first.latency, other.latency);
         assert!(first.up != next.up && first.up != other.up);
-        assert_eq!(first.down, LEAST_DOWN);
-        let plain = Script::default().life(0, 0);
+        assert_eq!(first.down, MIN_DOWNTIME);
+        let plain = Script::default().for_agent(0, 0);
         assert_eq!((plain.latency, plain.up), (Duration::ZERO, None));
     }
 
     #[test]
-    fn without_a_script_a_task_runs_at_once_and_for_ever() {
-        let fate = Script::default().fate(1);
+    fn by_default_a_task_starts_immediately_and_runs_forever() {
+        let for_task = Script::default().for_task(1);
         assert_eq!(
-            (fate.start, fate.fails, fate.run),
+            (for_task.start, for_task.fails, for_task.run),
             (Duration::ZERO, false, None)
         );
     }

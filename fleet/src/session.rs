@@ -1,4 +1,4 @@
-//! One agent's end of its session.
+//! Runs the session of one simulated agent.
 
 use std::collections::VecDeque;
 use std::pin::pin;
@@ -16,76 +16,76 @@ use tokio::time::{sleep, timeout};
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::WatchStream;
 
-use crate::board::Board;
+use crate::metrics::FleetMetrics;
 use crate::plan::Plan;
-use crate::rack::{Complaint, Line};
-use crate::script::{Life, Script};
-use crate::wire::{Delay, until};
-use crate::work::Work;
+use crate::rack::{ConnectionReport, RackConnection};
+use crate::script::{AgentScript, Script};
+use crate::tasks::SimulatedTasks;
+use crate::transport::{Delay, until};
 
 /// How long the kernel may take to answer an Attach.
-const ATTACHING: Duration = Duration::from_secs(10);
-/// Before one attaches again over the same connection.
-const PAUSE: Duration = Duration::from_millis(100);
+const ATTACH_TIMEOUT: Duration = Duration::from_secs(10);
+/// The delay before attaching again on the same connection.
+const REATTACH_DELAY: Duration = Duration::from_millis(100);
 
-/// What is asked of all agents of a fleet.
+/// The commands for all agents of a fleet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) struct Wish {
-    /// How often they are to have started again.
+pub(crate) struct FleetControl {
+    /// The number of restarts requested so far.
     pub(crate) restarts: u64,
     /// Whether they are to leave the cluster.
     pub(crate) leaves: bool,
 }
 
-/// An agent that pretends.
-pub(crate) struct Pretender {
-    /// 0: it is not known yet.
+/// A simulated agent.
+pub(crate) struct SimulatedAgent {
+    /// Its ID; 0 until known.
     agent: AgentId,
-    /// Its place on the board.
+    /// Its index in the fleet.
     place: usize,
     description: v1::AgentDescription,
     incarnation: u64,
     restarts: u64,
     script: Script,
-    /// How often it has died.
+    /// How often it has crashed.
     deaths: u64,
     /// How many sessions there were since it was started.
     sessions: u64,
-    /// Up to where it was told of its assignments.
+    /// The index up to which it has received its assignments.
     complete: u64,
     cluster: String,
-    work: Work,
-    board: Arc<Board>,
-    wishes: watch::Receiver<Wish>,
+    work: SimulatedTasks,
+    metrics: Arc<FleetMetrics>,
+    control: watch::Receiver<FleetControl>,
 }
 
 /// Why a session is over.
-enum End {
-    /// The member is of no use: another one has to be found.
+enum SessionExit {
+    /// The member is unusable, so another must be found.
     Member,
-    /// It may be begun again at the same one.
+    /// It may attach again to the same member.
     Session,
-    /// The agent has started again.
+    /// The agent has restarted.
     Restart,
-    /// Its machine has died.
-    Death,
-    /// This process must not speak for the agent any more.
+    /// Its node has crashed.
+    Crash,
+    /// This process may no longer act as the agent.
     Dismissal,
 }
 
-impl<E: std::error::Error> From<E> for End {
+impl<E: std::error::Error> From<E> for SessionExit {
     fn from(_: E) -> Self {
         Self::Member
     }
 }
 
-impl Pretender {
+impl SimulatedAgent {
     pub(crate) fn new(
         agent: AgentId,
         place: usize,
         plan: &Plan,
-        board: Arc<Board>,
-        wishes: watch::Receiver<Wish>,
+        metrics: Arc<FleetMetrics>,
+        control: watch::Receiver<FleetControl>,
     ) -> Self {
         Self {
             agent,
@@ -98,74 +98,79 @@ impl Pretender {
             sessions: 0,
             complete: 0,
             cluster: String::new(),
-            work: Work::new(plan.script, plan.incarnation),
-            board,
-            wishes,
+            work: SimulatedTasks::new(plan.script, plan.incarnation),
+            metrics,
+            control,
         }
     }
 
-    /// Keeps a session over whatever line there is, until it is to leave or the rack ends.
+    /// Keeps a session on the rack's current connection until the agent leaves or the rack stops.
     pub(crate) async fn run(
         mut self,
-        mut lines: watch::Receiver<Option<Line>>,
-        complain: mpsc::Sender<(u64, Complaint)>,
+        mut connections: watch::Receiver<Option<RackConnection>>,
+        report: mpsc::Sender<(u64, ConnectionReport)>,
         attaching: Arc<Semaphore>,
     ) {
-        let mut useless = None;
+        let mut broken = None;
         let mut dies = self.next_death();
-        while let Some(line) = self.next_line(&mut lines, useless).await {
-            let number = line.number;
-            let is_given_up =
-                |now: &Option<Line>| now.as_ref().is_none_or(|it| it.number != number);
-            let given_up = async {
-                drop(lines.wait_for(is_given_up).await);
+        while let Some(connection) = self.next_connection(&mut connections, broken).await {
+            let number = connection.number;
+            let is_replaced =
+                |now: &Option<RackConnection>| now.as_ref().is_none_or(|it| it.number != number);
+            let replaced = async {
+                drop(connections.wait_for(is_replaced).await);
             };
-            // A rack has one connection: where one agent finds it of no use, all leave it.
+            // A rack has one connection, so if one agent finds it broken, all abandon it.
             let end = tokio::select! {
                 biased;
-                end = self.session(line, &attaching, &complain) => end,
-                () = given_up => Err(End::Member),
-                () = until(dies) => Err(End::Death),
+                end = self.session(connection, &attaching, &report) => end,
+                () = replaced => Err(SessionExit::Member),
+                () = until(dies) => Err(SessionExit::Crash),
             };
-            if self.wishes.borrow().leaves {
+            if self.control.borrow().leaves {
                 return;
             }
             match end {
-                Ok(()) | Err(End::Member) => {
-                    useless = Some(number);
-                    if complain.send((number, Complaint::Useless)).await.is_err() {
+                Ok(()) | Err(SessionExit::Member) => {
+                    broken = Some(number);
+                    if report
+                        .send((number, ConnectionReport::Broken))
+                        .await
+                        .is_err()
+                    {
                         return;
                     }
                 }
-                Err(End::Session) => sleep(PAUSE).await,
-                Err(End::Restart) => {}
-                Err(End::Death) => {
+                Err(SessionExit::Session) => sleep(REATTACH_DELAY).await,
+                Err(SessionExit::Restart) => {}
+                Err(SessionExit::Crash) => {
                     if !self.die().await {
                         return;
                     }
                     dies = self.next_death();
                 }
-                Err(End::Dismissal) => return,
+                Err(SessionExit::Dismissal) => return,
             }
         }
     }
 
-    fn life(&self) -> Life {
-        self.script.life(self.place, self.deaths)
+    fn life(&self) -> AgentScript {
+        self.script.for_agent(self.place, self.deaths)
     }
 
-    /// When it dies, where its life begins now.
+    /// When it crashes if it boots now.
     fn next_death(&self) -> Option<tokio::time::Instant> {
         tokio::time::Instant::now().checked_add(self.life().up?)
     }
 
-    /// Is dead for a while, and starts again without its tasks; `false`: it is to leave instead.
+    /// Stays down for a while and restarts without its tasks. Returns `false` if it should leave
+    /// instead.
     async fn die(&mut self) -> bool {
         self.work.die();
-        self.board.count(self.work.take_counts());
+        self.metrics.count(self.work.take_counts());
         let down = self.life().down;
         let leaves = async {
-            drop(self.wishes.wait_for(|wish| wish.leaves).await);
+            drop(self.control.wait_for(|desired| desired.leaves).await);
         };
         let is_back = timeout(down, leaves).await.is_err();
         self.deaths += 1;
@@ -173,25 +178,25 @@ impl Pretender {
         is_back
     }
 
-    /// Waits for a line that is not the useless one; `None`: none is wanted any more.
-    async fn next_line(
+    /// Waits for a connection other than the broken one; `None` if none is needed any more.
+    async fn next_connection(
         &mut self,
-        lines: &mut watch::Receiver<Option<Line>>,
-        useless: Option<u64>,
-    ) -> Option<Line> {
-        let is_of_use = |line: &Option<Line>| {
-            let number = line.as_ref().map(|line| line.number);
-            number.is_some() && number != useless
+        connections: &mut watch::Receiver<Option<RackConnection>>,
+        broken: Option<u64>,
+    ) -> Option<RackConnection> {
+        let is_usable = |connection: &Option<RackConnection>| {
+            let number = connection.as_ref().map(|connection| connection.number);
+            number.is_some() && number != broken
         };
-        let line = async {
-            let line = lines.wait_for(is_of_use).await;
-            line.ok().and_then(|line| line.clone())
+        let connection = async {
+            let connection = connections.wait_for(is_usable).await;
+            connection.ok().and_then(|connection| connection.clone())
         };
         let leaves = async {
-            drop(self.wishes.wait_for(|wish| wish.leaves).await);
+            drop(self.control.wait_for(|desired| desired.leaves).await);
         };
         tokio::select! {
-            line = line => line,
+            connection = connection => connection,
             () = leaves => None,
         }
     }
@@ -210,8 +215,7 @@ impl Pretender {
         }
     }
 
-    /// Becomes what the agent is when its process starts again: it knows its tasks, and nothing of
-    /// what the kernel has said.
+    /// Simulates a process restart: it keeps its tasks and forgets its session state.
     fn restart(&mut self, restarts: u64) {
         self.restarts = restarts;
         self.incarnation += 1;
@@ -222,113 +226,114 @@ impl Pretender {
 
     async fn session(
         &mut self,
-        line: Line,
+        connection: RackConnection,
         attaching: &Semaphore,
-        complain: &mpsc::Sender<(u64, Complaint)>,
-    ) -> Result<(), End> {
+        report: &mpsc::Sender<(u64, ConnectionReport)>,
+    ) -> Result<(), SessionExit> {
         let place = attaching.acquire().await;
         self.sessions += 1;
         let attach = self.attach();
         let mut delay = Delay::new(self.life().latency);
         let begin = async {
-            let mut wire = line.way.attach(attach).await?;
-            let first = delay.listen(&mut wire).await;
+            let mut wire = connection.transport.attach(attach).await?;
+            let first = delay.receive(&mut wire).await;
             Ok::<_, tonic::Status>((wire, first))
         };
-        let (mut wire, first) = timeout(ATTACHING, begin).await??;
+        let (mut wire, first) = timeout(ATTACH_TIMEOUT, begin).await??;
         drop(place);
         let attached = match first.and_then(|first| first.message) {
             Some(Down::Attached(attached)) => attached,
             Some(Down::Goodbye(goodbye)) => {
-                self.board.refused();
+                self.metrics.refused();
                 return Err(end_of(&goodbye));
             }
-            Some(_) | None => return Err(End::Member),
+            Some(_) | None => return Err(SessionExit::Member),
         };
         self.agent = AgentId(attached.agent);
         self.cluster = attached.cluster;
-        self.board.attached(self.place, self.agent);
-        self.work.repeat();
+        self.metrics.attached(self.place, self.agent);
+        self.work.resend_unacknowledged();
         let lease = Duration::from_millis(attached.lease_ms);
         let interval = lease / 4;
-        let first = self.board.begun() + interval * line.phase / 1000;
+        let first = self.metrics.begun() + interval * connection.phase / 1000;
         let mut beat = pin!(sleep(Duration::ZERO));
         let mut open: VecDeque<(u64, Instant)> = VecDeque::new();
         let (mut number, mut confirmed, mut listing) = (0, Instant::now(), 0);
-        // All agents wait for the same wishes: none does so anew with each message.
-        let mut wishes = WatchStream::new(self.wishes.clone());
-        let mut wish = *self.wishes.borrow();
+        // All agents watch one channel, so avoid registering again for each message.
+        let mut control = WatchStream::new(self.control.clone());
+        let mut desired = *self.control.borrow();
         let mut has_left = false;
         loop {
-            if wish.restarts > self.restarts {
-                self.restart(wish.restarts);
-                return Err(End::Restart);
+            if desired.restarts > self.restarts {
+                self.restart(desired.restarts);
+                return Err(SessionExit::Restart);
             }
-            if wish.leaves && !has_left {
+            if desired.leaves && !has_left {
                 has_left = true;
-                wire.say(Up::Leaving(v1::Leaving {}));
+                wire.send(Up::Leaving(v1::Leaving {}));
             }
             if let Some(statuses) = self.work.next() {
-                wire.say(Up::Statuses(statuses));
+                wire.send(Up::Statuses(statuses));
             }
-            self.board.count(self.work.take_counts());
+            self.metrics.count(self.work.take_counts());
             let due = self.work.next_due().map(tokio::time::Instant::from_std);
             let received = tokio::select! {
-                // Where this process is late, answers that have come are no fault of the member.
+                // Read replies first, so that a delay in this process is not blamed on the member.
                 biased;
-                received = delay.listen(&mut wire) => received,
+                received = delay.receive(&mut wire) => received,
                 () = &mut beat => {
                     if !open.is_empty() && confirmed.elapsed() > lease / 2 {
-                        return Err(End::Member);
+                        return Err(SessionExit::Member);
                     }
                     beat.as_mut().reset(next_beat(first, interval, Instant::now()).into());
                     number += 1;
                     open.push_back((number, Instant::now()));
-                    wire.say(Up::Heartbeat(v1::Heartbeat { number }));
+                    wire.send(Up::Heartbeat(v1::Heartbeat { number }));
                     continue;
                 }
                 () = until(due) => {
-                    self.work.pass(Instant::now());
+                    self.work.advance_to(Instant::now());
                     continue;
                 }
-                wished = wishes.next() => {
-                    wish = wished.ok_or(End::Member)?;
+                update = control.next() => {
+                    desired = update.ok_or(SessionExit::Member)?;
                     continue;
                 }
             };
             let Some(received) = received else {
-                return Err(End::Member);
+                return Err(SessionExit::Member);
             };
             match received.message {
                 Some(Down::Renewed(renewed)) => {
                     if let Some(to) = renewed.elsewhere {
-                        // Where it is full, others have said so.
-                        let _ = complain.try_send((line.number, Complaint::Crowded(to)));
+                        // If the channel is full, other agents have already reported it.
+                        let _ =
+                            report.try_send((connection.number, ConnectionReport::Overloaded(to)));
                     }
                     while let Some((number, sent)) = open.pop_front() {
                         if number == renewed.number {
-                            self.board.renewed(self.place, sent, lease);
+                            self.metrics.renewed(self.place, sent, lease);
                             confirmed = sent;
                             break;
                         }
                     }
                 }
                 Some(Down::ListBegin(begin)) if begin.index < self.complete => {
-                    return Err(End::Member);
+                    return Err(SessionExit::Member);
                 }
                 Some(Down::ListBegin(begin)) => {
                     listing = begin.index;
                     self.work.begin_list();
                 }
                 Some(Down::Assignments(assignments)) => {
-                    self.board.received(assignments.encoded_len());
+                    self.metrics.received(assignments.encoded_len());
                     self.complete = self.complete.max(assignments.complete);
-                    self.work.take(assignments, Instant::now());
+                    self.work.apply_assignments(assignments, Instant::now());
                 }
                 Some(Down::ListEnd(_)) => {
                     self.work.end_list();
                     self.complete = self.complete.max(listing);
-                    self.board.listed(self.place);
+                    self.metrics.listed(self.place);
                 }
                 Some(Down::Acks(acks)) => self.work.acknowledge(&acks),
                 Some(Down::Goodbye(goodbye)) => return Err(end_of(&goodbye)),
@@ -340,10 +345,10 @@ impl Pretender {
                         fault: v1::LogFault::NotKept.into(),
                         ..v1::LogChunk::default()
                     };
-                    wire.say(Up::Log(nothing));
+                    wire.send(Up::Log(nothing));
                 }
-                // It has no volumes either, its tasks say nothing, and a newer kernel says what it
-                // does not know.
+                // It has no volumes and its tasks send no messages. A newer kernel may send unknown
+                // messages.
                 Some(
                     Down::Log(_)
                     | Down::Window(_)
@@ -352,13 +357,13 @@ impl Pretender {
                     | Down::Stream(_),
                 )
                 | None => {}
-                Some(Down::Attached(_)) => return Err(End::Member),
+                Some(Down::Attached(_)) => return Err(SessionExit::Member),
             }
         }
     }
 }
 
-/// The next moment after `now` of those that follow `first` at this interval.
+/// The first heartbeat after `now` on the schedule that starts at `first`.
 fn next_beat(first: Instant, interval: Duration, now: Instant) -> Instant {
     let Some(since) = now.checked_duration_since(first) else {
         return first;
@@ -368,10 +373,10 @@ fn next_beat(first: Instant, interval: Duration, now: Instant) -> Instant {
     first + interval * past + interval
 }
 
-fn end_of(goodbye: &v1::Goodbye) -> End {
+fn end_of(goodbye: &v1::Goodbye) -> SessionExit {
     match session_end(goodbye.end) {
-        Some(end) if end.is_final() => End::Dismissal,
-        Some(SessionEnd::Unavailable) => End::Member,
-        Some(_) | None => End::Session,
+        Some(end) if end.is_final() => SessionExit::Dismissal,
+        Some(SessionEnd::Unavailable) => SessionExit::Member,
+        Some(_) | None => SessionExit::Session,
     }
 }

@@ -3,7 +3,7 @@
 use std::fmt::Display;
 use std::io;
 
-use kelson_model::text::cut;
+use kelson_model::text::truncate;
 
 /// The causes that a caller can tell apart.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,7 +45,7 @@ pub struct Error {
 impl Error {
     pub(crate) fn new(kind: ErrorKind, message: impl Display) -> Self {
         // Parts of it come from servers and archives.
-        let message = cut(&message.to_string(), 1000).replace(char::is_control, " ");
+        let message = truncate(&message.to_string(), 1000).replace(char::is_control, " ");
         Self { kind, message }
     }
 

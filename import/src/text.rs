@@ -1,6 +1,6 @@
 //! Names, quantities, durations and shell words.
 
-use kelson_model::interpolation::{Piece, pieces};
+use kelson_model::interpolation::{InterpolationToken, tokenize};
 
 pub(crate) const MI: u64 = 1 << 20;
 
@@ -151,10 +151,10 @@ pub(crate) fn quote(word: &str) -> String {
 
 /// Expands a Kelson template. `None` if a variable has no value.
 pub(crate) fn expand(template: &str, lookup: impl Fn(&str) -> Option<String>) -> Option<String> {
-    let expanded = pieces(template).map(|piece| match piece.ok()? {
-        Piece::Text(text) => Some(text.to_owned()),
-        Piece::Dollar => Some("$".to_owned()),
-        Piece::Name(name) => lookup(name),
+    let expanded = tokenize(template).map(|piece| match piece.ok()? {
+        InterpolationToken::Text(text) => Some(text.to_owned()),
+        InterpolationToken::Dollar => Some("$".to_owned()),
+        InterpolationToken::Name(name) => lookup(name),
     });
     expanded.collect()
 }

@@ -2,7 +2,7 @@
 //!
 //! Commands and variables are Kelson templates: `${NAME}` is a variable and `$$` is a dollar sign.
 
-use kelson_model::interpolation::literal;
+use kelson_model::interpolation::escape;
 
 use crate::tree::Node;
 use crate::yaml::Yaml;
@@ -139,7 +139,7 @@ impl Task {
     }
 
     pub(crate) fn set_literal(&mut self, name: &str, value: &str, at: &Node) {
-        self.set_variable(name, Env::Template(literal(value)), at);
+        self.set_variable(name, Env::Template(escape(value)), at);
     }
 
     /// Adds a port under a free name, and returns that name.
@@ -206,11 +206,11 @@ impl Task {
 }
 
 pub(crate) fn shell(script: &str) -> Vec<String> {
-    vec!["/bin/sh".to_owned(), "-c".to_owned(), literal(script)]
+    vec!["/bin/sh".to_owned(), "-c".to_owned(), escape(script)]
 }
 
 pub(crate) fn literals(words: &[String]) -> Vec<String> {
-    words.iter().map(|it| literal(it)).collect()
+    words.iter().map(|it| escape(it)).collect()
 }
 
 /// A host name that reaches a workload in the source system.

@@ -1,4 +1,4 @@
-//! The doctor: examines the data directory of a member that does not run.
+//! Checks the data directory of a stopped member for `kelson doctor`.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -9,27 +9,30 @@ use kelson_model::report::API_VERSION;
 use kelson_state::{State, broken_invariants};
 use kelson_trust::KeyringFile;
 
-use crate::blobs::{BlobError, Blobs};
-use crate::comparison::{Checkpoints, ensure_same};
-use crate::machine::KernelMachine;
+use crate::blobs::{BlobError, BlobStore};
+use crate::divergence::{Checkpoints, ensure_not_diverged};
 use crate::metrics::Metrics;
-use kelson_kernel_raft::{RaftError, Reach, examine};
+use crate::state_machine::KernelStateMachine;
+use kelson_kernel_raft::{RaftError, ReplayLimit, inspect_directory};
 
-/// Examines the data directory of a kernel: log, snapshots, the state that follows from them, and
-/// blobs. Changes nothing. Blocks on I/O.
+/// Checks the log, the snapshots, the resulting state and the blobs. Read-only; blocks on I/O.
 ///
 /// # Errors
-/// When it is in use, or is none of a member.
+/// The directory is in use or does not belong to a member.
 pub fn examine_directory(data_dir: &Path) -> Result<DoctorReport, RaftError> {
-    let home = home_of(data_dir);
-    let (mut machine, view) = KernelMachine::new(Metrics::default(), Checkpoints::default());
-    let found = examine(&home.join("raft"), &mut machine, Reach::Agreed)?;
+    let home = kernel_dir(data_dir);
+    let (mut machine, view) = KernelStateMachine::new(Metrics::default(), Checkpoints::default());
+    let found = inspect_directory(&home.join("raft"), &mut machine, ReplayLimit::Committed)?;
     let state = view.borrow().clone();
-    let (mut faults, mut notes) = (found.faults, found.notes);
-    faults.extend(ensure_same(&home).err().map(|error| error.to_string()));
+    let (mut faults, mut notes) = (found.errors, found.notes);
+    faults.extend(
+        ensure_not_diverged(&home)
+            .err()
+            .map(|error| error.to_string()),
+    );
     faults.extend(broken_invariants(&state));
     let blobs = examine_blobs(&home.join("blobs"), &state, &mut faults, &mut notes);
-    if KeyringFile::lies_open_in(&home) {
+    if KeyringFile::is_unsealed_in(&home) {
         let note = "the secret keys are stored unencrypted: start the member with --seal";
         notes.push(note.to_owned());
     }
@@ -67,8 +70,8 @@ pub fn examine_directory(data_dir: &Path) -> Result<DoctorReport, RaftError> {
     })
 }
 
-/// The kernel's own directory: the data directory of `kelson dev` holds it as a part.
-pub(crate) fn home_of(data_dir: &Path) -> PathBuf {
+/// The kernel's directory, which is a subdirectory under `kelson dev`.
+pub(crate) fn kernel_dir(data_dir: &Path) -> PathBuf {
     let within = data_dir.join("kernel");
     match within.join("raft").is_dir() {
         true => within,
@@ -76,28 +79,28 @@ pub(crate) fn home_of(data_dir: &Path) -> PathBuf {
     }
 }
 
-/// Looks at every blob; says how many there are. What this member lacks and another one may have is
-/// fetched once it runs.
+/// Verifies every blob and returns their number. If there are other members, a missing blob is only
+/// a note, because it is fetched after startup.
 fn examine_blobs(
-    folder: &Path,
+    directory: &Path,
     state: &State,
     faults: &mut Vec<String>,
     notes: &mut Vec<String>,
 ) -> u64 {
-    let is_alone = state.living_members().count() < 2;
-    let mut tell = |error: &BlobError| {
+    let is_alone = state.active_members().count() < 2;
+    let mut report = |error: &BlobError| {
         if is_alone {
             faults.push(error.to_string());
         } else {
             notes.push(format!("{error}: it is fetched from another member"));
         }
     };
-    if !folder.is_dir() {
+    if !directory.is_dir() {
         let missing = state.blobs.keys().cloned().map(BlobError::Missing);
-        missing.for_each(|error| tell(&error));
+        missing.for_each(|error| report(&error));
         return 0;
     }
-    let listed = Blobs::open(folder).and_then(|blobs| Ok((blobs.list()?, blobs)));
+    let listed = BlobStore::open(directory).and_then(|blobs| Ok((blobs.list()?, blobs)));
     let (listed, blobs) = match listed {
         Ok(listed) => listed,
         Err(error) => {
@@ -108,7 +111,7 @@ fn examine_blobs(
     let all: BTreeSet<&Digest> = state.blobs.keys().chain(&listed).collect();
     for digest in all {
         if let Err(error) = blobs.read(digest) {
-            tell(&error);
+            report(&error);
         }
     }
     u64::try_from(listed.len()).unwrap_or(u64::MAX)

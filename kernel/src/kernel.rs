@@ -1,5 +1,4 @@
-//! The kernel's handle: one member, its state, its scheduler host, and how everything else
-//! proposes.
+//! The kernel handle: starts a member and gives access to its state, log and scheduler host.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -16,55 +15,56 @@ use kelson_scheduler_api::SchedulerHost;
 use kelson_scheduler_api::turn_size::{ENTRY_HEAD_BYTES, TURN_BYTES};
 use kelson_scheduling::round::RoundMemory;
 use kelson_state::State;
-use kelson_state::access::{Place as Where, Rules, Who};
-use kelson_state::command::{Command, FoundCluster, SetClusterVersion};
+use kelson_state::authz::{AccessScope as Where, Authorizer, Requester};
+use kelson_state::command::{BootstrapCluster, Command, SetClusterVersion};
 use kelson_state::version::CLUSTER_VERSION;
 use kelson_trust::{KeyringFile, TrustError};
 use tokio::sync::watch;
 
 use crate::api::GitPort;
-use crate::attendance::Roll;
-use crate::blobs::{BlobError, Blobs, Fetching, Handed};
-use crate::clock::Clock;
-use crate::comparison::{Checkpoints, Difference, ensure_same};
-use crate::gathering::Gathering;
-use crate::leader::{Tenure, follow_clock, run_tenures};
-use crate::machine::KernelMachine;
+use crate::blobs::{BlobError, BlobFetcher, BlobHandoff, BlobStore};
+use crate::cluster_clock::ClusterClock;
+use crate::denial_log::DenialLog;
+use crate::divergence::{Checkpoints, DivergenceError, ensure_not_diverged};
+use crate::heartbeats::LivenessTable;
+use crate::leader::{LeaderTerm, sync_epoch, track_leadership};
 use crate::metrics::Metrics;
-use crate::proposing::SubmitError;
-use crate::provider::ProviderCache;
-use crate::refusals::Refusals;
-use crate::relay::{Links, Relays};
-use crate::secrets::{Held, Keys};
+use crate::oidc_keys::OidcKeyCache;
+use crate::proposals::SubmitError;
+use crate::relay::{PeerChannels, Relays};
+use crate::secrets::{LocalSecrets, SecretKeys};
 use crate::sessions::Sessions;
+use crate::state_machine::KernelStateMachine;
+use crate::status_batching::StatusBatcher;
 use kelson_kernel_raft::{
-    Beginning, ClusterId, Dialer, MAX_PAYLOAD_BYTES, Member, MemberConfig, PlainDialer, RaftError,
+    BootstrapMode, ClusterId, Dialer, MAX_PAYLOAD_BYTES, Member, MemberConfig, PlainDialer,
+    RaftError,
 };
-use kelson_kernel_runtime::blocking::lock_aside;
-use kelson_kernel_runtime::faults::{Event, happened};
+use kelson_kernel_runtime::blocking::lock_blocking;
+use kelson_kernel_runtime::faults::{Event, record_event};
 use kelson_kernel_runtime::wall_clock::WallClock;
-use kelson_kernel_runtime::watchdog::Hearts;
+use kelson_kernel_runtime::watchdog::Watchdog;
 
 // A turn that is within its limit always fits an entry.
 const _: () = assert!(TURN_BYTES as usize + ENTRY_HEAD_BYTES as usize <= MAX_PAYLOAD_BYTES);
 
-/// A framework that comes in the box.
+/// A built-in framework.
 #[derive(Debug, Clone)]
 pub struct BuiltIn {
     /// `service`.
     pub name: String,
     /// Its component.
     pub component: Bytes,
-    /// That of the component.
+    /// The component's digest.
     pub digest: Digest,
-    /// What it may use.
+    /// Its sandbox limits.
     pub limits: Limits,
     /// Its answer to `describe`. If known, a new cluster installs it before it is compiled.
     pub description: Option<kelson_model::framework::Description>,
 }
 
 impl BuiltIn {
-    /// A framework with the usual limits.
+    /// Creates a framework with the default limits.
     #[must_use]
     pub fn new(name: &str, component: &'static [u8]) -> Self {
         Self {
@@ -77,95 +77,94 @@ impl BuiltIn {
     }
 }
 
-/// How a kernel is started.
+/// The kernel's startup configuration.
 #[derive(Debug, Clone)]
 pub struct KernelConfig {
-    /// Where everything is kept.
+    /// The data directory.
     pub data_dir: PathBuf,
-    /// A session without a message for this long has ended.
+    /// A session expires after this long without a message.
     pub lease: Duration,
-    /// The frameworks in the box.
+    /// The built-in frameworks.
     pub built_in: Vec<BuiltIn>,
-    /// What frameworks from git may ask for.
+    /// The highest limits that a framework from git may request.
     pub ceiling: Ceiling,
-    /// The repository that the reconciler beside it follows, for clients that ask.
+    /// The repository that the co-located reconciler tracks, as reported to clients.
     pub repository: Option<PathBuf>,
-    /// The file with the seal under which it keeps the keys for secrets.
+    /// The seal file that encrypts the secret keys at rest.
     pub seal: Option<PathBuf>,
-    /// Where it makes a seal when it needs one and has no other; absent: nowhere.
+    /// Where to generate a seal if one is needed and none was given. `None` disables this.
     pub own_seal: Option<PathBuf>,
     /// Resolves image tags and downloads components.
     pub registries: kelson_images::Registries,
-    /// Which member it is, and how it reaches the others.
-    pub place: Place,
+    /// The member's identity and peer transport.
+    pub identity: MemberIdentity,
     /// The heartbeat interval and election timeout of Raft.
     pub timers: kelson_kernel_raft::Timers,
 }
 
-/// Which member of which cluster a kernel is.
+/// Identifies a member and its cluster.
 #[derive(Debug, Clone)]
-pub struct Place {
-    /// Its id, given once; 1 founds a cluster.
+pub struct MemberIdentity {
+    /// The member ID, which is never reused. Member 1 bootstraps the cluster.
     pub member: MemberId,
-    /// Its name, for people.
+    /// The display name.
     pub name: String,
-    /// Where its API listens, `host:port`; empty where nobody needs to know.
+    /// The advertised API address as `host:port`, or empty if there is none.
     pub address: String,
-    /// The cluster that it belongs to; `None` takes what is in the data directory, or draws a new
-    /// one. Whoever joins names it.
+    /// The cluster ID, required when joining. `None` uses the stored ID or generates one.
     pub cluster: Option<ClusterId>,
-    /// What an empty data directory becomes.
-    pub beginning: Beginning,
-    /// How it reaches the others.
+    /// How to initialize an empty data directory.
+    pub bootstrap_mode: BootstrapMode,
+    /// Connects to other members.
     pub dialer: Arc<dyn Dialer>,
 }
 
-impl Default for Place {
-    /// The only member of a cluster of its own.
+impl Default for MemberIdentity {
+    /// The member of a single-member cluster.
     fn default() -> Self {
         Self {
             member: MemberId(1),
             name: "one".to_owned(),
             address: String::new(),
             cluster: None,
-            beginning: Beginning::Found,
+            bootstrap_mode: BootstrapMode::Bootstrap,
             dialer: Arc::new(PlainDialer),
         }
     }
 }
 
-/// Why a kernel does not start.
+/// Why the kernel failed to start or stopped.
 #[derive(Debug, thiserror::Error)]
 pub enum KernelError {
-    /// The log does not open, or the member does not lead.
+    /// The log cannot be opened, or the member did not become the leader.
     #[error(transparent)]
     Raft(#[from] RaftError),
-    /// The blob store does not open.
+    /// The blob store cannot be opened.
     #[error(transparent)]
     Blobs(#[from] BlobError),
-    /// The keys for secrets cannot be read.
+    /// The secret keys cannot be read.
     #[error(transparent)]
     Keys(#[from] TrustError),
-    /// It has stopped because its state is not that of its cluster.
+    /// The member's state diverged from the cluster's.
     #[error(transparent)]
-    Differs(#[from] Difference),
-    /// Its program is too old for its cluster.
+    Diverged(#[from] DivergenceError),
+    /// The binary is too old for the cluster.
     #[error(transparent)]
-    Outgrown(Refusal),
+    BinaryTooOld(Refusal),
     /// The first entries were not accepted.
     #[error("the kernel could not write its first entries: {0}")]
-    First(#[from] SubmitError),
+    Bootstrap(#[from] SubmitError),
 }
 
 impl KernelError {
-    /// Why the log has stopped, or does not start.
-    fn of_log(error: RaftError, outgrown: &OnceLock<Refusal>) -> Self {
-        let outgrown = outgrown.get().cloned();
-        outgrown.map_or_else(|| error.into(), Self::Outgrown)
+    /// Converts a Raft error, reporting an outdated binary if that was the cause.
+    fn from_raft(error: RaftError, too_old: &OnceLock<Refusal>) -> Self {
+        let too_old = too_old.get().cloned();
+        too_old.map_or_else(|| error.into(), Self::BinaryTooOld)
     }
 }
 
-/// A running kernel; clones are the same one.
+/// A shared handle to a running kernel.
 #[derive(Clone)]
 pub struct Kernel {
     inner: Arc<Inner>,
@@ -175,43 +174,43 @@ pub(crate) struct Inner {
     member: Member,
     view: watch::Receiver<State>,
     rules: watch::Receiver<u64>,
-    refusals: Refusals,
-    provider: ProviderCache,
+    denial_log: DenialLog,
+    provider: OidcKeyCache,
     host: Arc<dyn SchedulerHost>,
-    /// Those that are loaded, and those that cannot be.
+    /// Components that have loaded or have failed permanently.
     components: watch::Sender<Arc<BTreeSet<Digest>>>,
-    blobs: Blobs,
-    fetching: Fetching,
-    keys: Keys,
-    held: Held,
+    blobs: BlobStore,
+    blob_fetcher: BlobFetcher,
+    keys: SecretKeys,
+    secret_store: LocalSecrets,
     checkpoints: Checkpoints,
-    /// Says why its program is too old for its cluster, once it is.
-    outgrown: Arc<OnceLock<Refusal>>,
+    /// Set when the binary turns out to be too old for the cluster.
+    too_old: Arc<OnceLock<Refusal>>,
     #[cfg(test)]
-    pub(crate) bent: Arc<std::sync::atomic::AtomicBool>,
+    pub(crate) diverged: Arc<std::sync::atomic::AtomicBool>,
     config: KernelConfig,
     memory: Mutex<RoundMemory>,
     sessions: Sessions,
-    gathering: Gathering,
-    /// Which agents are there, while this member leads.
-    roll: Mutex<Option<Roll>>,
-    /// How far blobs are handed over for a change of the members that was asked for.
-    handed: tokio::sync::Mutex<Handed>,
-    hearts: Hearts,
+    status_batcher: StatusBatcher,
+    /// Agent liveness, tracked only on the leader.
+    liveness: Mutex<Option<LivenessTable>>,
+    /// Progress of the blob handoff for a requested membership change.
+    blob_handoff: tokio::sync::Mutex<BlobHandoff>,
+    watchdog: Watchdog,
     metrics: Metrics,
-    clock: Clock,
+    clock: ClusterClock,
     wall: WallClock,
     /// The term in which this member leads, once it has passed its read barrier.
-    tenure: watch::Sender<Option<u64>>,
-    poke: watch::Sender<u64>,
+    leader_term: watch::Sender<Option<u64>>,
+    request_round: watch::Sender<u64>,
     cluster: ClusterId,
-    links: Links,
+    links: PeerChannels,
     relays: Relays,
     git_port: OnceLock<Box<dyn GitPort>>,
 }
 
 impl Kernel {
-    /// Opens the data directory; waits until this member leads where nobody else can.
+    /// Opens the data directory. A sole voter also waits until it is the leader.
     ///
     /// # Errors
     /// See [`KernelError`].
@@ -220,31 +219,31 @@ impl Kernel {
         host: Arc<dyn SchedulerHost>,
     ) -> Result<Self, KernelError> {
         let metrics = Metrics::default();
-        ensure_same(&config.data_dir)?;
+        ensure_not_diverged(&config.data_dir)?;
         let (seal, own_seal) = (config.seal.as_deref(), config.own_seal.as_deref());
-        let keys = Keys::open(KeyringFile::of(&config.data_dir, seal, own_seal)?)?;
+        let keys = SecretKeys::open(KeyringFile::new(&config.data_dir, seal, own_seal)?)?;
         let checkpoints = Checkpoints::default();
-        let (machine, view) = KernelMachine::new(metrics.clone(), checkpoints.clone());
-        let (rules, outgrown) = (machine.watch_rules(), machine.outgrown());
+        let (machine, view) = KernelStateMachine::new(metrics.clone(), checkpoints.clone());
+        let (rules, too_old) = (machine.watch_rules(), machine.too_old_reason());
         #[cfg(test)]
-        let bent = machine.bent.clone();
-        let (hearts, wall) = (Hearts::default(), WallClock::default());
-        let place = &config.place;
+        let diverged = machine.diverged.clone();
+        let (watchdog, wall) = (Watchdog::default(), WallClock::default());
+        let place = &config.identity;
         let own = MemberConfig {
             wall: wall.clone(),
-            hearts: hearts.clone(),
+            watchdog: watchdog.clone(),
             on_write: metrics.write_observer(),
             cluster: place.cluster,
-            beginning: place.beginning,
+            bootstrap_mode: place.bootstrap_mode,
             address: place.address.clone(),
             dialer: Arc::clone(&place.dialer),
             ..MemberConfig::new(place.member.0, config.data_dir.join("raft"), config.timers)
         };
         let member = Member::start(own, machine).await;
-        let member = member.map_err(|error| KernelError::of_log(error, &outgrown))?;
-        let blobs = Blobs::open(&config.data_dir.join("blobs"))?;
+        let member = member.map_err(|error| KernelError::from_raft(error, &too_old))?;
+        let blobs = BlobStore::open(&config.data_dir.join("blobs"))?;
         let cluster = member.cluster();
-        let links = Links::new(Arc::clone(&config.place.dialer));
+        let links = PeerChannels::new(Arc::clone(&config.identity.dialer));
         let own_name = MemberId(member.id()).to_string();
         let inner = Inner {
             relays: Relays::new(links.clone(), cluster.to_string()),
@@ -252,30 +251,30 @@ impl Kernel {
             member,
             view,
             rules,
-            provider: ProviderCache::default(),
-            refusals: Refusals::keep(&config.data_dir, own_name),
+            provider: OidcKeyCache::default(),
+            denial_log: DenialLog::open(&config.data_dir, own_name),
             host,
             components: watch::Sender::default(),
             blobs,
-            fetching: Fetching::new(Arc::clone(&config.place.dialer)),
+            blob_fetcher: BlobFetcher::new(Arc::clone(&config.identity.dialer)),
             keys,
-            held: Held::of(&config.data_dir),
+            secret_store: LocalSecrets::new(&config.data_dir),
             checkpoints,
-            outgrown,
+            too_old,
             #[cfg(test)]
-            bent,
+            diverged,
             config,
             memory: Mutex::default(),
             sessions: Sessions::default(),
-            gathering: Gathering::default(),
-            roll: Mutex::default(),
-            handed: tokio::sync::Mutex::default(),
-            hearts,
+            status_batcher: StatusBatcher::default(),
+            liveness: Mutex::default(),
+            blob_handoff: tokio::sync::Mutex::default(),
+            watchdog,
             metrics,
-            clock: Clock::default(),
+            clock: ClusterClock::default(),
             wall,
-            tenure: watch::Sender::new(None),
-            poke: watch::Sender::new(0),
+            leader_term: watch::Sender::new(None),
+            request_round: watch::Sender::new(0),
             git_port: OnceLock::new(),
             cluster,
         };
@@ -283,9 +282,9 @@ impl Kernel {
             inner: Arc::new(inner),
         };
         let own = Arc::downgrade(&kernel.inner);
-        tokio::spawn(run_tenures(own, kernel.member().watch_leadership()));
-        if let Some(tenure) = kernel.first_tenure().await {
-            kernel.found(&tenure).await?;
+        tokio::spawn(track_leadership(own, kernel.member().watch_leadership()));
+        if let Some(leader_term) = kernel.first_leader_term().await {
+            kernel.bootstrap(&leader_term).await?;
         }
         Ok(kernel)
     }
@@ -299,13 +298,13 @@ impl Kernel {
         Some(self.inner.git_port.get()?.as_ref())
     }
 
-    /// Writes what a cluster begins with, and lets it have all that this program knows, and know
-    /// what time it is, where it has no other member.
-    async fn found(&self, tenure: &Tenure) -> Result<(), SubmitError> {
+    /// Writes the cluster's first entry. A sole member also raises the cluster version to the
+    /// binary's and sets the clock.
+    async fn bootstrap(&self, leader_term: &LeaderTerm) -> Result<(), SubmitError> {
         if self.state().cluster.is_empty() {
             let cluster = self.inner.cluster.to_string();
-            let found = FoundCluster { cluster };
-            tenure.propose(Command::FoundCluster(found)).await?;
+            let found = BootstrapCluster { cluster };
+            leader_term.propose(Command::FoundCluster(found)).await?;
         }
         if self.member().members().len() > 1 {
             return Ok(());
@@ -313,67 +312,69 @@ impl Kernel {
         let version = CLUSTER_VERSION;
         if self.state().cluster_version < version {
             let raise = SetClusterVersion { version };
-            tenure.propose(Command::SetClusterVersion(raise)).await?;
+            leader_term
+                .propose(Command::SetClusterVersion(raise))
+                .await?;
         }
-        // Later the clock is followed while this member leads; but no turn comes before this.
+        // A leader loop syncs the clock later, but it must be set before the first turn.
         if self.state().epoch == WallTime::default() {
-            follow_clock(tenure).await?;
+            sync_epoch(leader_term).await?;
         }
         Ok(())
     }
 
-    pub(crate) fn of(inner: Arc<Inner>) -> Self {
+    pub(crate) fn from_inner(inner: Arc<Inner>) -> Self {
         Self { inner }
     }
 
-    /// The tenure that begins now, where this member leads already.
-    async fn first_tenure(&self) -> Option<Tenure> {
-        let mut tenures = self.watch_tenure();
+    /// Waits for the leader term to begin, if this member has already been elected.
+    async fn first_leader_term(&self) -> Option<LeaderTerm> {
+        let mut terms = self.watch_leader_term();
         let mut leadership = self.member().watch_leadership();
         loop {
-            if let Some(term) = *tenures.borrow_and_update() {
-                return Some(Tenure::new(self.clone(), term));
+            if let Some(term) = *terms.borrow_and_update() {
+                return Some(LeaderTerm::new(self.clone(), term));
             }
-            if !leadership.borrow_and_update().is_mine {
+            if !leadership.borrow_and_update().is_leader {
                 return None;
             }
             tokio::select! {
-                changed = tenures.changed() => changed.ok()?,
+                changed = terms.changed() => changed.ok()?,
                 changed = leadership.changed() => changed.ok()?,
             }
         }
     }
 
-    /// This member leads, and knows all that was committed before.
-    pub(crate) fn begin_tenure(&self, term: u64) {
-        // In this order: an entry that comes in between makes the sum smaller.
+    /// Starts a leader term, after all earlier committed entries have been applied.
+    pub(crate) fn begin_leader_term(&self, term: u64) {
+        // Read in this order, so that a concurrent entry can only make the sum smaller.
         let written = self.inner.view.borrow().time;
         let since = self.member().led_since_entry().as_millis();
         let since = u64::try_from(since).unwrap_or_default();
         self.inner
             .clock
-            .go_on(ClusterTime(written.0.saturating_add(since)));
-        *self.roll() = Some(Roll::new(term));
-        self.inner.tenure.send_replace(Some(term));
-        happened(Event::Led);
+            .resume(ClusterTime(written.0.saturating_add(since)));
+        *self.liveness() = Some(LivenessTable::new(term));
+        self.inner.leader_term.send_replace(Some(term));
+        record_event(Event::Led);
     }
 
-    /// It leads no more.
-    pub(crate) fn end_tenure(&self) {
-        self.inner.tenure.send_replace(None);
-        *self.roll() = None;
-        self.inner.clock.stand_still();
+    /// Clears the leader-only state.
+    pub(crate) fn end_leader_term(&self) {
+        self.inner.leader_term.send_replace(None);
+        *self.liveness() = None;
+        self.inner.clock.pause();
     }
 
-    /// The term in which this member leads, once it knows all that was committed before; `None`
-    /// while another one does.
-    pub fn watch_tenure(&self) -> watch::Receiver<Option<u64>> {
-        self.inner.tenure.subscribe()
+    /// Watches the term in which this member is the leader. `None` on a follower, and until all
+    /// earlier committed entries are applied.
+    pub fn watch_leader_term(&self) -> watch::Receiver<Option<u64>> {
+        self.inner.leader_term.subscribe()
     }
 
-    /// That term, as of now.
-    pub(crate) fn tenure(&self) -> Option<u64> {
-        *self.inner.tenure.borrow()
+    /// The current term, if this member is the established leader.
+    pub(crate) fn leader_term(&self) -> Option<u64> {
+        *self.inner.leader_term.borrow()
     }
 
     /// The state as of the last applied batch.
@@ -381,18 +382,18 @@ impl Kernel {
         self.inner.view.borrow().clone()
     }
 
-    /// Sees every published state, the newest only where it is slow.
+    /// Watches published states. A slow receiver sees only the latest.
     pub fn watch(&self) -> watch::Receiver<State> {
         self.inner.view.clone()
     }
 
-    /// Cluster time: goes on from the newest entry while this member leads, and is that of the
-    /// newest entry while it does not. Never goes back within a tenure.
+    /// Cluster time. It advances on the leader and is the latest entry's time on a follower. It is
+    /// monotonic within a leader term.
     pub fn now(&self) -> ClusterTime {
         self.inner.clock.now(self.inner.view.borrow().time)
     }
 
-    /// Wall time, for people: what the clock of this machine shows.
+    /// This node's wall-clock time, for display.
     pub fn wall(&self) -> WallTime {
         #[cfg(test)]
         if kelson_kernel_runtime::simulation::context::is_simulated() {
@@ -401,23 +402,23 @@ impl Kernel {
         self.inner.wall.now()
     }
 
-    /// The clocks of this member.
-    pub(crate) fn clock(&self) -> &Clock {
+    /// This member's cluster clock.
+    pub(crate) fn clock(&self) -> &ClusterClock {
         &self.inner.clock
     }
 
-    /// Sets the clock of this machine forth by so many milliseconds.
+    /// Advances this node's wall clock by `millis`.
     #[cfg(test)]
-    pub(crate) fn set_clock_forth(&self, millis: i64) {
-        self.inner.wall.set_forth(millis);
+    pub(crate) fn advance_wall_clock(&self, millis: i64) {
+        self.inner.wall.set_offset(millis);
     }
 
-    /// Sees each change of the rules of who may do what, once the state has them.
+    /// Watches the revision of the access rules. It changes after the state is published.
     pub(crate) fn watch_rules(&self) -> watch::Receiver<u64> {
         self.inner.rules.clone()
     }
 
-    /// The entry that has changed last which CAs are believed; 0: none.
+    /// The index of the entry that last changed the trusted CAs, or 0.
     pub(crate) fn authorities_since(&self) -> Index {
         let view = self.inner.view.borrow();
         view.authorities
@@ -425,40 +426,46 @@ impl Kernel {
             .map_or(Index(0), |known| known.since)
     }
 
-    /// What is known of the identity provider's keys.
-    pub(crate) fn provider(&self) -> &ProviderCache {
+    /// The cache of the identity provider's keys.
+    pub(crate) fn provider(&self) -> &OidcKeyCache {
         &self.inner.provider
     }
 
-    /// Notes that somebody was refused something.
-    pub(crate) fn note_refused(&self, who: &Who, what: &str, refusal: &Refusal) {
-        self.refusals()
-            .note(&self.state(), self.wall(), who, what, refusal);
+    /// Records a denied request.
+    pub(crate) fn record_denial(&self, caller: &Requester, what: &str, refusal: &Refusal) {
+        self.denial_log()
+            .record(&self.state(), self.wall(), caller, what, refusal);
     }
 
-    /// What this member has refused.
-    pub(crate) fn refusals(&self) -> &Refusals {
-        &self.inner.refusals
+    /// This member's log of denied requests.
+    pub(crate) fn denial_log(&self) -> &DenialLog {
+        &self.inner.denial_log
     }
 
-    /// The rules of who may do what, as of a state and now.
-    pub(crate) fn rules<'a>(&self, state: &'a State) -> Rules<'a> {
-        Rules {
+    /// The access rules in `state` at the current time.
+    pub(crate) fn rules<'a>(&self, state: &'a State) -> Authorizer<'a> {
+        Authorizer {
             state,
             now: self.now(),
             wall: self.wall(),
         }
     }
 
-    /// Decides whether somebody may ask for something now; see [`Rules::allow`].
-    pub(crate) fn allow(&self, who: &Who, roles: &[Role], place: &Where) -> Result<(), Refusal> {
-        self.rules(&self.state()).allow(who, roles, place)
+    /// Authorizes a caller against the current state; see [`Authorizer::allow`].
+    pub(crate) fn allow(
+        &self,
+        caller: &Requester,
+        roles: &[Role],
+        place: &Where,
+    ) -> Result<(), Refusal> {
+        self.rules(&self.state()).authorize(caller, roles, place)
     }
 
-    /// Completes when this member has ended for good, with the reason; the process must then exit.
+    /// Waits until this member has stopped permanently and returns the reason. The process must
+    /// then exit.
     pub async fn stopped(&self) -> KernelError {
         let error = self.member().stopped().await;
-        KernelError::of_log(error, &self.inner.outgrown)
+        KernelError::from_raft(error, &self.inner.too_old)
     }
 
     /// The replicated log's member.
@@ -471,13 +478,12 @@ impl Kernel {
         &self.inner.host
     }
 
-    /// The components that this member has loaded, and those of which it has found that they
-    /// cannot be; any other is still to come.
+    /// The components that have loaded or have failed permanently. All others are pending.
     pub fn components(&self) -> Arc<BTreeSet<Digest>> {
         self.inner.components.borrow().clone()
     }
 
-    /// Hears of every component that joins or leaves [`Self::components`].
+    /// Watches [`Self::components`].
     pub fn watch_components(&self) -> watch::Receiver<Arc<BTreeSet<Digest>>> {
         self.inner.components.subscribe()
     }
@@ -490,17 +496,17 @@ impl Kernel {
         pending.map(|it| it.name.clone()).collect()
     }
 
-    /// Notes a component that is loaded, or cannot be.
-    pub(crate) fn note_component(&self, component: Digest) {
+    /// Records that a component has loaded or has failed permanently.
+    pub(crate) fn mark_component_settled(&self, component: Digest) {
         self.inner.components.send_modify(|known| {
             Arc::make_mut(known).insert(component);
         });
-        self.poke();
+        self.request_round();
     }
 
-    /// Lets go of the components that are not among these. Whoever is called in vain for that finds
-    /// them gone from [`Self::components`].
-    pub(crate) fn keep_components(&self, wanted: &BTreeSet<Digest>) {
+    /// Unloads all other components. If a call fails because of this, its component is already
+    /// absent from [`Self::components`].
+    pub(crate) fn retain_components(&self, wanted: &BTreeSet<Digest>) {
         self.inner.components.send_if_modified(|known| {
             let gone: Vec<Digest> = known.difference(wanted).cloned().collect();
             for component in &gone {
@@ -512,77 +518,76 @@ impl Kernel {
     }
 
     /// The blobs on this member's disk.
-    pub fn blobs(&self) -> &Blobs {
+    pub fn blobs(&self) -> &BlobStore {
         &self.inner.blobs
     }
 
-    /// What fetches blobs from other members.
-    pub(crate) fn fetching(&self) -> &Fetching {
-        &self.inner.fetching
+    /// Fetches blobs from other members.
+    pub(crate) fn blob_fetcher(&self) -> &BlobFetcher {
+        &self.inner.blob_fetcher
     }
 
-    /// Its keys for secrets.
-    pub(crate) fn keys(&self) -> &Keys {
+    /// The keys that decrypt secrets.
+    pub(crate) fn keys(&self) -> &SecretKeys {
         &self.inner.keys
     }
 
-    /// The values of secrets that it holds.
-    pub(crate) fn held(&self) -> &Held {
-        &self.inner.held
+    /// The secret values stored on this member.
+    pub(crate) fn secret_store(&self) -> &LocalSecrets {
+        &self.inner.secret_store
     }
 
-    /// The hashes of its state, for the other members.
+    /// The state hashes that other members compare with theirs.
     pub(crate) fn checkpoints(&self) -> &Checkpoints {
         &self.inner.checkpoints
     }
 
-    /// Makes this member's state another one than that of the others.
+    /// Makes this member's state diverge from the others'.
     #[cfg(test)]
-    pub(crate) fn bend(&self) {
-        let bent = &self.inner.bent;
-        bent.store(true, std::sync::atomic::Ordering::Relaxed);
+    pub(crate) fn inject_divergence(&self) {
+        let diverged = &self.inner.diverged;
+        diverged.store(true, std::sync::atomic::Ordering::Relaxed);
     }
 
-    /// How it was started.
+    /// The startup configuration.
     pub fn config(&self) -> &KernelConfig {
         &self.inner.config
     }
 
-    /// Where agents find members.
+    /// The member addresses advertised to agents.
     pub(crate) fn addresses(&self) -> Vec<String> {
         let members = self.member().members().into_iter();
         let addresses = members.map(|member| member.address);
         addresses.filter(|address| !address.is_empty()).collect()
     }
 
-    /// The heartbeats of its loops.
-    pub fn hearts(&self) -> &Hearts {
-        &self.inner.hearts
+    /// The watchdog of the kernel's loops.
+    pub fn watchdog(&self) -> &Watchdog {
+        &self.inner.watchdog
     }
 
-    /// Notes what this member has found in the repository of a source, by a fetch that began after
-    /// an entry, or why it could not.
-    pub fn note_fetch(&self, source: &str, after: Index, found: Result<Revision, String>) {
-        self.metrics().fetches().note(self, source, after, found);
+    /// Records the result of fetching a source. The fetch began after the entry `after`.
+    pub fn record_fetch(&self, source: &str, after: Index, found: Result<Revision, String>) {
+        self.metrics().fetches().record(self, source, after, found);
     }
 
-    /// What is measured of it.
+    /// This member's metrics.
     pub(crate) fn metrics(&self) -> &Metrics {
         &self.inner.metrics
     }
 
     /// The connections to other members.
-    pub(crate) fn links(&self) -> &Links {
+    pub(crate) fn links(&self) -> &PeerChannels {
         &self.inner.links
     }
 
-    /// The way to whoever leads, for what it has to be told.
+    /// The client that forwards calls to the leader.
     pub(crate) fn relays(&self) -> &Relays {
         &self.inner.relays
     }
 
-    /// Which member leads and where it listens, where that is another one.
-    pub fn leader_elsewhere(&self) -> Option<(u64, String)> {
+    /// The leader's ID and address, if it is another member.
+    pub fn remote_leader(&self) -> Option<(u64, String)> {
         let known = *self.member().watch_leadership().borrow();
         let leader = known
             .leader
@@ -592,36 +597,36 @@ impl Kernel {
         Some((leader, found.address))
     }
 
-    /// What agents say, on its way to the log.
-    pub(crate) fn gathering(&self) -> &Gathering {
-        &self.inner.gathering
+    /// The batcher for agent updates.
+    pub(crate) fn status_batcher(&self) -> &StatusBatcher {
+        &self.inner.status_batcher
     }
 
     pub(crate) fn sessions(&self) -> &Sessions {
         &self.inner.sessions
     }
 
-    pub(crate) fn handed(&self) -> &tokio::sync::Mutex<Handed> {
-        &self.inner.handed
+    pub(crate) fn blob_handoff(&self) -> &tokio::sync::Mutex<BlobHandoff> {
+        &self.inner.blob_handoff
     }
 
-    /// Which agents are there, where this member leads; hold it for a moment only.
-    pub(crate) fn roll(&self) -> MutexGuard<'_, Option<Roll>> {
-        let roll = &self.inner.roll;
-        roll.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Locks the leader's agent liveness table. Hold the lock only briefly.
+    pub(crate) fn liveness(&self) -> MutexGuard<'_, Option<LivenessTable>> {
+        let liveness = &self.inner.liveness;
+        liveness.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What the leader remembers from round to round; hold it for a moment only.
+    /// Locks the state that the leader keeps between rounds. Hold the lock only briefly.
     pub(crate) fn memory(&self) -> MutexGuard<'_, RoundMemory> {
-        lock_aside(&self.inner.memory)
+        lock_blocking(&self.inner.memory)
     }
 
-    /// Asks for a round although nothing has changed (a paused seat was reset).
-    pub(crate) fn poke(&self) {
-        self.inner.poke.send_modify(|pokes| *pokes += 1);
+    /// Requests a round without a state change, for example after a paused seat is reset.
+    pub(crate) fn request_round(&self) {
+        self.inner.request_round.send_modify(|pokes| *pokes += 1);
     }
 
-    pub(crate) fn watch_pokes(&self) -> watch::Receiver<u64> {
-        self.inner.poke.subscribe()
+    pub(crate) fn watch_round_requests(&self) -> watch::Receiver<u64> {
+        self.inner.request_round.subscribe()
     }
 }

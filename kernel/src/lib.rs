@@ -1,65 +1,65 @@
-//! The kernel's shell: the replicated log, the leader's work, the API.
+//! The kernel server: the replicated log, the leader's loops and the API.
 //!
-//! This room decides when things happen: when an entry is proposed, when a round runs, when a
-//! session has ended. `kernel/state` validates commands, and `kernel/scheduling` computes offers.
-//! It never sees wasmtime (a `SchedulerHost` is handed in) and never sees git. Read `kernel.rs`
-//! first (the handle), then `leader/rounds.rs`, `api/mod.rs`, `sessions/mod.rs`, and
-//! `kernel/raft` for the log.
+//! This crate decides when things happen: when an entry is proposed, a round runs or a session
+//! expires. `kernel/state` validates commands, and `kernel/scheduling` computes offers. It depends
+//! on neither wasmtime (the caller supplies a `SchedulerHost`) nor git. Read `kernel.rs` first (the
+//! handle), then `leader/rounds.rs`, `api/mod.rs`, `sessions/mod.rs`, and `kernel/raft` for the
+//! log.
 
-// Tests of this crate share the members that other tests raise.
+// Lets unit tests share the test cluster of the integration tests.
 #[cfg(test)]
 extern crate self as kelson_kernel;
 
 pub mod api;
-pub mod archive;
-mod attendance;
-mod authorities;
+pub mod backup;
 pub mod blobs;
-mod calm;
-mod clock;
+mod ca_rotation;
+mod cluster_clock;
 pub mod codec;
-mod comparison;
-mod components;
+mod component_loader;
+mod denial_log;
 mod discovery;
+mod divergence;
 mod doctor;
-mod gathering;
+mod heartbeats;
 mod images;
 mod ingress;
 mod kernel;
 pub mod leader;
-mod machine;
-mod members;
+mod member_changes;
 mod metrics;
-mod proposing;
-mod provider;
-mod refusals;
+mod oidc_keys;
+mod proposals;
 mod relay;
 mod removal;
 mod secrets;
 mod sessions;
 #[cfg(test)]
 mod simulation;
+mod state_machine;
+mod status_batching;
 #[cfg(test)]
 #[path = "../tests/support/mod.rs"]
 mod support;
 mod tenant_limit;
-mod trust;
+mod throttled_watch;
+mod trust_store;
 mod version;
 mod volume_owner;
 
-pub use attendance::run_attendance;
-pub use authorities::run_authorities;
-pub use blobs::run_blobs;
-pub use comparison::{Difference, run_comparison};
-pub use components::run_components;
+pub use blobs::run_blob_sync;
+pub use ca_rotation::run_ca_rotation;
+pub use component_loader::run_component_loader;
+pub use divergence::{DivergenceError, run_divergence_check};
 pub use doctor::examine_directory;
+pub use heartbeats::run_heartbeats;
 pub use kelson_kernel_raft as raft;
 pub use kelson_kernel_runtime::wall_clock::WallClock;
-pub use kelson_kernel_runtime::watchdog::{Heart, Hearts};
-pub use kernel::{BuiltIn, Kernel, KernelConfig, KernelError, Place};
-pub use members::{AdmitError, MembersError, SUPPORTS, run_record};
+pub use kelson_kernel_runtime::watchdog::{Watchdog, WatchdogHandle};
+pub use kernel::{BuiltIn, Kernel, KernelConfig, KernelError, MemberIdentity};
+pub use member_changes::{AdmitError, MembersError, SUPPORTED_VERSIONS, run_self_registration};
 pub use metrics::Metrics;
-pub use proposing::SubmitError;
-pub use secrets::{Unopened, run_keys};
-pub use trust::{Believed, SecureDialer, Trust};
+pub use proposals::SubmitError;
+pub use secrets::{OpenSecretError, run_key_sync};
+pub use trust_store::{MemberTrust, SecureDialer, TrustedCas};
 pub use version::version;

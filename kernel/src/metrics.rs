@@ -1,8 +1,7 @@
-//! What is measured of this process, for whoever scrapes `/metrics`.
+//! The Prometheus metrics served at `/metrics`.
 //!
-//! *Guarantees:* measuring takes no lock that a loop could wait at for long, and no label takes a
-//! value that a stranger chose, so that what is kept is bounded. *Caveats:* counters begin at 0
-//! with each start of the process.
+//! *Guarantees:* recording never blocks a loop for long. Untrusted clients cannot choose label
+//! values, so cardinality is bounded. *Caveats:* counters reset when the process restarts.
 
 mod sources;
 mod tasks;
@@ -23,19 +22,19 @@ use prometheus_client::registry::{Metric, Registry};
 
 use self::sources::Fetches;
 use crate::kernel::Kernel;
-use crate::proposing::SubmitError;
+use crate::proposals::SubmitError;
 use kelson_kernel_raft::{ProposeError, WriteObserver};
 
-/// The media type of what [`Metrics::scrape`] gives.
+/// The media type of [`Metrics::scrape`].
 pub(crate) const MEDIA_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
-/// That of what [`as_plain_text`] makes of it.
+/// The media type of [`as_plain_text`].
 pub(crate) const PLAIN_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// A label and its value.
 type Label = [(&'static str, String); 1];
 type Number = Gauge<u64, AtomicU64>;
 
-/// All that is measured; clones are the same.
+/// A shared handle to the kernel's metrics.
 #[derive(Clone)]
 pub struct Metrics {
     inner: Arc<Inner>,
@@ -50,12 +49,12 @@ impl std::fmt::Debug for Metrics {
 impl Default for Metrics {
     fn default() -> Self {
         let mut registry = Registry::with_prefix("kelson");
-        let measures = Measures::new(&mut registry);
+        let instruments = Instruments::new(&mut registry);
         let gauges = Gauges::new(&mut registry);
         Self {
             inner: Arc::new(Inner {
                 registry,
-                measures,
+                instruments,
                 gauges,
                 fetches: Fetches::default(),
             }),
@@ -65,13 +64,13 @@ impl Default for Metrics {
 
 struct Inner {
     registry: Registry,
-    measures: Measures,
+    instruments: Instruments,
     gauges: Gauges,
     fetches: Fetches,
 }
 
-/// What is noted when it happens.
-struct Measures {
+/// Counters and histograms, updated as events occur.
+struct Instruments {
     entries: Family<Label, Counter>,
     apply: Histogram,
     log_sync: Histogram,
@@ -83,7 +82,7 @@ struct Measures {
     requests: Family<[(&'static str, String); 2], Counter>,
 }
 
-/// What is read when somebody scrapes.
+/// Gauges, sampled on each scrape.
 struct Gauges {
     term: Number,
     leads: Number,
@@ -105,55 +104,55 @@ fn seconds() -> Histogram {
     Histogram::new(exponential_buckets(0.000_05, 3.0, 13))
 }
 
-/// Registers a measure under a name, and gives it.
-fn named<M: Metric + Clone>(registry: &mut Registry, name: &str, help: &str, measure: M) -> M {
-    registry.register(name, help, measure.clone());
-    measure
+/// Registers a metric and returns it.
+fn register<M: Metric + Clone>(registry: &mut Registry, name: &str, help: &str, metric: M) -> M {
+    registry.register(name, help, metric.clone());
+    metric
 }
 
-impl Measures {
+impl Instruments {
     fn new(to: &mut Registry) -> Self {
         let family = Family::<Label, Counter>::default;
         Self {
-            entries: named(
+            entries: register(
                 to,
                 "entries_applied",
                 "Log entries applied, by command",
                 family(),
             ),
-            apply: named(to, "apply_seconds", "Time to apply an entry", seconds()),
-            log_sync: named(
+            apply: register(to, "apply_seconds", "Time to apply an entry", seconds()),
+            log_sync: register(
                 to,
                 "log_write_seconds",
                 "Time to write and sync a batch of records",
                 seconds(),
             ),
-            proposals: named(
+            proposals: register(
                 to,
                 "proposals",
                 "Commands proposed on this member, by outcome",
                 family(),
             ),
-            proposal: named(
+            proposal: register(
                 to,
                 "proposal_seconds",
                 "Time from a proposal to its reply, including write, commit and apply",
                 seconds(),
             ),
-            rounds: named(
+            rounds: register(
                 to,
                 "round_seconds",
                 "Time to plan a scheduling round",
                 seconds(),
             ),
-            turns: named(to, "turns", "Scheduler turns, by outcome", family()),
-            turn: named(
+            turns: register(to, "turns", "Scheduler turns, by outcome", family()),
+            turn: register(
                 to,
                 "turn_seconds",
                 "Duration of a turn in the sandbox",
                 seconds(),
             ),
-            requests: named(
+            requests: register(
                 to,
                 "api_requests",
                 "API requests, by route and status",
@@ -165,7 +164,7 @@ impl Measures {
 
 impl Gauges {
     fn new(to: &mut Registry) -> Self {
-        let mut number = |name: &str, help: &str| named(to, name, help, Number::default());
+        let mut number = |name: &str, help: &str| register(to, name, help, Number::default());
         Self {
             term: number("raft_term", "The term of this member"),
             leads: number("raft_is_leader", "1 if this member is the leader"),
@@ -184,8 +183,8 @@ impl Gauges {
             network_problems: number("network_problems", "Problems that proxies report"),
             resident: number("process_resident_bytes", "Memory of this process"),
             threads: number("process_threads", "Threads of this process"),
-            agents: named(to, "agents", "Agents, by state", Family::default()),
-            stopped_loops: named(
+            agents: register(to, "agents", "Agents, by state", Family::default()),
+            stopped_loops: register(
                 to,
                 "loop_is_stopped",
                 "1 if a kernel loop is late, blocked or has exited",
@@ -215,7 +214,7 @@ impl Gauges {
             let label = [("state", name.to_owned())];
             self.agents.get_or_create(&label).set(count(agents.count()));
         }
-        for one in kernel.hearts().report() {
+        for one in kernel.watchdog().report() {
             let is_stopped = u64::from(one.state != LoopState::Alive);
             let label = [("loop", one.name)];
             self.stopped_loops.get_or_create(&label).set(is_stopped);
@@ -226,7 +225,7 @@ impl Gauges {
     }
 }
 
-/// The number in a line of `/proc/self/status`; 0 where there is none.
+/// Parses a numeric field of `/proc/self/status`, or returns 0.
 fn field_of(status: &str, name: &str) -> u64 {
     let line = status.lines().find_map(|line| line.strip_prefix(name));
     let number = line.and_then(|rest| rest.split_whitespace().next());
@@ -239,13 +238,13 @@ fn count(number: usize) -> u64 {
     u64::try_from(number).unwrap_or(u64::MAX)
 }
 
-/// Begun when something begins, handed back when it ends.
+/// Times one operation.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Since(Instant);
+pub(crate) struct Stopwatch(Instant);
 
-impl Since {
-    /// Begins to measure.
-    pub(crate) fn now() -> Self {
+impl Stopwatch {
+    /// Starts timing.
+    pub(crate) fn start() -> Self {
         Self(Instant::now())
     }
 
@@ -256,22 +255,22 @@ impl Since {
 
 impl Metrics {
     /// An entry was applied.
-    pub(crate) fn applied(&self, command: &'static str, since: Since) {
-        let measures = &self.inner.measures;
+    pub(crate) fn record_apply(&self, command: &'static str, timer: Stopwatch) {
+        let instruments = &self.inner.instruments;
         let label = [("command", command.to_owned())];
-        measures.entries.get_or_create(&label).inc();
-        measures.apply.observe(since.seconds());
+        instruments.entries.get_or_create(&label).inc();
+        instruments.apply.observe(timer.seconds());
     }
 
     /// Measures the writes of the Raft log.
     pub(crate) fn write_observer(&self) -> WriteObserver {
-        let histogram = self.inner.measures.log_sync.clone();
+        let histogram = self.inner.instruments.log_sync.clone();
         WriteObserver::new(move |took| histogram.observe(took.as_secs_f64()))
     }
 
-    /// A proposal was answered, or not.
-    pub(crate) fn proposed<T>(&self, outcome: &Result<T, SubmitError>, since: Since) {
-        let measures = &self.inner.measures;
+    /// Records a proposal's outcome and latency.
+    pub(crate) fn record_proposal<T>(&self, outcome: &Result<T, SubmitError>, timer: Stopwatch) {
+        let instruments = &self.inner.instruments;
         let name = match outcome {
             Ok(_) => "applied",
             Err(SubmitError::Codec(_)) => "unreadable",
@@ -286,42 +285,42 @@ impl Metrics {
             },
         };
         let label = [("outcome", name.to_owned())];
-        measures.proposals.get_or_create(&label).inc();
-        measures.proposal.observe(since.seconds());
+        instruments.proposals.get_or_create(&label).inc();
+        instruments.proposal.observe(timer.seconds());
     }
 
     /// A round was planned.
-    pub(crate) fn planned(&self, since: Since) {
-        self.inner.measures.rounds.observe(since.seconds());
+    pub(crate) fn record_round(&self, timer: Stopwatch) {
+        self.inner.instruments.rounds.observe(timer.seconds());
     }
 
-    /// A turn left the sandbox.
-    pub(crate) fn turned(&self, since: Since) {
-        self.inner.measures.turn.observe(since.seconds());
+    /// Records a turn's time in the sandbox.
+    pub(crate) fn record_turn(&self, timer: Stopwatch) {
+        self.inner.instruments.turn.observe(timer.seconds());
     }
 
-    /// A turn came to this: `counted`, `quiet`, `void` or `lost`.
-    pub(crate) fn turn_ended(&self, outcome: &'static str) {
+    /// Counts a turn's outcome: `counted`, `quiet`, `void` or `lost`.
+    pub(crate) fn record_turn_outcome(&self, outcome: &'static str) {
         let label = [("outcome", outcome.to_owned())];
-        self.inner.measures.turns.get_or_create(&label).inc();
+        self.inner.instruments.turns.get_or_create(&label).inc();
     }
 
-    /// A request was answered; `route` is one of the router's own.
-    pub(crate) fn answered(&self, route: &str, status: u16) {
+    /// Counts a response. `route` must be one of the router's patterns.
+    pub(crate) fn record_request(&self, route: &str, status: u16) {
         let label = [("route", route.to_owned()), ("status", status.to_string())];
-        self.inner.measures.requests.get_or_create(&label).inc();
+        self.inner.instruments.requests.get_or_create(&label).inc();
     }
 
-    /// What has come of the fetches of this member.
+    /// The results of this member's git fetches.
     pub(crate) fn fetches(&self) -> &Fetches {
         &self.inner.fetches
     }
 
-    /// Everything as text, in the OpenMetrics form that Prometheus reads.
+    /// Encodes all metrics in the OpenMetrics text format.
     pub(crate) fn scrape(&self, kernel: &Kernel, usage: &[UsageRow]) -> String {
         self.inner.gauges.read(kernel);
         let mut page = String::new();
-        // Writing to a text does not fail.
+        // Writing to a string cannot fail.
         let written = text::encode_registry(&mut page, &self.inner.registry)
             .and_then(|()| text::encode_registry(&mut page, &tasks::read(usage)))
             .and_then(|()| text::encode(&mut page, &sources::read(kernel, self.fetches())));
@@ -332,8 +331,8 @@ impl Metrics {
     }
 }
 
-/// A page in the text form that came before OpenMetrics: a counter is described by the name of its
-/// samples, and nothing says that the page ends.
+/// Converts OpenMetrics to the older Prometheus text format, which describes a counter under its
+/// sample name and has no EOF marker.
 pub(crate) fn as_plain_text(page: &str) -> String {
     let counters = page
         .lines()

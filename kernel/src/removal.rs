@@ -1,10 +1,10 @@
-//! Removal: whether those that stay can go on without a member.
+//! Checks that removing a member loses neither quorum nor blobs.
 //!
-//! A change of the voters counts once a majority of the new ones has it, and until then nothing
-//! else does: one that they cannot confirm ends the cluster. So the leader looks before a member is
-//! dismissed, and again before it is taken out of the log; by then a quorum of those that stay
-//! holds every blob that any member has which answers. *Caveats:* a member that dies right after
-//! that has to be started again.
+//! A voter change commits once a majority of the new voters has it, and nothing else commits before
+//! that, so a change that they cannot confirm halts the cluster. The leader therefore checks before
+//! it dismisses a member, and again before it removes it from the Raft group. By then a quorum of
+//! the remaining voters holds every blob that any reachable member has. *Caveats:* a member that
+//! fails right after the check must be restarted.
 
 use std::time::Duration;
 
@@ -14,23 +14,23 @@ use kelson_model::request::Refusal;
 use kelson_state::State;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::blobs::Handed;
+use crate::blobs::BlobHandoff;
 use crate::kernel::Kernel;
-use crate::members::{AdmitError, MembersError};
+use crate::member_changes::{AdmitError, MembersError};
 use kelson_kernel_raft::{ChangeError, MemberView, ReadError, Role};
 
-/// How long members are given to answer before a removal is refused: the leader may be new.
-const ANSWER: Duration = Duration::from_secs(1);
-/// Between two looks at who does.
-const LOOK: Duration = Duration::from_millis(50);
+/// How long to wait for members to respond before refusing a removal, since the leader may be new.
+const REACHABILITY_TIMEOUT: Duration = Duration::from_secs(1);
+/// Interval between reachability checks.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 impl Kernel {
-    /// Refuses to dismiss a member that the others cannot do without. This member must lead.
+    /// Checks that the cluster can continue without `member`.
     ///
     /// # Errors
-    /// They cannot, or it does not lead.
-    pub(crate) async fn ensure_dispensable(&self, member: MemberId) -> Result<(), MembersError> {
-        // Only a leader knows who answers.
+    /// It cannot, or this member is not the leader.
+    pub(crate) async fn ensure_removable(&self, member: MemberId) -> Result<(), MembersError> {
+        // Only the leader knows which members are reachable.
         let leads = self.member().leader_barrier().await;
         leads.map_err(|error| match error {
             ReadError::Stopped { reason } => ChangeError::Stopped { reason },
@@ -38,42 +38,42 @@ impl Kernel {
                 leader,
                 address: None,
             },
-            ReadError::NoQuorumInTime => ChangeError::Unclear {
+            ReadError::NoQuorumInTime => ChangeError::OutcomeUnknown {
                 reason: error.to_string(),
             },
         })?;
-        let deadline = Instant::now() + ANSWER;
+        let deadline = Instant::now() + REACHABILITY_TIMEOUT;
         loop {
             let state = self.state();
-            // Whoever asks again is told the same.
+            // A retry gets the same result.
             if is_dismissed(&state, member.0) {
                 return Ok(());
             }
-            match objection(&state, &self.member().members(), member) {
-                None => return self.ensure_blobs_stay(member).await,
-                Some(_) if Instant::now() < deadline => sleep(LOOK).await,
+            match quorum_refusal(&state, &self.member().members(), member) {
+                None => return self.ensure_blobs_retained(member).await,
+                Some(_) if Instant::now() < deadline => sleep(POLL_INTERVAL).await,
                 Some(refusal) => return Err(AdmitError::Refused(refusal).into()),
             }
         }
     }
 
-    /// Has those that stay hold every blob while who goes is still a member: a leader that is
-    /// dismissed can do nothing else until it is out.
-    async fn ensure_blobs_stay(&self, member: MemberId) -> Result<(), MembersError> {
-        // Who does not answer has nothing to hand over.
+    /// Copies every blob to the remaining members before the dismissal, because a dismissed leader
+    /// can do nothing else until it is removed.
+    async fn ensure_blobs_retained(&self, member: MemberId) -> Result<(), MembersError> {
+        // An unreachable member cannot hand off anything.
         let members = self.member().members();
-        let answers = |one: &MemberView| one.id == member.0 && one.is_reachable == Some(true);
-        if !members.iter().any(answers) {
+        let responds = |one: &MemberView| one.id == member.0 && one.is_reachable == Some(true);
+        if !members.iter().any(responds) {
             return Ok(());
         }
-        // Whoever asks again goes on where this ends.
-        let mut handed = self.handed().lock().await;
-        let handing = self.hand_blobs_over(member, &mut handed);
-        let why = match timeout(Handed::WHEN_ASKED, handing).await {
+        // A retry resumes from this progress.
+        let mut handoff = self.blob_handoff().lock().await;
+        let transfer = self.hand_off_blobs(member, &mut handoff);
+        let why = match timeout(BlobHandoff::REQUEST_TIMEOUT, transfer).await {
             Ok(Ok(())) => {
-                *handed = Handed::default();
-                // Somebody may have died meanwhile.
-                let objection = objection(&self.state(), &self.member().members(), member);
+                *handoff = BlobHandoff::default();
+                // A member may have failed in the meantime.
+                let objection = quorum_refusal(&self.state(), &self.member().members(), member);
                 return objection.map_or(Ok(()), |one| Err(AdmitError::Refused(one).into()));
             }
             Ok(Err(why)) => why,
@@ -87,48 +87,55 @@ impl Kernel {
         Err(AdmitError::Refused(refusal).into())
     }
 
-    /// Makes it so that a member that is dismissed may be taken out of the log now.
+    /// Prepares the removal of a dismissed member from the Raft group.
     ///
     /// # Errors
-    /// Why it may not yet.
+    /// The reason why it cannot be removed yet.
     pub(crate) async fn prepare_removal(
         &self,
         member: MemberId,
-        handed: &mut Handed,
+        handoff: &mut BlobHandoff,
     ) -> Result<(), String> {
-        let look = || {
-            let objection = objection(&self.state(), &self.member().members(), member);
+        let check_quorum = || {
+            let objection = quorum_refusal(&self.state(), &self.member().members(), member);
             objection.map_or(Ok(()), |refusal| Err(refusal.message))
         };
-        look()?;
-        let in_time = timeout(Handed::AT_A_TIME, self.hand_blobs_over(member, handed)).await;
+        check_quorum()?;
+        let in_time = timeout(
+            BlobHandoff::TIME_SLICE,
+            self.hand_off_blobs(member, handoff),
+        )
+        .await;
         in_time.map_err(|_| "the remaining members are still fetching blobs")??;
-        look()
+        check_quorum()
     }
 
-    /// Has a quorum of the voters that stay hold each blob that is recorded, and the keys that open
-    /// those of secrets.
-    async fn hand_blobs_over(&self, going: MemberId, handed: &mut Handed) -> Result<(), String> {
-        self.ensure_keys_held(Some(going)).await?;
+    /// Ensures that a quorum of the remaining voters holds every recorded blob and the secret keys.
+    async fn hand_off_blobs(
+        &self,
+        leaving: MemberId,
+        handoff: &mut BlobHandoff,
+    ) -> Result<(), String> {
+        self.ensure_keys_replicated(Some(leaving)).await?;
         let (state, members) = (self.state(), self.member().members());
         let stays = |one: &&MemberView| {
-            one.role == Role::Voter && one.id != going.0 && !is_dismissed(&state, one.id)
+            one.role == Role::Voter && one.id != leaving.0 && !is_dismissed(&state, one.id)
         };
         let to: Vec<u64> = members.iter().filter(stays).map(|one| one.id).collect();
-        self.hand_blobs_to(&to, handed).await
+        self.replicate_blobs_to(&to, handoff).await
     }
 }
 
 fn is_dismissed(state: &State, member: u64) -> bool {
     let record = state.members.get(&MemberId(member));
-    record.is_some_and(|record| record.is_dismissed())
+    record.is_some_and(|record| record.is_removed())
 }
 
-/// Why the others cannot do without a member, as the leader sees them.
-fn objection(state: &State, members: &[MemberView], member: MemberId) -> Option<Refusal> {
+/// Returns a refusal if, in the leader's view, removing `member` would lose quorum.
+fn quorum_refusal(state: &State, members: &[MemberView], member: MemberId) -> Option<Refusal> {
     let voters = members.iter().filter(|one| one.role == Role::Voter);
-    let (going, next): (Vec<_>, Vec<_>) = voters.partition(|one| one.id == member.0);
-    if going.is_empty() {
+    let (leaving, next): (Vec<_>, Vec<_>) = voters.partition(|one| one.id == member.0);
+    if leaving.is_empty() {
         return None;
     }
     let refuse = |message: String, hint: &str| Refusal {
@@ -136,7 +143,7 @@ fn objection(state: &State, members: &[MemberView], member: MemberId) -> Option<
         message,
         hint: hint.to_owned(),
     };
-    // Others that are dismissed vote until it is their turn.
+    // Other dismissed members keep voting until they are removed.
     let mut last = next.clone();
     last.retain(|one| !is_dismissed(state, one.id));
     if last.is_empty() {
@@ -146,12 +153,14 @@ fn objection(state: &State, members: &[MemberView], member: MemberId) -> Option<
         ));
     }
     [last, next].into_iter().find_map(|voters| {
-        let silent = voters.iter().filter(|one| one.is_reachable != Some(true));
-        let silent: Vec<String> = silent.map(|one| MemberId(one.id).to_string()).collect();
-        (2 * silent.len() >= voters.len()).then(|| {
-            let silent = silent.join(" and ");
+        let unreachable = voters.iter().filter(|one| one.is_reachable != Some(true));
+        let unreachable: Vec<String> = unreachable
+            .map(|one| MemberId(one.id).to_string())
+            .collect();
+        (2 * unreachable.len() >= voters.len()).then(|| {
+            let unreachable = unreachable.join(" and ");
             refuse(
-                format!("without {member} there is no majority: {silent} cannot be reached"),
+                format!("without {member} there is no majority: {unreachable} cannot be reached"),
                 "start or remove the unreachable members first; see `kelson members`",
             )
         })

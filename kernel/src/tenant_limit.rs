@@ -23,12 +23,12 @@ impl TenantLimit {
     }
 
     /// The semaphore of a namespace's tenant. It lives as long as a permit or a waiter does.
-    pub(crate) fn of(&self, namespace: &Namespace) -> Arc<Semaphore> {
-        self.of_tenant(namespace.as_str().split('/').next().unwrap_or_default())
+    pub(crate) fn for_namespace(&self, namespace: &Namespace) -> Arc<Semaphore> {
+        self.for_tenant(namespace.as_str().split('/').next().unwrap_or_default())
     }
 
     /// The same, by the tenant's name.
-    pub(crate) fn of_tenant(&self, tenant: &str) -> Arc<Semaphore> {
+    pub(crate) fn for_tenant(&self, tenant: &str) -> Arc<Semaphore> {
         let mut in_use = self.in_use.lock().unwrap_or_else(PoisonError::into_inner);
         in_use.retain(|_, semaphore| semaphore.strong_count() > 0);
         in_use

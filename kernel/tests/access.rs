@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use futures_util::StreamExt as _;
 use kelson_kernel::api::serve_api;
 use kelson_kernel::raft::{Dialer as _, Lane};
-use kelson_kernel::{Kernel, SUPPORTS, SecureDialer, Trust, run_authorities};
+use kelson_kernel::{Kernel, MemberTrust, SUPPORTED_VERSIONS, SecureDialer, run_ca_rotation};
 use kelson_model::access::Role;
 use kelson_model::code::Code as Told;
 use kelson_model::id::{AgentId, TokenId};
@@ -23,8 +23,9 @@ use kelson_proto::v1::{
     SessionEnd,
 };
 use kelson_trust::{
-    Address, Addresses, Authority, CaBundle, ClientTls, Dialer, Identity, KeyedCertificate, Limits,
-    Listener, MACHINE_LIFE, PrivateKey, Protocol, Secret, ServerTls, TrustFolder,
+    Address, Addresses, CaBundle, CertificateAuthority, ClientTls, Dialer, Identity,
+    KeyedCertificate, Listener, ListenerLimits, NODE_CERT_LIFETIME, PrivateKey, Protocol, Secret,
+    ServerTls, TrustDirectory,
 };
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -37,7 +38,7 @@ use crate::audit::until_refusal_is_noted;
 
 /// A kernel that is served over TLS.
 pub(crate) struct Stage {
-    authority: Authority,
+    authority: CertificateAuthority,
     address: Address,
     pub(crate) kernel: Kernel,
 }
@@ -45,18 +46,18 @@ pub(crate) struct Stage {
 impl Stage {
     pub(crate) async fn start(folder: &std::path::Path) -> Self {
         let kernel = support::start(folder).await;
-        let authority = Authority::found(&kernel.state().cluster, now()).unwrap();
+        let authority = CertificateAuthority::generate(&kernel.state().cluster, now()).unwrap();
         let tcp = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = Address::from(tcp.local_addr().unwrap());
         let own = issue(&authority, Role::Member, "mbr_1");
         let bundle = authority.bundle().unwrap();
         let tls = ServerTls::new(&own, &bundle).unwrap();
-        let listener = Listener::secure(tcp, tls, Limits::default());
-        let kept = TrustFolder::of(folder);
-        kept.save_authority(&authority).unwrap();
-        let trust = Trust::new(kept, bundle, address.to_string()).unwrap();
+        let listener = Listener::secure(tcp, tls, ListenerLimits::default());
+        let kept = TrustDirectory::new(folder);
+        kept.save_ca(&authority).unwrap();
+        let trust = MemberTrust::new(kept, bundle, address.to_string()).unwrap();
         // Ends with the test's runtime.
-        tokio::spawn(run_authorities(kernel.clone(), trust.clone()));
+        tokio::spawn(run_ca_rotation(kernel.clone(), trust.clone()));
         tokio::spawn(serve_api(
             kernel.clone(),
             listener,
@@ -137,7 +138,7 @@ impl Stage {
 
     /// A machine of this name joins.
     async fn enrol(&self, token: &str, key: &PrivateKey, name: &str) -> (u16, Value) {
-        let asked = json!({"token": token, "request": key.request().unwrap(),
+        let asked = json!({"token": token, "request": key.csr().unwrap(),
             "joining": {"agent": {"directory": name, "name": name}}});
         self.post(None, "/v1/enrol", asked).await
     }
@@ -191,14 +192,14 @@ fn now() -> WallTime {
     WallTime(u64::try_from(since.as_millis()).unwrap())
 }
 
-fn issue(authority: &Authority, role: Role, name: &str) -> KeyedCertificate {
+fn issue(authority: &CertificateAuthority, role: Role, name: &str) -> KeyedCertificate {
     let identity = Identity {
         cluster: authority.cluster().to_owned(),
         role,
         name: name.to_owned(),
     };
     authority
-        .issue(&identity, &[], now(), MACHINE_LIFE)
+        .issue(&identity, &[], now(), NODE_CERT_LIFETIME)
         .unwrap()
 }
 
@@ -209,7 +210,7 @@ async fn each_route_answers_those_whose_role_it_wants() {
     let admin = Some((Role::Admin, "admin"));
     let agent = Some((Role::Agent, "agt_7"));
     let denied = Value::from(Told::Denied.id());
-    let unknown = Value::from(Told::NotKnown.id());
+    let unknown = Value::from(Told::Unauthenticated.id());
     let (number, status) = stage.get(admin, "/v1/status").await;
     assert_eq!((number, &status["kind"]), (200, &Value::from("Status")));
     let (number, refused) = stage.get(agent, "/v1/status").await;
@@ -278,8 +279,8 @@ async fn a_token_for_one_machine_lets_one_in_however_many_ask_at_once() {
     let chain = again["certificate"].as_str().unwrap();
     let key = PrivateKey::from_pem(&keys[at].to_pem()).unwrap();
     let own = KeyedCertificate::new(chain, key).unwrap();
-    assert_eq!(own.certified().identity.role, Role::Agent);
-    assert_eq!(own.certified().identity.name, again["id"].as_str().unwrap());
+    assert_eq!(own.info().identity.role, Role::Agent);
+    assert_eq!(own.info().identity.name, again["id"].as_str().unwrap());
     // With a token that is spent, or for people, nobody writes the log or fills the audit.
     let (_, readers) = stage
         .token(json!({"role": "reader", "ttl": "60s", "uses": 0, "name": "ada"}))
@@ -305,13 +306,13 @@ async fn a_member_that_joins_gets_the_key_of_the_ca_and_an_agent_does_not() {
     let asked = json!({"role": "member", "ttl": "60s", "uses": 1});
     let (id, token) = stage.token(asked).await;
     let member = json!({"name": "b", "address": "10.0.0.2:7460", "version": "1",
-        "supports": SUPPORTS});
-    let request = key.request().unwrap();
+        "supports": SUPPORTED_VERSIONS});
+    let request = key.csr().unwrap();
     let asked = json!({"token": token, "request": request, "joining": {"member": member}});
     let (number, answer) = stage.post(None, "/v1/enrol", asked.clone()).await;
     assert_eq!((number, &answer["id"]), (200, &Value::from("mbr_2")));
     let authority = Secret::new(answer["authority"].as_str().unwrap());
-    let authority = Authority::from_pem(&authority).unwrap();
+    let authority = CertificateAuthority::from_pem(&authority).unwrap();
     assert_eq!(authority.cluster(), stage.authority.cluster());
     // Asked again with the same key, it is the same member.
     let (_, again) = stage.post(None, "/v1/enrol", asked).await;
@@ -327,12 +328,12 @@ async fn a_machine_is_certified_anew_as_what_it_is_and_a_person_is_not() {
     let folder = tempfile::tempdir().unwrap();
     let stage = Stage::start(folder.path()).await;
     let key = PrivateKey::generate().unwrap();
-    let asked = json!({"request": key.request().unwrap()});
+    let asked = json!({"request": key.csr().unwrap()});
     let agent = Some((Role::Agent, "agt_7"));
     let (number, answer) = stage.post(agent, "/v1/renew", asked.clone()).await;
     assert_eq!((number, &answer["id"]), (200, &Value::from("agt_7")));
     let renewed = KeyedCertificate::new(answer["certificate"].as_str().unwrap(), key).unwrap();
-    assert_eq!(renewed.certified().identity.name, "agt_7");
+    assert_eq!(renewed.info().identity.name, "agt_7");
     for (other, refused) in [(Some((Role::Admin, "admin")), 403), (None, 401)] {
         let (number, _) = stage.post(other, "/v1/renew", asked.clone()).await;
         assert_eq!(number, refused, "{other:?}");
@@ -366,11 +367,11 @@ async fn a_new_ca_is_believed_beside_the_old_one_and_its_key_is_nobodys_to_ask_f
     let bundle = CaBundle::from_pem(told["authorities"].as_str().unwrap()).unwrap();
     assert_eq!((bundle.fingerprints().len(), &told["certifies"]), (2, &old));
     // Another member hands on its key, and that of no other CA.
-    let other = Authority::found(stage.authority.cluster(), now()).unwrap();
+    let other = CertificateAuthority::generate(stage.authority.cluster(), now()).unwrap();
     let key = json!(other.to_pem().expose());
     let path = "/v1/authorities/key?since=0";
     let member = Some((Role::Member, "mbr_2"));
-    let refused = Value::from(Told::AuthorityRefused.id());
+    let refused = Value::from(Told::CaRotationRefused.id());
     for (path, body) in [(path, &key), ("/v1/ca", &begin)] {
         let (number, answer) = stage.post(member, path, body.clone()).await;
         assert_eq!(
@@ -398,7 +399,7 @@ async fn no_ca_is_made_for_whoever_administers_less_than_the_cluster() {
     assert_eq!(ask((Role::Admin, "admin"), "/v1/access", grant).await, 200);
     let refused = ask((Role::Reader, "alice"), "/v1/ca", json!("begin")).await;
     assert_eq!(refused, 403);
-    let (_, next) = TrustFolder::of(folder.path()).authorities().unwrap();
+    let (_, next) = TrustDirectory::new(folder.path()).load_cas().unwrap();
     assert!(next.is_none());
 }
 
@@ -560,7 +561,7 @@ async fn a_machine_that_is_locked_out_is_cut_off_and_certified_no_more() {
         stage.attach(own, agent.0).await.unwrap_err().code(),
         Code::PermissionDenied
     );
-    let renew = json!({"request": key.request().unwrap()});
+    let renew = json!({"request": key.csr().unwrap()});
     let (number, refused) = stage.post(own, "/v1/renew", renew).await;
     assert_eq!(
         (number, &refused["error"]["code"]),

@@ -102,7 +102,7 @@ fn is_first_form(kernel: &Kernel) {
         ]
     );
     let web = web(kernel);
-    let who = |path: &str| Some(web.by_hand.as_ref()?.who(path)?.to_string());
+    let who = |path: &str| Some(web.by_hand.as_ref()?.author_of(path)?.to_string());
     assert_eq!(who("/spec/instances").as_deref(), Some("root (cli)"));
     is_known(kernel, 4, TaskState::Killed);
     is_known(kernel, 19, TaskState::Failed);

@@ -11,14 +11,14 @@ use std::sync::mpsc::channel;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use kelson_kernel::{Kernel, KernelConfig, Place, leader, run_components};
-use kelson_model::framework::{Ceiling, FaultCause};
+use kelson_kernel::{Kernel, KernelConfig, MemberIdentity, leader, run_component_loader};
+use kelson_model::framework::{Ceiling, FrameworkFailureCause};
 use kelson_model::id::Digest;
 use kelson_model::object::{Health, ObjectKey};
 use kelson_model::text::MESSAGE_BYTES;
 use kelson_proto::v1::kernel_client::KernelClient;
 use kelson_proto::v1::{WatchBatch, WatchRequest};
-use kelson_scheduler_api::COMPILATION;
+use kelson_scheduler_api::COMPILE_TIMEOUT;
 use kelson_state::record::Framework;
 use kelson_state::report::object_status;
 use serde_json::{Value, json};
@@ -38,10 +38,10 @@ async fn start(data_dir: &Path, host: Arc<Talker>) -> Kernel {
         own_seal: None,
         registries: Default::default(),
         timers: kelson_kernel::raft::Timers::LAN,
-        place: Place::default(),
+        identity: MemberIdentity::default(),
     };
     let kernel = Kernel::start(config, host).await.unwrap();
-    tokio::spawn(run_components(kernel.clone()));
+    tokio::spawn(run_component_loader(kernel.clone()));
     kernel
 }
 
@@ -57,7 +57,10 @@ async fn judged(kernel: &Kernel, name: &str) -> Arc<Framework> {
 async fn a_framework_that_says_too_much_is_at_fault_and_the_next_is_put_in_force() {
     let folder = tempfile::tempdir().unwrap();
     let kernel = start(folder.path(), Arc::default()).await;
-    let running = tokio::spawn(leader::run_leader(kernel.clone(), leader::Duty::common()));
+    let running = tokio::spawn(leader::run_leader(
+        kernel.clone(),
+        leader::LeaderLoop::defaults(),
+    ));
     let config = json!({"text": "x".repeat(150 << 10)});
     let objects = vec![
         framework(&kernel, "a-describes", "describe Flood 510000", json!({})).await,
@@ -70,13 +73,13 @@ async fn a_framework_that_says_too_much_is_at_fault_and_the_next_is_put_in_force
     assert!(good.component.is_some() && good.fault.is_none());
     for name in ["a-describes", "b-both"] {
         let large = judged(&kernel, name).await;
-        assert_eq!(large.cause, FaultCause::TooLarge);
+        assert_eq!(large.cause, FrameworkFailureCause::TooLarge);
         let reason = &large.fault.as_ref().unwrap().1;
         assert!(reason.contains("the limit is 262144"), "{reason}");
         assert_eq!(large.component, None);
     }
     let fails = judged(&kernel, "c-fails").await;
-    assert_eq!(fails.cause, FaultCause::BadComponent);
+    assert_eq!(fails.cause, FrameworkFailureCause::BadComponent);
     assert_eq!(fails.fault.as_ref().unwrap().1.len(), MESSAGE_BYTES);
     assert!(
         !running.is_finished(),
@@ -93,13 +96,16 @@ async fn the_loop_is_not_late_while_a_component_may_still_be_compiled() {
         ..Talker::default()
     };
     let kernel = start(folder.path(), Arc::new(host)).await;
-    tokio::spawn(leader::run_leader(kernel.clone(), leader::Duty::common()));
+    tokio::spawn(leader::run_leader(
+        kernel.clone(),
+        leader::LeaderLoop::defaults(),
+    ));
     let slow = framework(&kernel, "slow", "hang Slow 1", json!({})).await;
     accept(&kernel, vec![slow]).await;
     let until = async |doing: &str| {
         let found = async {
             loop {
-                let mut loops = kernel.hearts().report().into_iter();
+                let mut loops = kernel.watchdog().report().into_iter();
                 let found = loops.find(|one| one.name == "components");
                 if let Some(found) = found.filter(|one| one.doing == doing) {
                     return found;
@@ -110,7 +116,7 @@ async fn the_loop_is_not_late_while_a_component_may_still_be_compiled() {
         let found = tokio::time::timeout(Duration::from_secs(60), found).await;
         found.unwrap().limit_ms
     };
-    assert!(until("loads slow").await.unwrap() > COMPILATION.0);
+    assert!(until("loads slow").await.unwrap() > COMPILE_TIMEOUT.0);
     held.send(()).unwrap();
     assert!(judged(&kernel, "slow").await.fault.is_none());
     assert_eq!(until("waits for a change").await, None);
@@ -121,7 +127,10 @@ async fn a_component_that_no_framework_uses_any_more_is_let_go_of() {
     let folder = tempfile::tempdir().unwrap();
     let host = Arc::<Talker>::default();
     let kernel = start(folder.path(), Arc::clone(&host)).await;
-    tokio::spawn(leader::run_leader(kernel.clone(), leader::Duty::common()));
+    tokio::spawn(leader::run_leader(
+        kernel.clone(),
+        leader::LeaderLoop::defaults(),
+    ));
     let (old, new) = ("describe Bird 10", "describe Bird 11");
     let birds = framework(&kernel, "birds", old, json!({})).await;
     accept(&kernel, vec![birds]).await;
@@ -159,7 +168,10 @@ async fn who_watches_is_told_when_the_first_turn_of_a_new_component_has_counted(
     let folder = tempfile::tempdir().unwrap();
     let host = Arc::<Talker>::default();
     let kernel = start(folder.path(), Arc::clone(&host)).await;
-    tokio::spawn(leader::run_leader(kernel.clone(), leader::Duty::common()));
+    tokio::spawn(leader::run_leader(
+        kernel.clone(),
+        leader::LeaderLoop::defaults(),
+    ));
     let birds = framework(&kernel, "birds", "describe Bird 10", json!({})).await;
     accept(&kernel, vec![birds, workload(key("Bird", "tit"))]).await;
     until("a turn", async || {
@@ -197,7 +209,10 @@ async fn a_component_on_probation_is_degraded_for_as_long_as_later_turns_are_voi
     let folder = tempfile::tempdir().unwrap();
     let host = Arc::<Talker>::default();
     let kernel = start(folder.path(), Arc::clone(&host)).await;
-    tokio::spawn(leader::run_leader(kernel.clone(), leader::Duty::common()));
+    tokio::spawn(leader::run_leader(
+        kernel.clone(),
+        leader::LeaderLoop::defaults(),
+    ));
     let birds = framework(&kernel, "birds", "describe Bird 10", json!({})).await;
     accept(&kernel, vec![birds, workload(key("Bird", "tit"))]).await;
     until("a turn", async || {
@@ -228,7 +243,10 @@ async fn an_upgrade_is_held_where_its_dry_run_has_more_to_say_than_is_kept() {
         ..Talker::default()
     });
     let kernel = start(folder.path(), Arc::clone(&host)).await;
-    tokio::spawn(leader::run_leader(kernel.clone(), leader::Duty::common()));
+    tokio::spawn(leader::run_leader(
+        kernel.clone(),
+        leader::LeaderLoop::defaults(),
+    ));
     host.is_broken.store(true, Ordering::Relaxed);
     let birds = async |component| framework(&kernel, "birds", component, json!({})).await;
     let tit = |number| ObjectKey::new("Bird", format!("data/n{number}").parse().unwrap(), "tit");

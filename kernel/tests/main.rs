@@ -4,9 +4,9 @@
 //! `cargo xtask layers` refuses.
 
 mod access;
-mod archive;
 mod assignments;
 mod audit;
+mod backup;
 mod before;
 mod blobs;
 mod discovery;
@@ -14,12 +14,12 @@ mod doctor;
 mod fail_over;
 mod frameworks;
 mod lists;
-mod members;
+mod member_changes;
 mod metrics;
 mod narrowed;
+mod oidc_keys;
 mod openapi;
 mod previews;
-mod provider;
 mod racks;
 mod readyz;
 mod removal;

@@ -177,7 +177,7 @@ async fn a_scraper_reads_what_keeps_a_source_back_for_as_long_as_it_does() {
     let out_of_sync = r#"kelson_source_sync{source="dev",sync="OutOfSync"}"#;
 
     let hold = json!({"reason": "BadCredentials", "confirm": null, "message": "it waits"});
-    let fault = Fault::of_file(Code::Syntax, "web.yaml", "a tab", "");
+    let fault = Fault::for_file(Code::Syntax, "web.yaml", "a tab", "");
     let page = after(1, report("OutOfSync", hold, vec![fault])).await;
     for one in [held, faults, out_of_sync] {
         assert_eq!(page.get(one), Some(&1.0), "{one}");

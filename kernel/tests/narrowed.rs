@@ -48,7 +48,7 @@ async fn the_faults_and_holds_of_a_shared_source_show_nothing_of_other_namespace
         "sync": "OutOfSync",
         "held": {"reason": "PruneConfirm", "confirm": null, "message": "it waits", "objects": [vault]},
         "kept": [{"object": vault, "reason": "BadFile", "message": "it stays"}],
-        "errors": [kelson_model::source::Fault::of_file(Told::Syntax, "bank/vault.yaml", "a tab", "")]});
+        "errors": [kelson_model::source::Fault::for_file(Told::Syntax, "bank/vault.yaml", "a tab", "")]});
     let told = Submission {
         client: "test".to_owned(),
         sequence: 1,

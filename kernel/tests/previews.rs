@@ -6,12 +6,13 @@ use std::cell::Cell;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kelson_kernel::{Kernel, leader, run_components};
+use kelson_kernel::{Kernel, leader, run_component_loader};
 use kelson_model::framework::{Description, Limits};
 use kelson_model::id::Digest;
 use kelson_model::time::ClusterTime;
 use kelson_scheduler_api::{
-    ForkTurns, LoadFault, Problem, SchedulerHost, SeatId, TurnFault, TurnOutcome, TurnRequest,
+    ComponentLoadError, ForkTurns, Problem, SchedulerHost, SeatId, TurnError, TurnOutcome,
+    TurnRequest,
 };
 use serde_json::json;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -38,17 +39,22 @@ struct Counts {
 }
 
 impl SchedulerHost for Gated {
-    fn load(&self, digest: &Digest, words: &[u8], may: &Limits) -> Result<Description, LoadFault> {
+    fn load(
+        &self,
+        digest: &Digest,
+        words: &[u8],
+        may: &Limits,
+    ) -> Result<Description, ComponentLoadError> {
         self.talker.load(digest, words, may)
     }
     fn unload(&self, _: &Digest) {}
-    fn validate(&self, _: &Digest, _: &str, _: &str) -> Result<Vec<Problem>, TurnFault> {
+    fn validate(&self, _: &Digest, _: &str, _: &str) -> Result<Vec<Problem>, TurnError> {
         Ok(Vec::new())
     }
-    fn turn(&self, _: &TurnRequest) -> Result<TurnOutcome, TurnFault> {
+    fn turn(&self, _: &TurnRequest) -> Result<TurnOutcome, TurnError> {
         Ok(TurnOutcome::default())
     }
-    fn query(&self, _: &TurnRequest, _: &str, _: &str) -> Result<String, TurnFault> {
+    fn query(&self, _: &TurnRequest, _: &str, _: &str) -> Result<String, TurnError> {
         Ok(String::new())
     }
     fn drop_instance(&self, _: &SeatId) {}
@@ -62,7 +68,7 @@ impl SchedulerHost for Gated {
 struct Fork<'a>(&'a Gated, Cell<usize>);
 
 impl ForkTurns for Fork<'_> {
-    fn turn(&self, _: &TurnRequest) -> Result<TurnOutcome, TurnFault> {
+    fn turn(&self, _: &TurnRequest) -> Result<TurnOutcome, TurnError> {
         let Self(host, turns) = self;
         host.counts.send_modify(|counts| counts.turns += 1);
         drop(host.gate.blocking_read());
@@ -114,8 +120,11 @@ async fn one_preview_more_than_32_is_refused_and_one_whose_client_has_left_takes
     });
     let config = config(folder.path(), Duration::from_secs(10));
     let kernel = Kernel::start(config, host.clone()).await.unwrap();
-    tokio::spawn(run_components(kernel.clone()));
-    tokio::spawn(leader::run_leader(kernel.clone(), leader::Duty::common()));
+    tokio::spawn(run_component_loader(kernel.clone()));
+    tokio::spawn(leader::run_leader(
+        kernel.clone(),
+        leader::LeaderLoop::defaults(),
+    ));
     let birds = framework(&kernel, "birds", "describe Flock 1", json!({})).await;
     accept(&kernel, vec![birds]).await;
     let (birds, mut states) = (key("Framework", "birds"), kernel.watch());

@@ -11,7 +11,7 @@ use kelson_model::id::AgentId;
 use kelson_proto::v1::agent_message::Message as Up;
 use kelson_proto::v1::agents_client::AgentsClient;
 use kelson_proto::v1::kernel_message::Message as Down;
-use kelson_proto::{MAX_RACK, v1};
+use kelson_proto::{MAX_MULTIPLEXED_SESSIONS, v1};
 use serde_json::json;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -31,7 +31,7 @@ pub(crate) struct Rack {
 
 impl Rack {
     async fn at(kernel: &Kernel) -> Self {
-        tokio::spawn(kelson_kernel::run_attendance(kernel.clone()));
+        tokio::spawn(kelson_kernel::run_heartbeats(kernel.clone()));
         let endpoint = Endpoint::from_shared(serve(kernel).await).unwrap();
         Self::over(endpoint.connect_lazy()).await
     }
@@ -107,7 +107,7 @@ async fn a_stream_of_twice_as_many_sessions_as_it_may_carry_is_ended() {
     let kernel = support::start_with_lease(folder.path(), DEADLINE).await;
     let rack = Rack::at(&kernel).await;
     (1..)
-        .take(2 * MAX_RACK)
+        .take(2 * MAX_MULTIPLEXED_SESSIONS)
         .for_each(|tag| rack.attach(tag, 4711));
     assert_eq!(rack.end().await, Code::ResourceExhausted);
 }

@@ -35,8 +35,8 @@ async fn a_loop_that_is_late_or_has_ended_makes_its_kernel_unready_and_stands_in
     let (_, status) = get(&address, "/v1/status").await;
     assert_eq!(of(&status, "late", "probe"), None);
 
-    let heart = kernel.hearts().start("probe");
-    heart.works("stands still", Duration::ZERO);
+    let heart = kernel.watchdog().register("probe");
+    heart.working("stands still", Duration::ZERO);
     let (number, ready) = get(&address, "/readyz").await;
     assert_eq!((number, &ready["ready"]), (503, &Value::Bool(false)));
     let late = of(&ready, "loops", "probe").unwrap();
@@ -47,17 +47,17 @@ async fn a_loop_that_is_late_or_has_ended_makes_its_kernel_unready_and_stands_in
     let (_, status) = get(&address, "/v1/status").await;
     assert_eq!(of(&status, "late", "probe").unwrap()["state"], "late");
 
-    heart.waits("for more", None);
+    heart.waiting("for more", None);
     kernel
-        .hearts()
-        .check("probe", || Some("the disk is full".to_owned()));
+        .watchdog()
+        .set_check("probe", || Some("the disk is full".to_owned()));
     let (number, ready) = get(&address, "/readyz").await;
     let blocked = of(&ready, "loops", "probe").unwrap();
     assert_eq!(
         (number, &blocked["state"], &blocked["doing"]),
         (503, &"blocked".into(), &"the disk is full".into())
     );
-    kernel.hearts().check("probe", || None);
+    kernel.watchdog().set_check("probe", || None);
     assert_eq!(get(&address, "/readyz").await.0, 200);
     drop(heart);
     let (number, ready) = get(&address, "/readyz").await;

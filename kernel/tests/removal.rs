@@ -13,8 +13,8 @@ use kelson_model::id::{Digest, MemberId};
 use kelson_model::member::{MemberChange, MemberRequest, MemberRole, MemberState};
 use kelson_model::principal::Principal;
 use kelson_model::request::Refusal;
-use kelson_state::access::Who;
-use kelson_state::command::{Command, DismissMember, RecordBlobs};
+use kelson_state::authz::Requester;
+use kelson_state::command::{Command, RecordBlobs, RemoveMember};
 
 use support::NoHost;
 use support::trio::{Peer, Start, leader, until};
@@ -29,7 +29,7 @@ fn start() -> Start {
 async fn change(leader: &Peer, change: MemberChange) -> Result<MemberId, MembersError> {
     let principal = Principal::new("somebody", "test");
     let asked = MemberRequest { principal, change };
-    leader.kernel.change_members(&Who::Local, asked).await
+    leader.kernel.change_members(&Requester::Local, asked).await
 }
 
 /// Why a member is not removed.
@@ -40,7 +40,7 @@ async fn refusal(leader: &Peer, member: MemberId) -> Refusal {
         _ => None,
     };
     assert!(refusal.is_some(), "{outcome:?}");
-    assert!(!leader.kernel.state().members[&member].is_dismissed());
+    assert!(!leader.kernel.state().members[&member].is_removed());
     refusal.unwrap()
 }
 
@@ -97,7 +97,7 @@ async fn a_removal_that_cannot_be_done_holds_up_no_other_change_and_is_done_when
     let start = start();
     let first = alone(&start).await;
     // As where two are removed at the same moment.
-    let dismiss = Command::DismissMember(DismissMember { member: first.id() });
+    let dismiss = Command::DismissMember(RemoveMember { member: first.id() });
     first.kernel.propose(dismiss).await.unwrap();
     let second = start.join(&first, "b").await;
     until("the second is the only voter", async || {

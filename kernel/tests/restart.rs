@@ -55,7 +55,7 @@ async fn a_request_that_no_entry_holds_is_refused_and_not_retried() {
         ..support::weight(1)
     };
     match kernel.submit(large).await.unwrap() {
-        Reply::Refused(refusal) => assert_eq!(refusal.code, Code::TooMuchAtOnce),
+        Reply::Refused(refusal) => assert_eq!(refusal.code, Code::RequestLimitExceeded),
         other => panic!("{other:?}"),
     }
     assert!(

@@ -386,8 +386,11 @@ async fn a_silent_agent_is_unreachable_after_one_lease_and_its_session_knows() {
     let folder = tempfile::tempdir().unwrap();
     let kernel = support::start_with_lease(folder.path(), Duration::from_secs(1)).await;
     let address = serve(&kernel).await;
-    tokio::spawn(leader::run_leader(kernel.clone(), leader::Duty::common()));
-    tokio::spawn(kelson_kernel::run_attendance(kernel.clone()));
+    tokio::spawn(leader::run_leader(
+        kernel.clone(),
+        leader::LeaderLoop::defaults(),
+    ));
+    tokio::spawn(kelson_kernel::run_heartbeats(kernel.clone()));
     let mut agent = Listener::attach(&address, 0, 1, "").await;
     let id = AgentId(agent.attached().await.agent);
     let heard = tokio::time::Instant::now();
@@ -530,7 +533,7 @@ async fn an_output_that_ends_early_or_is_not_there_says_so_with_a_code() {
     agent.say(Up::Log(gone)).await;
     let answer = read(asking).await;
     assert!(
-        answer.contains(Code::OutputAway.id()),
+        answer.contains(Code::LogsUnavailable.id()),
         "it has not been started: {answer}"
     );
 
@@ -559,7 +562,7 @@ async fn an_output_that_ends_early_or_is_not_there_says_so_with_a_code() {
         .await;
     let answer = read(asking).await;
     assert!(
-        answer.contains("410") && answer.contains(Code::OutputGone.id()),
+        answer.contains("410") && answer.contains(Code::LogsGone.id()),
         "{answer}"
     );
 
@@ -587,7 +590,7 @@ async fn an_output_that_ends_early_or_is_not_there_says_so_with_a_code() {
     drop(agent);
     let answer = read(asking).await;
     let (_, trailer) = answer.split_once("kelson-error: {").unwrap();
-    assert!(trailer.contains(Code::OutputAway.id()), "{answer}");
+    assert!(trailer.contains(Code::LogsUnavailable.id()), "{answer}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -667,8 +670,8 @@ async fn what_a_task_says_is_recorded_and_what_it_is_told_comes_until_it_has_tak
     agent.say(say(3, &[], 1)).await;
     assert_eq!(acked(&mut agent).await, (2, false));
     let state = kernel.state();
-    let talk = state.talk_of(TaskId(1)).unwrap();
-    assert_eq!((talk.said, talk.first_waiting()), (2, None));
+    let talk = state.mailbox_of(TaskId(1)).unwrap();
+    assert_eq!((talk.last_received, talk.first_waiting()), (2, None));
 }
 
 /// Up to where the messages of the one task that says something are recorded, and whether it is to

@@ -36,10 +36,10 @@ async fn a_kernel_that_is_too_old_for_its_cluster_stops_and_says_so_also_when_st
     kernel.member().shutdown().await;
     drop(kernel);
     let error = support::try_start(folder.path()).await.err().unwrap();
-    let KernelError::Outgrown(refusal) = error else {
+    let KernelError::BinaryTooOld(refusal) = error else {
         panic!("{error}");
     };
-    assert!(refusal.code == Code::ProgramTooOld, "{refusal}");
+    assert!(refusal.code == Code::BinaryTooOld, "{refusal}");
     let told = format!("the cluster has version {newer}");
     assert!(refusal.message.contains(&told), "{refusal}");
 }

@@ -1,25 +1,25 @@
-//! Codes: every kind of error that a person can do something about, of all rooms.
+//! The registry of error codes for all crates: every kind of error that a user can act on.
 //!
-//! A code is told in text and JSON by its id, and has a page of that name under docs/errors. This
-//! is the one list of them: whoever decides by a code compares values of [`Code`], never text.
+//! Text and JSON show a code by its ID, which is also the name of its page under docs/errors.
+//! Callers branch on [`Code`] values, never on message text.
 
 use std::borrow::Cow;
 use std::fmt;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// What a code is about; its codes begin alike and share a part of docs/errors/README.md.
+/// A group of codes with a common prefix and a section in docs/errors/README.md.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Area {
-    /// K01: faults of a commit or of the working tree.
+    /// K01: diagnostics for a commit or the working tree.
     Manifests,
-    /// K03: what the kernel refuses or cannot answer.
+    /// K03: requests that the kernel rejects or cannot serve.
     Requests,
 }
 
 macro_rules! codes {
     ($($area:ident { $($(#[$doc:meta])* $name:ident = $id:literal, $title:literal;)* })*) => {
-        /// What kind of thing is wrong.
+        /// An error code.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Code { $($($(#[$doc])* $name,)*)* }
 
@@ -27,17 +27,17 @@ macro_rules! codes {
             /// All codes, in the order of their numbers.
             pub const ALL: &'static [Code] = &[$($(Code::$name,)*)*];
 
-            /// The code as people see it, `K0102`; the page is `docs/errors/K0102.md`.
+            /// The ID, such as `K0102`, whose page is `docs/errors/K0102.md`.
             pub fn id(self) -> &'static str {
                 match self { $($(Code::$name => $id,)*)* }
             }
 
-            /// A few words, the title of the page.
+            /// The title of its page.
             pub fn title(self) -> &'static str {
                 match self { $($(Code::$name => $title,)*)* }
             }
 
-            /// What it is about.
+            /// The group that it belongs to.
             pub fn area(self) -> Area {
                 match self { $($(Code::$name => Area::$area,)*)* }
             }
@@ -51,65 +51,65 @@ codes! {
         NotUtf8 = "K0101", "Invalid UTF-8";
         /// A field that the kind does not have.
         UnknownField = "K0102", "Unknown field";
-        /// A document that no reader of YAML takes.
+        /// A YAML syntax error.
         Syntax = "K0103", "Invalid YAML";
         /// A tab where YAML wants spaces.
         Tab = "K0104", "Tab in indentation";
         /// One key twice in one mapping.
         DuplicateKey = "K0105", "Duplicate key";
-        /// The file, its depth or its number of values is beyond what is read.
+        /// The file's size, depth or number of values exceeds a limit.
         TooBig = "K0106", "Manifest too large";
-        /// Aliases that would unfold to too much.
+        /// Aliases whose expansion exceeds the limit.
         Expansion = "K0107", "Alias expansion too large";
-        /// Tags, merge keys, keys that are not text.
+        /// Tags, merge keys, or non-string keys.
         Unsupported = "K0108", "Unsupported YAML feature";
-        /// A plain value that YAML readers read differently.
-        Surprise = "K0109", "Ambiguous unquoted value";
-        /// The two readers of this program do not agree on a file.
-        Disagreement = "K0110", "YAML parsers disagree";
+        /// An unquoted scalar that YAML parsers interpret differently.
+        AmbiguousScalar = "K0109", "Ambiguous unquoted value";
+        /// Kelson's two YAML parsers disagree on a file.
+        ParserMismatch = "K0110", "YAML parsers disagree";
         /// A document that is a list or a single value.
         NotAnObject = "K0111", "Document is not a mapping";
-        /// A field that must be there is not.
+        /// A required field is missing.
         MissingField = "K0112", "Missing required field";
         /// A value of the wrong type.
         WrongType = "K0113", "Wrong type";
-        /// Another `apiVersion`.
+        /// An unknown `apiVersion`.
         ApiVersion = "K0114", "Unknown apiVersion";
-        /// A kind that no framework brings.
+        /// A kind that no framework provides.
         UnknownKind = "K0115", "Unknown kind";
         /// A name, namespace or port name that is not made of the allowed characters.
         BadName = "K0116", "Invalid name";
-        /// A quantity without its unit, or with another.
+        /// A quantity with a missing or wrong unit.
         BadQuantity = "K0117", "Invalid quantity";
         /// A value outside what is allowed.
         BadValue = "K0118", "Invalid value";
-        /// None, or more than one, of fields that exclude each other.
+        /// None, or more than one, of a set of mutually exclusive fields.
         ExactlyOne = "K0119", "Exactly one field required";
         /// Two documents name the same object.
         DuplicateObject = "K0120", "Duplicate object";
         /// A manifest refers to a file that the commit does not have.
         MissingFile = "K0121", "Referenced file missing or unusable";
-        /// The file is there, and is not the one that the manifest pins.
+        /// The file does not match the digest that the manifest pins.
         DigestMismatch = "K0122", "Digest mismatch";
-        /// A path that leaves the repository, or names a folder.
+        /// A path that escapes the repository, or names a directory.
         BadPath = "K0123", "Invalid repository path";
         /// The framework that handles the kind refuses the specification.
         Rejected = "K0124", "Specification rejected by framework";
         /// A file of the tree that cannot be a manifest.
         UnreadableFile = "K0125", "Unreadable manifest file";
-        /// More faults than are listed.
-        TooManyFaults = "K0126", "Too many errors";
-        /// A `secretRef` that names nothing which the cluster can open there.
+        /// The list of diagnostics is truncated.
+        TooManyErrors = "K0126", "Too many errors";
+        /// A `secretRef` to a secret that is missing or cannot be decrypted in that namespace.
         BadSecret = "K0127", "Unusable secret";
-        /// More drift than is listed.
+        /// The list of drift items is truncated.
         TooMuchDrift = "K0128", "Drift list truncated";
-        /// What is allowed, and is hardly ever meant: a warning.
-        Unlikely = "K0129", "Suspicious value";
-        /// More is guaranteed in a namespace than it has itself.
+        /// A warning: the value is valid, but probably a mistake.
+        SuspiciousValue = "K0129", "Suspicious value";
+        /// The guarantees within a namespace exceed its own.
         Overcommitted = "K0130", "Guarantees or reservations overcommitted";
         /// An object that its source may not touch.
         BeyondRights = "K0131", "Source permission denied";
-        /// An Overlay that cannot be laid over its bases.
+        /// An Overlay that cannot be applied to its bases.
         BadOverlay = "K0132", "Overlay cannot be applied";
         /// An object that a Policy denies.
         PolicyDenies = "K0133", "Denied by policy";
@@ -117,15 +117,13 @@ codes! {
         PolicyWarns = "K0134", "Policy warning";
         /// Objects that wait for each other.
         Cycle = "K0135", "Dependency cycle";
-        /// A commit without a signature that counts, which is applied all the same: a warning.
+        /// A warning: a commit without a trusted signature was applied.
         Unsigned = "K0136", "Commit has no trusted signature";
-        /// An object that is put back only after a pause, since somebody keeps changing it: a
-        /// warning.
-        KeepsDrifting = "K0137", "Repeated drift";
-        /// A volume that tasks have, and would not have after a plan: a warning.
+        /// A warning: an object keeps drifting, so its correction is delayed.
+        RepeatedDrift = "K0137", "Repeated drift";
+        /// A warning: a plan would detach a volume that tasks use.
         VolumeLeft = "K0138", "Volume data would be left behind";
-        /// A revision of the environment before that is older than the last one that was promoted:
-        /// a warning.
+        /// A warning: the preceding environment's revision is older than the last promoted one.
         OlderNotPromoted = "K0139", "Older commit not promoted automatically";
         /// An image, an artifact or a component that cannot be downloaded.
         DownloadFailed = "K0145", "Image or download unavailable";
@@ -139,115 +137,115 @@ codes! {
         UnreadableRevision = "K0149", "Revision cannot be read";
     }
     Requests {
-        /// A plan that was made against another state than the present one.
+        /// The state has changed since the plan was made.
         StalePlan = "K0301", "Stale plan";
-        /// An object, or a seat of a framework, that is not there.
+        /// The object or seat does not exist.
         NoSuchObject = "K0302", "Object not found";
-        /// A task that is not there, or that has ended.
+        /// The task does not exist or has terminated.
         NoSuchTask = "K0303", "Task not found or already finished";
-        /// A change by hand that the object's form does not take.
+        /// A manual change that does not fit the object's structure.
         UnsettableField = "K0304", "Invalid field change";
-        /// A request behind which its client has asked for more.
-        TooLate = "K0305", "Request sequence too old";
+        /// The request's sequence number is older than its client's window.
+        SequenceTooOld = "K0305", "Request sequence too old";
         /// Parts of a revision that are missing, or that come out of order.
         NotStaged = "K0306", "Staged revision mismatch";
-        /// A revision, or a hold of it, that is not there to be confirmed.
+        /// The revision or hold to confirm does not exist.
         NotHeld = "K0307", "Held revision not found";
-        /// A session of an agent that is over, or may not begin.
+        /// An agent's session has ended or may not begin.
         AgentRefused = "K0308", "Agent rejected";
-        /// A weight of a namespace beyond what is allowed.
+        /// A namespace weight is out of range.
         BadWeight = "K0309", "Invalid weight";
         /// A reply that only the kernel itself should see.
         NotForClients = "K0310", "Unexpected internal response";
-        /// A request over HTTP that says nothing the kernel knows.
+        /// An HTTP request that the kernel cannot parse.
         UnreadableRequest = "K0311", "Malformed HTTP request";
-        /// A kernel that cannot record or compute at the moment.
+        /// The kernel temporarily cannot commit or compute.
         Unavailable = "K0312", "Kernel unavailable";
-        /// A request that a browser sends for somebody else's page.
-        ForeignPage = "K0313", "Cross-origin request rejected";
-        /// A request, or what it comes to, beyond a limit of the kernel.
-        TooMuchAtOnce = "K0314", "Request limit exceeded";
-        /// A version of the cluster that is not above the present one.
+        /// A cross-origin request from a browser.
+        CrossOrigin = "K0313", "Cross-origin request rejected";
+        /// A request or its result exceeds a limit of the kernel.
+        RequestLimitExceeded = "K0314", "Request limit exceeded";
+        /// The requested cluster version is not above the current one.
         ClusterVersion = "K0315", "Cluster version can only increase";
-        /// A command that the cluster's version does not know.
-        NotKnownYet = "K0316", "Cluster version too low";
-        /// A request of a client of which nothing is remembered any more.
-        ClientForgotten = "K0317", "Client session expired";
+        /// A command that requires a higher cluster version.
+        ClusterVersionTooLow = "K0316", "Cluster version too low";
+        /// The client's deduplication state has expired.
+        ClientExpired = "K0317", "Client session expired";
         /// A cluster without a leader, or a proposal whose outcome is not known.
         NoLeader = "K0318", "No leader";
-        /// A member that may not come, or that is not there.
+        /// A member that may not join, or does not exist.
         MemberRefused = "K0319", "Membership change rejected";
-        /// The output of a task that its agent has dropped.
-        OutputGone = "K0320", "Task logs no longer retained";
-        /// The output of a task whose agent does not answer.
-        OutputAway = "K0321", "Task logs unavailable";
-        /// A program that does not know all that the members of its cluster write.
-        ProgramTooOld = "K0322", "Binary too old for the cluster";
+        /// The task's agent no longer retains its logs.
+        LogsGone = "K0320", "Task logs no longer retained";
+        /// The task's agent does not respond to a log request.
+        LogsUnavailable = "K0321", "Task logs unavailable";
+        /// A binary that does not support the cluster version.
+        BinaryTooOld = "K0322", "Binary too old for the cluster";
         /// An exec or port-forward that the task's agent could not carry out.
         TaskAccessFailed = "K0323", "Cannot access the task";
         /// A request that the task's agent, or a member on the way, is too old for.
         AgentUnsupported = "K0324", "Agent does not support the request";
         /// A restart of an object that has no tasks or was rolled back.
         RestartRefused = "K0325", "Restart rejected";
-        /// A verb that the scheduler does not answer.
+        /// The scheduler did not answer a query or call.
         NoQueryAnswer = "K0330", "Framework query or call failed";
-        /// An agent that is not there.
+        /// The agent does not exist.
         NoSuchAgent = "K0331", "Agent not found";
-        /// An agent that is said to be gone, and is there.
+        /// An agent that is still connected was declared gone.
         AgentReachable = "K0332", "Agent is still connected";
-        /// A share of more than all.
+        /// A percentage above 100.
         BadShare = "K0333", "Invalid percentage";
-        /// An agent that is said to be gone before what is fenced there has ended.
+        /// An agent was declared gone while its fenced tasks may still be running.
         FenceOpen = "K0334", "Fenced task may still be running";
-        /// Nobody that the cluster knows: no certificate, no token, or one that does not hold.
-        NotKnown = "K0340", "Authentication required";
-        /// Somebody whose role does not allow it, or not there.
+        /// The certificate or token is missing or invalid.
+        Unauthenticated = "K0340", "Authentication required";
+        /// The caller's role does not allow the request in that scope.
         Denied = "K0341", "Permission denied";
-        /// A token that does not hold, or is none that may be made.
+        /// A token is invalid, or cannot be created.
         TokenRefused = "K0342", "Token rejected";
-        /// A role that cannot be granted, or that was not.
+        /// A role cannot be granted, or was never granted.
         GrantRefused = "K0343", "Invalid role change";
-        /// Somebody, or a machine, that is let in no more.
+        /// The user or node is locked out.
         LockedOut = "K0344", "Identity locked out";
-        /// A step from one CA to the next that cannot be taken now.
-        AuthorityRefused = "K0345", "CA rotation step rejected";
-        /// A file or component that is named, and that no quorum of the members holds.
+        /// A CA rotation step is not possible now.
+        CaRotationRefused = "K0345", "CA rotation step rejected";
+        /// A referenced file or component is not stored on a quorum of members.
         BlobMissing = "K0350", "Referenced content not stored";
-        /// A volume that is not there.
+        /// The volume does not exist.
         NoSuchVolume = "K0360", "Volume not found";
-        /// A volume that is to go where no object has it, and one has.
+        /// The volume is owned by an object, and the deletion was not forced.
         VolumeOwned = "K0361", "Volume in use";
-        /// A source that is not there.
+        /// The source does not exist.
         NoSuchSource = "K0370", "Source not found";
-        /// An override that cannot begin or end.
+        /// An override cannot be set or lifted.
         OverrideRefused = "K0371", "Override rejected";
-        /// An object that a source has, and a hand is to set or remove.
+        /// A manual request to set or remove an object that a source owns.
         OwnedBySource = "K0372", "Object managed by a source";
-        /// A secret that is not opened, or a key that is not made or dropped.
+        /// A secret cannot be decrypted, or a key cannot be created or dropped.
         SecretRefused = "K0375", "Secret or key operation rejected";
-        /// A program that is not signed as it has to be, or an upgrade that is not there.
+        /// A binary lacks a valid signature, or there is no such upgrade.
         UpgradeRefused = "K0380", "Upgrade binary or step rejected";
     }
 }
 
 impl Code {
-    /// Whether a fault of this code keeps something of a revision back. The others say something of
-    /// a source that is applied all the same.
-    pub fn keeps_back(self) -> bool {
+    /// Whether a diagnostic with this code blocks part of a revision. The others are warnings about
+    /// a source that is still applied.
+    pub fn is_blocking(self) -> bool {
         !matches!(
             self,
             Self::TooMuchDrift
-                | Self::Unlikely
+                | Self::SuspiciousValue
                 | Self::PolicyWarns
                 | Self::Unsigned
-                | Self::KeepsDrifting
+                | Self::RepeatedDrift
                 | Self::VolumeLeft
                 | Self::OlderNotPromoted
         )
     }
 
     /// The codes of an area, in the order of their numbers.
-    pub fn of(area: Area) -> impl Iterator<Item = Code> {
+    pub fn in_area(area: Area) -> impl Iterator<Item = Code> {
         let all = Self::ALL.iter().copied();
         all.filter(move |code| code.area() == area)
     }
@@ -265,18 +263,18 @@ impl Serialize for Code {
     }
 }
 
-/// A code as it was told: one of the list, or one that only a newer kernel knows, which is shown as
-/// it came and decides nothing.
+/// A code as received. It may be one that only a newer kernel knows, which is displayed verbatim
+/// and equals no [`Code`].
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ToldCode(Cow<'static, str>);
 
 impl ToldCode {
-    /// The code, if it is one of the list.
+    /// The code, if this binary knows it.
     pub fn known(&self) -> Option<Code> {
         Code::ALL.iter().copied().find(|code| code.id() == self.0)
     }
 
-    /// What is shown, `K0102`.
+    /// The ID, such as `K0102`.
     pub fn id(&self) -> &str {
         &self.0
     }
@@ -323,7 +321,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_list_is_in_order_and_each_id_is_one_code_of_its_area() {
+    fn codes_are_sorted_unique_and_in_their_area() {
         for pair in Code::ALL.windows(2) {
             if let [before, after] = pair {
                 assert!(before.id() < after.id(), "{before} stands before {after}");
@@ -343,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn a_code_travels_as_its_id_and_one_of_a_newer_kernel_stays_readable() {
+    fn a_code_serializes_as_its_id_and_an_unknown_one_is_preserved() {
         let told = ToldCode::from(Code::StalePlan);
         let json = serde_json::to_string(&told).unwrap_or_default();
         assert_eq!(json, "\"K0301\"");

@@ -21,15 +21,13 @@ pub use api::{
     dependencies, event, preview, report, repository, request, selector, summary, tunnel, usage,
     view,
 };
-pub use gitops::{declared, drift, guard, history, overrides, reason, source};
+pub use gitops::{declared, drift, history, overrides, prune_guard, reason, source};
 pub use network::{address_range, discovery, endpoints, host_claims, route};
-pub use nodes::{agent, archive, cluster, doctor, member, pool, session};
+pub use nodes::{agent, backup, cluster, doctor, member, pool, session};
 pub use scheduling::{moves, namespace, overcommit, placement, priority};
-pub use security::{
-    access, audit, authority, enrol, grant, principal, secret, task_security, token,
-};
+pub use security::{access, audit, ca, enrol, grant, principal, secret, task_security, token};
 pub use values::{id, quantity, resources, spec, text, time};
 pub use workloads::{
-    capability, certified, framework, image_pins, interpolation, lifecycle, object, task, template,
-    template_fields, template_reader, volume,
+    capability, certification, framework, image_pins, interpolation, lifecycle, object, task,
+    template, template_fields, template_reader, volume,
 };

@@ -1,4 +1,4 @@
-//! Small files: replaced in one step, read up to a limit.
+//! Atomic replacement and size-limited reading of small files.
 
 use std::fs::File;
 use std::io::Read as _;
@@ -7,22 +7,20 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result, bail};
 
-/// Replaces a file in one step: a reader sees all of the old content or all of the new one, also
-/// after a crash. The permissions of the file before are kept.
+/// Replaces a file atomically and durably, preserving its permissions.
 ///
 /// # Errors
-/// When it cannot be written.
+/// The file cannot be written.
 pub fn replace(path: &Path, content: &[u8]) -> Result<()> {
     kelson_durable::replace(path, content, kelson_durable::Mode::Preserve)
         .with_context(|| format!("cannot write {}", path.display()))
 }
 
-/// Makes a folder that its owner alone may read, where there is none yet: specifications and keys
-/// are nobody else's.
+/// Creates a missing directory with mode 0700, since it will hold specifications or keys.
 ///
 /// # Errors
-/// When it cannot be made.
-pub fn make_own_folder(path: &Path) -> Result<()> {
+/// The directory cannot be created.
+pub fn create_private_dir(path: &Path) -> Result<()> {
     let mut builder = std::fs::DirBuilder::new();
     builder.recursive(true).mode(0o700);
     let made = builder.create(path);
@@ -52,11 +50,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_new_folder_is_its_owners_alone() {
+    fn a_new_directory_is_private() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("a/b");
-        make_own_folder(&path).unwrap();
-        make_own_folder(&path).unwrap();
+        create_private_dir(&path).unwrap();
+        create_private_dir(&path).unwrap();
         let mode = std::fs::metadata(&path).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o700);
     }
@@ -73,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn a_link_beside_a_replaced_file_leads_to_no_other() {
+    fn a_symlink_at_the_temporary_path_is_not_followed() {
         let folder = tempfile::tempdir().unwrap();
         let [path, beside, other] = ["x", "x.new", "other"].map(|it| folder.path().join(it));
         std::fs::write(&other, b"old").unwrap();

@@ -1,159 +1,170 @@
-//! Keeping what a machine is known by: its certificate, and the CAs that it believes.
+//! Renews a node's certificate and keeps its CA bundle current.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result, ensure};
 use kelson_client::{Address, Client};
-use kelson_kernel::{Believed, Trust};
+use kelson_kernel::{MemberTrust, TrustedCas};
 use kelson_model::enrol::{AuthoritiesAnswer, EnrolAnswer, FollowRequest, RenewRequest};
 use kelson_model::id::Index;
 use kelson_model::time::WallTime;
 use kelson_trust::{
-    CaBundle, ClientTls, Credentials, Dialer, KeyedCertificate, MACHINE_LIFE, PrivateKey, Proof,
-    ServerTls, TrustFolder, is_due,
+    CaBundle, ClientAuth, ClientTls, Credentials, Dialer, KeyedCertificate, NODE_CERT_LIFETIME,
+    PrivateKey, ServerTls, TrustDirectory, needs_renewal,
 };
 use tokio::sync::watch;
 
-/// How long it rests at most, since clocks are set.
-const LOOK: Duration = Duration::from_secs(3600);
-/// How long it takes until what has failed is tried again, at first; each time twice as long.
-const AGAIN: Duration = Duration::from_millis(250);
-/// The longest such pause.
-const LONGEST: Duration = Duration::from_secs(60);
+/// The longest sleep, since the wall clock may be stepped.
+const MAX_SLEEP: Duration = Duration::from_secs(3600);
+/// The initial retry delay, which doubles after each failure.
+const MIN_BACKOFF: Duration = Duration::from_millis(250);
+/// The maximum retry delay.
+const MAX_BACKOFF: Duration = Duration::from_secs(60);
 
-/// Who certifies a machine, and knows whom to believe.
-pub enum Certifier {
-    /// A member does so itself; and what hosts its certificate names.
-    Own(Trust, Vec<String>),
-    /// Members do, for an agent.
+/// The source of a node's certificates and CA bundle.
+pub enum CertificateIssuer {
+    /// A member issues its own, for these hosts.
+    Local(MemberTrust, Vec<String>),
+    /// An agent asks a member.
     Members,
 }
 
-/// Keeps the certificate of a machine new, and has it believe whom the cluster believes.
-pub struct Renewal {
+/// The loop that renews a node's certificate and tracks CA rotations.
+pub struct CertificateRenewal {
     /// Where the certificate and the CAs are stored.
-    pub folder: TrustFolder,
+    pub directory: TrustDirectory,
     /// The issuer of new certificates.
-    pub certifier: Certifier,
-    /// The way to the kernel, wherever its members are by now; of a member, to itself.
+    pub issuer: CertificateIssuer,
+    /// Connects to the current members. A member connects to itself.
     pub kernel: Dialer,
-    /// What it is served with, where it is.
+    /// The server TLS configuration to update, if any.
     pub server: Option<ServerTls>,
-    /// What it is asked with.
+    /// The client TLS configuration to update.
     pub client: ClientTls,
-    /// Hears of each entry that changes the CAs of the cluster.
-    pub authorities: watch::Receiver<Index>,
+    /// Watches the index of the last CA change.
+    pub ca_changes: watch::Receiver<Index>,
 }
 
-impl Renewal {
-    /// Renews the certificate whenever two thirds of its life are over, and follows each change of
-    /// the CAs, for ever.
+impl CertificateRenewal {
+    /// Renews the certificate after two thirds of its lifetime, and adopts each CA change. Never
+    /// returns.
     ///
-    /// *Guarantees*: connections that stand go on until the old certificate is nearly over; the
-    /// next handshake has the new one. What fails is said and tried again, and all stays as it was
-    /// until then.
+    /// *Guarantees*: new handshakes use the new certificate, and open connections last until the
+    /// old one nearly expires. A failure is logged and retried, and the current credentials stay in
+    /// use.
     pub async fn run(mut self) {
-        let mut followed = Index(0);
-        let mut pause = AGAIN;
+        let mut acknowledged = Index(0);
+        let mut backoff = MIN_BACKOFF;
         loop {
-            let wanted = *self.authorities.borrow_and_update();
-            let rest = match self.keep_up(wanted, &mut followed).await {
-                Ok(rest) => {
-                    pause = AGAIN;
-                    rest
+            let wanted = *self.ca_changes.borrow_and_update();
+            let delay = match self.reconcile(wanted, &mut acknowledged).await {
+                Ok(delay) => {
+                    backoff = MIN_BACKOFF;
+                    delay
                 }
                 Err(error) => {
                     tracing::warn!(
                         error = %format!("{error:#}"),
                         "the certificate could not be renewed"
                     );
-                    let rest = pause;
-                    pause = (pause * 2).min(LONGEST);
-                    rest
+                    let delay = backoff;
+                    backoff = (backoff * 2).min(MAX_BACKOFF);
+                    delay
                 }
             };
             tokio::select! {
-                () = tokio::time::sleep(rest) => {}
-                Ok(()) = self.authorities.changed() => {}
+                () = tokio::time::sleep(delay) => {}
+                Ok(()) = self.ca_changes.changed() => {}
             }
         }
     }
 
-    /// Does what is due: follows the entry `wanted` where that was not `followed` yet, and renews
-    /// the certificate. Gives how long nothing is.
-    async fn keep_up(&self, wanted: Index, followed: &mut Index) -> Result<Duration> {
-        let kept = self.folder.load()?;
-        let (mut own, bundle) = kept.context("the certificate is missing")?;
-        if wanted > *followed || is_due(own.certified(), now()) {
-            let told = self.told(&own, &bundle).await?;
+    /// Adopts the CA change `wanted` and renews the certificate, as needed. Returns the time until
+    /// the next check.
+    async fn reconcile(&self, wanted: Index, acknowledged: &mut Index) -> Result<Duration> {
+        let stored = self.directory.load()?;
+        let (mut own, bundle) = stored.context("the certificate is missing")?;
+        if wanted > *acknowledged || needs_renewal(own.info(), now()) {
+            let trusted = self.fetch_trusted_cas(&own, &bundle).await?;
             ensure!(
-                told.since >= wanted,
+                trusted.since >= wanted,
                 "the member has not seen the latest CA change yet"
             );
-            if told.bundle != bundle {
-                self.keep(&own, &told.bundle)?;
+            if trusted.bundle != bundle {
+                self.install(&own, &trusted.bundle)?;
             }
-            let is_by = |own: &KeyedCertificate| own.authority().as_ref() == Some(&told.certifies);
-            if !is_by(&own) || is_due(own.certified(), now()) {
-                let renewed = self.renewed(&own, &told.bundle).await?;
+            let has_current_issuer =
+                |own: &KeyedCertificate| own.issuer_fingerprint().as_ref() == Some(&trusted.issuer);
+            if !has_current_issuer(&own) || needs_renewal(own.info(), now()) {
+                let renewed = self.request_certificate(&own, &trusted.bundle).await?;
                 ensure!(
-                    renewed.certified().identity == own.certified().identity,
+                    renewed.info().identity == own.info().identity,
                     "the new certificate is for a different identity"
                 );
                 ensure!(
-                    is_by(&renewed),
+                    has_current_issuer(&renewed),
                     "the new certificate is from a different CA"
                 );
-                self.keep(&renewed, &told.bundle)?;
+                self.install(&renewed, &trusted.bundle)?;
                 own = renewed;
-                tracing::info!(until = %own.certified().until, "the certificate is renewed");
+                tracing::info!(until = %own.info().until, "the certificate is renewed");
             }
-            if told.since > Index(0) {
-                let since = FollowRequest { since: told.since };
-                let client = self.client(&own, &told.bundle)?;
+            if trusted.since > Index(0) {
+                let since = FollowRequest {
+                    since: trusted.since,
+                };
+                let client = self.client(&own, &trusted.bundle)?;
                 let _same: FollowRequest =
                     client.post_as("/v1/authorities/followed", &since).await?;
             }
-            *followed = told.since;
+            *acknowledged = trusted.since;
         }
-        let left = own.certified().due().0.saturating_sub(now().0);
-        Ok(Duration::from_millis(left).min(LOOK))
+        let left = own.info().renew_at().0.saturating_sub(now().0);
+        Ok(Duration::from_millis(left).min(MAX_SLEEP))
     }
 
-    /// Keeps what this machine is known by, and speaks by it from the next connection on.
-    fn keep(&self, own: &KeyedCertificate, bundle: &CaBundle) -> Result<()> {
-        self.folder.save(own, bundle)?;
+    /// Stores a certificate and bundle, and uses them for new connections.
+    fn install(&self, own: &KeyedCertificate, bundle: &CaBundle) -> Result<()> {
+        self.directory.save(own, bundle)?;
         if let Some(server) = &self.server {
             server.replace(own, bundle)?;
         }
         Ok(self.client.replace(bundle, Some(own))?)
     }
 
-    /// Whom to believe now, and be certified by.
-    async fn told(&self, own: &KeyedCertificate, bundle: &CaBundle) -> Result<Believed> {
-        if let Certifier::Own(trust, _) = &self.certifier {
-            return Ok(trust.believed());
+    /// The cluster's current CA bundle and issuer.
+    async fn fetch_trusted_cas(
+        &self,
+        own: &KeyedCertificate,
+        bundle: &CaBundle,
+    ) -> Result<TrustedCas> {
+        if let CertificateIssuer::Local(trust, _) = &self.issuer {
+            return Ok(trust.trusted_cas());
         }
         let client = self.client(own, bundle)?;
         let answer: AuthoritiesAnswer = client.get_as("/v1/authorities", &[]).await?;
-        Ok(Believed {
+        Ok(TrustedCas {
             bundle: CaBundle::from_pem(&answer.authorities)?,
-            certifies: answer.certifies,
+            issuer: answer.certifies,
             since: answer.since,
         })
     }
 
-    async fn renewed(&self, own: &KeyedCertificate, bundle: &CaBundle) -> Result<KeyedCertificate> {
-        match &self.certifier {
-            Certifier::Own(trust, hosts) => {
-                let identity = &own.certified().identity;
-                let authority = trust.authority();
-                Ok(authority.issue(identity, hosts, now(), MACHINE_LIFE)?)
+    async fn request_certificate(
+        &self,
+        own: &KeyedCertificate,
+        bundle: &CaBundle,
+    ) -> Result<KeyedCertificate> {
+        match &self.issuer {
+            CertificateIssuer::Local(trust, hosts) => {
+                let identity = &own.info().identity;
+                let authority = trust.issuing_ca();
+                Ok(authority.issue(identity, hosts, now(), NODE_CERT_LIFETIME)?)
             }
-            Certifier::Members => {
+            CertificateIssuer::Members => {
                 let key = PrivateKey::generate()?;
                 let request = RenewRequest {
-                    request: key.request()?,
+                    request: key.csr()?,
                 };
                 let client = self.client(own, bundle)?;
                 let answer: EnrolAnswer = client.post_as("/v1/renew", &request).await?;
@@ -163,13 +174,13 @@ impl Renewal {
     }
 
     fn client(&self, own: &KeyedCertificate, bundle: &CaBundle) -> Result<Client> {
-        client_of(&self.folder, &self.kernel, own, bundle)
+        node_client(&self.directory, &self.kernel, own, bundle)
     }
 }
 
-/// A client that speaks as the machine whose folder this is.
-pub(crate) fn client_of(
-    folder: &TrustFolder,
+/// An API client that authenticates as this node.
+pub(crate) fn node_client(
+    directory: &TrustDirectory,
     kernel: &Dialer,
     own: &KeyedCertificate,
     bundle: &CaBundle,
@@ -178,9 +189,9 @@ pub(crate) fn client_of(
     let credentials = Credentials {
         addresses: kernel.addresses(),
         bundle: bundle.clone(),
-        proof: Proof::Certificate(Box::new(own)),
+        auth: ClientAuth::Certificate(Box::new(own)),
     };
-    let address = Address::secure(&credentials, &folder.identity_file(), None)?;
+    let address = Address::secure(&credentials, &directory.identity_file(), None)?;
     Ok(Client::new(address)?)
 }
 

@@ -6,9 +6,9 @@ use kelson_model::code::Code;
 use kelson_model::object::ObjectKey;
 use kelson_model::source::Fault;
 use kelson_reconciler::{
-    Desired, ManifestChecker, Mirror, PlanOptions, PlanReport, Planner, Reading,
+    DesiredState, LoadOptions, ManifestChecker, Mirror, PlanOptions, PlanReport, Planner,
 };
-use kelson_reconciler_core::plan::Why;
+use kelson_reconciler_core::plan::SkipReason;
 
 use crate::change::Change;
 use crate::error::{Cause, Error};
@@ -49,12 +49,12 @@ impl Checks<'_> {
     ///
     /// # Errors
     /// It cannot be read, or the source is unknown.
-    pub fn load(&self, repository: &Repository) -> Result<Desired, Error> {
+    pub fn load(&self, repository: &Repository) -> Result<DesiredState, Error> {
         let files = repository.files();
         let Some(planner) = self.planner else {
             let checked = self
                 .checker
-                .check(&*files, &Mirror::default(), Reading::default());
+                .check(&*files, &Mirror::default(), LoadOptions::default());
             return Ok(checked?.desired);
         };
         let options = PlanOptions {
@@ -71,7 +71,7 @@ impl Checks<'_> {
     ///
     /// # Errors
     /// A name is taken, the change makes manifests invalid, or other errors would block it.
-    pub fn manifests(&self, desired: &Desired) -> Result<Validated, Error> {
+    pub fn manifests(&self, desired: &DesiredState) -> Result<Validated, Error> {
         let (change, after) = (self.change, self.after());
         let objects = verify_objects(change, &desired.loaded)?;
         let errors = self.errors(&after, desired)?;
@@ -102,7 +102,7 @@ impl Checks<'_> {
     }
 
     /// The errors of a source, and of the overlays of other environments.
-    fn errors(&self, repository: &Repository, desired: &Desired) -> Result<Vec<Fault>, Error> {
+    fn errors(&self, repository: &Repository, desired: &DesiredState) -> Result<Vec<Fault>, Error> {
         let (mut errors, loaded) = (desired.errors(), &desired.loaded);
         if !loaded.overlays.is_subset(&loaded.deployed_overlays) {
             let (all, _) = self.checker.check_all(&*repository.files())?;
@@ -121,7 +121,7 @@ impl Checks<'_> {
 /// The plan leaves one of `own` to another source.
 pub fn check_names(report: &PlanReport, own: &[ObjectKey]) -> Result<(), Error> {
     let mut lines = report.plan.report.iter();
-    match lines.find(|it| it.why == Why::OtherSource && own.contains(&it.object)) {
+    match lines.find(|it| it.why == SkipReason::OtherSource && own.contains(&it.object)) {
         None => Ok(()),
         Some(line) => Err(Error::name_taken(format!(
             "the name of {} is taken: {}",

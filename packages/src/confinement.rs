@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use kelson_model::code::Code;
 use kelson_model::source::Fault;
-use kelson_reconciler_core::manifest::{LoadedObject, fault_at, is_within};
+use kelson_reconciler_core::manifest::{LoadedObject, diagnostic_at, is_within};
 
 use crate::document::Document;
 use crate::error::Error;
@@ -77,13 +77,13 @@ fn resolve(file: &str, relative: &str) -> Option<String> {
 pub(crate) fn source_faults(instance: &Instance, object: &LoadedObject) -> Vec<Fault> {
     let is_inside = |path: &str| is_within(path, &instance.folder);
     let mut faults = Vec::new();
-    for need in object.needs.iter().filter(|it| it.secret.is_none()) {
+    for need in object.file_refs.iter().filter(|it| it.secret.is_none()) {
         // The user's own overlays may name any file.
         let is_from_package = is_inside(&object.origin_of(&need.pointer).file);
         if is_from_package && !need.paths.iter().all(|it| is_inside(it)) {
             let message = "this path can resolve to a file outside the package".to_owned();
             let hint = "start the path with ./ or ../, and keep it inside the package".to_owned();
-            let fault = fault_at(object, &need.pointer, Code::BadPath, message, hint);
+            let fault = diagnostic_at(object, &need.pointer, Code::BadPath, message, hint);
             // The files of a directory share one position.
             if !faults.contains(&fault) {
                 faults.push(fault);

@@ -55,7 +55,7 @@ impl Instance {
                 }
             }
             if let Some(key) = self.workload(line, &values) {
-                let (name, subset) = (ScopedName::of(&key), filled(&line.subset));
+                let (name, subset) = (ScopedName::from_key(&key), filled(&line.subset));
                 view.value = subset
                     .as_ref()
                     .map_or(name.host_name(), |it| name.subset_host_name(it));

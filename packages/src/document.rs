@@ -127,7 +127,7 @@ impl Document {
             line: at.line,
             column: at.column,
             source_line: line.unwrap_or_default().chars().take(200).collect(),
-            ..Fault::of_file(code, self.path.as_str(), message, hint)
+            ..Fault::for_file(code, self.path.as_str(), message, hint)
         }
     }
 }

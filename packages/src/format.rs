@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use kelson_model::object::is_valid_name;
-use kelson_model::placement::is_like;
+use kelson_model::placement::matches_pattern;
 use kelson_model::source::Fault;
 use kelson_reconciler_core::manifest::pointer_join;
 use serde::{Deserialize, Serialize};
@@ -112,7 +112,7 @@ impl Requirement {
     /// Whether an agent with these attributes meets it.
     pub fn is_met_by(&self, attributes: &BTreeMap<String, String>) -> bool {
         let value = attributes.get(&self.attribute);
-        value.is_some_and(|it| is_like(it, &self.like))
+        value.is_some_and(|it| matches_pattern(it, &self.like))
     }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-use kelson_reconciler::Foretold;
+use kelson_reconciler::PredictedSource;
 use kelson_reconciler_core::manifest::{LoadedObject, decode_lossy};
 use regex::Regex;
 use serde_json::{Value, json};
@@ -36,7 +36,7 @@ pub(crate) fn has_distribution(files: &Files) -> bool {
 pub(crate) fn overlay(
     instance: &Instance,
     image: &Value,
-    rendered: &Foretold,
+    rendered: &PredictedSource,
 ) -> Result<String, Error> {
     let mut patches = String::new();
     for object in rendered
@@ -128,7 +128,7 @@ fn operations(object: &LoadedObject, task: &str, programs: &[String]) -> Vec<Val
     for (index, constraint) in Vec::from_iter(items(&constraints)).into_iter().rev() {
         let at = format!("{constraints}/{index}");
         let is_runtime = text(constraint, "attribute").is_some_and(|it| it.starts_with(RUNTIME));
-        operations.extend((is_runtime && object.spans.is_written(&at)).then(|| remove(at)));
+        operations.extend((is_runtime && object.spans.is_explicit(&at)).then(|| remove(at)));
     }
     operations
 }

@@ -66,7 +66,7 @@ pub fn install(
 
 fn check_free(repository: &Repository, name: &str, hint: &str) -> Result<(), Error> {
     // `secrets` would be taken for a directory of secrets.
-    if !is_name(name) || name == kelson_model::secret::FOLDER {
+    if !is_name(name) || name == kelson_model::secret::SECRETS_DIRECTORY {
         let message = format!("invalid instance name \"{name}\"");
         return Err(Error::new(Cause::Request, message, NAME_RULE));
     }

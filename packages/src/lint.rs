@@ -3,8 +3,10 @@
 use kelson_model::code::Code;
 use kelson_model::object::{Namespace, PrunePolicy};
 use kelson_model::source::Fault;
-use kelson_reconciler::{Foretold, ManifestChecker, validation};
-use kelson_reconciler_core::manifest::{LoadedObject, decode_lossy, fault_at, pointer_join, tidy};
+use kelson_reconciler::{ManifestChecker, PredictedSource, validation};
+use kelson_reconciler_core::manifest::{
+    LoadedObject, decode_lossy, diagnostic_at, pointer_join, sort_and_truncate,
+};
 use serde::Serialize;
 use serde_json::Value;
 
@@ -47,7 +49,7 @@ pub fn lint(package: &Package, catalog: &Catalog, checker: &ManifestChecker) -> 
         // Each profile and variant repeats an error of the base.
         faults.sort_by(|a, b| place(a).cmp(&place(b)));
         faults.dedup_by(|a, b| place(a) == place(b));
-        tidy(faults)
+        sort_and_truncate(faults)
     };
     LintReport {
         errors: finish(linter.report.errors),
@@ -88,7 +90,7 @@ fn relocate(fault: &mut Fault, package: &Package) {
             column: place.column,
             source_line: line.unwrap_or_default().to_owned(),
             related: std::mem::take(&mut fault.related),
-            ..Fault::of_file(fault.code.clone(), place.file, &fault.message, &fault.hint)
+            ..Fault::for_file(fault.code.clone(), place.file, &fault.message, &fault.hint)
         };
     }
 }
@@ -109,7 +111,7 @@ impl Linter<'_> {
             profile_path(PRODUCTION),
         ] {
             if !package.files.contains_key(&path) {
-                let fault = Fault::of_file(Code::MissingFile, path, "this file is missing", "");
+                let fault = Fault::for_file(Code::MissingFile, path, "this file is missing", "");
                 self.report.errors.push(fault);
             }
         }
@@ -120,9 +122,12 @@ impl Linter<'_> {
         let tests = self.take(package.tests(), SPEC_FILE);
         if tests.as_ref().is_some_and(Vec::is_empty) {
             let (message, hint) = ("the package has no test", "add a PackageTest in tests/");
-            self.report
-                .warnings
-                .push(Fault::of_file(Code::Unlikely, SPEC_FILE, message, hint));
+            self.report.warnings.push(Fault::for_file(
+                Code::SuspiciousValue,
+                SPEC_FILE,
+                message,
+                hint,
+            ));
         }
         // The stages build on each other, so that one mistake gives one error.
         for profile in package.profiles() {
@@ -149,7 +154,7 @@ impl Linter<'_> {
     fn take<T>(&mut self, outcome: Result<T, Error>, file: &str) -> Option<T> {
         let errors = &mut self.report.errors;
         let record = |error: Error| match error.faults.is_empty() {
-            true => errors.push(Fault::of_file(
+            true => errors.push(Fault::for_file(
                 Code::BadValue,
                 file,
                 error.message,
@@ -216,7 +221,7 @@ impl Linter<'_> {
         install(&Repository::empty(), self.catalog, self.checker, &request)
     }
 
-    fn render(&self, change: &Change) -> Result<Foretold, Error> {
+    fn render(&self, change: &Change) -> Result<PredictedSource, Error> {
         let rendered = render(
             &Repository::empty().edited(change.files.clone()),
             self.checker,
@@ -270,19 +275,20 @@ impl Linter<'_> {
 
     fn check_secrets(&mut self, object: &LoadedObject, change: &Change, values: &Values) {
         let generated = change.missing_secrets();
-        for need in &object.needs {
+        for need in &object.file_refs {
             let Some(secret) = &need.secret else { continue };
             let is_option = values.values().any(|it| it.as_str() == Some(&secret.name));
             if !is_option && !generated.iter().any(|it| it.name == secret.name) {
                 let message = "nothing generates this secret".to_owned();
                 let hint = "declare KEY in `spec.secrets`, and refer to \"$(vars.name)-KEY\"";
-                let fault = fault_at(object, &need.pointer, Code::BadSecret, message, hint.into());
+                let fault =
+                    diagnostic_at(object, &need.pointer, Code::BadSecret, message, hint.into());
                 self.report.errors.push(fault);
             }
         }
     }
 
-    fn check_connections(&mut self, rendered: &Foretold, values: &Values) {
+    fn check_connections(&mut self, rendered: &PredictedSource, values: &Values) {
         for (index, line) in self.package.spec.connect.iter().enumerate() {
             let texts = [&line.workload, &line.port, &line.subset, &line.text];
             let texts = texts.into_iter().flatten().chain([&line.label]);
@@ -359,7 +365,7 @@ impl Linter<'_> {
 
 /// Why `KIND/NAME`, or its port, does not exist.
 fn missing(
-    rendered: &Foretold,
+    rendered: &PredictedSource,
     workload: &str,
     values: &Values,
     port: Option<&str>,
@@ -387,7 +393,7 @@ fn missing(
 fn object_faults(object: &LoadedObject, programs: &[String]) -> Vec<Fault> {
     let mut faults = Vec::new();
     let mut wrong = |at: &str, message: &str, hint: &str| {
-        faults.push(fault_at(
+        faults.push(diagnostic_at(
             object,
             at,
             Code::BadValue,
@@ -404,7 +410,7 @@ fn object_faults(object: &LoadedObject, programs: &[String]) -> Vec<Fault> {
             hint,
         );
     }
-    if object.spans.is_written("/metadata/namespace") {
+    if object.spans.is_explicit("/metadata/namespace") {
         wrong(
             "/metadata/namespace",
             "a package cannot set a namespace",
@@ -420,7 +426,7 @@ fn object_faults(object: &LoadedObject, programs: &[String]) -> Vec<Fault> {
     for program in programs {
         let ports = format!("/spec{program}/ports");
         for at in (0..items(&ports)).map(|index| format!("{ports}/{index}/port")) {
-            if object.spans.is_written(&at) {
+            if object.spans.is_explicit(&at) {
                 wrong(&at, "a package cannot fix a host port", "use `servicePort`");
             }
         }

@@ -48,7 +48,7 @@ impl Package {
     pub fn new(files: Files, place: &str) -> Result<Self, Error> {
         let invalid = |faults| Error::invalid(format!("the package {place} is invalid"), faults);
         let of_file = |path: &str, message: &str| {
-            invalid(vec![Fault::of_file(Code::BadPath, path, message, "")])
+            invalid(vec![Fault::for_file(Code::BadPath, path, message, "")])
         };
         if let Some(path) = files.keys().find(|it| !is_vendorable(it)) {
             return Err(of_file(path, "a package cannot have a file of this name"));

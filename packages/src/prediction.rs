@@ -47,7 +47,7 @@ pub fn displaced_workloads(report: &PlanReport, own: &[ObjectKey]) -> Option<Str
     let preview = report.preview.as_ref()?;
     let stops = preview.steps.iter().flat_map(|it| &it.stops);
     let stops = stops.filter(|it| it.reason != StopReason::Removed && !own.contains(&it.workload));
-    let names = stops.map(|it| format!("{} ({})", it.workload, it.reason.word()));
+    let names = stops.map(|it| format!("{} ({})", it.workload, it.reason.as_str()));
     let mut names = Vec::from_iter(BTreeSet::from_iter(names));
     if preview.other_stops > 0 {
         names.push(format!("{} in other namespaces", preview.other_stops));

@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kelson_model::id::Revision;
-use kelson_model::secret::{FOLDER, Kept};
+use kelson_model::secret::{SECRETS_DIRECTORY, SecretStorage};
 use kelson_reconciler::source::{
     Artifact, BlobId, FileMode, Listing, ManifestSource, SourceError, TreeFile,
 };
-use kelson_reconciler::{Foretold, ManifestChecker, Mirror, Reading};
+use kelson_reconciler::{LoadOptions, ManifestChecker, Mirror, PredictedSource};
 use kelson_trust::on_members;
 
 use crate::error::Error;
@@ -18,9 +18,9 @@ use crate::repository::Repository;
 pub(crate) fn render(
     repository: &Repository,
     checker: &ManifestChecker,
-) -> Result<Foretold, Error> {
+) -> Result<PredictedSource, Error> {
     let files = WithSecrets(repository.files());
-    Ok(checker.check(&files, &Mirror::default(), Reading::default())?)
+    Ok(checker.check(&files, &Mirror::default(), LoadOptions::default())?)
 }
 
 struct WithSecrets(Arc<dyn ManifestSource>);
@@ -47,8 +47,8 @@ impl ManifestSource for WithSecrets {
     }
 
     fn read_at(&self, path: &str) -> Result<Artifact, SourceError> {
-        let is_secret = path.split('/').next() == Some(FOLDER)
-            && path.rsplit('.').next() == Some(Kept::OnMembers.extension());
+        let is_secret = path.split('/').next() == Some(SECRETS_DIRECTORY)
+            && path.rsplit('.').next() == Some(SecretStorage::OnMembers.extension());
         match self.0.read_at(path) {
             Err(SourceError::NoSuchPath { .. }) if is_secret => Ok(Artifact {
                 blob: BlobId::from_bytes([1; 20]),

@@ -32,9 +32,10 @@ pub fn manifest_directory(views: &[&dyn ManifestSource]) -> Result<String, Error
     for view in views {
         let listing = view.files()?;
         let mut contents = listing.files.iter().filter_map(|it| view.read(it).ok());
-        if !listing.folder.is_empty() || contents.any(|it| decode_lossy(&it).contains(API_VERSION))
+        if !listing.directory.is_empty()
+            || contents.any(|it| decode_lossy(&it).contains(API_VERSION))
         {
-            return Ok(listing.folder.to_string());
+            return Ok(listing.directory.to_string());
         }
     }
     Ok(USUAL_DIRECTORY.to_owned())

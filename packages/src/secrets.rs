@@ -1,8 +1,8 @@
 //! Finds the files of an instance's secrets, and generates the missing ones.
 
-use kelson_model::secret::{FOLDER, Kept, KeysReport, SecretName, key_id};
+use kelson_model::secret::{KeysReport, SECRETS_DIRECTORY, SecretName, SecretStorage, key_id};
 use kelson_model::time::WallTime;
-use kelson_trust::{Authority, Plaintext, Secret, encrypt};
+use kelson_trust::{CertificateAuthority, Plaintext, Secret, encrypt};
 
 use crate::change::Change;
 use crate::error::{Cause, Error};
@@ -33,7 +33,7 @@ pub(crate) fn file_of(
     secret: &SecretName,
 ) -> Result<Option<String>, Error> {
     for directory in ancestors(&repository.packages()) {
-        for path in Kept::ALL.map(|kept| joined(directory, &secret.path(kept))) {
+        for path in SecretStorage::ALL.map(|kept| joined(directory, &secret.path(kept))) {
             if repository.read(&path)?.is_some() {
                 return Ok(Some(path));
             }
@@ -44,12 +44,12 @@ pub(crate) fn file_of(
 
 /// The nearest `secrets` directory in use, or the one at the root.
 fn directory(repository: &Repository) -> Result<String, Error> {
-    for directory in ancestors(&repository.packages()).map(|it| joined(it, FOLDER)) {
+    for directory in ancestors(&repository.packages()).map(|it| joined(it, SECRETS_DIRECTORY)) {
         if !repository.paths_below(&directory)?.is_empty() {
             return Ok(directory);
         }
     }
-    Ok(FOLDER.to_owned())
+    Ok(SECRETS_DIRECTORY.to_owned())
 }
 
 /// The list of recipients that would apply to a secret, if only the commit has it.
@@ -76,7 +76,7 @@ fn generate(secret: &MissingSecret, now: WallTime) -> Result<Plaintext, String> 
     let value = match secret.generator {
         Generator::Password => Secret::random::<16>(),
         Generator::CertificateAuthority => {
-            Authority::found(&secret.name.name, now).map(|it| it.to_pem())
+            CertificateAuthority::generate(&secret.name.name, now).map(|it| it.to_pem())
         }
     };
     let value = value.map_err(|error| error.to_string())?;
@@ -146,7 +146,10 @@ impl Change {
             let value = generate(&secret, now).map_err(failed)?;
             let file =
                 encrypt(name, &value, &keys).map_err(|it| failed(format!("{list}: {it}")))?;
-            let path = format!("{directory}/{name}.{}", Kept::Encrypted.extension());
+            let path = format!(
+                "{directory}/{name}.{}",
+                SecretStorage::Encrypted.extension()
+            );
             self.files.insert(path, Some(file.into()));
         }
         Ok(())

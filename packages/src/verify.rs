@@ -2,7 +2,7 @@
 
 use kelson_model::object::ObjectKey;
 use kelson_model::source::Fault;
-use kelson_reconciler_core::manifest::{Loaded, is_within};
+use kelson_reconciler_core::manifest::{LoadedCommit, is_within};
 
 use crate::change::Change;
 use crate::confinement;
@@ -24,7 +24,7 @@ pub fn new_errors(change: &Change, before: &[Fault], after: &[Fault]) -> Vec<Fau
 ///
 /// # Errors
 /// Another workload has the name of one, or a package names a file outside its folder.
-pub fn verify_objects(change: &Change, loaded: &Loaded) -> Result<Vec<ObjectKey>, Error> {
+pub fn verify_objects(change: &Change, loaded: &LoadedCommit) -> Result<Vec<ObjectKey>, Error> {
     let mut keys = Vec::new();
     for instance in change.instances() {
         for object in loaded.objects.iter().filter(|it| instance.owns(it)) {

@@ -4,7 +4,7 @@ use kelson_model::secret::{KeyView, KeysReport, key_id};
 use kelson_model::time::WallTime;
 use kelson_packages::{Catalog, InstallRequest, Repository, manifest_directory, uninstall};
 use kelson_reconciler::source::EditedSource;
-use kelson_trust::{AgeKey, Authority, Secret};
+use kelson_trust::{AgeKey, CertificateAuthority, Secret};
 use serde_json::json;
 
 use crate::fixtures::*;
@@ -217,7 +217,7 @@ fn secrets_are_generated_once_and_only_for_a_cluster_that_can_decrypt_them() {
             .unwrap()
     };
     assert_eq!(open("password").expose().len(), 32);
-    Authority::from_pem(&Secret::new(open("ca").as_text().unwrap())).unwrap();
+    CertificateAuthority::from_pem(&Secret::new(open("ca").as_text().unwrap())).unwrap();
 
     let removed = repository.edited(uninstall(&repository, "web", false).unwrap().files);
     assert_eq!(

@@ -6,8 +6,7 @@ use std::process::ExitCode;
 
 use kelson_plugins_builder::build_components;
 
-/// The schedulers in the box: the name of each framework and the package that its component is made
-/// from.
+/// The built-in schedulers: each framework's name and the package of its component.
 const SCHEDULERS: [(&str, &str); 4] = [
     ("service", "kelson-plugin-service"),
     ("batch", "kelson-plugin-batch"),
@@ -16,7 +15,7 @@ const SCHEDULERS: [(&str, &str); 4] = [
 ];
 /// The scheduler of the package `spark-scheduler`. No cluster loads it by default.
 const SPARK: &str = "kelson-plugin-spark";
-/// What the schedulers are made from.
+/// The inputs whose changes trigger a rebuild.
 const SOURCES: [&str; 15] = [
     "sdk/rust/generated",
     "sdk/rust/src",
@@ -72,9 +71,9 @@ fn run() -> Result<(), Box<dyn Error>> {
     for ((name, _), component) in SCHEDULERS.into_iter().zip(components) {
         let file = out.join(format!("{name}.wasm"));
         std::fs::copy(component, &file)?;
-        let said = workspace.join(format!("plugins/{name}/golden/description.json"));
+        let description = workspace.join(format!("plugins/{name}/golden/description.json"));
         all.push_str(&format!(
-            "    Bundled {{ name: {name:?}, component: include_bytes!({file:?}), description: include_str!({said:?}) }},\n"
+            "    Bundled {{ name: {name:?}, component: include_bytes!({file:?}), description: include_str!({description:?}) }},\n"
         ));
     }
     all.push_str("]\n");

@@ -1,4 +1,5 @@
-//! Conversions between the wire and the model: total towards the wire, checked from it.
+//! Converts between protobuf messages and the model. Encoding is infallible, and decoding
+//! validates.
 
 use std::collections::HashMap;
 
@@ -6,7 +7,7 @@ use kelson_model::agent::{AgentDescription, Devices, PortRange, check_devices};
 use kelson_model::id::{TaskId, VolumeId};
 use kelson_model::object::ObjectKey;
 use kelson_model::quantity::{Bytes, MilliCpus};
-use kelson_model::resources::{Amount, Others, Resources, check_resource_name};
+use kelson_model::resources::{Amount, CustomResources, Resources, check_resource_name};
 use kelson_model::session::SessionEnd;
 use kelson_model::task::{CheckState, Exit, ExitCause, MAX_TAKEN_PORTS, TaskState, TaskStatus};
 use kelson_model::time::WallTime;
@@ -14,32 +15,32 @@ use kelson_model::volume::VolumeLabel;
 
 use crate::v1;
 
-/// A message said something that the model has no word for.
+/// A message cannot be represented in the model.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ConvertError {
-    /// A field that must be there is not.
+    /// A required field is missing.
     #[error("the field {0} is missing")]
     Missing(&'static str),
-    /// A number stands outside its range.
+    /// A number is out of range.
     #[error("the field {field} is {value}, which is out of range")]
     OutOfRange {
-        /// Which field.
+        /// The field's name.
         field: &'static str,
-        /// What it said.
+        /// The received value.
         value: u64,
     },
     /// An enum has a value that this version does not know.
     #[error("the field {field} has the unknown value {value}")]
     Unknown {
-        /// Which field.
+        /// The field's name.
         field: &'static str,
-        /// What it said.
+        /// The received value.
         value: i32,
     },
-    /// A resource or a device is none, or there are too many.
+    /// A resource or device is invalid, or there are too many.
     #[error("{0}")]
     Resource(String),
-    /// A text is not one of those that stand there.
+    /// A string field cannot be parsed.
     #[error("the field {0} cannot be read")]
     Unreadable(&'static str),
 }
@@ -47,7 +48,7 @@ pub enum ConvertError {
 impl From<&AgentDescription> for v1::AgentDescription {
     fn from(from: &AgentDescription) -> Self {
         let (others, devices) = (
-            from.resources.others.iter(),
+            from.resources.custom.iter(),
             from.devices.clone().into_iter(),
         );
         Self {
@@ -78,12 +79,12 @@ fn port(field: &'static str, number: u32) -> Result<u16, ConvertError> {
     })
 }
 
-fn others(from: HashMap<String, u64>) -> Result<Others, ConvertError> {
+fn others(from: HashMap<String, u64>) -> Result<CustomResources, ConvertError> {
     let names = from.keys().try_for_each(|name| check_resource_name(name));
     names.map_err(ConvertError::Resource)?;
     let amounts = from.into_iter();
     Ok(amounts
-        .map(|(name, amount)| (name.into(), Amount(amount.min(Resources::MOST))))
+        .map(|(name, amount)| (name.into(), Amount(amount.min(Resources::MAX_AMOUNT))))
         .collect())
 }
 
@@ -104,19 +105,19 @@ impl TryFrom<v1::AgentDescription> for AgentDescription {
         let devices: Devices = devices.map(|(name, devices)| (name, devices.ids)).collect();
         check_devices(&devices).map_err(ConvertError::Resource)?;
         let common = Resources::new(
-            MilliCpus(from.milli_cpus.min(Resources::MOST)),
-            Bytes(from.memory_bytes.min(Resources::MOST)),
-            Bytes(from.disk_bytes.min(Resources::MOST)),
+            MilliCpus(from.milli_cpus.min(Resources::MAX_AMOUNT)),
+            Bytes(from.memory_bytes.min(Resources::MAX_AMOUNT)),
+            Bytes(from.disk_bytes.min(Resources::MAX_AMOUNT)),
         );
         let resources = Resources {
-            others: others(from.others)?,
+            custom: others(from.others)?,
             ..common
         };
         let resources = resources.with_devices(&devices);
-        if resources.others.iter().count() > Others::MOST {
-            let most = Others::MOST;
+        if resources.custom.iter().count() > CustomResources::MAX_NAMES {
+            let max = CustomResources::MAX_NAMES;
             let text =
-                format!("an agent can have at most {most} resources besides cpus, memory and disk");
+                format!("an agent can have at most {max} resources besides cpus, memory and disk");
             return Err(ConvertError::Resource(text));
         }
         Ok(Self {
@@ -338,7 +339,7 @@ impl TryFrom<v1::Volume> for VolumeLabel {
             object: ObjectKey::new(&from.kind, namespace, &from.workload),
             slot: from.slot,
             name: from.name,
-            size: Bytes(from.size_bytes.min(Resources::MOST)),
+            size: Bytes(from.size_bytes.min(Resources::MAX_AMOUNT)),
         })
     }
 }
@@ -359,7 +360,7 @@ mod tests {
             name: "machine".to_owned(),
             address: "10.0.0.1".to_owned(),
             resources: Resources {
-                others: tapes.into_iter().collect(),
+                custom: tapes.into_iter().collect(),
                 ..common
             }
             .with_devices(&devices),
@@ -372,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn what_an_agent_has_survives_the_wire_and_one_that_says_less_has_less() {
+    fn agent_resources_round_trip_and_omitted_ones_are_absent() {
         let told = v1::AgentDescription::from(&description());
         assert_eq!(AgentDescription::try_from(told.clone()), Ok(description()));
         let earlier = v1::AgentDescription {
@@ -381,11 +382,11 @@ mod tests {
             ..told
         };
         let read = AgentDescription::try_from(earlier).unwrap();
-        assert!(read.devices.is_empty() && read.resources.others.is_empty());
+        assert!(read.devices.is_empty() && read.resources.custom.is_empty());
     }
 
     #[test]
-    fn an_agent_that_says_it_has_no_end_has_as_much_as_schedulers_can_count() {
+    fn huge_capacities_are_clamped() {
         let told = v1::AgentDescription {
             disk_bytes: u64::MAX,
             others: [("tapes".to_owned(), u64::MAX)].into(),
@@ -393,12 +394,12 @@ mod tests {
         };
         let read = AgentDescription::try_from(told).unwrap().resources;
         assert_eq!(read.disk, Bytes((1 << 53) - 1));
-        assert_eq!(read.others.of("tapes"), Amount((1 << 53) - 1));
+        assert_eq!(read.custom.get("tapes"), Amount((1 << 53) - 1));
         assert_eq!(read.memory, Bytes(1 << 30));
     }
 
     #[test]
-    fn a_resource_that_is_none_is_refused() {
+    fn an_invalid_resource_is_rejected() {
         let with = |name: &str| {
             let mut told = v1::AgentDescription::from(&description());
             told.others.insert(name.to_owned(), 1);
@@ -410,7 +411,7 @@ mod tests {
     }
 
     #[test]
-    fn a_volume_survives_the_wire() {
+    fn a_volume_round_trips() {
         let label = VolumeLabel {
             id: VolumeId(7),
             object: ObjectKey::new("Service", Namespace::default_namespace(), "db"),
@@ -429,7 +430,7 @@ mod tests {
     }
 
     #[test]
-    fn a_status_survives_the_wire() {
+    fn a_status_round_trips() {
         let mut status = TaskStatus {
             task: TaskId(3),
             sequence: 2,
@@ -462,7 +463,7 @@ mod tests {
     }
 
     #[test]
-    fn every_end_of_a_session_survives_the_wire() {
+    fn every_session_close_reason_round_trips() {
         for end in SessionEnd::ALL {
             assert_eq!(session_end(v1::SessionEnd::from(end).into()), Some(end));
         }

@@ -101,11 +101,11 @@ impl Shared {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn send(&self, stream: u64, frame: Frame, place: Option<OwnedSemaphorePermit>) {
+    fn send(&self, stream: u64, frame: Frame, permit: Option<OwnedSemaphorePermit>) {
         let frame = Some(frame);
         if self
             .outgoing
-            .send((StreamFrame { stream, frame }, place))
+            .send((StreamFrame { stream, frame }, permit))
             .is_err()
         {
             // The transport is gone, and every stream with it.
@@ -273,13 +273,13 @@ impl Stream {
     pub async fn send(&self, message: Bytes) -> Outcome {
         let closed = |_| StreamError::unavailable("the stream is closed");
         let credit = self.credit.acquire().await.map_err(closed)?;
-        let place = Arc::clone(&self.queue)
+        let permit = Arc::clone(&self.queue)
             .acquire_owned()
             .await
             .map_err(closed)?;
         let shared = self.shared.upgrade().ok_or_else(StreamError::lost)?;
         credit.forget();
-        shared.send(self.id, Frame::Data(message), Some(place));
+        shared.send(self.id, Frame::Data(message), Some(permit));
         Ok(())
     }
 

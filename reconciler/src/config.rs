@@ -1,41 +1,41 @@
-//! What a reconciler follows, and what the wiring puts into it.
+//! The configuration of a sync loop and the callbacks that its host provides.
 
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kelson_model::guard;
 use kelson_model::id::Revision;
+use kelson_model::prune_guard;
 use kelson_model::quantity::Millis;
 
 use crate::images::port::{ImagePort, Offline};
 use crate::load::validator::{SchemaOnly, Validator};
 use crate::source::{GitSource, Limits, RefWatcher, SourceError};
 
-/// What a reconciler follows.
+/// The repository and settings of one sync loop.
 #[derive(Debug, Clone)]
-pub struct Config {
-    /// The repository, or a folder in it.
+pub struct ReconcilerConfig {
+    /// The repository, or a directory in it.
     pub repository: PathBuf,
     /// The branch; absent: the one that is checked out now.
     pub branch: Option<String>,
-    /// The folder of the manifests, from the top of the repository.
+    /// The manifest directory, relative to the repository root.
     pub subpath: Option<String>,
     /// The overlay that the declaration of the source names.
     pub overlay: Option<String>,
     /// The name of the source.
     pub source: String,
-    /// How often references are looked at beside notifications.
+    /// How often references are polled, in addition to file notifications.
     pub poll: Duration,
-    /// How often what has failed, or waits, is looked at although nothing has changed.
+    /// How often failed or waiting work is retried when nothing has changed.
     pub interval: Duration,
-    /// Over which time the prune guard counts deletions together.
+    /// The window over which the prune guard counts deletions.
     pub prune_window: Millis,
-    /// How much of a commit is read.
+    /// The limits on reading a commit.
     pub limits: Limits,
 }
 
-impl Config {
+impl ReconcilerConfig {
     /// The source of `kelson dev`: the branch that is checked out, under the name `dev`.
     pub fn dev(repository: PathBuf) -> Self {
         Self {
@@ -46,13 +46,13 @@ impl Config {
             source: "dev".to_owned(),
             poll: RefWatcher::INTERVAL,
             interval: Duration::from_secs(30),
-            prune_window: guard::WINDOW,
+            prune_window: prune_guard::DEFAULT_WINDOW,
             limits: Limits::default(),
         }
     }
 
-    /// Opens the source, blocking. Whoever wants to tell a person at once what is wrong with a
-    /// repository does it by this.
+    /// Opens the repository. Blocks. Callers can use it to report a bad repository before starting
+    /// the loop.
     ///
     /// # Errors
     /// Those of [`GitSource::open`].
@@ -66,40 +66,40 @@ impl Config {
     }
 }
 
-/// Hears what the loop does or waits for, and for how long it may be silent from then on.
-pub type OnBeat = Arc<dyn Fn(&str, Duration) + Send + Sync>;
+/// Receives the loop's current activity and the maximum time until its next heartbeat.
+pub type OnHeartbeat = Arc<dyn Fn(&str, Duration) + Send + Sync>;
 
-/// Says whether a source has applied a revision, as far as the kernel's history goes back.
+/// Reports whether a source has applied a revision, within the kernel's retained history.
 pub type HasApplied = Arc<dyn Fn(&Revision) -> bool + Send + Sync>;
 
-/// What the wiring puts in.
+/// The dependencies and callbacks that the host process provides.
 #[derive(Clone)]
-pub struct Hooks {
-    /// Asks frameworks about specifications.
+pub struct ReconcilerHooks {
+    /// Validates specifications with their frameworks.
     pub validator: Arc<dyn Validator>,
-    /// Is told what a person at a terminal should hear.
+    /// Receives messages for a user at a terminal.
     pub on_note: Arc<dyn Fn(String) + Send + Sync>,
-    /// Is told what the loop does or waits for, and for how long it may be silent from then on.
-    pub on_beat: OnBeat,
-    /// Is asked where a mirror lacks the applied commit, so that git cannot say what came before.
+    /// Receives heartbeats for the watchdog.
+    pub on_heartbeat: OnHeartbeat,
+    /// Used if a mirror lacks the applied commit, so that git cannot determine ancestry.
     pub has_applied: HasApplied,
     /// Resolves tags and starts downloads.
     pub images: Arc<dyn ImagePort>,
 }
 
-impl Default for Hooks {
+impl Default for ReconcilerHooks {
     fn default() -> Self {
         Self {
             validator: Arc::new(SchemaOnly),
             on_note: Arc::new(|_| {}),
-            on_beat: Arc::new(|_, _| {}),
+            on_heartbeat: Arc::new(|_, _| {}),
             has_applied: Arc::new(|_| false),
             images: Arc::new(Offline),
         }
     }
 }
 
-impl std::fmt::Debug for Hooks {
+impl std::fmt::Debug for ReconcilerHooks {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         out.debug_struct("Hooks").finish_non_exhaustive()
     }

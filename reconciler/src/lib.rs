@@ -23,7 +23,7 @@
 
 mod apply;
 pub mod browse;
-/// The way to the kernel.
+/// The kernel client.
 pub mod client;
 mod config;
 mod dry_run;
@@ -32,38 +32,38 @@ mod load;
 pub mod notify;
 mod observed;
 mod planning;
-/// Repositories elsewhere: fetching them, their signatures, their webhooks.
+/// Remote repositories: fetching, signature verification and webhooks.
 pub mod remote;
 mod reservations;
 mod revision;
-/// Where manifests come from: git branches and folders, and when to look again.
+/// Reads manifests from git commits and directories, and watches for changes.
 pub mod source;
 mod sync;
 
 #[cfg(test)]
 mod tests;
 
-pub use config::{Config, HasApplied, Hooks, OnBeat};
+pub use config::{HasApplied, OnHeartbeat, ReconcilerConfig, ReconcilerHooks};
 pub use dry_run::checker::ManifestChecker;
 pub use dry_run::error::PlanError;
 pub use dry_run::images::{Lookup, Resolutions};
 pub use dry_run::namespace_scope::NamespaceScope;
 pub use dry_run::offline::{plan_source, validation};
-pub use dry_run::overlays::{NoOverlay, check_tree, extension_warnings, overlay_of};
+pub use dry_run::overlays::{OverlayLookupError, check_tree, extension_warnings, overlay_of};
 pub use dry_run::planner::{Draft, PlanOptions, Planner};
-pub use dry_run::prediction::{Components, Foretold, check_source};
+pub use dry_run::prediction::{Components, PredictedSource, check_source};
 pub use dry_run::report::PlanReport;
 pub use dry_run::source_name::{SourceNameError, resolve_source};
 pub use images::port::{ImagePort, OnProgress};
-pub use load::desired::{Desired, Loader, Reading};
+pub use load::desired::{DesiredState, LoadOptions, Loader};
 pub use load::framework_validation::MAX_OBJECT_BYTES;
-pub use load::kinds::of_rows;
-pub use load::validator::{Problem, SchemaOnly, Unusable, Validator, before};
+pub use load::kinds::compile_kinds;
+pub use load::validator::{Problem, SchemaOnly, UnusableSecret, Validator, change_baseline};
 pub use observed::mirror::{Changes, MIRRORED, Mirror};
 pub use observed::rows::RowError;
-pub use planning::{Circumstances, Lineage, plan_revision};
+pub use planning::{Lineage, PlanInputs, plan_revision};
 pub use sync::event_loop::run_reconciler;
 pub use sync::fetcher::FetchEnd;
 pub use sync::supervisor::{
-    Declaration, Declarations, Means, read_rows, report_blocked, run_sources,
+    Declaration, Declarations, SupervisorContext, read_rows, report_blocked, run_sources,
 };

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use kelson_model::declared::{self, MAX_SOURCES, Tenancy, declares};
+use kelson_model::declared::{self, MAX_SOURCES, Tenancy, declares_source};
 use kelson_model::id::Revision;
 use kelson_model::object::{Health, Namespace, ObjectKey};
 use kelson_model::spec::Spec;
@@ -14,24 +14,24 @@ use kelson_reconciler_core::manifest::{SkippedPath, is_within};
 use kelson_reconciler_core::observed::ObservedObject;
 use kelson_reconciler_core::plan::{Plan, Reservation, ReservationCause, StepKind, branch};
 
-use crate::load::desired::Desired;
+use crate::load::desired::DesiredState;
 use crate::observed::mirror::Mirror;
 use crate::source::{GitSource, Limits, Search};
 
-/// The most revisions that a plan is compared with to find moved files.
+/// Maximum number of revisions that a plan is compared with to find moved files.
 const MAX_COMPARISONS: usize = 16;
 
 /// The part of a commit that a source reads.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Selection {
-    pub(crate) folder: Option<String>,
+    pub(crate) directory: Option<String>,
     pub(crate) overlay: Option<String>,
 }
 
 impl Selection {
-    fn of(source: &str, rows: &Mirror) -> Self {
+    fn for_source(source: &str, rows: &Mirror) -> Self {
         Self {
-            folder: rows.folder(source),
+            directory: rows.manifest_directory(source),
             overlay: rows.declaration(source).overlay,
         }
     }
@@ -52,14 +52,17 @@ pub(crate) struct Inventory {
 }
 
 impl Inventory {
-    pub(crate) fn of(desired: &Desired) -> Self {
+    pub(crate) fn from_desired(desired: &DesiredState) -> Self {
         let loaded = &desired.loaded;
         let keys = loaded.wanted().into_iter();
         let objects = loaded.objects.iter().map(|it| &it.desired);
         let renames =
-            objects.filter_map(|it| Some((it.lifecycle.former(&it.key)?, it.key.clone())));
+            objects.filter_map(|it| Some((it.lifecycle.previous_key(&it.key)?, it.key.clone())));
         Self {
-            keys: keys.chain(loaded.in_bad_files.keys()).cloned().collect(),
+            keys: keys
+                .chain(loaded.in_invalid_files.keys())
+                .cloned()
+                .collect(),
             sources: sources_in(desired),
             successors: renames.collect(),
             invalid_moves: loaded.invalid_moves.clone(),
@@ -78,19 +81,19 @@ impl Inventory {
     }
 
     /// Whether an object has a successor here that the source may own and that is not healthy yet.
-    fn has_pending_successor(&self, key: &ObjectKey, rights: &Tenancy, rows: &Mirror) -> bool {
+    fn has_pending_successor(&self, key: &ObjectKey, permissions: &Tenancy, rows: &Mirror) -> bool {
         self.successors.get(key).is_some_and(|new| {
             let live = rows.objects().get(new);
-            rights.objection_to_key(new).is_none()
+            permissions.key_denial(new).is_none()
                 && live.is_none_or(|it| it.health != Health::Healthy)
         })
     }
 }
 
-fn sources_in(desired: &Desired) -> Vec<(ObjectKey, Spec)> {
+fn sources_in(desired: &DesiredState) -> Vec<(ObjectKey, Spec)> {
     let objects = desired.loaded.objects.iter().map(|it| &it.desired);
     let sources = objects
-        .filter(|it| declares(&it.key.kind))
+        .filter(|it| declares_source(&it.key.kind))
         .take(MAX_SOURCES);
     sources
         .map(|it| (it.key.clone(), it.spec.clone()))
@@ -100,7 +103,7 @@ fn sources_in(desired: &Desired) -> Vec<(ObjectKey, Spec)> {
 /// Reads a selection of one commit.
 pub(crate) type Reader<'a> = dyn FnMut(&Selection, Limits) -> Arc<Inventory> + 'a;
 
-/// What the sources of one commit say about a plan's deletions.
+/// The reservations that the sources of one commit place on a plan's deletions.
 pub(crate) struct Findings {
     pub(crate) reserved: BTreeSet<Reservation>,
     /// The manifest directories, each with whether one of its sources may own a deleted object.
@@ -121,10 +124,10 @@ pub(crate) struct Deletions {
 
 impl Deletions {
     /// Returns `None` if the plan deletes nothing.
-    pub(crate) fn of(
+    pub(crate) fn from_plan(
         plan: &Plan,
         source: &str,
-        desired: &Desired,
+        desired: &DesiredState,
         mirror: &Mirror,
     ) -> Option<Self> {
         let steps = plan.all_steps().filter(|it| it.kind == StepKind::Delete);
@@ -148,10 +151,10 @@ impl Deletions {
             .iter()
             .map(|it| (it.clone(), true))
             .collect();
-        let own = Selection::of(&self.source, &self.mirror);
+        let own = Selection::for_source(&self.source, &self.mirror);
         let own_branch = branch(&self.source, self.mirror.objects());
         let mut states = VecDeque::from([self.mirror.clone()]);
-        states.extend(declaring(&self.mirror, &self.source, &self.sources));
+        states.extend(with_declarations(&self.mirror, &self.source, &self.sources));
         let (mut seen, mut reserved) = (BTreeMap::new(), BTreeSet::new());
         // Declarations can nest without end, but a cluster accepts only this many.
         for _ in 0..=MAX_SOURCES {
@@ -159,15 +162,16 @@ impl Deletions {
                 break;
             };
             for name in source_names(&rows) {
-                let Some(rights) = rows.tenancy(&name) else {
+                let Some(permissions) = rows.tenancy(&name) else {
                     continue;
                 };
-                let selection = Selection::of(&name, &rows);
+                let selection = Selection::for_source(&name, &rows);
                 let is_sibling = branch(&name, rows.objects()) == own_branch;
                 let overlay = selection.overlay.as_ref();
-                let overlay = overlay.filter(|_| is_sibling && selection.folder == own.folder);
-                let keys = self.candidates(&rights, overlay);
-                let visit = (selection.clone(), is_sibling, rights.clone());
+                let overlay =
+                    overlay.filter(|_| is_sibling && selection.directory == own.directory);
+                let keys = self.candidates(&permissions, overlay);
+                let visit = (selection.clone(), is_sibling, permissions.clone());
                 let visits: &mut Vec<_> = seen.entry(name.clone()).or_default();
                 if is_sibling && selection == own || visits.contains(&visit) {
                     continue;
@@ -181,9 +185,9 @@ impl Deletions {
                     false => Arc::default(),
                 };
                 if is_sibling || rows.source(&name).is_some_and(|it| it.observed.is_some()) {
-                    states.extend(declaring(&rows, &name, &found.sources));
+                    states.extend(with_declarations(&rows, &name, &found.sources));
                 }
-                let doubt = if is_sibling {
+                let uncertain = if is_sibling {
                     (!found.is_complete).then_some(ReservationCause::Unreadable)
                 } else {
                     self.is_starting(&name)
@@ -193,15 +197,15 @@ impl Deletions {
                     *directories.entry(directory.clone()).or_default() |= !keys.is_empty();
                 }
                 for key in &self.keys {
-                    let cause = if found.has_pending_successor(key, &rights, &self.mirror) {
+                    let cause = if found.has_pending_successor(key, &permissions, &self.mirror) {
                         Some(ReservationCause::Renamed)
-                    } else if found.invalid_moves.contains(key) && !declares(&key.kind) {
+                    } else if found.invalid_moves.contains(key) && !declares_source(&key.kind) {
                         Some(ReservationCause::Unreadable)
                     } else if keys.contains(key) {
                         // A broken source must not block its own removal.
                         found
                             .claim(key)
-                            .or_else(|| doubt.clone().filter(|_| !declares(&key.kind)))
+                            .or_else(|| uncertain.clone().filter(|_| !declares_source(&key.kind)))
                     } else {
                         None
                     };
@@ -284,11 +288,11 @@ impl Deletions {
     }
 
     /// The deleted objects that a source is permitted to own and that its overlay can produce.
-    fn candidates(&self, rights: &Tenancy, overlay: Option<&String>) -> BTreeSet<&ObjectKey> {
+    fn candidates(&self, permissions: &Tenancy, overlay: Option<&String>) -> BTreeSet<&ObjectKey> {
         let only = self.overlays.iter().find(|(it, _)| Some(it) == overlay);
         let keys = self.keys.iter();
         keys.filter(|key| only.is_none_or(|(_, namespace)| key.namespace == *namespace))
-            .filter(|key| rights.objection_to_key(key).is_none())
+            .filter(|key| permissions.key_denial(key).is_none())
             .collect()
     }
 
@@ -310,7 +314,7 @@ impl Deletions {
         }
         // A clone that is ahead has a commit that this one lacks, but its objects are found here.
         let mut is_found = |name: &str| {
-            let found = read(&Selection::of(name, rows), rows.limits(name));
+            let found = read(&Selection::for_source(name, rows), rows.limits(name));
             let mut live = found.keys.iter().filter_map(|key| rows.objects().get(key));
             live.any(|it| it.source.as_deref() == Some(name))
         };
@@ -319,7 +323,7 @@ impl Deletions {
 
     fn is_starting(&self, source: &str) -> bool {
         let record = self.mirror.source(source);
-        declared::key_of(source).is_some()
+        declared::source_key(source).is_some()
             && record.is_none_or(|it| {
                 it.observed.is_none() && it.holds.is_empty() && it.errors.is_empty()
             })
@@ -327,12 +331,12 @@ impl Deletions {
 }
 
 /// The rows once `owner` has applied these declarations; `None` if that changes nothing.
-fn declaring(rows: &Mirror, owner: &str, sources: &[(ObjectKey, Spec)]) -> Option<Mirror> {
-    let rights = rows.tenancy(owner)?;
+fn with_declarations(rows: &Mirror, owner: &str, sources: &[(ObjectKey, Spec)]) -> Option<Mirror> {
+    let permissions = rows.tenancy(owner)?;
     let changed: Vec<ObservedObject> = sources
         .iter()
         .filter(|(key, spec)| rows.objects().get(key).is_none_or(|it| it.spec != *spec))
-        .filter(|(key, spec)| rights.objection(key, spec).is_none())
+        .filter(|(key, spec)| permissions.object_denial(key, spec).is_none())
         .map(|(key, spec)| ObservedObject::assumed(key.clone(), spec.clone(), owner))
         .collect();
     (!changed.is_empty()).then(|| {
@@ -346,9 +350,12 @@ fn declaring(rows: &Mirror, owner: &str, sources: &[(ObjectKey, Spec)]) -> Optio
 fn source_names(rows: &Mirror) -> BTreeSet<String> {
     let mut names: BTreeSet<String> = rows.sources().map(|it| it.name.clone()).collect();
     for kind in [declared::SOURCE, declared::ENVIRONMENT] {
-        let first = ObjectKey::new(kind, Namespace::first(), "");
+        let first = ObjectKey::new(kind, Namespace::lower_bound(), "");
         let keys = rows.objects().range(first..).map(|(key, _)| key);
-        names.extend(keys.take_while(|it| it.kind == kind).map(declared::name_of));
+        names.extend(
+            keys.take_while(|it| it.kind == kind)
+                .map(declared::source_name),
+        );
     }
     names
 }

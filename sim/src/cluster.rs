@@ -1,8 +1,8 @@
 //! The simulated cluster.
 //!
-//! *Flow:* objects are accepted, rounds run real schedulers, simulated agents do as they are told,
-//! time moves when told. *Guarantees:* the same calls give the same state. *Assumes:* one caller.
-//! *Caveats:* there is no log: an entry is applied at once.
+//! *Flow:* objects are accepted, rounds run real schedulers, simulated agents execute their
+//! assignments, and time advances on request. *Guarantees:* the same calls give the same state.
+//! *Assumes:* one caller. *Limits:* there is no log, so an entry is applied immediately.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,33 +20,33 @@ use kelson_model::request::{Accept, Request, Stage};
 use kelson_model::resources::Resources;
 use kelson_model::task::{CheckState, Exit, TaskState, TaskStatus};
 use kelson_model::time::{ClusterTime, WallTime};
-use kelson_scheduler_api::{SchedulerHost, SeatId, TurnFault, TurnOutcome};
+use kelson_scheduler_api::{SchedulerHost, SeatId, TurnError, TurnOutcome};
 use kelson_scheduling::isolation::{Retries, Symptom, diagnose, outdated};
-use kelson_scheduling::preemption::Lookout;
+use kelson_scheduling::preemption::PreemptionPlanner;
 use kelson_scheduling::preview::{Candidates, preview};
-use kelson_scheduling::quota::limits_to_enforce;
+use kelson_scheduling::quota::quotas_to_enforce;
 use kelson_scheduling::round::{
-    PlannedTurn, Round, RoundMemory, overlooked_seats, plan_round, says_nothing,
+    PlannedTurn, Round, RoundMemory, is_no_op, overlooked_seats, plan_round,
 };
 use kelson_state::codec::{MAX_ENTRY_BYTES, encode_entry};
 use kelson_state::command::{
-    Command, FoundCluster, InstallFramework, RecordStatuses, RegisterAgent, SetClusterVersion,
-    SettleAgents,
+    BootstrapCluster, Command, InstallFramework, ProcessAgentDeadlines, RecordStatuses,
+    RegisterAgent, SetClusterVersion,
 };
-use kelson_state::version::{CLUSTER_VERSION, waits_for_lists};
+use kelson_state::version::{CLUSTER_VERSION, template_lists_unsupported};
 use kelson_state::{Entry, Reply, State, TaskRef, apply, broken_invariants};
 use serde_json::{Value, json};
 
-/// What goes wrong with the turns of a round.
+/// A fault injected into the turns of a round.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
-    /// The scheduler traps after it has written and asked.
+    /// The scheduler traps after producing its output.
     Trap,
-    /// The same, and nobody ends the pause that follows.
+    /// Like `Trap`, but the following backoff is not reset.
     TrapAndPause,
     /// The turn ran; its entry never reached the log (the leader died).
     LostProposal,
-    /// The entry was applied; nobody heard of it (the kernel died between commit and reply).
+    /// The entry was applied, but the kernel died before replying.
     LostReply,
     /// The entry is proposed twice.
     Twice,
@@ -54,19 +54,19 @@ pub enum Fault {
 
 /// A cluster on virtual time.
 pub struct Cluster {
-    /// What the kernel owns.
+    /// The kernel's state.
     pub state: State,
     /// Cluster time.
     pub now: ClusterTime,
-    /// When the next round is due though nothing changes, as the last one has said.
+    /// When the next round is due if nothing changes, according to the last one.
     pub wake_at: Option<ClusterTime>,
     /// Whether an exhausted budget isolates its largest consumer, as it does in a real cluster.
     pub isolates_overuse: bool,
     host: Arc<dyn SchedulerHost>,
-    /// What a new leader remembers.
-    blank: fn() -> RoundMemory,
+    /// Creates the round memory of a new leader.
+    new_memory: fn() -> RoundMemory,
     memory: RoundMemory,
-    lookout: Lookout,
+    preemption: PreemptionPlanner,
     retries: Retries,
     revision: u64,
     overlooked: BTreeSet<String>,
@@ -80,7 +80,7 @@ pub fn framework_key(name: &str) -> ObjectKey {
 /// An object of any kind.
 ///
 /// # Errors
-/// The namespace is none.
+/// The namespace is invalid.
 pub fn object(kind: &str, namespace: &str, name: &str, spec: Value) -> Result<DesiredObject> {
     Ok(DesiredObject {
         key: ObjectKey::new(kind, namespace.parse()?, name),
@@ -96,10 +96,10 @@ pub fn object(kind: &str, namespace: &str, name: &str, spec: Value) -> Result<De
     })
 }
 
-/// A Service with every default filled in, as the reconciler would hand it over.
+/// A Service with all defaults filled in, as the reconciler would submit it.
 ///
 /// # Errors
-/// The namespace is none.
+/// The namespace is invalid.
 pub fn service(
     namespace: &str,
     name: &str,
@@ -127,25 +127,24 @@ impl Cluster {
             wake_at: None,
             isolates_overuse: true,
             host,
-            blank: RoundMemory::default,
+            new_memory: RoundMemory::default,
             memory: RoundMemory::default(),
-            lookout: Lookout::default(),
+            preemption: PreemptionPlanner::default(),
             retries: Retries::default(),
             revision: 0,
             overlooked: BTreeSet::new(),
         };
-        cluster.apply(Command::FoundCluster(FoundCluster {
+        cluster.apply(Command::FoundCluster(BootstrapCluster {
             cluster: "sim".to_owned(),
         }));
         cluster
     }
 
-    /// One in which no seat waits because it has had many turns: how many there are then changes
-    /// nothing of when things happen.
+    /// Disables turn rate limiting, so that the number of turns does not affect timing.
     #[must_use]
     pub fn unpaced(self) -> Self {
         Self {
-            blank: RoundMemory::unpaced,
+            new_memory: RoundMemory::unpaced,
             memory: RoundMemory::unpaced(),
             ..self
         }
@@ -185,12 +184,12 @@ impl Cluster {
     pub fn install(&mut self, name: &str, component: &[u8]) -> Result<()> {
         let (digest, limits) = (Digest::of(component), Limits::default());
         let description = self.host.load(&digest, component, &limits)?;
-        self.put_in_force(name, digest, description, limits, &Value::Null);
+        self.activate(name, digest, description, limits, &Value::Null);
         Ok(())
     }
 
     /// Installs a framework whose scheduler the host has loaded.
-    pub fn put_in_force(
+    pub fn activate(
         &mut self,
         name: &str,
         component: Digest,
@@ -198,7 +197,7 @@ impl Cluster {
         limits: Limits,
         config: &Value,
     ) {
-        if waits_for_lists(&self.state, &description).is_some() {
+        if template_lists_unsupported(&self.state, &description).is_some() {
             let version = CLUSTER_VERSION;
             self.apply(Command::SetClusterVersion(SetClusterVersion { version }));
         }
@@ -225,7 +224,7 @@ impl Cluster {
         self.attach_with(name, resources, Devices::new())
     }
 
-    /// Attaches an agent that has this, devices included.
+    /// Attaches an agent with these resources and devices.
     ///
     /// # Errors
     /// It is refused.
@@ -250,7 +249,7 @@ impl Cluster {
         })
     }
 
-    /// Attaches an agent that says this of itself.
+    /// Attaches an agent with this description.
     ///
     /// # Errors
     /// It is refused.
@@ -304,8 +303,7 @@ impl Cluster {
         self.request(Request::Accept(accept)).map(drop)
     }
 
-    /// Runs one round; every turn meets the fault, if there is one. Returns how many turns there
-    /// were.
+    /// Runs one round, injecting `fault` into every turn. Returns the number of turns.
     pub fn round(&mut self, fault: Option<Fault>) -> usize {
         let round = plan_round(&self.state, &mut self.memory, self.now);
         if round.turns.is_empty() {
@@ -315,54 +313,53 @@ impl Cluster {
         self.run(round, fault)
     }
 
-    /// Runs one for its speed: nobody asks whether it has overlooked a seat, which takes as long as
-    /// there is much.
+    /// Runs a round without the check for overlooked seats, whose cost grows with the state.
     pub fn quick_round(&mut self) -> usize {
         let round = plan_round(&self.state, &mut self.memory, self.now);
         self.run(round, None)
     }
 
     fn run(&mut self, round: Round, fault: Option<Fault>) -> usize {
-        for seat in &round.unsure {
+        for seat in &round.stale_instances {
             self.host.drop_instance(seat);
         }
         self.wake_at = round.wake_at;
         let count = round.turns.len();
         for turn in round.turns {
             let result = self.host.turn(&turn.request);
-            let symptom = Symptom::of(&turn, &result, &self.memory)
+            let symptom = Symptom::detect(&turn, &result, &self.memory)
                 .filter(|it| self.isolates_overuse || !matches!(it, Symptom::Budget(_)));
             if let Some(command) = symptom.and_then(|it| diagnose(self.host.as_ref(), &turn, it)) {
                 self.apply(Command::IsolateWorkload(command));
                 self.host.drop_instance(&turn.request.seat);
-                self.memory.turn_was_lost(&turn);
+                self.memory.turn_lost(&turn);
                 continue;
             }
             match result {
                 Ok(outcome) => self.settle_turn(turn, outcome, fault),
-                Err(void) => self.void(&turn, &void),
+                Err(error) => self.abort_turn(&turn, &error),
             }
         }
         count
     }
 
-    fn void(&mut self, turn: &PlannedTurn, fault: &TurnFault) {
+    fn abort_turn(&mut self, turn: &PlannedTurn, fault: &TurnError) {
         self.host.drop_instance(&turn.request.seat);
-        self.memory.turn_was_void(turn, fault, self.now);
+        self.memory.turn_aborted(turn, fault, self.now);
     }
 
     fn settle_turn(&mut self, turn: PlannedTurn, outcome: TurnOutcome, fault: Option<Fault>) {
         let seat = turn.request.seat.clone();
-        self.memory.turn_wishes(&turn, &outcome);
-        if says_nothing(&self.state, &seat, &outcome, self.now) {
-            self.memory.turn_counted(&turn, &self.state);
+        self.memory.record_outcome(&turn, &outcome);
+        if is_no_op(&self.state, &seat, &outcome, self.now) {
+            self.memory.turn_succeeded(&turn, &self.state);
             return;
         }
         let is_full = outcome.is_full;
         let command = turn.commit(outcome, &self.memory);
         if !fits(&command) {
             let message = "its outcome exceeds the maximum size of a log entry".to_owned();
-            return self.void(&turn, &TurnFault::Malformed { message });
+            return self.abort_turn(&turn, &TurnError::Malformed { message });
         }
         match fault {
             None => {
@@ -371,18 +368,18 @@ impl Cluster {
                 memory.turn_committed(&turn, &self.state, is_full, &reply, now);
             }
             Some(kind @ (Fault::Trap | Fault::TrapAndPause)) => {
-                let trap = TurnFault::Trapped {
+                let trap = TurnError::Trapped {
                     call: "turn",
                     message: "injected".to_owned(),
                 };
-                self.void(&turn, &trap);
+                self.abort_turn(&turn, &trap);
                 if kind == Fault::Trap {
                     self.memory.reset(&seat);
                 }
             }
             Some(Fault::LostProposal) => {
                 self.host.drop_instance(&seat);
-                self.memory.turn_was_lost(&turn);
+                self.memory.turn_lost(&turn);
             }
             Some(Fault::LostReply) => {
                 self.apply(command);
@@ -392,30 +389,30 @@ impl Cluster {
                 self.apply(command.clone());
                 let again = self.apply(command);
                 assert!(matches!(again, Reply::Void { .. }));
-                self.memory.turn_counted(&turn, &self.state);
+                self.memory.turn_succeeded(&turn, &self.state);
             }
         }
     }
 
-    /// What is remembered from round to round.
+    /// The leader's round memory.
     pub fn memory(&self) -> &RoundMemory {
         &self.memory
     }
 
-    /// Forgets everything that is not replicated, as a new leader has never known it.
+    /// Simulates a failover by dropping everything that is not replicated.
     pub fn restart(&mut self) {
         let seats: Vec<SeatId> = self.state.seats.keys().cloned().collect();
         for seat in seats {
             self.host.drop_instance(&seat);
         }
-        self.memory = (self.blank)();
-        self.lookout = Lookout::default();
+        self.memory = (self.new_memory)();
+        self.preemption = PreemptionPlanner::default();
         self.retries = Retries::default();
     }
 
-    /// Does what a leader does beside rounds: has agents make room for higher priorities,
-    /// enforces limits, retries isolated workloads, and carries out what is due on agents.
-    pub fn tend(&mut self) {
+    /// Runs the leader's other loops: preemption, quota enforcement, retries of isolated workloads
+    /// and agent deadlines.
+    pub fn run_leader_loops(&mut self) {
         let mut commands = outdated(&self.state);
         for retry in self.retries.take_due(&self.state, self.now) {
             commands.extend(retry.run(self.host.as_ref()));
@@ -423,31 +420,31 @@ impl Cluster {
         for command in commands {
             self.apply(Command::IsolateWorkload(command));
         }
-        for enforce in limits_to_enforce(&self.state) {
+        for enforce in quotas_to_enforce(&self.state) {
             self.apply(Command::EnforceLimit(enforce));
         }
-        for preempt in self.lookout.look(&self.state, self.now) {
+        for preempt in self.preemption.plan(&self.state, self.now) {
             self.apply(Command::Preempt(preempt));
         }
-        let are_held = self.state.losses().are_held();
-        let due = self.state.unsettled_agents().filter(|agent| {
-            let at = self.state.settles_at(agent);
+        let are_held = self.state.losses().exceed_limit();
+        let due = self.state.agents_with_deadlines().filter(|agent| {
+            let at = self.state.next_deadline(agent);
             at.is_some_and(|at| at <= self.now) && !(are_held && agent.state != AgentState::Ready)
         });
         let agents: Vec<AgentId> = due.map(|agent| agent.id).collect();
         if !agents.is_empty() {
-            self.apply(Command::SettleAgents(SettleAgents { agents }));
+            self.apply(Command::SettleAgents(ProcessAgentDeadlines { agents }));
         }
     }
 
-    /// Lets every simulated agent do what it was told: tasks run and are healthy, those asked to
-    /// end have ended. Returns how many moved.
-    pub fn agents_obey(&mut self) -> usize {
-        self.agents_obey_about(|_, _| true)
+    /// Makes all agents execute their assignments: tasks become healthy, or exit if stopped.
+    /// Returns how many changed.
+    pub fn run_agents(&mut self) -> usize {
+        self.run_agents_for(|_, _| true)
     }
 
-    /// The same for some of the tasks.
-    pub fn agents_obey_about(&mut self, is_meant: impl Fn(&State, TaskRef<'_>) -> bool) -> usize {
+    /// Like `run_agents`, for the selected tasks.
+    pub fn run_agents_for(&mut self, is_selected: impl Fn(&State, TaskRef<'_>) -> bool) -> usize {
         let mut by_agent: BTreeMap<AgentId, Vec<TaskStatus>> = BTreeMap::new();
         for task in self
             .state
@@ -456,7 +453,7 @@ impl Cluster {
             .filter(|task| !task.state().is_terminal())
         {
             let is_ending = task.stop().is_some();
-            if (is_ending || task.state() != TaskState::Running) && is_meant(&self.state, task) {
+            if (is_ending || task.state() != TaskState::Running) && is_selected(&self.state, task) {
                 let end = is_ending.then(|| Exit {
                     by_agent: true,
                     reason: "stopped".to_owned(),
@@ -480,7 +477,7 @@ impl Cluster {
         moved
     }
 
-    /// Ends a task as if its program had exited with this status.
+    /// Makes a task exit with this status.
     pub fn exit(&mut self, task: TaskId, code: i32) {
         let exit = Exit {
             code: Some(code),
@@ -495,8 +492,8 @@ impl Cluster {
         self.report(status(task, 0, Some((state, exit))));
     }
 
-    /// Has a task run whose health check fails.
-    pub fn sicken(&mut self, task: TaskId) {
+    /// Reports a task as running with a failing health check.
+    pub fn mark_unhealthy(&mut self, task: TaskId) {
         self.report(TaskStatus {
             health: CheckState::Unhealthy,
             ready: false,
@@ -518,25 +515,25 @@ impl Cluster {
         }));
     }
 
-    /// Moves time.
+    /// Advances time.
     pub fn pass(&mut self, time: Millis) {
         self.now = self.now.after(time);
     }
 
-    /// Runs rounds and lets agents obey, moving time by a second each time, until nothing has
-    /// happened for a minute; at most an hour passes.
+    /// Runs rounds and agents in one-second steps until the cluster has been idle for a minute, for
+    /// at most an hour.
     ///
     /// # Errors
-    /// It never comes to rest, or an invariant breaks.
+    /// It never becomes idle, or an invariant is violated.
     pub fn settle(&mut self) -> Result<()> {
         let mut quiet = 0;
         for _ in 0..3600 {
             let before = self.state.index;
             while self.round(None) > 0 {}
-            self.tend();
-            self.agents_obey();
+            self.run_leader_loops();
+            self.run_agents();
             while self.round(None) > 0 {}
-            // A state that has not changed is as whole as it was.
+            // An unchanged state needs no new check.
             if self.state.index == before {
                 quiet += 1;
             } else {
@@ -551,11 +548,10 @@ impl Cluster {
         bail!("the cluster did not become idle within an hour")
     }
 
-    /// Checks what must hold at any time: the state's invariants, and that no round has overlooked
-    /// a seat.
+    /// Checks the state's invariants, and that no round has overlooked a seat.
     ///
     /// # Errors
-    /// Says what does not hold.
+    /// Describes the violations.
     pub fn check(&self) -> Result<()> {
         let broken = broken_invariants(&self.state);
         if !broken.is_empty() {
@@ -589,12 +585,12 @@ impl Cluster {
         )?)
     }
 
-    /// Names the content of the state.
+    /// The state hash.
     pub fn hash(&self) -> String {
         self.state.hash().to_string()
     }
 
-    /// The tasks of an object that have not ended: name, agent and generation, in order.
+    /// The name, agent and generation of an object's live tasks, sorted.
     pub fn running(&self, key: &ObjectKey) -> Vec<(String, String, u64)> {
         let of_object = self
             .state
@@ -609,7 +605,7 @@ impl Cluster {
     }
 }
 
-/// Whether the log would take it.
+/// Whether a command fits in a log entry.
 fn fits(command: &Command) -> bool {
     let entry = Entry {
         principal: Principal::kernel(),

@@ -104,7 +104,7 @@ impl World {
             ..Limits::default()
         };
         self.cluster
-            .put_in_force(name, digest, description, limits, &Value::Null);
+            .activate(name, digest, description, limits, &Value::Null);
     }
 
     /// A specification with its defaults, and a command where it has none; or what is wrong.
@@ -168,8 +168,8 @@ impl World {
         for _ in 0..10_000 {
             let before = self.cluster.state.index;
             self.turns();
-            self.cluster.tend();
-            self.cluster.agents_obey();
+            self.cluster.run_leader_loops();
+            self.cluster.run_agents();
             quiet = if self.cluster.state.index == before {
                 quiet + 1
             } else {

@@ -30,6 +30,8 @@ fn shares_of_gpus_go_where_they_fill_one_up() {
         cluster.settle().unwrap();
     }
     let agents = cluster.state.agents.values();
-    let used: Vec<u64> = agents.map(|agent| agent.used.others.of("gpus").0).collect();
+    let used: Vec<u64> = agents
+        .map(|agent| agent.used.custom.get("gpus").0)
+        .collect();
     assert_eq!(used, [1000, 1000, 0, 0]);
 }

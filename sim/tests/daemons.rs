@@ -49,7 +49,7 @@ fn each_agent_that_suits_has_one_task_also_one_that_comes_later() {
 #[test]
 fn agents_with_numbers_beyond_all_slots_have_a_task_each() {
     each_way(0, |world| {
-        world.cluster.state = world.cluster.state.founded_anew("new", 5_000_000, &[]);
+        world.cluster.state = world.cluster.state.restored_as("new", 5_000_000, &[]);
         world.cluster.restart();
         world.commit(&[(LOGS, &json!({}))]);
         for name in ["a", "b", "c"] {

@@ -97,7 +97,7 @@ fn room_that_a_namespace_gives_back_goes_to_the_one_below_its_share() {
             .map(|task| task.id());
         cluster.exit(bird.unwrap(), 0);
         while cluster.round(None) > 0 {}
-        cluster.agents_obey();
+        cluster.run_agents();
         cluster.pass(Millis(500));
     }
     let (rich, poor) = (

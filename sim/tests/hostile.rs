@@ -34,7 +34,7 @@ fn beside(name: &str, kind: &str) -> Cluster {
     // Not until it rests: some of them never do.
     for _ in 0..60 {
         cluster.round(None);
-        cluster.agents_obey();
+        cluster.run_agents();
         cluster.round(None);
         cluster.pass(Millis(1000));
     }
@@ -87,7 +87,7 @@ fn a_turn_that_asks_for_too_much_counts_as_far_as_it_goes_and_a_flood_is_slowed(
     assert!((1..=6).contains(&seat.turn_no), "{} turns", seat.turn_no);
     let pause = &cluster.memory().pauses()[&seat.id];
     assert_eq!(u64::from(pause.failures), seat.turn_no);
-    assert!(pause.fault.contains("full"), "{pause:?}");
+    assert!(pause.error.contains("full"), "{pause:?}");
     // It may ask for 10,000 operations, each of which is refused.
     assert_eq!(seat.refusals.len(), 1001);
     assert_eq!(

@@ -10,7 +10,9 @@ use kelson_scheduling::round::{RoundMemory, plan_round};
 use kelson_sim::{Cluster, framework_key, object};
 use kelson_sim_components::{Components, guest};
 use kelson_state::Reply;
-use kelson_state::command::{Command, IsolateWorkload, RecordWords, SetClusterVersion, TaskWords};
+use kelson_state::command::{
+    Command, IsolateWorkload, RecordTaskMessages, SetClusterVersion, TaskMessageUpdate,
+};
 use kelson_state::record::Seat;
 use kelson_state::report::object_status;
 use serde_json::{Value, json};
@@ -52,7 +54,7 @@ impl World {
         let known = self.cluster.state.frameworks[&framework_key("careless")].clone();
         let mut limits = known.limits.clone();
         limits.state = self.state_limit.unwrap_or(limits.state);
-        self.cluster.put_in_force(
+        self.cluster.activate(
             "careless",
             known.component.clone().unwrap(),
             known.description.as_deref().unwrap().clone(),
@@ -75,9 +77,9 @@ impl World {
 
     fn run(&mut self, seconds: u32) {
         for _ in 0..seconds {
-            self.cluster.tend();
+            self.cluster.run_leader_loops();
             while self.cluster.round(None) > 0 {}
-            self.cluster.agents_obey();
+            self.cluster.run_agents();
             self.cluster.pass(Millis(1000));
         }
         self.cluster.check().unwrap();
@@ -97,14 +99,14 @@ impl World {
             .nth(nth)
             .unwrap();
         let (task, agent) = (task.id(), task.agent());
-        let tasks = vec![TaskWords {
+        let tasks = vec![TaskMessageUpdate {
             task,
-            first: state.talk_of(task).map_or(1, |it| it.said + 1),
-            said: vec![json!(body).to_string()],
-            taken: 0,
+            first: state.mailbox_of(task).map_or(1, |it| it.last_received + 1),
+            messages: vec![json!(body).to_string()],
+            acknowledged: 0,
             recorded: 0,
         }];
-        self.cluster.apply(Command::RecordWords(RecordWords {
+        self.cluster.apply(Command::RecordWords(RecordTaskMessages {
             agent,
             incarnation: 1,
             tasks,

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use kelson_model::agent::AgentState;
 use kelson_model::id::Digest;
 use kelson_model::request::{DeclareGone, Request, StopTask};
-use kelson_state::command::{Command, RecordBlobs, RecordWords, TaskWords};
+use kelson_state::command::{Command, RecordBlobs, RecordTaskMessages, TaskMessageUpdate};
 use serde_json::{Value, json};
 
 use crate::boxed::{Way, World, each_way, seat};
@@ -17,19 +17,21 @@ const NONE: [u32; 0] = [];
 
 fn say(world: &mut World, name: &str, body: &Value) {
     let task = world.task(name, 0);
-    let words = TaskWords {
+    let words = TaskMessageUpdate {
         task,
         first: 1,
-        said: vec![body.to_string()],
-        taken: 0,
+        messages: vec![body.to_string()],
+        acknowledged: 0,
         recorded: 0,
     };
     let agent = world.cluster.state.tasks.get(task).unwrap().agent();
-    world.cluster.apply(Command::RecordWords(RecordWords {
-        agent,
-        incarnation: 1,
-        tasks: vec![words],
-    }));
+    world
+        .cluster
+        .apply(Command::RecordWords(RecordTaskMessages {
+            agent,
+            incarnation: 1,
+            tasks: vec![words],
+        }));
 }
 
 #[test]
@@ -86,7 +88,7 @@ fn a_finished_job_runs_again_for_another_task_or_trigger_and_for_nothing_else() 
             world.commit(&[(JOB, &spec)]);
             world.says(JOB, "Healthy Complete: run 1");
         }
-        world.cluster.state = world.cluster.state.founded_anew("another", 1000, &[]);
+        world.cluster.state = world.cluster.state.restored_as("another", 1000, &[]);
         world.cluster.restart();
         world.cluster.attach("new", 4).unwrap();
         world.wait(60);
@@ -461,19 +463,21 @@ fn tasks_that_say_as_much_as_they_may_hold_up_nobody() {
     let mut world = World::new(Way::Warm, 1);
     world.commit(&[(JOB, &json!({"completions": 8, "parallelism": 8}))]);
     let said = (0..64).map(|n| json!({"outputs": {"A": format!("{n:0900}")}}).to_string());
-    let words = |(_, task)| TaskWords {
+    let words = |(_, task)| TaskMessageUpdate {
         task,
         first: 1,
-        said: said.clone().collect(),
-        taken: 0,
+        messages: said.clone().collect(),
+        acknowledged: 0,
         recorded: 0,
     };
     let tasks = world.tasks(JOB).into_iter().map(words).collect();
-    world.cluster.apply(Command::RecordWords(RecordWords {
-        agent: kelson_model::id::AgentId(1),
-        incarnation: 1,
-        tasks,
-    }));
+    world
+        .cluster
+        .apply(Command::RecordWords(RecordTaskMessages {
+            agent: kelson_model::id::AgentId(1),
+            incarnation: 1,
+            tasks,
+        }));
     (0..8).for_each(|slot| world.exit(JOB, slot, 0));
     world.says(JOB, "Healthy Complete");
 }

@@ -12,8 +12,8 @@ use kelson_model::id::AgentId;
 use kelson_model::quantity::{Bytes, MilliCpus, Millis};
 use kelson_model::request::{MoveTasks, Request, ResumeAgent};
 use kelson_model::resources::Resources;
-use kelson_model::volume::KEEPS_VOLUMES;
-use kelson_scheduling::rebalance::{Wish, plan_moves};
+use kelson_model::volume::VOLUMES_ATTRIBUTE;
+use kelson_scheduling::rebalance::{RebalanceOptions, plan_moves};
 use kelson_sim::object;
 use serde_json::{Value, json};
 
@@ -101,7 +101,7 @@ fn cluster(random: &mut Random) -> World {
                 first: 20000,
                 last: 20999,
             },
-            attributes: [(KEEPS_VOLUMES.to_owned(), "bind".to_owned())].into(),
+            attributes: [(VOLUMES_ATTRIBUTE.to_owned(), "bind".to_owned())].into(),
             pid: 1,
             version: "0.1.0".to_owned(),
         };
@@ -121,9 +121,9 @@ fn update(world: &mut World, name: &str, spec: &Value) {
 fn rebalance(world: &mut World, empties: bool) -> usize {
     let moves = plan_moves(
         &world.cluster.state,
-        Wish {
-            empties,
-            ..Wish::default()
+        RebalanceOptions {
+            consolidates: empties,
+            ..RebalanceOptions::default()
         },
     );
     let tasks = moves.iter().map(|it| it.task.parse().unwrap()).collect();
@@ -141,7 +141,7 @@ fn fewest_up(world: &mut World) -> usize {
     let mut fewest = usize::MAX;
     for _ in 0..40 {
         world.turns();
-        world.cluster.tend();
+        world.cluster.run_leader_loops();
         let up = world
             .cluster
             .state
@@ -149,7 +149,7 @@ fn fewest_up(world: &mut World) -> usize {
             .iter()
             .filter(|it| it.is_ready() && it.stop().is_none());
         fewest = fewest.min(up.map(|it| it.slot()).collect::<BTreeSet<_>>().len());
-        world.cluster.agents_obey();
+        world.cluster.run_agents();
         world.cluster.pass(Millis(1000));
     }
     fewest

@@ -79,12 +79,12 @@ fn a_service_keeps_as_many_tasks_as_it_says_whatever_is_more_urgent() {
     cluster.accept(vec![urgent], Vec::new()).unwrap();
     for _ in 0..300 {
         while cluster.round(None) > 0 {}
-        cluster.tend();
+        cluster.run_leader_loops();
         let workload = cluster.state.objects[&key("shop")].workload.unwrap();
         let live = cluster.state.live_tasks_of(workload);
         let serving = live.filter(|task| task.is_ready() && task.stop().is_none());
         assert!(serving.count() >= 6);
-        cluster.agents_obey();
+        cluster.run_agents();
         cluster.pass(Millis(1000));
     }
     cluster.settle().unwrap();

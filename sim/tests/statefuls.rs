@@ -6,7 +6,7 @@ use kelson_model::agent::{AgentDescription, AgentState};
 use kelson_model::object::Health;
 use kelson_model::preview::Preview;
 use kelson_model::request::{DrainAgent, Request};
-use kelson_model::volume::KEEPS_VOLUMES;
+use kelson_model::volume::VOLUMES_ATTRIBUTE;
 use kelson_sim::object;
 use kelson_state::command::{Command, RecordVolumes};
 use serde_json::json;
@@ -22,7 +22,7 @@ fn the_freshest_follower_is_not_waited_for_once_its_volume_is_missing() {
     for name in ["a", "b", "c"] {
         let keeper = AgentDescription {
             name: name.to_owned(),
-            attributes: [(KEEPS_VOLUMES.to_owned(), "bind".to_owned())].into(),
+            attributes: [(VOLUMES_ATTRIBUTE.to_owned(), "bind".to_owned())].into(),
             ..AgentDescription::clone(&plain.description)
         };
         world.cluster.attach_as(keeper).unwrap();
@@ -98,7 +98,7 @@ fn preview_of_members(agents: u32, first: &[&str]) -> Preview {
     for number in 0..agents {
         let keeper = AgentDescription {
             name: format!("keeper{number}"),
-            attributes: [(KEEPS_VOLUMES.to_owned(), "bind".to_owned())].into(),
+            attributes: [(VOLUMES_ATTRIBUTE.to_owned(), "bind".to_owned())].into(),
             ..AgentDescription::clone(&plain.description)
         };
         world.cluster.attach_as(keeper).unwrap();

@@ -64,7 +64,7 @@ fn a_crew_starts_whole_again_after_a_failure_and_never_once_it_is_done() {
         go_on(&mut cluster);
         assert_eq!(live(&cluster, &key), [], "two have a place");
         cluster.accept(Vec::new(), vec![web.key]).unwrap();
-        cluster.agents_obey();
+        cluster.run_agents();
         go_on(&mut cluster);
         let first = live(&cluster, &key);
         assert_eq!(first.len(), 3, "{fault:?}");

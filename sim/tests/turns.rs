@@ -8,7 +8,7 @@ use kelson_model::object::{Health, ObjectKey, RolloutState};
 use kelson_model::quantity::Millis;
 use kelson_sim::{Cluster, Fault, object, service};
 use kelson_sim_components::Components;
-use kelson_state::command::{Command, FoundCluster};
+use kelson_state::command::{BootstrapCluster, Command};
 use serde_json::json;
 
 use crate::boxed::{Way, World};
@@ -74,7 +74,7 @@ fn a_turn_that_is_proposed_twice_counts_once() {
     let components = Components::new().unwrap();
     // An entry that changes nothing stands where the second proposal stands: events and cursors
     // carry the index.
-    let nothing = Command::FoundCluster(FoundCluster {
+    let nothing = Command::FoundCluster(BootstrapCluster {
         cluster: "another".to_owned(),
     });
     let once = run(&components, None, Some(nothing));
@@ -91,7 +91,7 @@ fn a_new_leader_goes_on_where_the_old_one_stopped() {
     for _ in 0..20 {
         cluster.round(None);
         cluster.restart();
-        cluster.agents_obey();
+        cluster.run_agents();
     }
     cluster.settle().unwrap();
     assert_eq!(cluster.running(&web()).len(), 3);
@@ -252,7 +252,7 @@ fn a_broken_version_is_rolled_back_and_not_tried_again() {
         for task in broken {
             cluster.exit(task, 1);
         }
-        cluster.agents_obey();
+        cluster.run_agents();
         cluster.pass(Millis(1000));
     }
     let object = &cluster.state.objects[&web()];

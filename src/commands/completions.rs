@@ -1,4 +1,4 @@
-//! `kelson completions`: for a shell.
+//! `kelson completions`: generates a shell completion script.
 
 use anyhow::Result;
 use clap::{Args, CommandFactory as _};
@@ -25,5 +25,5 @@ pub(crate) fn run(arguments: &Completions) -> Result<Exit> {
         &mut script,
     );
     emit(&String::from_utf8_lossy(&script))?;
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }

@@ -15,7 +15,7 @@ use tokio::net::TcpListener;
 
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
-use crate::output::{Format, emit, json_line, say, to_yaml};
+use crate::output::{Format, emit, eprint_line, json_line, to_yaml};
 
 /// The arguments of `ui`.
 #[derive(Debug, Args)]
@@ -39,7 +39,7 @@ pub(crate) async fn run(arguments: &Ui, context: &Context) -> Result<Exit> {
         .with_hint("upgrade its members")
     })?;
     let address = client.address();
-    let page = match context.explicit_limit()? {
+    let page = match context.explicit_namespace_filter()? {
         Some(namespace) => format!("/ui/?namespace={namespace}"),
         None => "/ui/".to_owned(),
     };
@@ -50,7 +50,7 @@ pub(crate) async fn run(arguments: &Ui, context: &Context) -> Result<Exit> {
         if !arguments.no_browser {
             open_browser(&url);
         }
-        return Ok(Exit::Done);
+        return Ok(Exit::Success);
     }
 
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, arguments.port)).await;
@@ -60,12 +60,12 @@ pub(crate) async fn run(arguments: &Ui, context: &Context) -> Result<Exit> {
     let code = Secret::random::<16>()?;
     let first = link(&code);
     let proxy = Proxy::new(address.clone(), code, move |code| {
-        say("a browser logged in; this link logs in another one:");
+        eprint_line("a browser logged in; this link logs in another one:");
         if let Err(error) = print_url(format, &link(code)) {
-            say(&format!("cannot print the link: {error}"));
+            eprint_line(&format!("cannot print the link: {error}"));
         }
     })?;
-    say(&format!(
+    eprint_line(&format!(
         "proxying {address} with your credentials until Ctrl-C; this link works once:"
     ));
     print_url(format, &first)?;
@@ -76,7 +76,7 @@ pub(crate) async fn run(arguments: &Ui, context: &Context) -> Result<Exit> {
         open_browser(&format!("file://{}", file.path().display()));
     }
     proxy.serve(listener).await?;
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
 fn print_url(format: Format, url: &str) -> Result<()> {
@@ -113,7 +113,7 @@ fn open_browser(url: &str) {
         .stderr(Stdio::null());
     // In its own process group, the browser survives Ctrl-C.
     if let Err(error) = command.process_group(0).spawn() {
-        say(&format!(
+        eprint_line(&format!(
             "cannot start {browser}: {error}; open the link yourself, or set BROWSER"
         ));
     }

@@ -1,8 +1,8 @@
-//! `kelson version`.
+//! `kelson version`: prints the binary's version.
 
 use anyhow::Result;
 use clap::Args;
-use kelson_model::view::VersionAnswer;
+use kelson_model::view::VersionInfo;
 
 use crate::context::Context;
 use crate::exit::Exit;
@@ -13,11 +13,11 @@ use crate::output::print;
 pub(crate) struct Version {}
 
 pub(crate) fn run(_: &Version, context: &Context) -> Result<Exit> {
-    let answer = VersionAnswer {
+    let answer = VersionInfo {
         version: kelson_kernel::version().to_owned(),
     };
     print(context.format(), &answer, |_| {
         format!("kelson {}\n", kelson_kernel::version())
     })?;
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }

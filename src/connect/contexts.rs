@@ -11,8 +11,8 @@ use kelson_model::object::is_valid_name;
 use kelson_node::files;
 use serde::{Deserialize, Serialize};
 
-use super::credentials::own_file;
-use super::discovery::living_here;
+use super::credentials::default_file;
+use super::discovery::local_dev;
 use crate::arguments::Common;
 use crate::exit::Failure;
 
@@ -36,7 +36,7 @@ pub(crate) struct NamedContext {
 }
 
 fn directory() -> Result<PathBuf> {
-    let file = own_file().context("contexts need HOME or XDG_CONFIG_HOME")?;
+    let file = default_file().context("contexts need HOME or XDG_CONFIG_HOME")?;
     Ok(file.with_file_name(""))
 }
 
@@ -76,7 +76,7 @@ impl Contexts {
     /// Changes the file under a lock, so that concurrent commands lose no update.
     pub(crate) fn update(change: impl FnOnce(&mut Self) -> Result<()>) -> Result<Self> {
         let directory = directory()?;
-        files::make_own_folder(&directory)?;
+        files::create_private_dir(&directory)?;
         let lock = File::open(&directory).and_then(|it| it.lock().map(|()| it));
         let _lock = lock.with_context(|| format!("cannot lock {}", directory.display()))?;
         let mut contexts = Self::load()?;
@@ -124,7 +124,7 @@ pub(crate) fn apply(common: &mut Common, matches: &ArgMatches) -> Result<()> {
             keep_only_flags(common, matches);
             contexts.get(name)?.clone()
         }
-        (None, Some(current)) if living_here().is_none() => contexts.get(current)?.clone(),
+        (None, Some(current)) if local_dev().is_none() => contexts.get(current)?.clone(),
         (None, _) => return Ok(()),
     };
     common.addr = common

@@ -1,4 +1,4 @@
-//! The credentials of whoever runs a verb.
+//! Loads the credentials of the user who runs a command.
 
 use std::path::{Path, PathBuf};
 
@@ -6,9 +6,8 @@ use kelson_trust::{Addresses, Credentials};
 
 use crate::exit::Failure;
 
-/// The file that is looked for when nobody names one: `${XDG_CONFIG_HOME:-~/.config}/kelson/
-/// credentials`.
-pub(crate) fn own_file() -> Option<PathBuf> {
+/// The default credentials file: `${XDG_CONFIG_HOME:-~/.config}/kelson/credentials`.
+pub(crate) fn default_file() -> Option<PathBuf> {
     let absolute = |name: &str| {
         std::env::var_os(name)
             .map(PathBuf::from)
@@ -22,7 +21,7 @@ pub(crate) fn own_file() -> Option<PathBuf> {
 /// Reads credentials.
 ///
 /// # Errors
-/// When the file cannot be read, or holds none.
+/// The file is unreadable or invalid.
 pub(crate) fn load(file: &Path) -> Result<Credentials, Failure> {
     Credentials::load(file).map_err(|error| {
         Failure::usage(error.to_string())
@@ -30,30 +29,30 @@ pub(crate) fn load(file: &Path) -> Result<Credentials, Failure> {
     })
 }
 
-/// The credentials in `file`, where it is there.
+/// The credentials in `file`, if it exists.
 ///
 /// # Errors
 /// As [`load`].
-pub(super) fn load_if_there(file: Option<PathBuf>) -> Result<Option<Lent>, Failure> {
+pub(super) fn load_if_exists(file: Option<PathBuf>) -> Result<Option<DefaultCredentials>, Failure> {
     match file.filter(|file| file.exists()) {
         Some(file) => {
             let credentials = load(&file)?;
-            Ok(Some(Lent { credentials, file }))
+            Ok(Some(DefaultCredentials { credentials, file }))
         }
         None => Ok(None),
     }
 }
 
-/// Credentials that nobody named, with their file.
-pub(super) struct Lent {
+/// Credentials that were not selected explicitly, with their file.
+pub(super) struct DefaultCredentials {
     pub(super) credentials: Credentials,
     pub(super) file: PathBuf,
 }
 
-impl Lent {
-    /// Whether they are meant for these addresses: they name one of them, or one is of another
-    /// machine, which is never spoken to without any.
-    pub(super) fn are_for(&self, addresses: &Addresses) -> bool {
+impl DefaultCredentials {
+    /// Whether to use them for these addresses: they list one, or one is remote, which always
+    /// requires credentials.
+    pub(super) fn apply_to(&self, addresses: &Addresses) -> bool {
         let known: Vec<_> = self.credentials.addresses.iter().collect();
         addresses
             .iter()

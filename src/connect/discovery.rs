@@ -1,4 +1,4 @@
-//! Which kernel is meant where a verb is run.
+//! Discovers the cluster that a command connects to.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -7,30 +7,29 @@ use std::time::{Duration, Instant};
 use kelson_client::{Address, Client, DEFAULT_ADDRESS, Supervisor, parse_addresses};
 use kelson_reconciler::source::{GitSource, open_repository};
 
-use super::credentials::{load, load_if_there, own_file};
-use crate::dev_directory::{self, Living, Ready};
+use super::credentials::{default_file, load, load_if_exists};
+use crate::dev_directory::{self, LiveDev, Ready};
 use crate::exit::{Exit, Failure};
-use crate::output::{plain, say};
+use crate::output::{eprint_line, sanitize};
 
-/// How long a `dev` that is starting is waited for.
-const PATIENCE: Duration = Duration::from_secs(30);
-/// How long a `dev` that was started in the same moment may take to leave its mark.
-const UNMARKED: Duration = Duration::from_millis(500);
-/// Between two looks at it.
-const PAUSE: Duration = Duration::from_millis(100);
+/// How long to wait for a `dev` that is starting.
+const DEV_START_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a `dev` that was started concurrently may take to write `starting.json`.
+const DEV_MARKER_GRACE: Duration = Duration::from_millis(500);
+/// The polling interval for both waits.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The address for the current directory: what `--addr` or KELSON_ADDR says, else what the named
-/// credentials say, else that of the living `dev` named by KELSON_DATA_DIR, else that of the living
-/// `dev` whose repository holds the directory, else what the user's own credentials say, else
-/// [`DEFAULT_ADDRESS`]. A `dev` that is starting is waited for.
+/// Resolves the cluster's address, in this order: `--addr` or KELSON_ADDR; the named credentials;
+/// the live `dev` in KELSON_DATA_DIR; the live `dev` whose repository contains the current
+/// directory; the default credentials; [`DEFAULT_ADDRESS`]. Waits for a `dev` that is starting.
 ///
-/// *Guarantees*: what was not named is no cluster of another repository than the one that holds
-/// the directory. With credentials, nothing is spoken in plain.
+/// *Guarantees*: the default address is not used if its cluster tracks another repository than the
+/// current one. With credentials, the connection always uses TLS.
 ///
 /// # Errors
-/// When the given text is no address, the credentials cannot be used, the `dev` is not ready in
-/// time, or what listens at [`DEFAULT_ADDRESS`] follows another repository.
-pub(crate) async fn address_here(
+/// The address is invalid, the credentials are unusable, the `dev` is not ready in time, or the
+/// cluster at [`DEFAULT_ADDRESS`] tracks another repository.
+pub(crate) async fn resolve_address(
     given: Option<&str>,
     credentials: Option<&Path>,
 ) -> Result<Address, Failure> {
@@ -41,8 +40,8 @@ pub(crate) async fn address_here(
     }
     if let Some(text) = given {
         let addresses = parse_addresses(text)?;
-        let own = load_if_there(own_file())?;
-        return match own.filter(|own| own.are_for(&addresses)) {
+        let own = load_if_exists(default_file())?;
+        return match own.filter(|own| own.apply_to(&addresses)) {
             Some(own) => Ok(Address::secure(
                 &own.credentials,
                 &own.file,
@@ -54,24 +53,24 @@ pub(crate) async fn address_here(
     let address: Address = DEFAULT_ADDRESS.parse()?;
     let since = Instant::now();
     loop {
-        if let Some(ready) = once_ready(living_here, PATIENCE).await? {
-            return address_of_dev(&ready);
+        if let Some(ready) = wait_until_ready(local_dev, DEV_START_TIMEOUT).await? {
+            return dev_address(&ready);
         }
-        if let Some(own) = load_if_there(own_file())? {
+        if let Some(own) = load_if_exists(default_file())? {
             return Ok(Address::secure(&own.credentials, &own.file, None)?);
         }
         let Ok(here) = open_repository(Path::new("."), None) else {
             return Ok(address);
         };
-        match ensure_not_of_another(&address, &here).await {
+        match ensure_same_repository(&address, &here).await {
             Ok(()) => return Ok(address),
-            Err(failure) if since.elapsed() >= UNMARKED => return Err(failure),
-            Err(_) => tokio::time::sleep(PAUSE).await,
+            Err(failure) if since.elapsed() >= DEV_MARKER_GRACE => return Err(failure),
+            Err(_) => tokio::time::sleep(POLL_INTERVAL).await,
         }
     }
 }
 
-fn address_of_dev(ready: &Ready) -> Result<Address, Failure> {
+fn dev_address(ready: &Ready) -> Result<Address, Failure> {
     let address: Address = ready.address.parse()?;
     Ok(address.supervised_by(Arc::new(ready.clone())))
 }
@@ -83,98 +82,100 @@ impl Supervisor for Ready {
 
     fn on_wait(&self) {
         let pid = self.pid;
-        say(&format!(
+        eprint_line(&format!(
             "the `kelson dev` of this repository (process {pid}) is restarting its kernel"
         ));
     }
 }
 
-/// The living `dev` that listens at `address`, where its repository holds the current directory.
-pub(crate) fn dev_here(address: &Address) -> Option<Ready> {
+/// The live `dev` at `address`, if its repository contains the current directory.
+pub(crate) fn local_dev_at(address: &Address) -> Option<Ready> {
     let here = std::env::current_dir().ok()?.canonicalize().ok()?;
-    let is_it = |living: Living| match living {
-        Living::Ready(ready) => {
+    let is_it = |live: LiveDev| match live {
+        LiveDev::Ready(ready) => {
             let its = ready.address.parse::<Address>().ok()?;
             let is_it =
                 here.starts_with(&ready.repository) && its.authority() == address.authority();
             is_it.then_some(ready)
         }
-        Living::Starting(_) => None,
+        LiveDev::Starting(_) => None,
     };
-    named()
+    dev_from_environment()
         .and_then(is_it)
-        .or_else(|| holding(&here).and_then(is_it))
+        .or_else(|| dev_containing(&here).and_then(is_it))
 }
 
-pub(crate) fn living_here() -> Option<Living> {
-    named().or_else(|| holding(&std::env::current_dir().ok()?.canonicalize().ok()?))
+pub(crate) fn local_dev() -> Option<LiveDev> {
+    dev_from_environment()
+        .or_else(|| dev_containing(&std::env::current_dir().ok()?.canonicalize().ok()?))
 }
 
 /// The `dev` that KELSON_DATA_DIR names.
-fn named() -> Option<Living> {
-    let folder = std::env::var_os("KELSON_DATA_DIR").filter(|folder| !folder.is_empty())?;
-    dev_directory::living_in(folder.as_ref())
+fn dev_from_environment() -> Option<LiveDev> {
+    let directory =
+        std::env::var_os("KELSON_DATA_DIR").filter(|directory| !directory.is_empty())?;
+    dev_directory::live_in(directory.as_ref())
 }
 
-/// The `dev` whose repository holds a folder.
-fn holding(folder: &Path) -> Option<Living> {
-    dev_directory::living_for(&dev_directory::state_home().ok()?, folder)
+/// The `dev` whose repository contains a directory.
+fn dev_containing(directory: &Path) -> Option<LiveDev> {
+    dev_directory::find_live(&dev_directory::state_home().ok()?, directory)
 }
 
-/// Waits until the `dev` that `look` finds is ready; `None` where there is none.
-async fn once_ready(
-    look: impl Fn() -> Option<Living>,
-    patience: Duration,
+/// Waits until the `dev` that `find` returns is ready; `None` if there is none.
+async fn wait_until_ready(
+    find: impl Fn() -> Option<LiveDev>,
+    limit: Duration,
 ) -> Result<Option<Ready>, Failure> {
     let since = Instant::now();
-    let mut is_told = false;
+    let mut has_reported = false;
     loop {
-        let starting = match look() {
+        let starting = match find() {
             None => return Ok(None),
-            Some(Living::Ready(ready)) => return Ok(Some(ready)),
-            Some(Living::Starting(starting)) => starting,
+            Some(LiveDev::Ready(ready)) => return Ok(Some(ready)),
+            Some(LiveDev::Starting(starting)) => starting,
         };
         let who = format!(
             "the `kelson dev` of this repository (process {})",
             starting.pid
         );
-        if since.elapsed() >= patience {
+        if since.elapsed() >= limit {
             let logs = starting.data_dir.join("logs");
             return Err(Failure::new(
-                Exit::NothingListens,
-                format!("{who} is not ready after {} s", patience.as_secs()),
+                Exit::CannotConnect,
+                format!("{who} is not ready after {} s", limit.as_secs()),
             )
             .with_hint(format!(
                 "check its terminal, or its logs in {}",
                 logs.display()
             )));
         }
-        if !is_told {
-            is_told = true;
-            say(&format!("{who} is starting"));
+        if !has_reported {
+            has_reported = true;
+            eprint_line(&format!("{who} is starting"));
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// Refuses a cluster that nobody named and that follows another repository than `here`.
-async fn ensure_not_of_another(address: &Address, here: &GitSource) -> Result<(), Failure> {
+/// Rejects an implicitly selected cluster that tracks another repository than `here`.
+async fn ensure_same_repository(address: &Address, here: &GitSource) -> Result<(), Failure> {
     let client = Client::new(address.clone()).map_err(|error| Failure::usage(error.to_string()))?;
     // Any other response is left for the command itself to report.
-    let Some(followed) = client.member_info().await?.and_then(|info| info.repository) else {
+    let Some(tracked) = client.member_info().await?.and_then(|info| info.repository) else {
         return Ok(());
     };
-    let is_this = open_repository(&followed, None)
-        .is_ok_and(|followed| followed.common_dir() == here.common_dir());
+    let is_this = open_repository(&tracked, None)
+        .is_ok_and(|tracked| tracked.common_dir() == here.common_dir());
     if is_this {
         return Ok(());
     }
     Err(Failure::new(
-        Exit::NothingListens,
+        Exit::CannotConnect,
         format!(
             "`kelson dev` is not running for this repository, and the cluster at {address} tracks \
              another one, {}",
-            plain(&followed.display().to_string())
+            sanitize(&tracked.display().to_string())
         ),
     )
     .with_hint(format!(
@@ -205,12 +206,12 @@ mod tests {
         open_repository(path, None).unwrap()
     }
 
-    /// What is said of a kernel at an address of nobody's choice that follows `followed`.
-    async fn asked(followed: Option<&Path>, here: &GitSource) -> Result<(), Failure> {
+    /// Runs the check against a kernel that tracks `tracked`.
+    async fn check(tracked: Option<&Path>, here: &GitSource) -> Result<(), Failure> {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = Address::from(listener.local_addr().unwrap());
         let info = json!({"cluster": "cls", "version": "0.1.0", "index": 8, "term": 1,
-            "stateHash": "ab", "member": 1, "dataDir": "/data", "repository": followed})
+            "stateHash": "ab", "member": 1, "dataDir": "/data", "repository": tracked})
         .to_string();
         let answer = async {
             let (mut stream, _) = listener.accept().await.unwrap();
@@ -222,32 +223,32 @@ mod tests {
                 .await
                 .unwrap();
         };
-        tokio::join!(ensure_not_of_another(&address, here), answer).0
+        tokio::join!(ensure_same_repository(&address, here), answer).0
     }
 
     #[tokio::test]
-    async fn a_cluster_that_nobody_named_is_refused_where_it_follows_another_repository() {
-        let folder = tempfile::tempdir().unwrap();
-        let (a, b) = (folder.path().join("a"), folder.path().join("b"));
+    async fn an_implicit_cluster_that_tracks_another_repository_is_rejected() {
+        let directory = tempfile::tempdir().unwrap();
+        let (a, b) = (directory.path().join("a"), directory.path().join("b"));
         let (here, _other) = (repository(&a), repository(&b));
-        assert_eq!(asked(Some(&a), &here).await, Ok(()));
-        assert_eq!(asked(Some(&a.join(".git")), &here).await, Ok(()));
-        assert_eq!(asked(None, &here).await, Ok(()));
-        let refused = asked(Some(&b), &here).await.unwrap_err();
-        assert_eq!(refused.exit, Exit::NothingListens);
+        assert_eq!(check(Some(&a), &here).await, Ok(()));
+        assert_eq!(check(Some(&a.join(".git")), &here).await, Ok(()));
+        assert_eq!(check(None, &here).await, Ok(()));
+        let refused = check(Some(&b), &here).await.unwrap_err();
+        assert_eq!(refused.exit, Exit::CannotConnect);
         assert!(
             refused.message.contains(&b.display().to_string()),
             "{refused}"
         );
         assert!(refused.hint.unwrap().contains("--addr 127.0.0.1:"));
-        let gone = folder.path().join("gone");
-        assert!(asked(Some(&gone), &here).await.is_err());
+        let gone = directory.path().join("gone");
+        assert!(check(Some(&gone), &here).await.is_err());
     }
 
     #[tokio::test]
     async fn a_dev_that_is_starting_is_waited_for() {
         let starting = || {
-            Some(Living::Starting(Starting {
+            Some(LiveDev::Starting(Starting {
                 pid: 7,
                 data_dir: PathBuf::from("/data"),
                 repository: PathBuf::from("/repository"),
@@ -257,33 +258,38 @@ mod tests {
             "pid": 7, "dataDir": "/data", "repository": "/repository", "branch": "main", "agent": "agt_1", "version": "0.1.0"}))
         .unwrap();
         let looks = Cell::new(0);
-        let look = || {
+        let find = || {
             looks.set(looks.get() + 1);
             if looks.get() == 1 {
                 starting()
             } else {
-                Some(Living::Ready(ready.clone()))
+                Some(LiveDev::Ready(ready.clone()))
             }
         };
-        assert_eq!(once_ready(look, PATIENCE).await, Ok(Some(ready.clone())));
-        let refused = once_ready(starting, Duration::ZERO).await.unwrap_err();
-        assert_eq!(refused.exit, Exit::NothingListens);
+        assert_eq!(
+            wait_until_ready(find, DEV_START_TIMEOUT).await,
+            Ok(Some(ready.clone()))
+        );
+        let refused = wait_until_ready(starting, Duration::ZERO)
+            .await
+            .unwrap_err();
+        assert_eq!(refused.exit, Exit::CannotConnect);
         assert!(refused.message.contains("process 7"), "{refused}");
-        assert_eq!(once_ready(|| None, PATIENCE).await, Ok(None));
+        assert_eq!(wait_until_ready(|| None, DEV_START_TIMEOUT).await, Ok(None));
     }
 
     #[tokio::test]
-    async fn the_kernel_of_a_living_dev_is_waited_for() {
-        let folder = tempfile::tempdir().unwrap();
+    async fn the_kernel_of_a_live_dev_is_awaited() {
+        let directory = tempfile::tempdir().unwrap();
         let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let place = free.local_addr().unwrap();
         drop(free);
         let ready: Ready = serde_json::from_value(json!({"event": "ready", "address": format!("http://{place}"),
-            "pid": std::process::id(), "dataDir": folder.path(), "repository": "/r", "branch": "main", "agent": "agt_1", "version": "0.1.0"}))
+            "pid": std::process::id(), "dataDir": directory.path(), "repository": "/r", "branch": "main", "agent": "agt_1", "version": "0.1.0"}))
         .unwrap();
-        let file = dev_directory::ready_file(folder.path());
+        let file = dev_directory::ready_file(directory.path());
         std::fs::write(&file, serde_json::to_vec(&ready).unwrap()).unwrap();
-        let client = Client::new(address_of_dev(&ready).unwrap()).unwrap();
+        let client = Client::new(dev_address(&ready).unwrap()).unwrap();
         // The first attempt precedes the listener.
         let restart = async { TcpListener::bind(place).await.unwrap().accept().await };
         let is_connected = tokio::select! {
@@ -294,12 +300,12 @@ mod tests {
         assert!(is_connected);
         std::fs::remove_file(file).unwrap();
         let failure = Failure::from(client.member_info().await.unwrap_err());
-        assert_eq!(failure.exit, Exit::NothingListens);
+        assert_eq!(failure.exit, Exit::CannotConnect);
     }
 
     #[tokio::test]
-    async fn what_is_given_wins() {
-        let given = address_here(Some("127.0.0.1:1"), None).await.unwrap();
+    async fn an_explicit_address_takes_precedence() {
+        let given = resolve_address(Some("127.0.0.1:1"), None).await.unwrap();
         assert_eq!(given.authority(), "127.0.0.1:1");
     }
 }

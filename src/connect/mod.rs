@@ -6,6 +6,6 @@ mod credentials;
 mod discovery;
 mod retry;
 
-pub(crate) use credentials::own_file as own_credentials;
-pub(crate) use discovery::{address_here, dev_here, living_here};
-pub(crate) use retry::Patience;
+pub(crate) use credentials::default_file as own_credentials;
+pub(crate) use discovery::{local_dev, local_dev_at, resolve_address};
+pub(crate) use retry::OutageRetry;

@@ -3,44 +3,46 @@
 use kelson_client::{ErrorKind, RETRY_PAUSE, RetryWindow};
 use tokio::time::sleep;
 
-use crate::exit::{Exit, exit_of, failure_of};
-use crate::output::{plain, say};
+use crate::exit::{Exit, exit_for_error, find_failure};
+use crate::output::{eprint_line, sanitize};
 
 /// A [`RetryWindow`] for the errors of a command.
 #[derive(Debug, Default)]
-pub(crate) struct Patience(RetryWindow);
+pub(crate) struct OutageRetry(RetryWindow);
 
-impl Patience {
-    /// Notes that the cluster has answered.
-    pub(crate) fn hear(&mut self) {
+impl OutageRetry {
+    /// Records a successful response.
+    pub(crate) fn reset(&mut self) {
         self.0.reset();
     }
 
     /// Whether to retry after an error.
-    pub(crate) fn bears(&mut self, error: &anyhow::Error) -> bool {
-        let kind = match exit_of(error) {
-            Exit::NothingListens => ErrorKind::Unavailable,
+    pub(crate) fn should_retry(&mut self, error: &anyhow::Error) -> bool {
+        let kind = match exit_for_error(error) {
+            Exit::CannotConnect => ErrorKind::Unavailable,
             Exit::TimedOut => ErrorKind::TimedOut,
             Exit::Refused => ErrorKind::Refused,
-            Exit::Done | Exit::No | Exit::Usage | Exit::Interrupted | Exit::OfCommand(_) => {
-                ErrorKind::Invalid
-            }
+            Exit::Success
+            | Exit::CheckFailed
+            | Exit::Usage
+            | Exit::Interrupted
+            | Exit::RemoteStatus(_) => ErrorKind::Invalid,
         };
-        let code = failure_of(error).and_then(|failure| failure.code);
+        let code = find_failure(error).and_then(|failure| failure.code);
         self.0.allows(kind, code.as_ref())
     }
 
-    /// Rests before the cluster is asked again, and says why.
+    /// Sleeps before a retry, and prints the error once per outage.
     ///
     /// # Errors
-    /// `error`, where asking again is of no use.
-    pub(crate) async fn rest(&mut self, error: anyhow::Error) -> anyhow::Result<()> {
-        let is_told = self.0.is_in_outage();
-        if !self.bears(&error) {
+    /// `error`, if it should not be retried.
+    pub(crate) async fn backoff(&mut self, error: anyhow::Error) -> anyhow::Result<()> {
+        let has_reported = self.0.is_in_outage();
+        if !self.should_retry(&error) {
             return Err(error);
         }
-        if !is_told {
-            say(&format!("{}; retrying", plain(&error.to_string())));
+        if !has_reported {
+            eprint_line(&format!("{}; retrying", sanitize(&error.to_string())));
         }
         sleep(RETRY_PAUSE).await;
         Ok(())
@@ -53,21 +55,21 @@ mod tests {
     use crate::exit::Failure;
 
     #[tokio::test(start_paused = true)]
-    async fn a_cluster_that_was_heard_may_be_away_for_a_while() {
+    async fn an_outage_is_tolerated_after_a_successful_response() {
         let failed = |exit| anyhow::Error::from(Failure::new(exit, "no"));
-        let mut patience = Patience::default();
-        let rested = patience.rest(failed(Exit::NothingListens)).await;
+        let mut retry = OutageRetry::default();
+        let rested = retry.backoff(failed(Exit::CannotConnect)).await;
         assert!(rested.is_err(), "nobody was heard");
-        patience.hear();
+        retry.reset();
         let mut rests = 0;
-        while patience.rest(failed(Exit::NothingListens)).await.is_ok() {
+        while retry.backoff(failed(Exit::CannotConnect)).await.is_ok() {
             rests += 1;
         }
         assert!(rests > 1, "{rests}");
-        patience.hear();
-        let rested = patience.rest(failed(Exit::TimedOut)).await;
+        retry.reset();
+        let rested = retry.backoff(failed(Exit::TimedOut)).await;
         assert!(rested.is_ok(), "a member that hangs is unavailable too");
-        let rested = patience.rest(failed(Exit::Refused)).await;
+        let rested = retry.backoff(failed(Exit::Refused)).await;
         assert!(rested.is_err(), "a refusal is an answer");
     }
 }

@@ -1,25 +1,24 @@
-//! Faults for machines that show them beside the code: SARIF 2.1.0 and the commands of GitHub
-//! workflows.
+//! Formats diagnostics as SARIF 2.1.0 and as GitHub Actions annotations.
 
 use kelson_model::code::{Area, Code};
 use kelson_model::report::Validation;
 use kelson_model::source::{Fault, Related};
 use serde_json::{Value, json};
 
-use super::text::plain_lines;
+use super::escape::sanitize_lines;
 
-/// Where the pages of the codes stand.
-const PAGES: &str = "docs/errors";
+/// The directory of the error codes' reference pages.
+const ERROR_DOCS: &str = "docs/errors";
 const SCHEMA: &str = "https://json.schemastore.org/sarif-2.1.0.json";
 
-/// All faults as one log of SARIF 2.1.0.
+/// All diagnostics as one SARIF 2.1.0 log.
 pub(crate) fn sarif(validation: &Validation) -> Value {
-    let rules: Vec<Value> = Code::of(Area::Manifests)
+    let rules: Vec<Value> = Code::in_area(Area::Manifests)
         .map(|code| {
             json!({
                 "id": code.id(),
                 "shortDescription": {"text": code.title()},
-                "help": {"text": format!("See {PAGES}/{}.md.", code.id())},
+                "help": {"text": format!("See {ERROR_DOCS}/{}.md.", code.id())},
             })
         })
         .collect();
@@ -47,13 +46,13 @@ fn result(fault: &Fault, level: &str) -> Value {
     let mut result = json!({
         "ruleId": fault.code,
         "level": level,
-        "message": message(&sentence(fault)),
+        "message": message(&message_with_hint(fault)),
         "locations": locations(&fault.file, place),
     });
     let Value::Object(map) = &mut result else {
         return result;
     };
-    if let Some(index) = Code::of(Area::Manifests).position(|code| fault.code == code) {
+    if let Some(index) = Code::in_area(Area::Manifests).position(|code| fault.code == code) {
         map.insert("ruleIndex".to_owned(), json!(index));
     }
     if fault.file.is_empty() {
@@ -109,7 +108,7 @@ pub(super) fn locations(file: &str, region: Value) -> Value {
 
 /// A SARIF message without placeholders (section 3.11.5) or embedded links (3.11.6).
 pub(super) fn message(text: &str) -> Value {
-    let mut text = plain_lines(text).replace('{', "{{").replace('}', "}}");
+    let mut text = sanitize_lines(text).replace('{', "{{").replace('}', "}}");
     // Some viewers show the backslashes, so `args[0]` alone is not escaped.
     if text.contains("](") {
         text = text
@@ -120,7 +119,7 @@ pub(super) fn message(text: &str) -> Value {
     json!({"text": text})
 }
 
-/// A path as a reference of a URI.
+/// A path as a URI reference.
 fn artifact(file: &str) -> Value {
     let mut uri = String::new();
     for byte in file.bytes() {
@@ -134,8 +133,7 @@ fn artifact(file: &str) -> Value {
     json!({"uri": uri, "uriBaseId": "%SRCROOT%"})
 }
 
-/// A region; places that are not known are left out. SARIF ends a region as we do, with the first
-/// character behind it.
+/// A region, without unknown positions. Its end is exclusive, in SARIF as in Kelson.
 pub(super) fn region(line: u32, column: u32, end_line: u32, end_column: u32) -> Value {
     let mut region = serde_json::Map::new();
     region.insert("startLine".to_owned(), json!(line.max(1)));
@@ -149,8 +147,8 @@ pub(super) fn region(line: u32, column: u32, end_line: u32, end_column: u32) -> 
     Value::Object(region)
 }
 
-/// What is wrong and what to do.
-fn sentence(fault: &Fault) -> String {
+/// The message, followed by the hint.
+fn message_with_hint(fault: &Fault) -> String {
     if fault.hint.is_empty() {
         fault.message.clone()
     } else {
@@ -158,7 +156,7 @@ fn sentence(fault: &Fault) -> String {
     }
 }
 
-/// All faults as commands of a GitHub workflow, a line each: `::error file=…`.
+/// All diagnostics as GitHub workflow commands, one per line: `::error file=…`.
 pub(crate) fn github(validation: &Validation) -> String {
     let mut text = String::new();
     let errors = validation.errors.iter().map(|fault| ("error", fault));
@@ -166,14 +164,14 @@ pub(crate) fn github(validation: &Validation) -> String {
     for (level, fault) in errors.chain(warnings) {
         let mut properties = Vec::new();
         if !fault.file.is_empty() {
-            properties.push(format!("file={}", property(&fault.file)));
+            properties.push(format!("file={}", escape_property(&fault.file)));
             if fault.line > 0 {
                 properties.push(format!("line={}", fault.line));
                 properties.push(format!("col={}", fault.column.max(1)));
             }
             if fault.end_line > 0 {
                 properties.push(format!("endLine={}", fault.end_line));
-                // GitHub's last column is the last one that belongs to it.
+                // GitHub's end column is inclusive.
                 if fault.end_line == fault.line {
                     let last = fault.end_column.saturating_sub(1).max(fault.column);
                     properties.push(format!("endColumn={last}"));
@@ -183,25 +181,27 @@ pub(crate) fn github(validation: &Validation) -> String {
         let title = fault.code.known().map_or("", Code::title);
         properties.push(format!(
             "title={}",
-            property(&format!("{}: {title}", fault.code))
+            escape_property(&format!("{}: {title}", fault.code))
         ));
         text.push_str(&format!(
             "::{level} {}::{}\n",
             properties.join(","),
-            data(&sentence(fault))
+            escape_data(&message_with_hint(fault))
         ));
     }
     text
 }
 
-/// A message, with what would end it or begin another command written otherwise.
-pub(super) fn data(text: &str) -> String {
-    plain_lines(text).replace('%', "%25").replace('\n', "%0A")
+/// Escapes a message, so that it cannot end its command or begin another.
+pub(super) fn escape_data(text: &str) -> String {
+    sanitize_lines(text)
+        .replace('%', "%25")
+        .replace('\n', "%0A")
 }
 
-/// A value of a property, which ends at a comma or a colon as well.
-pub(super) fn property(text: &str) -> String {
-    data(text).replace(':', "%3A").replace(',', "%2C")
+/// Escapes a property value, which a comma or colon would also end.
+pub(super) fn escape_property(text: &str) -> String {
+    escape_data(text).replace(':', "%3A").replace(',', "%2C")
 }
 
 #[cfg(test)]
@@ -230,7 +230,7 @@ mod tests {
                 text: "instances".to_owned(),
                 certain: true,
             }),
-            ..Fault::of_file(
+            ..Fault::for_file(
                 Code::UnknownField,
                 "kelson/a b,c.yaml",
                 "spec has no field `instnaces`\n::error::x",
@@ -243,13 +243,21 @@ mod tests {
             valid: false,
             files: 1,
             objects: 0,
-            errors: vec![fault, Fault::of_file(Code::TooManyFaults, "", "7 more", "")],
-            warnings: vec![Fault::of_file(Code::Unlikely, "a.yaml", "a line", "")],
+            errors: vec![
+                fault,
+                Fault::for_file(Code::TooManyErrors, "", "7 more", ""),
+            ],
+            warnings: vec![Fault::for_file(
+                Code::SuspiciousValue,
+                "a.yaml",
+                "a line",
+                "",
+            )],
         }
     }
 
     #[test]
-    fn sarif_has_places_other_places_and_what_to_write() {
+    fn sarif_has_locations_related_locations_and_fixes() {
         let log = sarif(&validation());
         assert_eq!(log["version"], "2.1.0");
         let run = &log["runs"][0];
@@ -276,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn a_command_of_github_is_one_line_whatever_the_file_is_called() {
+    fn a_github_annotation_is_one_line_for_any_file_name() {
         assert_eq!(
             github(&validation()),
             "::error file=kelson/a b%2Cc.yaml,line=5,col=3,endLine=5,endColumn=11,\
@@ -291,6 +299,9 @@ mod tests {
     fn user_text_becomes_no_placeholder_link_or_control_sequence() {
         assert_eq!(message("args[0] is {0}")["text"], "args[0] is {{0}}");
         assert_eq!(message(r"\[a](b)")["text"], r"\\\[a\](b)");
-        assert_eq!(data("\u{1b}[2J\r\u{202e}"), r"\u{1b}[2J\u{d}\u{202e}");
+        assert_eq!(
+            escape_data("\u{1b}[2J\r\u{202e}"),
+            r"\u{1b}[2J\u{d}\u{202e}"
+        );
     }
 }

@@ -1,18 +1,18 @@
 //! A titled list of labelled values, for `describe`.
 
+use super::escape::sanitize;
 use super::style::{Palette, Tint};
-use super::text::plain;
 
 /// Aligns the values, and omits those that are absent or empty.
 pub(crate) fn details(title: &str, rows: &[(&str, Option<String>)], palette: Palette) -> String {
     let width = rows.iter().map(|it| it.0.len() + 2).max().unwrap_or(0);
-    let mut text = format!("{}\n", palette.paint(Tint::Strong, &plain(title)));
+    let mut text = format!("{}\n", palette.paint(Tint::Strong, &sanitize(title)));
     for (label, value) in rows {
         if let Some(value) = value.as_deref().filter(|it| !it.is_empty()) {
             text.push_str(&format!(
                 "  {:width$}{}\n",
                 format!("{label}:"),
-                plain(value)
+                sanitize(value)
             ));
         }
     }

@@ -1,11 +1,11 @@
-//! The two streams.
+//! Writes to stdout and stderr without colliding with the spinner.
 
 use std::io::Write as _;
 
 /// Writes data to stdout.
 ///
 /// # Errors
-/// When nobody reads it any more, or the disk is full.
+/// The pipe is closed, or the disk is full.
 pub(crate) fn emit(text: &str) -> anyhow::Result<()> {
     let _hidden = super::progress::hide();
     let mut stdout = std::io::stdout().lock();
@@ -14,8 +14,8 @@ pub(crate) fn emit(text: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Says a line on stderr. When nobody listens there, there is nobody to tell that either.
-pub(crate) fn say(text: &str) {
+/// Prints a line to stderr. A write error is ignored, since there is nowhere to report it.
+pub(crate) fn eprint_line(text: &str) {
     let _hidden = super::progress::hide();
     drop(writeln!(std::io::stderr().lock(), "{text}"));
 }

@@ -1,13 +1,13 @@
-//! The forms of an answer.
+//! Output formats, and serialization to JSON and YAML.
 
 use anyhow::{Context as _, Result};
 use clap::ValueEnum;
 use serde::Serialize;
 
 use super::emit::emit;
-use super::text::{has_hidden, json_shown, masked, unmasked};
+use super::escape::{has_hidden, masked, sanitize_json, unmasked};
 
-/// In which form an answer is shown.
+/// The output formats that every command supports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) enum Format {
     /// Human-readable table.
@@ -46,7 +46,7 @@ pub(crate) enum Output {
 }
 
 impl Output {
-    /// The form of an answer; `None` for what only `validate` or `plan` prints.
+    /// The general format; `None` for those that only `validate` or `plan` supports.
     pub(crate) fn format(self) -> Option<Format> {
         match self {
             Self::Table => Some(Format::Table),
@@ -58,10 +58,10 @@ impl Output {
     }
 }
 
-/// Shows an answer on stdout: as JSON, as YAML, or as what `table` makes of it.
+/// Prints a result to stdout as JSON, as YAML, or as rendered by `table`.
 ///
 /// # Errors
-/// When nobody reads it any more.
+/// Serializing or writing fails.
 pub(crate) fn print(
     format: Format,
     answer: &impl Serialize,
@@ -72,25 +72,25 @@ pub(crate) fn print(
         Format::Wide => emit(&table(true)),
         Format::Json => {
             let text = serde_json::to_string_pretty(answer).context("cannot show this as JSON")?;
-            emit(&json_shown(text + "\n"))
+            emit(&sanitize_json(text + "\n"))
         }
         Format::Yaml => emit(&to_yaml(answer)?),
     }
 }
 
-/// A value as JSON on one line, with its end.
+/// A value as one newline-terminated line of JSON.
 ///
 /// # Errors
-/// When it has keys that are no text.
+/// It has non-string keys.
 pub(crate) fn json_line(value: &impl Serialize) -> Result<String> {
     let text = serde_json::to_string(value).context("cannot show this as JSON")?;
-    Ok(json_shown(text + "\n"))
+    Ok(sanitize_json(text + "\n"))
 }
 
-/// A value as YAML, with the end of its last line; what is hidden in its texts is spelled out.
+/// A value as newline-terminated YAML, with invisible characters escaped.
 ///
 /// # Errors
-/// When it has keys that are no text.
+/// It has non-string keys.
 pub(crate) fn to_yaml(value: &impl Serialize) -> Result<String> {
     const CANNOT: &str = "cannot show this as YAML";
     let text = serde_yaml::to_string(value).context(CANNOT)?;
@@ -120,7 +120,7 @@ fn mask(value: &mut serde_yaml::Value) {
     }
 }
 
-/// What a text means as YAML, as somebody typed it on a command line; nothing where it is no YAML.
+/// Parses a command-line value as YAML; `None` if it is invalid.
 pub(crate) fn from_yaml(text: &str) -> Option<serde_json::Value> {
     serde_yaml::from_str(text).ok()
 }
@@ -132,7 +132,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn yaml_shows_nothing_hidden_and_means_the_same() {
+    fn yaml_escapes_invisible_characters_and_round_trips() {
         let value = json!({"a": "x\u{202e}y", "b\u{200b}": ["1\n2\u{e0041}\t3", "plain"], "c": 7});
         let shown = to_yaml(&value).unwrap();
         assert!(!has_hidden(&shown), "{shown}");

@@ -1,26 +1,26 @@
-//! How answers are shown: tables, JSON, YAML, colours, faults with their source line. Data goes to
-//! stdout, talk to stderr.
+//! Command output: tables, JSON, YAML, colours, and diagnostics with their source line. Data goes
+//! to stdout, and messages to stderr.
 
 mod annotations;
 mod details;
+mod diagnostic;
 mod emit;
-mod fault;
+mod escape;
 mod format;
-mod moment;
 mod progress;
 mod review;
 mod style;
 mod table;
-mod text;
+mod timestamp;
 
 pub(crate) use annotations::{github, sarif};
 pub(crate) use details::{details, section};
-pub(crate) use emit::{emit, say};
-pub(crate) use fault::{failure, fault};
+pub(crate) use diagnostic::{render_diagnostic, render_error};
+pub(crate) use emit::{emit, eprint_line};
+pub(crate) use escape::{sanitize, sanitize_lines};
 pub(crate) use format::{Format, Output, from_yaml, json_line, print, to_yaml};
-pub(crate) use moment::{age, clock, now};
 pub(crate) use progress::Progress;
-pub(crate) use review::reviewed;
+pub(crate) use review::render_review;
 pub(crate) use style::{Palette, Tint};
 pub(crate) use table::{Cell, Table};
-pub(crate) use text::{plain, plain_lines};
+pub(crate) use timestamp::{age, now, time_of_day};

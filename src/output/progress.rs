@@ -6,7 +6,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use super::text::plain;
+use super::escape::sanitize;
 
 /// An operation that is quicker shows nothing.
 const DELAY: Duration = Duration::from_millis(500);
@@ -79,7 +79,7 @@ fn animate(mut label: String, labels: &mpsc::Receiver<String>) {
         let width = usize::from(columns).checked_sub(1).unwrap_or(79);
         let line = format!(
             "{frame} {} ({}s)",
-            plain(&label),
+            sanitize(&label),
             started.elapsed().as_secs()
         );
         let mut is_drawn = lock();

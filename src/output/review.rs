@@ -1,26 +1,26 @@
-//! A plan in the forms that forges show: a comment, SARIF, the commands of a GitHub workflow.
+//! Renders a plan for a forge: as a Markdown comment, SARIF or GitHub Actions annotations.
 
 use kelson_model::report::{API_VERSION, Validation};
 use kelson_reconciler_core::render::summary;
-use kelson_reconciler_core::review::{Remark, Review, markdown, remarks};
+use kelson_reconciler_core::review::{PlanAnnotation, Review, markdown, plan_annotations};
 use serde_json::{Value, json};
 
-use super::annotations::{data, github, locations, message, property, region, sarif};
+use super::annotations::{escape_data, escape_property, github, locations, message, region, sarif};
+use super::escape::sanitize_json;
 use super::format::Output;
-use super::text::json_shown;
 
-/// A plan in such a form; `None`: another one is asked for.
-pub(crate) fn reviewed(output: Output, review: Review<'_>) -> Option<String> {
+/// Renders a plan in one of these formats; `None` for any other.
+pub(crate) fn render_review(output: Output, review: Review<'_>) -> Option<String> {
     match output {
         Output::Markdown => Some(markdown(review)),
-        Output::Sarif => Some(json_shown(format!("{:#}\n", log(review)))),
+        Output::Sarif => Some(sanitize_json(format!("{:#}\n", log(review)))),
         Output::Github => Some(commands(review)),
         Output::Table | Output::Json | Output::Yaml | Output::Wide => None,
     }
 }
 
-/// The faults, which are shown as `validate` shows them.
-fn faults(review: Review<'_>) -> Validation {
+/// The plan's diagnostics, in the shape that `validate` reports.
+fn diagnostics(review: Review<'_>) -> Validation {
     Validation {
         api_version: API_VERSION.to_owned(),
         kind: "Validation".to_owned(),
@@ -33,17 +33,17 @@ fn faults(review: Review<'_>) -> Validation {
 }
 
 fn log(review: Review<'_>) -> Value {
-    let mut log = sarif(&faults(review));
+    let mut log = sarif(&diagnostics(review));
     if let Some(name) = log.pointer_mut("/runs/0/tool/driver/name") {
         *name = json!("kelson plan");
     }
     if let Some(Value::Array(results)) = log.pointer_mut("/runs/0/results") {
-        results.extend(remarks(review).iter().map(result));
+        results.extend(plan_annotations(review).iter().map(result));
     }
     log
 }
 
-fn result(remark: &Remark<'_>) -> Value {
+fn result(remark: &PlanAnnotation<'_>) -> Value {
     let origin = remark.origin.or(remark.former_origin);
     let (file, line) = origin.map_or(("", 0), |it| (it.file.as_str(), it.line));
     json!({
@@ -55,19 +55,23 @@ fn result(remark: &Remark<'_>) -> Value {
 }
 
 fn commands(review: Review<'_>) -> String {
-    let (verdict, summary) = (property(&review.verdict()), summary(review.plan));
+    let (verdict, summary) = (escape_property(&review.verdict()), summary(review.plan));
     let mut text = format!("::notice title={verdict}::{summary}\n");
-    text.push_str(&github(&faults(review)));
-    for remark in remarks(review) {
+    text.push_str(&github(&diagnostics(review)));
+    for remark in plan_annotations(review) {
         let level = if remark.is_warning {
             "warning"
         } else {
             "notice"
         };
         let place = remark.origin.map_or_else(String::new, |origin| {
-            format!("file={},line={},", property(&origin.file), origin.line)
+            format!(
+                "file={},line={},",
+                escape_property(&origin.file),
+                origin.line
+            )
         });
-        let (title, message) = (remark.title, data(&remark.message));
+        let (title, message) = (remark.title, escape_data(&remark.message));
         text.push_str(&format!("::{level} {place}title={title}::{message}\n"));
     }
     text
@@ -78,7 +82,7 @@ mod tests {
     #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
     use super::*;
     use kelson_reconciler_core::plan::Plan;
-    use kelson_reconciler_core::render::Texts;
+    use kelson_reconciler_core::render::FileContents;
 
     fn shown(kind: &str, output: Output) -> String {
         let step = json!({"wave": 0, "kind": kind,
@@ -96,13 +100,13 @@ mod tests {
             warnings: &[],
             plan: &plan,
             preview: None,
-            texts: &Texts::new(),
+            texts: &FileContents::new(),
         };
-        reviewed(output, review).unwrap()
+        render_review(output, review).unwrap()
     }
 
     #[test]
-    fn a_change_stands_at_its_manifest_in_both_forms() {
+    fn a_change_is_located_at_its_manifest_in_both_formats() {
         assert_eq!(
             shown("create", Output::Github),
             "::notice title=Would change::1 to create\n\

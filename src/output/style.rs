@@ -2,38 +2,38 @@
 
 use std::io::IsTerminal as _;
 
-/// What a colour means.
+/// A semantic text style.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Tint {
-    /// As it comes.
+    /// Unstyled.
     Plain,
-    /// As it should be.
+    /// Healthy or successful.
     Good,
-    /// On its way, or worth a look.
+    /// In progress, or needing attention.
     Warn,
-    /// Not as it should be.
+    /// Failed or unhealthy.
     Bad,
-    /// Beside the point.
+    /// Secondary information.
     Dim,
-    /// The point.
+    /// Emphasized.
     Strong,
 }
 
-/// Paints, or does not.
+/// Applies styles if colour is enabled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Palette {
     is_coloured: bool,
 }
 
 impl Palette {
-    /// For stdout: coloured on a terminal, unless NO_COLOR says otherwise.
-    pub(crate) fn of_stdout() -> Self {
-        Self::of(std::io::stdout().is_terminal())
+    /// For stdout: coloured on a terminal, unless NO_COLOR is set.
+    pub(crate) fn for_stdout() -> Self {
+        Self::detect(std::io::stdout().is_terminal())
     }
 
-    /// For stderr: coloured on a terminal, unless NO_COLOR says otherwise.
-    pub(crate) fn of_stderr() -> Self {
-        Self::of(std::io::stderr().is_terminal())
+    /// For stderr: coloured on a terminal, unless NO_COLOR is set.
+    pub(crate) fn for_stderr() -> Self {
+        Self::detect(std::io::stderr().is_terminal())
     }
 
     /// Never coloured.
@@ -42,15 +42,15 @@ impl Palette {
         Self { is_coloured: false }
     }
 
-    fn of(is_terminal: bool) -> Self {
-        let is_refused = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
+    fn detect(is_terminal: bool) -> Self {
+        let is_disabled = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
         let is_dumb = std::env::var_os("TERM").is_some_and(|term| term == "dumb");
         Self {
-            is_coloured: is_terminal && !is_refused && !is_dumb,
+            is_coloured: is_terminal && !is_disabled && !is_dumb,
         }
     }
 
-    /// Paints a text.
+    /// Styles a string.
     pub(crate) fn paint(self, tint: Tint, text: &str) -> String {
         let code = match tint {
             Tint::Plain => return text.to_owned(),

@@ -1,9 +1,9 @@
-//! Tables: columns as wide as what is in them.
+//! Renders tables whose columns fit their content.
 
+use super::escape::sanitize;
 use super::style::{Palette, Tint};
-use super::text::plain;
 
-/// One cell: what it says, and what that means.
+/// A cell's text and style.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Cell {
     text: String,
@@ -11,9 +11,9 @@ pub(crate) struct Cell {
 }
 
 impl Cell {
-    /// Makes a cell; nothing is shown as a dash.
+    /// Creates a cell. Empty text is shown as a dash.
     pub(crate) fn new(text: impl AsRef<str>, tint: Tint) -> Self {
-        let text = plain(text.as_ref());
+        let text = sanitize(text.as_ref());
         Self {
             text: if text.is_empty() {
                 "-".to_owned()
@@ -24,13 +24,13 @@ impl Cell {
         }
     }
 
-    /// Makes a cell without a colour.
+    /// Creates an unstyled cell.
     pub(crate) fn plain(text: impl AsRef<str>) -> Self {
         Self::new(text, Tint::Plain)
     }
 
-    /// Makes a cell of what may be absent.
-    pub(crate) fn maybe(text: Option<impl AsRef<str>>) -> Self {
+    /// Creates a cell for an optional value.
+    pub(crate) fn optional(text: Option<impl AsRef<str>>) -> Self {
         text.map_or_else(|| Self::plain(""), Self::plain)
     }
 }
@@ -41,18 +41,18 @@ impl<T: AsRef<str>> From<T> for Cell {
     }
 }
 
-/// A table under its heads.
+/// A table with column headers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Table {
-    heads: Vec<String>,
+    headers: Vec<String>,
     rows: Vec<Vec<Cell>>,
 }
 
 impl Table {
-    /// Makes a table without rows.
-    pub(crate) fn new<'a>(heads: impl IntoIterator<Item = &'a str>) -> Self {
+    /// Creates an empty table.
+    pub(crate) fn new<'a>(headers: impl IntoIterator<Item = &'a str>) -> Self {
         Self {
-            heads: heads.into_iter().map(str::to_owned).collect(),
+            headers: headers.into_iter().map(str::to_owned).collect(),
             rows: Vec::new(),
         }
     }
@@ -67,24 +67,24 @@ impl Table {
         self.rows.is_empty()
     }
 
-    /// The whole table, each line with its end; nothing where there is no row.
+    /// Renders newline-terminated lines, or nothing if there are no rows.
     pub(crate) fn render(&self, palette: Palette) -> String {
         if self.is_empty() {
             return String::new();
         }
-        let heads: Vec<Cell> = self
-            .heads
+        let headers: Vec<Cell> = self
+            .headers
             .iter()
-            .map(|head| Cell::new(head, Tint::Dim))
+            .map(|header| Cell::new(header, Tint::Dim))
             .collect();
-        let mut widths = vec![0_usize; self.heads.len()];
-        for row in std::iter::once(&heads).chain(&self.rows) {
+        let mut widths = vec![0_usize; self.headers.len()];
+        for row in std::iter::once(&headers).chain(&self.rows) {
             for (width, cell) in widths.iter_mut().zip(row) {
                 *width = (*width).max(cell.text.chars().count());
             }
         }
         let mut text = String::new();
-        for row in std::iter::once(&heads).chain(&self.rows) {
+        for row in std::iter::once(&headers).chain(&self.rows) {
             let mut line = String::new();
             let last = row.len().saturating_sub(1);
             for (at, (cell, width)) in row.iter().zip(&widths).enumerate() {
@@ -106,12 +106,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn columns_are_aligned_and_what_is_absent_is_a_dash() {
+    fn columns_are_aligned_and_missing_values_are_dashes() {
         let mut table = Table::new(["NAME", "HEALTH", "MESSAGE"]);
         table.push([
             "web".into(),
             Cell::new("Healthy", Tint::Good),
-            Cell::maybe(None::<&str>),
+            Cell::optional(None::<&str>),
         ]);
         table.push(["visitor-book".into(), "Größe".into(), "1 of 3".into()]);
         assert_eq!(
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn a_table_without_rows_is_nothing() {
+    fn a_table_without_rows_renders_nothing() {
         assert_eq!(Table::new(["NAME"]).render(Palette::plain()), "");
     }
 }

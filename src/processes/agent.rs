@@ -1,4 +1,4 @@
-//! `kelson agent`: an agent as a process.
+//! `kelson agent`: joins a cluster and runs the agent process.
 
 use std::path::{Path, PathBuf};
 
@@ -6,23 +6,23 @@ use anyhow::{Context as _, Result};
 use clap::{Args, Subcommand};
 use kelson_agent::{AgentConfig, AgentError, ShutdownMode, run_agent};
 use kelson_client::parse_addresses;
-use kelson_model::cluster::{PROGRAM, ReplacementOrder};
+use kelson_model::cluster::{BINARY_DIGEST_ATTRIBUTE, ReplacementOrder};
 use kelson_model::id::Index;
-use kelson_node::renewal::{Certifier, Renewal};
-use kelson_node::upgrade::{Cue, Replacing, Running};
-use kelson_trust::{ClientTls, Dialer, Protocol, TrustFolder};
+use kelson_node::renewal::{CertificateIssuer, CertificateRenewal};
+use kelson_node::upgrade::{RunningBinary, UpgradeTrigger, Upgrader};
+use kelson_trust::{ClientTls, Dialer, Protocol, TrustDirectory};
 use tokio::sync::watch;
 
 use super::agent_settings::Settings;
-use super::ending::{Ending, Endings};
-use super::joining::{Invitation, join_as_agent};
+use super::joining::{JoinOptions, join_as_agent};
 use super::log;
 use super::loopback::ensure_loopback;
+use super::shutdown::{ShutdownReason, ShutdownSignals};
 use crate::commands::security::login::parse_token;
 use crate::exit::{Exit, Failure};
 
-/// Where the kernel is when nobody says otherwise.
-const KERNEL: &str = "127.0.0.1:7460";
+/// The default kernel address.
+const DEFAULT_KERNEL_ADDRESS: &str = "127.0.0.1:7460";
 
 /// What may be typed behind `agent`.
 #[derive(Debug, Args)]
@@ -78,8 +78,8 @@ struct Run {
     data_dir: PathBuf,
     /// Comma-separated member addresses [default: the joined cluster, then `KELSON_ADDR`, then
     /// 127.0.0.1:7460]
-    // `kernel_of` reads the variable: clap would take it for a word typed behind `agent`,
-    // and ask for the others where `agent join` follows.
+    // `kernel_dialer` reads the variable. clap would treat it as an argument of `agent`, and then
+    // demand the required ones even for `agent join`.
     #[arg(long, value_name = "ADDRESS")]
     kernel: Option<String>,
     #[command(flatten)]
@@ -113,29 +113,29 @@ impl Run {
     fn settings(&self) -> Result<Settings> {
         match self.reset_settings || self.supervised {
             true => Ok(self.settings.clone()),
-            false => self.settings.clone().or_remembered(&self.data_dir),
+            false => self.settings.clone().or_saved(&self.data_dir),
         }
     }
 }
 
-/// The way to the kernel: over TLS where this data directory belongs to a cluster of several
-/// machines, else in plain on this machine alone; and what keeps its certificate new, which hears
-/// from `authorities` of other CAs.
-fn kernel_of(
+/// Returns the dialer for the kernel: TLS if the data directory has joined a multi-node cluster,
+/// otherwise plaintext on loopback. With TLS, also returns the certificate renewal, which learns of
+/// CA changes from `authorities`.
+fn kernel_dialer(
     data_dir: &Path,
     given: Option<&str>,
     authorities: &watch::Sender<Index>,
-) -> Result<(Dialer, Option<Renewal>)> {
+) -> Result<(Dialer, Option<CertificateRenewal>)> {
     let given = given.filter(|text| !text.is_empty());
     let given = given.map(parse_addresses).transpose()?;
-    let folder = TrustFolder::of(data_dir);
-    let Some((identity, bundle)) = folder.load()? else {
+    let trust_directory = TrustDirectory::new(data_dir);
+    let Some((identity, bundle)) = trust_directory.load()? else {
         let addresses = match given {
             Some(addresses) => addresses,
             None => {
-                let told = std::env::var("KELSON_ADDR").ok();
-                let told = told.filter(|address| !address.is_empty());
-                parse_addresses(told.as_deref().unwrap_or(KERNEL))?
+                let from_env = std::env::var("KELSON_ADDR").ok();
+                let from_env = from_env.filter(|address| !address.is_empty());
+                parse_addresses(from_env.as_deref().unwrap_or(DEFAULT_KERNEL_ADDRESS))?
             }
         };
         for address in addresses.iter() {
@@ -145,22 +145,22 @@ fn kernel_of(
     };
     let addresses = match given {
         Some(addresses) => addresses,
-        None => folder.addresses()?,
+        None => trust_directory.addresses()?,
     };
-    // The certificate says which agent this is, also where the machine was cut off as it joined.
-    let known = &identity.certified().identity;
-    kelson_agent::keep_id(data_dir, known.name.parse()?, &known.cluster).map_err(failure)?;
+    // The certificate determines the agent's ID, even if the join was interrupted.
+    let known = &identity.info().identity;
+    kelson_agent::save_agent_id(data_dir, known.name.parse()?, &known.cluster).map_err(failure)?;
     let addresses = addresses.for_name(&known.name);
     let client = ClientTls::new(&bundle, Some(&identity), Protocol::Http2)?;
     let kernel = Dialer::secure(addresses, client.clone());
-    let renewal = Renewal {
-        folder,
-        certifier: Certifier::Members,
-        // The same one: its session learns where members are.
+    let renewal = CertificateRenewal {
+        directory: trust_directory,
+        issuer: CertificateIssuer::Members,
+        // Share the dialer, because the session updates its member addresses.
         kernel: kernel.clone(),
         server: None,
         client,
-        authorities: authorities.subscribe(),
+        ca_changes: authorities.subscribe(),
     };
     Ok((kernel, Some(renewal)))
 }
@@ -169,67 +169,67 @@ fn kernel_of(
 async fn join(join: &Join) -> Result<()> {
     let token = parse_token(&join.token)?;
     let data_dir = &join.run.data_dir;
-    let directory = kelson_agent::directory_name(data_dir).map_err(failure)?;
+    let directory = kelson_agent::directory_token(data_dir).map_err(failure)?;
     let name = join
         .run
         .settings()?
         .name
         .unwrap_or_else(kelson_agent::host_name);
-    let invitation = Invitation {
+    let options = JoinOptions {
         addresses: &join.member,
         token: &token,
         takes_over: join.take_over,
     };
-    join_as_agent(data_dir, &invitation, name, directory).await
+    join_as_agent(data_dir, &options, name, directory).await
 }
 
 pub(crate) async fn run(arguments: Agent) -> Result<Exit> {
-    // What somebody left open for all children is not for tasks.
-    kelson_agent::keep_descriptors();
+    // Tasks must not inherit stray file descriptors.
+    kelson_agent::set_descriptors_cloexec();
     log::start()?;
     match (arguments.verb, arguments.run) {
-        (Some(AgentVerb::Join(invited)), _) => {
-            join(&invited).await?;
-            go(invited.run).await
+        (Some(AgentVerb::Join(join_arguments)), _) => {
+            join(&join_arguments).await?;
+            start(join_arguments.run).await
         }
-        (None, Some(run)) => go(run).await,
+        (None, Some(run)) => start(run).await,
         (None, None) => Err(Failure::usage("no data directory; pass --data-dir FOLDER").into()),
     }
 }
 
-async fn go(arguments: Run) -> Result<Exit> {
-    let running = Running::enter(&arguments.data_dir)?;
-    running.leave(go_as(&running, arguments).await)?;
-    Ok(Exit::Done)
+async fn start(arguments: Run) -> Result<Exit> {
+    let running = RunningBinary::enter(&arguments.data_dir)?;
+    running.leave(serve(&running, arguments).await)?;
+    Ok(Exit::Success)
 }
 
-/// Runs the agent until it is to end, or to become the program of an order.
-async fn go_as(running: &Running, arguments: Run) -> Result<Option<ReplacementOrder>> {
-    let mut endings = Endings::watch(arguments.supervised)?;
+/// Runs the agent until it shuts down or is ordered to replace its binary.
+async fn serve(running: &RunningBinary, arguments: Run) -> Result<Option<ReplacementOrder>> {
+    let mut signals = ShutdownSignals::watch(arguments.supervised)?;
     let authorities = watch::Sender::new(Index(0));
     let given = arguments.kernel.as_deref();
-    let (kernel, renewal) = kernel_of(&arguments.data_dir, given, &authorities)?;
+    let (kernel, renewal) = kernel_dialer(&arguments.data_dir, given, &authorities)?;
     std::fs::create_dir_all(&arguments.data_dir)
         .with_context(|| format!("cannot create {}", arguments.data_dir.display()))?;
-    let replacing = Replacing::new(running, &arguments.data_dir, &kernel)?;
+    let replacing = Upgrader::new(running, &arguments.data_dir, &kernel)?;
     let settings = arguments.settings()?;
     let mut config = AgentConfig::new(arguments.data_dir.clone(), kernel);
     settings.clone().apply(&mut config)?;
     config.isolates_by_default = arguments.default_sandbox.as_deref() == Some("isolated");
     config.requires_listeners |= arguments.supervised;
-    let own = replacing.as_ref().map(|it| it.own.to_string());
+    let own = replacing.as_ref().map(|it| it.current_digest.to_string());
     config
         .attributes
-        .extend(own.map(|own| (PROGRAM.to_owned(), own)));
+        .extend(own.map(|own| (BINARY_DIGEST_ATTRIBUTE.to_owned(), own)));
     config.version = kelson_kernel::version().to_owned();
-    config.authorities = authorities;
-    let at_signal = if arguments.stop_tasks && !arguments.keep_tasks {
+    config.ca_updates = authorities;
+    let on_signal = if arguments.stop_tasks && !arguments.keep_tasks {
         ShutdownMode::StopTasks
     } else {
         ShutdownMode::LeaveTasks
     };
-    config.dismissed = at_signal;
-    let cue = Cue::Agent(config.replace.subscribe());
+    config.on_rejection = on_signal;
+    let cue = UpgradeTrigger::Agent(config.upgrade_requested.subscribe());
     let mut next = None;
     let shutdown = async {
         // First polled once the agent has started, so a refused start changes nothing.
@@ -237,11 +237,11 @@ async fn go_as(running: &Running, arguments: Run) -> Result<Option<ReplacementOr
             tracing::warn!(%error, "cannot save the settings; pass all flags at the next start");
         }
         tokio::select! {
-            ending = endings.next() => match ending {
-                Ending::Signal => at_signal,
-                Ending::Orphaned => ShutdownMode::LeaveTasks,
+            reason = signals.next() => match reason {
+                ShutdownReason::Signal => on_signal,
+                ShutdownReason::Orphaned => ShutdownMode::LeaveTasks,
             },
-            order = Replacing::run(replacing, cue) => {
+            order = Upgrader::run(replacing, cue) => {
                 next = Some(order);
                 ShutdownMode::LeaveTasks
             }
@@ -252,13 +252,13 @@ async fn go_as(running: &Running, arguments: Run) -> Result<Option<ReplacementOr
     if let Some(renewing) = renewing {
         renewing.abort();
     }
-    let next = next.filter(|_| !endings.has_come());
+    let next = next.filter(|_| !signals.is_pending());
     ended.map(|()| next).map_err(failure)
 }
 
-/// How an error of the agent ends this process.
+/// Maps an agent error to its exit code.
 fn failure(error: AgentError) -> anyhow::Error {
-    if let AgentError::Dismissed { .. } | AgentError::OtherMachine { .. } = error {
+    if let AgentError::Rejected { .. } | AgentError::OtherMachine { .. } = error {
         return Failure::new(Exit::Refused, error.to_string()).into();
     }
     error.into()

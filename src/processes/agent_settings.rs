@@ -13,9 +13,9 @@ use serde::{Deserialize, Serialize};
 
 use super::container_flags::ContainerFlags;
 use super::network_flags::NetworkFlags;
-use super::ranges::{DEFAULT, parse_range};
+use super::port_range::{DEFAULT_PORT_RANGE, parse_range};
 use super::registry_flags::RegistryFlags;
-use super::supplies::{parse_devices, parse_resource};
+use super::resource_flags::{parse_devices, parse_resource};
 use crate::exit::Failure;
 
 const FILE: &str = "settings.json";
@@ -86,7 +86,7 @@ fn parse_attribute(text: &str) -> Result<(String, String), String> {
 
 impl Settings {
     /// Fills in omitted flags from the last start. A repeatable flag replaces its whole list.
-    pub(super) fn or_remembered(self, data_dir: &Path) -> Result<Self> {
+    pub(super) fn or_saved(self, data_dir: &Path) -> Result<Self> {
         fn or<T>(given: Vec<T>, saved: Vec<T>) -> Vec<T> {
             if given.is_empty() { saved } else { given }
         }
@@ -148,14 +148,14 @@ impl Settings {
         }
         config.address = self.address.unwrap_or_else(|| "127.0.0.1".to_owned());
         (config.cpus, config.memory, config.disk) = (self.cpus, self.memory, self.disk);
-        config.others = self.resources.into_iter().collect();
+        config.custom_resources = self.resources.into_iter().collect();
         for (name, ids) in self.devices {
             config.devices.entry(name).or_default().extend(ids);
         }
         check_devices(&config.devices).map_err(Failure::usage)?;
         config.ports = self
             .port_range
-            .map_or_else(|| parse_range(DEFAULT), Ok)
+            .map_or_else(|| parse_range(DEFAULT_PORT_RANGE), Ok)
             .map_err(Failure::usage)?;
         config.attributes = self.attributes.into_iter().collect();
         config.images.registries = self.registries.client()?;
@@ -164,11 +164,11 @@ impl Settings {
         self.containers.apply(&mut config.containers)?;
         config.proxy = Some(self.network.settings()?);
         // An address that worked before must not keep the agent from adopting its tasks.
-        let saved = Self::default().or_remembered(&config.data_dir);
+        let saved = Self::default().or_saved(&config.data_dir);
         config.requires_listeners = !saved.is_ok_and(|it| it.network == self.network);
-        let kept = &mut config.kept_outputs;
-        kept.tasks = self.kept_outputs.unwrap_or(kept.tasks);
-        kept.bytes = self.kept_output_bytes.map_or(kept.bytes, |it| it.0);
+        let retention = &mut config.log_retention;
+        retention.tasks = self.kept_outputs.unwrap_or(retention.tasks);
+        retention.bytes = self.kept_output_bytes.map_or(retention.bytes, |it| it.0);
         Ok(())
     }
 }
@@ -196,7 +196,7 @@ mod tests {
             "{rest} --cpus 1.5 --attribute a=1 --attribute b=2"
         ));
         first.save(directory.path()).unwrap();
-        let restart = |flags| parse(flags).or_remembered(directory.path()).unwrap();
+        let restart = |flags| parse(flags).or_saved(directory.path()).unwrap();
         assert_eq!(restart(""), first);
         let changed = "--cpus 2 --attribute b=3";
         assert_eq!(restart(changed), parse(&format!("{rest} {changed}")));
@@ -207,7 +207,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let read = |content: &str| {
             std::fs::write(directory.path().join(FILE), content).unwrap();
-            parse("").or_remembered(directory.path())
+            parse("").or_saved(directory.path())
         };
         let stored = r#"{"address": "127.0.0.2", "attributes": [["a", "1"]], "later": true}"#;
         assert_eq!(

@@ -6,12 +6,13 @@ use anyhow::{Context as _, Result};
 use kelson_kernel::{BuiltIn, Kernel};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::note::Note;
+use super::supervisor_message::SupervisorMessage;
 
 /// How long a built-in scheduler is waited for: the compiler's own time limit.
-pub(super) const COMPILATION: Duration = Duration::from_millis(kelson_scheduler_api::COMPILATION.0);
+pub(super) const COMPILE_TIMEOUT: Duration =
+    Duration::from_millis(kelson_scheduler_api::COMPILE_TIMEOUT.0);
 /// Loading from the cache takes less than this, and is not reported.
-const QUIET: Duration = Duration::from_secs(1);
+const FIRST_REPORT_DELAY: Duration = Duration::from_secs(1);
 /// The longest time between two reports.
 const INTERVAL: Duration = Duration::from_secs(10);
 
@@ -36,23 +37,23 @@ pub(super) async fn report_progress(kernel: Kernel) {
     let began = Instant::now();
     let mut components = kernel.watch_components();
     let mut has_reported = false;
-    sleep(QUIET).await;
-    while began.elapsed() < COMPILATION {
+    sleep(FIRST_REPORT_DELAY).await;
+    while began.elapsed() < COMPILE_TIMEOUT {
         components.mark_unchanged();
         let (pending, seconds) = (kernel.pending_built_ins(), began.elapsed().as_secs());
         if pending.is_empty() {
             if has_reported {
                 let message = format!("finished compiling the built-in schedulers in {seconds} s");
-                Note::print(message, true);
+                SupervisorMessage::print(message, true);
             }
             return;
         }
         let pending = pending.join(", ");
         let message = format!("compiling built-in schedulers ({seconds} s); remaining: {pending}");
-        Note::print(message, true);
+        SupervisorMessage::print(message, true);
         has_reported = true;
         let _has_changed = timeout(INTERVAL, components.changed()).await;
     }
     let message = "the built-in schedulers are still not compiled; see the kernel's log";
-    Note::print(message.to_owned(), false);
+    SupervisorMessage::print(message.to_owned(), false);
 }

@@ -1,5 +1,5 @@
-//! `kelson compile-component`: the sandbox's mode of this executable that compiles one component
-//! within limits.
+//! `kelson compile-component`: compiles one component under resource limits, as a child of the
+//! sandbox host.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -7,10 +7,10 @@ use std::process::ExitCode;
 use clap::Args;
 use kelson_plugin_host::{ChildCompiler, Compiler, compile_file};
 
-use crate::output::say;
+use crate::output::eprint_line;
 
-/// The verb, as the sandbox calls it.
-const VERB: &str = "compile-component";
+/// The subcommand that the sandbox host invokes.
+const SUBCOMMAND: &str = "compile-component";
 
 /// What may be typed behind `compile-component`.
 #[derive(Debug, Args)]
@@ -32,9 +32,9 @@ pub(crate) struct CompileComponent {
     cpu: u64,
 }
 
-/// Has components compiled by a child, which is this program.
+/// A compiler that runs this binary as a child process.
 pub(crate) fn compiler() -> Compiler {
-    Compiler::Child(ChildCompiler::own([VERB.into()]))
+    Compiler::Child(ChildCompiler::current_exe([SUBCOMMAND.into()]))
 }
 
 pub(crate) fn run(arguments: &CompileComponent) -> ExitCode {
@@ -48,7 +48,7 @@ pub(crate) fn run(arguments: &CompileComponent) -> ExitCode {
     match compile_file(input, artifact, functions, *memory, *cpu) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            say(&error.to_string());
+            eprint_line(&error.to_string());
             ExitCode::from(error.exit_code())
         }
     }

@@ -17,20 +17,20 @@ use kelson_reconciler::browse::{BrowseError, Repository, revision_plan};
 use kelson_reconciler::client::{GrpcKernel, RowKind};
 use kelson_reconciler::source::{ManifestLocation, ManifestSource, SourceError};
 use kelson_reconciler::{
-    Components, Config, Draft, ManifestChecker, Mirror, PlanOptions, Planner, Problem, Resolutions,
-    read_rows,
+    Components, Draft, ManifestChecker, Mirror, PlanOptions, Planner, Problem, ReconcilerConfig,
+    Resolutions, read_rows,
 };
 use kelson_trust::Dialer;
 
 use super::sources::{declarations, home};
-use crate::commands::manifests::local::ask;
+use crate::commands::manifests::local::validate_spec;
 
 const LOCAL_PLAN: &str = "run `kelson plan` in a clone of the repository";
 
 /// The repositories that a member can read.
 pub(super) struct MemberRepositories {
     /// The `--repo` repository.
-    pub(super) local: Option<Config>,
+    pub(super) local: Option<ReconcilerConfig>,
     /// Connects to this member.
     pub(super) own: Dialer,
     /// Its data directory, whose parent is that of `kelson dev` if that runs it.
@@ -130,7 +130,7 @@ pub(super) struct DryRun {
 impl DryRun {
     pub(super) fn planner(&self) -> Planner<'_> {
         Planner {
-            in_force: &self.cluster,
+            live: &self.cluster,
             scope: None,
             location: &self.location,
             checker: &self.checker,
@@ -217,7 +217,7 @@ impl Components for ActiveComponents {
         before: Option<&Spec>,
     ) -> Vec<Problem> {
         match self.0.components().contains(component) {
-            true => ask(self.0.host().as_ref(), component, kind, spec, before),
+            true => validate_spec(self.0.host().as_ref(), component, kind, spec, before),
             false => Vec::new(),
         }
     }

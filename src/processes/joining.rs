@@ -1,62 +1,64 @@
-//! How a machine joins a cluster of several machines: by a token, once, and then for ever.
+//! Joins a node to a multi-node cluster, by exchanging a token for a certificate once.
 
 use std::path::Path;
 
 use anyhow::{Context as _, Result};
 use kelson_client::{Address, Client, parse_addresses};
-use kelson_kernel::SUPPORTS;
+use kelson_kernel::SUPPORTED_VERSIONS;
 use kelson_kernel::raft::claim_directory;
 use kelson_model::access::Role;
 use kelson_model::enrol::{EnrolAnswer, EnrolRequest, Joining};
 use kelson_model::member::MemberDescription;
 use kelson_trust::{
-    Addresses, Authority, CaBundle, KeyedCertificate, PinnedSigner, Secret, Token, TrustFolder,
+    Addresses, CaBundle, CertificateAuthority, KeyedCertificate, PinnedSigner, Secret, Token,
+    TrustDirectory,
 };
 
-use super::place::{Certified, LOG};
-use super::whereabouts::Whereabouts;
+use super::member_endpoint::MemberEndpoint;
+use super::member_identity::{MemberCredentials, RAFT_DIRECTORY};
 use crate::exit::{Exit, Failure};
 
-/// By what a machine joins.
-pub(super) struct Invitation<'a> {
-    /// Members, with commas between.
+/// The parameters of a join.
+pub(super) struct JoinOptions<'a> {
+    /// Comma-separated member addresses.
     pub(super) addresses: &'a str,
     pub(super) token: &'a Token,
-    /// Whether a machine may leave the cluster that it belongs to.
+    /// Whether the node may leave its current cluster.
     pub(super) takes_over: bool,
 }
 
-/// What a cluster has given to a machine that joins.
-struct Given {
+/// The credentials and addresses that a cluster issues to a joining node.
+struct JoinCredentials {
     identity: KeyedCertificate,
     bundle: CaBundle,
     addresses: Addresses,
     signer: Option<PinnedSigner>,
-    authority: Option<Authority>,
+    authority: Option<CertificateAuthority>,
 }
 
 /// Joins as an agent, unless this data directory has joined already.
 ///
-/// *Guarantees*: whatever a run that was cut off has left, the next one becomes the same machine:
-/// the key is kept before it is shown. What runs on a machine that is taken over goes on. The token
-/// goes to nobody but a member of the cluster whose CA it names.
+/// *Guarantees*: a retry after an interruption gets the same identity, because the key is saved
+/// before it is presented. Tasks keep running through a takeover. The token is sent only to a
+/// member of the cluster whose CA it names.
 ///
 /// # Errors
-/// The token is none or is refused, nobody answers, or the directory cannot be written.
+/// The token is invalid or rejected, the cluster is unreachable, or the directory cannot be
+/// written.
 pub(super) async fn join_as_agent(
     data_dir: &Path,
-    invitation: &Invitation<'_>,
+    options: &JoinOptions<'_>,
     name: String,
     directory: String,
 ) -> Result<()> {
     let joining = Joining::Agent { name, directory };
-    let Some(given) = ask(data_dir, invitation, joining).await? else {
+    let Some(given) = request_certificate(data_dir, options, joining).await? else {
         return Ok(());
     };
-    if invitation.takes_over {
-        kelson_agent::take_over(data_dir)?;
+    if options.takes_over {
+        kelson_agent::prepare_takeover(data_dir)?;
     }
-    keep(data_dir, &given)
+    save(data_dir, &given)
 }
 
 /// Joins as a member, as [`join_as_agent`] does as an agent.
@@ -65,43 +67,44 @@ pub(super) async fn join_as_agent(
 /// As [`join_as_agent`]; also when the directory holds the log of another member.
 pub(super) async fn join_as_member(
     data_dir: &Path,
-    invitation: &Invitation<'_>,
-    own: &Whereabouts,
+    options: &JoinOptions<'_>,
+    own: &MemberEndpoint,
 ) -> Result<()> {
     let description = MemberDescription {
         name: own.name.clone(),
         address: own.address.clone(),
         version: kelson_kernel::version().to_owned(),
-        supports: SUPPORTS,
+        supports: SUPPORTED_VERSIONS,
     };
-    if let Some(objection) = description.objection() {
+    if let Some(objection) = description.validation_error() {
         return Err(Failure::usage(objection).into());
     }
-    let Some(given) = ask(data_dir, invitation, Joining::Member(description)).await? else {
+    let Some(given) = request_certificate(data_dir, options, Joining::Member(description)).await?
+    else {
         return Ok(());
     };
     let Some(authority) = &given.authority else {
         let message = "the cluster did not send its CA key to this member";
         return Err(Failure::new(Exit::Refused, message).into());
     };
-    let (member, cluster) = Certified::names(&given.identity.certified().identity)?;
-    claim_directory(&data_dir.join(LOG), member.0, cluster)?;
+    let (member, cluster) = MemberCredentials::parse_ids(&given.identity.info().identity)?;
+    claim_directory(&data_dir.join(RAFT_DIRECTORY), member.0, cluster)?;
     own.save(data_dir)?;
-    TrustFolder::of(data_dir).save_authority(authority)?;
-    keep(data_dir, &given)
+    TrustDirectory::new(data_dir).save_ca(authority)?;
+    save(data_dir, &given)
 }
 
-/// Asks a cluster to let this machine in; `None`: it is in.
-async fn ask(
+/// Requests a certificate from the cluster; `None` if this node has already joined it.
+async fn request_certificate(
     data_dir: &Path,
-    invitation: &Invitation<'_>,
+    options: &JoinOptions<'_>,
     joining: Joining,
-) -> Result<Option<Given>> {
-    let Invitation {
+) -> Result<Option<JoinCredentials>> {
+    let JoinOptions {
         addresses,
         token,
         takes_over,
-    } = invitation;
+    } = options;
     let role = joining.role();
     if token.role != role {
         let message = format!(
@@ -110,9 +113,9 @@ async fn ask(
         );
         return Err(Failure::usage(message).into());
     }
-    let folder = TrustFolder::of(data_dir);
-    if let Some((_, bundle)) = folder.load()? {
-        if folder.has_believed(&token.authority)? {
+    let trust_directory = TrustDirectory::new(data_dir);
+    if let Some((_, bundle)) = trust_directory.load()? {
+        if trust_directory.has_trusted(&token.ca_fingerprint)? {
             return Ok(None);
         }
         if !takes_over {
@@ -132,31 +135,31 @@ async fn ask(
         }
     }
     let given = parse_addresses(addresses)?;
-    let key = folder.joining_key()?;
+    let key = trust_directory.joining_key()?;
     let request = EnrolRequest {
         token: token.to_line().expose().to_owned(),
-        request: key.request()?,
+        request: key.csr()?,
         joining,
     };
-    let client = Client::new(Address::pinned(given.clone(), &token.authority)?)?;
+    let client = Client::new(Address::pinned(given.clone(), &token.ca_fingerprint)?)?;
     let answer: EnrolAnswer = client.post_as("/v1/enrol", &request).await?;
     let authority = answer.authority.map(Secret::new);
     let authority = authority
-        .map(|text| Authority::from_pem(&text))
+        .map(|text| CertificateAuthority::from_pem(&text))
         .transpose()?;
     let bundle = CaBundle::from_pem(&answer.authorities)?;
     let identity = KeyedCertificate::new(&answer.certificate, key)?;
-    let told = &identity.certified().identity;
-    let is_as_told =
-        told.name == answer.id && told.role == role && told.cluster == bundle.cluster();
-    if !is_as_told || !bundle.fingerprints().contains(&token.authority) {
+    let issued = &identity.info().identity;
+    let is_expected =
+        issued.name == answer.id && issued.role == role && issued.cluster == bundle.cluster();
+    if !is_expected || !bundle.fingerprints().contains(&token.ca_fingerprint) {
         let message = "the certificate from the cluster does not match this node's identity";
         return Err(Failure::new(Exit::Refused, message).into());
     }
-    let typed = given.iter().map(ToString::to_string);
-    let all: Vec<String> = typed.chain(answer.addresses).collect();
+    let explicit = given.iter().map(ToString::to_string);
+    let all: Vec<String> = explicit.chain(answer.addresses).collect();
     tracing::info!(id = answer.id, cluster = bundle.cluster(), "joined");
-    Ok(Some(Given {
+    Ok(Some(JoinCredentials {
         identity,
         bundle,
         addresses: Addresses::new(&all)?,
@@ -165,15 +168,15 @@ async fn ask(
     }))
 }
 
-/// Keeps what the cluster has given: the certificate last, which says that all is there.
-fn keep(data_dir: &Path, given: &Given) -> Result<()> {
-    let folder = TrustFolder::of(data_dir);
-    folder.save_addresses(&given.addresses)?;
-    kelson_node::upgrade::Running::forget(data_dir)?;
-    folder.pin_signer(given.signer.as_ref())?;
-    folder
+/// Saves the credentials. The certificate is written last and marks the join as complete.
+fn save(data_dir: &Path, given: &JoinCredentials) -> Result<()> {
+    let trust_directory = TrustDirectory::new(data_dir);
+    trust_directory.save_addresses(&given.addresses)?;
+    kelson_node::upgrade::RunningBinary::forget(data_dir)?;
+    trust_directory.pin_signer(given.signer.as_ref())?;
+    trust_directory
         .save(&given.identity, &given.bundle)
         .context("cannot store the credentials from the cluster")?;
-    folder.drop_joining_key()?;
+    trust_directory.drop_joining_key()?;
     Ok(())
 }

@@ -1,5 +1,4 @@
-//! `kelson kernel`: one member of the kernel as a process, and the reconciler where it follows a
-//! repository.
+//! `kelson kernel`: runs one kernel member, and the reconciler while it is the leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -9,12 +8,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow};
 use clap::{Args, Subcommand};
-use kelson_kernel::Heart;
-use kelson_kernel::leader::{Duty, DutyEnd, run_leader};
+use kelson_kernel::WatchdogHandle;
+use kelson_kernel::leader::{LeaderLoop, LeaderLoopResult, run_leader};
 use kelson_kernel::raft::{RaftError, Timers};
 use kelson_kernel::{
-    Kernel as Member, KernelConfig, KernelError, Place, api, run_attendance, run_authorities,
-    run_blobs, run_comparison, run_components, run_keys, run_record,
+    Kernel as Member, KernelConfig, KernelError, MemberIdentity, api, run_blob_sync,
+    run_ca_rotation, run_component_loader, run_divergence_check, run_heartbeats, run_key_sync,
+    run_self_registration,
 };
 use kelson_model::cluster::ReplacementOrder;
 use kelson_model::declared;
@@ -26,11 +26,12 @@ use kelson_model::report::LoopReport;
 use kelson_model::secret::{KeyView, SecretName};
 use kelson_model::spec::Spec;
 use kelson_node::files;
-use kelson_node::upgrade::{Cue, Replacing, Running};
+use kelson_node::upgrade::{RunningBinary, UpgradeTrigger, Upgrader};
 use kelson_plugin_host::{HostConfig, WasmHost, kernel_cache_dir};
 use kelson_reconciler::client::{GrpcKernel, KernelPort};
 use kelson_reconciler::{
-    Config, Hooks, Problem, Unusable, Validator, before, report_blocked, run_reconciler,
+    Problem, ReconcilerConfig, ReconcilerHooks, UnusableSecret, Validator, change_baseline,
+    report_blocked, run_reconciler,
 };
 use kelson_scheduler_api::SchedulerHost;
 use kelson_state::LEASE;
@@ -41,35 +42,36 @@ use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout_at;
 
+use super::bootstrap::{self, Init};
 use super::built_ins;
 use super::compile::compiler;
-use super::doors;
-use super::ending::Endings;
-use super::founding::{self, Init};
-use super::joining::Invitation;
+use super::joining::JoinOptions;
 use super::kernel_options::Run;
+use super::listener;
 use super::log;
-use super::note::Note;
-use super::place::{place_of, settle_at};
+use super::member_endpoint::Typed;
+use super::member_identity::{resolve_identity, update_endpoint};
+use super::shutdown::ShutdownSignals;
 use super::sources;
-use super::whereabouts::Typed;
-use crate::commands::manifests::local::ask;
+use super::supervisor_message::SupervisorMessage;
+use crate::commands::manifests::local::validate_spec;
 use crate::commands::security::login::parse_token;
 use crate::connect::own_credentials;
 use crate::exit::{Exit, Failure};
 use crate::output::emit;
 
-/// How long the kernel before this one may take to let go of the data directory.
-const HANDOVER: Duration = Duration::from_secs(3);
-/// How often it is looked whether every loop goes on.
-const LISTEN: Duration = Duration::from_secs(2);
-/// How often a repository is tried that cannot be opened.
-const OPEN_AGAIN: Duration = Duration::from_secs(1);
-/// How long objects wait in all for a component that is in force and not loaded here. Mostly that
-/// takes seconds; where this machine cannot compile it, whatever git says would wait for ever.
-const MISSING: Duration = Duration::from_secs(60);
-/// How long open connections may take to end.
-const FAREWELL: Duration = Duration::from_millis(300);
+/// How long the previous kernel process may take to release the data directory.
+const DIRECTORY_LOCK_TIMEOUT: Duration = Duration::from_secs(3);
+/// The interval between checks for stalled loops.
+const WATCHDOG_INTERVAL: Duration = Duration::from_secs(2);
+/// The retry interval for a repository that cannot be opened.
+const REOPEN_INTERVAL: Duration = Duration::from_secs(1);
+/// The total time that validation waits for an active component to load on this member. Loading
+/// usually takes seconds, but if this node cannot compile it, syncing would otherwise block
+/// forever.
+const COMPONENT_LOAD_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long open connections may take to close.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// What may be typed behind `kernel`.
 #[derive(Debug, Args)]
@@ -113,11 +115,11 @@ struct Join {
     whereabouts: Typed,
 }
 
-/// What the process says on stdout, and writes to `kernel.json`, once its API answers.
+/// The record that the process prints and writes to `kernel.json` once its API is ready.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Listening {
-    /// `http://127.0.0.1:7460`; `https://…` where it is encrypted.
+    /// `http://127.0.0.1:7460`, or `https://…` with TLS.
     pub(crate) address: String,
     /// The process id.
     pub(crate) pid: u32,
@@ -125,42 +127,46 @@ pub(crate) struct Listening {
 
 pub(crate) async fn run(arguments: Kernel) -> Result<Exit> {
     match (arguments.verb, arguments.run) {
-        (Some(KernelVerb::Init(init)), _) => founding::init(init).await,
+        (Some(KernelVerb::Init(init)), _) => bootstrap::init(init).await,
         (Some(KernelVerb::Join(join)), _) => {
             let token = parse_token(&join.token)?;
-            let invitation = Invitation {
+            let join_options = JoinOptions {
                 addresses: &join.member,
                 token: &token,
                 takes_over: false,
             };
-            serve(join.run, &join.whereabouts, Some(invitation)).await
+            serve(join.run, &join.whereabouts, Some(join_options)).await
         }
         (None, Some(run)) => serve(run, &arguments.whereabouts, None).await,
         (None, None) => Err(Failure::usage("no data directory; pass --data-dir FOLDER").into()),
     }
 }
 
-async fn serve(arguments: Run, typed: &Typed, invitation: Option<Invitation<'_>>) -> Result<Exit> {
+async fn serve(
+    arguments: Run,
+    flags: &Typed,
+    join_options: Option<JoinOptions<'_>>,
+) -> Result<Exit> {
     log::start()?;
-    let running = Running::enter(&arguments.data_dir)?;
-    running.leave(serve_as(&running, arguments, typed, invitation).await)?;
-    Ok(Exit::Done)
+    let running = RunningBinary::enter(&arguments.data_dir)?;
+    running.leave(run_member(&running, arguments, flags, join_options).await)?;
+    Ok(Exit::Success)
 }
 
-/// Runs the member until it is to end, or to become the program of an order.
-async fn serve_as(
-    running: &Running,
+/// Runs the member until it shuts down or is ordered to replace its binary.
+async fn run_member(
+    running: &RunningBinary,
     arguments: Run,
-    typed: &Typed,
-    invitation: Option<Invitation<'_>>,
+    flags: &Typed,
+    join_options: Option<JoinOptions<'_>>,
 ) -> Result<Option<ReplacementOrder>> {
-    let mut endings = Endings::watch(arguments.supervised)?;
+    let mut signals = ShutdownSignals::watch(arguments.supervised)?;
     let timers = arguments.timers()?;
-    files::make_own_folder(&arguments.data_dir)?;
-    let doors = doors::open(&arguments.data_dir, typed, invitation).await?;
-    let tls = doors.renewal.as_ref().and_then(|it| it.server.as_ref());
+    files::create_private_dir(&arguments.data_dir)?;
+    let network = listener::open(&arguments.data_dir, flags, join_options).await?;
+    let tls = network.renewal.as_ref().and_then(|it| it.server.as_ref());
     let web_ui = arguments.web_ui.load(tls).await?;
-    let (address, is_secure) = (doors.address, doors.renewal.is_some());
+    let (address, is_secure) = (network.address, network.renewal.is_some());
     if !is_secure && !arguments.supervised {
         tracing::warn!(
             "this data directory was not created by `kelson kernel init` or `join`: serving on \
@@ -169,15 +175,15 @@ async fn serve_as(
     }
     let ceiling = arguments.framework_limits.clone().unwrap_or_default();
     let repository = arguments.repo.as_deref().map(absolute);
-    let place = place_of(
+    let place = resolve_identity(
         &arguments.data_dir,
-        &doors.whereabouts,
-        doors.certified.as_ref(),
+        &network.endpoint,
+        network.certified.as_ref(),
     )?;
-    if let Some(certified) = &doors.certified {
-        settle_at(&arguments.data_dir, &doors.whereabouts, certified).await?;
+    if let Some(certified) = &network.certified {
+        update_endpoint(&arguments.data_dir, &network.endpoint, certified).await?;
     }
-    let replacing = Replacing::new(running, &arguments.data_dir, &doors.own)?;
+    let replacing = Upgrader::new(running, &arguments.data_dir, &network.local_dialer)?;
     let member = start_member(
         &arguments.data_dir,
         ceiling,
@@ -188,47 +194,47 @@ async fn serve_as(
         arguments.registries.client()?,
     )
     .await?;
-    let is_local = |source: &String| declared::key_of(source).is_none();
+    let is_local = |source: &String| declared::source_key(source).is_none();
     if arguments.repo.is_none() && member.state().sources.keys().any(is_local) {
         tracing::warn!(
             "without --repo, only declared sources are synced while this member is the leader"
         );
     }
-    if let Some(entrance) = doors.entrance {
-        api::let_members_in(&member, entrance);
+    if let Some(entrance) = network.entrance {
+        api::spawn_acceptor(&member, entrance);
     }
     member.set_git_port(super::git_port::MemberRepositories {
         local: arguments.local_source(),
-        own: doors.own.clone(),
+        own: network.local_dialer.clone(),
         data_dir: absolute(&arguments.data_dir),
     });
-    let trust = doors.trust.clone();
-    let (farewell, said) = oneshot::channel::<()>();
-    let mut parts: JoinSet<Result<&'static str>> = JoinSet::new();
+    let trust = network.trust.clone();
+    let (stop_api, notification) = oneshot::channel::<()>();
+    let mut subsystems: JoinSet<Result<&'static str>> = JoinSet::new();
     let own = member.clone();
-    parts.spawn(async move {
-        let shutdown = async move { drop(said.await) };
+    subsystems.spawn(async move {
+        let shutdown = async move { drop(notification.await) };
         web_ui
-            .serve(own, doors.listener, doors.trust, shutdown)
+            .serve(own, network.listener, network.trust, shutdown)
             .await?;
         Ok("the API")
     });
     if let Some(trust) = trust {
         let own = member.clone();
-        parts.spawn(async move {
-            run_authorities(own, trust).await;
+        subsystems.spawn(async move {
+            run_ca_rotation(own, trust).await;
             Ok("the CA rotation loop")
         });
     }
-    if let Some(renewal) = doors.renewal {
-        parts.spawn(async move {
+    if let Some(renewal) = network.renewal {
+        subsystems.spawn(async move {
             renewal.run().await;
             Ok("certificate renewal")
         });
     }
-    spawn_member(&member, &mut parts);
-    let mut duties = Duty::common();
-    duties.extend(reconcilers(&arguments, &doors.own));
+    spawn_member(&member, &mut subsystems);
+    let mut duties = LeaderLoop::defaults();
+    duties.extend(reconcilers(&arguments, &network.local_dialer));
     if let Some(address) = &arguments.webhooks {
         let listener = tokio::net::TcpListener::bind(address).await;
         let listener = listener.map_err(|error| {
@@ -236,85 +242,85 @@ async fn serve_as(
         })?;
         tracing::info!(address = %listener.local_addr()?, "listening for webhooks");
         let (own, home) = (member.clone(), sources::home(&member));
-        parts.spawn(async move {
-            sources::take_webhooks(own, listener, home, doors.own).await;
+        subsystems.spawn(async move {
+            sources::run_webhooks(own, listener, home, network.local_dialer).await;
             Ok("the webhook listener")
         });
     }
     let own = member.clone();
-    parts.spawn(async move {
+    subsystems.spawn(async move {
         let ended = run_leader(own, duties).await;
         ended.map_err(|reason| anyhow!(reason))?;
         Ok("the leader loop")
     });
     announce(&arguments.data_dir, address, is_secure)?;
-    // Only now: where it listens is the first line.
+    // Only now, because the listen address must be the first line.
     if arguments.supervised {
-        // It ends by itself once they are loaded.
+        // It exits once they are loaded.
         tokio::spawn(built_ins::report_progress(member.clone()));
     }
     let own = member.clone();
-    parts.spawn(async move {
-        run_listening(own).await;
+    subsystems.spawn(async move {
+        run_watchdog_reports(own).await;
         Ok("the loop monitor")
     });
-    let stopped = async || failed(member.stopped().await).context("the log has stopped");
-    let cue = Cue::Member(member.config().place.member, member.watch());
+    let stopped = async || to_failure(member.stopped().await).context("the log has stopped");
+    let cue = UpgradeTrigger::Member(member.config().identity.member, member.watch());
     let ended = tokio::select! {
-        _ = endings.next() => Ok(None),
-        order = Replacing::run(replacing, cue) => Ok(Some(order)),
+        _ = signals.next() => Ok(None),
+        order = Upgrader::run(replacing, cue) => Ok(Some(order)),
         error = stopped() => Err(error),
-        part = parts.join_next() => {
-            let symptom = match part {
+        subsystem = subsystems.join_next() => {
+            let symptom = match subsystem {
                 Some(Ok(Ok(name))) => anyhow!("{name} stopped unexpectedly"),
                 Some(Ok(Err(error))) => error,
                 Some(Err(error)) => anyhow!("a kernel subsystem failed: {error}"),
                 None => anyhow!("all kernel subsystems have stopped"),
             };
-            // Most parts end when the log stops, which says why.
-            let cause = tokio::time::timeout(FAREWELL, stopped()).await;
+            // Most subsystems stop when the log does, and its error is the root cause.
+            let cause = tokio::time::timeout(SHUTDOWN_TIMEOUT, stopped()).await;
             Err(cause.unwrap_or(symptom))
         }
     };
     tracing::info!("ending");
-    let _is_heard = farewell.send(());
-    // Watches have no end of their own, so they are not waited for without limit.
-    let _is_over = tokio::time::timeout(FAREWELL, async {
-        while let Some(part) = parts.join_next().await {
-            if matches!(part, Ok(Ok("the API"))) {
+    let _is_received = stop_api.send(());
+    // Watches never end by themselves, so the wait is bounded.
+    let _has_drained = tokio::time::timeout(SHUTDOWN_TIMEOUT, async {
+        while let Some(subsystem) = subsystems.join_next().await {
+            if matches!(subsystem, Ok(Ok("the API"))) {
                 break;
             }
         }
     })
     .await;
-    parts.shutdown().await;
+    subsystems.shutdown().await;
     member.member().shutdown().await;
-    ended.map(|next| next.filter(|_| !endings.has_come()))
+    ended.map(|next| next.filter(|_| !signals.is_pending()))
 }
 
-/// A path that means the same to every client on this machine.
+/// Canonicalizes a path, so that it is valid for every local client.
 fn absolute(path: &Path) -> PathBuf {
     path.canonicalize().unwrap_or_else(|_| path.to_owned())
 }
 
-/// Where the members of this user keep a seal: apart from their data, beside the credentials.
-fn own_seal() -> Option<PathBuf> {
+/// The default seal file: outside the data directory, next to the user's credentials.
+fn default_seal_file() -> Option<PathBuf> {
     let beside = own_credentials().map(|file| file.with_file_name("seal"));
-    // A service of the system may have no HOME.
+    // A system service may have no HOME.
     let at_home = || Some(std::env::home_dir()?.join(".config/kelson/seal"));
     beside.or_else(at_home).filter(|file| file.is_absolute())
 }
 
-/// Opens the member with this data directory, and waits until it leads.
+/// Starts the member with this data directory.
 ///
 /// # Errors
-/// When the directory cannot be used.
+/// The directory cannot be used.
 pub(super) async fn start_member(
     data_dir: &Path,
     ceiling: Ceiling,
     repository: Option<PathBuf>,
     seal: Option<PathBuf>,
-    place: Place,
+    place: MemberIdentity,
     timers: Timers,
     registries: kelson_images::Registries,
 ) -> Result<Member> {
@@ -329,28 +335,30 @@ pub(super) async fn start_member(
         ceiling,
         repository,
         seal,
-        own_seal: own_seal(),
+        own_seal: default_seal_file(),
         registries,
-        place,
+        identity: place,
         timers,
     };
     let host: Arc<dyn SchedulerHost> = Arc::new(host);
     let since = Instant::now();
     loop {
         match Member::start(config.clone(), host.clone()).await {
-            // A kernel that was killed with `dev` lets go of its directory a moment later.
-            Err(KernelError::Raft(RaftError::InUse { .. })) if since.elapsed() < HANDOVER => {
+            // A kernel that was killed with `dev` releases its directory a moment later.
+            Err(KernelError::Raft(RaftError::InUse { .. }))
+                if since.elapsed() < DIRECTORY_LOCK_TIMEOUT =>
+            {
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
-            started => return started.map_err(failed),
+            started => return started.map_err(to_failure),
         }
     }
 }
 
-/// What its cluster refuses a member is no fault of this machine.
-fn failed(error: KernelError) -> anyhow::Error {
+/// Maps a rejection by the cluster to a refusal, not a local setup error.
+fn to_failure(error: KernelError) -> anyhow::Error {
     match error {
-        KernelError::Outgrown(refusal) => Failure::new(Exit::Refused, refusal.message)
+        KernelError::BinaryTooOld(refusal) => Failure::new(Exit::Refused, refusal.message)
             .with_code(refusal.code)
             .with_hint(refusal.hint)
             .into(),
@@ -360,42 +368,42 @@ fn failed(error: KernelError) -> anyhow::Error {
         error @ (KernelError::Raft(_)
         | KernelError::Blobs(_)
         | KernelError::Keys(_)
-        | KernelError::Differs(_)
-        | KernelError::First(_)) => error.into(),
+        | KernelError::Diverged(_)
+        | KernelError::Bootstrap(_)) => error.into(),
     }
 }
 
-/// Begins what every member does beside its API.
-fn spawn_member(member: &Member, parts: &mut JoinSet<Result<&'static str>>) {
+/// Spawns the background loops that every member runs.
+fn spawn_member(member: &Member, subsystems: &mut JoinSet<Result<&'static str>>) {
     let own = member.clone();
-    parts.spawn(async move {
-        run_components(own).await;
+    subsystems.spawn(async move {
+        run_component_loader(own).await;
         Ok("the component loader")
     });
     let own = member.clone();
-    parts.spawn(async move {
-        run_blobs(own).await;
+    subsystems.spawn(async move {
+        run_blob_sync(own).await;
         Ok("the blob store loop")
     });
     let own = member.clone();
-    parts.spawn(async move {
-        run_comparison(own).await?;
+    subsystems.spawn(async move {
+        run_divergence_check(own).await?;
         Ok("the state comparison loop")
     });
     let own = member.clone();
-    parts.spawn(async move {
-        run_attendance(own).await;
+    subsystems.spawn(async move {
+        run_heartbeats(own).await;
         Ok("the session loop")
     });
     let own = member.clone();
-    parts.spawn(async move {
-        run_keys(own).await;
+    subsystems.spawn(async move {
+        run_key_sync(own).await;
         Ok("secret key distribution")
     });
-    // It ends when it has said what this member is.
-    tokio::spawn(run_record(member.clone()));
+    // It exits once it has recorded this member's description.
+    tokio::spawn(run_self_registration(member.clone()));
     let own = member.clone();
-    parts.spawn(async move {
+    subsystems.spawn(async move {
         api::run_dispatch(own).await;
         Ok("the dispatch to agents")
     });
@@ -409,69 +417,73 @@ fn announce(data_dir: &Path, address: SocketAddr, is_secure: bool) -> Result<()>
     };
     let line = serde_json::to_string(&listening)?;
     if let Err(error) = files::replace(&data_dir.join("kernel.json"), line.as_bytes()) {
-        // A full disk keeps nobody from what else the member does.
+        // A full disk must not stop the member from serving.
         tracing::warn!(%error, "cannot save this member's listen address");
     }
     tracing::info!(address = %listening.address, "the API is ready");
-    // Whoever started this may not care.
+    // The parent process may not read stdout.
     if let Err(error) = emit(&format!("{line}\n")) {
         tracing::debug!(%error, "cannot write to stdout");
     }
     Ok(())
 }
 
-/// Follows the declared sources while this member leads, and the repository where one is given:
-/// clients of this kernel like any other, but for the sandbox that they ask.
-fn reconcilers(arguments: &Run, own: &Dialer) -> Vec<Duty> {
+/// The leader duties that sync the declared sources and the `--repo` repository. They are ordinary
+/// clients of this kernel, except that they share its sandbox.
+fn reconcilers(arguments: &Run, own: &Dialer) -> Vec<LeaderLoop> {
     let local = arguments.local_source();
-    let of_local = local.clone().map(|config| {
+    let local_duty = local.clone().map(|config| {
         if let Err(error) = config.open() {
             tracing::warn!(%error, "--repo is not synced while this member is the leader");
         }
         let own = own.clone();
-        Duty::new("reconciler", move |tenure| {
-            follow(tenure.kernel().clone(), config.clone(), own.clone())
+        LeaderLoop::new("reconciler", move |term| {
+            sync_local_source(term.kernel().clone(), config.clone(), own.clone())
         })
     });
     let own = own.clone();
-    let of_declared = Duty::new("sources", move |tenure| {
-        let home = sources::home(tenure.kernel());
-        sources::follow(tenure, home, local.clone(), own.clone())
+    let declared_duty = LeaderLoop::new("sources", move |term| {
+        let home = sources::home(term.kernel());
+        sources::sync_declared_sources(term, home, local.clone(), own.clone())
     });
-    of_local.into_iter().chain([of_declared]).collect()
+    local_duty.into_iter().chain([declared_duty]).collect()
 }
 
-/// What a sync loop asks and tells of this member.
-pub(super) fn hooks(member: &Member, heart: Heart) -> Hooks {
-    Hooks {
-        validator: Arc::new(Frameworks {
+/// The hooks that connect a sync loop to this member.
+pub(super) fn hooks(member: &Member, watchdog: WatchdogHandle) -> ReconcilerHooks {
+    ReconcilerHooks {
+        validator: Arc::new(FrameworkValidator {
             member: member.clone(),
             runtime: Handle::current(),
-            awaited: Mutex::default(),
+            deadlines: Mutex::default(),
         }),
         images: Arc::new(super::image_port::MemberImages(member.clone())),
-        on_note: Arc::new(tell),
-        on_beat: Arc::new(move |doing, limit| heart.works(doing, limit)),
-        ..Hooks::default()
+        on_note: Arc::new(notify_supervisor),
+        on_heartbeat: Arc::new(move |doing, limit| watchdog.working(doing, limit)),
+        ..ReconcilerHooks::default()
     }
 }
 
-/// Follows the repository. One that cannot be opened ends no member: where all have the same fault,
-/// each that is elected would end, until there is no majority.
-async fn follow(member: Member, config: Config, own: Dialer) -> DutyEnd {
+/// Syncs the `--repo` repository. Failing to open it does not stop the member: if all members had
+/// that problem, each new leader would exit until quorum is lost.
+async fn sync_local_source(
+    member: Member,
+    config: ReconcilerConfig,
+    own: Dialer,
+) -> LeaderLoopResult {
     let port: Arc<dyn KernelPort> = Arc::new(GrpcKernel::new(own, Principal::reconciler()));
-    let mut hooks = hooks(&member, member.hearts().start("reconciler"));
+    let mut hooks = hooks(&member, member.watchdog().register("reconciler"));
     let fault = watch::Sender::new(None);
-    let (asked, mended, on_beat) = (fault.subscribe(), fault.clone(), hooks.on_beat);
+    let (last_error, cleared, on_beat) = (fault.subscribe(), fault.clone(), hooks.on_heartbeat);
     member
-        .hearts()
-        .check("reconciler", move || asked.borrow().clone());
-    // Its loop begins once the repository is open.
-    hooks.on_beat = Arc::new(move |doing, limit| {
-        mended.send_replace(None);
+        .watchdog()
+        .set_check("reconciler", move || last_error.borrow().clone());
+    // The first watchdog beat shows that the repository is open.
+    hooks.on_heartbeat = Arc::new(move |doing, limit| {
+        cleared.send_replace(None);
         on_beat(doing, limit);
     });
-    // Before, nobody knows what a Service is, and every manifest would be wrong.
+    // Until then, the built-in kinds are unknown and every manifest would be invalid.
     built_in_loaded(&member).await;
     loop {
         let (shared, hooks) = (Arc::clone(&port), hooks.clone());
@@ -481,40 +493,40 @@ async fn follow(member: Member, config: Config, own: Dialer) -> DutyEnd {
         };
         fault.send_replace(Some(error.to_string()));
         report_blocked(&*port, &config.source, error.to_string()).await;
-        tokio::time::sleep(OPEN_AGAIN).await;
+        tokio::time::sleep(REOPEN_INTERVAL).await;
     }
 }
 
-/// Says something to whoever started this, who may not care.
-pub(super) fn tell(message: String) {
-    Note::print(message, false);
+/// Sends a warning to the supervising process, which may not read it.
+pub(super) fn notify_supervisor(message: String) {
+    SupervisorMessage::print(message, false);
 }
 
-/// Tells of each loop that is late, once, and that it goes on again.
-async fn run_listening(member: Member) {
-    let mut told: BTreeSet<String> = BTreeSet::new();
-    let mut ticks = tokio::time::interval(LISTEN);
+/// Reports each stalled loop once, and again when it recovers.
+async fn run_watchdog_reports(member: Member) {
+    let mut reported: BTreeSet<String> = BTreeSet::new();
+    let mut ticks = tokio::time::interval(WATCHDOG_INTERVAL);
     loop {
         ticks.tick().await;
-        for said in news_of_loops(&mut told, member.hearts().late()) {
-            tracing::warn!("{said}");
-            tell(said);
+        for notification in loop_status_changes(&mut reported, member.watchdog().unhealthy()) {
+            tracing::warn!("{notification}");
+            notify_supervisor(notification);
         }
     }
 }
 
-/// What is new of the loops that are late, and of those that were when this was last asked.
-fn news_of_loops(told: &mut BTreeSet<String>, late: Vec<LoopReport>) -> Vec<String> {
-    let unknown = late.iter().filter(|one| !told.contains(&one.name));
-    let mut news: Vec<String> = unknown.map(ToString::to_string).collect();
+/// Messages for the loops that have stalled or recovered since the last call.
+fn loop_status_changes(reported: &mut BTreeSet<String>, late: Vec<LoopReport>) -> Vec<String> {
+    let unknown = late.iter().filter(|one| !reported.contains(&one.name));
+    let mut changes: Vec<String> = unknown.map(ToString::to_string).collect();
     let names: BTreeSet<String> = late.into_iter().map(|one| one.name).collect();
-    let again = told.difference(&names);
-    news.extend(again.map(|name| format!("the loop {name} has recovered")));
-    *told = names;
-    news
+    let recovered = reported.difference(&names);
+    changes.extend(recovered.map(|name| format!("the loop {name} has recovered")));
+    *reported = names;
+    changes
 }
 
-/// Waits until every framework in the box is in force, or cannot be.
+/// Waits until every built-in framework is active or has failed.
 pub(super) async fn built_in_loaded(member: &Member) {
     let names = member.config().built_in.iter();
     let names: Vec<String> = names.map(|framework| framework.name.clone()).collect();
@@ -522,8 +534,8 @@ pub(super) async fn built_in_loaded(member: &Member) {
     let loaded = states.wait_for(|state| {
         names.iter().all(|name| {
             state.frameworks.values().any(|framework| {
-                let is_judged = framework.component.is_some() || framework.fault.is_some();
-                framework.is_built_in && framework.key.name == *name && is_judged
+                let is_settled = framework.component.is_some() || framework.fault.is_some();
+                framework.is_built_in && framework.key.name == *name && is_settled
             })
         })
     });
@@ -532,35 +544,35 @@ pub(super) async fn built_in_loaded(member: &Member) {
     }
 }
 
-/// Asks the frameworks that are in force.
-struct Frameworks {
+/// Validates specifications with the active frameworks.
+struct FrameworkValidator {
     member: Member,
     runtime: Handle,
-    /// Until when each component is waited for that was not there.
-    awaited: Mutex<BTreeMap<Digest, tokio::time::Instant>>,
+    /// The deadline for each component that was not loaded when first needed.
+    deadlines: Mutex<BTreeMap<Digest, tokio::time::Instant>>,
 }
 
-impl Frameworks {
-    /// Waits until a component is there, or found to be none; says whether it was in time.
+impl FrameworkValidator {
+    /// Waits until a component is loaded or found invalid; returns whether that happened in time.
     fn wait_for(&self, component: &Digest) -> bool {
         let mut built_in = self.member.config().built_in.iter();
-        let patience = match built_in.any(|it| it.digest == *component) {
-            true => built_ins::COMPILATION,
-            false => MISSING,
+        let limit = match built_in.any(|it| it.digest == *component) {
+            true => built_ins::COMPILE_TIMEOUT,
+            false => COMPONENT_LOAD_TIMEOUT,
         };
         let deadline = {
-            let awaited = self.awaited.lock();
-            let mut awaited = awaited.unwrap_or_else(PoisonError::into_inner);
-            let begin = || tokio::time::Instant::now() + patience;
-            *awaited.entry(component.clone()).or_insert_with(begin)
+            let deadlines = self.deadlines.lock();
+            let mut deadlines = deadlines.unwrap_or_else(PoisonError::into_inner);
+            let begin = || tokio::time::Instant::now() + limit;
+            *deadlines.entry(component.clone()).or_insert_with(begin)
         };
         let components = self.member.watch_components();
         self.runtime
-            .block_on(comes_in_time(components, component, deadline))
+            .block_on(wait_until_loaded(components, component, deadline))
     }
 }
 
-async fn comes_in_time(
+async fn wait_until_loaded(
     mut components: watch::Receiver<Arc<BTreeSet<Digest>>>,
     component: &Digest,
     deadline: tokio::time::Instant,
@@ -570,16 +582,16 @@ async fn comes_in_time(
     loaded.is_ok_and(|loaded| loaded.is_ok())
 }
 
-impl Validator for Frameworks {
+impl Validator for FrameworkValidator {
     fn keys(&self) -> Vec<KeyView> {
         self.member.secret_keys()
     }
 
-    fn check_secret(&self, secret: &SecretName, file: &[u8]) -> Result<(), Unusable> {
+    fn check_secret(&self, secret: &SecretName, file: &[u8]) -> Result<(), UnusableSecret> {
         let checked = self.member.check_secret(secret, file);
-        checked.map_err(|error| Unusable {
+        checked.map_err(|error| UnusableSecret {
             why: error.to_string(),
-            may_pass: error.may_pass(),
+            is_transient: error.is_transient(),
         })
     }
 
@@ -600,12 +612,13 @@ impl Validator for Frameworks {
             let known = state.objects.get(key);
             if !self.member.components().contains(component) {
                 if known.is_some_and(|known| known.desired == Some(spec.digest())) {
-                    // It was judged when it was accepted, and nobody waits for a component for it.
+                    // This specification was validated when it was accepted, so it need not wait
+                    // for the component.
                     return Vec::new();
                 }
                 if !self.wait_for(component) {
-                    // A verdict is remembered: that it cannot be judged now would be said of it
-                    // also when it can. Its scheduler sees it once that is there.
+                    // Results are cached, so a "cannot validate" error would persist after the
+                    // component loads. Its scheduler sees the object once it is loaded.
                     tracing::warn!(object = %key, %component, "the component is not loaded; validated against the schema only");
                     return Vec::new();
                 }
@@ -614,20 +627,15 @@ impl Validator for Frameworks {
             let may_stay = kind.is_some_and(|(_, kind)| kind.has_ordered_removal());
             let known = known.filter(|it| !it.is_removed || may_stay);
             let old = known.and_then(|it| {
-                let is_by_hand = it.by_hand.is_some();
-                before(
-                    spec,
-                    &it.spec,
-                    is_by_hand,
-                    it.generation,
-                    it.good_generation,
-                )
+                let is_manual = it.by_hand.is_some();
+                change_baseline(spec, &it.spec, is_manual, it.generation, it.good_generation)
             });
-            let problems = ask(self.member.host().as_ref(), component, &key.kind, spec, old);
+            let problems =
+                validate_spec(self.member.host().as_ref(), component, &key.kind, spec, old);
             if problems.is_empty() || self.member.components().contains(component) {
                 return problems;
             }
-            // Another one has come in force meanwhile, and this one was let go of.
+            // Another component became active and this one was unloaded, so retry.
         }
     }
 }
@@ -642,14 +650,14 @@ mod tests {
     async fn a_component_that_cannot_be_loaded_is_waited_for_until_a_deadline() {
         let (known, components) = watch::channel(Arc::<BTreeSet<Digest>>::default());
         let birds = Digest::of(b"birds");
-        let deadline = tokio::time::Instant::now() + MISSING;
-        assert!(!comes_in_time(components.clone(), &birds, deadline).await);
+        let deadline = tokio::time::Instant::now() + COMPONENT_LOAD_TIMEOUT;
+        assert!(!wait_until_loaded(components.clone(), &birds, deadline).await);
         known.send_replace(Arc::new(BTreeSet::from([birds.clone()])));
-        assert!(comes_in_time(components, &birds, deadline).await);
+        assert!(wait_until_loaded(components, &birds, deadline).await);
     }
 
     #[test]
-    fn a_loop_that_stands_still_is_told_once_and_once_more_when_it_goes_on() {
+    fn a_stalled_loop_is_reported_once_and_again_when_it_recovers() {
         let late = |name: &str| LoopReport {
             name: name.to_owned(),
             state: LoopState::Late,
@@ -657,14 +665,17 @@ mod tests {
             silent_ms: 31_000,
             limit_ms: Some(30_000),
         };
-        let mut told = BTreeSet::new();
+        let mut reported = BTreeSet::new();
         let standing = "the loop log has been silent for 31 s; it writes to the disk";
-        assert_eq!(news_of_loops(&mut told, vec![late("log")]), [standing]);
-        assert!(news_of_loops(&mut told, vec![late("log")]).is_empty());
+        assert_eq!(
+            loop_status_changes(&mut reported, vec![late("log")]),
+            [standing]
+        );
+        assert!(loop_status_changes(&mut reported, vec![late("log")]).is_empty());
         let mut ended = late("rounds");
         ended.state = LoopState::Ended;
         assert_eq!(
-            news_of_loops(&mut told, vec![ended]),
+            loop_status_changes(&mut reported, vec![ended]),
             ["the loop rounds has ended", "the loop log has recovered"]
         );
     }

@@ -7,7 +7,7 @@ use clap::Args;
 use kelson_kernel::raft::Timers;
 use kelson_model::framework::Ceiling;
 use kelson_model::quantity::Millis;
-use kelson_reconciler::Config;
+use kelson_reconciler::ReconcilerConfig;
 
 use super::registry_flags::RegistryFlags;
 use super::web_ui::WebUiFlags;
@@ -65,12 +65,12 @@ pub(super) struct Run {
 
 impl Run {
     /// The source that `--repo` names.
-    pub(super) fn local_source(&self) -> Option<Config> {
-        Some(Config {
+    pub(super) fn local_source(&self) -> Option<ReconcilerConfig> {
+        Some(ReconcilerConfig {
             branch: self.branch.clone(),
             subpath: self.path.clone(),
             prune_window: self.prune_window,
-            ..Config::dev(self.repo.clone()?)
+            ..ReconcilerConfig::dev(self.repo.clone()?)
         })
     }
 

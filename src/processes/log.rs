@@ -1,4 +1,4 @@
-//! The log of a process, on stderr.
+//! Sets up a process's logging to stderr.
 
 use std::io::IsTerminal as _;
 
@@ -9,17 +9,21 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 
 use crate::exit::Failure;
 
-/// What is logged when KELSON_LOG says nothing. openraft warns of every beat that a member which is
-/// away does not answer; the raft room says once that it is away.
-const DEFAULT: &str = "info,openraft=error";
+/// The filter if KELSON_LOG is unset. openraft warns of every heartbeat that an unreachable member
+/// misses, whereas the raft crate reports the outage once.
+const DEFAULT_FILTER: &str = "info,openraft=error";
 
-/// Starts the log as KELSON_LOG says: a level, or `target=level,…`.
+/// Starts logging with the filter in KELSON_LOG: a level, or `target=level,…`.
 ///
 /// # Errors
-/// When KELSON_LOG says something else.
+/// KELSON_LOG is invalid.
 pub(crate) fn start() -> Result<()> {
     let wanted = std::env::var("KELSON_LOG").unwrap_or_default();
-    let text = if wanted.is_empty() { DEFAULT } else { &wanted };
+    let text = if wanted.is_empty() {
+        DEFAULT_FILTER
+    } else {
+        &wanted
+    };
     let targets: Targets = text.parse().map_err(|error| {
         Failure::usage(format!("KELSON_LOG is '{text}': {error}"))
             .with_hint("write a level (error, warn, info, debug, trace), or TARGET=LEVEL,…")

@@ -1,14 +1,13 @@
-//! This machine alone: what is plain is neither authenticated nor encrypted, so nothing of it is
-//! reachable from another machine.
+//! Restricts plaintext connections to loopback, since they are neither authenticated nor encrypted.
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs as _};
 
 use crate::exit::Failure;
 
-/// Checks that every address behind `HOST:PORT` (with or without `http://`) is this machine's own.
+/// Checks that `HOST:PORT`, with or without `http://`, resolves only to loopback addresses.
 ///
 /// # Errors
-/// It is no address, or one that others can reach.
+/// The address is invalid or not loopback.
 pub(crate) fn ensure_loopback(address: &str) -> Result<SocketAddr, Failure> {
     let bare = address
         .strip_prefix("http://")
@@ -37,7 +36,7 @@ pub(crate) fn ensure_loopback(address: &str) -> Result<SocketAddr, Failure> {
     }
 }
 
-/// Where this process reaches its own listener, which may listen everywhere.
+/// The address at which this process reaches its own listener, which may be bound to a wildcard.
 pub(crate) fn reachable(listening: SocketAddr) -> SocketAddr {
     let mut address = listening;
     if address.ip().is_unspecified() {
@@ -54,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_machines_own_addresses_pass() {
+    fn only_loopback_addresses_are_accepted() {
         for own in [
             "127.0.0.1:0",
             "http://127.0.0.1:7460",

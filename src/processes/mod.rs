@@ -1,32 +1,32 @@
-//! The processes of a cluster: `dev` raises a kernel and an agent as they are; `kernel` and `agent`
-//! wire the rooms together; `shim` and its gate hold a task; `compile` compiles one component;
-//! `simulate` lets agents pretend.
+//! The processes of a cluster. `dev` supervises an ordinary kernel and agent; `kernel` and `agent`
+//! wire the crates together; `shim` and its gate supervise a task; `compile` compiles one
+//! component; `simulate` runs simulated agents.
 
 pub(crate) mod agent;
 mod agent_settings;
+pub(crate) mod bootstrap;
 mod built_ins;
 pub(crate) mod compile;
 mod container_flags;
 pub(crate) mod dev;
-mod doors;
-pub(crate) mod ending;
-pub(crate) mod founding;
 mod git_port;
 mod image_port;
 mod joining;
 pub(crate) mod kernel;
 mod kernel_options;
+mod listener;
 pub(crate) mod log;
 mod loopback;
+pub(crate) mod member_endpoint;
+mod member_identity;
 mod network_flags;
-mod note;
 mod package_port;
-mod place;
-mod ranges;
+mod port_range;
 mod registry_flags;
+mod resource_flags;
 pub(crate) mod shim;
+pub(crate) mod shutdown;
 pub(crate) mod simulate;
 mod sources;
-mod supplies;
+mod supervisor_message;
 mod web_ui;
-pub(crate) mod whereabouts;

@@ -1,5 +1,5 @@
-//! `kelson shim`, `kelson gate` and `kelson check`: the agent's modes of this executable that hold
-//! a task and look after it; `kelson watch-trial` and `kelson network-proxy`. Nobody types them.
+//! Dispatches the binary's internal modes: `shim`, `gate` and `check`, which supervise a task, and
+//! `watch-trial` and `network-proxy`.
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -7,12 +7,12 @@ use std::process::ExitCode;
 
 use kelson_node::upgrade::{WATCH_TRIAL, watch_trial};
 
-/// Runs the mode that the arguments name, if they name one.
+/// Runs the mode that the arguments name, if any.
 ///
-/// They are not among the verbs: they need a single thread, and should not wait for clap.
+/// These are not clap subcommands: they need a single thread and a fast start.
 pub(crate) fn run() -> Option<ExitCode> {
-    let words: Vec<OsString> = std::env::args_os().skip(1).collect();
-    match words.as_slice() {
+    let arguments: Vec<OsString> = std::env::args_os().skip(1).collect();
+    match arguments.as_slice() {
         [mode, data_dir, parent, millis] if mode == WATCH_TRIAL => {
             watch_trial(Path::new(data_dir), parent, millis, || {
                 drop(super::log::start())
@@ -22,6 +22,6 @@ pub(crate) fn run() -> Option<ExitCode> {
             drop(super::log::start());
             Some(kelson_agent_proxy::run(Path::new(data_dir)))
         }
-        _ => kelson_agent::run_shim_mode(&words),
+        _ => kelson_agent::run_shim_mode(&arguments),
     }
 }

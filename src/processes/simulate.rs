@@ -1,12 +1,15 @@
-//! `kelson simulate`: thousands of agents that pretend, for a cluster that runs or for one of its
-//! own.
+//! `kelson simulate`: runs thousands of simulated agents against an existing cluster or a temporary
+//! one.
 //!
-//! *Flow*: raise a kernel, where a repository is named; let the agents join; ready once all of them
-//! are attached; then tell how they do, until a signal comes or the time is over. *Guarantees*: a
-//! kernel of its own ends with it, and its data goes; in a cluster that goes on, the agents are
-//! declared gone, so that what ran there is placed elsewhere. *Caveats*: agents of a simulation
-//! that was killed cannot be reached, until the next one takes their names. Two that begin in the
-//! same moment choose the same names, and one takes over the agents of the other.
+//! *Flow*: start a kernel if a repository is given; join the agents; report ready once all are
+//! attached; then print progress until a signal arrives or the time is up.
+//!
+//! *Guarantees*: a temporary kernel stops with the command, and its data is deleted. In an existing
+//! cluster, the agents are declared gone, so that their tasks are rescheduled.
+//!
+//! *Caveats*: the agents of a killed simulation stay unreachable until the next one reuses their
+//! names. Two simulations that start simultaneously choose the same names, and one takes over the
+//! other's agents.
 
 use std::collections::BTreeSet;
 use std::future::pending;
@@ -19,7 +22,7 @@ use anyhow::{Context as _, Result};
 use clap::Args;
 use futures_util::{StreamExt as _, stream};
 use kelson_client::{Address, Client};
-use kelson_fleet::{Admission, Class, Fleet, FleetError, Plan, Script, Share, Span, Tally};
+use kelson_fleet::{Admission, Class, Fleet, FleetError, FleetSummary, Plan, Script, Share, Span};
 use kelson_model::access::Role;
 use kelson_model::agent::AgentState;
 use kelson_model::code::Code;
@@ -38,27 +41,29 @@ use tokio::task::JoinSet;
 use tokio::time::{interval, sleep};
 
 use super::dev::{
-    Happened, Part, Voice, address_of, ending, flag, open_source, run_narrator, run_notes,
+    ProcessEvent, Reporter, SupervisedProcess, describe_exit, flag, forward_kernel_messages,
+    open_source, parse_announced_address, run_event_printer,
 };
-use super::ending::Endings;
+use super::shutdown::ShutdownSignals;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{Tint, now};
 
-/// Before the number in the name of each agent.
-const NAME: &str = "simulated";
-/// Agents that share a connection, as on a rack with a relay.
-const EACH: usize = 20;
-/// How long the tokens hold by which they join.
-const TTL: Millis = Millis(600_000);
-/// How often it is looked how they do, and how often that is told at most.
-const LOOKS: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(1));
-/// Agents that are declared gone at the same time.
-const LEAVING: usize = 32;
-/// How long the kernel may take to hear that an agent leaves, or to miss it, and to end.
-const FAREWELL: Duration = Duration::from_secs(20);
-/// Before it is asked again whether an agent with fenced tasks may be gone.
-const FENCED: Duration = Duration::from_secs(5);
+/// The prefix of each agent's name.
+const NAME_PREFIX: &str = "simulated";
+/// The number of agents multiplexed on one connection, as with a rack relay.
+const AGENTS_PER_CONNECTION: usize = 20;
+/// The lifetime of the join tokens.
+const TOKEN_TTL: Millis = Millis(600_000);
+/// The polling interval, and the minimum interval between progress lines.
+const PROGRESS_INTERVALS: (Duration, Duration) =
+    (Duration::from_millis(100), Duration::from_secs(1));
+/// The number of agents that are declared gone concurrently.
+const MAX_CONCURRENT_REMOVALS: usize = 32;
+/// How long the kernel may take to notice that an agent has left, and to exit.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
+/// The delay before retrying to declare an agent with fenced tasks gone.
+const FENCE_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// What may be typed behind `simulate`.
 #[derive(Debug, Args)]
@@ -133,7 +138,7 @@ impl Simulate {
             memory: self.memory,
         };
         Ok(Plan {
-            name: NAME.to_owned(),
+            name: NAME_PREFIX.to_owned(),
             // Later than any earlier simulation for the same cluster.
             incarnation: u64::try_from(now().as_second())?,
             classes: match self.classes.as_slice() {
@@ -151,19 +156,19 @@ impl Simulate {
                 down: self.down,
                 seed: self.seed,
             },
-            // In a cluster that goes on, a real agent may have the data.
+            // In an existing cluster, a real agent may have the data.
             keeps_volumes: self.repo.is_some(),
-            ..Plan::new(usize::try_from(self.agents)?, EACH)
+            ..Plan::new(usize::try_from(self.agents)?, AGENTS_PER_CONNECTION)
         })
     }
 }
 
-/// The line on stdout that says that all agents are attached.
+/// The line on stdout that reports that all agents are attached.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Ready {
     event: &'static str,
-    /// Of the kernel: `http://127.0.0.1:7460`.
+    /// The kernel's address: `http://127.0.0.1:7460`.
     address: String,
     pid: u32,
     agents: u32,
@@ -171,15 +176,22 @@ struct Ready {
 }
 
 pub(crate) async fn run(arguments: Simulate, context: &Context) -> Result<Exit> {
-    let voice = Arc::new(Voice::new(context.format())?);
-    let mut endings = Endings::watch(false)?;
-    let own = arguments.repo.as_deref();
-    let mut own = own
-        .map(|repo| Own::start(repo, &arguments.listen))
+    let reporter = Arc::new(Reporter::new(context.format())?);
+    let mut signals = ShutdownSignals::watch(false)?;
+    let temporary = arguments.repo.as_deref();
+    let mut temporary = temporary
+        .map(|repo| TemporaryKernel::start(repo, &arguments.listen))
         .transpose()?;
-    let ended = simulate(&arguments, context, own.as_mut(), &voice, &mut endings).await;
-    if let Some(own) = own {
-        own.end().await;
+    let ended = simulate(
+        &arguments,
+        context,
+        temporary.as_mut(),
+        &reporter,
+        &mut signals,
+    )
+    .await;
+    if let Some(temporary) = temporary {
+        temporary.stop().await;
     }
     ended
 }
@@ -187,14 +199,14 @@ pub(crate) async fn run(arguments: Simulate, context: &Context) -> Result<Exit> 
 async fn simulate(
     arguments: &Simulate,
     context: &Context,
-    mut own: Option<&mut Own>,
-    voice: &Arc<Voice>,
-    endings: &mut Endings,
+    mut temporary: Option<&mut TemporaryKernel>,
+    reporter: &Arc<Reporter>,
+    signals: &mut ShutdownSignals,
 ) -> Result<Exit> {
-    let mut told: JoinSet<()> = JoinSet::new();
-    let raising = async {
-        let client = match &mut own {
-            Some(own) => own.client(voice, &mut told).await?,
+    let mut reporting: JoinSet<()> = JoinSet::new();
+    let starting = async {
+        let client = match &mut temporary {
+            Some(temporary) => temporary.client(reporter, &mut reporting).await?,
             None => Arc::new(context.client().await?),
         };
         let mut plan = arguments.plan()?;
@@ -207,12 +219,12 @@ async fn simulate(
             let names: Vec<&str> = live.map(|it| it.name.as_str()).collect();
             plan.name = free_name(&names);
         }
-        let fleet = raise(&client, plan).await?;
+        let fleet = start_fleet(&client, plan).await?;
         anyhow::Ok((client, fleet))
     };
     let (client, mut fleet) = tokio::select! {
-        raised = raising => raised?,
-        _ = endings.next() => return Ok(Exit::Done),
+        started = starting => started?,
+        _ = signals.next() => return Ok(Exit::Success),
     };
     let ready = Ready {
         event: "ready",
@@ -222,46 +234,51 @@ async fn simulate(
         version: kelson_kernel::version(),
     };
     let dies = async {
-        match &mut own {
-            Some(own) => own.died().await,
+        match &mut temporary {
+            Some(temporary) => temporary.wait_for_crash().await,
             None => pending().await,
         }
     };
     tokio::select! {
-        told = tell(&fleet, voice, &ready, arguments.span) => told?,
-        _ = endings.next() => {}
+        reporting = report_progress(&fleet, reporter, &ready, arguments.span) => reporting?,
+        _ = signals.next() => {}
         error = dies => return Err(error),
     }
-    let (words, more) = told_of(&tally(&fleet));
-    voice.tell(Tint::Plain, "Ended", &format!("at the end: {words}"), more);
-    if own.is_some() {
-        return Ok(Exit::Done);
+    let (summary, more) = summarize(&tally(&fleet));
+    reporter.report(
+        Tint::Plain,
+        "Ended",
+        &format!("at the end: {summary}"),
+        more,
+    );
+    if temporary.is_some() {
+        return Ok(Exit::Success);
     }
     let what = "removing the agents and rescheduling their tasks; interrupt again to skip this";
-    voice.tell(Tint::Warn, "Leaving", what, Value::Null);
+    reporter.report(Tint::Warn, "Leaving", what, Value::Null);
     tokio::select! {
-        left = leave(&client, &mut fleet) => left.map(|()| Exit::Done),
-        _ = endings.next() => Ok(Exit::Interrupted),
+        left = remove_agents(&client, &mut fleet) => left.map(|()| Exit::Success),
+        _ = signals.next() => Ok(Exit::Interrupted),
     }
 }
 
-/// What a fleet is called beside agents of these names: it would take over those of its own.
+/// A fleet name that no live agent uses, since a fleet takes over agents with its names.
 fn free_name(live: &[&str]) -> String {
     let fleets = live.iter().filter_map(|name| name.rsplit_once('-'));
     let taken: BTreeSet<&str> = fleets.map(|(fleet, _)| fleet).collect();
-    let (mut name, mut number) = (NAME.to_owned(), 1_u64);
+    let (mut name, mut number) = (NAME_PREFIX.to_owned(), 1_u64);
     while taken.contains(name.as_str()) {
         number += 1;
-        name = format!("{NAME}{number}");
+        name = format!("{NAME_PREFIX}{number}");
     }
     name
 }
 
-/// Lets the agents join.
+/// Starts the agents and joins them to the cluster.
 ///
 /// # Errors
-/// The kernel does not let them in.
-async fn raise(client: &Client, plan: Plan) -> Result<Fleet> {
+/// The kernel is unreachable or rejects them.
+async fn start_fleet(client: &Client, plan: Plan) -> Result<Fleet> {
     let dialer = client.address().dialer();
     let addresses = dialer.addresses();
     let admission = if dialer.is_secure() {
@@ -270,7 +287,7 @@ async fn raise(client: &Client, plan: Plan) -> Result<Fleet> {
             role: Role::Agent,
             namespace: None,
             name: String::new(),
-            ttl: TTL,
+            ttl: TOKEN_TTL,
             uses: u32::try_from(uses)?,
         };
         let mut tokens: Vec<Token> = Vec::new();
@@ -282,12 +299,12 @@ async fn raise(client: &Client, plan: Plan) -> Result<Fleet> {
     } else {
         Admission::Open(addresses)
     };
-    let fleet = Fleet::raise(plan, admission).await;
+    let fleet = Fleet::start(plan, admission).await;
     fleet.map_err(|error| {
         let exit = match &error {
-            FleetError::Silent(_) | FleetError::Io(_) => Exit::NothingListens,
+            FleetError::Unreachable(_) | FleetError::Io(_) => Exit::CannotConnect,
             FleetError::Refused(_) => Exit::Refused,
-            FleetError::Nobody
+            FleetError::NoAgents
             | FleetError::Trust(_)
             | FleetError::Answer(_)
             | FleetError::Id(_) => Exit::Usage,
@@ -296,31 +313,36 @@ async fn raise(client: &Client, plan: Plan) -> Result<Fleet> {
     })
 }
 
-/// Says when all agents are attached, and then how they do whenever that has changed, until the
-/// time is over.
+/// Prints the ready line once all agents are attached, and progress whenever it changes, until the
+/// time is up.
 ///
 /// # Errors
-/// Nobody reads stdout.
-async fn tell(fleet: &Fleet, voice: &Voice, ready: &Ready, span: Option<Millis>) -> Result<()> {
-    let mut looks = interval(LOOKS.0);
+/// Writing to stdout fails.
+async fn report_progress(
+    fleet: &Fleet,
+    reporter: &Reporter,
+    ready: &Ready,
+    span: Option<Millis>,
+) -> Result<()> {
+    let mut ticks = interval(PROGRESS_INTERVALS.0);
     let mut last: Option<(Instant, String)> = None;
     let mut ready_since: Option<Instant> = None;
     loop {
-        looks.tick().await;
+        ticks.tick().await;
         let (now, tally) = (Instant::now(), tally(fleet));
-        // Where agents die, there may be no moment at which all are there.
-        let board = fleet.board();
+        // With simulated crashes, all agents may never be attached at the same time.
+        let board = fleet.metrics();
         if ready_since.is_none() && board.tally(board.begun()).renewed == tally.agents {
             ready_since = Some(now);
-            voice.ready(ready)?;
+            reporter.ready(ready)?;
             let what = format!("all agents are attached to {}", ready.address);
-            voice.tell(Tint::Good, "Attached", &what, Value::Null);
+            reporter.report(Tint::Good, "Attached", &what, Value::Null);
         }
-        let (words, more) = told_of(&tally);
-        let last_words = last.as_ref();
-        if last_words.is_none_or(|(at, last)| *last != words && now - *at >= LOOKS.1) {
-            voice.tell(Tint::Plain, "Progress", &words, more);
-            last = Some((now, words));
+        let (summary, more) = summarize(&tally);
+        let previous = last.as_ref();
+        if previous.is_none_or(|(at, last)| *last != summary && now - *at >= PROGRESS_INTERVALS.1) {
+            reporter.report(Tint::Plain, "Progress", &summary, more);
+            last = Some((now, summary));
         }
         let mut times = ready_since.zip(span).into_iter();
         if times.any(|(since, span)| now - since >= Duration::from_millis(span.0)) {
@@ -329,15 +351,15 @@ async fn tell(fleet: &Fleet, voice: &Voice, ready: &Ready, span: Option<Millis>)
     }
 }
 
-/// How the agents do, and how many of them have heard of the kernel within a lease.
-fn tally(fleet: &Fleet) -> Tally {
+/// The fleet's statistics. An agent counts as attached if it was renewed within one lease duration.
+fn tally(fleet: &Fleet) -> FleetSummary {
     let (now, lease) = (Instant::now(), Duration::from_millis(LEASE.0));
-    fleet.board().tally(now.checked_sub(lease).unwrap_or(now))
+    fleet.metrics().tally(now.checked_sub(lease).unwrap_or(now))
 }
 
-/// The same, for people and for scripts.
-fn told_of(tally: &Tally) -> (String, Value) {
-    let Tally {
+/// Formats the statistics as text and as JSON.
+fn summarize(tally: &FleetSummary) -> (String, Value) {
+    let FleetSummary {
         agents,
         renewed,
         running,
@@ -347,32 +369,32 @@ fn told_of(tally: &Tally) -> (String, Value) {
         stopped,
         ..
     } = tally;
-    let words = format!(
+    let summary = format!(
         "{renewed} of {agents} agents attached; tasks: {running} running, {started} started, {failed} failed, {finished} finished, {stopped} stopped"
     );
     let tasks = json!({"running": running, "started": started, "failed": failed, "finished": finished, "stopped": stopped});
-    (words, json!({"attached": renewed, "tasks": tasks}))
+    (summary, json!({"attached": renewed, "tasks": tasks}))
 }
 
-/// Has the cluster go on without the agents.
+/// Removes the agents from the cluster.
 ///
 /// # Errors
-/// It does not take all of them for gone; says why not the first one.
-async fn leave(client: &Client, fleet: &mut Fleet) -> Result<()> {
+/// The first failure to declare an agent gone.
+async fn remove_agents(client: &Client, fleet: &mut Fleet) -> Result<()> {
     fleet.leave();
-    let ids = fleet.board().ids().into_iter();
+    let ids = fleet.metrics().ids().into_iter();
     let leaving = stream::iter(ids.map(|agent| declare_gone(client, agent)));
-    let mut leaving = leaving.buffer_unordered(LEAVING);
+    let mut leaving = leaving.buffer_unordered(MAX_CONCURRENT_REMOVALS);
     let mut all = Ok(());
     while let Some(left) = leaving.next().await {
         all = all.and(left);
     }
-    // Whatever is left of the sessions ends with this process.
-    fleet.ended(FAREWELL).await;
+    // Any remaining sessions close with this process.
+    fleet.ended(SHUTDOWN_TIMEOUT).await;
     all
 }
 
-/// Says that an agent will not come back, as soon as the kernel has heard that it leaves.
+/// Declares an agent gone, retrying until the kernel has noticed that it left.
 async fn declare_gone(client: &Client, agent: AgentId) -> Result<()> {
     let begun = Instant::now();
     loop {
@@ -382,93 +404,102 @@ async fn declare_gone(client: &Client, agent: AgentId) -> Result<()> {
             Err(failure) => {
                 let code = failure.code.as_ref();
                 let is_early = code.is_some_and(|code| *code == Code::AgentReachable);
-                // The kernel does not know that nothing runs there, and waits for what is fenced.
+                // The kernel cannot know that nothing runs there, so it waits for fencing.
                 let is_fenced = code.is_some_and(|code| *code == Code::FenceOpen);
                 if is_fenced {
-                    // Each attempt is an entry, and a row of the audit.
-                    sleep(FENCED).await;
-                } else if !is_early || begun.elapsed() > FAREWELL {
+                    // Each attempt costs a log entry and an audit record.
+                    sleep(FENCE_RETRY_DELAY).await;
+                } else if !is_early || begun.elapsed() > SHUTDOWN_TIMEOUT {
                     return Err(failure.into());
                 }
             }
         }
-        sleep(LOOKS.0).await;
+        sleep(PROGRESS_INTERVALS.0).await;
     }
 }
 
-/// A kernel of its own.
-struct Own {
-    kernel: Part,
-    /// Its data, and what it logs.
-    _folder: TempDir,
+/// A kernel that exists only for this simulation.
+struct TemporaryKernel {
+    kernel: SupervisedProcess,
+    /// Its data and its log.
+    _directory: TempDir,
 }
 
-impl Own {
-    /// Starts a kernel that follows a repository.
+impl TemporaryKernel {
+    /// Prepares a kernel that tracks a repository.
     ///
     /// # Errors
-    /// There is no such repository, or the kernel cannot be started.
+    /// The repository does not exist, or the temporary directory cannot be created.
     fn start(repo: &Path, listen: &str) -> Result<Self> {
         let source = open_source(repo, None, None)?;
-        let folder = tempfile::Builder::new()
+        let directory = tempfile::Builder::new()
             .prefix("kelson-simulate-")
             .tempdir()
             .context("no temporary folder")?;
-        let program = std::env::current_exe().context("cannot find the path of this binary")?;
+        let binary = std::env::current_exe().context("cannot find the path of this binary")?;
         let mut arguments = vec!["kernel".into(), "--supervised".into()];
-        let data = folder.path().join("kernel");
+        let data = directory.path().join("kernel");
         flag(&mut arguments, "--data-dir", data);
         flag(&mut arguments, "--repo", source.path());
         flag(&mut arguments, "--branch", source.branch());
         flag(&mut arguments, "--listen", listen);
-        let mut kernel = Part::new("kernel", &program, folder.path().join("kernel.log"));
-        kernel.with_arguments(arguments);
+        let mut kernel =
+            SupervisedProcess::new("kernel", &binary, directory.path().join("kernel.log"));
+        kernel.set_arguments(arguments);
         Ok(Self {
             kernel,
-            _folder: folder,
+            _directory: directory,
         })
     }
 
-    /// Starts it, and gives a client once it listens; what it and git have to say is told.
+    /// Starts it and returns a client once it listens. Its messages and source changes are
+    /// reported.
     ///
     /// # Errors
-    /// It ends instead.
-    async fn client(&mut self, voice: &Arc<Voice>, told: &mut JoinSet<()>) -> Result<Arc<Client>> {
-        told.spawn(run_notes(self.kernel.more_lines(), Arc::clone(voice)));
+    /// It exits instead.
+    async fn client(
+        &mut self,
+        reporter: &Arc<Reporter>,
+        reporting: &mut JoinSet<()>,
+    ) -> Result<Arc<Client>> {
+        reporting.spawn(forward_kernel_messages(
+            self.kernel.more_lines(),
+            Arc::clone(reporter),
+        ));
         self.kernel.start()?;
         let mut line = self.kernel.first_line();
-        let said = async {
+        let announcement = async {
             let line = line.wait_for(Option::is_some).await;
             line.map(|line| line.clone())
         };
         let address: SocketAddr = tokio::select! {
-            said = said => address_of(said?.as_deref().unwrap_or_default())?,
-            error = self.died() => return Err(error),
+            announcement = announcement => parse_announced_address(announcement?.as_deref().unwrap_or_default())?,
+            error = self.wait_for_crash() => return Err(error),
         };
         let client = Arc::new(Client::new(Address::from(address))?);
-        // Of thousands of tasks, each event would be a line.
-        let source = run_narrator(Arc::clone(&client), "source", Arc::clone(voice), now());
-        told.spawn(source);
+        // Events are omitted: thousands of tasks would flood the output.
+        let source = run_event_printer(Arc::clone(&client), "source", Arc::clone(reporter), now());
+        reporting.spawn(source);
         Ok(client)
     }
 
-    /// Waits until it dies, which it is not to do.
-    async fn died(&mut self) -> anyhow::Error {
+    /// Waits for it to exit unexpectedly.
+    async fn wait_for_crash(&mut self) -> anyhow::Error {
         loop {
             match self.kernel.next().await {
-                Happened::Died(status, _) => {
-                    let what = format!("the temporary kernel {}", ending(status));
-                    let last = self.kernel.last_words(5);
+                ProcessEvent::Died(status, _) => {
+                    let what = format!("the temporary kernel {}", describe_exit(status));
+                    let last = self.kernel.log_tail(5);
                     return Failure::usage(what).with_hint(last).into();
                 }
-                Happened::Due => {}
+                ProcessEvent::RestartDue => {}
             }
         }
     }
 
-    async fn end(mut self) {
+    async fn stop(mut self) {
         self.kernel.signal(Signal::TERM);
-        self.kernel.ended_within(FAREWELL).await;
+        self.kernel.wait_or_kill(SHUTDOWN_TIMEOUT).await;
     }
 }
 
@@ -480,18 +511,18 @@ mod tests {
     use super::*;
 
     #[derive(Debug, Parser)]
-    struct Typed {
+    struct TestCli {
         #[command(flatten)]
         simulate: Simulate,
     }
 
     fn plan(line: &str) -> Result<Plan, clap::Error> {
-        let words = ["simulate"].into_iter().chain(line.split_whitespace());
-        Typed::try_parse_from(words).map(|typed| typed.simulate.plan().unwrap())
+        let summary = ["simulate"].into_iter().chain(line.split_whitespace());
+        TestCli::try_parse_from(summary).map(|typed| typed.simulate.plan().unwrap())
     }
 
     #[test]
-    fn what_is_typed_is_the_fleet_that_comes() {
+    fn the_flags_determine_the_fleet() {
         let typed = "--agents 5000 --classes small=8/30Gi,big=64/256Gi --zones 3 --gpus 2 --start 50ms..200ms --fail 1% --run 10m --latency 20ms --up 1h..2h --down 30s --seed 7";
         let plan = plan(typed).unwrap();
         assert_eq!((plan.agents, plan.zones, plan.gpus), (5000, 3, 2));
@@ -510,7 +541,7 @@ mod tests {
     }
 
     #[test]
-    fn a_simulation_takes_no_names_of_one_that_runs() {
+    fn a_simulation_avoids_the_names_of_a_running_one() {
         assert_eq!(free_name(&["laptop", "web-1"]), "simulated");
         assert_eq!(free_name(&["simulated-7"]), "simulated2");
         assert_eq!(free_name(&["simulated-0", "simulated2-0"]), "simulated3");
@@ -518,7 +549,7 @@ mod tests {
     }
 
     #[test]
-    fn agents_have_what_is_typed_or_eight_cpus() {
+    fn agents_default_to_eight_cpus() {
         let gives = |line: &str| {
             let plan = plan(line).unwrap();
             plan.classes.first().map(|one| (one.cpus, one.memory))

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
-use kelson_kernel::{Kernel, Trust, api};
+use kelson_kernel::{Kernel, MemberTrust, api};
 use kelson_trust::{Listener, Secret, ServerCertificate, ServerTls};
 use kelson_web::{Bundle, OidcClient, member_routes};
 
@@ -69,7 +69,7 @@ impl WebUi {
         self,
         kernel: Kernel,
         listener: Listener,
-        trust: Option<Trust>,
+        trust: Option<MemberTrust>,
         shutdown: impl Future<Output = ()> + Send + 'static,
     ) -> std::io::Result<()> {
         let bundle = match std::env::var_os("KELSON_UI_DIR").filter(|it| !it.is_empty()) {

@@ -210,7 +210,7 @@ fn upgrade(count: usize, goes_back: bool, newer: Newer) {
     assert_eq!(events(&cli, "MemberUpgraded").len(), count);
     if newer == Newer::ClusterVersion {
         let too_early = note(&members, 0, "too early");
-        assert_eq!(too_early.as_deref(), Some(Code::NotKnownYet.id()));
+        assert_eq!(too_early.as_deref(), Some(Code::ClusterVersionTooLow.id()));
     }
 
     // The way back is open.

@@ -132,5 +132,5 @@ fn the_output_of_an_ended_task_is_read_until_it_is_not_kept_any_more() {
     }
     let refused = cluster.dev.cli().run(&["logs", &first]).unwrap();
     assert_eq!(refused.code, Some(5), "{refused}");
-    assert!(refused.stderr.contains(Code::OutputGone.id()), "{refused}");
+    assert!(refused.stderr.contains(Code::LogsGone.id()), "{refused}");
 }

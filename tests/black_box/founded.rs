@@ -270,7 +270,10 @@ fn a_person_of_a_provider_logs_in_by_a_command(cli: &Cli, admin: &[&str], addres
     // The command is kept, and not what it has printed once.
     std::fs::write(&token, TOKEN.replace("DYLC", "DYLD")).unwrap();
     let outcome = alice.run(&["status", "-n", "shop"]).unwrap();
-    assert!(outcome.stderr.contains(Code::NotKnown.id()), "{outcome}");
+    assert!(
+        outcome.stderr.contains(Code::Unauthenticated.id()),
+        "{outcome}"
+    );
 }
 
 #[test]
@@ -311,7 +314,10 @@ fn a_person_logs_in_by_a_token_and_may_what_it_says() {
         .run(&[&alice[..], &["status", "-n", "shop"]].concat())
         .unwrap();
     assert_eq!(outcome.code, Some(5), "{outcome}");
-    assert!(outcome.stderr.contains(Code::NotKnown.id()), "{outcome}");
+    assert!(
+        outcome.stderr.contains(Code::Unauthenticated.id()),
+        "{outcome}"
+    );
     a_person_of_a_provider_logs_in_by_a_command(&cli, &admin, &member.address);
 }
 

@@ -9,7 +9,7 @@ use kelson_model::id::Digest;
 use kelson_model::quantity::Millis;
 use kelson_model::time::WallTime;
 use kelson_testkit::{Cli, Look, Members, keys, wait_for};
-use kelson_trust::{Authority, Credentials, TrustFolder};
+use kelson_trust::{CertificateAuthority, Credentials, TrustDirectory};
 
 use crate::cluster::DEADLINE;
 use crate::founded::{Member, found, ready_agent, start};
@@ -33,21 +33,21 @@ fn wait_until(what: &str, mut is_so: impl FnMut() -> bool) {
 }
 
 fn until(data_dir: &Path) -> WallTime {
-    let (own, _) = TrustFolder::of(data_dir).load().unwrap().unwrap();
-    own.certified().until
+    let (own, _) = TrustDirectory::new(data_dir).load().unwrap().unwrap();
+    own.info().until
 }
 
 /// Gives a machine a certificate of which two thirds are over in some seconds; says until when it
 /// holds.
-fn age(data_dir: &Path, authority: &Authority, hosts: &[String]) -> WallTime {
-    let folder = TrustFolder::of(data_dir);
+fn age(data_dir: &Path, authority: &CertificateAuthority, hosts: &[String]) -> WallTime {
+    let folder = TrustDirectory::new(data_dir);
     let (own, bundle) = folder.load().unwrap().unwrap();
     // It has begun an hour ago, for clocks that are late.
     let life = Millis((30 * 60 + 5) * 1000);
-    let identity = &own.certified().identity;
+    let identity = &own.info().identity;
     let aged = authority.issue(identity, hosts, now(), life).unwrap();
     folder.save(&aged, &bundle).unwrap();
-    aged.certified().until
+    aged.info().until
 }
 
 #[test]
@@ -56,8 +56,8 @@ fn the_certificate_of_a_machine_that_runs_is_renewed_by_itself() {
     let cli = Cli::new(PROGRAM, None, folder.path());
     let data_dir = found(&cli, folder.path());
     let credentials = data_dir.join("admin.credentials");
-    let authority = TrustFolder::of(&data_dir).authority_file();
-    let authority = Authority::load(&authority).unwrap().unwrap();
+    let authority = TrustDirectory::new(&data_dir).ca_key_file();
+    let authority = CertificateAuthority::load(&authority).unwrap().unwrap();
     let aged = age(&data_dir, &authority, &["127.0.0.1".to_owned()]);
     let member = Member::run(&cli, &data_dir);
     wait_until("the member is certified anew", || until(&data_dir) > aged);
@@ -89,8 +89,8 @@ fn the_certificate_of_a_machine_that_runs_is_renewed_by_itself() {
 
 /// The CAs that a machine believes, and the one that has certified it.
 fn known(data_dir: &Path) -> (Vec<Digest>, Option<Digest>) {
-    let (own, bundle) = TrustFolder::of(data_dir).load().unwrap().unwrap();
-    (bundle.fingerprints(), own.authority())
+    let (own, bundle) = TrustDirectory::new(data_dir).load().unwrap().unwrap();
+    (bundle.fingerprints(), own.issuer_fingerprint())
 }
 
 fn wait_until_all_follow(cli: &Cli) {
@@ -118,7 +118,7 @@ fn holding(path: &Path, traces: &[Vec<u8>]) -> Vec<PathBuf> {
 /// What would give away the key of the CA that certifies now.
 fn key_traces(members: &Members) -> Vec<Vec<u8>> {
     let data_dir = members.data_dir(0).unwrap();
-    let file = TrustFolder::of(data_dir).authority_file();
+    let file = TrustDirectory::new(data_dir).ca_key_file();
     let traces = keys::traces(&file).unwrap();
     assert!(holding(&data_dir.join("trust"), &traces).contains(&file));
     traces
@@ -158,7 +158,7 @@ fn a_ca_is_replaced_while_everybody_goes_on() {
     assert_eq!(known(&agent).1, Some(old_ca.clone()));
     // Nobody is left behind: the new key is held by all members before it certifies.
     let refused = cli.run(&["access", "ca", "certify"]).unwrap();
-    let told = format!("{}: ", Code::AuthorityRefused.id());
+    let told = format!("{}: ", Code::CaRotationRefused.id());
     assert!(refused.stderr.contains(&told), "{refused}");
     members.run(0).unwrap();
     wait_until_all_follow(&cli);
@@ -174,8 +174,8 @@ fn a_ca_is_replaced_while_everybody_goes_on() {
     for member in 0..3 {
         let data_dir = members.data_dir(member).unwrap();
         assert_eq!(known(data_dir), known(&agent));
-        let key = TrustFolder::of(data_dir).authority_file();
-        let key = Authority::load(&key).unwrap().unwrap();
+        let key = TrustDirectory::new(data_dir).ca_key_file();
+        let key = CertificateAuthority::load(&key).unwrap().unwrap();
         assert_eq!(key.fingerprint(), new_ca);
     }
     // They come back as what they are now, and let others in.

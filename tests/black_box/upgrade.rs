@@ -96,7 +96,7 @@ fn the_members_and_an_agent_are_upgraded_one_by_one_and_nothing_is_lost_or_new_t
         for leader in [2, upgraded] {
             members.lead(leader).unwrap();
             let refused = note(&members, upgraded, "too early");
-            assert_eq!(refused.as_deref(), Some(Code::NotKnownYet.id()));
+            assert_eq!(refused.as_deref(), Some(Code::ClusterVersionTooLow.id()));
         }
         // What the newer one has written, the older one reads.
         cli.ok(&save).unwrap();
@@ -146,7 +146,7 @@ fn the_members_and_an_agent_are_upgraded_one_by_one_and_nothing_is_lost_or_new_t
     cli.ok(&save).unwrap();
     let (code, said) = inspect(&cli, &saved);
     assert_eq!(code, Some(5), "{said}");
-    assert!(said.contains(Code::ProgramTooOld.id()), "{said}");
+    assert!(said.contains(Code::BinaryTooOld.id()), "{said}");
     assert_eq!(inspect(&members.cli(), &saved).0, Some(0));
     members.signal(0, Signal::TERM).unwrap();
     members.wait_ended(0).unwrap();
@@ -155,7 +155,7 @@ fn the_members_and_an_agent_are_upgraded_one_by_one_and_nothing_is_lost_or_new_t
     let ended = members.wait_ended(0).unwrap();
     let said = members.said(0);
     assert_eq!(ended.code(), Some(5), "{said}");
-    assert!(said.contains(Code::ProgramTooOld.id()), "{said}");
+    assert!(said.contains(Code::BinaryTooOld.id()), "{said}");
     members.install(&new);
     members.run(0).unwrap();
     members.settle().unwrap();

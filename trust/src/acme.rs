@@ -16,7 +16,7 @@ use kelson_model::pool::AcmeIssuer;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 
-use crate::provider::Fetcher;
+use crate::oidc::Fetcher;
 use crate::secret::Secret;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -145,13 +145,15 @@ impl Transport {
             .parse::<http::Uri>()
             .map_err(|it| failed(format!("`acme.directory` is not a URL: {it}")))?;
         let fetcher = match &issuer.ca {
-            None => Fetcher::of_this_machine(),
+            None => Fetcher::with_system_roots(),
             Some(pem) => {
                 let roots: Result<Vec<_>, _> =
                     CertificateDer::pem_slice_iter(pem.as_bytes()).collect();
                 let roots = roots.ok().filter(|it| !it.is_empty());
-                Fetcher::believing(roots.ok_or_else(|| failed("`acme.ca` has no PEM certificate"))?)
-                    .map(|it| it.with_proxy_variables(|name| std::env::var(name).ok()))
+                Fetcher::with_roots(
+                    roots.ok_or_else(|| failed("`acme.ca` has no PEM certificate"))?,
+                )
+                .map(|it| it.with_proxy_variables(|name| std::env::var(name).ok()))
             }
         };
         Ok(Box::new(Self(fetcher.map_err(failed)?)))

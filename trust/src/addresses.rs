@@ -1,11 +1,11 @@
-//! Addresses of members: one, or several that are tried in turn.
+//! Parses member addresses and ordered lists of them.
 
 use std::fmt;
 use std::str::FromStr;
 
 use kelson_model::id::Digest;
 
-/// Most addresses of one list.
+/// Maximum addresses in a list.
 const MAX_ADDRESSES: usize = 16;
 const MAX_HOST: usize = 253;
 
@@ -22,7 +22,7 @@ impl Address {
         &self.authority
     }
 
-    /// `HOST`, without the brackets of an address of IPv6.
+    /// `HOST`, without the brackets of an IPv6 address.
     pub fn host(&self) -> &str {
         let host = self.authority.rsplit_once(':').map_or("", |(host, _)| host);
         host.trim_start_matches('[').trim_end_matches(']')
@@ -33,7 +33,7 @@ impl Address {
         self.port
     }
 
-    /// Whether it names this machine alone by what it says: `localhost` or an address of loopback.
+    /// Whether the host is `localhost` or a loopback address. It does not resolve names.
     pub fn is_loopback(&self) -> bool {
         let host = self.host();
         host == "localhost"
@@ -49,7 +49,7 @@ impl fmt::Display for Address {
     }
 }
 
-/// A text that is no address, or no list of them.
+/// A string that is not a valid address or list.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("'{text}' is not a valid address: {why}")]
 pub struct ParseAddressError {
@@ -62,7 +62,7 @@ impl FromStr for Address {
 
     /// Reads `HOST:PORT`, also with `http://` or `https://` before it.
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let wrong = |why| ParseAddressError {
+        let invalid = |why| ParseAddressError {
             text: text.chars().take(80).collect(),
             why,
         };
@@ -74,15 +74,15 @@ impl FromStr for Address {
             .trim_end_matches('/');
         let (host, port) = bare
             .rsplit_once(':')
-            .ok_or_else(|| wrong("it has no port"))?;
+            .ok_or_else(|| invalid("it has no port"))?;
         let port = port
             .parse::<u16>()
             .ok()
             .filter(|port| *port != 0)
-            .ok_or_else(|| wrong("its port must be a number from 1 to 65535"))?;
-        let is_fine = |byte: u8| byte.is_ascii_alphanumeric() || b"-._:[]".contains(&byte);
-        if host.is_empty() || host.len() > MAX_HOST || !host.bytes().all(is_fine) {
-            return Err(wrong("it has no host"));
+            .ok_or_else(|| invalid("its port must be a number from 1 to 65535"))?;
+        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-._:[]".contains(&byte);
+        if host.is_empty() || host.len() > MAX_HOST || !host.bytes().all(is_allowed) {
+            return Err(invalid("it has no host"));
         }
         Ok(Self {
             authority: format!("{host}:{port}"),
@@ -100,15 +100,15 @@ impl From<std::net::SocketAddr> for Address {
     }
 }
 
-/// One address or more, each once, in the order in which they were given.
+/// A non-empty, ordered list of distinct addresses.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Addresses(Vec<Address>);
 
 impl Addresses {
-    /// Takes addresses.
+    /// Parses a list of addresses.
     ///
     /// # Errors
-    /// There is none or too many, or one is none.
+    /// The list is empty or too long, or an address is invalid.
     pub fn new(texts: &[impl AsRef<str>]) -> Result<Self, ParseAddressError> {
         let mut addresses: Vec<Address> = Vec::new();
         for text in texts {
@@ -117,27 +117,27 @@ impl Addresses {
                 addresses.push(address);
             }
         }
-        let wrong = |why| ParseAddressError {
+        let invalid = |why| ParseAddressError {
             text: String::new(),
             why,
         };
         match addresses.len() {
-            0 => Err(wrong("it is empty")),
+            0 => Err(invalid("it is empty")),
             1..=MAX_ADDRESSES => Ok(Self(addresses)),
-            _ => Err(wrong("at most 16 addresses are tried")),
+            _ => Err(invalid("at most 16 addresses are tried")),
         }
     }
 
-    /// The same in the order in which whoever has this name tries them: each has its own, so that
-    /// many spread over all members, and those of one that is lost over all others.
+    /// Orders the addresses by rendezvous hashing on `name`. Clients then spread over all members,
+    /// and those of a failed member over all the others.
     #[must_use]
     pub fn for_name(mut self, name: &str) -> Self {
-        let place = |address: &Address| Digest::of(format!("{name} {address}").as_bytes());
-        self.0.sort_by_cached_key(place);
+        let rank = |address: &Address| Digest::of(format!("{name} {address}").as_bytes());
+        self.0.sort_by_cached_key(rank);
         self
     }
 
-    /// These, and behind them those that are not among them, as far as so many are tried.
+    /// Appends the new addresses of `others`, up to the limit.
     #[must_use]
     pub fn and(mut self, others: &Addresses) -> Self {
         for other in others.iter() {
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn many_spread_over_all_members_and_over_the_others_where_one_is_lost() {
+    fn clients_spread_evenly_before_and_after_a_member_fails() {
         let list: Addresses = "a:1,b:1,c:1".parse().unwrap();
         let mut orders = std::collections::BTreeMap::new();
         for agent in 0..600 {
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_are_added_once_and_up_to_a_number() {
+    fn addresses_are_added_once_and_up_to_the_limit() {
         let list: Addresses = "a:1,b:1".parse().unwrap();
         let more: Addresses = "b:1,c:1".parse().unwrap();
         assert_eq!(list.clone().and(&more).to_string(), "a:1,b:1,c:1");
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_address_says_why() {
+    fn an_invalid_address_reports_why() {
         for (text, why) in [
             ("", "it is empty"),
             ("a", "has no port"),

@@ -1,4 +1,4 @@
-//! The certificates of CAs that a cluster trusts.
+//! The bundle of CA certificates that a cluster trusts.
 
 use std::collections::BTreeSet;
 
@@ -9,13 +9,13 @@ use rustls::pki_types::pem::PemObject as _;
 
 use crate::chain;
 use crate::error::TrustError;
-use crate::identity::{issuer_of, only};
+use crate::identity::{issuer_of, single_attribute};
 
-/// Most CAs of one bundle.
-const MAX_AUTHORITIES: usize = 8;
+/// Maximum CAs in a bundle.
+const MAX_CAS: usize = 8;
 
-/// The certificates of the CAs of one cluster: one, and two or more while a CA is replaced by the
-/// next. Whoever is certified by any of them is believed.
+/// A cluster's CA certificates: normally one, and more during a rotation. A certificate from any of
+/// them is trusted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CaBundle {
     cluster: String,
@@ -25,8 +25,8 @@ pub struct CaBundle {
 impl CaBundle {
     pub(crate) fn new(authorities: Vec<CertificateDer<'static>>) -> Result<Self, TrustError> {
         let unusable = |why: String| TrustError::unusable("the CA bundle", why);
-        if authorities.len() > MAX_AUTHORITIES {
-            return Err(unusable(format!("it has more than {MAX_AUTHORITIES} CAs")));
+        if authorities.len() > MAX_CAS {
+            return Err(unusable(format!("it has more than {MAX_CAS} CAs")));
         }
         let clusters: Result<BTreeSet<String>, TrustError> =
             authorities.iter().map(|der| cluster_of(der)).collect();
@@ -41,11 +41,10 @@ impl CaBundle {
         }
     }
 
-    /// Reads a bundle.
+    /// Parses a bundle.
     ///
     /// # Errors
-    /// It cannot be read, has no CA or too many, one of them is no CA, or they are of different
-    /// clusters.
+    /// It is malformed, empty or too large, has a non-CA certificate, or mixes clusters.
     pub fn from_pem(text: &str) -> Result<Self, TrustError> {
         let authorities: Result<Vec<_>, _> =
             CertificateDer::pem_slice_iter(text.as_bytes()).collect();
@@ -70,10 +69,10 @@ impl CaBundle {
         self.authorities.iter().map(|der| Digest::of(der)).collect()
     }
 
-    /// This bundle and another CA.
+    /// The union of two bundles.
     ///
     /// # Errors
-    /// They are too many, or of different clusters.
+    /// The result is too large or mixes clusters.
     pub fn with(&self, other: &CaBundle) -> Result<Self, TrustError> {
         let mut authorities = self.authorities.clone();
         for der in &other.authorities {
@@ -94,7 +93,7 @@ impl CaBundle {
         Self::new(authorities)
     }
 
-    /// The names of the CAs, as they stand in what they certify.
+    /// The CAs' distinguished names, as they appear in the issuer field.
     pub(crate) fn names(&self) -> Vec<Vec<u8>> {
         let names = self.authorities.iter().filter_map(|der| issuer_of(der));
         names.collect()
@@ -119,5 +118,5 @@ fn cluster_of(der: &CertificateDer<'_>) -> Result<String, TrustError> {
     if !parsed.is_ca() {
         return Err(unusable("it is not a CA certificate".to_owned()));
     }
-    only(parsed.subject().iter_organization(), "organization")
+    single_attribute(parsed.subject().iter_organization(), "organization")
 }

@@ -1,11 +1,11 @@
-//! Chains of certificates, as files and messages hold them.
+//! Encodes and parses PEM certificate chains.
 
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 
 use crate::error::TrustError;
 
-/// Most certificates of one chain.
+/// Maximum certificates in a chain.
 const MAX_CHAIN: usize = 4;
 
 /// One certificate as PEM.
@@ -13,7 +13,7 @@ pub(crate) fn to_pem(der: &[u8]) -> String {
     pem::encode(&pem::Pem::new("CERTIFICATE", der))
 }
 
-/// The certificates of a text, the first of them being the holder's.
+/// Parses a chain, leaf first.
 pub(crate) fn from_pem(text: &str) -> Result<Vec<CertificateDer<'static>>, TrustError> {
     let unusable = |why: String| TrustError::unusable("the certificate", why);
     let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();

@@ -1,4 +1,4 @@
-//! A connection, plain or secure.
+//! A plaintext or TLS connection, with optional write coalescing.
 
 use std::fmt;
 use std::future::Future;
@@ -10,46 +10,46 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsStream;
 
-use crate::strangers::Place;
+use crate::connection_limit::ConnectionPermit;
 
-/// A write of fewer bytes than this may wait for more.
-const LITTLE: usize = 1024;
+/// Smaller writes may be coalesced.
+const SMALL_WRITE_BYTES: usize = 1024;
 
 /// A connection to a member or to a client.
 #[derive(Debug)]
 pub struct Connection {
     stream: Stream,
-    /// Ends it, where somebody has shown a certificate.
-    distrust: Option<Distrust>,
-    /// Given back when the connection ends.
-    _place: Option<Place>,
-    writes: Writes,
+    /// Closes the connection when its client certificate is no longer trusted.
+    expiry: Option<TrustExpiry>,
+    /// Released when the connection closes.
+    _permit: Option<ConnectionPermit>,
+    writes: WriteMode,
 }
 
-/// When little is written.
+/// How small writes are handled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Writes {
-    AtOnce,
-    /// When the tasks that are ready have had their turn.
-    Gathered,
-    /// They have had it.
-    Due,
+enum WriteMode {
+    Immediate,
+    /// They yield once to other runnable tasks.
+    Coalesced,
+    /// The pending write has already yielded.
+    Yielded,
 }
 
-/// Whether what was shown is believed no more: the certificate is nearly over, or its CA is gone.
-pub(crate) struct Distrust {
-    /// Absent once it is so.
+/// Completes when the peer's certificate nearly expires or its CA is removed.
+pub(crate) struct TrustExpiry {
+    /// `None` once it has completed.
     wait: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
 }
 
-impl Distrust {
+impl TrustExpiry {
     pub(crate) fn new(wait: impl Future<Output = ()> + Send + 'static) -> Self {
         Self {
             wait: Some(Box::pin(wait)),
         }
     }
 
-    fn has_come(&mut self, context: &mut Context<'_>) -> bool {
+    fn has_expired(&mut self, context: &mut Context<'_>) -> bool {
         let wait = self.wait.as_mut();
         if wait.is_some_and(|wait| wait.as_mut().poll(context).is_ready()) {
             self.wait = None;
@@ -58,7 +58,7 @@ impl Distrust {
     }
 }
 
-impl fmt::Debug for Distrust {
+impl fmt::Debug for TrustExpiry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Distrust({})", self.wait.is_none())
     }
@@ -74,43 +74,43 @@ impl Connection {
     pub(crate) fn plain(stream: TcpStream) -> Self {
         Self {
             stream: Stream::Plain(stream),
-            distrust: None,
-            _place: None,
-            writes: Writes::AtOnce,
+            expiry: None,
+            _permit: None,
+            writes: WriteMode::Immediate,
         }
     }
 
     pub(crate) fn secure(
         stream: impl Into<TlsStream<TcpStream>>,
-        distrust: Option<Distrust>,
-        place: Option<Place>,
+        expiry: Option<TrustExpiry>,
+        permit: Option<ConnectionPermit>,
     ) -> Self {
         Self {
             stream: Stream::Secure(Box::new(stream.into())),
-            distrust,
-            _place: place,
-            writes: Writes::AtOnce,
+            expiry,
+            _permit: permit,
+            writes: WriteMode::Immediate,
         }
     }
 
-    /// Has small writes wait until the tasks that are ready have had their turn, and for no clock:
-    /// what many streams of it say at the same time is then one record and one call of the system.
+    /// Makes small writes yield to runnable tasks, without a timer. Concurrent writes of many
+    /// streams then share one TLS record and one system call.
     #[must_use]
-    pub fn gathering(mut self) -> Self {
-        self.writes = Writes::Gathered;
+    pub fn coalescing(mut self) -> Self {
+        self.writes = WriteMode::Coalesced;
         self
     }
 
-    /// Whether so many bytes are written now.
+    /// Whether a write of this size proceeds now.
     fn poll_due(&mut self, context: &Context<'_>, bytes: usize) -> Poll<()> {
         match self.writes {
-            Writes::Gathered if bytes < LITTLE => {
-                self.writes = Writes::Due;
+            WriteMode::Coalesced if bytes < SMALL_WRITE_BYTES => {
+                self.writes = WriteMode::Yielded;
                 context.waker().wake_by_ref();
                 return Poll::Pending;
             }
-            Writes::Due => self.writes = Writes::Gathered,
-            Writes::AtOnce | Writes::Gathered => {}
+            WriteMode::Yielded => self.writes = WriteMode::Coalesced,
+            WriteMode::Immediate | WriteMode::Coalesced => {}
         }
         Poll::Ready(())
     }
@@ -122,9 +122,9 @@ impl AsyncRead for Connection {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        // Whoever serves a connection always reads from it, if only to hear of its end.
-        let distrust = self.distrust.as_mut();
-        if distrust.is_some_and(|distrust| distrust.has_come(context)) {
+        // Checking on reads suffices, because a server always reads, if only to detect a close.
+        let expiry = self.expiry.as_mut();
+        if expiry.is_some_and(|expiry| expiry.has_expired(context)) {
             return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
         }
         match &mut self.stream {
@@ -193,13 +193,17 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn whoever_is_ready_comes_before_a_small_write_of_a_connection_that_gathers() {
+    async fn a_coalesced_small_write_yields_to_runnable_tasks() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        for (gathers, bytes, waits) in [(true, 9, true), (true, LITTLE, false), (false, 9, false)] {
+        for (gathers, bytes, waits) in [
+            (true, 9, true),
+            (true, SMALL_WRITE_BYTES, false),
+            (false, 9, false),
+        ] {
             let stream = TcpStream::connect(listener.local_addr().unwrap()).await;
             let mut connection = Connection::plain(stream.unwrap());
             if gathers {
-                connection = connection.gathering();
+                connection = connection.coalescing();
             }
             let write = async move {
                 for _ in 0..2 {

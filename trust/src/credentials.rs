@@ -1,4 +1,4 @@
-//! The file that lets a person's client in: where the cluster is, whom to believe, and who asks.
+//! A user's credentials file: member addresses, the CA bundle and a means of authentication.
 
 use std::path::Path;
 
@@ -7,37 +7,37 @@ use serde::{Deserialize, Serialize};
 
 use crate::addresses::Addresses;
 use crate::bundle::CaBundle;
+use crate::cert_store::KeyedCertificate;
 use crate::error::TrustError;
 use crate::files;
-use crate::keyed::KeyedCertificate;
 use crate::secret::Secret;
 use crate::token::Token;
 
 const VERSION: u32 = 1;
 
-/// What shows who somebody is.
+/// How a client authenticates.
 #[derive(Debug)]
-pub enum Proof {
+pub enum ClientAuth {
     /// A certificate of the cluster's CA and its key.
     Certificate(Box<KeyedCertificate>),
-    /// A token, which goes with each request.
+    /// A cluster token, sent with each request.
     Token(Token),
-    /// A command that prints a token of the identity provider, which goes with each request.
+    /// A command that prints an OIDC token, which is sent with each request.
     Command(String),
 }
 
-/// What a client needs to speak to a cluster.
+/// What a client needs to connect to a cluster.
 #[derive(Debug)]
 pub struct Credentials {
-    /// Where its members are.
+    /// The member addresses.
     pub addresses: Addresses,
-    /// Whom to believe.
+    /// The trusted CAs.
     pub bundle: CaBundle,
-    /// Who asks.
-    pub proof: Proof,
+    /// The means of authentication.
+    pub auth: ClientAuth,
 }
 
-/// The file.
+/// The file's JSON format.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct Stored {
@@ -55,14 +55,14 @@ struct Stored {
 }
 
 impl Credentials {
-    /// Reads a file of credentials.
+    /// Loads a credentials file.
     ///
     /// # Errors
-    /// It cannot be read, or is none.
+    /// The file is unreadable or invalid.
     pub fn load(path: &Path) -> Result<Self, TrustError> {
         let text = Secret::new(files::read(path)?);
         let unusable = |why: String| TrustError::unusable(path.display().to_string(), why);
-        // What stands in it is not repeated: it may be secret.
+        // The error must not quote the content, which may be secret.
         let stored: Stored = serde_json::from_str(text.expose()).map_err(|error| {
             let (line, column) = (error.line(), error.column());
             unusable(format!(
@@ -78,21 +78,21 @@ impl Credentials {
         let addresses =
             Addresses::new(&stored.addresses).map_err(|error| unusable(error.to_string()))?;
         let bundle = CaBundle::from_pem(&stored.authorities)?;
-        let proof =
+        let auth =
             match (stored.certificate, stored.token, stored.command) {
-                (None, None, Some(command)) => Proof::Command(command),
+                (None, None, Some(command)) => ClientAuth::Command(command),
                 (Some(certificate), None, None) => {
                     let certificate = KeyedCertificate::from_pem(&Secret::new(certificate))?;
-                    if certificate.certified().identity.cluster != bundle.cluster() {
+                    if certificate.info().identity.cluster != bundle.cluster() {
                         return Err(unusable(
                             "the certificate and the CA belong to different clusters".to_owned(),
                         ));
                     }
-                    Proof::Certificate(Box::new(certificate))
+                    ClientAuth::Certificate(Box::new(certificate))
                 }
                 (None, Some(token), None) => {
                     let token = Secret::new(token);
-                    Proof::Token(token.expose().parse().map_err(
+                    ClientAuth::Token(token.expose().parse().map_err(
                         |error: crate::token::ParseTokenError| unusable(error.to_string()),
                     )?)
                 }
@@ -104,20 +104,20 @@ impl Credentials {
         Ok(Self {
             addresses,
             bundle,
-            proof,
+            auth,
         })
     }
 
-    /// Writes a file of credentials that its owner alone may read.
+    /// Writes a credentials file with mode 0600.
     ///
     /// # Errors
-    /// It cannot be written.
+    /// The file cannot be written.
     pub fn save(&self, path: &Path) -> Result<(), TrustError> {
         let (mut certificate, mut token, mut command) = (None, None, None);
-        match &self.proof {
-            Proof::Certificate(own) => certificate = Some(own.to_pem().expose().to_owned()),
-            Proof::Token(own) => token = Some(own.to_line().expose().to_owned()),
-            Proof::Command(own) => command = Some(own.clone()),
+        match &self.auth {
+            ClientAuth::Certificate(own) => certificate = Some(own.to_pem().expose().to_owned()),
+            ClientAuth::Token(own) => token = Some(own.to_line().expose().to_owned()),
+            ClientAuth::Command(own) => command = Some(own.clone()),
         }
         let stored = Stored {
             version: VERSION,
@@ -128,21 +128,22 @@ impl Credentials {
             command,
         };
         let text = serde_json::to_string_pretty(&stored)
-            .map_err(|error| TrustError::unmade("the credentials file", error))?;
-        if let Some(folder) = path
+            .map_err(|error| TrustError::creation("the credentials file", error))?;
+        if let Some(directory) = path
             .parent()
-            .filter(|folder| !folder.as_os_str().is_empty())
+            .filter(|directory| !directory.as_os_str().is_empty())
         {
-            files::make_folder(folder)?;
+            files::create_private_dir(directory)?;
         }
         files::replace(path, Secret::new(format!("{text}\n")).expose())
     }
 
-    /// Whether the certificate has expired at `now`; that of a token is for the cluster to say.
+    /// Whether the certificate is invalid at `now`. Only the cluster can tell whether a token has
+    /// expired.
     pub fn has_expired(&self, now: WallTime) -> bool {
-        match &self.proof {
-            Proof::Certificate(certificate) => !certificate.certified().holds_at(now),
-            Proof::Token(_) | Proof::Command(_) => false,
+        match &self.auth {
+            ClientAuth::Certificate(certificate) => !certificate.info().is_valid_at(now),
+            ClientAuth::Token(_) | ClientAuth::Command(_) => false,
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Dialling: one way to a cluster, for the command line, agents, the reconciler and members.
+//! Connects to a cluster with failover between members. The CLI, agents, the reconciler and members
+//! all use it.
 
 use std::fmt;
 use std::future::Future;
@@ -17,62 +18,62 @@ use tokio_rustls::TlsConnector;
 
 use crate::addresses::{Address, Addresses};
 use crate::connection::Connection;
-use crate::identity::Certified;
+use crate::identity::CertificateInfo;
 use crate::tls::{ClientTls, Protocol, explain, is_rejection};
 
-/// How long one address may take to answer a connection.
-const CONNECT: Duration = Duration::from_secs(2);
-/// How long it may take for the handshake.
-const HANDSHAKE: Duration = Duration::from_secs(5);
+/// The TCP connect timeout per address.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// The TLS handshake timeout.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Why an address was of no use.
+/// Why connecting to an address failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Why {
+enum DialFailure {
     /// The connection was refused, closed, reset or timed out.
-    Silent(String),
+    Unreachable(String),
     /// TLS rejected a certificate, or the peer does not speak TLS.
     Untrusted(String),
-    /// It is not of this machine, and the connection would be plain.
-    Plain,
+    /// Plaintext is allowed only to loopback addresses.
+    TlsRequired,
 }
 
-impl Why {
-    fn of_handshake(error: &io::Error) -> Self {
+impl DialFailure {
+    fn from_handshake(error: &io::Error) -> Self {
         if is_rejection(error) {
             Self::Untrusted(explain(error))
         } else {
-            Self::Silent(format!("the TLS handshake was interrupted: {error}"))
+            Self::Unreachable(format!("the TLS handshake was interrupted: {error}"))
         }
     }
 }
 
-impl fmt::Display for Why {
+impl fmt::Display for DialFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Silent(why) | Self::Untrusted(why) => f.write_str(why),
-            Self::Plain => {
+            Self::Unreachable(why) | Self::Untrusted(why) => f.write_str(why),
+            Self::TlsRequired => {
                 f.write_str("connections to other hosts use TLS, which requires credentials")
             }
         }
     }
 }
 
-/// No address of a cluster could be connected to; says of each why.
+/// All addresses failed. Holds the reason for each.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DialError {
-    attempts: Vec<(Address, Why)>,
+    attempts: Vec<(Address, DialFailure)>,
 }
 
 impl DialError {
-    /// Whether somebody was there, and was not believed or spoken to.
-    pub fn is_of_trust(&self) -> bool {
-        let is_silent = |why: &Why| matches!(why, Why::Silent(_));
-        self.attempts.iter().any(|(_, why)| !is_silent(why))
+    /// Whether any attempt failed for a TLS or trust reason rather than being unreachable.
+    pub fn is_trust_failure(&self) -> bool {
+        let is_unreachable = |why: &DialFailure| matches!(why, DialFailure::Unreachable(_));
+        self.attempts.iter().any(|(_, why)| !is_unreachable(why))
     }
 }
 
 impl DialError {
-    /// Why, without the address where there is only one.
+    /// The reasons, omitting the address if there is only one.
     pub fn why(&self) -> String {
         match self.attempts.as_slice() {
             [(_, why)] => why.to_string(),
@@ -93,58 +94,62 @@ impl fmt::Display for DialError {
 
 impl std::error::Error for DialError {}
 
-/// Connects to a cluster: to the address that answered last, else to the others in turn.
+/// A shared dialer that tries the last working address first, then the others.
 ///
-/// *Guarantees*: with TLS, nothing is ever sent in plain; without it, nothing is sent to another
-/// machine. Each attempt has a limit in time. Clones are the same one.
+/// *Guarantees*: with TLS it never falls back to plaintext, and without TLS it connects only to
+/// loopback. Every attempt has a timeout.
 #[derive(Debug, Clone)]
 pub struct Dialer {
     inner: Arc<Inner>,
-    is_gathering: bool,
+    is_coalescing: bool,
 }
 
 #[derive(Debug)]
 struct Inner {
     addresses: RwLock<Addresses>,
     tls: Option<ClientTls>,
-    /// Whoever else answers is not spoken to, and this is spoken.
-    only: Option<(String, Protocol)>,
-    /// The place of the address that is tried first.
+    /// The required server identity, and the protocol to negotiate.
+    expected_peer: Option<(String, Protocol)>,
+    /// The index of the address to try first.
     first: AtomicUsize,
 }
 
 impl Dialer {
-    /// Speaks TLS.
+    /// Creates a TLS dialer.
     pub fn secure(addresses: Addresses, tls: ClientTls) -> Self {
         Self::new(addresses, Some(tls), None)
     }
 
-    /// Speaks this protocol over TLS, and to the member of this name only: `mbr_2`.
+    /// Creates a TLS dialer for one protocol and one member, such as `mbr_2`.
     pub fn secure_to(name: &str, addresses: Addresses, tls: ClientTls, protocol: Protocol) -> Self {
         Self::new(addresses, Some(tls), Some((name.to_owned(), protocol)))
     }
 
-    /// Speaks in plain, on this machine alone.
+    /// Creates a plaintext dialer for loopback addresses.
     pub fn plain(addresses: Addresses) -> Self {
         Self::new(addresses, None, None)
     }
 
-    fn new(addresses: Addresses, tls: Option<ClientTls>, only: Option<(String, Protocol)>) -> Self {
+    fn new(
+        addresses: Addresses,
+        tls: Option<ClientTls>,
+        expected_peer: Option<(String, Protocol)>,
+    ) -> Self {
         Self {
             inner: Arc::new(Inner {
                 addresses: RwLock::new(addresses),
                 tls,
-                only,
+                expected_peer,
                 first: AtomicUsize::new(0),
             }),
-            is_gathering: false,
+            is_coalescing: false,
         }
     }
 
-    /// One whose connections many share: see [`Connection::gathering`].
+    /// Enables write coalescing for shared connections; see [`Connection::coalescing`].
     #[must_use]
-    pub fn gathering(mut self) -> Self {
-        self.is_gathering = true;
+    pub fn coalescing(mut self) -> Self {
+        self.is_coalescing = true;
         self
     }
 
@@ -154,38 +159,38 @@ impl Dialer {
         addresses.unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Tries these from the next connection on, beginning with the one that answered last.
+    /// Replaces the addresses, still preferring the last working one.
     pub fn replace_addresses(&self, addresses: Addresses) {
         let last = self.preferred();
-        let mut places = 0..addresses.count();
-        let place = places.find(|place| addresses.get(*place) == last.as_ref());
+        let mut indexes = 0..addresses.count();
+        let index = indexes.find(|index| addresses.get(*index) == last.as_ref());
         self.inner
             .first
-            .store(place.unwrap_or(0), Ordering::Relaxed);
+            .store(index.unwrap_or(0), Ordering::Relaxed);
         let known = self.inner.addresses.write();
         *known.unwrap_or_else(PoisonError::into_inner) = addresses;
     }
 
-    /// Lets the next connection begin with this address, which need not be known.
+    /// Tries this address first, adding it if it is new.
     pub fn prefer(&self, address: &Address) {
         let addresses = self.addresses().and(&address.clone().into());
-        let place = addresses.iter().position(|one| one == address);
+        let index = addresses.iter().position(|one| one == address);
         self.replace_addresses(addresses);
         let first = &self.inner.first;
-        first.store(place.unwrap_or(0), Ordering::Relaxed);
+        first.store(index.unwrap_or(0), Ordering::Relaxed);
     }
 
-    /// Another one like this, which tries this address and no other.
+    /// Creates a dialer with the same settings for only this address.
     #[must_use]
     pub fn at(&self, address: Address) -> Self {
-        let (tls, only) = (self.inner.tls.clone(), self.inner.only.clone());
+        let (tls, expected_peer) = (self.inner.tls.clone(), self.inner.expected_peer.clone());
         Self {
-            is_gathering: self.is_gathering,
-            ..Self::new(address.into(), tls, only)
+            is_coalescing: self.is_coalescing,
+            ..Self::new(address.into(), tls, expected_peer)
         }
     }
 
-    /// Whether it speaks TLS.
+    /// Whether it uses TLS.
     pub fn is_secure(&self) -> bool {
         self.inner.tls.is_some()
     }
@@ -202,9 +207,8 @@ impl Dialer {
         addresses.get(first % addresses.count().max(1)).cloned()
     }
 
-    /// Lets the next connection begin with the next address: the member behind this one answers
-    /// and cannot be used.
-    pub fn turn_away(&self) {
+    /// Prefers the next address, because the current member responds but is unusable.
+    pub fn skip_preferred(&self) {
         self.inner.first.fetch_add(1, Ordering::Relaxed);
     }
 
@@ -226,15 +230,15 @@ impl Dialer {
         let first = self.inner.first.load(Ordering::Relaxed);
         let mut attempts = Vec::new();
         for step in 0..count {
-            let place = first.wrapping_add(step) % count.max(1);
-            let Some(address) = addresses.get(place) else {
+            let index = first.wrapping_add(step) % count.max(1);
+            let Some(address) = addresses.get(index) else {
                 continue;
             };
             match self.connect_to(address).await {
                 Ok(mut connection) => {
-                    self.inner.first.store(place, Ordering::Relaxed);
-                    if self.is_gathering {
-                        connection = connection.gathering();
+                    self.inner.first.store(index, Ordering::Relaxed);
+                    if self.is_coalescing {
+                        connection = connection.coalescing();
                     }
                     return Ok((connection, address.clone()));
                 }
@@ -244,13 +248,15 @@ impl Dialer {
         Err(DialError { attempts })
     }
 
-    async fn connect_to(&self, address: &Address) -> Result<Connection, Why> {
-        let late = |limit: Duration| Why::Silent(format!("no answer within {} s", limit.as_secs()));
+    async fn connect_to(&self, address: &Address) -> Result<Connection, DialFailure> {
+        let late = |limit: Duration| {
+            DialFailure::Unreachable(format!("no answer within {} s", limit.as_secs()))
+        };
         let is_plain = self.inner.tls.is_none();
-        let stream = timeout(CONNECT, reach(address, is_plain))
+        let stream = timeout(CONNECT_TIMEOUT, connect_tcp(address, is_plain))
             .await
-            .map_err(|_| late(CONNECT))??;
-        // Requests are small and somebody waits for each of them.
+            .map_err(|_| late(CONNECT_TIMEOUT))??;
+        // Requests are small and latency-sensitive.
         if let Err(error) = stream.set_nodelay(true) {
             tracing::debug!(%error, "cannot set TCP_NODELAY");
         }
@@ -259,49 +265,52 @@ impl Dialer {
         };
         let (config, host) = tls.current();
         let connector = TlsConnector::from(config);
-        let shaking = match &self.inner.only {
+        let handshake = match &self.inner.expected_peer {
             Some((_, protocol)) => connector
                 .with_alpn(vec![protocol.name()])
                 .connect(host, stream),
             None => connector.connect(host, stream),
         };
-        let shaken = timeout(HANDSHAKE, shaking)
+        let secured = timeout(HANDSHAKE_TIMEOUT, handshake)
             .await
-            .map_err(|_| late(HANDSHAKE))?
-            .map_err(|error| Why::of_handshake(&error))?;
-        if let Some((only, _)) = &self.inner.only {
-            let shown = shaken.get_ref().1.peer_certificates();
-            let shown = shown.and_then(|chain| chain.first());
-            let name = shown.and_then(|own| Certified::read(own).ok());
+            .map_err(|_| late(HANDSHAKE_TIMEOUT))?
+            .map_err(|error| DialFailure::from_handshake(&error))?;
+        if let Some((expected_peer, _)) = &self.inner.expected_peer {
+            let presented = secured.get_ref().1.peer_certificates();
+            let presented = presented.and_then(|chain| chain.first());
+            let name = presented.and_then(|own| CertificateInfo::read(own).ok());
             let name = name.map(|certified| certified.identity.name);
-            if name.as_ref() != Some(only) {
+            if name.as_ref() != Some(expected_peer) {
                 let name = name.unwrap_or_default();
-                return Err(Why::Untrusted(format!("the server is {name}, not {only}")));
+                return Err(DialFailure::Untrusted(format!(
+                    "the server is {name}, not {expected_peer}"
+                )));
             }
         }
-        Ok(Connection::secure(shaken, None, None))
+        Ok(Connection::secure(secured, None, None))
     }
 }
 
-async fn reach(address: &Address, is_plain: bool) -> Result<TcpStream, Why> {
-    let silent = |error: io::Error| Why::Silent(error.to_string());
-    let found = lookup_host(address.authority()).await.map_err(silent)?;
-    let mut last = Why::Silent("the name resolves to no address".to_owned());
+async fn connect_tcp(address: &Address, is_plain: bool) -> Result<TcpStream, DialFailure> {
+    let unreachable = |error: io::Error| DialFailure::Unreachable(error.to_string());
+    let found = lookup_host(address.authority())
+        .await
+        .map_err(unreachable)?;
+    let mut last = DialFailure::Unreachable("the name resolves to no address".to_owned());
     for one in found {
         if is_plain && !one.ip().is_loopback() {
-            last = Why::Plain;
+            last = DialFailure::TlsRequired;
             continue;
         }
         match TcpStream::connect(one).await {
             Ok(stream) => return Ok(stream),
-            Err(error) => last = silent(error),
+            Err(error) => last = unreachable(error),
         }
     }
     Err(last)
 }
 
-/// As the connector of a channel of gRPC, which needs a URI and gets a connection to the cluster,
-/// whatever the URI says.
+/// A connector for gRPC channels. It ignores the URI.
 impl tower_service::Service<http::Uri> for Dialer {
     type Response = TokioIo<Connection>;
     type Error = DialError;

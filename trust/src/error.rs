@@ -1,24 +1,24 @@
-//! What can be wrong with what trust rests on.
+//! The error type for keys, certificates and their files.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Why something that trust rests on cannot be made or used.
+/// Why a key, certificate or credential cannot be created or used.
 #[derive(Debug, thiserror::Error)]
 pub enum TrustError {
     /// A file cannot be read or written.
     #[error("{path}: {source}", path = .path.display())]
     Io {
-        /// Which file.
+        /// The file.
         path: PathBuf,
-        /// What the system says.
+        /// The underlying error.
         #[source]
         source: io::Error,
     },
-    /// The system gives no random numbers.
+    /// The system's random source failed.
     #[error("the system's random number generator failed: {0}")]
     Random(io::Error),
-    /// Something cannot be read as what it should be.
+    /// Data is malformed or invalid.
     #[error("{what} cannot be used: {why}")]
     Unusable {
         /// `the certificate`, `/etc/kelson/credentials`.
@@ -26,12 +26,12 @@ pub enum TrustError {
         /// What is wrong with it.
         why: String,
     },
-    /// A certificate or a signature could not be made.
+    /// A certificate or signature could not be created.
     #[error("cannot create {what}: {why}")]
-    Unmade {
+    Creation {
         /// `the certificate of agt_3`.
         what: String,
-        /// What the library says.
+        /// The library's error.
         why: String,
     },
 }
@@ -51,8 +51,8 @@ impl TrustError {
         }
     }
 
-    pub(crate) fn unmade(what: impl Into<String>, why: impl ToString) -> Self {
-        Self::Unmade {
+    pub(crate) fn creation(what: impl Into<String>, why: impl ToString) -> Self {
+        Self::Creation {
             what: what.into(),
             why: why.to_string(),
         }

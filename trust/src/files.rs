@@ -1,4 +1,4 @@
-//! Small files: read up to a limit, written whole and for their owner alone.
+//! Reads small files up to a limit, and writes them atomically with private permissions.
 
 use std::fs::{self, File};
 use std::io::{ErrorKind, Read as _};
@@ -7,11 +7,11 @@ use std::path::Path;
 
 use crate::error::TrustError;
 
-/// Most bytes of a file that is read.
+/// Maximum size of a file that is read.
 const MAX_FILE: u64 = 1 << 20;
 
-/// Makes a folder that its owner alone may look into, with those above it.
-pub(crate) fn make_folder(path: &Path) -> Result<(), TrustError> {
+/// Creates a directory and its parents with mode 0700.
+pub(crate) fn create_private_dir(path: &Path) -> Result<(), TrustError> {
     fs::DirBuilder::new()
         .recursive(true)
         .mode(0o700)
@@ -19,16 +19,13 @@ pub(crate) fn make_folder(path: &Path) -> Result<(), TrustError> {
         .map_err(TrustError::io(path))
 }
 
-/// Replaces a file in one step; its owner alone may read it.
-///
-/// *Guarantees*: whoever reads it sees all of the old content or all of the new one, also after a
-/// crash, and at no time can another user read it.
+/// Replaces a file atomically and durably. No other user can read it at any point.
 pub(crate) fn replace(path: &Path, content: &str) -> Result<(), TrustError> {
     kelson_durable::replace(path, content.as_bytes(), kelson_durable::Mode::Private)
         .map_err(TrustError::io(path))
 }
 
-/// Removes a file, where it is there.
+/// Removes a file if it exists.
 pub(crate) fn remove(path: &Path) -> Result<(), TrustError> {
     match fs::remove_file(path) {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(TrustError::io(path)(error)),
@@ -36,7 +33,7 @@ pub(crate) fn remove(path: &Path) -> Result<(), TrustError> {
     }
 }
 
-/// Reads a file of text.
+/// Reads a text file.
 pub(crate) fn read(path: &Path) -> Result<String, TrustError> {
     let mut content = String::new();
     File::open(path)
@@ -55,8 +52,8 @@ pub(crate) fn read(path: &Path) -> Result<String, TrustError> {
     Ok(content)
 }
 
-/// Reads a file of text where it is there.
-pub(crate) fn read_if_there(path: &Path) -> Result<Option<String>, TrustError> {
+/// Reads a text file if it exists.
+pub(crate) fn read_if_exists(path: &Path) -> Result<Option<String>, TrustError> {
     match read(path) {
         Err(TrustError::Io { source, .. }) if source.kind() == ErrorKind::NotFound => Ok(None),
         read => read.map(Some),
@@ -71,18 +68,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_is_its_owners_alone_whatever_was_there_before() {
+    fn a_replaced_file_is_always_private() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("key.pem");
         fs::write(&path, "old").unwrap();
         fs::set_permissions(&path, fs::Permissions::from_mode(0o644)).unwrap();
-        // What a writer that was killed has left.
+        // A leftover from a killed writer.
         fs::write(folder.path().join("key.pem.new"), "half").unwrap();
         replace(&path, "new").unwrap();
         assert_eq!(read(&path).unwrap(), "new");
         let mode = fs::metadata(&path).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
         assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
-        assert_eq!(read_if_there(&folder.path().join("none")).unwrap(), None);
+        assert_eq!(read_if_exists(&folder.path().join("none")).unwrap(), None);
     }
 }

@@ -1,4 +1,4 @@
-//! Identities: who a certificate is for.
+//! Encodes and reads the identity in a certificate's subject.
 
 use kelson_model::access::Role;
 use kelson_model::time::WallTime;
@@ -8,49 +8,49 @@ use x509_parser::x509::AttributeTypeAndValue;
 
 use crate::error::TrustError;
 
-/// Most bytes of the name in an identity.
+/// Maximum length of a name, in bytes.
 const MAX_NAME: usize = 64;
 
-/// Who somebody is: said by a certificate of the cluster's CA, and believed.
+/// The identity that a cluster certificate asserts.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Identity {
     /// The cluster.
     pub cluster: String,
-    /// What it is to the cluster.
+    /// The holder's role.
     pub role: Role,
     /// `mbr_1`, `agt_7`, `admin`.
     pub name: String,
 }
 
-/// An identity and until when it holds.
+/// A certificate's identity and validity period.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Certified {
-    /// Who.
+pub struct CertificateInfo {
+    /// The subject.
     pub identity: Identity,
-    /// Not before then.
+    /// The start of the validity period.
     pub from: WallTime,
-    /// Not after then.
+    /// The end of the validity period.
     pub until: WallTime,
 }
 
-impl Certified {
-    /// Reads who a certificate is for. Says nothing about whether its signature holds.
+impl CertificateInfo {
+    /// Parses a certificate without verifying its signature.
     ///
     /// # Errors
-    /// It is no certificate, or not one of a cluster.
+    /// It is malformed or is not a cluster certificate.
     pub fn read(der: &[u8]) -> Result<Self, TrustError> {
         let unusable = |why: String| TrustError::unusable("the certificate", why);
         let (_, parsed) = x509_parser::parse_x509_certificate(der)
             .map_err(|error| unusable(error.to_string()))?;
         let subject = parsed.subject();
         let identity = Identity {
-            cluster: only(subject.iter_organization(), "organization")?,
-            role: only(subject.iter_organizational_unit(), "unit")?
+            cluster: single_attribute(subject.iter_organization(), "organization")?,
+            role: single_attribute(subject.iter_organizational_unit(), "unit")?
                 .parse()
                 .map_err(|error: kelson_model::access::ParseRoleError| {
                     unusable(error.to_string())
                 })?,
-            name: only(subject.iter_common_name(), "name")?,
+            name: single_attribute(subject.iter_common_name(), "name")?,
         };
         let (from, until) = validity(&parsed);
         Ok(Self {
@@ -60,26 +60,25 @@ impl Certified {
         })
     }
 
-    /// Whether it holds at `now`.
-    pub fn holds_at(&self, now: WallTime) -> bool {
+    /// Whether `now` is within the validity period.
+    pub fn is_valid_at(&self, now: WallTime) -> bool {
         (self.from..=self.until).contains(&now)
     }
 
-    /// When it has to be renewed: at two thirds of its life.
-    pub fn due(&self) -> WallTime {
-        let life = self.until.0.saturating_sub(self.from.0);
-        WallTime(self.from.0.saturating_add(life / 3 * 2))
+    /// When to renew: after two thirds of the lifetime.
+    pub fn renew_at(&self) -> WallTime {
+        let lifetime = self.until.0.saturating_sub(self.from.0);
+        WallTime(self.from.0.saturating_add(lifetime / 3 * 2))
     }
 }
 
-/// The name of the CA that has signed a certificate, as it stands there. Each CA has its own, and
-/// has signed itself.
+/// A certificate's raw issuer name. CAs are self-signed and have unique names.
 pub(crate) fn issuer_of(der: &[u8]) -> Option<Vec<u8>> {
     let (_, parsed) = x509_parser::parse_x509_certificate(der).ok()?;
     Some(parsed.issuer().as_raw().to_vec())
 }
 
-/// From when until when a certificate holds.
+/// A certificate's validity period.
 pub(crate) fn validity(certificate: &X509Certificate<'_>) -> (WallTime, WallTime) {
     let ms = |seconds: i64| WallTime(u64::try_from(seconds).unwrap_or(0).saturating_mul(1000));
     let validity = certificate.validity();
@@ -89,8 +88,8 @@ pub(crate) fn validity(certificate: &X509Certificate<'_>) -> (WallTime, WallTime
     )
 }
 
-/// The value of a part of the subject that stands there once.
-pub(crate) fn only<'a>(
+/// The value of a subject attribute that must occur exactly once.
+pub(crate) fn single_attribute<'a>(
     mut parts: impl Iterator<Item = &'a AttributeTypeAndValue<'a>>,
     what: &str,
 ) -> Result<String, TrustError> {
@@ -110,11 +109,11 @@ impl Identity {
     /// The subject of a certificate for it.
     pub(crate) fn subject(&self) -> Result<DistinguishedName, TrustError> {
         let is_plain = |text: &str| {
-            let is_fine = |byte: u8| byte.is_ascii_graphic() || byte == b' ';
-            !text.is_empty() && text.len() <= MAX_NAME && text.bytes().all(is_fine)
+            let is_allowed = |byte: u8| byte.is_ascii_graphic() || byte == b' ';
+            !text.is_empty() && text.len() <= MAX_NAME && text.bytes().all(is_allowed)
         };
         if !is_plain(&self.name) || !is_plain(&self.cluster) {
-            return Err(TrustError::unmade(
+            return Err(TrustError::creation(
                 "the certificate",
                 format!("a name must be 1 to {MAX_NAME} printable ASCII characters"),
             ));
@@ -127,8 +126,7 @@ impl Identity {
     }
 }
 
-/// The host name that all members of a cluster answer to, beside their own: by it they are known,
-/// whatever their addresses are.
+/// The host name in every member's certificate, which clients verify regardless of the address.
 pub fn member_host(cluster: &str) -> String {
     format!("{cluster}.members.kelson.internal")
 }

@@ -1,4 +1,4 @@
-//! Private keys and what they ask to be signed.
+//! Private keys and their certificate signing requests.
 
 use rcgen::{CertificateParams, KeyPair};
 use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
@@ -6,9 +6,7 @@ use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
 use crate::error::TrustError;
 use crate::secret::Secret;
 
-/// A private key on the curve P-256, of a member, an agent, a person or a CA.
-///
-/// *Guarantees*: `Debug` shows nothing of it.
+/// The P-256 private key of a member, agent, user or CA. `Debug` does not reveal it.
 pub struct PrivateKey {
     pub(crate) pair: KeyPair,
 }
@@ -20,19 +18,19 @@ impl std::fmt::Debug for PrivateKey {
 }
 
 impl PrivateKey {
-    /// A new one.
+    /// Generates a key.
     ///
     /// # Errors
-    /// The system gives no random numbers.
+    /// The random source failed.
     pub fn generate() -> Result<Self, TrustError> {
-        let pair = KeyPair::generate().map_err(|error| TrustError::unmade("a key", error))?;
+        let pair = KeyPair::generate().map_err(|error| TrustError::creation("a key", error))?;
         Ok(Self { pair })
     }
 
-    /// Reads one.
+    /// Parses a PEM key.
     ///
     /// # Errors
-    /// It is none, or one of another form.
+    /// The key is malformed or in an unsupported format.
     pub fn from_pem(pem: &Secret) -> Result<Self, TrustError> {
         let pair = KeyPair::from_pem(pem.expose())
             .map_err(|error| TrustError::unusable("the key", error))?;
@@ -44,15 +42,15 @@ impl PrivateKey {
         Secret::new(self.pair.serialize_pem())
     }
 
-    /// A request to sign a certificate for it, as PEM: the public key, and the proof that whoever
-    /// asks has the private one. What the certificate says is decided by whoever signs.
+    /// Creates a PEM certificate signing request. It only proves possession of the key; the CA
+    /// decides the certificate's content.
     ///
     /// # Errors
-    /// It cannot be signed.
-    pub fn request(&self) -> Result<String, TrustError> {
-        let unmade = |error| TrustError::unmade("the certificate request", error);
+    /// Signing failed.
+    pub fn csr(&self) -> Result<String, TrustError> {
+        let failed = |error| TrustError::creation("the certificate request", error);
         let request = CertificateParams::default().serialize_request(&self.pair);
-        request.map_err(unmade)?.pem().map_err(unmade)
+        request.map_err(failed)?.pem().map_err(failed)
     }
 
     pub(crate) fn to_der(&self) -> PrivateKeyDer<'static> {

@@ -1,69 +1,70 @@
-//! Trust: the cluster's own CA, certificates, tokens and credentials, and the connections that rest
-//! on them.
+//! The cluster's CA, certificates, tokens, credentials and TLS connections.
 //!
-//! This room decides whom a machine believes and how it shows who it is: what a certificate says
-//! (`identity.rs`, `authority.rs`), what a token is (`token.rs`), what lies in files (`keyed.rs`,
-//! `credentials.rs`), which connections come about (`tls.rs`, `entrance.rs`, `listener.rs`,
-//! `dialer.rs`). What the tokens of an identity provider say is read in `provider/`, and the
-//! signatures of webhooks are made in `shared.rs`; `secrets/` has those of repositories and their
-//! keys. It never decides what somebody may do, keeps no list of tokens and makes no cryptography
-//! of its own: keys, signatures and handshakes are those of rcgen, rustls, ring and age. Read
-//! `identity.rs` first, then `authority.rs`, then `tls.rs`.
+//! This crate authenticates peers. It defines certificates (`identity.rs`, `ca.rs`), tokens
+//! (`token.rs`), their files (`cert_store.rs`, `credentials.rs`) and connections (`tls.rs`,
+//! `acceptor.rs`, `listener.rs`, `dialer.rs`). `oidc/` verifies an identity provider's tokens,
+//! `webhook_auth.rs` signs webhooks, and `secrets/` encrypts secrets in repositories. It does not
+//! authorize or store a list of tokens. All cryptography comes from rcgen, rustls, ring and age.
+//! Read `identity.rs` first, then `ca.rs` and `tls.rs`.
 
+mod acceptor;
 mod acme;
 mod addresses;
-mod authority;
-mod beginnings;
+mod binary_signing;
 mod bundle;
+mod ca;
+mod cert_store;
 mod chain;
 mod connection;
+mod connection_limit;
 mod credentials;
 mod dialer;
-mod entrance;
 mod error;
 mod files;
+mod handshakes;
 mod identity;
 mod key;
-mod keyed;
 mod listener;
-mod programs;
-mod provider;
+mod oidc;
 mod secret;
 mod secrets;
 mod server_certificate;
-mod shared;
 mod signer;
-mod strangers;
 mod tls;
 mod token;
 mod unverified;
+mod webhook_auth;
 
+pub use acceptor::PortAcceptor;
 pub use acme::{AcmeAccount, AcmeError};
 pub use addresses::{Address, Addresses, ParseAddressError};
-pub use authority::{Authority, MACHINE_LIFE, MAX_HOSTS, MAX_REQUEST, PERSON_LIFE, key_of_request};
+pub use binary_signing::PinnedSigner;
 pub use bundle::CaBundle;
+pub use ca::{
+    CertificateAuthority, MAX_CSR_BYTES, MAX_HOSTS, NODE_CERT_LIFETIME, USER_CERT_LIFETIME,
+    csr_key_digest,
+};
+pub use cert_store::{KeyedCertificate, TrustDirectory, needs_renewal};
 pub use connection::Connection;
-pub use credentials::{Credentials, Proof};
+pub use connection_limit::{ConnectionLimiter, ConnectionPermit};
+pub use credentials::{ClientAuth, Credentials};
 pub use dialer::{DialError, Dialer};
-pub use entrance::Entrance;
 pub use error::TrustError;
-pub use identity::{Certified, Identity, member_host};
+pub use identity::{CertificateInfo, Identity, member_host};
 pub use kelson_http::{HttpClient, HttpError, HttpStream};
 pub use key::PrivateKey;
-pub use keyed::{KeyedCertificate, TrustFolder, is_due};
-pub use listener::{Limits, Listener, Peer, PlainOutsideError};
-pub use programs::PinnedSigner;
-pub use provider::{
-    Answer, BadToken, Call, CallError, Expected, FetchError, Fetcher, Provided, ProviderKeys,
+pub use listener::{Listener, ListenerLimits, Peer, TlsRequiredError};
+pub use oidc::{
+    ExpectedClaims, FetchError, Fetcher, OidcIdentity, OidcTokenError, OutboundError,
+    OutboundRequest, OutboundResponse, ProviderKeys,
 };
 pub use secret::Secret;
 pub use secrets::{
-    AgeKey, Keyring, KeyringFile, Plaintext, SecretError, encrypt, in_memory, kept_in, on_members,
-    path_of_open,
+    AgeKey, Keyring, KeyringFile, Plaintext, SecretError, encrypt, in_memory, on_members,
+    path_of_open, storage_of,
 };
 pub use server_certificate::{CertificateError, ServerCertificate, SniAcceptor};
 pub use signer::{Signer, check_certified};
-pub use strangers::{Place, Strangers};
 pub use tls::{ClientTls, Protocol, ServerTls, explain, install_tls_provider, is_rejection};
 pub use token::{ParseTokenError, Token, hash_of, is_same_hash};
 pub use unverified::connect_unverified;

@@ -1,4 +1,4 @@
-//! The listener of a member: one port for everybody, handshakes side by side and within limits.
+//! A member's API listener, which runs TLS handshakes concurrently and within limits.
 
 use std::io;
 use std::net::SocketAddr;
@@ -13,89 +13,89 @@ use tokio::sync::mpsc;
 use tokio::time::sleep;
 use tokio_rustls::{Accept, StartHandshake, TlsAcceptor};
 
-use crate::beginnings::Beginnings;
-use crate::connection::{Connection, Distrust};
-use crate::identity::{Certified, issuer_of};
-use crate::strangers::Strangers;
+use crate::connection::{Connection, TrustExpiry};
+use crate::connection_limit::ConnectionLimiter;
+use crate::handshakes::HandshakeSet;
+use crate::identity::{CertificateInfo, issuer_of};
 use crate::tls::{ServerTls, explain};
 
-/// After an error of the system that passes, such as too many open files.
-const PAUSE: Duration = Duration::from_millis(100);
-/// A connection ends so long before the certificate that was shown on it: clocks differ, and
-/// nothing that is asked on it may be refused because that has expired.
-const LAST: Duration = Duration::from_secs(60);
-/// How long it rests at most until it looks at the clock again, since clocks are set.
-const LOOK: Duration = Duration::from_secs(3600);
-/// A machine that vanishes says nothing: after two minutes without an answer its connection ends.
+/// Delay after a transient accept error, such as too many open files.
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
+/// A connection closes this long before its client certificate expires, so that clock skew causes
+/// no request on it to be rejected.
+const EXPIRY_MARGIN: Duration = Duration::from_secs(60);
+/// The longest sleep, since the wall clock may be stepped.
+const MAX_SLEEP: Duration = Duration::from_secs(3600);
+/// Closes the connection to a vanished peer after two minutes.
 const KEEP_ALIVE: TcpKeepalive = TcpKeepalive::new()
     .with_time(Duration::from_secs(60))
     .with_interval(Duration::from_secs(10))
     .with_retries(6);
 
-/// How much a listener takes on itself for whoever has not shown who it is.
+/// Resource limits for unauthenticated clients.
 #[derive(Debug, Clone, Copy)]
-pub struct Limits {
-    /// A handshake that is not over after this time is given up.
+pub struct ListenerLimits {
+    /// The handshake timeout.
     pub handshake: Duration,
-    /// Handshakes that may be under way at once.
+    /// Maximum concurrent handshakes.
     pub handshakes: usize,
-    /// Where as many are, the oldest is given up for a new one after this time.
-    pub turn: Duration,
-    /// Connections that may be open without a certificate, half of them from one machine.
-    pub strangers: usize,
+    /// At that limit, the oldest handshake is aborted after this long.
+    pub evict_after: Duration,
+    /// Maximum connections without a client certificate. One host may use half.
+    pub unauthenticated: usize,
 }
 
-impl Default for Limits {
+impl Default for ListenerLimits {
     fn default() -> Self {
         Self {
             handshake: Duration::from_secs(10),
             handshakes: 1024,
-            turn: Duration::from_secs(1),
-            strangers: 1024,
+            evict_after: Duration::from_secs(1),
+            unauthenticated: 1024,
         }
     }
 }
 
-impl Limits {
-    /// Those of a process that may have so many files open: whoever has not shown who it is takes
-    /// less than half of them, so that the log can always begin a segment.
+impl ListenerLimits {
+    /// Limits for a process with this many file descriptors. Unauthenticated clients get less than
+    /// half, so that the log can always open a segment.
     pub fn within(files: u64) -> Self {
-        let usual = Self::default();
+        let defaults = Self::default();
         let share = usize::try_from(files / 16).unwrap_or(usize::MAX).max(1);
         Self {
-            handshakes: usual.handshakes.min(share),
-            strangers: usual.strangers.min(share),
-            ..usual
+            handshakes: defaults.handshakes.min(share),
+            unauthenticated: defaults.unauthenticated.min(share),
+            ..defaults
         }
     }
 
-    /// How many connections may wait between the entrance and the listener behind it.
-    pub(crate) fn waiting(self) -> usize {
+    /// The capacity of the queue from the acceptor to the listener.
+    pub(crate) fn queue_capacity(self) -> usize {
         self.handshakes.saturating_mul(4).max(1)
     }
 }
 
-/// Who is at the other end of a connection that was taken.
+/// The peer of an accepted connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Peer {
-    /// From where it came.
+    /// The remote address.
     pub address: SocketAddr,
     /// Whether the connection is encrypted.
     pub is_secure: bool,
-    /// Who it is, where it has shown a certificate.
-    pub certified: Option<Certified>,
+    /// The client certificate's identity, if one was presented.
+    pub certified: Option<CertificateInfo>,
 }
 
-/// Takes connections, over TLS where it was made with it.
+/// Accepts plaintext or TLS connections.
 ///
-/// *Guarantees*: a peer that is slow, silent or speaks something else delays nobody else for longer
-/// than [`Limits::turn`], and costs a bounded share of memory. An error never ends it.
+/// *Guarantees*: a slow, silent or non-TLS peer delays others by at most
+/// [`ListenerLimits::evict_after`] and uses bounded memory. Errors never stop the listener.
 #[derive(Debug)]
 pub struct Listener {
     source: Source,
     tls: Option<ServerTls>,
-    strangers: Arc<Strangers>,
-    handshakes: Beginnings<(Connection, Peer)>,
+    unauthenticated: Arc<ConnectionLimiter>,
+    handshakes: HandshakeSet<(Connection, Peer)>,
 }
 
 /// Where its connections come from.
@@ -103,84 +103,87 @@ pub struct Listener {
 enum Source {
     /// A port of its own.
     Port(TcpListener),
-    /// One that members of the cluster come to as well; see [`Entrance`](crate::Entrance).
-    Entrance(mpsc::Receiver<Arrival>, SocketAddr),
+    /// A port shared with Raft; see [`PortAcceptor`](crate::PortAcceptor).
+    Acceptor(mpsc::Receiver<PendingHandshake>, SocketAddr),
 }
 
-/// A connection that has said hello, on its way to another runtime.
+/// A connection whose ClientHello has been read, in transit to another runtime.
 #[derive(Debug)]
-pub(crate) struct Arrival {
+pub(crate) struct PendingHandshake {
     pub(crate) hello: Box<Accepted>,
     pub(crate) stream: std::net::TcpStream,
     pub(crate) address: SocketAddr,
 }
 
-/// A listener that serves in plain and that other machines can reach.
+/// A plaintext listener is bound to a non-loopback address.
 #[derive(Debug, thiserror::Error)]
 #[error("{0} is reachable from other hosts, so it requires TLS")]
-pub struct PlainOutsideError(pub SocketAddr);
+pub struct TlsRequiredError(pub SocketAddr);
 
 impl Listener {
     /// Serves TLS.
-    pub fn secure(tcp: TcpListener, tls: ServerTls, limits: Limits) -> Self {
+    pub fn secure(tcp: TcpListener, tls: ServerTls, limits: ListenerLimits) -> Self {
         Self::new(Source::Port(tcp), Some(tls), limits)
     }
 
-    /// Serves in plain, on this machine alone.
+    /// Serves plaintext on a loopback address.
     ///
     /// # Errors
-    /// Other machines can reach it, or it has no address.
+    /// The address is not loopback or cannot be determined.
     pub fn plain(tcp: TcpListener) -> io::Result<Self> {
         let address = tcp.local_addr()?;
         if !address.ip().is_loopback() {
-            return Err(io::Error::other(PlainOutsideError(address)));
+            return Err(io::Error::other(TlsRequiredError(address)));
         }
-        Ok(Self::new(Source::Port(tcp), None, Limits::default()))
+        Ok(Self::new(
+            Source::Port(tcp),
+            None,
+            ListenerLimits::default(),
+        ))
     }
 
-    pub(crate) fn behind(
-        arrivals: mpsc::Receiver<Arrival>,
+    pub(crate) fn from_acceptor(
+        arrivals: mpsc::Receiver<PendingHandshake>,
         address: SocketAddr,
         tls: ServerTls,
-        limits: Limits,
+        limits: ListenerLimits,
     ) -> Self {
-        Self::new(Source::Entrance(arrivals, address), Some(tls), limits)
+        Self::new(Source::Acceptor(arrivals, address), Some(tls), limits)
     }
 
-    fn new(source: Source, tls: Option<ServerTls>, limits: Limits) -> Self {
+    fn new(source: Source, tls: Option<ServerTls>, limits: ListenerLimits) -> Self {
         Self {
             source,
             tls,
-            strangers: Arc::new(Strangers::new(limits.strangers)),
-            handshakes: Beginnings::new(limits),
+            unauthenticated: Arc::new(ConnectionLimiter::new(limits.unauthenticated)),
+            handshakes: HandshakeSet::new(limits),
         }
     }
 
-    /// Where it listens.
+    /// The local address.
     ///
     /// # Errors
-    /// The system does not say.
+    /// It cannot be determined.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         match &self.source {
             Source::Port(tcp) => tcp.local_addr(),
-            Source::Entrance(_, address) => Ok(*address),
+            Source::Acceptor(_, address) => Ok(*address),
         }
     }
 
-    /// Takes the next connection whose handshake is over. May be dropped and called again at any
-    /// time.
+    /// Returns the next connection that has completed its handshake. Cancel-safe.
     pub async fn accept(&mut self) -> (Connection, Peer) {
         loop {
             let is_full = self.handshakes.is_full();
             let arrived = tokio::select! {
                 over = self.handshakes.next() => match over {
-                    Some(taken) => return taken,
+                    Some(accepted) => return accepted,
                     None => continue,
                 },
                 arrived = self.source.next(), if !is_full => arrived,
             };
             match (arrived, &self.tls) {
-                (Some(Come::New(stream, address)), None) => {
+                (Some(Incoming::New(stream, address)), None) => {
                     let peer = Peer {
                         address,
                         is_secure: false,
@@ -188,67 +191,70 @@ impl Listener {
                     };
                     return (Connection::plain(stream), peer);
                 }
-                (Some(Come::New(stream, address)), Some(tls)) => {
+                (Some(Incoming::New(stream, address)), Some(tls)) => {
                     let tls = tls.clone();
-                    let begun = TlsAcceptor::from(tls.current()).accept(stream);
-                    self.begin(begun, address, tls);
+                    let handshake = TlsAcceptor::from(tls.current()).accept(stream);
+                    self.begin(handshake, address, tls);
                 }
-                (Some(Come::Greeted(hello, stream, address)), Some(tls)) => {
+                (Some(Incoming::AfterHello(hello, stream, address)), Some(tls)) => {
                     let tls = tls.clone();
-                    let begun = StartHandshake::from_parts(*hello, stream);
-                    let begun = begun.into_stream(tls.current());
-                    self.begin(begun, address, tls);
+                    let handshake = StartHandshake::from_parts(*hello, stream);
+                    let handshake = handshake.into_stream(tls.current());
+                    self.begin(handshake, address, tls);
                 }
-                (Some(Come::Greeted(..)), None) | (None, _) => {}
+                (Some(Incoming::AfterHello(..)), None) | (None, _) => {}
             }
         }
     }
 
     fn begin(&mut self, handshake: Accept<TcpStream>, address: SocketAddr, tls: ServerTls) {
-        let strangers = Arc::clone(&self.strangers);
-        self.handshakes
-            .begin(finish(handshake, address, tls, Some(strangers)));
+        let unauthenticated = Arc::clone(&self.unauthenticated);
+        self.handshakes.spawn(finish_handshake(
+            handshake,
+            address,
+            tls,
+            Some(unauthenticated),
+        ));
     }
 }
 
-/// Somebody who has come.
-enum Come {
+/// A connection before its handshake.
+enum Incoming {
     New(TcpStream, SocketAddr),
-    Greeted(Box<Accepted>, TcpStream, SocketAddr),
+    AfterHello(Box<Accepted>, TcpStream, SocketAddr),
 }
 
 impl Source {
-    async fn next(&mut self) -> Option<Come> {
+    async fn next(&mut self) -> Option<Incoming> {
         match self {
             Self::Port(tcp) => {
                 let (stream, address) = accept(tcp).await?;
-                Some(Come::New(stream, address))
+                Some(Incoming::New(stream, address))
             }
-            Self::Entrance(arrivals, _) => match arrivals.recv().await {
-                Some(Arrival {
+            Self::Acceptor(arrivals, _) => match arrivals.recv().await {
+                Some(PendingHandshake {
                     hello,
                     stream,
                     address,
                 }) => match TcpStream::from_std(stream) {
-                    Ok(stream) => Some(Come::Greeted(hello, stream, address)),
+                    Ok(stream) => Some(Incoming::AfterHello(hello, stream, address)),
                     Err(error) => {
                         tracing::debug!(%error, "cannot register an accepted connection");
                         None
                     }
                 },
-                // The entrance is closed, and with it the process.
+                // The acceptor stops only when the process exits.
                 None => std::future::pending().await,
             },
         }
     }
 }
 
-/// Takes a connection; `None` after an error, which has passed.
+/// Accepts a TCP connection. Returns `None` after a transient error.
 pub(crate) async fn accept(tcp: &TcpListener) -> Option<(TcpStream, SocketAddr)> {
     match tcp.accept().await {
         Ok((stream, address)) => {
-            // A small answer must not wait for the acknowledgement of the one before: that costs
-            // 40 ms.
+            // With Nagle's algorithm, a small response could wait 40 ms for a delayed ACK.
             if let Err(error) = stream.set_nodelay(true) {
                 tracing::debug!(%error, "cannot set TCP_NODELAY");
             }
@@ -258,21 +264,22 @@ pub(crate) async fn accept(tcp: &TcpListener) -> Option<(TcpStream, SocketAddr)>
             Some((stream, address))
         }
         Err(error) => {
-            rest_after(&error).await;
+            back_off_after(&error).await;
             None
         }
     }
 }
 
-/// Ends a handshake, and says who it was; a stranger needs a place where these are limited.
-pub(crate) async fn finish(
+/// Completes a handshake and identifies the peer. If there is a limiter, a peer without a
+/// certificate needs a permit.
+pub(crate) async fn finish_handshake(
     handshake: Accept<TcpStream>,
     address: SocketAddr,
     tls: ServerTls,
-    strangers: Option<Arc<Strangers>>,
+    unauthenticated: Option<Arc<ConnectionLimiter>>,
 ) -> Option<(Connection, Peer)> {
-    match shake(handshake, address, &tls, strangers).await {
-        Ok(taken) => Some(taken),
+    match try_handshake(handshake, address, &tls, unauthenticated).await {
+        Ok(accepted) => Some(accepted),
         Err(why) => {
             tracing::debug!(%address, why, "a handshake has failed");
             None
@@ -280,34 +287,34 @@ pub(crate) async fn finish(
     }
 }
 
-async fn shake(
+async fn try_handshake(
     handshake: Accept<TcpStream>,
     address: SocketAddr,
     tls: &ServerTls,
-    strangers: Option<Arc<Strangers>>,
+    unauthenticated: Option<Arc<ConnectionLimiter>>,
 ) -> Result<(Connection, Peer), String> {
     let stream = handshake.await.map_err(|error| explain(&error))?;
-    let shown = stream.get_ref().1.peer_certificates();
-    let shown = shown.and_then(|chain| chain.first());
-    let certified = shown
-        .map(|own| Certified::read(own))
+    let presented = stream.get_ref().1.peer_certificates();
+    let presented = presented.and_then(|chain| chain.first());
+    let certified = presented
+        .map(|own| CertificateInfo::read(own))
         .transpose()
         .map_err(|error| error.to_string())?;
-    let issuer = shown.and_then(|own| issuer_of(own));
-    let distrust = certified.as_ref().zip(issuer).map(|(own, issuer)| {
-        let (over, gone) = (nearly_over(own.until), tls.distrust(issuer));
-        Distrust::new(async move {
+    let issuer = presented.and_then(|own| issuer_of(own));
+    let expiry = certified.as_ref().zip(issuer).map(|(own, issuer)| {
+        let (over, gone) = (near_expiry(own.until), tls.ca_removed(issuer));
+        TrustExpiry::new(async move {
             tokio::select! {
                 () = over => {}
                 () = gone => {}
             }
         })
     });
-    let place = match (&certified, strangers) {
+    let permit = match (&certified, unauthenticated) {
         (Some(_), _) | (None, None) => None,
-        (None, Some(strangers)) => Some(
-            strangers
-                .take(address.ip())
+        (None, Some(unauthenticated)) => Some(
+            unauthenticated
+                .try_acquire(address.ip())
                 .ok_or("too many unauthenticated connections")?,
         ),
     };
@@ -316,35 +323,34 @@ async fn shake(
         is_secure: true,
         certified,
     };
-    Ok((Connection::secure(stream, distrust, place), peer))
+    Ok((Connection::secure(stream, expiry, permit), peer))
 }
 
-/// Waits until a certificate has expired, but for its [`LAST`] moments: whoever has shown it comes
-/// again, with the one that it has by then.
-async fn nearly_over(until: WallTime) {
+/// Waits until [`EXPIRY_MARGIN`] before a certificate expires. The client then reconnects with its
+/// renewed one.
+async fn near_expiry(until: WallTime) {
     loop {
         let now = SystemTime::now().duration_since(UNIX_EPOCH);
-        let past = now.unwrap_or_default().saturating_add(LAST);
+        let past = now.unwrap_or_default().saturating_add(EXPIRY_MARGIN);
         let left = Duration::from_millis(until.0).saturating_sub(past);
         if left.is_zero() {
             return;
         }
-        sleep(left.min(LOOK)).await;
+        sleep(left.min(MAX_SLEEP)).await;
     }
 }
 
-/// What a connection has done that is gone already is no reason to wait; anything else is the
-/// system's, and passes.
-async fn rest_after(error: &io::Error) {
-    let is_of_the_peer = matches!(
+/// Backs off after a transient system error. An error caused by a peer needs no delay.
+async fn back_off_after(error: &io::Error) {
+    let is_peer_error = matches!(
         error.kind(),
         io::ErrorKind::ConnectionRefused
             | io::ErrorKind::ConnectionAborted
             | io::ErrorKind::ConnectionReset
     );
-    if !is_of_the_peer {
+    if !is_peer_error {
         tracing::warn!(%error, "cannot accept a connection");
-        sleep(PAUSE).await;
+        sleep(ACCEPT_BACKOFF).await;
     }
 }
 
@@ -354,7 +360,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_system_asks_whether_the_other_end_of_a_silent_connection_is_there() {
+    async fn accepted_connections_use_tcp_keepalive() {
         let tcp = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let _other = TcpStream::connect(tcp.local_addr().unwrap()).await.unwrap();
         let (stream, _) = accept(&tcp).await.unwrap();
@@ -364,12 +370,12 @@ mod tests {
     }
 
     #[test]
-    fn who_has_shown_nothing_takes_less_than_half_of_the_files() {
+    fn unauthenticated_clients_use_less_than_half_of_the_descriptors() {
         for files in [256, 1024, 4096, 16_384, 1 << 20] {
-            let limits = Limits::within(u64::try_from(files).unwrap_or_default());
-            // At the entrance, and behind it.
-            let taken = 2 * limits.handshakes + limits.waiting() + limits.strangers;
-            assert!(2 * taken < files, "{taken} of {files}");
+            let limits = ListenerLimits::within(u64::try_from(files).unwrap_or_default());
+            // Both the acceptor and the listener run handshakes.
+            let accepted = 2 * limits.handshakes + limits.queue_capacity() + limits.unauthenticated;
+            assert!(2 * accepted < files, "{accepted} of {files}");
         }
     }
 }

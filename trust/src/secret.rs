@@ -1,4 +1,4 @@
-//! Texts that nobody may see: they show nothing of themselves and are wiped when they go.
+//! Secret strings, which are redacted in output and zeroized on drop.
 
 use std::fmt;
 
@@ -8,36 +8,35 @@ use zeroize::Zeroizing;
 
 use crate::error::TrustError;
 
-/// A secret text: a key in PEM, or the secret of a token.
+/// A secret string, such as a PEM key or a token's secret.
 ///
-/// *Guarantees*: `Debug` shows nothing of it, it has no `Display`, and its memory is wiped when it
-/// is dropped.
+/// *Guarantees*: `Debug` is redacted, there is no `Display`, and the memory is zeroized on drop.
 #[derive(Clone)]
 pub struct Secret(Zeroizing<String>);
 
 impl Secret {
-    /// Takes a text as a secret.
+    /// Wraps a string.
     pub fn new(text: impl Into<String>) -> Self {
         Self(Zeroizing::new(text.into()))
     }
 
-    /// A new one of `N` random bytes, as hex digits.
+    /// Generates `N` random bytes, hex-encoded.
     ///
     /// # Errors
-    /// The system gives no random numbers.
+    /// The random source failed.
     pub fn random<const N: usize>() -> Result<Self, TrustError> {
         let bytes = Zeroizing::new(random_bytes::<N>()?);
         Ok(Self(Zeroizing::new(hex::encode(bytes.as_ref()))))
     }
 
-    /// The text itself, for where it has to go; never for a log.
+    /// The plaintext. Never log it.
     pub fn expose(&self) -> &str {
         &self.0
     }
 }
 
 impl PartialEq for Secret {
-    /// Takes the same time wherever the two differ.
+    /// Compares in constant time.
     fn eq(&self, other: &Self) -> bool {
         self.0.as_bytes().ct_eq(other.0.as_bytes()).into()
     }
@@ -51,7 +50,7 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// Random bytes of the system.
+/// Reads bytes from the system's random source.
 pub(crate) fn random_bytes<const N: usize>() -> Result<[u8; N], TrustError> {
     let mut bytes = [0_u8; N];
     let mut filled = 0_usize;
@@ -69,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_secret_shows_nothing_of_itself() {
+    fn debug_output_is_redacted() {
         let secret = Secret::random::<20>().unwrap();
         assert_eq!(
             format!("{secret:?} {:?}", Some(&secret)),

@@ -96,7 +96,7 @@ impl SniAcceptor {
     ) -> Result<Self, TrustError> {
         let mut config = ServerConfig::builder_with_provider(tls::provider())
             .with_safe_default_protocol_versions()
-            .map_err(|error| TrustError::unmade("TLS", error))?
+            .map_err(|error| TrustError::creation("TLS", error))?
             .with_no_client_auth()
             .with_cert_resolver(Arc::new(Resolver(select)));
         config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec(), b"http/1.0".to_vec()];

@@ -1,12 +1,11 @@
-//! Signers of certificates: who says that a component has borne its checks.
+//! Signs and verifies the certificates of scheduler components that passed certification.
 //!
-//! A signed certificate is JSON: the `summary` as `kelson framework certify` prints it, its
-//! `signer`, and an Ed25519 `signature` of the summary. The same summary and key give the same
-//! bytes.
+//! A signed certificate is JSON: the `summary` that `kelson framework certify` prints, its
+//! `signer`, and an Ed25519 `signature` of the summary. Signing is deterministic.
 
 use std::path::Path;
 
-use kelson_model::certified::{Certified, Level};
+use kelson_model::certification::{CertificationRequirement, Level};
 use kelson_model::id::Digest;
 use rcgen::{KeyPair, PKCS_ED25519};
 use ring::signature::{ED25519, Ed25519KeyPair, KeyPair as _, UnparsedPublicKey};
@@ -17,16 +16,14 @@ use crate::error::TrustError;
 use crate::files;
 use crate::secret::Secret;
 
-/// What the name of a signer begins with; its public key follows.
-pub(crate) const NAME: &str = "ed25519:";
-/// Stands before what is signed, so that no other signature of the key is taken for one of these.
+/// A signer's name is this prefix followed by its public key.
+pub(crate) const SIGNER_PREFIX: &str = "ed25519:";
+/// A domain separator, so that the key's other signatures cannot be mistaken for these.
 const PURPOSE: &str = "kelson certificate of a component\n";
-/// Most bytes of a certificate.
-const MOST_BYTES: usize = 1 << 20;
+/// Maximum size of a certificate.
+const MAX_BYTES: usize = 1 << 20;
 
-/// A private key that signs certificates, or programs.
-///
-/// *Guarantees*: `Debug` shows nothing of it but its name.
+/// A private key that signs component certificates or binaries. `Debug` shows only its public part.
 #[derive(Debug)]
 pub struct Signer(Ed25519KeyPair);
 
@@ -38,7 +35,7 @@ struct Signed {
     signature: String,
 }
 
-/// What of a summary counts here.
+/// The fields of a summary that verification needs.
 #[derive(Deserialize)]
 struct Awarded {
     component: Digest,
@@ -59,25 +56,28 @@ impl Signer {
             .map_err(|_| TrustError::unusable(what(), "it is not an Ed25519 key"))
     }
 
-    /// The same, but makes one that its owner alone may read where there is no such file.
+    /// Like [`Self::read`], but generates a missing key with mode 0600.
     ///
     /// # Errors
-    /// As above; or it cannot be written.
-    pub fn read_or_make(file: &Path) -> Result<Self, TrustError> {
-        if files::read_if_there(file)?.map(Secret::new).is_none() {
+    /// The key is invalid or cannot be read or written.
+    pub fn read_or_create(file: &Path) -> Result<Self, TrustError> {
+        if files::read_if_exists(file)?.map(Secret::new).is_none() {
             let pair = KeyPair::generate_for(&PKCS_ED25519);
-            let pair = pair.map_err(|error| TrustError::unmade("a key", error))?;
+            let pair = pair.map_err(|error| TrustError::creation("a key", error))?;
             files::replace(file, Secret::new(pair.serialize_pem()).expose())?;
         }
         Self::read(file)
     }
 
-    /// What manifests call it.
+    /// The signer's name as used in manifests.
     pub fn name(&self) -> String {
-        format!("{NAME}{}", hex::encode(self.0.public_key().as_ref()))
+        format!(
+            "{SIGNER_PREFIX}{}",
+            hex::encode(self.0.public_key().as_ref())
+        )
     }
 
-    /// Its signature of a text, in hex digits.
+    /// Signs a string and returns the signature in hex.
     pub(crate) fn signature(&self, text: &str) -> String {
         hex::encode(self.0.sign(text.as_bytes()).as_ref())
     }
@@ -94,13 +94,17 @@ impl Signer {
     }
 }
 
-/// Checks that a certificate is what a Framework wants for its component.
+/// Verifies a component's certificate against a Framework's requirements.
 ///
 /// # Errors
-/// Says in a sentence why it is not.
-pub fn check_certified(file: &[u8], component: &Digest, wanted: &Certified) -> Result<(), String> {
+/// A message that explains the mismatch.
+pub fn check_certified(
+    file: &[u8],
+    component: &Digest,
+    wanted: &CertificationRequirement,
+) -> Result<(), String> {
     let path = &wanted.path;
-    let signed = Some(file).filter(|file| file.len() <= MOST_BYTES);
+    let signed = Some(file).filter(|file| file.len() <= MAX_BYTES);
     let signed = signed.and_then(|file| serde_json::from_slice::<Signed>(file).ok());
     let none = || format!("{path} is not a signed certificate");
     let Signed {
@@ -108,10 +112,10 @@ pub fn check_certified(file: &[u8], component: &Digest, wanted: &Certified) -> R
         signer,
         signature,
     } = signed.ok_or_else(none)?;
-    let key = signer.strip_prefix(NAME).and_then(unhex::<32>);
+    let key = signer.strip_prefix(SIGNER_PREFIX).and_then(unhex::<32>);
     let (key, signature) = key.zip(unhex::<64>(&signature)).ok_or_else(none)?;
-    let said = format!("{PURPOSE}{summary}");
-    let checked = UnparsedPublicKey::new(&ED25519, key).verify(said.as_bytes(), &signature);
+    let message = format!("{PURPOSE}{summary}");
+    let checked = UnparsedPublicKey::new(&ED25519, key).verify(message.as_bytes(), &signature);
     checked.map_err(|_| format!("{path} was changed after it was signed"))?;
     if !wanted.signers.contains(&signer) {
         return Err(format!(
@@ -147,11 +151,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_certificate_counts_for_its_component_its_level_and_its_signer_alone() {
+    fn a_certificate_binds_its_component_level_and_signer() {
         let folder = tempfile::tempdir().unwrap();
-        let key = |name: &str| Signer::read_or_make(&folder.path().join(name)).unwrap();
+        let key = |name: &str| Signer::read_or_create(&folder.path().join(name)).unwrap();
         let component = Digest::of(b"birds");
-        let wanted = Certified {
+        let wanted = CertificationRequirement {
             level: Level::Beta,
             signers: vec![key("ada").name()],
             path: "c.json".to_owned(),
@@ -174,12 +178,12 @@ mod tests {
             (key("bob").sign(of("beta".into())), "not a trusted signer"),
             (of("beta".into()).to_string(), "not a signed certificate"),
             (
-                good + &" ".repeat(2 * MOST_BYTES),
+                good + &" ".repeat(2 * MAX_BYTES),
                 "not a signed certificate",
             ),
         ] {
-            let said = check_certified(file.as_bytes(), &component, &wanted).unwrap_err();
-            assert!(said.contains(why), "{said}");
+            let message = check_certified(file.as_bytes(), &component, &wanted).unwrap_err();
+            assert!(message.contains(why), "{message}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! TLS 1.3 as members serve it and as clients ask for it.
+//! TLS 1.3 configurations for members and their clients.
 
 use std::sync::{Arc, PoisonError, RwLock};
 
@@ -13,20 +13,20 @@ use rustls::{ClientConfig, DigitallySignedStruct, ServerConfig, SignatureScheme}
 use tokio::sync::watch;
 
 use crate::bundle::CaBundle;
+use crate::cert_store::KeyedCertificate;
 use crate::error::TrustError;
 use crate::identity::member_host;
-use crate::keyed::KeyedCertificate;
 use crate::server_certificate::{MemberResolver, PublicCertificate, ServerCertificate};
 
-/// What is spoken over a connection; both sides agree on it in the handshake.
+/// The application protocol, negotiated with ALPN.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Protocol {
-    /// HTTP/1.1: a request each.
+    /// HTTP/1.1.
     Http1,
-    /// HTTP/2, as gRPC needs it.
+    /// HTTP/2, for gRPC.
     Http2,
-    /// The same between members, about the log and nothing else.
-    Log,
+    /// HTTP/2 between members, for Raft only.
+    Raft,
 }
 
 impl Protocol {
@@ -34,29 +34,29 @@ impl Protocol {
         match self {
             Self::Http1 => b"http/1.1".to_vec(),
             Self::Http2 => b"h2".to_vec(),
-            Self::Log => b"kelson-log".to_vec(),
+            Self::Raft => b"kelson-log".to_vec(),
         }
     }
 }
 
-/// How a member serves TLS: as whom, and whose certificates it believes.
+/// A member's server certificate and trusted client CAs.
 ///
-/// Clones are the same one: what is replaced in one counts for the next handshake of all.
+/// Clones share the configuration, and a replacement applies from the next handshake.
 #[derive(Debug, Clone)]
 pub struct ServerTls {
-    served: watch::Sender<Served>,
+    settings: watch::Sender<ServerSettings>,
     public: PublicCertificate,
 }
 
-/// What counts at the moment.
+/// The current configuration.
 #[derive(Debug)]
-struct Served {
+struct ServerSettings {
     config: Arc<ServerConfig>,
-    /// The names of the CAs that are believed.
-    believed: Vec<Vec<u8>>,
+    /// The names of the trusted CAs.
+    trusted: Vec<Vec<u8>>,
 }
 
-impl Served {
+impl ServerSettings {
     fn new(
         identity: &KeyedCertificate,
         bundle: &CaBundle,
@@ -64,21 +64,21 @@ impl Served {
     ) -> Result<Self, TrustError> {
         Ok(Self {
             config: Arc::new(server_config(identity, bundle, public)?),
-            believed: bundle.names(),
+            trusted: bundle.names(),
         })
     }
 }
 
 impl ServerTls {
-    /// Serves as `identity` and believes what `bundle` certifies. A client may come without a
-    /// certificate: what it may ask for then is not decided here.
+    /// Serves as `identity` and trusts client certificates from `bundle`. They are optional, and
+    /// the API decides what a client without one may do.
     ///
     /// # Errors
-    /// Certificates that TLS cannot be served with.
+    /// The certificates are unusable for TLS.
     pub fn new(identity: &KeyedCertificate, bundle: &CaBundle) -> Result<Self, TrustError> {
         let public = PublicCertificate::new(None);
-        let served = watch::Sender::new(Served::new(identity, bundle, &public)?);
-        Ok(Self { served, public })
+        let settings = watch::Sender::new(ServerSettings::new(identity, bundle, &public)?);
+        Ok(Self { settings, public })
     }
 
     /// Serves `certificate` to clients whose server name (SNI) it covers. Nodes and the CLI send no
@@ -87,41 +87,39 @@ impl ServerTls {
         self.public.send_replace(Some(certificate));
     }
 
-    /// Serves as `identity` from the next handshake on, and believes what `bundle` certifies.
-    /// Connections that stand go on until what was shown on them expires, or its CA is gone.
+    /// Replaces the certificate and bundle for new handshakes. Open connections last until their
+    /// client certificate expires or its CA is removed.
     ///
     /// # Errors
-    /// See [`ServerTls::new`]; all stays as it was then.
+    /// See [`ServerTls::new`]. Nothing changes on failure.
     pub fn replace(
         &self,
         identity: &KeyedCertificate,
         bundle: &CaBundle,
     ) -> Result<(), TrustError> {
-        self.served
-            .send_replace(Served::new(identity, bundle, &self.public)?);
+        self.settings
+            .send_replace(ServerSettings::new(identity, bundle, &self.public)?);
         Ok(())
     }
 
     pub(crate) fn current(&self) -> Arc<ServerConfig> {
-        Arc::clone(&self.served.borrow().config)
+        Arc::clone(&self.settings.borrow().config)
     }
 
-    /// Waits until the CA of this name is believed no more.
-    pub(crate) fn distrust(&self, name: Vec<u8>) -> impl Future<Output = ()> + Send + use<> {
-        let mut served = self.served.subscribe();
+    /// Waits until the named CA is no longer trusted.
+    pub(crate) fn ca_removed(&self, name: Vec<u8>) -> impl Future<Output = ()> + Send + use<> {
+        let mut settings = self.settings.subscribe();
         async move {
-            let is_gone = |served: &Served| !served.believed.contains(&name);
-            if served.wait_for(is_gone).await.is_err() {
-                // Nobody serves any more.
+            let is_gone = |settings: &ServerSettings| !settings.trusted.contains(&name);
+            if settings.wait_for(is_gone).await.is_err() {
+                // The server configuration was dropped.
                 std::future::pending().await
             }
         }
     }
 }
 
-/// How a client asks for TLS: whom it believes, and who it says it is.
-///
-/// Clones are the same one, as those of [`ServerTls`] are.
+/// A client's trusted CAs and optional certificate. Clones share the configuration.
 #[derive(Debug, Clone)]
 pub struct ClientTls {
     current: Arc<RwLock<(Arc<ClientConfig>, ServerName<'static>)>>,
@@ -129,27 +127,26 @@ pub struct ClientTls {
 }
 
 impl ClientTls {
-    /// Believes members of the cluster of `bundle` and nobody else; says that it is `identity`,
-    /// where there is one.
+    /// Trusts only members of the cluster of `bundle`, and presents `identity` if given.
     ///
     /// # Errors
-    /// Certificates that TLS cannot be asked for with.
+    /// The certificates are unusable for TLS.
     pub fn new(
         bundle: &CaBundle,
         identity: Option<&KeyedCertificate>,
         protocol: Protocol,
     ) -> Result<Self, TrustError> {
         Ok(Self {
-            current: Arc::new(RwLock::new(trusting(bundle, identity, protocol)?)),
+            current: Arc::new(RwLock::new(client_config(bundle, identity, protocol)?)),
             protocol,
         })
     }
 
-    /// Believes members of the cluster whose CA has this fingerprint, and nobody else; has no
-    /// identity. For whoever has a token and nothing more.
+    /// Trusts only members whose CA has this fingerprint, and presents no certificate. For clients
+    /// that have only a token.
     ///
     /// # Errors
-    /// The name of members is none, which never happens.
+    /// The TLS configuration cannot be built, which does not happen in practice.
     pub fn pinned(authority: &Digest, protocol: Protocol) -> Result<Self, TrustError> {
         let provider = provider();
         let verifier = PinnedVerifier {
@@ -159,28 +156,31 @@ impl ClientTls {
         };
         let config = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&TLS13])
-            .map_err(|error| TrustError::unmade("TLS", error))?
+            .map_err(|error| TrustError::creation("TLS", error))?
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(verifier))
             .with_no_client_auth();
-        // The verifier finds out the name.
+        // The verifier derives the real name from the CA.
         let host = host_of("any")?;
         Ok(Self {
-            current: Arc::new(RwLock::new((Arc::new(finished(config, protocol)), host))),
+            current: Arc::new(RwLock::new((
+                Arc::new(with_client_defaults(config, protocol)),
+                host,
+            ))),
             protocol,
         })
     }
 
-    /// Is `identity` from the next connection on, and believes what `bundle` certifies.
+    /// Replaces the bundle and certificate for new connections.
     ///
     /// # Errors
-    /// See [`ClientTls::new`]; all stays as it was then.
+    /// See [`ClientTls::new`]. Nothing changes on failure.
     pub fn replace(
         &self,
         bundle: &CaBundle,
         identity: Option<&KeyedCertificate>,
     ) -> Result<(), TrustError> {
-        let next = trusting(bundle, identity, self.protocol)?;
+        let next = client_config(bundle, identity, self.protocol)?;
         *self.current.write().unwrap_or_else(PoisonError::into_inner) = next;
         Ok(())
     }
@@ -216,24 +216,23 @@ fn server_config(
         .with_protocol_versions(&[&TLS13])
         .map_err(|error| unusable(error.to_string()))?
         .with_client_cert_verifier(clients)
-        // The whole chain: who joins knows the fingerprint of the CA and has to see it.
+        // Send the whole chain, because a joining node has only the CA's fingerprint.
         .with_single_cert(identity.chain().to_vec(), identity.key().to_der())
         .map_err(|error| unusable(error.to_string()))?;
     config.cert_resolver = Arc::new(MemberResolver {
         own: Arc::clone(&config.cert_resolver),
         public: public.clone(),
     });
-    config.alpn_protocols = [Protocol::Http2, Protocol::Http1, Protocol::Log]
+    config.alpn_protocols = [Protocol::Http2, Protocol::Http1, Protocol::Raft]
         .map(Protocol::name)
         .to_vec();
-    // Every connection shows its certificate: who is not believed any more does not come back by
-    // a ticket.
+    // Disable resumption, so that a client that is no longer trusted cannot return with a ticket.
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     Ok(config)
 }
 
-fn trusting(
+fn client_config(
     bundle: &CaBundle,
     identity: Option<&KeyedCertificate>,
     protocol: Protocol,
@@ -253,10 +252,10 @@ fn trusting(
         None => config.with_no_client_auth(),
     };
     let host = host_of(bundle.cluster())?;
-    Ok((Arc::new(finished(config, protocol)), host))
+    Ok((Arc::new(with_client_defaults(config, protocol)), host))
 }
 
-fn finished(mut config: ClientConfig, protocol: Protocol) -> ClientConfig {
+fn with_client_defaults(mut config: ClientConfig, protocol: Protocol) -> ClientConfig {
     config.alpn_protocols = vec![protocol.name()];
     config.enable_sni = false;
     config.resumption = rustls::client::Resumption::disabled();
@@ -268,8 +267,7 @@ fn host_of(cluster: &str) -> Result<ServerName<'static>, TrustError> {
         .map_err(|error| TrustError::unusable("the name of the cluster", error))
 }
 
-/// Believes a server whose chain holds the CA of one fingerprint, where that CA has certified it as
-/// a member of its cluster.
+/// Accepts a server whose chain contains the pinned CA and a member certificate issued by it.
 #[derive(Debug)]
 struct PinnedVerifier {
     authority: Digest,
@@ -287,10 +285,10 @@ impl ServerCertVerifier for PinnedVerifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
         let general = |why: &dyn ToString| rustls::Error::General(why.to_string());
-        let is_meant = |der: &&CertificateDer<'_>| Digest::of(der) == self.authority;
+        let is_pinned = |der: &&CertificateDer<'_>| Digest::of(der) == self.authority;
         let authority = intermediates
             .iter()
-            .find(is_meant)
+            .find(is_pinned)
             .ok_or_else(|| general(&"its CA is not the one that the token names"))?;
         let bundle =
             CaBundle::new(vec![authority.clone().into_owned()]).map_err(|error| general(&error))?;
@@ -338,7 +336,7 @@ pub fn is_rejection(error: &std::io::Error) -> bool {
     }
 }
 
-/// What a handshake failed for, in words.
+/// Explains a failed handshake to the user.
 pub fn explain(error: &std::io::Error) -> String {
     use rustls::{AlertDescription as Alert, CertificateError as Bad, Error};
     let found = error
@@ -347,7 +345,7 @@ pub fn explain(error: &std::io::Error) -> String {
     let Some(found) = found else {
         return error.to_string();
     };
-    let words = match found {
+    let message = match found {
         Error::InvalidCertificate(Bad::UnknownIssuer) => {
             "its certificate is not from the CA of this cluster"
         }
@@ -373,5 +371,5 @@ pub fn explain(error: &std::io::Error) -> String {
         Error::General(why) => why,
         other => return other.to_string(),
     };
-    words.to_owned()
+    message.to_owned()
 }

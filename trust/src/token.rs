@@ -1,4 +1,4 @@
-//! Tokens: one line that lets a machine join or a person in.
+//! The format of join tokens for nodes and access tokens for users.
 
 use std::fmt;
 use std::str::FromStr;
@@ -12,41 +12,38 @@ use crate::secret::Secret;
 /// Random bytes of a token's secret.
 const SECRET_BYTES: usize = 20;
 const PREFIX: &str = "kjt_";
-/// Longest line that is read.
+/// Maximum length of a token string.
 const MAX_LINE: usize = 256;
 
-/// A token: which one it is in the state of the cluster, what it is for, its secret, and the CA of
-/// the cluster, so that whoever has it knows whom to believe.
+/// A token's ID, role and secret, with the CA fingerprint by which its holder verifies the cluster.
 ///
-/// Its line is `kjt_7.member.SECRET.FINGERPRINT`.
-///
-/// *Guarantees*: `Debug` shows nothing of the secret.
+/// It is written as `kjt_7.member.SECRET.FINGERPRINT`. `Debug` does not reveal the secret.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Token {
     /// Its number in the state.
     pub id: TokenId,
-    /// What whoever shows it becomes.
+    /// The role that it grants.
     pub role: Role,
     /// The fingerprint of the CA.
-    pub authority: Digest,
+    pub ca_fingerprint: Digest,
     secret: Secret,
 }
 
 impl Token {
-    /// A new secret for a token. What the cluster keeps of it is its [`hash_of`].
+    /// Generates a secret. The cluster stores only its [`hash_of`].
     ///
     /// # Errors
-    /// The system gives no random numbers.
+    /// The random source failed.
     pub fn new_secret() -> Result<Secret, TrustError> {
         Secret::random::<SECRET_BYTES>()
     }
 
-    /// Puts a token together.
-    pub fn new(id: TokenId, role: Role, secret: Secret, authority: Digest) -> Self {
+    /// Creates a token from its parts.
+    pub fn new(id: TokenId, role: Role, secret: Secret, ca_fingerprint: Digest) -> Self {
         Self {
             id,
             role,
-            authority,
+            ca_fingerprint,
             secret,
         }
     }
@@ -56,30 +53,30 @@ impl Token {
         hash_of(&self.secret)
     }
 
-    /// The line, for whoever may have the secret.
+    /// The token string, including the secret.
     pub fn to_line(&self) -> Secret {
         Secret::new(format!(
             "{PREFIX}{}.{}.{}.{}",
             self.id.0,
             self.role,
             self.secret.expose(),
-            self.authority.hex()
+            self.ca_fingerprint.hex()
         ))
     }
 }
 
-/// The hash of a token's secret. The secret is random and long, so that a plain hash keeps it.
+/// Hashes a token's secret. A plain hash suffices, because the secret is long and random.
 pub fn hash_of(secret: &Secret) -> Digest {
     Digest::of(secret.expose().as_bytes())
 }
 
-/// Whether two hashes are the same; takes the same time wherever they differ.
+/// Compares two hashes in constant time.
 pub fn is_same_hash(one: &Digest, other: &Digest) -> bool {
     use subtle::ConstantTimeEq as _;
     one.hex().as_bytes().ct_eq(other.hex().as_bytes()).into()
 }
 
-/// A text that is no token; it says nothing of the text.
+/// An invalid token. The error does not quote the input.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ParseTokenError;
 
@@ -101,7 +98,7 @@ impl FromStr for Token {
         }
         let rest = text.strip_prefix(PREFIX).ok_or(ParseTokenError)?;
         let parts: Vec<&str> = rest.split('.').collect();
-        let [id, role, secret, authority] = parts.as_slice() else {
+        let [id, role, secret, ca_fingerprint] = parts.as_slice() else {
             return Err(ParseTokenError);
         };
         let is_hex = |byte: u8| byte.is_ascii_digit() || (b'a'..=b'f').contains(&byte);
@@ -111,7 +108,7 @@ impl FromStr for Token {
         Ok(Self {
             id: TokenId(id.parse().map_err(|_| ParseTokenError)?),
             role: role.parse().map_err(|_| ParseTokenError)?,
-            authority: format!("sha256:{authority}")
+            ca_fingerprint: format!("sha256:{ca_fingerprint}")
                 .parse()
                 .map_err(|_| ParseTokenError)?,
             secret: Secret::new(*secret),
@@ -130,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_is_one_line_that_reads_back_and_shows_no_secret() {
+    fn a_token_round_trips_and_debug_hides_its_secret() {
         let token = token();
         let line = token.to_line();
         assert!(line.expose().starts_with("kjt_7.agent."));
@@ -143,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_token_is_refused_without_being_repeated() {
+    fn an_invalid_token_is_rejected_without_being_quoted() {
         let line = token().to_line();
         let line = line.expose();
         let without_end = line.get(..line.len() - 1).unwrap();

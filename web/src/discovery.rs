@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::http::Uri;
-use kelson_trust::{Call, Fetcher};
+use kelson_trust::{Fetcher, OutboundRequest};
 use serde::Deserialize;
 use tokio::sync::Mutex;
 
@@ -67,18 +67,18 @@ impl Discovery {
 }
 
 async fn discover(issuer: &str) -> Result<Provider, Box<dyn std::error::Error + Send + Sync>> {
-    let fetcher = tokio::task::spawn_blocking(Fetcher::of_this_machine).await??;
+    let fetcher = tokio::task::spawn_blocking(Fetcher::with_system_roots).await??;
     let url = format!(
         "{}/.well-known/openid-configuration",
         issuer.trim_end_matches('/')
     );
-    let call = Call {
+    let call = OutboundRequest {
         method: "GET",
         url: &url,
         headers: &[],
         body: None,
-        patience: TIMEOUT,
-        most: MAX_RESPONSE,
+        time_limit: TIMEOUT,
+        max_bytes: MAX_RESPONSE,
     };
     let response = fetcher.call(call).await?;
     if response.status != 200 {

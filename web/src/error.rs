@@ -34,7 +34,7 @@ impl WebError {
     }
 
     pub(crate) fn login_failed(message: impl ToString) -> Self {
-        Self::new(StatusCode::FORBIDDEN, Code::NotKnown, message)
+        Self::new(StatusCode::FORBIDDEN, Code::Unauthenticated, message)
     }
 
     pub(crate) fn with_hint(self, hint: &'static str) -> Self {

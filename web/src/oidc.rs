@@ -11,7 +11,7 @@ use axum::extract::{DefaultBodyLimit, State};
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use kelson_trust::{Answer, Call, Secret};
+use kelson_trust::{OutboundRequest, OutboundResponse, Secret};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
@@ -137,7 +137,7 @@ async fn redeem(
     grant: &Grant,
     client: &OidcClient,
     provider: &Provider,
-) -> Result<Answer, WebError> {
+) -> Result<OutboundResponse, WebError> {
     let mut form = vec![
         ("grant_type", "authorization_code"),
         ("code", &grant.code),
@@ -164,13 +164,13 @@ async fn redeem(
     let body = form_urlencoded::Serializer::new(String::new())
         .extend_pairs(form)
         .finish();
-    let call = Call {
+    let call = OutboundRequest {
         method: "POST",
         url: &provider.metadata.token_endpoint,
         headers: &headers,
         body: Some(body),
-        patience: TIMEOUT,
-        most: MAX_RESPONSE,
+        time_limit: TIMEOUT,
+        max_bytes: MAX_RESPONSE,
     };
     let response = provider.fetcher.call(call).await;
     response.map_err(|error| {

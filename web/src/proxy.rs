@@ -91,7 +91,7 @@ async fn check_origin(request: Request, next: Next) -> Result<Response, WebError
         return Ok(next.run(request).await);
     }
     let message = "`kelson ui` accepts only same-origin requests to a loopback address";
-    Err(WebError::new(StatusCode::FORBIDDEN, Code::ForeignPage, message).with_hint(USE_LINK))
+    Err(WebError::new(StatusCode::FORBIDDEN, Code::CrossOrigin, message).with_hint(USE_LINK))
 }
 
 #[derive(Deserialize)]
@@ -126,7 +126,8 @@ async fn api(State(proxy): State<Arc<Proxy>>, request: Request) -> Result<Respon
     if session_key(request.headers()).as_ref() != Some(&proxy.key) {
         let message = "this browser has no session with the running `kelson ui`";
         return Err(
-            WebError::new(StatusCode::UNAUTHORIZED, Code::NotKnown, message).with_hint(USE_LINK),
+            WebError::new(StatusCode::UNAUTHORIZED, Code::Unauthenticated, message)
+                .with_hint(USE_LINK),
         );
     }
     proxy.upstream.forward(request, MAX_BODY).await

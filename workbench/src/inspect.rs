@@ -1,4 +1,4 @@
-//! What a component is, without a turn of it.
+//! Inspects a component's imports, description and memory requirement.
 
 use std::collections::BTreeMap;
 
@@ -10,28 +10,28 @@ use serde_json::json;
 use wit_component::DecodedWasm;
 use wit_parser::WorldItem;
 
-use crate::certify::least_memory;
-use crate::scenario::{Play, Scenario, Subject, Way};
+use crate::certify::min_memory;
+use crate::scenario::{RunMode, Scenario, ScenarioRun, Subject};
 
-/// What `kelson framework inspect` tells.
+/// The output of `kelson framework inspect`.
 #[derive(Debug, Clone, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Inspection {
-    /// By which a manifest can pin it.
+    /// The digest with which a manifest can pin it.
     pub digest: Digest,
     /// The size of its file.
     pub bytes: usize,
-    /// Of each interface, the functions that it calls for.
+    /// The imported functions, by interface.
     pub imports: BTreeMap<String, Vec<String>>,
-    /// The least of the classes of memory in which an instance begins; absent: none is enough.
+    /// The smallest memory class in which an instance starts; `None` if none suffices.
     pub memory: Option<Bytes>,
-    /// What it may use where its manifest says nothing.
+    /// The default limits.
     pub limits: Limits,
-    /// What it says of itself, schemas included.
+    /// Its self-description, including schemas.
     pub description: Description,
 }
 
-/// Looks at a component that is loaded.
+/// Inspects a loaded component.
 ///
 /// # Errors
 /// Its types cannot be read.
@@ -48,12 +48,12 @@ pub fn inspect(subject: &Subject, component: &[u8]) -> Result<Inspection, String
             imports.insert(resolve.name_world_key(name), functions.collect());
         }
     }
-    let empty = Scenario::of_value(&json!({"steps": []}))?;
+    let empty = Scenario::from_value(&json!({"steps": []}))?;
     Ok(Inspection {
         digest: subject.digest.clone(),
         bytes: component.len(),
         imports,
-        memory: least_memory(&Play::new(subject, &empty, Way::Warm)),
+        memory: min_memory(&ScenarioRun::new(subject, &empty, RunMode::Warm)),
         limits: Limits::default(),
         description: subject.description.clone(),
     })

@@ -1,11 +1,11 @@
-//! What the author of a framework works with: projects, builds, scenarios, certification.
+//! Tools for framework authors: projects, builds, scenarios and certification.
 //!
-//! This room decides what a project in each language looks like and how it becomes a component
-//! (`project`), what a scenario means and when it has passed (`scenario`), and what a component
-//! must bear for each level (`certify`). It never talks to a kernel and prints nothing: schedulers
-//! run in the real sandbox, or in their author's tests, against the cluster of `sim`.
+//! This crate defines each language's project layout and build (`project`), the meaning of
+//! scenarios (`scenario`), and the checks for each certification level (`certify`). It never
+//! contacts a kernel and prints nothing. Schedulers run in the real sandbox, or in their author's
+//! tests, against the simulated cluster of `sim`.
 //!
-//! Read next: `scenario/play.rs`, `certify/checks.rs`, `project/toolchain.rs`.
+//! Read `scenario/runner.rs`, then `certify/checks.rs` and `project/toolchain.rs`.
 
 mod certify;
 mod inspect;
@@ -13,7 +13,7 @@ mod project;
 mod replay;
 mod scenario;
 
-pub use certify::{Certificate, Check, Cost, Terms, certify};
+pub use certify::{Certificate, CertifyOptions, Check, Cost, certify};
 pub use inspect::{Inspection, inspect};
 pub use project::{Project, TEMPLATES, scaffold};
 pub use replay::{Replay, Replayed};

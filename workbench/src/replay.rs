@@ -1,11 +1,11 @@
-//! Replays: turns that a cluster has recorded, taken again by a component on this machine.
+//! Replays turns recorded in a cluster against a local component.
 
-use kelson_model::text::{self, number};
+use kelson_model::text::{self, pluralize};
 use kelson_scheduler_api::{
     Demand, Op, Operation, SchedulerHost as _, StateWrite, TurnOutcome, TurnRequest,
 };
 use kelson_state::codec::recording;
-use kelson_state::codec::recording::{Player, RecordedTurn};
+use kelson_state::codec::recording::{RecordedTurn, TurnReplayer};
 use serde::Serialize;
 
 use crate::scenario::Subject;
@@ -13,42 +13,42 @@ use crate::scenario::Subject;
 /// Bytes of a value that are shown.
 const VALUE_BYTES: usize = 200;
 
-/// The turns of a recording, taken one by one until the first that differs.
+/// Replays a recording turn by turn, until the first difference.
 pub struct Replay<'a> {
     subject: &'a Subject,
     turns: std::vec::IntoIter<RecordedTurn>,
-    player: Player,
+    player: TurnReplayer,
 }
 
-/// One turn that was taken again.
+/// One replayed turn.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Replayed {
-    /// Its number; that of a turn which was void or said nothing comes again.
+    /// Its number, which is reused after an aborted or no-op turn.
     pub turn_no: u64,
     /// Wall time, RFC 3339.
     pub at: String,
-    /// What it was shown.
+    /// A summary of its input.
     pub shown: String,
-    /// What it writes here for its author.
+    /// Its log lines in the replay.
     pub lines: Vec<String>,
-    /// What it wishes for here, or why it is void.
+    /// Its operations in the replay, or why it was aborted.
     pub wishes: Vec<String>,
-    /// The first thing in which that is not what was recorded.
+    /// The first difference from the recording.
     pub difference: Option<String>,
 }
 
 impl<'a> Replay<'a> {
-    /// Begins.
+    /// Decodes a recording.
     ///
     /// # Errors
-    /// The bytes are no recording that this version reads.
+    /// The bytes are not a recording from this release.
     pub fn new(subject: &'a Subject, recording: &[u8]) -> Result<Self, String> {
         let turns = recording::read(recording).map_err(|error| error.to_string())?;
         Ok(Self {
             subject,
             turns: turns.into_iter(),
-            player: Player::default(),
+            player: TurnReplayer::default(),
         })
     }
 
@@ -68,48 +68,48 @@ impl Iterator for Replay<'_> {
         if turn.is_restored {
             host.drop_instance(&request.seat);
         }
-        host.forget_lines();
+        host.clear_logs();
         let result = host.turn(&request);
         let fault = result.as_ref().err().map(ToString::to_string);
         let outcome = result.unwrap_or_default();
-        let said = wishes(&outcome, fault.as_deref());
-        let recorded = wishes(&turn.outcome, turn.fault.as_deref());
+        let actual = describe_outcome(&outcome, fault.as_deref());
+        let recorded = describe_outcome(&turn.outcome, turn.failure.as_deref());
         let difference = match self.player.missed() {
             Some(what) => Some(format!(
                 "it reads {what}, which the recorded component did not"
             )),
-            // Where a trap has happened is another place in each build.
-            None if fault.is_some() && turn.fault.is_some() => None,
-            None => first_difference(&recorded, &said),
+            // The location of a trap differs between builds.
+            None if fault.is_some() && turn.failure.is_some() => None,
+            None => first_difference(&recorded, &actual),
         };
         if difference.is_some() {
             self.turns = Vec::new().into_iter();
         }
         let lines = host.log_lines(&request.seat.framework, None).into_iter();
-        let lines = lines.map(|line| format!("{} {}", line.level.word(), line.text));
+        let lines = lines.map(|line| format!("{} {}", line.level.as_str(), line.text));
         Some(Replayed {
             turn_no: request.turn_no,
             at: request.wall.to_string(),
-            shown: shown(&request, turn.is_restored),
+            shown: describe_input(&request, turn.is_restored),
             lines: lines.collect(),
-            wishes: said,
+            wishes: actual,
             difference,
         })
     }
 }
 
-fn first_difference(recorded: &[String], said: &[String]) -> Option<String> {
-    let mut places = 0..recorded.len().max(said.len());
-    let place = places.find(|place| recorded.get(*place) != said.get(*place))?;
+fn first_difference(recorded: &[String], actual: &[String]) -> Option<String> {
+    let mut places = 0..recorded.len().max(actual.len());
+    let place = places.find(|place| recorded.get(*place) != actual.get(*place))?;
     let at = |all: &[String]| all.get(place).cloned().unwrap_or("nothing more".to_owned());
     Some(format!(
         "recorded: {}\nhere:     {}",
         at(recorded),
-        at(said)
+        at(actual)
     ))
 }
 
-fn shown(request: &TurnRequest, is_restored: bool) -> String {
+fn describe_input(request: &TurnRequest, is_restored: bool) -> String {
     let counts = [
         (request.changed.workloads.len(), "workload"),
         (request.changed.tasks.len(), "task"),
@@ -119,7 +119,7 @@ fn shown(request: &TurnRequest, is_restored: bool) -> String {
         (request.messages.len(), "message"),
     ];
     let counts = counts.into_iter().filter(|(count, _)| *count > 0);
-    let counts = counts.map(|(count, noun)| number(u64::try_from(count).unwrap_or(0), noun));
+    let counts = counts.map(|(count, noun)| pluralize(u64::try_from(count).unwrap_or(0), noun));
     let restored = is_restored.then(|| "a new instance".to_owned());
     let refused = request.refusals.first();
     let refused = refused.map(|row| format!("first refused: {}", row.reason));
@@ -130,8 +130,8 @@ fn shown(request: &TurnRequest, is_restored: bool) -> String {
     }
 }
 
-/// All of an outcome that becomes true, a line for each thing.
-fn wishes(outcome: &TurnOutcome, fault: Option<&str>) -> Vec<String> {
+/// Describes each effect of an outcome in one line.
+fn describe_outcome(outcome: &TurnOutcome, fault: Option<&str>) -> Vec<String> {
     let mut all: Vec<String> = fault.iter().map(|it| format!("void: {it}")).collect();
     all.extend(outcome.operations.iter().map(operation));
     all.extend(outcome.writes.iter().map(write));
@@ -173,7 +173,7 @@ fn operation(Operation { group, op }: &Operation) -> String {
                 "launch slot {slot} of {workload} (generation {generation}, template {template}) on {agent}{more}"
             )
         }
-        Op::Kill { task, reason } => format!("end {task} ({})", reason.word()),
+        Op::Kill { task, reason } => format!("end {task} ({})", reason.as_str()),
         Op::Forget { task } => format!("forget {task}"),
         Op::SetStatus {
             workload,
@@ -215,7 +215,7 @@ fn write(StateWrite { group, key, value }: &StateWrite) -> String {
         None => format!("delete {key}"),
         Some((_, Ok(value))) if value.len() <= VALUE_BYTES => format!("keep {key} = {value}"),
         Some((bytes, value)) => {
-            let begin = text::cut(value.unwrap_or_default(), VALUE_BYTES);
+            let begin = text::truncate(value.unwrap_or_default(), VALUE_BYTES);
             format!(
                 "keep {key} = {begin} ({})",
                 kelson_model::id::Digest::of(bytes)

@@ -6,13 +6,13 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use kelson_model::certified::Level;
+use kelson_model::certification::Level;
 use kelson_plugin_host::{HostConfig, WasmHost};
-use kelson_workbench::{Certificate, Scenario, Subject, Terms, certify};
+use kelson_workbench::{Certificate, CertifyOptions, Scenario, Subject, certify};
 
 fn host() -> Arc<WasmHost> {
     let cache = concat!(env!("CARGO_TARGET_TMPDIR"), "/compiled");
-    Arc::new(WasmHost::new(HostConfig::new(cache).patient()).unwrap())
+    Arc::new(WasmHost::new(HostConfig::new(cache).with_relaxed_cpu_limits()).unwrap())
 }
 
 /// What comes of `tests/components/careless` with one of its switches.
@@ -42,7 +42,7 @@ fn certified(fails: &str, level: Level, only: Option<&str>) -> Certificate {
     let own = "{apply: {kind: Careless, name: a}}";
     let steps = format!("[{{agents: {{count: 2}}}}, {beside}{own}]");
     std::fs::write(&file, format!("config: {{fails: {fails}}}\nsteps: {steps}")).unwrap();
-    let terms = Terms {
+    let terms = CertifyOptions {
         scenarios: &[Scenario::read(file.path()).unwrap()],
         level,
         only,

@@ -21,7 +21,7 @@ fn the_scenarios_of_daemons_pass() {
 
 fn play_all(name: &str) {
     let cache = concat!(env!("CARGO_TARGET_TMPDIR"), "/compiled");
-    let host = Arc::new(WasmHost::new(HostConfig::new(cache).patient()).unwrap());
+    let host = Arc::new(WasmHost::new(HostConfig::new(cache).with_relaxed_cpu_limits()).unwrap());
     let component = kelson_sim_components::guest(&format!("kelson-plugin-{name}")).unwrap();
     let subject = Subject::load(&host, &component).unwrap();
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../plugins/{name}/scenarios"));

@@ -1,4 +1,4 @@
-//! Which orders of the kernel count.
+//! Tracks task assignments and discards duplicate or stale orders from the kernel.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -6,108 +6,106 @@ use kelson_model::id::TaskId;
 
 use crate::launch::TaskOrder;
 
-/// At most this many forgotten tasks are remembered, so that a late order does not bring one back.
-const REMEMBERED: usize = 4096;
+/// Maximum number of tombstones. They keep a late order from restarting a forgotten task.
+const MAX_TOMBSTONES: usize = 4096;
 
-/// What the kernel wants of one task.
+/// The desired state of one task.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Order {
-    /// It runs.
+    /// Run the task.
     Run(Box<TaskOrder>),
-    /// It continues if it is there, and is never started.
+    /// Keep the task if it exists, but never start it.
     Keep,
-    /// It ends.
+    /// Stop the task.
     Stop {
-        /// Why, one word of the protocol.
+        /// The protocol's keyword for the stop reason.
         reason: String,
     },
-    /// The kernel has recorded its end: what is left of it may be deleted.
+    /// The kernel has recorded the exit, so the task's files may be deleted.
     Forget,
-    /// It should run, and cannot be read.
+    /// An order to run that could not be decoded.
     Invalid {
-        /// What is wrong with it.
+        /// The decoding error.
         reason: String,
     },
 }
 
-/// What the kernel has sent: orders about some tasks, and, at the end of a list, which tasks
-/// there are.
+/// A batch of orders from the kernel.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Batch {
-    /// All the tasks there are, where with this batch the list of them is whole.
+    /// All assigned tasks, if this batch completes a full list.
     pub listed: Option<BTreeSet<TaskId>>,
     /// Task, generation, order.
     pub orders: Vec<(TaskId, u64, Order)>,
 }
 
-/// What follows from a batch for one task.
+/// The action that a batch requires for one task.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Decision {
     /// Start it: it was never started before.
     Start(Box<TaskOrder>),
-    /// It goes on, under a newer order.
+    /// Keep it running under a newer order.
     Update(Box<TaskOrder>),
-    /// End it.
+    /// Stop it.
     Stop {
         /// The task.
         task: TaskId,
-        /// Why.
+        /// The stop reason.
         reason: String,
     },
-    /// Say that it has failed: its order cannot be carried out.
+    /// Report it as failed, because its order is invalid.
     Refuse {
         /// The task.
         task: TaskId,
         /// What is wrong with the order.
         reason: String,
     },
-    /// The kernel speaks of a task that this agent does not have: say that it is lost.
+    /// Report it as lost, because this agent does not have it.
     Unknown {
         /// The task.
         task: TaskId,
     },
-    /// Delete what is left of it; where it still runs, kill it first.
+    /// Kill it if it is still running, then delete its files.
     Forget {
         /// The task.
         task: TaskId,
     },
-    /// The kernel does not list it any more: end it, and once its end is acknowledged, delete
-    /// what is left.
+    /// The kernel no longer lists it: stop it, and delete its files once the exit is acknowledged.
     Omitted {
         /// The task.
         task: TaskId,
     },
 }
 
-/// The orders that this agent holds.
+/// The tasks assigned to this agent, with their generations.
 ///
-/// *Guarantees*: a task is started at most once, whatever is repeated, reordered or replayed; an
-/// order with an older generation than the one that is held is ignored; after a whole list
-/// exactly the tasks that it names may run.
+/// *Guarantees*: a task is started at most once, even if orders are duplicated, reordered or
+/// replayed; an order with a stale generation is ignored; after a full list, only the tasks in it
+/// may run.
 #[derive(Debug, Clone, Default)]
 pub struct Assignments {
-    held: BTreeMap<TaskId, u64>,
+    generations: BTreeMap<TaskId, u64>,
     forgotten: BTreeSet<TaskId>,
     forgotten_order: VecDeque<TaskId>,
 }
 
 impl Assignments {
-    /// Nothing is held.
+    /// Creates an empty set of assignments.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Takes up a task of an earlier run of the agent.
+    /// Adopts a task from a previous run of the agent.
     pub fn adopt(&mut self, task: TaskId, generation: u64) {
-        self.held.insert(task, generation);
+        self.generations.insert(task, generation);
     }
 
-    /// Whether this agent holds the task.
-    pub fn holds(&self, task: TaskId) -> bool {
-        self.held.contains_key(&task)
+    /// Whether the task is assigned to this agent.
+    pub fn contains(&self, task: TaskId) -> bool {
+        self.generations.contains_key(&task)
     }
 
-    /// Takes a batch; says what follows, in the order of the batch.
+    /// Applies a batch and returns the decisions in batch order.
     pub fn apply(&mut self, batch: Batch) -> Vec<Decision> {
         let mut decisions = Vec::new();
         for (task, generation, order) in batch.orders {
@@ -116,33 +114,36 @@ impl Assignments {
             }
         }
         if let Some(listed) = batch.listed {
-            let omitted = self.held.keys().filter(|task| !listed.contains(*task));
+            let omitted = self
+                .generations
+                .keys()
+                .filter(|task| !listed.contains(*task));
             decisions.extend(omitted.map(|task| Decision::Omitted { task: *task }));
         }
         decisions
     }
 
     fn decide(&mut self, task: TaskId, generation: u64, order: Order) -> Option<Decision> {
-        let held = self.held.get(&task).copied();
+        let held = self.generations.get(&task).copied();
         if held.is_some_and(|held| generation < held) || self.forgotten.contains(&task) {
             return None;
         }
         match (order, held) {
             (Order::Run(order), None) => {
-                self.held.insert(task, generation);
+                self.generations.insert(task, generation);
                 Some(Decision::Start(order))
             }
             (Order::Run(order), Some(held)) => {
-                self.held.insert(task, generation);
+                self.generations.insert(task, generation);
                 (generation > held).then_some(Decision::Update(order))
             }
             (Order::Invalid { reason }, None) => {
-                self.held.insert(task, generation);
+                self.generations.insert(task, generation);
                 Some(Decision::Refuse { task, reason })
             }
             (Order::Invalid { .. } | Order::Keep, Some(_)) => None,
             (Order::Stop { reason }, Some(_)) => {
-                self.held.insert(task, generation);
+                self.generations.insert(task, generation);
                 Some(Decision::Stop { task, reason })
             }
             (Order::Stop { .. } | Order::Keep, None) => Some(Decision::Unknown { task }),
@@ -154,13 +155,13 @@ impl Assignments {
         }
     }
 
-    /// Drops a task whose end the kernel has recorded.
+    /// Drops a task whose exit the kernel has recorded.
     pub fn forget(&mut self, task: TaskId) {
-        self.held.remove(&task);
+        self.generations.remove(&task);
         if self.forgotten.insert(task) {
             self.forgotten_order.push_back(task);
         }
-        if self.forgotten_order.len() > REMEMBERED
+        if self.forgotten_order.len() > MAX_TOMBSTONES
             && let Some(oldest) = self.forgotten_order.pop_front()
         {
             self.forgotten.remove(&oldest);
@@ -240,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_full_batch_omits_must_not_run_and_a_delta_omits_nothing() {
+    fn only_a_full_batch_stops_omitted_tasks() {
         let mut held = Assignments::new();
         held.adopt(TaskId(1), 1);
         held.adopt(TaskId(2), 1);

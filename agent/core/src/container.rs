@@ -1,4 +1,4 @@
-//! What follows from an order for a container: its network, its group and its variables.
+//! Derives a container's network, group and environment variables from its order.
 
 use std::collections::BTreeMap;
 

@@ -1,56 +1,56 @@
-//! What happens to a task, and what must be done about it: the two alphabets of its machine.
+//! The inputs and effects of the task state machine.
 
 use kelson_model::task::ExitCause;
 use kelson_model::time::WallTime;
 use serde::{Deserialize, Serialize};
 
-use crate::moment::Moment;
-use crate::probe::CheckNote;
-use crate::update::Report;
+use crate::boot_time::BootTime;
+use crate::probe::ProbeCheckpoint;
+use crate::update_queue::Report;
 
-/// Which of the two checks.
+/// Selects the health check or the readiness check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Which {
+pub enum CheckKind {
     /// Whether it works.
     Health,
     /// Whether it may take traffic.
     Readiness,
 }
 
-/// How a program ended, as its shim has recorded it.
+/// How a program exited, as recorded by its shim.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Ending {
-    /// The exit status, where it exited.
+pub struct ProcessExit {
+    /// The exit status, after a normal exit.
     pub code: Option<i32>,
-    /// The signal's number, where it was killed by one.
+    /// The signal that killed it, if any.
     pub signal: Option<i32>,
     /// Whether the memory limit killed it.
     pub oom: bool,
     /// Whether the shim had been asked to signal it.
     pub by_agent: bool,
-    /// Whether it was ended because the agent's lease had ended.
+    /// Whether it was stopped because the agent's lease expired.
     pub is_fenced: bool,
-    /// Why it could not be started, where it could not.
+    /// The error, if it could not be started.
     pub not_started: Option<String>,
-    /// Ports that others of the machine have, where that is why.
+    /// The ports whose use by other processes on the node prevented the start.
     pub taken_ports: Vec<u16>,
-    /// The init step that it ended in.
+    /// The init step that was running, if any.
     pub step: Option<String>,
 }
 
-/// What has happened.
+/// An event that drives the task state machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Input {
-    /// Its directory and files are there, and its specification is durable.
+    /// Its directory and files exist, and its specification is durable.
     Prepared,
-    /// They are not, and will not be.
+    /// Preparation failed permanently.
     PrepareFailed {
-        /// A sentence for people.
+        /// A human-readable reason.
         reason: String,
-        /// What lies behind it, where that is no fault of the task's.
+        /// The cause, if the task itself is not to blame.
         cause: Option<ExitCause>,
     },
-    /// It was its turn to be started: there is a shim now.
+    /// The task left the start queue, and its shim was spawned.
     ShimSpawned,
     /// The init step of this name runs.
     Initializing(String),
@@ -58,95 +58,95 @@ pub enum Input {
     Started {
         /// Its process id.
         pid: u32,
-        /// When.
+        /// The start time.
         at: WallTime,
     },
-    /// The shim has recorded the end and is gone.
-    Ended(Ending),
-    /// The shim is gone and has recorded nothing, and what it held was ended.
+    /// The shim has recorded the program's exit and has exited too.
+    Exited(ProcessExit),
+    /// The shim died without recording an exit, and the task's processes were killed.
     SupervisorDied {
-        /// What is known about it, for people.
+        /// A human-readable reason.
         reason: String,
-        /// The same for programs.
+        /// The machine-readable cause.
         cause: ExitCause,
     },
-    /// The kernel wants it to end.
+    /// The kernel requests a stop.
     Stop {
-        /// One word of the protocol.
+        /// The protocol's keyword for the stop reason.
         reason: String,
     },
-    /// The agent is told to end, and its tasks are to end before it.
-    AgentEnds,
+    /// The agent is shutting down and stops its tasks first.
+    AgentShutdown,
     /// The removal of its endpoint has propagated, and it has no open connection.
     Drained,
-    /// The kernel has recorded its end.
+    /// The kernel has recorded its exit.
     Forget,
-    /// A probe was answered.
+    /// A probe completed.
     Probed {
-        /// Of which check.
-        which: Which,
-        /// What came of it.
+        /// The check that was probed.
+        which: CheckKind,
+        /// The probe's result.
         result: Result<(), String>,
     },
-    /// Something is to be said of it while it waits or runs, where its checks say nothing.
-    Remark(String),
+    /// A status message for a waiting or running task, shown unless a check reports a failure.
+    StatusMessage(String),
     /// A lasting message for while it runs, shown when there is no other.
     Warning(String),
-    /// Time has gone by.
+    /// Time has passed.
     Tick,
 }
 
-/// What the shell must do.
+/// An action that the caller must perform.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Effect {
-    /// Make the directory, lay down the files, write the specification durably; answer Prepared or
-    /// PrepareFailed.
+    /// Create the directory, write the files and persist the specification; answer `Prepared` or
+    /// `PrepareFailed`.
     Prepare,
-    /// Start the shim; answer Started, Ended or SupervisorDied.
+    /// Start the shim; answer `Started`, `Exited` or `SupervisorDied`.
     StartShim,
-    /// Keep this for the next agent, before anything that follows is done.
-    Note(TaskNote),
+    /// Save this for a restarted agent before performing any later effect.
+    Checkpoint(TaskCheckpoint),
     /// Wait for its connections to close; answer Drained. A signal or its exit cancels the wait.
     Drain,
-    /// Ask the shim to signal the program's group.
+    /// Ask the shim to signal the program's process group.
     Signal(i32),
-    /// Kill everything that belongs to the task, through the shim and without it.
+    /// Kill all of the task's processes, both through the shim and directly.
     KillAll,
     /// Probe; answer Probed.
-    Probe(Which),
-    /// Tell the kernel.
+    Probe(CheckKind),
+    /// Report the status to the kernel.
     EmitStatus(Box<Report>),
-    /// Delete what is left; the machine is done.
+    /// Delete the task's remaining files. This is the last effect.
     Cleanup,
 }
 
-/// What of a running task outlives the agent.
+/// The state of a running task that survives an agent restart.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct TaskNote {
-    /// What its health check has come to; absent: it has none.
+pub struct TaskCheckpoint {
+    /// The state of its health check, if it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub health: Option<CheckNote>,
-    /// What its readiness check has come to; absent: it has none.
+    pub health: Option<ProbeCheckpoint>,
+    /// The state of its readiness check, if it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub readiness: Option<CheckNote>,
-    /// That it was asked to end; absent: it was not.
+    pub readiness: Option<ProbeCheckpoint>,
+    /// The stop in progress, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub stop: Option<StopNote>,
+    pub stop: Option<StopCheckpoint>,
 }
 
-/// That a task was asked to end: it is asked once, however often its agent is started.
+/// A stop in progress, saved so that the task is signalled once even if the agent restarts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct StopNote {
-    /// Why, one word of the protocol.
+pub struct StopCheckpoint {
+    /// The protocol's keyword for the stop reason.
     pub reason: String,
-    /// When its grace is over.
-    pub kill_at: Moment,
-    /// What lies behind it; absent: the kernel asked for it.
+    /// When the grace period ends.
+    pub kill_at: BootTime,
+    /// The cause; absent if the kernel requested the stop.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<ExitCause>,
     /// When the signal is due at the latest; absent once it has been sent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub drain_until: Option<Moment>,
+    pub drain_until: Option<BootTime>,
 }

@@ -1,33 +1,33 @@
-//! The environment of a task, and `${NAME}` in its arguments and files.
+//! Builds a task's environment and interpolates `${NAME}` in its arguments and files.
 
 use std::collections::BTreeMap;
 
 use kelson_model::agent::Devices;
 use kelson_model::id::TaskId;
-use kelson_model::interpolation::{Piece, Stray, pieces};
+use kelson_model::interpolation::{InterpolationToken, StrayDollar, tokenize};
 use kelson_model::resources::GPUS;
 
-/// Longest text that interpolation makes, in bytes.
+/// Maximum length of an interpolated string, in bytes.
 pub(crate) const MAX_INTERPOLATED: usize = 4 << 20;
 
 /// The environment of a task: names and values, in order.
 pub type Environment = BTreeMap<String, String>;
 
-/// A text asked for something that the task's environment does not hold.
+/// A string could not be interpolated.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InterpolateError {
     /// The name is not in the task's environment.
     #[error("${{{name}}} is not in the task's environment; available variables: {known}")]
     Unknown {
-        /// The name that was asked for.
+        /// The unknown name.
         name: String,
-        /// The names there are, without the ones of the system.
+        /// The available names, without `PATH`, `HOME` and `TMPDIR`.
         known: String,
     },
     /// `${` without `}`.
     #[error("'${{' without '}}' in '{0}'; write $$ for a literal dollar sign")]
     Unclosed(String),
-    /// A dollar before something else.
+    /// A `$` followed by neither `$` nor `{`.
     #[error(
         "a single '$' in '{0}'; write $$ for a literal dollar sign, or ${{NAME}} for a variable"
     )]
@@ -37,12 +37,12 @@ pub enum InterpolateError {
     TooLong,
 }
 
-/// What a task's environment is made from, beside its own `env`.
+/// The inputs of a task's environment, apart from its own `env`.
 #[derive(Debug, Clone, Copy)]
-pub struct Surroundings<'a> {
+pub struct EnvironmentInputs<'a> {
     /// The task.
     pub task: TaskId,
-    /// Which slot of its workload it fills, where that is known.
+    /// Its slot in the workload, if known.
     pub slot: Option<u32>,
     /// Its namespace, `shop/checkout`.
     pub namespace: &'a str,
@@ -52,7 +52,7 @@ pub struct Surroundings<'a> {
     pub home: &'a str,
     /// The agent's search path for programs.
     pub path: &'a str,
-    /// The socket over which it talks with its scheduler, where there is one.
+    /// The socket for messages to and from its scheduler, if any.
     pub socket: Option<&'a str>,
     /// Port numbers by name.
     pub ports: &'a BTreeMap<String, u16>,
@@ -72,15 +72,15 @@ fn device_variable(resource: &str) -> String {
     format!("KELSON_{upper}")
 }
 
-impl Surroundings<'_> {
-    /// Makes the environment of a task; nothing is inherited, and the task's own `env` comes last,
-    /// as it stands.
+impl EnvironmentInputs<'_> {
+    /// Builds a task's environment. Nothing is inherited, and the task's own `env` is applied last,
+    /// verbatim.
     pub fn environment(&self, env: &Environment) -> Environment {
         let mut base = Environment::new();
         for (resource, ids) in self.devices {
             let ids = ids.join(",");
             if resource == GPUS {
-                // What programs for nvidia's look at, and containers that they start.
+                // Read by CUDA programs and by the NVIDIA container runtime.
                 base.insert("CUDA_VISIBLE_DEVICES".to_owned(), ids.clone());
                 base.insert("NVIDIA_VISIBLE_DEVICES".to_owned(), ids.clone());
             }
@@ -115,23 +115,24 @@ impl Surroundings<'_> {
     }
 }
 
-/// Replaces `${NAME}` by the task's variable NAME and `$$` by a dollar.
+/// Replaces `${NAME}` with the task's variable NAME, and `$$` with `$`.
 ///
-/// # Errors Where a name is unknown, a brace is missing, or a dollar stands alone: nothing is
-/// replaced by an empty text silently.
+/// # Errors
+/// A name is unknown, a brace is missing, a `$` stands alone, or the result is too long. Nothing
+/// silently expands to an empty string.
 pub fn interpolate(text: &str, environment: &Environment) -> Result<String, InterpolateError> {
     let excerpt = || text.chars().take(60).collect::<String>();
     let mut out = String::with_capacity(text.len());
-    for piece in pieces(text) {
+    for piece in tokenize(text) {
         match piece {
-            Ok(Piece::Text(text)) => out.push_str(text),
-            Ok(Piece::Dollar) => out.push('$'),
-            Ok(Piece::Name(name)) => {
+            Ok(InterpolationToken::Text(text)) => out.push_str(text),
+            Ok(InterpolationToken::Dollar) => out.push('$'),
+            Ok(InterpolationToken::Name(name)) => {
                 let value = environment.get(name);
                 out.push_str(value.ok_or_else(|| unknown(name, environment))?);
             }
-            Err(Stray::Unclosed) => return Err(InterpolateError::Unclosed(excerpt())),
-            Err(Stray::Alone) => return Err(InterpolateError::Dollar(excerpt())),
+            Err(StrayDollar::Unclosed) => return Err(InterpolateError::Unclosed(excerpt())),
+            Err(StrayDollar::Alone) => return Err(InterpolateError::Dollar(excerpt())),
         }
         if out.len() > MAX_INTERPOLATED {
             return Err(InterpolateError::TooLong);
@@ -168,7 +169,7 @@ mod tests {
             .iter()
             .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
             .collect();
-        Surroundings {
+        EnvironmentInputs {
             task: TaskId(7),
             slot: Some(2),
             namespace: "shop",
@@ -183,14 +184,14 @@ mod tests {
     }
 
     #[test]
-    fn devices_are_told_by_their_ids_and_gpus_as_programs_for_them_look_for_them() {
+    fn device_ids_are_exported_and_gpus_also_set_the_nvidia_variables() {
         let ids = |ids: &[&str]| ids.iter().map(|id| (*id).to_owned()).collect();
         let devices = Devices::from([
             ("gpus".to_owned(), ids(&["a", "b"])),
             ("task-id".to_owned(), ids(&["c"])),
             ("usb.keys".to_owned(), ids(&["d"])),
         ]);
-        let environment = Surroundings {
+        let environment = EnvironmentInputs {
             task: TaskId(7),
             slot: None,
             namespace: "shop",
@@ -218,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn the_environment_is_the_contracts_and_the_tasks_own_comes_last() {
+    fn the_tasks_env_overrides_the_standard_variables() {
         let environment = environment_with(
             &[("http-admin", 20_000)],
             &[("HOME", "/x"), ("PRICE", "$5")],
@@ -245,14 +246,14 @@ mod tests {
     }
 
     #[test]
-    fn port_stands_only_where_there_is_exactly_one() {
+    fn port_is_set_only_with_exactly_one_port() {
         let environment = environment_with(&[("a", 1), ("b", 2)], &[]);
         assert!(!environment.contains_key("PORT"));
         assert!(!environment_with(&[], &[]).contains_key("PORT"));
     }
 
     #[test]
-    fn an_unknown_name_is_an_error_that_says_what_is_known() {
+    fn an_unknown_name_is_an_error_that_lists_the_available_ones() {
         let error =
             interpolate("${PROT_HTTP}", &environment_with(&[("http", 1)], &[])).unwrap_err();
         assert!(error.to_string().contains("PORT_HTTP"), "{error}");
@@ -270,7 +271,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn doubled_dollars_give_the_text_back(text in ".{0,60}") {
+        fn escaped_dollars_round_trip(text in ".{0,60}") {
             let doubled = text.replace('$', "$$");
             prop_assert_eq!(interpolate(&doubled, &Environment::new()).unwrap(), text);
         }

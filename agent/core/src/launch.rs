@@ -1,4 +1,4 @@
-//! What exactly is run: the order of the kernel, worked out for one agent.
+//! Resolves the kernel's order for a task into a launch plan for this agent.
 
 use std::collections::BTreeMap;
 
@@ -9,8 +9,8 @@ use kelson_model::template::{Check, CommandCheck, Scheme, TaskTemplate};
 use kelson_model::volume::VolumeLabel;
 use serde::{Deserialize, Serialize};
 
-use crate::environment::{Environment, InterpolateError, Surroundings};
-use crate::probe::Pace;
+use crate::environment::{Environment, EnvironmentInputs, InterpolateError};
+use crate::probe::ProbeTiming;
 use crate::signal::{SignalError, parse_signal};
 use crate::step::{StepPlan, arguments};
 
@@ -26,21 +26,21 @@ pub struct TaskOrder {
     pub name: String,
     /// Its namespace, `shop/checkout`.
     pub namespace: String,
-    /// `Service`, for people.
+    /// The workload's kind, such as `Service`, for display.
     pub kind: String,
-    /// The name of the workload, for people.
+    /// The workload's name, for display.
     pub workload: String,
     /// What to run.
     pub template: TaskTemplate,
     /// Port numbers by name.
     pub ports: BTreeMap<String, u16>,
-    /// Variables that go over those of the template.
+    /// Variables that override the template's.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub environment: Environment,
     /// Its devices, by the names of their resources.
     #[serde(default, skip_serializing_if = "Devices::is_empty")]
     pub devices: Devices,
-    /// Whether limits that were changed by hand are put back.
+    /// Whether manual changes to its limits are reverted.
     pub enforce_drift: bool,
     /// The volumes that the template asks for.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -50,74 +50,74 @@ pub struct TaskOrder {
     pub forbids_root: bool,
 }
 
-/// A volume that a task is given.
+/// A volume assigned to a task.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct VolumeOrder {
-    /// Which, and whose.
+    /// The volume's identity and owner.
     pub label: VolumeLabel,
-    /// Whether the agent makes it where it is not there; else the task cannot run without it.
+    /// Whether the agent creates it if it is missing. Otherwise a missing volume fails the task.
     pub is_new: bool,
 }
 
-/// An order cannot be carried out, whatever the agent does.
+/// An order is invalid, so retrying cannot help.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LaunchError {
-    /// The program's name is empty, or holds a NUL.
+    /// The command is empty or contains a NUL.
     #[error("run.command is not a valid executable name")]
     Program,
     /// Too many arguments or files, or a NUL in one.
     #[error("{0}")]
     Arguments(String),
-    /// An argument names something that is not there.
+    /// A field could not be interpolated.
     #[error("run.{place}: {source}")]
     Interpolate {
-        /// Which field, `args[2]`.
+        /// The field, such as `args[2]`.
         place: String,
         /// What is wrong with it.
         #[source]
         source: InterpolateError,
     },
-    /// An init step cannot be carried out.
+    /// An init step is invalid.
     #[error("init step \"{0}\": {1}")]
     Step(String, Box<LaunchError>),
-    /// The signal is not one.
+    /// The stop signal is unknown.
     #[error("stop.signal: {0}")]
     Signal(#[from] SignalError),
-    /// A check is not one of http, tcp, command and grpc, or names a port that is not there.
+    /// A check is not exactly one of http, tcp, command and grpc, or names an unknown port.
     #[error("{0}")]
     Check(String),
-    /// A path leads out of the task's directory.
+    /// A path escapes the task's directory.
     #[error("'{0}' is outside the task's directory")]
     Path(String),
-    /// A volume cannot be laid into the task's directory.
+    /// A volume cannot be attached in the task's directory.
     #[error("the volume '{name}': {why}")]
     Volume {
-        /// What the template calls it.
+        /// Its name in the template.
         name: String,
-        /// What stands against it.
+        /// The reason.
         why: &'static str,
     },
 }
 
-/// A task with everything filled in.
+/// A fully resolved task.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LaunchPlan {
     /// The main program.
     pub main: StepPlan,
     /// The steps that run before it.
     pub init: Vec<StepPlan>,
-    /// What of it outlives the task.
+    /// Its volumes, which outlive it.
     pub volumes: Vec<PlannedVolume>,
-    /// How it is asked to end.
+    /// The signal that asks it to stop.
     pub stop_signal: i32,
-    /// A share of processor time.
+    /// Its CPU share.
     pub cpus: MilliCpus,
     /// The hard limit of its memory.
     pub memory: Bytes,
-    /// Whether it works.
+    /// The health check.
     pub health: Option<Probe>,
-    /// Whether it may take traffic; absent: as health.
+    /// The readiness check. Without one, readiness follows health.
     pub readiness: Option<Probe>,
 }
 
@@ -128,21 +128,21 @@ impl LaunchPlan {
     }
 }
 
-/// One file to lay down.
+/// A file to write.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PlannedFile {
     /// Inside the work directory, or anywhere in a container.
     pub path: String,
-    /// What it holds.
+    /// Its content.
     pub content: FileContent,
     /// Whether `${NAME}` is replaced.
     pub is_template: bool,
 }
 
-/// What a file holds.
+/// The source of a file's content.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum FileContent {
-    /// This.
+    /// Inline text.
     Text(String),
     /// The blob of this digest.
     Blob(Digest),
@@ -150,28 +150,28 @@ pub enum FileContent {
     Secret(String),
 }
 
-/// One volume to lay down.
+/// A volume to attach.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PlannedVolume {
-    /// Which.
+    /// The assigned volume.
     pub order: VolumeOrder,
     /// Inside the work directory, or anywhere in a container.
     pub path: String,
 }
 
-/// A check, worked out for one task.
+/// A check, resolved for one task.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Probe {
-    /// What is done.
+    /// The probe's mechanism.
     pub kind: ProbeKind,
-    /// How often.
-    pub pace: Pace,
+    /// Its interval, timeout and thresholds.
+    pub timing: ProbeTiming,
 }
 
 /// What a probe does.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ProbeKind {
-    /// GET; 200 to 399 is good.
+    /// A GET request, which succeeds with a status from 200 to 399.
     Http {
         /// On the task's address.
         port: u16,
@@ -182,19 +182,19 @@ pub enum ProbeKind {
         /// Headers that replace or extend the default ones.
         headers: BTreeMap<String, String>,
     },
-    /// The gRPC health status `SERVING` is good.
+    /// Succeeds if the gRPC health status is `SERVING`.
     Grpc {
         /// On the task's address.
         port: u16,
         /// Empty for the whole server.
         service: String,
     },
-    /// A connection that is accepted is good.
+    /// Succeeds if the connection is accepted.
     Tcp {
         /// On the task's address.
         port: u16,
     },
-    /// Exit status 0 is good.
+    /// Succeeds with exit status 0.
     Command {
         /// A program, never a shell.
         program: String,
@@ -204,10 +204,10 @@ pub enum ProbeKind {
 }
 
 impl TaskOrder {
-    /// Works the order out: the environment, every `${NAME}`, the checks, the signal.
+    /// Resolves the environment, every `${NAME}`, the checks and the stop signal.
     ///
     /// # Errors
-    /// Names the field that cannot be carried out; such a task has failed before it began.
+    /// Names the invalid field. The task then fails without being started.
     pub fn plan_launch(
         &self,
         host: &str,
@@ -230,7 +230,7 @@ impl TaskOrder {
         path: &str,
         socket: Option<&str>,
     ) -> Result<LaunchPlan, LaunchError> {
-        let surroundings = Surroundings {
+        let inputs = EnvironmentInputs {
             task: self.task,
             slot: self.slot(),
             namespace: &self.namespace,
@@ -241,7 +241,7 @@ impl TaskOrder {
             ports: &self.ports,
             devices: &self.devices,
         };
-        let mut base = surroundings.environment(&[("HOST".to_owned(), bound.to_owned())].into());
+        let mut base = inputs.environment(&[("HOST".to_owned(), bound.to_owned())].into());
         self.adapt_to_container(&mut base);
         let (init, main) = self.plan_steps(&base)?;
         let environment = &main.environment;
@@ -257,7 +257,7 @@ impl TaskOrder {
         })
     }
 
-    /// Which slot of its workload it fills, which is the end of its name.
+    /// The task's slot, parsed from the suffix of its name.
     fn slot(&self) -> Option<u32> {
         self.name.rsplit_once('.')?.1.parse().ok()
     }
@@ -267,16 +267,18 @@ impl TaskOrder {
         files: impl Iterator<Item = &'a PlannedFile> + Clone,
     ) -> Result<Vec<PlannedVolume>, LaunchError> {
         let mut out: Vec<PlannedVolume> = Vec::new();
-        for wish in &self.template.volumes {
-            let name = &wish.name;
+        for requested in &self.template.volumes {
+            let name = &requested.name;
             let wrong = |why| LaunchError::Volume {
                 name: name.clone(),
                 why,
             };
-            let path = self.plan_path(&wish.path)?;
+            let path = self.plan_path(&requested.path)?;
             let files = files.clone().map(|file| &file.path);
             let mut taken = files.chain(out.iter().map(|volume| &volume.path));
-            if (path == "." && !self.is_container()) || taken.any(|taken| meets(taken, &path)) {
+            if (path == "." && !self.is_container())
+                || taken.any(|taken| paths_overlap(taken, &path))
+            {
                 return Err(wrong(
                     "its path overlaps the task's directory, a file or another volume",
                 ));
@@ -342,13 +344,13 @@ impl TaskOrder {
         };
         Ok(Some(Probe {
             kind,
-            pace: Pace::from(check),
+            timing: ProbeTiming::from(check),
         }))
     }
 }
 
-/// Whether one of two paths leads to the other or through it.
-fn meets(one: &str, other: &str) -> bool {
+/// Whether the paths are equal or one is inside the other.
+fn paths_overlap(one: &str, other: &str) -> bool {
     let (short, long) = if one.len() < other.len() {
         (one, other)
     } else {
@@ -398,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_launch_gives_goes_over_the_template_and_into_the_arguments() {
+    fn launch_variables_override_the_template_and_expand_in_arguments() {
         let mut order = order(serde_json::json!({
             "run": {"command": "x", "args": ["${RANK}/${KELSON_SLOT}"], "env": {"RANK": "none", "A": "a"}},
         }));
@@ -415,7 +417,7 @@ mod tests {
     }
 
     #[test]
-    fn arguments_and_checks_are_worked_out() {
+    fn arguments_and_checks_are_resolved() {
         let plan = plan(serde_json::json!({
             "run": {"command": "server", "args": ["--port", "${PORT_HTTP}", "$$x"], "workdir": "./a//b",
                     "files": [{"path": "a/b/c", "content": "x"}]},
@@ -446,7 +448,7 @@ mod tests {
     }
 
     #[test]
-    fn paths_that_lead_out_are_refused() {
+    fn escaping_paths_are_rejected() {
         for path in ["/etc/passwd", "../x", "a/../../x", "a/..", ""] {
             let template = serde_json::json!({"run": {"command": "x", "files": [{"path": path, "content": ""}]}});
             assert!(
@@ -462,7 +464,7 @@ mod tests {
     }
 
     #[test]
-    fn a_volume_has_a_place_of_its_own_in_the_tasks_directory() {
+    fn a_volume_path_must_not_overlap_another_path() {
         let plan = |name: &str, path: &str| {
             plan(serde_json::json!({
                 "run": {"command": "x", "files": [{"path": "etc/app.conf", "content": ""}]},
@@ -491,7 +493,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_work_says_which_field() {
+    fn errors_name_the_invalid_field() {
         let say = |template| plan(template).unwrap_err().to_string();
         assert!(say(serde_json::json!({"run": {"command": ""}})).contains("run.command"));
         assert!(

@@ -1,90 +1,91 @@
-//! When a check is probed, and what its answers add up to.
+//! Schedules a check's probes and derives its state from their results.
 
 use kelson_model::quantity::Millis;
 use kelson_model::task::CheckState;
 use kelson_model::template::Check;
 use serde::{Deserialize, Serialize};
 
-use crate::moment::Moment;
+use crate::boot_time::BootTime;
 
-/// Between two probes until the first success.
-const EAGER: Millis = Millis(100);
-/// Where nothing is known of an adopted task, its first probe is made within this.
-const SOON: Millis = Millis(1000);
-/// Failures before the first success are words for people only after this: most programs refuse at
-/// first. New words come no more often than every [`NEW_WORDS`].
-const FIRST_WORDS: Millis = Millis(2000);
-const NEW_WORDS: Millis = Millis(5000);
-/// Never more often than this, whatever a manifest says.
-const SHORTEST: Millis = Millis(10);
+/// The probe interval until the first success.
+const STARTUP_INTERVAL: Millis = Millis(100);
+/// Maximum delay before the first probe of an adopted task with no recorded success.
+const MAX_ADOPTION_DELAY: Millis = Millis(1000);
+/// Failures before the first success are reported only after this delay, because most programs
+/// refuse connections at first. The message then changes at most once per [`MESSAGE_INTERVAL`].
+const FIRST_MESSAGE_DELAY: Millis = Millis(2000);
+const MESSAGE_INTERVAL: Millis = Millis(5000);
+/// Lower bound on the interval and timeout that a manifest can set.
+const MIN_INTERVAL: Millis = Millis(10);
 
-/// The pace of one check.
+/// The timing and failure threshold of one check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Pace {
-    /// Between two probes, after the first success.
+pub struct ProbeTiming {
+    /// The probe interval after the first success.
     pub interval: Millis,
-    /// After which a probe has failed.
+    /// The timeout of one probe.
     pub timeout: Millis,
-    /// From the start: failures do not count until the first success or the end of it.
+    /// The startup period in which failures do not count, unless a probe has already succeeded.
     pub grace: Millis,
     /// This many failures in a row make it unhealthy.
     pub failures: u32,
 }
 
-impl From<&Check> for Pace {
+impl From<&Check> for ProbeTiming {
     fn from(check: &Check) -> Self {
         Self {
-            interval: check.interval.max(SHORTEST),
-            timeout: check.timeout.max(SHORTEST),
+            interval: check.interval.max(MIN_INTERVAL),
+            timeout: check.timeout.max(MIN_INTERVAL),
             grace: check.grace,
             failures: check.failures.max(1),
         }
     }
 }
 
-/// What of a check outlives the agent, so that the next one goes on where this one ended.
+/// The state of a check that a restarted agent resumes from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct CheckNote {
+pub struct ProbeCheckpoint {
     /// Whether a probe has ever succeeded.
     pub succeeded: bool,
-    /// What the answers added up to.
+    /// The check's state.
     pub state: CheckState,
     /// Since when it has been healthy without a break.
-    pub since: Option<Moment>,
+    pub since: Option<BootTime>,
 }
 
-/// One check of one running task.
+/// The probe schedule and state of one check of a running task.
 ///
-/// *Flow*: [`due`](Self::due) says that a probe must be sent now, [`answer`](Self::answer) takes
-/// what came of it.
-/// *Guarantees*: one probe at a time; the interval counts from the answer, so that a slow program
-/// is not probed without a break; checks of many tasks that began together do not stay together:
-/// each pause is up to a tenth shorter than it says, by a number that follows from the task.
+/// *Flow*: [`due`](Self::due) reports that a probe must be sent, and
+/// [`record_result`](Self::record_result) takes its result.
+///
+/// *Guarantees*: one probe at a time. The interval counts from the result, so a slow program is not
+/// probed continuously. Deterministic jitter shortens each interval by up to a tenth, which spreads
+/// out the probes of tasks that started together.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProbeSchedule {
-    pace: Pace,
-    started: Moment,
-    next: Option<Moment>,
+    timing: ProbeTiming,
+    started: BootTime,
+    next: Option<BootTime>,
     failures: u32,
     state: CheckState,
-    since: Option<Moment>,
+    since: Option<BootTime>,
     succeeded: bool,
-    /// Whether the first success is looked for often.
+    /// Whether the short startup interval applies until the first success.
     is_eager: bool,
     last_failure: String,
-    /// What is told of the failures, and when it was put so.
-    said: Option<(Moment, String)>,
+    /// The reported failure message, and when it was set.
+    failure_message: Option<(BootTime, String)>,
     seed: u64,
-    pauses: u64,
+    jitter_count: u64,
 }
 
 impl ProbeSchedule {
-    /// A check of a task that was started at `started`; the first probe is due at once. `seed`
-    /// tells this check from all others.
-    pub fn new(pace: Pace, started: Moment, seed: u64) -> Self {
+    /// Creates the schedule of a task that started at `started`. The first probe is due
+    /// immediately. `seed` must be unique to this check.
+    pub fn new(timing: ProbeTiming, started: BootTime, seed: u64) -> Self {
         Self {
-            pace,
+            timing,
             started,
             next: Some(started),
             failures: 0,
@@ -93,52 +94,52 @@ impl ProbeSchedule {
             succeeded: false,
             is_eager: true,
             last_failure: String::new(),
-            said: None,
+            failure_message: None,
             seed,
-            pauses: 0,
+            jitter_count: 0,
         }
     }
 
-    /// A check of a task that ran under an earlier agent. It goes on from what was noted; where
-    /// nothing was, an answer is wanted soon, but failures come at the usual pace: a task is not
-    /// ended in a moment for the death of its agent.
+    /// Resumes the schedule of an adopted task from its checkpoint. Without one, the first probe
+    /// comes soon, but failures accumulate at the normal interval, so that an agent crash does not
+    /// get the task stopped right away.
     pub fn adopt(
-        pace: Pace,
-        started: Moment,
+        timing: ProbeTiming,
+        started: BootTime,
         seed: u64,
-        note: Option<CheckNote>,
-        now: Moment,
+        checkpoint: Option<ProbeCheckpoint>,
+        now: BootTime,
     ) -> Self {
-        let mut schedule = Self::new(pace, started, seed);
-        let known = note.unwrap_or_default();
+        let mut schedule = Self::new(timing, started, seed);
+        let known = checkpoint.unwrap_or_default();
         schedule.succeeded = known.succeeded;
         schedule.state = known.state;
         schedule.since = known.since;
-        schedule.is_eager = now < started.after(pace.grace);
-        let within = match note {
-            Some(note) if note.succeeded => pace.interval,
-            Some(_) | None => pace.interval.min(SOON),
+        schedule.is_eager = now < started.after(timing.grace);
+        let within = match checkpoint {
+            Some(checkpoint) if checkpoint.succeeded => timing.interval,
+            Some(_) | None => timing.interval.min(MAX_ADOPTION_DELAY),
         };
-        schedule.next = Some(now.after(Millis(schedule.draw(within.0))));
+        schedule.next = Some(now.after(Millis(schedule.jitter(within.0))));
         schedule
     }
 
-    /// What the next agent must know.
-    pub fn note(&self) -> CheckNote {
-        CheckNote {
+    /// Returns the state that a restarted agent needs.
+    pub fn checkpoint(&self) -> ProbeCheckpoint {
+        ProbeCheckpoint {
             succeeded: self.succeeded,
             state: self.state,
             since: self.since,
         }
     }
 
-    /// When the next probe is due; absent while one is under way.
-    pub fn next(&self) -> Option<Moment> {
+    /// When the next probe is due; absent while one is in flight.
+    pub fn next(&self) -> Option<BootTime> {
         self.next
     }
 
     /// Whether a probe must be sent now; the caller sends it.
-    pub fn due(&mut self, now: Moment) -> bool {
+    pub fn due(&mut self, now: BootTime) -> bool {
         let due = self.next.is_some_and(|at| at <= now);
         if due {
             self.next = None;
@@ -146,8 +147,8 @@ impl ProbeSchedule {
         due
     }
 
-    /// Takes the answer of a probe; says whether the state has changed.
-    pub fn answer(&mut self, now: Moment, result: Result<(), String>) -> bool {
+    /// Records a probe's result and returns whether the state changed.
+    pub fn record_result(&mut self, now: BootTime, result: Result<(), String>) -> bool {
         let before = self.state;
         let is_first = result.is_ok() && !self.succeeded;
         match result {
@@ -155,7 +156,7 @@ impl ProbeSchedule {
                 self.failures = 0;
                 self.succeeded = true;
                 self.last_failure.clear();
-                self.said = None;
+                self.failure_message = None;
                 if self.state != CheckState::Healthy {
                     self.state = CheckState::Healthy;
                     self.since = Some(now);
@@ -163,70 +164,74 @@ impl ProbeSchedule {
             }
             Err(reason) => {
                 self.last_failure = reason.chars().take(200).collect();
-                let in_grace = !self.succeeded && now < self.started.after(self.pace.grace);
+                let in_grace = !self.succeeded && now < self.started.after(self.timing.grace);
                 if !in_grace {
                     self.failures = self.failures.saturating_add(1);
-                    if self.failures >= self.pace.failures {
+                    if self.failures >= self.timing.failures {
                         self.state = CheckState::Unhealthy;
                         self.since = None;
                     }
                 }
-                self.put_in_words(now, before);
+                self.update_failure_message(now, before);
             }
         }
         let pause = if self.succeeded || !self.is_eager {
-            self.pace.interval.0
+            self.timing.interval.0
         } else {
-            self.pace.interval.min(EAGER).0
+            self.timing.interval.min(STARTUP_INTERVAL).0
         };
-        // The first pause of its steady life puts a check somewhere of its own in the interval.
+        // Wider jitter after the first success spreads checks across the interval.
         let width = if is_first { pause / 2 } else { pause / 10 };
-        let pause = pause.saturating_sub(self.draw(width));
+        let pause = pause.saturating_sub(self.jitter(width));
         self.next = Some(now.after(Millis(pause)));
         before != self.state
     }
 
-    /// Decides whether the last failure is told in place of what was told before.
-    fn put_in_words(&mut self, now: Moment, before: CheckState) {
-        let is_due = match &self.said {
+    /// Replaces the reported message with the last failure, subject to the rate limit.
+    fn update_failure_message(&mut self, now: BootTime, before: CheckState) {
+        let is_due = match &self.failure_message {
             _ if self.state == CheckState::Healthy => false,
             _ if self.state != before => true,
-            Some((at, said)) => *said != self.last_failure && now >= at.after(NEW_WORDS),
-            None => now >= self.started.after(FIRST_WORDS),
+            Some((at, failure_message)) => {
+                *failure_message != self.last_failure && now >= at.after(MESSAGE_INTERVAL)
+            }
+            None => now >= self.started.after(FIRST_MESSAGE_DELAY),
         };
         if is_due {
-            self.said = Some((now, self.last_failure.clone()));
+            self.failure_message = Some((now, self.last_failure.clone()));
         }
     }
 
-    /// A number from 0 to `width`, another one each time, which follows from the seed alone.
-    fn draw(&mut self, width: u64) -> u64 {
-        self.pauses = self.pauses.wrapping_add(1);
+    /// The next pseudo-random number from 0 to `width`, determined by the seed.
+    fn jitter(&mut self, width: u64) -> u64 {
+        self.jitter_count = self.jitter_count.wrapping_add(1);
         let mut mixed = self
             .seed
             .wrapping_mul(0x9e37_79b9_7f4a_7c15)
-            .wrapping_add(self.pauses.wrapping_mul(0xd1b5_4a32_d192_ed03));
+            .wrapping_add(self.jitter_count.wrapping_mul(0xd1b5_4a32_d192_ed03));
         mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
         (mixed ^ (mixed >> 31)) % width.saturating_add(1)
     }
 
-    /// What the answers add up to.
+    /// The check's current state.
     pub fn state(&self) -> CheckState {
         self.state
     }
 
     /// Since when it has been healthy without a break.
-    pub fn healthy_since(&self) -> Option<Moment> {
+    pub fn healthy_since(&self) -> Option<BootTime> {
         self.since
     }
 
-    /// What people are told of its failures; changes now and then only.
-    pub fn said(&self) -> Option<&str> {
-        self.said.as_ref().map(|(_, said)| said.as_str())
+    /// The failure message for users. Its changes are rate-limited.
+    pub fn failure_message(&self) -> Option<&str> {
+        self.failure_message
+            .as_ref()
+            .map(|(_, failure_message)| failure_message.as_str())
     }
 
-    /// Why the last probe failed; empty where it did not.
+    /// Why the last probe failed; empty if it succeeded.
     pub fn last_failure(&self) -> &str {
         &self.last_failure
     }
@@ -237,7 +242,7 @@ mod tests {
     #![expect(clippy::unwrap_used, reason = "tests")]
     use super::*;
 
-    const PACE: Pace = Pace {
+    const TIMING: ProbeTiming = ProbeTiming {
         interval: Millis(10_000),
         timeout: Millis(2000),
         grace: Millis(1000),
@@ -245,35 +250,35 @@ mod tests {
     };
 
     fn fail(schedule: &mut ProbeSchedule, at: u64) -> bool {
-        schedule.answer(Moment(at), Err("refused".to_owned()))
+        schedule.record_result(BootTime(at), Err("refused".to_owned()))
     }
 
     fn next_after(schedule: &ProbeSchedule, now: u64) -> u64 {
-        schedule.next().unwrap().since(Moment(now)).0
+        schedule.next().unwrap().since(BootTime(now)).0
     }
 
     #[test]
     fn it_is_probed_every_100_ms_until_the_first_success_and_then_at_its_interval() {
-        let mut schedule = ProbeSchedule::new(PACE, Moment(0), 7);
-        assert!(schedule.due(Moment(0)));
-        assert!(!schedule.due(Moment(50)), "one probe at a time");
+        let mut schedule = ProbeSchedule::new(TIMING, BootTime(0), 7);
+        assert!(schedule.due(BootTime(0)));
+        assert!(!schedule.due(BootTime(50)), "one probe at a time");
         assert!(!fail(&mut schedule, 5));
         assert!((90..=100).contains(&next_after(&schedule, 5)));
-        assert!(schedule.due(Moment(105)));
-        assert!(schedule.answer(Moment(106), Ok(())));
+        assert!(schedule.due(BootTime(105)));
+        assert!(schedule.record_result(BootTime(106), Ok(())));
         assert_eq!(schedule.state(), CheckState::Healthy);
-        assert_eq!(schedule.healthy_since(), Some(Moment(106)));
+        assert_eq!(schedule.healthy_since(), Some(BootTime(106)));
         assert!((5000..=10_000).contains(&next_after(&schedule, 106)));
-        assert!(!schedule.answer(Moment(10_106), Ok(())));
+        assert!(!schedule.record_result(BootTime(10_106), Ok(())));
         assert!((9000..=10_000).contains(&next_after(&schedule, 10_106)));
     }
 
     #[test]
-    fn checks_that_begin_together_do_not_stay_together_and_each_repeats_itself() {
+    fn jitter_spreads_checks_deterministically() {
         let second_probes = |seeds: std::ops::Range<u64>| {
             let probes = seeds.map(|seed| {
-                let mut schedule = ProbeSchedule::new(PACE, Moment(0), seed);
-                schedule.answer(Moment(0), Ok(()));
+                let mut schedule = ProbeSchedule::new(TIMING, BootTime(0), seed);
+                schedule.record_result(BootTime(0), Ok(()));
                 schedule.next().unwrap().0 / 500
             });
             probes.collect::<Vec<_>>()
@@ -288,7 +293,7 @@ mod tests {
 
     #[test]
     fn failures_do_not_count_within_the_grace() {
-        let mut schedule = ProbeSchedule::new(PACE, Moment(0), 7);
+        let mut schedule = ProbeSchedule::new(TIMING, BootTime(0), 7);
         for at in 0..10 {
             assert!(!fail(&mut schedule, at * 99));
         }
@@ -303,8 +308,8 @@ mod tests {
 
     #[test]
     fn failures_count_after_the_first_success_even_within_the_grace() {
-        let mut schedule = ProbeSchedule::new(PACE, Moment(0), 7);
-        schedule.answer(Moment(1), Ok(()));
+        let mut schedule = ProbeSchedule::new(TIMING, BootTime(0), 7);
+        schedule.record_result(BootTime(1), Ok(()));
         fail(&mut schedule, 2);
         fail(&mut schedule, 3);
         assert_eq!(
@@ -312,48 +317,52 @@ mod tests {
             CheckState::Healthy,
             "two in a row are not three"
         );
-        schedule.answer(Moment(4), Ok(()));
+        schedule.record_result(BootTime(4), Ok(()));
         assert_eq!(
             schedule.healthy_since(),
-            Some(Moment(1)),
+            Some(BootTime(1)),
             "healthy without a break"
         );
         fail(&mut schedule, 5);
         fail(&mut schedule, 6);
         assert!(fail(&mut schedule, 7));
         assert_eq!(schedule.healthy_since(), None);
-        assert!(schedule.answer(Moment(8), Ok(())), "it may recover");
-        assert_eq!(schedule.healthy_since(), Some(Moment(8)));
+        assert!(
+            schedule.record_result(BootTime(8), Ok(())),
+            "it may recover"
+        );
+        assert_eq!(schedule.healthy_since(), Some(BootTime(8)));
     }
 
     #[test]
-    fn an_adopted_check_goes_on_from_what_was_noted() {
-        let mut first = ProbeSchedule::new(PACE, Moment(0), 7);
-        first.answer(Moment(40), Ok(()));
-        let now = Moment(900_000);
-        let mut adopted = ProbeSchedule::adopt(PACE, Moment(0), 7, Some(first.note()), now);
+    fn an_adopted_check_resumes_from_its_checkpoint() {
+        let mut first = ProbeSchedule::new(TIMING, BootTime(0), 7);
+        first.record_result(BootTime(40), Ok(()));
+        let now = BootTime(900_000);
+        let mut adopted =
+            ProbeSchedule::adopt(TIMING, BootTime(0), 7, Some(first.checkpoint()), now);
         assert_eq!(
             (adopted.state(), adopted.healthy_since()),
-            (CheckState::Healthy, Some(Moment(40)))
+            (CheckState::Healthy, Some(BootTime(40)))
         );
         assert!(next_after(&adopted, now.0) <= 10_000);
-        assert!(!adopted.answer(now, Err("busy".to_owned())));
+        assert!(!adopted.record_result(now, Err("busy".to_owned())));
         assert_eq!(adopted.state(), CheckState::Healthy, "one is not three");
         assert!(next_after(&adopted, now.0) >= 9000);
     }
 
     #[test]
-    fn an_adopted_check_of_which_nothing_is_known_fails_at_the_usual_pace() {
-        let now = Moment(900_000);
-        let mut adopted = ProbeSchedule::adopt(PACE, Moment(0), 7, None, now);
+    fn an_adopted_check_without_a_checkpoint_fails_at_the_normal_interval() {
+        let now = BootTime(900_000);
+        let mut adopted = ProbeSchedule::adopt(TIMING, BootTime(0), 7, None, now);
         assert!(
             next_after(&adopted, now.0) <= 1000,
             "an answer is wanted soon"
         );
-        adopted.answer(now, Err("busy".to_owned()));
+        adopted.record_result(now, Err("busy".to_owned()));
         assert!(next_after(&adopted, now.0) >= 9000);
-        // While it is still starting, the first success is looked for as often as ever.
-        let mut young = ProbeSchedule::adopt(PACE, Moment(0), 7, None, Moment(500));
+        // A task that is still starting keeps the startup interval.
+        let mut young = ProbeSchedule::adopt(TIMING, BootTime(0), 7, None, BootTime(500));
         fail(&mut young, 600);
         assert!(next_after(&young, 600) <= 100);
     }

@@ -1,6 +1,6 @@
-//! Signals by name: what `stop.signal` may say, and how an exit is told to people.
+//! Converts between signal names and numbers, for `stop.signal` and exit messages.
 
-/// A text named no signal that can be sent to a task.
+/// A string is not the name of a signal.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("'{0}' is not a signal, such as SIGTERM")]
 pub struct SignalError(pub String);
@@ -40,10 +40,10 @@ const SIGNALS: [(&str, i32); 31] = [
     ("SIGSYS", 31),
 ];
 
-/// Gives the number of a signal; `TERM` is read like `SIGTERM`.
+/// Returns a signal's number. The `SIG` prefix is optional.
 ///
 /// # Errors
-/// Where there is no signal of that name.
+/// The name is unknown.
 pub fn parse_signal(name: &str) -> Result<i32, SignalError> {
     let bare = name.strip_prefix("SIG").unwrap_or(name);
     SIGNALS
@@ -72,7 +72,7 @@ pub fn parse_image_signal(text: &str) -> Result<i32, SignalError> {
         .map_or_else(|| parse_signal(&upper), Ok)
 }
 
-/// Gives the name of a signal, or its number where it has none.
+/// Returns a signal's name, or its number if it has none.
 pub fn signal_name(number: i32) -> String {
     SIGNALS
         .iter()

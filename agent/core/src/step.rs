@@ -1,20 +1,20 @@
-//! One program of a task, worked out: an init step or the main program.
+//! Resolves one program of a task: an init step or the main program.
 
 use std::collections::BTreeMap;
 
-use kelson_model::secret::MOST_OF_TASK;
+use kelson_model::secret::MAX_SECRETS_PER_TASK;
 use kelson_model::template::{DependencyClient, Run, Variable};
 
 use crate::environment::{Environment, InterpolateError, MAX_INTERPOLATED, interpolate};
 use crate::launch::{FileContent, LaunchError, PlannedFile, TaskOrder};
 
-/// Most files of one task.
+/// Maximum number of files per program.
 const MAX_FILES: usize = 1000;
-/// Most arguments of one program.
+/// Maximum number of arguments per program.
 const MAX_ARGUMENTS: usize = 10_000;
 
-/// A program with everything filled in. In a container, paths may also be absolute, and the image
-/// supplies what is empty.
+/// A fully resolved program. In a container, paths may also be absolute, and the image supplies
+/// defaults for empty fields.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StepPlan {
     /// The name of an init step; absent for the main program.
@@ -25,13 +25,13 @@ pub struct StepPlan {
     pub program: String,
     /// Its arguments.
     pub arguments: Vec<String>,
-    /// Its environment, all of it but the secrets.
+    /// Its environment, without secrets.
     pub environment: Environment,
-    /// The variables that are secrets, with the names of these.
+    /// Secret names by environment variable.
     pub secrets: BTreeMap<String, String>,
     /// Its directory, relative to the task's work directory, `.` or names with `/` between them.
     pub directory: String,
-    /// What is laid into the work directory first.
+    /// The files to write before it starts.
     pub files: Vec<PlannedFile>,
     /// The packages to install.
     pub dependencies: Vec<PlannedDependency>,
@@ -50,7 +50,7 @@ pub struct PlannedDependency {
 
 impl StepPlan {
     /// Names the init step in an error message.
-    pub fn blame(&self, message: String) -> String {
+    pub fn annotate_error(&self, message: String) -> String {
         in_step(self.name.as_deref(), message)
     }
 }
@@ -99,8 +99,8 @@ impl TaskOrder {
                 run.files.len()
             )));
         }
-        if run.secrets().count() > MOST_OF_TASK {
-            let message = format!("run references more than {MOST_OF_TASK} secrets");
+        if run.secrets().count() > MAX_SECRETS_PER_TASK {
+            let message = format!("run references more than {MAX_SECRETS_PER_TASK} secrets");
             return Err(LaunchError::Arguments(message));
         }
         let (mut own, mut secrets) = (self.environment.clone(), BTreeMap::new());
@@ -202,9 +202,9 @@ impl TaskOrder {
     /// Normalizes a path, which may be absolute only in a container.
     pub(crate) fn plan_path(&self, path: &str) -> Result<String, LaunchError> {
         if !self.is_container() || !path.starts_with('/') {
-            return inside(path);
+            return normalize_relative(path);
         }
-        let relative = inside(&format!(".{path}"))?;
+        let relative = normalize_relative(&format!(".{path}"))?;
         Ok(format!("/{}", if relative == "." { "" } else { &relative }))
     }
 }
@@ -251,9 +251,8 @@ pub(crate) fn arguments(
     Ok(out)
 }
 
-/// Gives a relative path that cannot lead out: no `..`, no absolute path, no NUL; `.` for the
-/// directory itself.
-fn inside(path: &str) -> Result<String, LaunchError> {
+/// Normalizes a relative path, rejecting `..`, absolute paths and NUL. The directory itself is `.`.
+fn normalize_relative(path: &str) -> Result<String, LaunchError> {
     let wrong = || LaunchError::Path(path.chars().take(200).collect());
     if path.is_empty() || path.starts_with('/') || path.contains('\0') || path.len() > 1024 {
         return Err(wrong());

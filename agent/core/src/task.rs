@@ -1,5 +1,4 @@
-//! One task on its way from staging to its end: what has happened goes in, what must be done comes
-//! out.
+//! The task state machine, from staging to exit: it takes events and returns effects.
 
 mod report;
 mod shutdown;
@@ -10,79 +9,80 @@ use kelson_model::task::{Exit, ExitCause, TaskState, TaskStatus};
 use kelson_model::time::WallTime;
 
 use self::shutdown::stop_text;
-use crate::effect::{Effect, Ending, Input, StopNote, TaskNote, Which};
-use crate::moment::Moment;
-use crate::probe::{Pace, ProbeSchedule};
+use crate::boot_time::BootTime;
+use crate::effect::{CheckKind, Effect, Input, ProcessExit, StopCheckpoint, TaskCheckpoint};
+use crate::probe::{ProbeSchedule, ProbeTiming};
 use crate::signal::signal_name;
 use crate::step::in_step;
 
-/// A shim that has not reported its program this long after it was started is given up.
-const START_DEADLINE: Millis = Millis(60_000);
-/// Between two attempts to kill what will not go.
-const KILL_AGAIN: Millis = Millis(2000);
-/// Why a task was asked to stop that is fenced.
+/// A shim that has not reported its program this long after being spawned is killed.
+const START_TIMEOUT: Millis = Millis(60_000);
+/// The interval between attempts to kill a task that has not exited.
+const KILL_RETRY_INTERVAL: Millis = Millis(2000);
+/// The stop reason of a fenced task.
 const FENCED: &str = "fenced: its agent's lease expired";
 
-/// What the machine must know of a task.
+/// The parts of a task's specification that the state machine needs.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct TaskSettings {
-    /// How it is asked to end.
+    /// The signal that asks it to stop.
     pub stop_signal: i32,
-    /// After which it is killed.
+    /// The grace period before SIGKILL.
     pub stop_grace: Millis,
     /// The longest wait for its connections before the signal; 0 for none.
     pub stop_drain: Millis,
-    /// Absent: a running task is healthy.
-    pub health: Option<Pace>,
-    /// Absent: as health.
-    pub readiness: Option<Pace>,
-    /// What is not enforced on this agent, for people.
+    /// Without a health check, a running task is healthy.
+    pub health: Option<ProbeTiming>,
+    /// Without a readiness check, readiness follows health.
+    pub readiness: Option<ProbeTiming>,
+    /// A human-readable note on what this agent does not enforce.
     pub isolation: String,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Phase {
-    /// Of an earlier agent: nobody holds it, and what may live of it is being ended.
-    Unheld,
+    /// Adopted without a shim; its remaining processes are being killed.
+    Orphaned,
     Preparing,
-    /// It waits for its turn to be started.
+    /// It is in the start queue.
     Queued,
     Launching {
-        deadline: Moment,
+        deadline: BootTime,
     },
     /// An init step runs, for as long as it takes.
     Initializing(String),
     Running,
     /// It is no longer ready, and has not been signalled yet.
     Draining {
-        until: Moment,
+        until: BootTime,
     },
     Stopping {
-        kill_at: Moment,
+        kill_at: BootTime,
     },
-    Over {
+    Terminated {
         state: TaskState,
         exit: Exit,
     },
 }
 
-/// Tells one check of one task from all others.
-fn seed(id: TaskId, which: Which) -> u64 {
+/// A jitter seed that is unique to one check of one task.
+fn seed(id: TaskId, which: CheckKind) -> u64 {
     let which = match which {
-        Which::Health => 0,
-        Which::Readiness => 1,
+        CheckKind::Health => 0,
+        CheckKind::Readiness => 1,
     };
     id.0.wrapping_mul(2).wrapping_add(which)
 }
 
-/// The machine of one task.
+/// The state machine of one task.
 ///
-/// *Flow*: [`Task::new`] or one of the `adopt_*`, then [`apply`](Self::apply) for whatever happens
-/// and a [`Input::Tick`] at [`next_wake`](Self::next_wake).
-/// *Guarantees*: a terminal state is never left and told once; the shim is started at most once;
-/// after a stop the end is `Killed` (or `Lost`), whatever the exit status.
-/// *Caveats*: an unhealthy task goes on running: whether it is replaced is its scheduler's
-/// decision.
+/// *Flow*: [`Task::new`] or an `adopt_*` function, then [`apply`](Self::apply) for each event, with
+/// an [`Input::Tick`] at [`next_wake`](Self::next_wake).
+///
+/// *Guarantees*: a terminal state is final and reported once; the shim is started at most once;
+/// after a stop the final state is `Killed` (or `Lost`), whatever the exit status.
+///
+/// *Caveats*: an unhealthy task keeps running. Its scheduler decides whether to replace it.
 #[derive(Debug, Clone)]
 pub struct Task {
     id: TaskId,
@@ -91,73 +91,80 @@ pub struct Task {
     pid: Option<u32>,
     started_at: Option<WallTime>,
     stop: Option<String>,
-    /// What lies behind `stop`, where that is not the kernel.
+    /// The cause of `stop`, unless the kernel requested it.
     stop_cause: Option<ExitCause>,
-    /// Until when an end is what an earlier agent asked for that was to end itself.
-    outlives: Option<Moment>,
-    is_late: bool,
+    /// Until this time, an exit is attributed to the previous agent's interrupted shutdown.
+    interrupted_stop_deadline: Option<BootTime>,
+    start_timed_out: bool,
     is_forgotten: bool,
     is_cleaned: bool,
-    running_since: Option<Moment>,
+    running_since: Option<BootTime>,
     health: Option<ProbeSchedule>,
     readiness: Option<ProbeSchedule>,
-    /// What its agent has to say of it.
-    remark: String,
+    /// The agent's current status message for the task.
+    status_message: String,
     warning: String,
-    told: Option<TaskStatus>,
-    noted: TaskNote,
-    /// How many first answers are waited for before anything is told.
-    unanswered: usize,
+    last_reported: Option<TaskStatus>,
+    last_checkpoint: TaskCheckpoint,
+    /// The number of first probe results to await before reporting a status.
+    pending_first_probes: usize,
 }
 
-/// A running task of an earlier agent, as it was found.
+/// A running task found after an agent restart.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Adopted {
+pub struct AdoptedTask {
     /// Its process id.
     pub pid: u32,
-    /// When it was started, for people.
+    /// The wall-clock start time, for display.
     pub at: WallTime,
-    /// When it was started, to count from.
-    pub started: Moment,
-    /// What the earlier agent has noted; absent: nothing.
-    pub note: Option<TaskNote>,
+    /// The monotonic start time, for deadlines.
+    pub started: BootTime,
+    /// The previous agent's checkpoint, if any.
+    pub checkpoint: Option<TaskCheckpoint>,
 }
 
 impl Task {
     /// A task that the kernel has just assigned.
     pub fn new(id: TaskId, settings: TaskSettings) -> (Self, Vec<Effect>) {
-        let mut task = Self::at(id, settings, Phase::Preparing);
+        let mut task = Self::with_phase(id, settings, Phase::Preparing);
         let mut effects = vec![Effect::Prepare];
-        task.tell(&mut effects);
+        task.emit_status(&mut effects);
         (task, effects)
     }
 
-    /// A task of an earlier run of the agent whose shim lives and has started it: what was known of
-    /// it stays known, a stop goes on.
+    /// Adopts a running task whose shim is alive. Check states are restored, and a stop in progress
+    /// continues.
     pub fn adopt_running(
         id: TaskId,
         settings: TaskSettings,
-        found: Adopted,
-        now: Moment,
+        found: AdoptedTask,
+        now: BootTime,
     ) -> (Self, Vec<Effect>) {
-        let mut task = Self::at(id, settings, Phase::Running);
-        let note = found.note.unwrap_or_default();
+        let mut task = Self::with_phase(id, settings, Phase::Running);
+        let checkpoint = found.checkpoint.unwrap_or_default();
         let mut effects = Vec::new();
         (task.pid, task.started_at) = (Some(found.pid), Some(found.at));
         task.running_since = Some(found.started);
-        let adopt = |pace: Option<Pace>, which, known| {
-            pace.map(|pace| ProbeSchedule::adopt(pace, found.started, seed(id, which), known, now))
+        let adopt = |timing: Option<ProbeTiming>, which, known| {
+            timing.map(|timing| {
+                ProbeSchedule::adopt(timing, found.started, seed(id, which), known, now)
+            })
         };
-        task.health = adopt(task.settings.health, Which::Health, note.health);
-        task.readiness = adopt(task.settings.readiness, Which::Readiness, note.readiness);
-        task.unanswered = usize::from(task.health.is_some() && note.health.is_none())
-            + usize::from(task.readiness.is_some() && note.readiness.is_none());
-        if let Some(stop) = note.stop {
+        task.health = adopt(task.settings.health, CheckKind::Health, checkpoint.health);
+        task.readiness = adopt(
+            task.settings.readiness,
+            CheckKind::Readiness,
+            checkpoint.readiness,
+        );
+        task.pending_first_probes =
+            usize::from(task.health.is_some() && checkpoint.health.is_none())
+                + usize::from(task.readiness.is_some() && checkpoint.readiness.is_none());
+        if let Some(stop) = checkpoint.stop {
             task.stop_cause = stop.cause;
-            // An agent that asked for it only because it was to end has ended without it: what
-            // lives goes on, and ends by itself once that stop's grace is over.
+            // The previous agent signalled the task only because it was shutting down. The task
+            // keeps running, and an exit after that grace period counts as its own.
             if stop.cause == Some(ExitCause::AgentEnds) {
-                task.outlives = Some(stop.kill_at);
+                task.interrupted_stop_deadline = Some(stop.kill_at);
             } else {
                 task.phase = match stop.drain_until {
                     Some(until) => Phase::Draining { until },
@@ -169,8 +176,8 @@ impl Task {
                 task.stop = Some(stop.reason);
             }
         }
-        task.noted = task.note();
-        task.tell(&mut effects);
+        task.last_checkpoint = task.checkpoint();
+        task.emit_status(&mut effects);
         (task, effects)
     }
 
@@ -179,13 +186,13 @@ impl Task {
         id: TaskId,
         settings: TaskSettings,
         step: String,
-        stop: Option<StopNote>,
+        stop: Option<StopCheckpoint>,
     ) -> (Self, Vec<Effect>) {
         let (mut task, mut effects) = (
-            Self::at(id, settings, Phase::Initializing(step)),
+            Self::with_phase(id, settings, Phase::Initializing(step)),
             Vec::new(),
         );
-        if let Some(StopNote {
+        if let Some(StopCheckpoint {
             reason,
             kill_at,
             cause,
@@ -195,59 +202,59 @@ impl Task {
             (task.phase, task.stop, task.stop_cause) =
                 (Phase::Stopping { kill_at }, Some(reason), cause);
         }
-        task.noted = task.note();
-        task.tell(&mut effects);
+        task.last_checkpoint = task.checkpoint();
+        task.emit_status(&mut effects);
         (task, effects)
     }
 
-    /// A task of an earlier run of the agent that nobody holds. What may live of it is being ended,
-    /// and nothing is said before [`Input::SupervisorDied`] says that this is done.
-    pub fn adopt_unheld(id: TaskId, settings: TaskSettings) -> Self {
-        Self::at(id, settings, Phase::Unheld)
+    /// Adopts a task that has no shim. No status is reported until [`Input::SupervisorDied`]
+    /// confirms that its remaining processes were killed.
+    pub fn adopt_orphaned(id: TaskId, settings: TaskSettings) -> Self {
+        Self::with_phase(id, settings, Phase::Orphaned)
     }
 
-    /// A task of an earlier run of the agent that has ended, or that cannot be carried out.
-    pub fn adopt_over(
+    /// Creates a task that has already terminated or cannot be run.
+    pub fn adopt_terminated(
         id: TaskId,
         settings: TaskSettings,
-        what: Input,
-        now: Moment,
+        input: Input,
+        now: BootTime,
     ) -> (Self, Vec<Effect>) {
-        Self::adopt_ended(id, settings, what, None, now)
+        Self::adopt_exited(id, settings, input, None, now)
     }
 
-    /// A task that ended while no agent was there, and what the earlier one has noted of a stop.
-    pub fn adopt_ended(
+    /// Adopts a task that exited while the agent was down, with the checkpointed stop, if any.
+    pub fn adopt_exited(
         id: TaskId,
         settings: TaskSettings,
-        what: Input,
-        stop: Option<StopNote>,
-        now: Moment,
+        input: Input,
+        stop: Option<StopCheckpoint>,
+        now: BootTime,
     ) -> (Self, Vec<Effect>) {
-        let mut task = Self::at(id, settings, Phase::Preparing);
+        let mut task = Self::with_phase(id, settings, Phase::Preparing);
         if let Some(stop) = stop {
             task.stop = Some(stop.reason);
             task.stop_cause = stop.cause;
         }
-        let effects = task.apply(now, what);
+        let effects = task.apply(now, input);
         (task, effects)
     }
 
-    /// A task that the kernel speaks of and that this agent does not have.
+    /// Creates a lost task for an ID that the kernel refers to but this agent does not have.
     pub fn unknown(id: TaskId) -> (Self, Vec<Effect>) {
         let reason = "the agent does not have this task".to_owned();
-        Self::adopt_over(
+        Self::adopt_terminated(
             id,
             TaskSettings::default(),
             Input::SupervisorDied {
                 reason,
                 cause: ExitCause::NotThere,
             },
-            Moment(0),
+            BootTime(0),
         )
     }
 
-    fn at(id: TaskId, settings: TaskSettings, phase: Phase) -> Self {
+    fn with_phase(id: TaskId, settings: TaskSettings, phase: Phase) -> Self {
         Self {
             id,
             settings,
@@ -256,36 +263,36 @@ impl Task {
             started_at: None,
             stop: None,
             stop_cause: None,
-            outlives: None,
-            is_late: false,
+            interrupted_stop_deadline: None,
+            start_timed_out: false,
             is_forgotten: false,
             is_cleaned: false,
             running_since: None,
             health: None,
             readiness: None,
-            remark: String::new(),
+            status_message: String::new(),
             warning: String::new(),
-            told: None,
-            noted: TaskNote::default(),
-            unanswered: 0,
+            last_reported: None,
+            last_checkpoint: TaskCheckpoint::default(),
+            pending_first_probes: 0,
         }
     }
 
-    /// Which task.
+    /// The task's ID.
     pub fn id(&self) -> TaskId {
         self.id
     }
 
-    /// Where it stands.
+    /// The task's current state.
     pub fn state(&self) -> TaskState {
         match &self.phase {
-            Phase::Unheld => TaskState::Stopping,
+            Phase::Orphaned => TaskState::Stopping,
             Phase::Preparing | Phase::Queued | Phase::Launching { .. } | Phase::Initializing(_) => {
                 TaskState::Starting
             }
             Phase::Running => TaskState::Running,
             Phase::Draining { .. } | Phase::Stopping { .. } => TaskState::Stopping,
-            Phase::Over { state, .. } => *state,
+            Phase::Terminated { state, .. } => *state,
         }
     }
 
@@ -294,14 +301,14 @@ impl Task {
         self.pid
     }
 
-    /// When a [`Input::Tick`] is due; absent: nothing waits for time.
-    pub fn next_wake(&self) -> Option<Moment> {
+    /// When the next [`Input::Tick`] is due, if any.
+    pub fn next_wake(&self) -> Option<BootTime> {
         match &self.phase {
-            Phase::Unheld
+            Phase::Orphaned
             | Phase::Preparing
             | Phase::Queued
             | Phase::Initializing(_)
-            | Phase::Over { .. } => None,
+            | Phase::Terminated { .. } => None,
             Phase::Launching { deadline } => Some(*deadline),
             Phase::Draining { until } => Some(*until),
             Phase::Stopping { kill_at } => Some(*kill_at),
@@ -313,8 +320,8 @@ impl Task {
         }
     }
 
-    /// Takes what has happened; says what must be done, in order.
-    pub fn apply(&mut self, now: Moment, input: Input) -> Vec<Effect> {
+    /// Applies an event and returns the effects to perform, in order.
+    pub fn apply(&mut self, now: BootTime, input: Input) -> Vec<Effect> {
         let mut effects = Vec::new();
         match input {
             Input::Prepared => self.prepared(&mut effects),
@@ -324,8 +331,12 @@ impl Task {
             Input::ShimSpawned => self.spawned(now),
             Input::Initializing(step) => self.initializing(now, step, &mut effects),
             Input::Started { pid, at } => self.started(now, pid, at, &mut effects),
-            Input::Ended(mut ending) => {
-                if self.outlives.is_some_and(|until| until < now) && self.stop.is_none() {
+            Input::Exited(mut ending) => {
+                if self
+                    .interrupted_stop_deadline
+                    .is_some_and(|until| until < now)
+                    && self.stop.is_none()
+                {
                     ending.by_agent = ending.is_fenced;
                     self.stop_cause = None;
                 }
@@ -333,7 +344,7 @@ impl Task {
                     self.stop = Some(FENCED.to_owned());
                     self.stop_cause = Some(ExitCause::Fenced);
                 }
-                self.ended(&ending);
+                self.exited(&ending);
             }
             Input::SupervisorDied { reason, cause } => self.supervisor_died(reason, cause),
             Input::Stop { reason } => {
@@ -342,8 +353,8 @@ impl Task {
                 }
                 self.stop(now, reason, &mut effects);
             }
-            Input::AgentEnds => {
-                // What the kernel has asked for already stays the kernel's.
+            Input::AgentShutdown => {
+                // A stop that the kernel already requested keeps its cause.
                 if self.stop.is_none() {
                     self.stop_cause = Some(ExitCause::AgentEnds);
                 }
@@ -356,13 +367,13 @@ impl Task {
             }
             Input::Forget => self.forget(now, &mut effects),
             Input::Probed { which, result } => self.probed(now, which, result),
-            Input::Remark(remark) => self.remark = remark,
+            Input::StatusMessage(status_message) => self.status_message = status_message,
             Input::Warning(warning) => self.warning = warning,
             Input::Tick => self.tick(now, &mut effects),
         }
-        self.keep_note(&mut effects);
-        self.tell(&mut effects);
-        if self.is_forgotten && !self.is_cleaned && matches!(self.phase, Phase::Over { .. }) {
+        self.save_checkpoint(&mut effects);
+        self.emit_status(&mut effects);
+        if self.is_forgotten && !self.is_cleaned && matches!(self.phase, Phase::Terminated { .. }) {
             self.is_cleaned = true;
             effects.push(Effect::Cleanup);
         }
@@ -378,15 +389,15 @@ impl Task {
             return;
         }
         self.phase = Phase::Queued;
-        self.remark.clear();
+        self.status_message.clear();
         effects.push(Effect::StartShim);
     }
 
-    /// What it waited before is not the shim's fault.
-    fn spawned(&mut self, now: Moment) {
+    /// Begins the start timeout. Time spent in the queue does not count.
+    fn spawned(&mut self, now: BootTime) {
         if self.phase == Phase::Queued {
             self.phase = Phase::Launching {
-                deadline: now.after(START_DEADLINE),
+                deadline: now.after(START_TIMEOUT),
             };
         }
     }
@@ -398,7 +409,7 @@ impl Task {
         )
     }
 
-    fn initializing(&mut self, now: Moment, step: String, effects: &mut Vec<Effect>) {
+    fn initializing(&mut self, now: BootTime, step: String, effects: &mut Vec<Effect>) {
         if !self.is_launching() {
             return;
         }
@@ -408,11 +419,11 @@ impl Task {
         }
     }
 
-    fn started(&mut self, now: Moment, pid: u32, at: WallTime, effects: &mut Vec<Effect>) {
+    fn started(&mut self, now: BootTime, pid: u32, at: WallTime, effects: &mut Vec<Effect>) {
         if !self.is_launching() {
             return;
         }
-        self.begin(pid, at, now);
+        self.enter_running(pid, at, now);
         if let Some(reason) = self.stop.clone() {
             self.stop(now, reason, effects);
         } else {
@@ -420,32 +431,32 @@ impl Task {
         }
     }
 
-    fn begin(&mut self, pid: u32, at: WallTime, now: Moment) {
+    fn enter_running(&mut self, pid: u32, at: WallTime, now: BootTime) {
         self.pid = Some(pid);
         self.started_at = Some(at);
         self.running_since = Some(now);
         self.phase = Phase::Running;
-        let schedule = |pace: Option<Pace>, which| {
-            pace.map(|pace| ProbeSchedule::new(pace, now, seed(self.id, which)))
+        let schedule = |timing: Option<ProbeTiming>, which| {
+            timing.map(|timing| ProbeSchedule::new(timing, now, seed(self.id, which)))
         };
         let (health, readiness) = (self.settings.health, self.settings.readiness);
-        self.health = schedule(health, Which::Health);
-        self.readiness = schedule(readiness, Which::Readiness);
-        self.noted = self.note();
+        self.health = schedule(health, CheckKind::Health);
+        self.readiness = schedule(readiness, CheckKind::Readiness);
+        self.last_checkpoint = self.checkpoint();
     }
 
-    /// Nobody waits for it any more: it gets no grace, and is killed until it is gone.
-    fn forget(&mut self, now: Moment, effects: &mut Vec<Effect>) {
+    /// Kills a forgotten task without a grace period, and retries until it is gone.
+    fn forget(&mut self, now: BootTime, effects: &mut Vec<Effect>) {
         self.is_forgotten = true;
-        if !matches!(self.phase, Phase::Over { .. }) {
+        if !matches!(self.phase, Phase::Terminated { .. }) {
             self.stop.get_or_insert_with(|| "forgotten".to_owned());
         }
-        let again = now.after(KILL_AGAIN);
+        let again = now.after(KILL_RETRY_INTERVAL);
         match &mut self.phase {
             Phase::Running | Phase::Initializing(_) | Phase::Draining { .. } => {
                 self.phase = Phase::Stopping { kill_at: again };
-                // First the note: whoever comes next goes on killing it.
-                self.keep_note(effects);
+                // Checkpoint first, so that a restarted agent keeps killing it.
+                self.save_checkpoint(effects);
                 effects.push(Effect::KillAll);
             }
             Phase::Stopping { kill_at } => {
@@ -453,51 +464,51 @@ impl Task {
                 effects.push(Effect::KillAll);
             }
             Phase::Queued | Phase::Launching { .. } => effects.push(Effect::KillAll),
-            Phase::Unheld | Phase::Preparing | Phase::Over { .. } => {}
+            Phase::Orphaned | Phase::Preparing | Phase::Terminated { .. } => {}
         }
     }
 
-    fn tick(&mut self, now: Moment, effects: &mut Vec<Effect>) {
+    fn tick(&mut self, now: BootTime, effects: &mut Vec<Effect>) {
         match &mut self.phase {
             Phase::Launching { deadline } if *deadline <= now => {
-                *deadline = now.after(KILL_AGAIN);
-                self.is_late = true;
+                *deadline = now.after(KILL_RETRY_INTERVAL);
+                self.start_timed_out = true;
                 effects.push(Effect::KillAll);
             }
             Phase::Stopping { kill_at } if *kill_at <= now => {
-                *kill_at = now.after(KILL_AGAIN);
+                *kill_at = now.after(KILL_RETRY_INTERVAL);
                 effects.push(Effect::KillAll);
             }
             Phase::Draining { until } if *until <= now => self.signal(now, effects),
             Phase::Running => self.probe(now, effects),
-            Phase::Unheld
+            Phase::Orphaned
             | Phase::Draining { .. }
             | Phase::Initializing(_)
             | Phase::Preparing
             | Phase::Queued
             | Phase::Launching { .. }
             | Phase::Stopping { .. }
-            | Phase::Over { .. } => {}
+            | Phase::Terminated { .. } => {}
         }
     }
 
-    fn probe(&mut self, now: Moment, effects: &mut Vec<Effect>) {
+    fn probe(&mut self, now: BootTime, effects: &mut Vec<Effect>) {
         if self.health.as_mut().is_some_and(|check| check.due(now)) {
-            effects.push(Effect::Probe(Which::Health));
+            effects.push(Effect::Probe(CheckKind::Health));
         }
         if self.readiness.as_mut().is_some_and(|check| check.due(now)) {
-            effects.push(Effect::Probe(Which::Readiness));
+            effects.push(Effect::Probe(CheckKind::Readiness));
         }
     }
 
-    fn probed(&mut self, now: Moment, which: Which, result: Result<(), String>) {
+    fn probed(&mut self, now: BootTime, which: CheckKind, result: Result<(), String>) {
         let check = match which {
-            Which::Health => self.health.as_mut(),
-            Which::Readiness => self.readiness.as_mut(),
+            CheckKind::Health => self.health.as_mut(),
+            CheckKind::Readiness => self.readiness.as_mut(),
         };
-        self.unanswered = self.unanswered.saturating_sub(1);
+        self.pending_first_probes = self.pending_first_probes.saturating_sub(1);
         if let (Phase::Running, Some(check)) = (&self.phase, check) {
-            check.answer(now, result);
+            check.record_result(now, result);
         }
     }
 
@@ -511,7 +522,7 @@ impl Task {
             Some(stop) => format!("it was stopped before it was started ({})", stop_text(stop)),
             None => format!("could not be started: {reason}"),
         };
-        self.end(
+        self.terminate(
             state,
             Exit {
                 by_agent: self.stop.is_some(),
@@ -523,7 +534,7 @@ impl Task {
         );
     }
 
-    fn ended(&mut self, ending: &Ending) {
+    fn exited(&mut self, ending: &ProcessExit) {
         let by_agent = ending.by_agent;
         let is_stopped = self.stop.is_some() || by_agent;
         if let Some(reason) = &ending.not_started {
@@ -533,24 +544,24 @@ impl Task {
             self.never_started(&reason, cause, taken_ports);
             return;
         }
-        let mut said = match (ending.code, ending.signal) {
+        let mut description = match (ending.code, ending.signal) {
             (Some(code), _) => format!("exited with status {code}"),
             (None, Some(signal)) => format!("killed by {}", signal_name(signal)),
             (None, None) => "ended".to_owned(),
         };
         if ending.oom {
-            said.push_str(": out of memory");
-        } else if self.is_late {
-            said = "could not be started: timed out".to_owned();
+            description.push_str(": out of memory");
+        } else if self.start_timed_out {
+            description = "could not be started: timed out".to_owned();
         } else if let (true, Some(stop)) = (is_stopped, &self.stop) {
-            said.push_str(&format!(
+            description.push_str(&format!(
                 " after it was asked to stop ({})",
                 stop_text(stop)
             ));
         } else if is_stopped {
-            said.push_str(" after it was asked to stop");
+            description.push_str(" after it was asked to stop");
         }
-        let state = if self.is_late && self.stop.is_none() {
+        let state = if self.start_timed_out && self.stop.is_none() {
             TaskState::Failed
         } else if is_stopped {
             TaskState::Killed
@@ -559,14 +570,14 @@ impl Task {
         } else {
             TaskState::Failed
         };
-        self.end(
+        self.terminate(
             state,
             Exit {
                 code: ending.code,
                 signal: ending.signal,
                 oom: ending.oom,
                 by_agent,
-                reason: in_step(ending.step.as_deref(), said),
+                reason: in_step(ending.step.as_deref(), description),
                 cause: self.stop_cause,
                 ..Exit::default()
             },
@@ -574,7 +585,7 @@ impl Task {
     }
 
     fn supervisor_died(&mut self, reason: String, cause: ExitCause) {
-        self.end(
+        self.terminate(
             TaskState::Lost,
             Exit {
                 reason,
@@ -584,13 +595,13 @@ impl Task {
         );
     }
 
-    fn end(&mut self, state: TaskState, exit: Exit) {
-        if !matches!(self.phase, Phase::Over { .. }) {
-            self.phase = Phase::Over { state, exit };
+    fn terminate(&mut self, state: TaskState, exit: Exit) {
+        if !matches!(self.phase, Phase::Terminated { .. }) {
+            self.phase = Phase::Terminated { state, exit };
         }
     }
 
-    fn note(&self) -> TaskNote {
+    fn checkpoint(&self) -> TaskCheckpoint {
         let deadlines = if let Phase::Draining { until } = self.phase {
             Some((Some(until), until.after(self.grace())))
         } else if let Phase::Stopping { kill_at } = self.phase {
@@ -599,37 +610,38 @@ impl Task {
             None
         };
         let stop = deadlines.zip(self.stop.clone());
-        let stop = stop.map(|((drain_until, kill_at), reason)| StopNote {
+        let stop = stop.map(|((drain_until, kill_at), reason)| StopCheckpoint {
             reason,
             kill_at,
             cause: self.stop_cause,
             drain_until,
         });
-        TaskNote {
-            health: self.health.as_ref().map(ProbeSchedule::note),
-            readiness: self.readiness.as_ref().map(ProbeSchedule::note),
+        TaskCheckpoint {
+            health: self.health.as_ref().map(ProbeSchedule::checkpoint),
+            readiness: self.readiness.as_ref().map(ProbeSchedule::checkpoint),
             stop,
         }
     }
 
-    /// Writes down what has changed of that which the next agent must know.
-    fn keep_note(&mut self, effects: &mut Vec<Effect>) {
+    /// Emits a checkpoint if the state that a restarted agent needs has changed.
+    fn save_checkpoint(&mut self, effects: &mut Vec<Effect>) {
         if !matches!(
             self.phase,
             Phase::Running | Phase::Draining { .. } | Phase::Stopping { .. }
         ) {
             return;
         }
-        let mut note = self.note();
-        if let (Some(stop), Some(noted)) = (&mut note.stop, &self.noted.stop)
-            && noted.drain_until.is_none()
+        let mut checkpoint = self.checkpoint();
+        if let (Some(stop), Some(last_checkpoint)) =
+            (&mut checkpoint.stop, &self.last_checkpoint.stop)
+            && last_checkpoint.drain_until.is_none()
         {
-            // The next attempt to kill it is no news: the grace is over once and for all.
-            stop.kill_at = noted.kill_at;
+            // A kill retry needs no new checkpoint: the grace period has already ended.
+            stop.kill_at = last_checkpoint.kill_at;
         }
-        if note != self.noted {
-            self.noted = note.clone();
-            effects.push(Effect::Note(note));
+        if checkpoint != self.last_checkpoint {
+            self.last_checkpoint = checkpoint.clone();
+            effects.push(Effect::Checkpoint(checkpoint));
         }
     }
 }

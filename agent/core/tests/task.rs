@@ -2,8 +2,8 @@
 #![expect(clippy::unwrap_used, reason = "tests")]
 
 use kelson_agent_core::{
-    Adopted, CheckNote, Effect, Ending, Input, Moment, Pace, StopNote, Task, TaskNote,
-    TaskSettings, Which,
+    AdoptedTask, BootTime, CheckKind, Effect, Input, ProbeCheckpoint, ProbeTiming, ProcessExit,
+    StopCheckpoint, Task, TaskCheckpoint, TaskSettings,
 };
 use kelson_model::id::TaskId;
 use kelson_model::quantity::Millis;
@@ -21,7 +21,7 @@ fn settings() -> TaskSettings {
 
 fn checked() -> TaskSettings {
     TaskSettings {
-        health: Some(Pace {
+        health: Some(ProbeTiming {
             interval: Millis(1000),
             timeout: Millis(100),
             grace: Millis(0),
@@ -39,18 +39,21 @@ fn started() -> Input {
 }
 
 fn exited(code: i32) -> Input {
-    Input::Ended(Ending {
+    Input::Exited(ProcessExit {
         code: Some(code),
-        ..Ending::default()
+        ..ProcessExit::default()
     })
 }
 
 fn running(settings: TaskSettings) -> Task {
     let (mut task, effects) = Task::new(TaskId(1), settings);
     assert_eq!(effects.first(), Some(&Effect::Prepare));
-    assert_eq!(task.apply(Moment(1), Input::Prepared), [Effect::StartShim]);
-    assert!(task.apply(Moment(1), Input::ShimSpawned).is_empty());
-    task.apply(Moment(2), started());
+    assert_eq!(
+        task.apply(BootTime(1), Input::Prepared),
+        [Effect::StartShim]
+    );
+    assert!(task.apply(BootTime(1), Input::ShimSpawned).is_empty());
+    task.apply(BootTime(2), started());
     assert_eq!(task.state(), TaskState::Running);
     task
 }
@@ -62,9 +65,9 @@ fn told(effects: &[Effect]) -> Option<TaskStatus> {
     })
 }
 
-fn noted(effects: &[Effect]) -> Option<TaskNote> {
+fn noted(effects: &[Effect]) -> Option<TaskCheckpoint> {
     effects.iter().find_map(|effect| match effect {
-        Effect::Note(note) => Some(note.clone()),
+        Effect::Checkpoint(note) => Some(note.clone()),
         _ => None,
     })
 }
@@ -90,27 +93,27 @@ fn a_task_that_gives_way_has_a_minute_at_the_most() {
             ..settings()
         });
         let reason = reason.to_owned();
-        task.apply(Moment(10), Input::Stop { reason });
-        assert_eq!(task.next_wake(), Some(Moment(10 + grace)));
+        task.apply(BootTime(10), Input::Stop { reason });
+        assert_eq!(task.next_wake(), Some(BootTime(10 + grace)));
     }
 }
 
 #[test]
 fn a_stop_signals_once_then_kills_after_the_grace_and_again_until_it_is_gone() {
     let mut task = running(settings());
-    let effects = task.apply(Moment(10), stop());
-    let stopping = StopNote {
+    let effects = task.apply(BootTime(10), stop());
+    let stopping = StopCheckpoint {
         reason: "byHand".to_owned(),
-        kill_at: Moment(1010),
+        kill_at: BootTime(1010),
         drain_until: None,
         cause: None,
     };
     assert_eq!(
         effects.iter().take(2).collect::<Vec<_>>(),
         [
-            &Effect::Note(TaskNote {
+            &Effect::Checkpoint(TaskCheckpoint {
                 stop: Some(stopping),
-                ..TaskNote::default()
+                ..TaskCheckpoint::default()
             }),
             &Effect::Signal(15)
         ],
@@ -118,14 +121,14 @@ fn a_stop_signals_once_then_kills_after_the_grace_and_again_until_it_is_gone() {
     );
     assert_eq!(told(&effects).unwrap().state, TaskState::Stopping);
     assert!(
-        task.apply(Moment(20), stop()).is_empty(),
+        task.apply(BootTime(20), stop()).is_empty(),
         "a second stop is no second signal"
     );
-    assert_eq!(task.next_wake(), Some(Moment(1010)));
-    assert!(task.apply(Moment(1009), Input::Tick).is_empty());
-    assert_eq!(task.apply(Moment(1010), Input::Tick), [Effect::KillAll]);
-    assert_eq!(task.apply(Moment(3010), Input::Tick), [Effect::KillAll]);
-    let status = told(&task.apply(Moment(3020), exited(0))).unwrap();
+    assert_eq!(task.next_wake(), Some(BootTime(1010)));
+    assert!(task.apply(BootTime(1009), Input::Tick).is_empty());
+    assert_eq!(task.apply(BootTime(1010), Input::Tick), [Effect::KillAll]);
+    assert_eq!(task.apply(BootTime(3010), Input::Tick), [Effect::KillAll]);
+    let status = told(&task.apply(BootTime(3020), exited(0))).unwrap();
     assert_eq!(
         status.state,
         TaskState::Killed,
@@ -142,8 +145,8 @@ fn the_exit_message_spells_out_the_stop_reason() {
     ] {
         let mut task = running(settings());
         let reason = reason.to_owned();
-        task.apply(Moment(10), Input::Stop { reason });
-        let status = told(&task.apply(Moment(20), exited(0))).unwrap();
+        task.apply(BootTime(10), Input::Stop { reason });
+        let status = told(&task.apply(BootTime(20), exited(0))).unwrap();
         let message = status.exit.unwrap().reason;
         assert!(message.ends_with(text), "{message}");
     }
@@ -152,8 +155,8 @@ fn the_exit_message_spells_out_the_stop_reason() {
 #[test]
 fn a_stop_before_the_start_starts_nothing() {
     let (mut task, _) = Task::new(TaskId(1), settings());
-    assert!(task.apply(Moment(1), stop()).is_empty());
-    let effects = task.apply(Moment(2), Input::Prepared);
+    assert!(task.apply(BootTime(1), stop()).is_empty());
+    let effects = task.apply(BootTime(2), Input::Prepared);
     assert!(!effects.contains(&Effect::StartShim));
     assert_eq!(told(&effects).unwrap().state, TaskState::Killed);
 }
@@ -161,10 +164,10 @@ fn a_stop_before_the_start_starts_nothing() {
 #[test]
 fn a_stop_while_it_starts_is_carried_out_when_it_has_started() {
     let (mut task, _) = Task::new(TaskId(1), settings());
-    task.apply(Moment(1), Input::Prepared);
-    task.apply(Moment(2), stop());
+    task.apply(BootTime(1), Input::Prepared);
+    task.apply(BootTime(2), stop());
     assert!(
-        task.apply(Moment(3), started())
+        task.apply(BootTime(3), started())
             .contains(&Effect::Signal(15))
     );
     assert_eq!(task.state(), TaskState::Stopping);
@@ -172,19 +175,19 @@ fn a_stop_while_it_starts_is_carried_out_when_it_has_started() {
 
 #[test]
 fn the_word_of_the_end_tells_causes_apart() {
-    let end = |ending: Ending| {
-        let status = told(&running(settings()).apply(Moment(5), Input::Ended(ending))).unwrap();
+    let end = |ending: ProcessExit| {
+        let status = told(&running(settings()).apply(BootTime(5), Input::Exited(ending))).unwrap();
         (status.state, status.exit.unwrap().reason)
     };
-    let killed = Ending {
+    let killed = ProcessExit {
         signal: Some(9),
-        ..Ending::default()
+        ..ProcessExit::default()
     };
     assert_eq!(
         end(killed.clone()),
         (TaskState::Failed, "killed by SIGKILL".to_owned())
     );
-    let oom = Ending {
+    let oom = ProcessExit {
         oom: true,
         ..killed.clone()
     };
@@ -196,14 +199,14 @@ fn the_word_of_the_end_tells_causes_apart() {
         )
     );
     // A predecessor of this agent had asked for it.
-    let asked = Ending {
+    let asked = ProcessExit {
         by_agent: true,
         ..killed
     };
     assert_eq!(end(asked).0, TaskState::Killed);
-    let not_started = Ending {
+    let not_started = ProcessExit {
         not_started: Some("no such program".to_owned()),
-        ..Ending::default()
+        ..ProcessExit::default()
     };
     assert_eq!(
         end(not_started),
@@ -217,7 +220,7 @@ fn the_word_of_the_end_tells_causes_apart() {
 #[test]
 fn a_dead_supervisor_means_lost_and_why() {
     let mut task = running(settings());
-    let status = told(&task.apply(Moment(5), died())).unwrap();
+    let status = told(&task.apply(BootTime(5), died())).unwrap();
     assert_eq!(status.state, TaskState::Lost);
     assert_eq!(status.exit.unwrap().cause, Some(ExitCause::ShimDied));
 }
@@ -230,57 +233,58 @@ fn what_ends_with_its_agent_says_so_also_to_the_next_one() {
     };
     let ended = (TaskState::Killed, Some(ExitCause::AgentEnds));
     let mut task = running(settings());
-    let stop_note = noted(&task.apply(Moment(10), Input::AgentEnds))
+    let stop_note = noted(&task.apply(BootTime(10), Input::AgentShutdown))
         .unwrap()
         .stop;
     assert_eq!(stop_note.as_ref().unwrap().cause, ended.1);
-    assert_eq!(cause_of(&task.apply(Moment(20), exited(0))), ended);
+    assert_eq!(cause_of(&task.apply(BootTime(20), exited(0))), ended);
     // It ended once the agent was gone.
-    let (_, effects) = Task::adopt_ended(TaskId(1), settings(), exited(0), stop_note, Moment(30));
+    let (_, effects) =
+        Task::adopt_exited(TaskId(1), settings(), exited(0), stop_note, BootTime(30));
     assert_eq!(cause_of(&effects), ended);
     // It was not started yet.
     let (mut task, _) = Task::new(TaskId(1), settings());
-    assert!(task.apply(Moment(1), Input::AgentEnds).is_empty());
-    assert_eq!(cause_of(&task.apply(Moment(2), Input::Prepared)), ended);
+    assert!(task.apply(BootTime(1), Input::AgentShutdown).is_empty());
+    assert_eq!(cause_of(&task.apply(BootTime(2), Input::Prepared)), ended);
     // What the kernel had asked for before is no doing of the agent.
     let mut task = running(settings());
-    task.apply(Moment(10), stop());
-    assert!(task.apply(Moment(11), Input::AgentEnds).is_empty());
-    let effects = task.apply(Moment(20), exited(0));
+    task.apply(BootTime(10), stop());
+    assert!(task.apply(BootTime(11), Input::AgentShutdown).is_empty());
+    let effects = task.apply(BootTime(20), exited(0));
     assert_eq!(cause_of(&effects), (TaskState::Killed, None));
 }
 
 #[test]
 fn what_was_fenced_says_so_unless_it_had_been_asked_to_end() {
-    let fenced = Ending {
+    let fenced = ProcessExit {
         signal: Some(15),
         by_agent: true,
         is_fenced: true,
-        ..Ending::default()
+        ..ProcessExit::default()
     };
     let end = |mut task: Task| {
-        let status = told(&task.apply(Moment(20), Input::Ended(fenced.clone()))).unwrap();
+        let status = told(&task.apply(BootTime(20), Input::Exited(fenced.clone()))).unwrap();
         assert_eq!(status.state, TaskState::Killed);
         let exit = status.exit.unwrap();
         (exit.cause, exit.reason.contains("fenced"))
     };
     assert_eq!(end(running(settings())), (Some(ExitCause::Fenced), true));
     let mut stopped = running(settings());
-    stopped.apply(Moment(10), stop());
+    stopped.apply(BootTime(10), stop());
     assert_eq!(end(stopped), (None, false));
 }
 
 #[test]
 fn what_was_fenced_before_it_started_has_not_failed() {
     let (mut task, _) = Task::new(TaskId(1), settings());
-    task.apply(Moment(1), Input::Prepared);
-    task.apply(Moment(1), Input::ShimSpawned);
-    let refused = Input::Ended(Ending {
+    task.apply(BootTime(1), Input::Prepared);
+    task.apply(BootTime(1), Input::ShimSpawned);
+    let refused = Input::Exited(ProcessExit {
         not_started: Some("its agent has no lease".to_owned()),
         is_fenced: true,
-        ..Ending::default()
+        ..ProcessExit::default()
     });
-    let status = told(&task.apply(Moment(2), refused)).unwrap();
+    let status = told(&task.apply(BootTime(2), refused)).unwrap();
     let exit = status.exit.unwrap();
     assert_eq!(
         (status.state, exit.cause, exit.has_run()),
@@ -292,37 +296,37 @@ fn what_was_fenced_before_it_started_has_not_failed() {
 #[test]
 fn what_outlives_an_agent_that_was_to_end_goes_on_with_the_next_one() {
     let mut task = running(settings());
-    let note = noted(&task.apply(Moment(10), Input::AgentEnds));
+    let note = noted(&task.apply(BootTime(10), Input::AgentShutdown));
     let (mut next, effects) = adopt(settings(), note.clone(), 1_000_000);
     assert_eq!(told(&effects).unwrap().state, TaskState::Running);
-    let later = next.apply(Moment(2_000_000), Input::Tick);
+    let later = next.apply(BootTime(2_000_000), Input::Tick);
     assert!(!later.contains(&Effect::KillAll));
     // Long after it was asked it ends by itself.
-    let ending = Ending {
+    let ending = ProcessExit {
         code: Some(3),
         by_agent: true,
-        ..Ending::default()
+        ..ProcessExit::default()
     };
-    let ended = told(&next.apply(Moment(2_000_001), Input::Ended(ending))).unwrap();
+    let ended = told(&next.apply(BootTime(2_000_001), Input::Exited(ending))).unwrap();
     assert_eq!(ended.state, TaskState::Failed);
     let exit = ended.exit.unwrap();
     assert_eq!((exit.cause, exit.by_agent), (None, false));
     // What it was asked still explains an end soon after, unless the kernel asks as well.
     let (mut next, _) = adopt(settings(), note.clone(), 20);
-    let ended = told(&next.apply(Moment(21), exited(0))).unwrap();
+    let ended = told(&next.apply(BootTime(21), exited(0))).unwrap();
     assert_eq!(ended.exit.unwrap().cause, Some(ExitCause::AgentEnds));
     let (mut next, _) = adopt(settings(), note, 1_000_000);
-    next.apply(Moment(2_000_001), stop());
-    let ended = told(&next.apply(Moment(2_000_002), exited(0))).unwrap();
+    next.apply(BootTime(2_000_001), stop());
+    let ended = told(&next.apply(BootTime(2_000_002), exited(0))).unwrap();
     assert_eq!(ended.exit.unwrap().cause, None);
 }
 
 #[test]
 fn of_a_task_that_nobody_holds_nothing_is_said_before_nothing_of_it_is_left() {
-    let mut task = Task::adopt_unheld(TaskId(1), settings());
-    assert!(task.apply(Moment(1), stop()).is_empty());
-    assert!(task.apply(Moment(2), Input::Forget).is_empty());
-    let effects = task.apply(Moment(3), died());
+    let mut task = Task::adopt_orphaned(TaskId(1), settings());
+    assert!(task.apply(BootTime(1), stop()).is_empty());
+    assert!(task.apply(BootTime(2), Input::Forget).is_empty());
+    let effects = task.apply(BootTime(3), died());
     assert_eq!(told(&effects).unwrap().state, TaskState::Lost);
     assert_eq!(effects.last(), Some(&Effect::Cleanup));
 }
@@ -330,14 +334,14 @@ fn of_a_task_that_nobody_holds_nothing_is_said_before_nothing_of_it_is_left() {
 #[test]
 fn a_port_that_another_program_uses_is_the_cause_of_a_failure() {
     let (mut task, _) = Task::new(TaskId(1), settings());
-    task.apply(Moment(1), Input::Prepared);
-    task.apply(Moment(1), Input::ShimSpawned);
-    let taken = Input::Ended(Ending {
+    task.apply(BootTime(1), Input::Prepared);
+    task.apply(BootTime(1), Input::ShimSpawned);
+    let taken = Input::Exited(ProcessExit {
         not_started: Some("another program listens at port 20000".to_owned()),
         taken_ports: vec![20_000],
-        ..Ending::default()
+        ..ProcessExit::default()
     });
-    let status = told(&task.apply(Moment(1), taken)).unwrap();
+    let status = told(&task.apply(BootTime(1), taken)).unwrap();
     let exit = status.exit.unwrap();
     assert_eq!(
         (status.state, exit.cause, exit.taken_ports),
@@ -352,7 +356,7 @@ fn a_machine_that_cannot_lay_a_task_out_is_the_cause_of_a_failure() {
         reason: "spec.json: No space left on device".to_owned(),
         cause: Some(ExitCause::MachineUnfit),
     };
-    let status = told(&task.apply(Moment(1), full)).unwrap();
+    let status = told(&task.apply(BootTime(1), full)).unwrap();
     assert_eq!(
         (status.state, status.exit.unwrap().cause),
         (TaskState::Failed, Some(ExitCause::MachineUnfit))
@@ -363,26 +367,26 @@ fn a_machine_that_cannot_lay_a_task_out_is_the_cause_of_a_failure() {
 fn an_unhealthy_task_is_told_and_not_killed() {
     let mut task = running(checked());
     let probe = |result| Input::Probed {
-        which: Which::Health,
+        which: CheckKind::Health,
         result,
     };
-    let effects = task.apply(Moment(5), probe(Err("refused".to_owned())));
+    let effects = task.apply(BootTime(5), probe(Err("refused".to_owned())));
     let status = told(&effects).unwrap();
     assert_eq!(
         (status.state, status.health),
         (TaskState::Running, CheckState::Unhealthy)
     );
     assert!(!effects.contains(&Effect::KillAll));
-    let effects = task.apply(Moment(150), probe(Ok(())));
+    let effects = task.apply(BootTime(150), probe(Ok(())));
     let note = noted(&effects).unwrap().health.unwrap();
     assert_eq!(
         (note.succeeded, note.state, note.since),
-        (true, CheckState::Healthy, Some(Moment(150)))
+        (true, CheckState::Healthy, Some(BootTime(150)))
     );
     let status = told(&effects).unwrap();
     assert!(status.ready);
     assert!(
-        task.apply(Moment(1150), probe(Ok(()))).is_empty(),
+        task.apply(BootTime(1150), probe(Ok(()))).is_empty(),
         "no news"
     );
 }
@@ -390,8 +394,8 @@ fn an_unhealthy_task_is_told_and_not_killed() {
 #[test]
 fn what_its_agent_has_to_say_is_told_while_its_checks_say_nothing() {
     let mut task = running(checked());
-    let mut told = |input| told(&task.apply(Moment(3), input)).map(|status| status.message);
-    let remark = |text: &str| Input::Remark(text.to_owned());
+    let mut told = |input| told(&task.apply(BootTime(3), input)).map(|status| status.message);
+    let remark = |text: &str| Input::StatusMessage(text.to_owned());
     assert_eq!(told(remark("full")).as_deref(), Some("full"));
     assert_eq!(told(remark("full")), None, "once");
     let failing = told(probed(Err("bad".to_owned()))).unwrap();
@@ -400,19 +404,19 @@ fn what_its_agent_has_to_say_is_told_while_its_checks_say_nothing() {
     assert_eq!(told(remark("")).as_deref(), Some(""));
 }
 
-fn adopt(settings: TaskSettings, note: Option<TaskNote>, now: u64) -> (Task, Vec<Effect>) {
-    let found = Adopted {
+fn adopt(settings: TaskSettings, note: Option<TaskCheckpoint>, now: u64) -> (Task, Vec<Effect>) {
+    let found = AdoptedTask {
         pid: 7,
         at: WallTime(1),
-        started: Moment(100),
-        note,
+        started: BootTime(100),
+        checkpoint: note,
     };
-    Task::adopt_running(TaskId(1), settings, found, Moment(now))
+    Task::adopt_running(TaskId(1), settings, found, BootTime(now))
 }
 
 fn probed(result: Result<(), String>) -> Input {
     Input::Probed {
-        which: Which::Health,
+        which: CheckKind::Health,
         result,
     }
 }
@@ -421,13 +425,13 @@ fn probed(result: Result<(), String>) -> Input {
 fn what_was_healthy_under_the_agent_before_is_healthy_and_one_bad_probe_changes_nothing() {
     let mut settings = checked();
     settings.health.as_mut().unwrap().failures = 2;
-    let healthy = TaskNote {
-        health: Some(CheckNote {
+    let healthy = TaskCheckpoint {
+        health: Some(ProbeCheckpoint {
             succeeded: true,
             state: CheckState::Healthy,
-            since: Some(Moment(300)),
+            since: Some(BootTime(300)),
         }),
-        ..TaskNote::default()
+        ..TaskCheckpoint::default()
     };
     let (mut task, effects) = adopt(settings, Some(healthy), 900_000);
     let status = told(&effects).unwrap();
@@ -435,11 +439,11 @@ fn what_was_healthy_under_the_agent_before_is_healthy_and_one_bad_probe_changes_
         (status.state, status.health, status.ready, status.pid),
         (TaskState::Running, CheckState::Healthy, true, Some(7))
     );
-    assert_eq!(task.report().healthy_since, Some(Moment(300)));
-    let effects = task.apply(Moment(900_100), probed(Err("busy".to_owned())));
+    assert_eq!(task.report().healthy_since, Some(BootTime(300)));
+    let effects = task.apply(BootTime(900_100), probed(Err("busy".to_owned())));
     assert!(effects.is_empty(), "{effects:?}");
     let again = task.next_wake().unwrap();
-    assert!(again >= Moment(901_000), "at its usual pace: {again:?}");
+    assert!(again >= BootTime(901_000), "at its usual pace: {again:?}");
 }
 
 #[test]
@@ -448,19 +452,19 @@ fn an_adopted_task_of_which_nothing_is_noted_is_told_once_its_health_is_known() 
     settings.health.as_mut().unwrap().grace = Millis(500);
     let (mut task, effects) = adopt(settings.clone(), None, 500);
     assert!(effects.is_empty());
-    assert!(task.next_wake().unwrap() <= Moment(1500));
-    let status = told(&task.apply(Moment(505), probed(Ok(())))).unwrap();
+    assert!(task.next_wake().unwrap() <= BootTime(1500));
+    let status = told(&task.apply(BootTime(505), probed(Ok(())))).unwrap();
     assert_eq!(
         (status.state, status.health, status.pid),
         (TaskState::Running, CheckState::Healthy, Some(7))
     );
     // The grace counts from the start of the program, not of the agent.
     let (mut old, _) = adopt(settings.clone(), None, 600);
-    let status = told(&old.apply(Moment(605), probed(Err("refused".to_owned())))).unwrap();
+    let status = told(&old.apply(BootTime(605), probed(Err("refused".to_owned())))).unwrap();
     assert_eq!(status.health, CheckState::Unhealthy, "its grace was over");
     let (mut ended, _) = adopt(settings, None, 600);
     assert_eq!(
-        told(&ended.apply(Moment(605), exited(0))).unwrap().state,
+        told(&ended.apply(BootTime(605), exited(0))).unwrap().state,
         TaskState::Finished
     );
 }
@@ -468,25 +472,25 @@ fn an_adopted_task_of_which_nothing_is_noted_is_told_once_its_health_is_known() 
 #[test]
 fn a_stop_goes_on_under_the_next_agent_without_a_second_signal_and_without_a_second_grace() {
     let mut first = running(settings());
-    let note = noted(&first.apply(Moment(150), stop())).unwrap();
+    let note = noted(&first.apply(BootTime(150), stop())).unwrap();
     let (mut next, effects) = adopt(settings(), Some(note), 600);
     assert_eq!(told(&effects).unwrap().state, TaskState::Stopping);
-    assert!(next.apply(Moment(700), stop()).is_empty());
-    assert_eq!(next.next_wake(), Some(Moment(1150)));
-    assert_eq!(next.apply(Moment(1150), Input::Tick), [Effect::KillAll]);
-    let status = told(&next.apply(Moment(1160), exited(0))).unwrap();
+    assert!(next.apply(BootTime(700), stop()).is_empty());
+    assert_eq!(next.next_wake(), Some(BootTime(1150)));
+    assert_eq!(next.apply(BootTime(1150), Input::Tick), [Effect::KillAll]);
+    let status = told(&next.apply(BootTime(1160), exited(0))).unwrap();
     assert_eq!(status.state, TaskState::Killed);
 }
 
 #[test]
 fn what_waits_for_its_turn_is_not_given_up() {
     let (mut task, _) = Task::new(TaskId(1), settings());
-    task.apply(Moment(0), Input::Prepared);
+    task.apply(BootTime(0), Input::Prepared);
     assert_eq!(task.next_wake(), None);
-    assert!(task.apply(Moment(900_000), Input::Tick).is_empty());
-    task.apply(Moment(900_000), Input::ShimSpawned);
-    assert_eq!(task.next_wake(), Some(Moment(960_000)));
-    let status = told(&task.apply(Moment(959_999), started())).unwrap();
+    assert!(task.apply(BootTime(900_000), Input::Tick).is_empty());
+    task.apply(BootTime(900_000), Input::ShimSpawned);
+    assert_eq!(task.next_wake(), Some(BootTime(960_000)));
+    let status = told(&task.apply(BootTime(959_999), started())).unwrap();
     assert_eq!(status.state, TaskState::Running);
 }
 
@@ -494,14 +498,14 @@ fn what_waits_for_its_turn_is_not_given_up() {
 fn a_forgotten_task_is_cleaned_up_once_and_only_when_it_has_ended() {
     let mut task = running(settings());
     assert!(
-        task.apply(Moment(5), Input::Forget)
+        task.apply(BootTime(5), Input::Forget)
             .contains(&Effect::KillAll)
     );
-    let effects = task.apply(Moment(6), exited(1));
+    let effects = task.apply(BootTime(6), exited(1));
     assert_eq!(effects.last(), Some(&Effect::Cleanup));
     assert!(
         !task
-            .apply(Moment(7), Input::Tick)
+            .apply(BootTime(7), Input::Tick)
             .contains(&Effect::Cleanup)
     );
 }
@@ -509,30 +513,30 @@ fn a_forgotten_task_is_cleaned_up_once_and_only_when_it_has_ended() {
 #[test]
 fn a_forgotten_task_is_killed_again_until_it_is_gone_without_a_grace() {
     let mut task = running(settings());
-    let effects = task.apply(Moment(5), Input::Forget);
-    let stopping = StopNote {
+    let effects = task.apply(BootTime(5), Input::Forget);
+    let stopping = StopCheckpoint {
         reason: "forgotten".to_owned(),
-        kill_at: Moment(2005),
+        kill_at: BootTime(2005),
         drain_until: None,
         cause: None,
     };
     assert_eq!(
         effects.iter().take(2).collect::<Vec<_>>(),
         [
-            &Effect::Note(TaskNote {
+            &Effect::Checkpoint(TaskCheckpoint {
                 stop: Some(stopping),
-                ..TaskNote::default()
+                ..TaskCheckpoint::default()
             }),
             &Effect::KillAll
         ],
         "the next agent goes on with it"
     );
     assert_eq!(task.state(), TaskState::Stopping);
-    assert_eq!(task.next_wake(), Some(Moment(2005)));
-    assert!(task.apply(Moment(2004), Input::Tick).is_empty());
-    assert_eq!(task.apply(Moment(2005), Input::Tick), [Effect::KillAll]);
-    assert_eq!(task.apply(Moment(4005), Input::Tick), [Effect::KillAll]);
-    let effects = task.apply(Moment(4010), exited(0));
+    assert_eq!(task.next_wake(), Some(BootTime(2005)));
+    assert!(task.apply(BootTime(2004), Input::Tick).is_empty());
+    assert_eq!(task.apply(BootTime(2005), Input::Tick), [Effect::KillAll]);
+    assert_eq!(task.apply(BootTime(4005), Input::Tick), [Effect::KillAll]);
+    let effects = task.apply(BootTime(4010), exited(0));
     assert_eq!(told(&effects).unwrap().state, TaskState::Killed);
     assert_eq!(effects.last(), Some(&Effect::Cleanup));
 
@@ -540,24 +544,27 @@ fn a_forgotten_task_is_killed_again_until_it_is_gone_without_a_grace() {
         stop_grace: Millis(60_000),
         ..settings()
     });
-    patient.apply(Moment(10), stop());
-    assert_eq!(patient.apply(Moment(20), Input::Forget), [Effect::KillAll]);
-    assert_eq!(patient.next_wake(), Some(Moment(2020)));
+    patient.apply(BootTime(10), stop());
+    assert_eq!(
+        patient.apply(BootTime(20), Input::Forget),
+        [Effect::KillAll]
+    );
+    assert_eq!(patient.next_wake(), Some(BootTime(2020)));
 }
 
 #[test]
 fn a_shim_that_says_nothing_is_given_up() {
     let (mut task, _) = Task::new(TaskId(1), settings());
-    task.apply(Moment(0), Input::Prepared);
-    task.apply(Moment(0), Input::ShimSpawned);
+    task.apply(BootTime(0), Input::Prepared);
+    task.apply(BootTime(0), Input::ShimSpawned);
     let deadline = task.next_wake().unwrap();
     assert_eq!(task.apply(deadline, Input::Tick), [Effect::KillAll]);
-    let killed = Ending {
+    let killed = ProcessExit {
         signal: Some(9),
         by_agent: true,
-        ..Ending::default()
+        ..ProcessExit::default()
     };
-    let status = told(&task.apply(deadline.after(Millis(1)), Input::Ended(killed))).unwrap();
+    let status = told(&task.apply(deadline.after(Millis(1)), Input::Exited(killed))).unwrap();
     assert_eq!(status.state, TaskState::Failed);
 }
 
@@ -571,31 +578,34 @@ fn draining() -> TaskSettings {
 #[test]
 fn a_drain_precedes_the_signal_and_survives_an_agent_restart() {
     for (at, end) in [(600, Input::Drained), (9010, Input::Tick)] {
-        let effects = running(draining()).apply(Moment(10), stop());
+        let effects = running(draining()).apply(BootTime(10), stop());
         assert!(effects.contains(&Effect::Drain) && !effects.contains(&Effect::Signal(15)));
         assert!(!told(&effects).unwrap().ready);
-        let found = Adopted {
+        let found = AdoptedTask {
             pid: 7,
             at: WallTime(1),
-            started: Moment(2),
-            note: noted(&effects),
+            started: BootTime(2),
+            checkpoint: noted(&effects),
         };
-        let (mut task, effects) = Task::adopt_running(TaskId(1), draining(), found, Moment(20));
+        let (mut task, effects) = Task::adopt_running(TaskId(1), draining(), found, BootTime(20));
         assert!(effects.contains(&Effect::Drain));
-        assert_eq!(task.next_wake(), Some(Moment(9010)));
-        assert!(task.apply(Moment(30), stop()).is_empty());
-        let effects = task.apply(Moment(at), end);
+        assert_eq!(task.next_wake(), Some(BootTime(9010)));
+        assert!(task.apply(BootTime(30), stop()).is_empty());
+        let effects = task.apply(BootTime(at), end);
         assert!(effects.contains(&Effect::Signal(15)));
         let note = noted(&effects).unwrap().stop.unwrap();
-        assert_eq!((note.drain_until, note.kill_at), (None, Moment(at + 1000)));
-        assert!(task.apply(Moment(at), Input::Drained).is_empty());
+        assert_eq!(
+            (note.drain_until, note.kill_at),
+            (None, BootTime(at + 1000))
+        );
+        assert!(task.apply(BootTime(at), Input::Drained).is_empty());
     }
 }
 
 #[test]
 fn only_the_voluntary_stop_of_a_ready_task_drains() {
     let wait = |settings, input| {
-        let effects = running(settings).apply(Moment(10), input);
+        let effects = running(settings).apply(BootTime(10), input);
         noted(&effects)
             .unwrap()
             .stop
@@ -609,7 +619,7 @@ fn only_the_voluntary_stop_of_a_ready_task_drains() {
     for reason in ["replaced", "scaledDown", "removed", "drained"] {
         assert_eq!(wait(draining(), because(reason)), Some(9000));
     }
-    assert_eq!(wait(draining(), Input::AgentEnds), Some(9000));
+    assert_eq!(wait(draining(), Input::AgentShutdown), Some(9000));
     assert_eq!(wait(draining(), because("preempted")), Some(5000));
     assert_eq!(wait(draining(), because("unhealthy")), None);
     assert_eq!(wait(draining(), Input::Forget), None);
@@ -631,11 +641,17 @@ fn input() -> impl Strategy<Value = Input> {
         Just(started()),
         (0i32..3).prop_map(exited),
         Just(died()),
-        any::<bool>().prop_map(|agent_ends| { if agent_ends { Input::AgentEnds } else { stop() } }),
+        any::<bool>().prop_map(|agent_ends| {
+            if agent_ends {
+                Input::AgentShutdown
+            } else {
+                stop()
+            }
+        }),
         Just(Input::Forget),
         Just(Input::Drained),
         any::<bool>().prop_map(|good| Input::Probed {
-            which: Which::Health,
+            which: CheckKind::Health,
             result: if good { Ok(()) } else { Err("bad".to_owned()) },
         }),
         Just(Input::Tick),
@@ -650,7 +666,7 @@ proptest! {
         let mut end = None;
         for (later, input) in steps {
             now += later;
-            let effects = task.apply(Moment(now), input);
+            let effects = task.apply(BootTime(now), input);
             if let Some(end) = end {
                 prop_assert_eq!(task.state(), end);
                 prop_assert!(!effects.contains(&Effect::StartShim));

@@ -106,7 +106,7 @@ impl Host {
             .into_iter()
             .filter(|it| self.command(*it).is_ok());
         runtimes
-            .chain(clients.map(|it| Capability::of_client(it).advertised()))
+            .chain(clients.map(|it| Capability::for_client(it).advertised()))
             .collect()
     }
 

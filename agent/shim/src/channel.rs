@@ -50,7 +50,7 @@ pub fn receive_descriptors(socket: impl AsFd) -> io::Result<Vec<OwnedFd>> {
 }
 
 /// Writes a line, which is lost if the agent is gone.
-pub(crate) fn say(line: &str) {
+pub(crate) fn send_line(line: &str) {
     let mut out = io::stdout();
     let _ = writeln!(out, "{line}");
     let _ = out.flush();

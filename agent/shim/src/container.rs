@@ -22,14 +22,14 @@ use rustix::process::{Pid, Signal, set_parent_process_death_signal};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::cgroup::{Binding, Groups, bind};
-use crate::clean::reset_signals;
+use crate::cgroup::{BindMount, TaskCgroups, bind};
 use crate::exec::{ExecOrder, attach};
 use crate::files::mode_of;
+use crate::inheritance::reset_signals;
 use crate::namespaces::{Handle, enter};
-use crate::proc::path_of_open;
+use crate::proc::descriptor_path;
 use crate::sandbox::own_directory;
-use crate::secrets::{Bundle, sealed_file};
+use crate::secrets::{SecretBundle, sealed_file};
 use crate::spec::Environment;
 
 /// The runtime configuration in a bundle.
@@ -68,7 +68,7 @@ pub struct Container {
     pub warning: Option<String>,
 }
 
-/// Where the shim writes a secret file, by its position in the [`Bundle`].
+/// Where the shim writes a secret file, by its position in the [`SecretBundle`].
 pub fn secret_path(bundle: &Path, index: usize) -> PathBuf {
     bundle.join(RUN).join(format!("secret-{index}"))
 }
@@ -77,8 +77,8 @@ impl Container {
     /// Creates the container, which then waits for [`Self::start`].
     pub(crate) fn create(
         &self,
-        secrets: Bundle,
-        groups: &Groups,
+        secrets: SecretBundle,
+        groups: &TaskCgroups,
         [stdout, stderr]: [PipeWriter; 2],
     ) -> Result<Pid, String> {
         self.mount_root().map_err(|error| {
@@ -86,8 +86,8 @@ impl Container {
         })?;
         self.write_bundle(secrets)
             .map_err(|error| format!("cannot write the container's bundle: {error}"))?;
-        let (mut call, pid_file) = (self.call("create")?, self.run().join("pid"));
-        call.command.arg("--bundle").arg(self.run());
+        let (mut call, pid_file) = (self.call("create")?, self.run_directory().join("pid"));
+        call.command.arg("--bundle").arg(self.run_directory());
         call.command.arg("--pid-file").arg(&pid_file).arg(&self.id);
         // So that /dev/stdout can be opened after the entrypoint has switched users.
         for pipe in [&stdout, &stderr] {
@@ -134,7 +134,7 @@ impl Container {
         enter(task, Handle::Mount).map_err(failed)?;
         let process = self.process_file(order).map_err(failed)?;
         let mut call = self.call("exec")?;
-        call.command.arg("--process").arg(path_of_open(&process));
+        call.command.arg("--process").arg(descriptor_path(&process));
         // The runtime reads it after this function returns, and the process is short-lived.
         std::mem::forget(process);
         attach(&mut call.command, stdio, order.is_terminal);
@@ -148,7 +148,9 @@ impl Container {
             std::mem::forget(call.log);
             return Ok(Pid::from_child(&child));
         }
-        let pid_file = self.run().join(format!("exec-{}", std::process::id()));
+        let pid_file = self
+            .run_directory()
+            .join(format!("exec-{}", std::process::id()));
         call.command
             .args(["--detach", "--pid-file"])
             .arg(&pid_file)
@@ -157,7 +159,7 @@ impl Container {
         take_pid(&pid_file)
     }
 
-    fn run(&self) -> PathBuf {
+    fn run_directory(&self) -> PathBuf {
         self.bundle.join(RUN)
     }
 
@@ -168,7 +170,7 @@ impl Container {
         fs::set_permissions(self.bundle.join("upper"), Permissions::from_mode(0o755))?;
         let (here, bundle) = (File::open(".")?, File::open(&self.bundle)?);
         // The real path may contain the separators of mount options.
-        let at = path_of_open(&bundle);
+        let at = descriptor_path(&bundle);
         let attempt = |extra: &str| -> io::Result<()> {
             let options = format!(
                 "{},upperdir={at}/upper,workdir={at}/work{extra}",
@@ -190,10 +192,10 @@ impl Container {
         mounted
     }
 
-    fn write_bundle(&self, secrets: Bundle) -> io::Result<()> {
+    fn write_bundle(&self, secrets: SecretBundle) -> io::Result<()> {
         mount(
             "tmpfs",
-            self.run(),
+            self.run_directory(),
             "tmpfs",
             MountFlags::empty(),
             c"mode=0700",
@@ -216,7 +218,7 @@ impl Container {
             }
         }
         let config = self.config(&secrets.environment)?;
-        fs::write(self.run().join(CONFIG), config.to_string())
+        fs::write(self.run_directory().join(CONFIG), config.to_string())
     }
 
     /// The agent's configuration with these variables set.
@@ -252,26 +254,26 @@ impl Container {
         sealed_file("process", &serde_json::to_vec(process)?, Mode::RUSR)
     }
 
-    fn call(&self, subcommand: &str) -> Result<Call, String> {
+    fn call(&self, subcommand: &str) -> Result<RuntimeCall, String> {
         let log = memfd_create("runtime-log", MemfdFlags::CLOEXEC);
         let log = File::from(log.map_err(|error| format!("the runtime's log: {error}"))?);
         let mut command = Command::new(&self.runtime);
         command
             .args(&self.flags)
             .arg("--root")
-            .arg(self.run().join("state"));
+            .arg(self.run_directory().join("state"));
         command.args([
             "--log-format",
             "json",
             "--log",
-            &path_of_open(&log),
+            &descriptor_path(&log),
             subcommand,
         ]);
         command
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(Stdio::null());
-        let cgroup = self.cgroup_root.clone().map(|directory| Binding {
+        let cgroup = self.cgroup_root.clone().map(|directory| BindMount {
             directory,
             at: "/sys/fs/cgroup".into(),
         });
@@ -285,18 +287,18 @@ impl Container {
             reason = "with one thread, no lock is held across the fork"
         )]
         let _ = unsafe { command.pre_exec(prepare) };
-        Ok(Call { command, log })
+        Ok(RuntimeCall { command, log })
     }
 }
 
 /// One invocation of the runtime.
-struct Call {
+struct RuntimeCall {
     command: Command,
     log: File,
 }
 
-impl Call {
-    /// Runs it to its end. The error is the runtime's last log message.
+impl RuntimeCall {
+    /// Runs it to completion. The error is the runtime's last log message.
     fn finish(mut self) -> Result<(), String> {
         let status = self.command.status();
         let runtime = self.command.get_program().display();
@@ -316,6 +318,6 @@ impl Call {
 fn take_pid(file: &Path) -> Result<Pid, String> {
     let text = fs::read_to_string(file).unwrap_or_default();
     let _ = fs::remove_file(file);
-    let pid = text.trim().parse().ok().and_then(crate::sweep::pid);
+    let pid = text.trim().parse().ok().and_then(crate::reaper::pid);
     pid.ok_or_else(|| "the container runtime reported no process ID".to_owned())
 }

@@ -1,4 +1,4 @@
-//! The control pipe: how an agent, this one or a later one, asks a shim for something.
+//! The control pipe, through which the agent, even after a restart, sends commands to a shim.
 
 use std::fs::File;
 use std::io::Write;
@@ -8,7 +8,7 @@ use rustix::fs::{CWD, Mode, OFlags, mkfifoat, open};
 
 use crate::record::CONTROL;
 
-/// What a shim can be asked for.
+/// A command for a shim.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Command {
     /// Send a signal to the program's group.
@@ -25,7 +25,7 @@ impl Command {
         }
     }
 
-    /// Reads the lines that have arrived; what is not a command is skipped.
+    /// Parses the received lines, skipping any that is not a command.
     pub(super) fn parse_lines(text: &str) -> Vec<Self> {
         text.lines()
             .filter_map(|line| match line.split_once(' ') {
@@ -37,18 +37,18 @@ impl Command {
     }
 }
 
-/// Asks the shim of a task directory. Short lines are written in one piece, and the pipe holds many
-/// of them: this never waits.
+/// Sends a command to the shim of a task directory. Never blocks: short lines are written
+/// atomically, and the pipe holds many.
 ///
 /// # Errors
-/// Where no shim listens.
+/// No shim is listening.
 pub fn send_command(directory: &Path, command: Command) -> std::io::Result<()> {
     let flags = OFlags::WRONLY | OFlags::NONBLOCK | OFlags::CLOEXEC | OFlags::NOFOLLOW;
     let pipe = open(directory.join(CONTROL), flags, Mode::empty())?;
     File::from(pipe).write_all(command.line().as_bytes())
 }
 
-/// Makes the pipe in the current directory, and opens it for both ends, so that it never ends.
+/// Creates the pipe in the current directory and opens it read-write, so that it never reaches EOF.
 pub(super) fn listen() -> std::io::Result<File> {
     let _ = std::fs::remove_file(CONTROL);
     mkfifoat(CWD, CONTROL, Mode::RUSR | Mode::WUSR)?;
@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn commands_are_read_as_they_are_written() {
+    fn commands_round_trip() {
         let text = format!(
             "{}{}nonsense\nsignal x\n",
             Command::Signal(15).line(),

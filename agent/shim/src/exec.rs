@@ -1,4 +1,4 @@
-//! One command inside a running task, for a health check or `kelson exec`.
+//! Runs a command inside a running task, for a health check or `kelson exec`.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -14,25 +14,25 @@ use rustix::process::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::cgroup::Groups;
+use crate::cgroup::TaskCgroups;
 use crate::channel::receive_descriptors;
-use crate::clean::{keep_descriptors, stop_ignoring};
 use crate::container::Container;
-use crate::gate::{find_program, yield_to_the_agent};
+use crate::gate::{find_program, raise_oom_score};
+use crate::inheritance::{set_descriptors_cloexec, stop_ignoring};
+use crate::reaper::kill_orphans;
 use crate::sandbox::set_rlimits;
-use crate::secrets::Bundle;
+use crate::secrets::SecretBundle;
 use crate::spec::{Environment, Program, Spec};
-use crate::sweep::sweep_orphans;
 
-/// Longest order, in bytes: an environment may be large.
-const MAX_ORDER: u64 = 16 << 20;
+/// Maximum size of an order. The environment may be large.
+const MAX_ORDER_BYTES: u64 = 16 << 20;
 
 /// What to run, one line of JSON on the standard input.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ExecOrder {
     /// The cgroups of the task.
-    pub groups: Groups,
+    pub groups: TaskCgroups,
     /// The command.
     pub program: String,
     /// Its arguments.
@@ -41,7 +41,7 @@ pub struct ExecOrder {
     pub environment: Environment,
     /// The working directory of a process.
     pub directory: PathBuf,
-    /// The directory of the task, where some of its variables are secrets.
+    /// The task's directory, if some of its variables are secrets.
     pub secrets_of: Option<PathBuf>,
     /// The directory of the task; released agents omit it.
     pub task: Option<PathBuf>,
@@ -57,9 +57,9 @@ pub struct ExecOrder {
     pub is_terminal: bool,
 }
 
-/// What came of it, one line of JSON on the standard output.
+/// The command's result, one line of JSON on the standard output.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ExecVerdict {
+pub struct ExecOutcome {
     /// The exit status, if it exited.
     pub code: Option<i32>,
     /// The signal that killed it.
@@ -68,32 +68,31 @@ pub struct ExecVerdict {
     pub not_started: Option<String>,
 }
 
-/// Runs the mode `check`: reads an order, enters the task's cgroups, runs the program, kills what
-/// it has left behind, and says how it ended.
+/// Runs the mode `check`: reads an order, enters the task's cgroups, runs the program, kills its
+/// leftover processes and reports its exit.
 ///
-/// Where the standard input ends before the program does, nobody waits for it any more: it is
-/// killed. Must be called before any thread is started: this process moves itself into cgroups, and
-/// Linux counts threads one by one.
+/// EOF on the standard input cancels the command and kills it. Must be called before any thread is
+/// started: this process moves itself into cgroups, and Linux tracks membership per thread.
 pub(crate) fn run_check() -> ExitCode {
-    // Fails only where we lead a session already.
+    // Fails only if this process is already a session leader.
     let _ = setsid();
     let _ = set_child_subreaper(Some(getpid()));
-    keep_descriptors();
+    set_descriptors_cloexec();
     stop_ignoring(|_| true);
-    let verdict = match carry_out() {
-        Ok(Some(status)) => ExecVerdict {
+    let outcome = match execute() {
+        Ok(Some(status)) => ExecOutcome {
             code: status.exit_status(),
             signal: status.terminating_signal(),
             not_started: None,
         },
-        // Nobody listens.
+        // The caller has cancelled.
         Ok(None) => return ExitCode::FAILURE,
-        Err(reason) => ExecVerdict {
+        Err(reason) => ExecOutcome {
             not_started: Some(reason),
-            ..ExecVerdict::default()
+            ..ExecOutcome::default()
         },
     };
-    let Ok(line) = serde_json::to_string(&verdict) else {
+    let Ok(line) = serde_json::to_string(&outcome) else {
         return ExitCode::FAILURE;
     };
     let mut out = std::io::stdout();
@@ -101,10 +100,10 @@ pub(crate) fn run_check() -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// Gives how the program ended; absent where it was killed because nobody waits for it.
-fn carry_out() -> Result<Option<WaitStatus>, String> {
+/// Returns the program's exit status, or `None` if the caller cancelled.
+fn execute() -> Result<Option<WaitStatus>, String> {
     let mut line = Vec::new();
-    let mut input = BufReader::new(std::io::stdin().take(MAX_ORDER));
+    let mut input = BufReader::new(std::io::stdin().take(MAX_ORDER_BYTES));
     let read = input.read_until(b'\n', &mut line);
     read.map_err(|error| format!("cannot read the command to run: {error}"))?;
     let mut order: ExecOrder = serde_json::from_slice(&line)
@@ -112,7 +111,7 @@ fn carry_out() -> Result<Option<WaitStatus>, String> {
     if let Some(task) = &order.secrets_of {
         order
             .environment
-            .extend(Bundle::of(task)?.of_step(order.step).environment);
+            .extend(SecretBundle::read(task)?.for_step(order.step).environment);
     }
     let stdio = stdio(order.has_stdio)
         .map_err(|error| format!("cannot set up its standard streams: {error}"))?;
@@ -127,15 +126,16 @@ fn carry_out() -> Result<Option<WaitStatus>, String> {
         (Some(container), Some(task)) => container.exec(task, &order, stdio)?,
         _ => start_process(&order, running, stdio)?,
     };
-    let has_ended = wait(child)?;
-    // Not reaped yet: its number, and so its group's, cannot be another's.
+    let has_exited = wait(child)?;
+    // It is not reaped yet, so its PID and process group ID cannot have been reused.
     let _ = kill_process_group(child, Signal::KILL);
     let status = waitpid(Some(child), WaitOptions::empty()).map_err(|error| error.to_string())?;
-    // Those that have left the group come to us, unless a sandbox's PID 1 inherits them.
+    // Processes that left the group are reparented to this one, unless a sandbox's PID 1 inherits
+    // them.
     if !running.sandbox.as_ref().is_some_and(|it| it.is_isolated) {
-        sweep_orphans(&Groups::default());
+        kill_orphans(&TaskCgroups::default());
     }
-    Ok(status.filter(|_| has_ended).map(|(_, status)| status))
+    Ok(status.filter(|_| has_exited).map(|(_, status)| status))
 }
 
 fn stdio(is_given: bool) -> std::io::Result<[OwnedFd; 3]> {
@@ -149,7 +149,7 @@ fn stdio(is_given: bool) -> std::io::Result<[OwnedFd; 3]> {
 
 fn start_process(order: &ExecOrder, running: &Program, stdio: [OwnedFd; 3]) -> Result<Pid, String> {
     order.groups.enter()?;
-    yield_to_the_agent();
+    raise_oom_score();
     if let Some(sandbox) = &running.sandbox {
         sandbox
             .join(&stdio)
@@ -197,7 +197,7 @@ pub(crate) fn attach(
     let _ = unsafe { command.pre_exec(take_terminal) };
 }
 
-/// Waits for the program, or until nobody waits for us; says whether the program has ended.
+/// Waits until the program exits or the caller cancels. Returns whether it exited.
 fn wait(child: Pid) -> Result<bool, String> {
     let pidfd = pidfd_open(child, PidfdFlags::empty());
     let pidfd = pidfd.map_err(|error| format!("the program's pidfd: {error}"))?;

@@ -1,12 +1,17 @@
-//! The fence: ends a program once the lease of its agent has ended, whether the agent lives or not.
+//! Fencing: stops a program when its agent's lease expires, even if the agent is dead.
 //!
-//! *Flow*: when the lease that is known ends, `lease.json` is looked at. Where it was renewed, the
-//! next look is at its new end; else the program is asked to end, and killed after the grace of its
-//! stop. *Guarantees*: nothing starts without a lease, nor under a later one than it was ordered
-//! under, since it may have been replaced in between; a fence that has closed stays so, whoever
-//! comes back; a program that its agent has asked before gets no second signal and no second grace.
-//! *Assumes*: what the agent's `lease.rs` promises.
-//! *Caveats*: a lease that cannot be read has ended.
+//! *Flow*: at the known expiry, `lease.json` is read again. If the lease was renewed, the next
+//! check is at the new expiry. Otherwise the program gets its stop signal, and SIGKILL after its
+//! grace period.
+//!
+//! *Guarantees*: nothing starts without a lease, or under a later lease than the one it was ordered
+//! under, since it may have been replaced in between. Fencing is final, even if the lease is
+//! renewed later. A program that the agent is already stopping gets no second signal or grace
+//! period.
+//!
+//! *Assumes*: the guarantees of the agent's `lease.rs`.
+//!
+//! *Caveats*: an unreadable lease counts as expired.
 
 use std::os::fd::OwnedFd;
 use std::path::Path;
@@ -21,30 +26,30 @@ use super::control::Command;
 use crate::lease::{LeaseRecord, boot_ms};
 use crate::spec::Spec;
 
-/// The data directory, as it is seen from the directory of a task.
-const ROOT_OF_TASK: &str = "../..";
-/// How long it is waited for a lease: an agent that has just attached has none yet.
-const PATIENCE: Duration = Duration::from_secs(5);
-/// Between two looks for one.
-const PAUSE: Duration = Duration::from_millis(20);
-/// Between two attempts to kill what will not go, in milliseconds.
-const KILL_AGAIN: u64 = 2000;
+/// The data directory, relative to a task's directory.
+const DATA_DIRECTORY: &str = "../..";
+/// How long to wait for a lease: an agent that has just connected has none yet.
+const LEASE_WAIT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The polling interval during that wait.
+const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// The interval between attempts to kill a program that has not exited.
+const KILL_RETRY_MS: u64 = 2000;
 
-/// The fence around one program.
+/// Enforces the lease for one program.
 #[derive(Debug)]
 pub(super) struct Fence {
-    rule: Rule,
+    rule: FenceState,
     next: u64,
-    /// Wakes the shim for the next look, also where the machine has slept.
+    /// Wakes the shim for the next check, even after a suspend.
     pub(super) timer: OwnedFd,
 }
 
 impl Fence {
-    /// The fence around a program that is about to start; `None` where its workload wants none.
+    /// Sets up fencing for a program that is about to start; `None` if its workload is not fenced.
     ///
     /// # Errors
-    /// Says why it must not start.
-    pub(super) fn around(spec: &Spec) -> Result<Option<Self>, String> {
+    /// The reason why it must not start.
+    pub(super) fn for_spec(spec: &Spec) -> Result<Option<Self>, String> {
         let supervision = &spec.supervision;
         if !supervision.is_fenced {
             return Ok(None);
@@ -52,38 +57,38 @@ impl Fence {
         let next = wait_for_lease(spec.ordered_at)?;
         let timer = timerfd_create(TimerfdClockId::Boottime, TimerfdFlags::CLOEXEC)
             .map_err(|error| format!("cannot set up fencing: {error}"))?;
-        let rule = Rule {
+        let rule = FenceState {
             signal: supervision.stop_signal,
             grace: supervision.grace_ms,
-            asked: None,
-            is_closed: false,
+            stop_requested_at: None,
+            is_triggered: false,
         };
         let fence = Self { rule, next, timer };
         fence.set_timer();
         Ok(Some(fence))
     }
 
-    /// The agent has asked the program to end.
-    pub(super) fn note_asked(&mut self) {
-        self.rule.asked.get_or_insert_with(boot_ms);
+    /// Records that the agent has asked the program to stop.
+    pub(super) fn record_stop_request(&mut self) {
+        self.rule.stop_requested_at.get_or_insert_with(boot_ms);
     }
 
-    /// What is to be done now.
+    /// The command that is due now, if any.
     pub(super) fn due(&mut self) -> Option<Command> {
         let now = boot_ms();
         if now < self.next {
             return None;
         }
-        let lease = LeaseRecord::read(Path::new(ROOT_OF_TASK)).map(|lease| lease.ends_at_ms);
+        let lease = LeaseRecord::read(Path::new(DATA_DIRECTORY)).map(|lease| lease.ends_at_ms);
         let (command, next) = self.rule.decide(lease, now);
         self.next = next;
         self.set_timer();
         command
     }
 
-    /// Whether the lease has ended under the program.
-    pub(super) fn is_closed(&self) -> bool {
-        self.rule.is_closed
+    /// Whether the lease expired while the program was running.
+    pub(super) fn is_triggered(&self) -> bool {
+        self.rule.is_triggered
     }
 
     fn set_timer(&self) {
@@ -95,67 +100,67 @@ impl Fence {
                 tv_nsec: i64::try_from(ms % 1000 * 1_000_000).unwrap_or_default(),
             },
         };
-        // Where it cannot be set, the shim looks when it wakes for something else.
+        // If this fails, the shim checks the lease at its next wakeup.
         let _ = timerfd_settime(&self.timer, TimerfdTimerFlags::ABSTIME, &once);
     }
 }
 
-/// Gives the end of a lease that lasts, for a program that was ordered then; or says why it must
-/// not start.
+/// Waits for a valid lease that covers `ordered_at` and returns its expiry, or the reason why the
+/// program must not start.
 fn wait_for_lease(ordered_at: Option<u64>) -> Result<u64, &'static str> {
     let begin = Instant::now();
     loop {
-        let lease = LeaseRecord::read(Path::new(ROOT_OF_TASK));
+        let lease = LeaseRecord::read(Path::new(DATA_DIRECTORY));
         if let Some(lease) = lease.filter(|lease| lease.ends_at_ms > boot_ms()) {
-            return if covers(lease.since_ms, ordered_at) {
+            return if lease_covers(lease.since_ms, ordered_at) {
                 Ok(lease.ends_at_ms)
             } else {
                 Err("its agent's lease expired before it started")
             };
         }
-        if begin.elapsed() > PATIENCE {
+        if begin.elapsed() > LEASE_WAIT_TIMEOUT {
             return Err("it requires a lease, and its agent has none");
         }
-        std::thread::sleep(PAUSE);
+        std::thread::sleep(LEASE_POLL_INTERVAL);
     }
 }
 
-/// Whether the kernel has counted on the agent ever since it ordered a program. Else that may run
-/// elsewhere by now, and nobody has told this agent yet.
-fn covers(since: u64, ordered_at: Option<u64>) -> bool {
+/// Whether the lease has been continuous since the program was ordered. Otherwise it may already
+/// run elsewhere without this agent's knowledge.
+fn lease_covers(since: u64, ordered_at: Option<u64>) -> bool {
     ordered_at.is_none_or(|ordered_at| since <= ordered_at)
 }
 
-/// What follows for a program from the lease and the time, in milliseconds since boot.
+/// The fencing state machine. Times are in milliseconds since boot.
 #[derive(Debug)]
-struct Rule {
+struct FenceState {
     signal: i32,
     grace: u64,
-    /// When the program was first asked to end, by its agent or by the fence.
-    asked: Option<u64>,
-    is_closed: bool,
+    /// When the agent or the fence first asked the program to stop.
+    stop_requested_at: Option<u64>,
+    is_triggered: bool,
 }
 
-impl Rule {
-    /// Says what is to be done now, and when to look again.
+impl FenceState {
+    /// Returns the command that is due, and the time of the next check.
     fn decide(&mut self, lease: Option<u64>, now: u64) -> (Option<Command>, u64) {
-        let is_closed = self.is_closed;
-        if let Some(end) = lease.filter(|end| *end > now && !is_closed) {
+        let is_triggered = self.is_triggered;
+        if let Some(end) = lease.filter(|end| *end > now && !is_triggered) {
             return (None, end);
         }
-        self.is_closed = true;
-        let Some(asked) = self.asked else {
-            self.asked = Some(now);
+        self.is_triggered = true;
+        let Some(stop_requested_at) = self.stop_requested_at else {
+            self.stop_requested_at = Some(now);
             return (
                 Some(Command::Signal(self.signal)),
                 now.saturating_add(self.grace),
             );
         };
-        let kill_at = asked.saturating_add(self.grace);
+        let kill_at = stop_requested_at.saturating_add(self.grace);
         if kill_at > now {
             (None, kill_at)
         } else {
-            (Some(Command::Kill), now.saturating_add(KILL_AGAIN))
+            (Some(Command::Kill), now.saturating_add(KILL_RETRY_MS))
         }
     }
 }
@@ -164,39 +169,42 @@ impl Rule {
 mod tests {
     use super::*;
 
-    fn open() -> Rule {
-        Rule {
+    fn open() -> FenceState {
+        FenceState {
             signal: 15,
             grace: 1000,
-            asked: None,
-            is_closed: false,
+            stop_requested_at: None,
+            is_triggered: false,
         }
     }
 
     #[test]
-    fn a_program_is_asked_to_end_when_the_lease_has_ended_and_killed_after_its_grace() {
+    fn a_program_is_signalled_at_lease_expiry_and_killed_after_its_grace_period() {
         let mut rule = open();
         let lease = Some(500);
         assert_eq!(rule.decide(lease, 300), (None, 500));
-        let asked = (Some(Command::Signal(15)), 1500);
-        assert_eq!(rule.decide(lease, 500), asked);
+        let stop_requested_at = (Some(Command::Signal(15)), 1500);
+        assert_eq!(rule.decide(lease, 500), stop_requested_at);
         // A lease that is renewed now comes too late.
         let killed = (Some(Command::Kill), 3500);
         assert_eq!(rule.decide(Some(9000), 1500), killed);
     }
 
     #[test]
-    fn what_was_ordered_before_a_gap_between_leases_does_not_start_after_it() {
+    fn a_task_ordered_before_a_lease_gap_does_not_start() {
         let since = 500;
-        assert!(covers(since, Some(500)) && covers(since, Some(900)));
-        assert!(!covers(since, Some(499)));
-        assert!(covers(since, None), "an earlier agent did not say when");
+        assert!(lease_covers(since, Some(500)) && lease_covers(since, Some(900)));
+        assert!(!lease_covers(since, Some(499)));
+        assert!(
+            lease_covers(since, None),
+            "an earlier agent did not say when"
+        );
     }
 
     #[test]
-    fn a_program_that_its_agent_has_asked_to_end_gets_no_second_grace() {
-        let mut rule = Rule {
-            asked: Some(100),
+    fn a_stopping_program_gets_no_second_grace_period() {
+        let mut rule = FenceState {
+            stop_requested_at: Some(100),
             ..open()
         };
         assert_eq!(rule.decide(None, 600), (None, 1100));

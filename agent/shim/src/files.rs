@@ -1,4 +1,4 @@
-//! Laying a task's files into its directory: never outside it, never through a symbolic link.
+//! Writes files into a task's directory, without escaping it or following symbolic links.
 
 use std::fs::File;
 use std::io::{Read, Write};
@@ -8,14 +8,14 @@ use std::path::Path;
 use rustix::fs::{CWD, Mode, OFlags, mkdirat, openat, symlinkat};
 use rustix::io::Errno;
 
-/// Writes a file at a relative path below `root`, and makes the directories in between.
+/// Writes a file at a relative path below `root`, creating its parent directories.
 ///
-/// Scripts (`#!`) and programs (ELF) become executable, since a commit's blob has no mode.
+/// Scripts (`#!`) and ELF binaries become executable, since a commit's blob has no mode.
 ///
 /// # Errors
-/// Where a part of the path is a symbolic link, `..`, or something else that is not a directory.
-pub fn lay_file(root: &Path, path: &str, content: &mut impl Read) -> std::io::Result<()> {
-    let (at, name) = place(root, path)?;
+/// A path component is a symbolic link, `..`, or not a directory.
+pub fn create_file(root: &Path, path: &str, content: &mut impl Read) -> std::io::Result<()> {
+    let (at, name) = open_parent(root, path)?;
     let mut head = Vec::new();
     content.by_ref().take(4).read_to_end(&mut head)?;
     let create =
@@ -25,13 +25,13 @@ pub fn lay_file(root: &Path, path: &str, content: &mut impl Read) -> std::io::Re
     std::io::copy(content, &mut file).map(drop)
 }
 
-/// Makes a symbolic link where [`lay_file`] would write a file.
-pub fn lay_link(root: &Path, path: &str, target: &str) -> std::io::Result<()> {
-    let (at, name) = place(root, path)?;
+/// Creates a symbolic link, with the same path checks as [`create_file`].
+pub fn create_link(root: &Path, path: &str, target: &str) -> std::io::Result<()> {
+    let (at, name) = open_parent(root, path)?;
     Ok(symlinkat(target, &at, name)?)
 }
 
-/// The mode of a file that begins so.
+/// The mode for a file, based on its first bytes.
 pub fn mode_of(content: &[u8]) -> Mode {
     if content.starts_with(b"#!") || content.starts_with(b"\x7fELF") {
         Mode::RWXU
@@ -40,8 +40,8 @@ pub fn mode_of(content: &[u8]) -> Mode {
     }
 }
 
-/// The directory of a path, which is made, and its last name.
-fn place<'a>(root: &Path, path: &'a str) -> std::io::Result<(OwnedFd, &'a str)> {
+/// Creates and opens a path's parent directory, and returns it with the file name.
+fn open_parent<'a>(root: &Path, path: &'a str) -> std::io::Result<(OwnedFd, &'a str)> {
     let directory = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC | OFlags::RDONLY;
     let mut at: OwnedFd = openat(CWD, root, directory, Mode::empty())?;
     let mut parts: Vec<&str> = path.split('/').collect();
@@ -73,10 +73,10 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
 
     #[test]
-    fn files_and_their_directories_are_made() {
+    fn files_and_their_directories_are_created() {
         let root = tempfile::tempdir().unwrap();
-        lay_file(root.path(), "a/b/run.sh", &mut &b"#!/bin/sh\n"[..]).unwrap();
-        lay_file(root.path(), "a/index.html", &mut &b"hello"[..]).unwrap();
+        create_file(root.path(), "a/b/run.sh", &mut &b"#!/bin/sh\n"[..]).unwrap();
+        create_file(root.path(), "a/index.html", &mut &b"hello"[..]).unwrap();
         let laid = std::fs::read_to_string(root.path().join("a/index.html")).unwrap();
         assert_eq!(laid, "hello");
         let mode = |path: &str| {
@@ -97,7 +97,7 @@ mod tests {
         std::os::unix::fs::symlink(outside.path().join("x"), root.path().join("file")).unwrap();
         for path in ["../x", "/x", "link/x", "file", "a/../../x", "", "a/", "."] {
             assert!(
-                lay_file(root.path(), path, &mut &b"x"[..]).is_err(),
+                create_file(root.path(), path, &mut &b"x"[..]).is_err(),
                 "{path}"
             );
         }

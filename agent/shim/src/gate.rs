@@ -1,4 +1,4 @@
-//! The start gate: the child of a shim that waits until everything is on record, and then becomes
+//! The start gate: a child of the shim that waits until the start is recorded durably, then execs
 //! the program.
 
 use std::io::{Read, Write};
@@ -12,36 +12,36 @@ use rustix::process::{
     Resource, Rlimit, Signal, getrlimit, set_parent_process_death_signal, setrlimit,
 };
 
-use super::clean::reset_signals;
+use super::inheritance::reset_signals;
 use crate::record::WORK;
 use crate::sandbox::set_rlimits;
 use crate::spec::{Environment, Program, Spec};
 
 /// The gate was never opened.
 const EXIT_CLOSED: u8 = 126;
-/// The program could not be started; the shim has been told why.
+/// The program could not be started; the reason was sent to the shim.
 const EXIT_NOT_STARTED: u8 = 127;
-/// Open files that a program gets, where the hard limit allows it.
+/// The soft limit on open files, capped by the hard limit.
 const OPEN_FILES: u64 = 65_536;
 
-/// Runs the mode `gate`: waits for one byte on its standard input, a socket that the shim holds,
-/// then becomes the program.
+/// Runs the mode `gate`: waits for one byte on its standard input, a socket to the shim, then execs
+/// the program.
 ///
-/// Works in the task directory. Where the socket ends before the byte came, the shim is gone: the
-/// exit status is 126, and the program has never run. Where the program cannot be started, the
-/// reason is written to the socket, which otherwise closes without a word.
+/// Runs in the task directory. EOF before the byte means that the shim has died: the exit status is
+/// 126, and the program never runs. If the program cannot be started, the reason is written to the
+/// socket, which otherwise closes with no data.
 ///
-/// Must be called before any thread is started: it moves itself into cgroups, and Linux counts
-/// threads one by one.
+/// Must be called before any thread is started: it moves itself into cgroups, and Linux tracks
+/// membership per thread.
 pub(super) fn run_gate(step: Option<usize>) -> ExitCode {
-    // Before the byte is waited for: a shim that dies from now on takes this process with it.
+    // Set before waiting, so that the shim's death kills this process from here on.
     let _ = set_parent_process_death_signal(Some(Signal::KILL));
     let Ok(socket) = std::io::stdin().as_fd().try_clone_to_owned() else {
         return ExitCode::from(EXIT_CLOSED);
     };
     let mut socket = UnixStream::from(socket);
     reset_signals();
-    // While the shim writes its record, so that neither waits for the other.
+    // Runs concurrently with the shim's write of its record.
     let reason = match prepare(step, &socket) {
         Ok((spec, program)) => {
             if !matches!(socket.read(&mut [0u8; 1]), Ok(1)) {
@@ -49,7 +49,7 @@ pub(super) fn run_gate(step: Option<usize>) -> ExitCode {
             }
             // A sandbox's fork or change of user has cleared it.
             let _ = set_parent_process_death_signal(Some(Signal::KILL));
-            become_program(&program, spec.kelson.as_deref())
+            exec_program(&program, spec.kelson.as_deref())
         }
         Err(reason) => {
             // The shim of a sandbox reads this before it opens the gate.
@@ -67,14 +67,14 @@ pub(super) fn run_gate(step: Option<usize>) -> ExitCode {
     ExitCode::from(EXIT_NOT_STARTED)
 }
 
-/// Reads what is to be run, and enters the task's cgroups and sandbox, with its volumes bound.
+/// Reads the specification, and enters the task's cgroups and sandbox, with its volumes bound.
 fn prepare(step: Option<usize>, shim: &UnixStream) -> Result<(Spec, Program), String> {
     let spec = Spec::read(Path::new("."))?;
     let mut program = spec.program(step).clone();
     let secrets = spec.secrets(Path::new("."), step)?;
     program.environment.extend(secrets.environment);
     spec.groups.enter()?;
-    yield_to_the_agent();
+    raise_oom_score();
     if let Some(sandbox) = &program.sandbox {
         let files = spec.secrets(Path::new("."), None)?.into_all_files();
         let created = sandbox.create(&files, spec.kelson.as_deref(), shim);
@@ -83,8 +83,8 @@ fn prepare(step: Option<usize>, shim: &UnixStream) -> Result<(Spec, Program), St
     Ok((spec, program))
 }
 
-/// Does not come back, but with the reason why it could not.
-fn become_program(spec: &Program, kelson: Option<&Path>) -> String {
+/// Execs the program. Returns only on failure, with the reason.
+fn exec_program(spec: &Program, kelson: Option<&Path>) -> String {
     clamp_limits();
     if let Err(reason) = set_rlimits(&spec.rlimits) {
         return reason;
@@ -99,7 +99,7 @@ fn become_program(spec: &Program, kelson: Option<&Path>) -> String {
         return format!(
             "the workdir '{}' cannot be entered: {}",
             spec.directory,
-            plain(&error)
+            error_message(&error)
         );
     }
     let program = match find_program(&spec.program, &spec.environment, &spec.directory, kelson) {
@@ -119,16 +119,16 @@ fn become_program(spec: &Program, kelson: Option<&Path>) -> String {
             spec.program
         ),
         std::io::ErrorKind::PermissionDenied => format!("'{}' is not executable", spec.program),
-        _ => format!("'{}': {}", spec.program, plain(&error)),
+        _ => format!("'{}': {}", spec.program, error_message(&error)),
     }
 }
 
-/// The task goes before the agent when the machine is short of memory.
-pub(super) fn yield_to_the_agent() {
+/// Makes the OOM killer choose the task before the agent.
+pub(super) fn raise_oom_score() {
     let _ = std::fs::write("/proc/self/oom_score_adj", "300");
 }
 
-/// Never asks for more than the agent itself may have.
+/// Sets the default resource limits, within the agent's own hard limits.
 fn clamp_limits() {
     let hard = getrlimit(Resource::Nofile).maximum;
     let soft = hard.map_or(OPEN_FILES, |hard| hard.min(OPEN_FILES));
@@ -176,18 +176,18 @@ pub(super) fn find_program(
             candidates.push(kelson.unwrap_or(Path::new("/proc/self/exe")).to_owned());
         }
     }
-    let mut found_but = None;
+    let mut rejection = None;
     for candidate in candidates {
         match rustix::fs::access(&candidate, rustix::fs::Access::EXEC_OK) {
             Ok(()) if candidate.is_file() => return Ok(candidate),
-            Ok(()) => found_but = Some(format!("'{name}' is a directory")),
+            Ok(()) => rejection = Some(format!("'{name}' is a directory")),
             Err(rustix::io::Errno::ACCESS) if candidate.is_file() => {
-                found_but = Some(format!("'{}' is not executable", candidate.display()));
+                rejection = Some(format!("'{}' is not executable", candidate.display()));
             }
             Err(_) => {}
         }
     }
-    Err(found_but.unwrap_or_else(|| {
+    Err(rejection.unwrap_or_else(|| {
         if name.contains(char::is_whitespace) {
             return format!(
                 "command '{name}' not found; `command` takes one executable and `args` its \
@@ -202,8 +202,8 @@ pub(super) fn find_program(
     }))
 }
 
-/// The text of an error without its number.
-pub(crate) fn plain(error: &std::io::Error) -> String {
+/// An error's message without the OS error number.
+pub(crate) fn error_message(error: &std::io::Error) -> String {
     let text = error.to_string();
     match text.split_once(" (os error") {
         Some((plain, _)) => plain.to_lowercase(),
@@ -217,7 +217,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_that_is_no_program_says_what_to_write() {
+    fn a_command_with_spaces_gets_a_hint() {
         let find = |name| find_program(name, &Environment::new(), ".", None).unwrap_err();
         let told = find("sleep 100 && echo hi");
         assert!(told.starts_with("command 'sleep 100 && echo hi' not found; "));

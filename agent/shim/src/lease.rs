@@ -8,21 +8,21 @@ use serde::{Deserialize, Serialize};
 use crate::proc::boot_id;
 use crate::record::read_record;
 
-/// Where the end of the lease is kept, below the data directory.
+/// The lease file in the data directory.
 pub const LEASE: &str = "lease.json";
 
-/// `lease.json`. The shims of an earlier agent read it too, and pass over what they do not know.
+/// `lease.json`. Shims of older releases read it too, and ignore unknown fields.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct LeaseRecord {
     /// The format version.
     pub version: u32,
-    /// The start of the machine that the moments belong to.
+    /// The boot that the timestamps belong to.
     pub boot_id: String,
-    /// On the boot clock; absent: an earlier agent, which did not say.
+    /// The start of the lease on the boot clock; older agents omit it.
     #[serde(default)]
     pub since_ms: u64,
-    /// On the boot clock.
+    /// The expiry on the boot clock.
     pub ends_at_ms: u64,
 }
 

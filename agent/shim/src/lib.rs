@@ -1,22 +1,22 @@
-//! The shim: one small process per task, which holds it through restarts and upgrades of the agent
-//! and records its exit status.
+//! The shim: one small process per task, which supervises it across restarts and upgrades of the
+//! agent and records its exit status.
 //!
-//! It is a binary of its own, which the agent embeds: synchronous, one thread, few dependencies.
-//! The agent starts `kelson-shim shim <task directory>`. For each init step and then the main
-//! program, the shim starts `… gate`, which waits at the start gate and then becomes the program;
-//! for a container, the runtime's `create` and `start` are the gate. `modes.rs` lists the other
-//! modes. The public modules are the formats that the agent shares with the shim.
+//! It is a separate binary, which the agent embeds: synchronous, one thread, few dependencies. The
+//! agent starts `kelson-shim shim <task directory>`. For each init step and then the main program,
+//! the shim starts `… gate`, which waits at the start gate and then execs the program; for a
+//! container, the runtime's `create` and `start` are the gate. `modes.rs` lists the other modes.
+//! The public modules are the formats that the agent shares with the shim.
 //!
 //! *Flow*: lock the directory, read `spec.json`, claim the task's ports, start the gate, which
 //! enters the task's cgroups, sync `spec.json` and write `running.json` durably meanwhile, open the
-//! gate; then carry the output into rotated files, take commands from the control pipe, and wait.
-//! At the end kill whatever is left, write `exited.json` durably, and go.
+//! gate; then copy the output into rotated log files, read commands from the control pipe, and
+//! wait. Finally, kill any remaining processes, write `exited.json` durably, and exit.
 //!
 //! *Guarantees*: a program is never started twice from one directory, and never without
-//! `running.json`: where the shim dies with the gate closed, the gate reads the end of its pipe and
-//! exits with status 126. Where the shim dies later, the program dies with it (PDEATHSIG), and the
-//! agent kills the rest. Processes that left the program's group come back to the shim, which is
-//! their subreaper. What is fenced ends with the lease of its agent, whether that lives or not
+//! `running.json`: if the shim dies with the gate closed, the gate reads EOF and exits with
+//! status 126. If the shim dies later, the program dies with it (PDEATHSIG), and the agent kills
+//! the rest. Processes that left the program's group are reparented to the shim, which is their
+//! subreaper. A fenced task is stopped when its agent's lease expires, even if the agent is dead
 //! (`fence.rs`).
 //!
 //! *On SIGTERM*, the shim stops its task: the stop signal, unless it was already sent, then SIGKILL
@@ -27,42 +27,42 @@
 //! *Assumes*: the shim gets no other signal. It has a session of its own, so no terminal sends one.
 //! Commands come through the pipe, which also works for an agent that adopted the task.
 //!
-//! *Caveats*: the shim stays outside the task's cgroup, or it would be killed for the task's
-//! memory. Without a systemd task unit it shares the agent's cgroup, which a service manager must
-//! then not kill when it stops the agent (`KillMode=process`). A container outlives a killed
-//! shim until an agent kills it. A program that is signalled directly, and exits before its shim
-//! gets SIGTERM, is recorded as usual.
+//! *Caveats*: the shim stays outside the task's cgroup, or the task's memory limit could kill it.
+//! Without a systemd task unit it shares the agent's cgroup, which a service manager must then not
+//! kill when it stops the agent (`KillMode=process`). A container outlives a killed shim until an
+//! agent kills it. A program that is signalled directly, and exits before its shim gets SIGTERM, is
+//! recorded as usual.
 
 pub mod cgroup;
 pub mod channel;
-mod clean;
 pub mod container;
 mod control;
 mod exec;
 mod fence;
 pub mod files;
 mod gate;
+mod inheritance;
 pub mod lease;
+pub mod log_rotation;
 mod modes;
 pub mod namespaces;
 mod oom;
-pub mod output;
 pub mod ports;
 pub mod proc;
+mod reaper;
 pub mod record;
 pub mod resolver;
 mod run;
 pub mod sandbox;
 mod secrets;
 pub mod spec;
-mod sweep;
 mod termination;
 pub mod time_index;
 mod watch;
 
-pub use clean::keep_descriptors;
 pub use control::{Command, send_command};
-pub use exec::{ExecOrder, ExecVerdict};
+pub use exec::{ExecOrder, ExecOutcome};
+pub use inheritance::set_descriptors_cloexec;
+pub use log_rotation::{loss_marker, rotated_path};
 pub use modes::run_mode;
-pub use output::{loss_marker, rotated};
-pub use secrets::{Bundle, sealed_file};
+pub use secrets::{SecretBundle, sealed_file};

@@ -13,8 +13,8 @@ use rustix::thread::{UnshareFlags, move_into_link_name_space};
 use serde::{Deserialize, Serialize};
 
 use crate::cgroup::unshare_mounts;
-use crate::channel::{receive_descriptors, say, send_descriptors};
-use crate::proc::path_of_open;
+use crate::channel::{receive_descriptors, send_descriptors, send_line};
+use crate::proc::descriptor_path;
 use crate::record::NAMESPACES;
 
 /// What the shim of a container keeps alive.
@@ -46,7 +46,7 @@ impl Handle {
 /// Receives and links the handles, and moves the shim to where it can mount.
 pub(crate) fn hold(handles: &[Handle]) -> io::Result<Vec<OwnedFd>> {
     let link = |handle: Handle, open: &OwnedFd| {
-        std::os::unix::fs::symlink(path_of_open(open), handle.path(Path::new(".")))
+        std::os::unix::fs::symlink(descriptor_path(open), handle.path(Path::new(".")))
     };
     let mut held = match handles.is_empty() {
         true => Vec::new(),
@@ -82,7 +82,7 @@ pub(crate) fn create() -> io::Result<()> {
         reason = "the successor is unsafe only for the descriptor table"
     )]
     rustix::thread::unshare(UnshareFlags::NEWUSER | UnshareFlags::NEWNET)?;
-    say("");
+    send_line("");
     io::stdin().read_to_end(&mut Vec::new()).map(drop)
 }
 

@@ -1,50 +1,49 @@
-//! Whether a task ended for want of memory.
+//! Detects whether a task was killed for exceeding its memory limit.
 
 use std::time::{Duration, Instant};
 
-use crate::cgroup::Groups;
+use crate::cgroup::TaskCgroups;
 
-/// Between two looks.
+/// The sampling interval.
 const INTERVAL: Duration = Duration::from_secs(5);
 
-/// Watches how often the memory limit has killed a process of one task, by the count of the task's
-/// own group.
+/// Samples the OOM kill counter of a task's cgroup.
 ///
-/// A process of it that was killed long ago, and that the program has outlived, is not what the
-/// program dies of later: only what has happened since the look before the last one counts.
+/// An old kill that the program survived does not explain a later exit, so only kills since the
+/// second-to-last sample count.
 #[derive(Debug)]
 pub(super) struct OomWatch<'a> {
-    groups: &'a Groups,
+    groups: &'a TaskCgroups,
     older: u64,
     newer: u64,
-    looked: Instant,
+    sampled_at: Instant,
 }
 
 impl<'a> OomWatch<'a> {
-    pub(super) fn new(groups: &'a Groups) -> Self {
+    pub(super) fn new(groups: &'a TaskCgroups) -> Self {
         Self {
             groups,
             older: 0,
             newer: 0,
-            looked: Instant::now(),
+            sampled_at: Instant::now(),
         }
     }
 
-    /// Looks, where it is time to.
-    pub(super) fn look(&mut self) {
-        if self.looked.elapsed() >= INTERVAL {
-            self.note();
+    /// Takes a sample if one is due.
+    pub(super) fn poll(&mut self) {
+        if self.sampled_at.elapsed() >= INTERVAL {
+            self.sample();
         }
     }
 
-    fn note(&mut self) {
+    fn sample(&mut self) {
         self.older = self.newer;
         self.newer = self.groups.oom_kills();
-        self.looked = Instant::now();
+        self.sampled_at = Instant::now();
     }
 
-    /// Whether the limit has killed a process of it a moment ago.
-    pub(super) fn has_struck(&self) -> bool {
+    /// Whether one of the task's processes was OOM-killed recently.
+    pub(super) fn has_recent_kill(&self) -> bool {
         self.groups.oom_kills() > self.older
     }
 }
@@ -53,31 +52,31 @@ impl<'a> OomWatch<'a> {
 mod tests {
     #![expect(clippy::unwrap_used, reason = "tests")]
     use super::*;
-    use crate::cgroup::{Group, Version};
+    use crate::cgroup::{Cgroup, CgroupVersion};
 
     #[test]
-    fn only_what_the_limit_killed_a_moment_ago_counts() {
+    fn only_recent_oom_kills_count() {
         let directory = tempfile::tempdir().unwrap();
         let events = directory.path().join("memory.events");
-        let groups = Groups {
-            groups: vec![Group {
-                version: Version::V2,
+        let groups = TaskCgroups {
+            groups: vec![Cgroup {
+                version: CgroupVersion::V2,
                 controllers: vec!["memory".to_owned()],
                 path: directory.path().to_owned(),
             }],
-            ..Groups::default()
+            ..TaskCgroups::default()
         };
         let mut watch = OomWatch::new(&groups);
         std::fs::write(&events, "oom_kill 0\n").unwrap();
-        assert!(!watch.has_struck());
+        assert!(!watch.has_recent_kill());
         std::fs::write(&events, "oom_kill 1\n").unwrap();
-        assert!(watch.has_struck());
-        watch.note();
+        assert!(watch.has_recent_kill());
+        watch.sample();
         assert!(
-            watch.has_struck(),
+            watch.has_recent_kill(),
             "it may still be what the program ends of"
         );
-        watch.note();
-        assert!(!watch.has_struck(), "the program has outlived it");
+        watch.sample();
+        assert!(!watch.has_recent_kill(), "the program has outlived it");
     }
 }

@@ -1,10 +1,10 @@
-//! Ports of a task: claimed on this machine for as long as the task is held, and free when its
-//! program starts.
+//! Claims a task's ports on the node for the shim's lifetime, and checks that they are free before
+//! the program starts.
 //!
-//! To look whether a port is free is no claim: two agents of one machine may look in the same
-//! moment. So the shim binds, for each port, a socket whose name says the port; nobody else can
-//! then, and the name is free again when the shim has ended, however it ended. Such names, like
-//! ports, belong to a network namespace. Nothing is sent to these sockets.
+//! Checking alone is racy, because two agents on one node may check at the same time. So the shim
+//! binds an abstract Unix socket named after each port. The name is exclusive and is released
+//! however the shim exits. Like ports, such names belong to a network namespace. Nothing is sent to
+//! these sockets.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -15,12 +15,12 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 
 use serde::{Deserialize, Serialize};
 
-/// Linux' number of the state in which a socket listens.
-const LISTENS: &str = "0A";
-/// How the name of a claim begins; the port follows.
-const CLAIM: &str = "kelson/port/";
+/// The LISTEN state in `/proc/net/tcp`.
+const TCP_LISTEN: &str = "0A";
+/// The prefix of a claim's socket name; the port follows.
+const CLAIM_PREFIX: &str = "kelson/port/";
 
-/// Most ports in one exit record, as the kernel accepts them.
+/// Maximum number of ports in an exit record that the kernel accepts.
 pub const MAX_TAKEN_PORTS: usize = 512;
 
 /// An inclusive range of ports.
@@ -32,7 +32,7 @@ pub struct PortRange {
     pub last: u16,
 }
 
-/// The ports that this agent gives, and the address at which its tasks listen.
+/// The agent's port range, and the address that its tasks listen on.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct PortGuard {
@@ -42,25 +42,25 @@ pub struct PortGuard {
     pub range: PortRange,
 }
 
-/// Holds the ports of a task: while this lives, no other shim of the machine gets them.
+/// A task's port claims, which exclude the node's other shims until they are dropped.
 #[derive(Debug)]
 pub struct PortClaims {
     _sockets: Vec<UnixDatagram>,
 }
 
-/// Somebody else has a port of a task.
+/// Another process uses or has claimed one of a task's ports.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PortsTaken {
-    /// For people.
+    /// A human-readable reason.
     pub reason: String,
-    /// That port, and all others of the range at which somebody listens or which are claimed: the
-    /// kernel need not learn them one by one.
+    /// That port and the range's other listening or claimed ports, so that the kernel need not
+    /// discover them one by one.
     pub ports: Vec<u16>,
 }
 
 impl PortGuard {
-    /// Claims every port of a task, and checks that it can be listened at, before its program is
-    /// started: a check over the network would otherwise be answered by a stranger.
+    /// Claims every port of a task and checks that it can be bound, before the program starts.
+    /// Otherwise an unrelated process could answer its network probes.
     pub fn claim(&self, ports: &BTreeMap<String, u16>) -> Result<PortClaims, PortsTaken> {
         let mut sockets = Vec::with_capacity(ports.len());
         for (name, port) in ports {
@@ -73,7 +73,7 @@ impl PortGuard {
                     );
                     return Err(self.taken(*port, reason));
                 }
-                // Where there are no such sockets, the look is all there is.
+                // Without abstract sockets, only the bind check remains.
                 Err(_) => {}
             }
             if self.is_in_use(*port) {
@@ -106,27 +106,27 @@ impl PortGuard {
             .address
             .parse()
             .unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
-        let look = |address: IpAddr| {
+        let try_bind = |address: IpAddr| {
             let bound = TcpListener::bind((address, port));
             bound.map_err(|error| error.kind())
         };
-        match look(own) {
+        match try_bind(own) {
             Ok(_) => false,
-            // The address may be one that only others see.
+            // The advertised address may not be a local one.
             Err(ErrorKind::AddrNotAvailable) => matches!(
-                look(IpAddr::V4(Ipv4Addr::UNSPECIFIED)),
+                try_bind(IpAddr::V4(Ipv4Addr::UNSPECIFIED)),
                 Err(ErrorKind::AddrInUse)
             ),
-            // Whoever may not bind it here (a port below 1024) says so better himself.
+            // The task itself reports other errors better, such as a port below 1024.
             Err(kind) => kind == ErrorKind::AddrInUse,
         }
     }
 }
 
-/// Binds the name of a port.
+/// Binds the abstract socket for a port.
 fn claim(port: u16) -> Result<UnixDatagram, ErrorKind> {
     let bind = || {
-        let name = SocketAddr::from_abstract_name(format!("{CLAIM}{port}"))?;
+        let name = SocketAddr::from_abstract_name(format!("{CLAIM_PREFIX}{port}"))?;
         let socket = UnixDatagram::bind_addr(&name)?;
         socket.shutdown(Shutdown::Both)?;
         Ok(socket)
@@ -134,7 +134,7 @@ fn claim(port: u16) -> Result<UnixDatagram, ErrorKind> {
     bind().map_err(|error: std::io::Error| error.kind())
 }
 
-/// The ports at which somebody listens, by a table of /proc/net.
+/// Parses the listening ports from a table in /proc/net.
 fn listening(table: &str) -> Vec<u16> {
     let lines = table.lines().skip(1);
     lines
@@ -142,16 +142,16 @@ fn listening(table: &str) -> Vec<u16> {
             let mut fields = line.split_whitespace().skip(1);
             let (local, state) = (fields.next()?, fields.nth(1)?);
             let port = local.rsplit_once(':')?.1;
-            (state == LISTENS).then(|| u16::from_str_radix(port, 16).ok())?
+            (state == TCP_LISTEN).then(|| u16::from_str_radix(port, 16).ok())?
         })
         .collect()
 }
 
-/// The ports that are claimed, by /proc/net/unix, where an abstract name begins with an @.
+/// Parses the claimed ports from /proc/net/unix, where abstract names begin with @.
 fn claimed(table: &str) -> Vec<u16> {
     let names = table.lines().filter_map(|line| line.rsplit_once(" @"));
     names
-        .filter_map(|(_, name)| name.strip_prefix(CLAIM)?.parse().ok())
+        .filter_map(|(_, name)| name.strip_prefix(CLAIM_PREFIX)?.parse().ok())
         .collect()
 }
 
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn a_port_at_which_somebody_listens_is_taken_and_the_others_are_named_with_it() {
+    fn a_port_conflict_also_lists_the_other_taken_ports() {
         for address in ["127.0.0.1:0", "0.0.0.0:0"] {
             let (first, second) = (
                 TcpListener::bind(address).unwrap(),
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn a_port_is_one_claimants_until_it_lets_go_also_while_nobody_listens() {
+    fn a_claim_is_exclusive_until_dropped_even_without_a_listener() {
         let (first, second) = (
             TcpListener::bind("127.0.0.1:0").unwrap(),
             TcpListener::bind("127.0.0.1:0").unwrap(),
@@ -216,18 +216,18 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_that_has_just_ended_does_not_take_its_port() {
+    fn a_recently_closed_connection_does_not_block_its_port() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
         let client = std::net::TcpStream::connect(address).unwrap();
-        // The end that is closed first waits for a while.
+        // The side that closes first enters TIME_WAIT.
         drop(listener.accept().unwrap());
         drop((client, listener));
         guard().claim(&one(address.port())).unwrap();
     }
 
     #[test]
-    fn only_who_listens_or_claims_is_read_from_a_table() {
+    fn only_listeners_and_claims_are_parsed_from_the_tables() {
         let table = "  sl  local_address rem_address   st\n   0: 0100007F:4E20 00000000:0000 0A 0:0\n   1: 0100007F:4E21 0100007F:0050 01 0:0\n";
         assert_eq!(listening(table), [20_000]);
         let table = "Num RefCount Protocol Flags Type St Inode Path\n0: 2 0 0 0002 01 7 @kelson/port/20000\n0: 2 0 0 0002 01 8 @other/20001\n0: 2 0 0 0001 01 9 /run/kelson/port/20002\n";

@@ -1,9 +1,9 @@
-//! What `/proc` says about processes.
+//! Reads process information from `/proc`.
 
 use std::fs;
 use std::os::fd::AsRawFd;
 
-use crate::record::ProcessName;
+use crate::record::ProcessIdentity;
 
 /// One line of /proc/PID/stat, the fields that we need.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -23,8 +23,8 @@ pub struct Stat {
 }
 
 impl Stat {
-    /// Whether it has ended and only waits to be reaped.
-    pub fn is_over(self) -> bool {
+    /// Whether it has exited and is waiting to be reaped.
+    pub fn is_zombie(self) -> bool {
         matches!(self.state, 'Z' | 'X')
     }
 }
@@ -34,7 +34,7 @@ impl Stat {
 pub const MS_PER_TICK: u64 = 10;
 
 fn parse_stat(line: &str) -> Option<Stat> {
-    // The name stands in parentheses and may hold anything, also ") R 1".
+    // The name is in parentheses and may contain anything, even ") R 1".
     let (_, after_name) = line.rsplit_once(") ")?;
     let fields: Vec<&str> = after_name.split_whitespace().collect();
     let number = |field: usize| {
@@ -52,32 +52,32 @@ fn parse_stat(line: &str) -> Option<Stat> {
     })
 }
 
-/// Reads the state of a process; absent where there is none.
+/// Reads the state of a process, if it exists.
 pub fn stat(pid: u32) -> Option<Stat> {
     parse_stat(&fs::read_to_string(format!("/proc/{pid}/stat")).ok()?)
 }
 
-/// Names a process by its number and its start.
-pub fn name_of(pid: u32) -> Option<ProcessName> {
-    stat(pid).map(|stat| ProcessName {
+/// Identifies a process by its PID and start time.
+pub fn identify(pid: u32) -> Option<ProcessIdentity> {
+    stat(pid).map(|stat| ProcessIdentity {
         pid,
         start_ticks: stat.start_ticks,
     })
 }
 
 /// The path at which other processes open a descriptor of this one.
-pub fn path_of_open(file: &impl AsRawFd) -> String {
+pub fn descriptor_path(file: &impl AsRawFd) -> String {
     format!("/proc/{}/fd/{}", std::process::id(), file.as_raw_fd())
 }
 
-/// Names this start of the machine.
+/// The ID of the current boot.
 pub fn boot_id() -> String {
     fs::read_to_string("/proc/sys/kernel/random/boot_id")
         .map(|text| text.trim().to_owned())
         .unwrap_or_default()
 }
 
-/// All processes there are.
+/// The IDs of all processes.
 pub fn pids() -> Vec<u32> {
     let Ok(entries) = fs::read_dir("/proc") else {
         return Vec::new();
@@ -101,19 +101,20 @@ pub fn children_of(pid: u32) -> Vec<u32> {
         .collect()
 }
 
-/// Whether this very process is there and has not ended.
-pub fn is_there(process: ProcessName) -> bool {
-    stat(process.pid).is_some_and(|stat| stat.start_ticks == process.start_ticks && !stat.is_over())
+/// Whether this exact process exists and has not exited.
+pub fn is_alive(process: ProcessIdentity) -> bool {
+    stat(process.pid)
+        .is_some_and(|stat| stat.start_ticks == process.start_ticks && !stat.is_zombie())
 }
 
-/// Whether this very process was stopped by a signal, or stands under a debugger.
-pub fn is_stopped(process: ProcessName) -> bool {
+/// Whether this exact process is stopped by a signal or a debugger.
+pub fn is_stopped(process: ProcessIdentity) -> bool {
     stat(process.pid).is_some_and(|stat| {
         stat.start_ticks == process.start_ticks && matches!(stat.state, 'T' | 't')
     })
 }
 
-/// The words by which a process was started; none where it is not told.
+/// The command line of a process; empty if it is unreadable.
 pub fn command_line(pid: u32) -> Vec<String> {
     let bytes = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
     let words = bytes.split(|byte| *byte == 0);
@@ -123,18 +124,18 @@ pub fn command_line(pid: u32) -> Vec<String> {
         .collect()
 }
 
-/// Whether the environment that a process was started with holds `wanted` and one of `either`, each
-/// as `NAME=value`.
-pub fn environment_holds(pid: u32, wanted: &str, either: &[String]) -> bool {
+/// Whether a process's initial environment contains `wanted` and one of `either`, each as
+/// `NAME=value`.
+pub fn environment_contains(pid: u32, wanted: &str, either: &[String]) -> bool {
     let Ok(environment) = fs::read(format!("/proc/{pid}/environ")) else {
         return false;
     };
-    let holds = |entry: &str| {
+    let contains = |entry: &str| {
         environment
             .split(|byte| *byte == 0)
             .any(|one| one == entry.as_bytes())
     };
-    holds(wanted) && either.iter().any(|entry| holds(entry))
+    contains(wanted) && either.iter().any(|entry| contains(entry))
 }
 
 #[cfg(test)]
@@ -143,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_with_parentheses_does_not_confuse() {
+    fn a_name_with_parentheses_is_parsed() {
         let line = "7 (a) R 1 (b) S 1 7 5 0 -1 4194560 1 2 3 4 10 20 30 40 20 0 1 0 99 100 0";
         let stat = parse_stat(line).unwrap();
         assert_eq!((stat.state, stat.session, stat.start_ticks), ('S', 5, 99));
@@ -153,7 +154,7 @@ mod tests {
 
     #[test]
     fn this_process_is_found() {
-        assert!(name_of(std::process::id()).is_some());
+        assert!(identify(std::process::id()).is_some());
         assert!(pids().contains(&std::process::id()));
     }
 }

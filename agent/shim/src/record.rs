@@ -1,11 +1,11 @@
-//! The durable records of one task: what to run, what was started, how it ended.
+//! Reads and writes a task's durable records: its specification, start and exit.
 //!
-//! *Guarantees*: a record is there whole or not at all, also after a power cut: it is written under
-//! another name, synced, renamed, and the directory synced. `running.json` stands before the
-//! program is started, `exited.json` before the shim is gone, unless it got SIGTERM; its disk space
-//! is reserved before the program starts, so that a full disk loses no exit status. `spec.json` is
-//! whole for the shim, which syncs it before either of those: alone, a power cut may tear it.
-//! `notes.json` is whole too, but outlives the agent only, not the machine.
+//! *Guarantees*: a record is atomic, even across a power cut: it is written under a temporary name,
+//! synced and renamed, and the directory is synced. `running.json` exists before the program
+//! starts, and `exited.json` before the shim exits, unless it got SIGTERM. Space for `exited.json`
+//! is reserved before the program starts, so that a full disk loses no exit status. The shim sees a
+//! complete `spec.json` and syncs it before either of those; until then, a power cut may tear it.
+//! `notes.json` is atomic too, but survives only an agent restart, not a reboot.
 
 use std::fs::{self, File};
 use std::io::{Read, Write};
@@ -18,28 +18,28 @@ use serde::{Deserialize, Serialize};
 
 /// The version of all three records.
 pub const RECORD_VERSION: u32 = 1;
-/// The room on the disk that is taken for an exit record, in bytes.
-const EXIT_ROOM: u64 = 8192;
-/// Largest record, in bytes.
+/// The disk space reserved for an exit record.
+const EXIT_RESERVED_BYTES: u64 = 8192;
+/// Maximum size of a record, in bytes.
 const MAX_RECORD: u64 = 16 << 20;
 
-/// What to run.
+/// The task's specification.
 pub const SPEC: &str = "spec.json";
-/// What was started.
+/// The start record.
 pub const RUNNING: &str = "running.json";
-/// How it ended.
+/// The exit record.
 pub const EXITED: &str = "exited.json";
 /// Held by the shim while it lives.
 pub const LOCK: &str = "shim.lock";
-/// The shim takes commands here.
+/// The shim's control pipe.
 pub const CONTROL: &str = "control";
-/// A link to the secrets in the shim's memory, where the task has any.
+/// A link to the secrets in the shim's memory, if the task has any.
 pub const SECRETS: &str = "secrets";
 /// Links to the namespaces that the shim holds open.
 pub const NAMESPACES: &str = "ns";
 /// The task's own directory.
 pub const WORK: &str = "work";
-/// What the task has written.
+/// The directory of the task's logs.
 pub const LOGS: &str = "logs";
 
 /// A record could not be written or read.
@@ -68,9 +68,9 @@ pub enum RecordError {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct LogLimit {
-    /// After which a file is rotated, in bytes.
+    /// The size at which a file is rotated, in bytes.
     pub bytes: u64,
-    /// How many files are kept, the one that is written included.
+    /// The number of files to keep, including the current one.
     pub files: u32,
 }
 
@@ -83,13 +83,13 @@ impl Default for LogLimit {
     }
 }
 
-/// A process, named so that a later one with its number is not taken for it.
+/// Identifies a process in a way that is safe against PID reuse.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct ProcessName {
+pub struct ProcessIdentity {
     /// Its ID.
     pub pid: u32,
-    /// Field 22 of /proc/PID/stat: clock ticks since the machine's start.
+    /// Field 22 of /proc/PID/stat: clock ticks since boot.
     pub start_ticks: u64,
 }
 
@@ -102,9 +102,9 @@ pub struct RunningRecord {
     /// The boot that the process IDs belong to.
     pub boot_id: String,
     /// The shim.
-    pub shim: ProcessName,
+    pub shim: ProcessIdentity,
     /// The program.
-    pub task: ProcessName,
+    pub task: ProcessIdentity,
     /// Unix time.
     pub started_at_ms: u64,
     /// The index of the init step that `task` is; absent for the main program.
@@ -112,7 +112,7 @@ pub struct RunningRecord {
     pub step: Option<usize>,
 }
 
-/// `exited.json`: how it ended, written by the shim.
+/// `exited.json`: how the task exited, written by the shim.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ExitedRecord {
@@ -126,21 +126,21 @@ pub struct ExitedRecord {
     pub oom: bool,
     /// Whether it was asked to stop.
     pub by_agent: bool,
-    /// Whether the lease of its agent had ended, and it was to end then.
+    /// Whether it was fenced because its agent's lease expired.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_fenced: bool,
-    /// Why the program could not be started, where it could not.
+    /// The error, if the program could not be started.
     pub not_started: Option<String>,
-    /// Ports of the agent's range that others of the machine have, where that is why.
+    /// After a port conflict, the ports in the agent's range that other processes hold.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub taken_ports: Vec<u16>,
-    /// How many processes had to be killed after the program's end.
+    /// The number of processes that had to be killed after the program exited.
     pub orphans: u32,
-    /// Processor time of the program and those of its children that it waited for.
+    /// User-mode CPU time of the program and its reaped children.
     pub user_ms: u64,
     /// The same in kernel mode.
     pub system_ms: u64,
-    /// Highest memory use of the whole task, where a cgroup counts it.
+    /// Peak memory use of the whole task, if a cgroup tracks it.
     pub max_memory_bytes: Option<u64>,
     /// Unix time.
     pub ended_at_ms: u64,
@@ -149,7 +149,7 @@ pub struct ExitedRecord {
     pub step: Option<String>,
 }
 
-/// Writes a file whole and durably.
+/// Writes a file atomically and durably.
 pub fn write_durably(directory: &Path, name: &str, content: &[u8]) -> Result<(), RecordError> {
     let path = directory.join(name);
     let temporary = temporary(directory, name);
@@ -171,7 +171,7 @@ pub fn sync(path: &Path) -> Result<(), RecordError> {
     })
 }
 
-/// Where a record is written before it has its name.
+/// The path of a record before it is renamed into place.
 fn temporary(directory: &Path, name: &str) -> PathBuf {
     directory.join(format!(".{name}.new"))
 }
@@ -185,27 +185,26 @@ fn open_temporary(path: &Path) -> std::io::Result<File> {
         .open(path)
 }
 
-/// Takes the room on the disk that the exit record will need.
+/// Reserves disk space for the exit record.
 pub fn reserve_exit(directory: &Path) -> Result<(), RecordError> {
     let path = temporary(directory, EXITED);
-    let take = || -> std::io::Result<()> {
+    let reserve = || -> std::io::Result<()> {
         let mut file = open_temporary(&path)?;
-        match fallocate(&file, FallocateFlags::empty(), 0, EXIT_ROOM) {
+        match fallocate(&file, FallocateFlags::empty(), 0, EXIT_RESERVED_BYTES) {
             Ok(()) => Ok(()),
-            // Not every file system can promise room; bytes that are written have theirs.
+            // Without fallocate, writing zeros reserves the space.
             Err(rustix::io::Errno::OPNOTSUPP | rustix::io::Errno::NOSYS) => {
-                let room = usize::try_from(EXIT_ROOM).unwrap_or_default();
-                file.write_all(&vec![0u8; room])?;
+                let size = usize::try_from(EXIT_RESERVED_BYTES).unwrap_or_default();
+                file.write_all(&vec![0u8; size])?;
                 file.sync_all()
             }
             Err(error) => Err(error.into()),
         }
     };
-    take().map_err(|source| RecordError::Io { path, source })
+    reserve().map_err(|source| RecordError::Io { path, source })
 }
 
-/// Writes the exit record into the room that was taken for it: whole, durably, and on a full disk
-/// too.
+/// Writes the exit record into its reserved space: atomically, durably, and even on a full disk.
 pub fn write_exit(directory: &Path, record: &ExitedRecord) -> Result<(), RecordError> {
     let content = to_json(directory, EXITED, record)?;
     let path = directory.join(EXITED);
@@ -219,8 +218,8 @@ pub fn write_exit(directory: &Path, record: &ExitedRecord) -> Result<(), RecordE
     write().map_err(|source| RecordError::Io { path, source })
 }
 
-/// Puts a record in the place of the one before: whole for whoever reads it at any time, and not
-/// synced. Two files take turns, so that from the third time on no room on the disk is needed.
+/// Replaces a record atomically, without syncing. Two files alternate, so from the third write on
+/// no new disk space is needed.
 pub fn replace_record<T: Serialize>(
     directory: &Path,
     name: &str,
@@ -232,7 +231,7 @@ pub fn replace_record<T: Serialize>(
         let mut file = open_temporary(&temporary)?;
         file.write_all(&content)?;
         file.set_len(content.len() as u64)?;
-        // There is no other one yet, or the file system cannot exchange names.
+        // The exchange fails on the first write, or if the file system does not support it.
         match renameat_with(CWD, &temporary, CWD, &path, RenameFlags::EXCHANGE) {
             Ok(()) => Ok(()),
             Err(_) => fs::rename(&temporary, &path),
@@ -241,21 +240,21 @@ pub fn replace_record<T: Serialize>(
     write().map_err(|source| RecordError::Io { path, source })
 }
 
-/// Deletes a record, and the one before it that it has taken turns with.
+/// Deletes a record and its alternate file.
 pub fn remove_record(directory: &Path, name: &str) {
-    // What is not there, or stays, says nothing to anybody.
+    // A missing or leftover file is harmless.
     let _ = fs::remove_file(directory.join(name));
     let _ = fs::remove_file(temporary(directory, name));
 }
 
-/// Makes `spec.json` durable, and the name of its directory. Its own name becomes so together with
-/// that of the next record.
+/// Syncs `spec.json` and the task directory's own entry. The file's entry is synced with that of
+/// the next record.
 pub fn sync_spec(directory: &Path) -> Result<(), RecordError> {
     sync(&directory.join(SPEC))?;
     sync(&directory.join(".."))
 }
 
-/// Writes a record whole and durably.
+/// Writes a record atomically and durably.
 pub fn write_record<T: Serialize>(
     directory: &Path,
     name: &str,
@@ -276,7 +275,7 @@ struct Versioned {
     version: u32,
 }
 
-/// Reads a record; `None` where there is none.
+/// Reads a record, if it exists.
 pub fn read_record<T: DeserializeOwned>(
     directory: &Path,
     name: &str,
@@ -299,7 +298,7 @@ pub fn read_record<T: DeserializeOwned>(
     serde_json::from_slice(&content).map(Some).map_err(json)
 }
 
-/// Reads a file of at most 16 MiB; `None` where there is none.
+/// Reads a file of at most 16 MiB, if it exists.
 pub fn read_bounded(path: &Path) -> Result<Option<Vec<u8>>, RecordError> {
     let io = |source| RecordError::Io {
         path: path.to_owned(),
@@ -326,7 +325,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_exit_record_fits_into_the_room_that_was_taken_for_it_and_is_as_any_other() {
+    fn an_exit_record_fits_its_reserved_space_and_reads_back() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path();
         reserve_exit(path).unwrap();
@@ -336,7 +335,7 @@ mod tests {
             not_started: Some("\u{1}".repeat(1000)),
             ..ExitedRecord::default()
         };
-        assert!(serde_json::to_vec(&record).unwrap().len() as u64 <= EXIT_ROOM);
+        assert!(serde_json::to_vec(&record).unwrap().len() as u64 <= EXIT_RESERVED_BYTES);
         write_exit(path, &record).unwrap();
         assert_eq!(read_record(path, EXITED).unwrap(), Some(record));
     }

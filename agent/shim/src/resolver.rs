@@ -13,7 +13,7 @@ use rustix::fs::{CWD, Stat, fstat, lstat};
 use rustix::mount::{MoveMountFlags, OpenTreeFlags, move_mount, open_tree};
 use rustix::thread::{CapabilitySet, CapabilitySets, move_into_link_name_space, set_capabilities};
 
-use crate::cgroup::Binding;
+use crate::cgroup::BindMount;
 use crate::namespaces::{self, Handle};
 use crate::proc;
 use crate::record::{RUNNING, RunningRecord, read_record};
@@ -48,7 +48,7 @@ pub(crate) fn join(task: &Path, spec: &Spec) -> io::Result<()> {
 
 /// Returns whether a running task has lost a mount. Linux detaches it in every namespace when the
 /// host replaces the file below, as DHCP clients do with `/etc/resolv.conf`.
-pub fn is_detached(task: &Path, mounts: &[Binding]) -> bool {
+pub fn is_detached(task: &Path, mounts: &[BindMount]) -> bool {
     let Ok(running) = running(task) else {
         return false;
     };
@@ -66,7 +66,7 @@ pub(crate) fn restore(task: &Path) -> io::Result<()> {
         running(task)?.task,
     );
     let mounts = File::open(format!("/proc/{}/ns/mnt", program.pid))?;
-    if !proc::is_there(program) {
+    if !proc::is_alive(program) {
         return Err(io::Error::other("the program has exited"));
     }
     namespaces::enter(task, Handle::Mount)?;
@@ -78,7 +78,7 @@ pub(crate) fn restore(task: &Path) -> io::Result<()> {
 
 fn running(task: &Path) -> io::Result<RunningRecord> {
     let record = read_record::<RunningRecord>(task, RUNNING).map_err(io::Error::other)?;
-    let record = record.filter(|it| proc::is_there(it.shim));
+    let record = record.filter(|it| proc::is_alive(it.shim));
     record.ok_or_else(|| io::Error::other("the task is not running"))
 }
 

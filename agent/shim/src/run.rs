@@ -1,4 +1,4 @@
-//! The shim's life, from the lock to the exit record.
+//! The shim's main sequence, from taking the lock to writing the exit record.
 
 use std::fs::{File, OpenOptions};
 use std::io::{PipeWriter, Read, Write};
@@ -13,30 +13,30 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use rustix::fs::{FlockOperation, flock};
 use rustix::process::{Pid, getpid, set_child_subreaper, setsid};
 
-use crate::channel::{await_published, say};
-use crate::clean::{SIGCHLD, keep_descriptors, stop_ignoring};
+use crate::channel::{await_published, send_line};
 use crate::container::Container;
 use crate::fence::Fence;
+use crate::inheritance::{SIGCHLD, set_descriptors_cloexec, stop_ignoring};
+use crate::reaper::kill_orphans;
 use crate::record::{
     EXITED, ExitedRecord, LOCK, RECORD_VERSION, RUNNING, RecordError, RunningRecord, reserve_exit,
     sync_spec, write_exit, write_record,
 };
 use crate::spec::Spec;
-use crate::sweep::sweep_orphans;
 use crate::termination::Termination;
 use crate::watch::Watcher;
 use crate::{namespaces, proc, resolver, sandbox, secrets};
 
-/// Longest reason why a program could not be started, in characters.
-const MAX_REASON: usize = 1000;
+/// Maximum length of a start failure's reason.
+const MAX_REASON_CHARS: usize = 1000;
 
 /// The shim could not do its work.
 #[derive(Debug, thiserror::Error)]
 enum ShimError {
     #[error("another shim already supervises this task")]
-    Held,
+    AlreadySupervised,
     #[error("this task was already started")]
-    StartedBefore,
+    AlreadyStarted,
     #[error("the task was interrupted because its shim received SIGTERM")]
     Terminated,
     #[error("{0}")]
@@ -56,23 +56,23 @@ fn io(what: &'static str) -> impl FnOnce(std::io::Error) -> ShimError {
 }
 
 /// Fails after SIGTERM, from when nothing may be started and no exit recorded.
-fn check(termination: &Termination) -> Result<(), ShimError> {
+fn check_not_terminated(termination: &Termination) -> Result<(), ShimError> {
     match termination.is_requested() {
         true => Err(ShimError::Terminated),
         false => Ok(()),
     }
 }
 
-/// Runs the mode `shim`: holds the task of this directory until it has ended.
+/// Runs the mode `shim`: supervises the task in this directory until it exits.
 ///
 /// Reports its progress to the agent on its standard output (`channel.rs`). Must be called before
 /// any thread is started: the program lives as long as the thread that started it.
 pub(crate) fn run_shim(directory: &Path) -> ExitCode {
-    match hold(directory) {
+    match supervise(directory) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             // A container does not die with its parent.
-            sweep_orphans(&crate::cgroup::Groups::default());
+            kill_orphans(&crate::cgroup::TaskCgroups::default());
             // Standard error is a file in the task's directory.
             let _ = writeln!(std::io::stderr(), "shim: {error}");
             ExitCode::FAILURE
@@ -80,26 +80,26 @@ pub(crate) fn run_shim(directory: &Path) -> ExitCode {
     }
 }
 
-fn hold(directory: &Path) -> Result<(), ShimError> {
+fn supervise(directory: &Path) -> Result<(), ShimError> {
     std::env::set_current_dir(directory).map_err(io("the task's directory"))?;
-    // Fails only where we lead a session already.
+    // Fails only if this process is already a session leader.
     let _ = setsid();
-    keep_descriptors();
-    // Where it is ignored, nobody can be waited for.
+    set_descriptors_cloexec();
+    // With SIGCHLD ignored, children cannot be waited for.
     stop_ignoring(|number| number == SIGCHLD);
     let termination = Termination::intercept().map_err(io("intercepting SIGTERM"))?;
     let _ = set_child_subreaper(Some(getpid()));
     let here = Path::new(".");
     let _lock = take_lock()?;
     if Path::new(RUNNING).exists() || Path::new(EXITED).exists() {
-        return Err(ShimError::StartedBefore);
+        return Err(ShimError::AlreadyStarted);
     }
     let spec = Spec::read(here).map_err(ShimError::Spec)?;
     let claimed = spec
         .ports
         .as_ref()
         .map(|it| it.claim(&spec.supervision.ports));
-    // Held until this process is gone, and never handed on.
+    // Held until this process exits, and never inherited.
     let _claims = match claimed.transpose() {
         Ok(claims) => claims,
         Err(taken) => {
@@ -109,7 +109,7 @@ fn hold(directory: &Path) -> Result<(), ShimError> {
         }
     };
     if spec.awaits_publishing {
-        say("claimed");
+        send_line("claimed");
     }
     let is_container = spec.main.container.is_some();
     let _namespaces = is_container
@@ -145,14 +145,14 @@ enum Created<'a> {
     Container(&'a Container),
 }
 
-/// Runs an init step, or the main program, to its end.
+/// Runs an init step, or the main program, to completion.
 fn run_program(
     spec: &Spec,
     step: Option<usize>,
     watcher: &mut Watcher,
 ) -> Result<ExitedRecord, ShimError> {
     let here = Path::new(".");
-    check(watcher.termination)?;
+    check_not_terminated(watcher.termination)?;
     let container = spec.program(step).container.as_ref();
     let output = watcher.pipes().map_err(io("the output pipes"))?;
     let (pid, created) = match container {
@@ -189,8 +189,8 @@ fn run_program(
     {
         return Ok(unstarted(&reason));
     }
-    // Only now, since all that may take long.
-    watcher.fence = match Fence::around(spec) {
+    // Check the lease last, since the steps above may be slow.
+    watcher.fence = match Fence::for_spec(spec) {
         Ok(fence) => fence,
         Err(reason) => {
             return Ok(ExitedRecord {
@@ -199,7 +199,7 @@ fn run_program(
             });
         }
     };
-    check(watcher.termination)?;
+    check_not_terminated(watcher.termination)?;
     let started = match created {
         Created::Gate(socket) => open_gate(socket),
         Created::Container(container) => container.start(),
@@ -208,8 +208,8 @@ fn run_program(
         return Ok(unstarted(&reason));
     }
     match step.and_then(|step| spec.init.get(step)) {
-        Some(step) => say(&format!("init {}", step.name)),
-        None => say(&format!(
+        Some(step) => send_line(&format!("init {}", step.name)),
+        None => send_line(&format!(
             "running {} {}",
             record.task.pid, record.started_at_ms
         )),
@@ -227,7 +227,8 @@ fn take_lock() -> Result<File, ShimError> {
         .mode(0o600)
         .open(LOCK)
         .map_err(io("the lock"))?;
-    flock(&lock, FlockOperation::NonBlockingLockExclusive).map_err(|_| ShimError::Held)?;
+    flock(&lock, FlockOperation::NonBlockingLockExclusive)
+        .map_err(|_| ShimError::AlreadySupervised)?;
     Ok(lock)
 }
 
@@ -251,10 +252,10 @@ fn start_gate(
 
 /// Opens the gate; the error says why the program could not be started.
 fn open_gate(mut socket: UnixStream) -> Result<(), String> {
-    let is_there = socket.write_all(b"1").is_ok();
+    let is_alive = socket.write_all(b"1").is_ok();
     let mut reason = String::new();
     let _ = socket.take(4096).read_to_string(&mut reason);
-    if !is_there && reason.is_empty() {
+    if !is_alive && reason.is_empty() {
         reason.push_str("its start gate exited unexpectedly");
     }
     if reason.is_empty() {
@@ -266,7 +267,7 @@ fn open_gate(mut socket: UnixStream) -> Result<(), String> {
 
 fn running_record(pid: u32, step: Option<usize>) -> RunningRecord {
     let name = |pid: u32| {
-        proc::name_of(pid).unwrap_or(crate::record::ProcessName {
+        proc::identify(pid).unwrap_or(crate::record::ProcessIdentity {
             pid,
             start_ticks: 0,
         })
@@ -283,12 +284,12 @@ fn running_record(pid: u32, step: Option<usize>) -> RunningRecord {
 
 fn unstarted(reason: &str) -> ExitedRecord {
     ExitedRecord {
-        not_started: Some(reason.chars().take(MAX_REASON).collect()),
+        not_started: Some(reason.chars().take(MAX_REASON_CHARS).collect()),
         ..ExitedRecord::default()
     }
 }
 
-/// Records the end of the task.
+/// Records the task's exit.
 fn finish(
     mut record: ExitedRecord,
     spec: &Spec,
@@ -296,11 +297,11 @@ fn finish(
 ) -> Result<(), ShimError> {
     (record.version, record.ended_at_ms) = (RECORD_VERSION, now_ms());
     if record.not_started.is_some() {
-        sweep_orphans(&spec.groups);
+        kill_orphans(&spec.groups);
         sync_spec(Path::new("."))?;
     }
     // As late as possible: a signal to a whole unit may reach the program first.
-    check(termination)?;
+    check_not_terminated(termination)?;
     write_exit(Path::new("."), &record)?;
     spec.groups.remove();
     Ok(())

@@ -5,13 +5,13 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use crate::cgroup::{Binding, Groups};
+use crate::cgroup::{BindMount, TaskCgroups};
 use crate::container::Container;
 use crate::namespaces::Handle;
 use crate::ports::PortGuard;
 use crate::record::{LogLimit, SPEC, read_record};
 use crate::sandbox::Sandbox;
-use crate::secrets::Bundle;
+use crate::secrets::SecretBundle;
 
 /// Variables by name.
 pub type Environment = BTreeMap<String, String>;
@@ -27,7 +27,7 @@ pub struct Spec {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub init: Vec<InitStep>,
     /// Where the programs are placed, empty without cgroups.
-    pub groups: Groups,
+    pub groups: TaskCgroups,
     /// How much output is kept.
     pub logs: LogLimit,
     /// How ports are claimed; early agents omit it.
@@ -56,7 +56,7 @@ pub struct Spec {
     pub awaits_publishing: bool,
     /// The mounts that give a process cluster DNS.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub resolver: Vec<Binding>,
+    pub resolver: Vec<BindMount>,
 }
 
 /// The main program or an init step.
@@ -97,11 +97,11 @@ pub struct InitStep {
 pub struct Supervision {
     /// The host ports to claim, by name.
     pub ports: BTreeMap<String, u16>,
-    /// The signal that the shim sends on SIGTERM, or when the fence closes.
+    /// The signal that the shim sends on SIGTERM, or when the task is fenced.
     pub stop_signal: i32,
     /// The grace period.
     pub grace_ms: u64,
-    /// Whether the task ends with the agent's lease.
+    /// Whether the task is stopped when the agent's lease expires.
     pub is_fenced: bool,
 }
 
@@ -112,10 +112,10 @@ impl Supervision {
     }
 }
 
-/// A program of the host.
+/// An executable installed on the host.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Installed {
-    /// With its links, which may come to lead elsewhere.
+    /// Its path with symbolic links unresolved, since their targets may change.
     pub path: PathBuf,
     /// The digest of its content.
     pub digest: String,
@@ -144,10 +144,14 @@ impl Spec {
     }
 
     /// The secrets of that program.
-    pub(crate) fn secrets(&self, directory: &Path, step: Option<usize>) -> Result<Bundle, String> {
+    pub(crate) fn secrets(
+        &self,
+        directory: &Path,
+        step: Option<usize>,
+    ) -> Result<SecretBundle, String> {
         match self.has_secrets {
-            true => Ok(Bundle::of(directory)?.of_step(step)),
-            false => Ok(Bundle::default()),
+            true => Ok(SecretBundle::read(directory)?.for_step(step)),
+            false => Ok(SecretBundle::default()),
         }
     }
 }

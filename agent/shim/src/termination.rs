@@ -1,7 +1,7 @@
-//! SIGTERM to the shim, which a node's shutdown sends when the agent is already gone.
+//! Handles SIGTERM to the shim, which a node's shutdown sends when the agent is already gone.
 //!
 //! The signal is blocked and never consumed, so the pending signal is the only state, and a
-//! repeated one changes nothing. Children inherit the mask and must call `clean::reset_signals`.
+//! repeated one changes nothing. Children inherit the mask and must call `reset_signals`.
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, FromRawFd, OwnedFd};

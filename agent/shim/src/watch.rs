@@ -15,20 +15,20 @@ use rustix::process::{
 use crate::container::Container;
 use crate::control::{Command, listen};
 use crate::fence::Fence;
+use crate::log_rotation::{RotatedFile, Stream};
 use crate::oom::OomWatch;
-use crate::output::{RotatedFile, Stream};
 use crate::proc;
+use crate::reaper::{kill_all, kill_orphans, reap_orphans, survivor};
 use crate::record::{ExitedRecord, LOGS};
 use crate::spec::Spec;
-use crate::sweep::{kill_all, reap_strangers, survivor, sweep_orphans};
 use crate::termination::{Termination, stop_settings};
 
-/// How often strangers that have ended are reaped.
+/// How often exited orphans are reaped.
 const REAP_INTERVAL: Duration = Duration::from_secs(5);
-/// Pieces of 64 KiB carried per stream before the other things are looked at.
-const PIECES: usize = 4;
-/// Pieces carried after the end, when nobody can write any more.
-const LAST_PIECES: usize = 1024;
+/// Chunks of 64 KiB copied per stream before other events are handled.
+const CHUNKS_PER_POLL: usize = 4;
+/// Chunks copied after the exit, when no writer remains.
+const FINAL_CHUNKS: usize = 1024;
 
 /// The state that the init steps and the main program of a task share.
 pub(crate) struct Watcher<'a> {
@@ -70,8 +70,9 @@ impl<'a> Watcher<'a> {
         Ok([attach(&mut self.stdout)?, attach(&mut self.stderr)?])
     }
 
-    /// Carries output and commands until the program has ended, then ends the rest. After a stop
-    /// signal, its whole process group has the grace period: a wrapper script often exits first.
+    /// Copies output and handles commands until the program exits, then kills the remaining
+    /// processes. After a stop signal, its whole process group has the grace period: a wrapper
+    /// script often exits first.
     pub(crate) fn watch(
         &mut self,
         program: Pid,
@@ -101,7 +102,7 @@ impl<'a> Watcher<'a> {
                 stdout.source.as_ref().map(AsFd::as_fd),
                 stderr.source.as_ref().map(AsFd::as_fd),
             ];
-            let has_ended = wait_for_something(&pidfd, others.into_iter().flatten(), timeout)?;
+            let has_ended = wait_for_event(&pidfd, others.into_iter().flatten(), timeout)?;
             // Before the exit is handled: the same shutdown may have ended a wrapper script.
             if !is_terminating && termination.is_requested() {
                 is_terminating = true;
@@ -110,8 +111,8 @@ impl<'a> Watcher<'a> {
                     send_stop_signal(program, container, stop_signal);
                 }
             }
-            stdout.carry(PIECES);
-            stderr.carry(PIECES);
+            stdout.pump(CHUNKS_PER_POLL);
+            stderr.pump(CHUNKS_PER_POLL);
             has_exited |= has_ended;
             if has_exited {
                 let is_in_grace = signalled_at.is_some_and(|at: Instant| at.elapsed() < grace);
@@ -124,7 +125,7 @@ impl<'a> Watcher<'a> {
             let mut commands = read_commands(control);
             if let Some(fence) = fence {
                 if !commands.is_empty() {
-                    fence.note_asked();
+                    fence.record_stop_request();
                 }
                 commands.extend(fence.due());
             }
@@ -148,24 +149,24 @@ impl<'a> Watcher<'a> {
                     }
                 }
             }
-            reap_strangers(pid);
-            oom.look();
+            reap_orphans(pid);
+            oom.poll();
         }
-        // The program is not reaped yet: its number, and so its group's, cannot be another's.
+        // The program is not reaped yet, so its PID and process group ID cannot have been reused.
         let times = proc::stat(pid);
         let _ = kill_process_group(program, Signal::KILL);
-        let was_short = oom.has_struck();
+        let was_oom_killed = oom.has_recent_kill();
         let (_, status) =
             waitpid(Some(program), WaitOptions::empty())?.ok_or(rustix::io::Errno::CHILD)?;
-        let orphans = sweep_orphans(&spec.groups);
-        stdout.carry(LAST_PIECES);
-        stderr.carry(LAST_PIECES);
+        let orphans = kill_orphans(&spec.groups);
+        stdout.pump(FINAL_CHUNKS);
+        stderr.pump(FINAL_CHUNKS);
         Ok(ExitedRecord {
             code: status.exit_status(),
             signal: status.terminating_signal(),
-            oom: was_short && status.exit_status() != Some(0),
+            oom: was_oom_killed && status.exit_status() != Some(0),
             by_agent,
-            is_fenced: fence.as_ref().is_some_and(Fence::is_closed),
+            is_fenced: fence.as_ref().is_some_and(Fence::is_triggered),
             orphans,
             user_ms: times.map_or(0, |times| {
                 times.user_ticks.saturating_mul(proc::MS_PER_TICK)
@@ -188,7 +189,7 @@ fn send_stop_signal(program: Pid, container: Option<&Container>, number: i32) {
 }
 
 /// Waits until a descriptor is readable; returns whether the process of `pidfd` has ended.
-fn wait_for_something<'a>(
+fn wait_for_event<'a>(
     pidfd: &'a OwnedFd,
     others: impl Iterator<Item = BorrowedFd<'a>>,
     timeout: Duration,

@@ -1,4 +1,4 @@
-//! The agent's modes in an executable of their own, for the tests of this room; the product's are
+//! A test binary that provides the agent's modes to this crate's tests. In the product they are
 //! `kelson shim` and `kelson gate`.
 
 use std::net::Shutdown;
@@ -16,7 +16,7 @@ fn main() -> ExitCode {
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
     match arguments.as_slice() {
         ["agent", directory, kernel] => agent(directory, kernel),
-        ["talk"] => talk(),
+        ["talk"] => relay_messages(),
         _ => {
             eprintln!("usage: shim DIRECTORY | gate | check | agent DIRECTORY KERNEL | talk");
             ExitCode::from(2)
@@ -24,9 +24,8 @@ fn main() -> ExitCode {
     }
 }
 
-/// Writes its input to the socket of the task that it is in, and what comes from there to its
-/// output.
-fn talk() -> ExitCode {
+/// Copies standard input to the task's message socket, and the socket to standard output.
+fn relay_messages() -> ExitCode {
     let talk = || -> std::io::Result<()> {
         let path = std::env::var_os("KELSON_SOCKET").unwrap_or_default();
         let mut socket = UnixStream::connect(path)?;

@@ -1,9 +1,9 @@
-//! A program as a probe.
+//! The command health check.
 
 use crate::driver::{Exec, TaskAccess};
 
-/// Runs a program inside the task; exit status 0 is good. Dropping the future, as the timeout does,
-/// kills the program and everything that came of it.
+/// Runs a program inside the task, and passes on exit status 0. Dropping the future, as the timeout
+/// does, kills the program and its descendants.
 pub(super) async fn run(
     task: &TaskAccess,
     program: &str,

@@ -14,7 +14,7 @@ use kelson_trust::{HttpClient, HttpStream, connect_unverified, explain};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 
-use super::once::{authority, within};
+use super::once::{authority, with_timeout};
 use super::status_line::{Recorder, is_complete, parse_status};
 
 /// How much of a body is read and discarded. Closing a socket with unread data resets the
@@ -64,7 +64,7 @@ pub(super) async fn get(to: Target<'_>, timeout: Millis) -> Result<(), String> {
             Err((kind, _)) => Err(failed(&kind.to_string())),
         }
     };
-    let outcome = within(timeout, attempt).await;
+    let outcome = with_timeout(timeout, attempt).await;
     let start = start.borrow();
     match parse_status(&start).filter(|_| has_ended || is_complete(&start)) {
         Some(200..=399) => Ok(()),

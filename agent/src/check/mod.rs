@@ -1,4 +1,4 @@
-//! Probing a task: over HTTP, gRPC or TCP, or by a program.
+//! Health and readiness probes: HTTP, gRPC, TCP and command.
 
 mod command;
 mod grpc;

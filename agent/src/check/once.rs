@@ -7,10 +7,10 @@ use tokio::net::TcpStream;
 
 use super::http;
 
-/// Asks for a path by HTTP, or without one only connects.
+/// Sends an HTTP GET for `path`, or only connects if there is none.
 ///
 /// # Errors
-/// Says in a sentence for people why the answer is not healthy.
+/// A human-readable reason why the probe failed.
 pub async fn probe_once(
     host: &str,
     port: u16,
@@ -26,11 +26,11 @@ pub async fn probe_once(
             .map(drop)
             .map_err(|error| format!("port {port}: {}", error.kind()))
     };
-    within(timeout, attempt).await
+    with_timeout(timeout, attempt).await
 }
 
-/// What a probe comes to where it may take so long.
-pub(super) async fn within(
+/// Runs a probe with a timeout.
+pub(super) async fn with_timeout(
     timeout: Millis,
     attempt: impl Future<Output = Result<(), String>>,
 ) -> Result<(), String> {

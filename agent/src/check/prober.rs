@@ -1,25 +1,25 @@
-//! Who makes the probes: a bounded number at a time, each for as long as its check allows.
+//! Runs probes with bounded concurrency, each within its check's timeout.
 
 use kelson_agent_core::{Probe, ProbeKind};
 use kelson_model::id::TaskId;
 use tokio::sync::Semaphore;
 
-use super::once::{probe_once, within};
+use super::once::{probe_once, with_timeout};
 use super::{command, grpc, http};
 use crate::driver::TaskAccess;
 use crate::layout::Layout;
 
-/// How many probes are made at the same time: a thousand tasks whose checks hang must not keep a
-/// thousand processes busy.
-const AT_ONCE: usize = 64;
+/// Maximum number of concurrent probes, so that a thousand hanging checks do not occupy a thousand
+/// processes.
+const MAX_CONCURRENT_PROBES: usize = 64;
 
-/// Makes probes.
+/// Runs probes.
 #[derive(Debug)]
 pub(crate) struct Prober {
     layout: Layout,
     /// Where tasks listen.
     address: String,
-    turn: Semaphore,
+    permits: Semaphore,
 }
 
 impl Prober {
@@ -27,20 +27,20 @@ impl Prober {
         Self {
             layout,
             address,
-            turn: Semaphore::new(AT_ONCE),
+            permits: Semaphore::new(MAX_CONCURRENT_PROBES),
         }
     }
 
-    /// Probes once; the error is a sentence for people. Takes no longer than the check's timeout,
-    /// from its turn on. `is_mapped`: the task's ports lead into a network namespace.
+    /// Probes once; the error is human-readable. The check's timeout starts when a permit is
+    /// acquired. `is_mapped`: the task's ports are mapped into a network namespace.
     pub(crate) async fn probe(
         &self,
         task: TaskId,
         probe: &Probe,
         is_mapped: bool,
     ) -> Result<(), String> {
-        let _turn = self.turn.acquire().await;
-        let (address, timeout) = (self.address.as_str(), probe.pace.timeout);
+        let _permit = self.permits.acquire().await;
+        let (address, timeout) = (self.address.as_str(), probe.timing.timeout);
         match &probe.kind {
             ProbeKind::Http {
                 port,
@@ -58,13 +58,13 @@ impl Prober {
                 http::get(target, timeout).await
             }
             ProbeKind::Grpc { port, service } => {
-                within(timeout, grpc::check(address, *port, service)).await
+                with_timeout(timeout, grpc::check(address, *port, service)).await
             }
             // slirp4netns accepts a connection whether or not the container does.
             ProbeKind::Tcp { port } if is_mapped && !rustix::process::geteuid().is_root() => {
                 let task = TaskAccess::open(&self.layout, task)?;
                 let failed = |error: std::io::Error| format!("port {port}: {}", error.kind());
-                within(timeout, async {
+                with_timeout(timeout, async {
                     probe_once(address, *port, None, timeout).await?;
                     task.connect_behind(*port).await.map(drop).map_err(failed)
                 })
@@ -73,7 +73,7 @@ impl Prober {
             ProbeKind::Tcp { port } => probe_once(address, *port, None, timeout).await,
             ProbeKind::Command { program, arguments } => {
                 let task = TaskAccess::open(&self.layout, task)?;
-                within(timeout, command::run(&task, program, arguments)).await
+                with_timeout(timeout, command::run(&task, program, arguments)).await
             }
         }
     }
@@ -85,7 +85,7 @@ mod tests {
     use std::path::PathBuf;
     use std::sync::Arc;
 
-    use kelson_agent_core::Pace;
+    use kelson_agent_core::ProbeTiming;
     use kelson_model::quantity::Millis;
     use tokio::io::AsyncWriteExt;
     use tokio::net::TcpListener;
@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     fn probe(port: u16) -> Probe {
-        let pace = Pace {
+        let pace = ProbeTiming {
             interval: Millis(1000),
             timeout: Millis(60_000),
             grace: Millis(0),
@@ -106,11 +106,11 @@ mod tests {
             scheme: Default::default(),
             headers: Default::default(),
         };
-        Probe { kind, pace }
+        Probe { kind, timing: pace }
     }
 
     #[tokio::test]
-    async fn however_many_checks_are_due_a_bounded_number_runs_at_once() {
+    async fn probe_concurrency_is_bounded() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
         let prober = Arc::new(Prober::new(
@@ -118,17 +118,17 @@ mod tests {
             "127.0.0.1".to_owned(),
         ));
         let mut probes = tokio::task::JoinSet::new();
-        let (all, mut answered, mut waiting) = (3 * AT_ONCE, 0, Vec::new());
+        let (all, mut answered, mut waiting) = (3 * MAX_CONCURRENT_PROBES, 0, Vec::new());
         for task in 1..=all {
             let (prober, probe) = (Arc::clone(&prober), probe(port));
             let task = TaskId(task as u64);
             probes.spawn(async move { prober.probe(task, &probe, false).await });
         }
         while answered < all {
-            while waiting.len() < AT_ONCE {
+            while waiting.len() < MAX_CONCURRENT_PROBES {
                 waiting.push(listener.accept().await.unwrap().0);
             }
-            // Whoever is let in besides would be here soon.
+            // A probe beyond the limit would connect within this time.
             for _ in 0..200 {
                 tokio::task::yield_now().await;
                 let more = tokio::select! {
@@ -136,7 +136,7 @@ mod tests {
                     _ = listener.accept() => true,
                     () = std::future::ready(()) => false,
                 };
-                assert!(!more, "more than {AT_ONCE} at once");
+                assert!(!more, "more than {MAX_CONCURRENT_PROBES} at once");
             }
             for mut stream in waiting.drain(..) {
                 stream.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await.unwrap();

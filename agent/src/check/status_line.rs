@@ -99,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_status_line_is_a_status_line() {
+    fn only_a_valid_status_line_is_parsed() {
         assert_eq!(
             parse_status(b"HTTP/1.1 204 No Content\r\nX: y\r\n"),
             Some(204)

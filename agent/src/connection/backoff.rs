@@ -1,38 +1,40 @@
-//! How long to wait before the next attempt to reach the kernel.
+//! Exponential backoff for attempts to reach the kernel.
 
 use std::time::Duration;
 
-const FIRST: u64 = 100;
-const LONGEST: u64 = 5000;
+const INITIAL_DELAY_MS: u64 = 100;
+const MAX_DELAY_MS: u64 = 5000;
 
-/// Doubles from 100 ms to 5 s; the half of each pause is drawn, so that agents do not come all at
-/// once.
+/// Doubles from 100 ms to 5 s. Half of each delay is random, so that agents do not retry
+/// simultaneously.
 #[derive(Debug, Default)]
 pub(crate) struct Backoff {
     attempts: u32,
 }
 
 impl Backoff {
-    /// The attempt was good: begin again from the shortest.
+    /// Restarts from the shortest delay after a success.
     pub(crate) fn reset(&mut self) {
         self.attempts = 0;
     }
 
-    /// The pause before the next attempt.
-    pub(crate) fn pause(&mut self) -> Duration {
-        self.next(draw())
+    /// The delay before the next attempt.
+    pub(crate) fn next_delay(&mut self) -> Duration {
+        self.next_delay_with(random())
     }
 
-    /// The same; `draw` is any number.
-    fn next(&mut self, draw: u64) -> Duration {
-        let whole = FIRST.saturating_mul(1 << self.attempts.min(6)).min(LONGEST);
+    /// The same, with a given random number.
+    fn next_delay_with(&mut self, random: u64) -> Duration {
+        let ceiling = INITIAL_DELAY_MS
+            .saturating_mul(1 << self.attempts.min(6))
+            .min(MAX_DELAY_MS);
         self.attempts = self.attempts.saturating_add(1);
-        let half = whole / 2;
-        Duration::from_millis(half + draw % (half + 1))
+        let half = ceiling / 2;
+        Duration::from_millis(half + random % (half + 1))
     }
 }
 
-fn draw() -> u64 {
+fn random() -> u64 {
     let mut bytes = [0u8; 8];
     let _ = rustix::rand::getrandom(&mut bytes, rustix::rand::GetRandomFlags::empty());
     u64::from_ne_bytes(bytes)
@@ -43,15 +45,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pauses_grow_to_five_seconds_and_begin_again() {
+    fn delays_grow_to_five_seconds_and_reset() {
         let mut backoff = Backoff::default();
-        assert_eq!(backoff.next(50), Duration::from_millis(100));
-        assert_eq!(backoff.next(0), Duration::from_millis(100));
+        assert_eq!(backoff.next_delay_with(50), Duration::from_millis(100));
+        assert_eq!(backoff.next_delay_with(0), Duration::from_millis(100));
         for _ in 0..20 {
-            assert!(backoff.next(u64::MAX) <= Duration::from_millis(LONGEST));
+            assert!(backoff.next_delay_with(u64::MAX) <= Duration::from_millis(MAX_DELAY_MS));
         }
-        assert!(backoff.next(0) >= Duration::from_millis(LONGEST / 2));
+        assert!(backoff.next_delay_with(0) >= Duration::from_millis(MAX_DELAY_MS / 2));
         backoff.reset();
-        assert!(backoff.next(7) <= Duration::from_millis(100));
+        assert!(backoff.next_delay_with(7) <= Duration::from_millis(100));
     }
 }

@@ -6,10 +6,10 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 
 use kelson_proto::v1::LogFilter;
-use kelson_shim::rotated;
+use kelson_shim::rotated_path;
 use kelson_shim::time_index::TimeIndex;
 
-/// The most rotated files that are read.
+/// Maximum number of rotated files that are read.
 pub(super) const MAX_FILES: u32 = 32;
 const BLOCK: u64 = 64 << 10;
 
@@ -24,7 +24,7 @@ pub(super) struct Segment {
 /// Opens the files of a log, newest first.
 pub(super) fn segments(log: &Path) -> Vec<Segment> {
     let open = |age| {
-        let file = File::open(rotated(log, age)).ok()?;
+        let file = File::open(rotated_path(log, age)).ok()?;
         let metadata = file.metadata().ok()?;
         Some(Segment {
             file,

@@ -1,4 +1,4 @@
-//! Reading a task's output for somebody far away.
+//! Streams a task's logs to the kernel for a remote client.
 
 use std::fs::{self, File};
 use std::io::{Read, Seek, SeekFrom};
@@ -17,18 +17,18 @@ use crate::layout::Layout;
 use crate::record::EXITED;
 use kelson_shim::loss_marker;
 
-/// Bytes in one message.
-const PIECE: usize = 64 << 10;
-/// Between two looks at a file that is followed.
+/// Maximum number of bytes in one message.
+const CHUNK_BYTES: usize = 64 << 10;
+/// The polling interval for a followed log.
 const FOLLOW_INTERVAL: Duration = Duration::from_millis(150);
 /// Inserted where rotation has overtaken a reader; the stream has no other channel by then.
 const GAP: &str = "\n[kelson: output may be missing here: the log was rotated during the read]\n";
 
 fn rotated(path: &Path, age: u32) -> PathBuf {
-    kelson_shim::rotated(path, age)
+    kelson_shim::rotated_path(path, age)
 }
 
-/// Reads rotated files from the oldest to the newest, and goes on as they grow and are rotated.
+/// Reads rotated files from oldest to newest, and follows them as they grow and rotate.
 #[derive(Debug)]
 struct LogReader {
     path: PathBuf,
@@ -40,7 +40,7 @@ struct LogReader {
 }
 
 impl LogReader {
-    /// Begins at most this many bytes before the end; `None`: at the oldest that is kept.
+    /// Starts at most `tail` bytes before the end, or at the oldest retained output.
     fn open(path: PathBuf, tail: Option<u64>, filter: LogFilter) -> std::io::Result<Self> {
         let segments = segments(&path);
         let mut left = start(&path, &segments, tail.unwrap_or(u64::MAX), filter)?;
@@ -61,7 +61,7 @@ impl LogReader {
         })
     }
 
-    /// Gives the next piece; empty where there is none yet.
+    /// Returns the next chunk, which is empty if there is no new output yet.
     fn next(&mut self) -> std::io::Result<Vec<u8>> {
         loop {
             if self.file.is_none() {
@@ -76,13 +76,13 @@ impl LogReader {
             let Some(file) = &mut self.file else {
                 return Ok(Vec::new());
             };
-            let mut piece = vec![0u8; PIECE];
-            let count = file.read(&mut piece)?;
+            let mut chunk = vec![0u8; CHUNK_BYTES];
+            let count = file.read(&mut chunk)?;
             if count > 0 {
-                piece.truncate(count);
+                chunk.truncate(count);
                 return match &mut self.stamper {
-                    Some(stamper) => stamper.stamp(&self.path, file, &piece),
-                    None => Ok(piece),
+                    Some(stamper) => stamper.stamp(&self.path, file, &chunk),
+                    None => Ok(chunk),
                 };
             }
             let finished = file.metadata()?;
@@ -99,13 +99,13 @@ impl LogReader {
         }
     }
 
-    /// The file after the one with this inode, where that is not the one that is written.
+    /// The next newer file, unless this inode is the current one.
     fn newer_than(&self, inode: u64) -> Option<File> {
         let mut oldest = None;
         for age in 0..MAX_FILES {
             let path = rotated(&self.path, age);
             let Ok(found) = fs::metadata(&path) else {
-                // Rotation renames: for a moment the newest is missing.
+                // The current file is briefly missing during a rotation.
                 if age == 0 {
                     continue;
                 }
@@ -117,21 +117,21 @@ impl LogReader {
             }
             oldest = Some(path);
         }
-        // It is not kept any more: go on with the oldest that is.
+        // The file was rotated away: continue with the oldest retained one.
         File::open(oldest?).ok()
     }
 }
 
-/// Where the chunks of one answer go.
+/// Sends the chunks of one response.
 #[derive(Debug)]
-pub(super) struct Chunks {
+pub(super) struct ChunkSender {
     request: u64,
     out: mpsc::Sender<AgentMessage>,
     window: Arc<Semaphore>,
 }
 
-impl Chunks {
-    /// No more than the window are sent before the client has taken some.
+impl ChunkSender {
+    /// `window` limits the number of chunks that the client has not consumed.
     pub(super) fn new(
         request: u64,
         out: mpsc::Sender<AgentMessage>,
@@ -144,8 +144,8 @@ impl Chunks {
         }
     }
 
-    /// Waits for the client and sends; false where there is no session any more.
-    async fn data(&self, data: Vec<u8>) -> bool {
+    /// Waits for flow-control credit and sends; `false` if the session is closed.
+    async fn send_data(&self, data: Vec<u8>) -> bool {
         let Ok(permit) = self.window.acquire().await else {
             return false;
         };
@@ -167,14 +167,14 @@ impl Chunks {
     }
 }
 
-type Refused = (LogFault, String);
+type LogError = (LogFault, String);
 
-fn unreadable(error: impl std::fmt::Display) -> Refused {
+fn unreadable(error: impl std::fmt::Display) -> LogError {
     (LogFault::Unreadable, error.to_string())
 }
 
-/// Answers one request until its end; the caller aborts it where the client is gone.
-pub(super) async fn answer(layout: Layout, request: LogRequest, chunks: Chunks) {
+/// Serves one request to completion. The caller aborts it if the client disconnects.
+pub(super) async fn serve(layout: Layout, request: LogRequest, chunks: ChunkSender) {
     let (fault, message) = match read(&layout, request, &chunks).await {
         Ok(()) => (LogFault::None, String::new()),
         Err(refused) => refused,
@@ -188,13 +188,13 @@ pub(super) async fn answer(layout: Layout, request: LogRequest, chunks: Chunks) 
     chunks.send(last).await;
 }
 
-async fn read(layout: &Layout, request: LogRequest, chunks: &Chunks) -> Result<(), Refused> {
+async fn read(layout: &Layout, request: LogRequest, chunks: &ChunkSender) -> Result<(), LogError> {
     let task = TaskId(request.task);
     if !matches!(request.stream.as_str(), "stdout" | "stderr") {
         let message = "the stream must be stdout or stderr".to_owned();
         return Err((LogFault::NoStream, message));
     }
-    let Some(path) = layout.output(task, &request.stream) else {
+    let Some(path) = layout.log_file(task, &request.stream) else {
         let message = format!("the output of {task} is no longer retained");
         return Err((LogFault::NotKept, message));
     };
@@ -212,7 +212,7 @@ async fn read(layout: &Layout, request: LogRequest, chunks: &Chunks) -> Result<(
             std::io::ErrorKind::Unsupported => (LogFault::NoTimes, error.to_string()),
             _ => unreadable(error),
         })?;
-    // Found: whoever asks knows, also while there is nothing to read yet.
+    // An empty first chunk confirms that the log exists, even before it has output.
     let first = LogChunk {
         truncated: reader.is_truncated,
         ..LogChunk::default()
@@ -221,31 +221,30 @@ async fn read(layout: &Layout, request: LogRequest, chunks: &Chunks) -> Result<(
         return Ok(());
     }
     loop {
-        // Before the reading: what was written before the end is read after it.
-        let is_over = directory.join(EXITED).exists() || !directory.exists();
-        let (back, piece) = tokio::task::spawn_blocking(move || {
-            let piece = reader.next();
-            (reader, piece)
+        // Check before reading, so that all output from before the exit is read.
+        let has_exited = directory.join(EXITED).exists() || !directory.exists();
+        let (back, chunk) = tokio::task::spawn_blocking(move || {
+            let chunk = reader.next();
+            (reader, chunk)
         })
         .await
         .map_err(unreadable)?;
         reader = back;
-        let piece = piece.map_err(unreadable)?;
-        if !piece.is_empty() {
-            // Timestamps make a piece longer.
-            for part in piece.chunks(PIECE) {
-                if !chunks.data(part.to_vec()).await {
+        let chunk = chunk.map_err(unreadable)?;
+        if !chunk.is_empty() {
+            // Timestamps can push a chunk over the size limit.
+            for part in chunk.chunks(CHUNK_BYTES) {
+                if !chunks.send_data(part.to_vec()).await {
                     return Ok(());
                 }
             }
         } else if let Some(path) = layout
-            .output(task, &request.stream)
+            .log_file(task, &request.stream)
             .filter(|path| *path != reader.path)
         {
-            // The task has ended, and its output was put where it is kept; the open file is the
-            // same.
+            // The task's logs were moved to the retention directory; the open file stays valid.
             reader.path = path;
-        } else if !request.follow || is_over {
+        } else if !request.follow || has_exited {
             return Ok(());
         } else {
             tokio::time::sleep(FOLLOW_INTERVAL).await;
@@ -265,11 +264,11 @@ mod tests {
     fn all(reader: &mut LogReader) -> String {
         let mut out = Vec::new();
         loop {
-            let piece = reader.next().unwrap();
-            if piece.is_empty() {
+            let chunk = reader.next().unwrap();
+            if chunk.is_empty() {
                 return String::from_utf8(out).unwrap();
             }
-            out.extend(piece);
+            out.extend(chunk);
         }
     }
 

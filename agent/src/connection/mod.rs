@@ -1,4 +1,4 @@
-//! The session with the kernel: one bidirectional stream, attached again whenever it breaks.
+//! The session with the kernel: one bidirectional stream, reconnected whenever it breaks.
 
 mod backoff;
 mod channel;
@@ -15,4 +15,4 @@ mod usage;
 
 pub(crate) use backoff::Backoff;
 pub(crate) use channel::channel;
-pub(crate) use session::{Attachment, Told, run_connection};
+pub(crate) use session::{AssignmentProgress, SessionContext, run_connection};

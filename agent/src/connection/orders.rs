@@ -1,4 +1,4 @@
-//! The kernel's assignments, from the wire to the core.
+//! Decodes the kernel's assignments into the core's orders.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,19 +9,19 @@ use kelson_model::volume::VolumeLabel;
 use kelson_proto::ConvertError;
 use kelson_proto::v1::{self, assignment};
 
-/// Reads what the kernel orders, and remembers which tasks it has listed since a list began.
+/// Decodes orders, and collects the task IDs of a full list in progress.
 #[derive(Debug, Default)]
 pub(super) struct OrderReader {
     listed: Option<BTreeSet<TaskId>>,
 }
 
 impl OrderReader {
-    /// A list begins: an earlier one that has not ended is worth nothing.
+    /// Begins a full list, discarding any incomplete one.
     pub(super) fn begin_list(&mut self) {
         self.listed = Some(BTreeSet::new());
     }
 
-    /// Reads assignments, of a list or by themselves.
+    /// Decodes assignments, within a full list or outside one.
     pub(super) fn read(&mut self, assignments: v1::Assignments) -> Batch {
         if let Some(listed) = &mut self.listed {
             listed.extend(assignments.tasks.iter().map(|one| TaskId(one.task)));
@@ -30,7 +30,7 @@ impl OrderReader {
         read_batch(assignments)
     }
 
-    /// The list is whole; nothing follows from an end without a begin.
+    /// Completes the list. Has no effect if none was begun.
     pub(super) fn end_list(&mut self) -> Batch {
         Batch {
             listed: self.listed.take(),
@@ -39,14 +39,14 @@ impl OrderReader {
     }
 }
 
-/// An order that cannot be read is refused by itself and spoils no other.
+/// Decodes a batch. An invalid order does not affect the others.
 fn read_batch(assignments: v1::Assignments) -> Batch {
-    let mut before = None;
+    let mut previous = None;
     let orders = assignments.tasks.into_iter().filter_map(|assignment| {
         let task = TaskId(assignment.task);
         let order = match assignment.order? {
             assignment::Order::Run(spec) => {
-                let spec = complete(spec, &mut before);
+                let spec = fill_shared_fields(spec, &mut previous);
                 read_run(task, assignment.generation, spec)
             }
             assignment::Order::Stop(stop) => Order::Stop {
@@ -63,19 +63,21 @@ fn read_batch(assignments: v1::Assignments) -> Batch {
     }
 }
 
-/// Adds what the run order before has said for this one as well.
-fn complete(spec: v1::TaskSpec, before: &mut Option<v1::TaskSpec>) -> v1::TaskSpec {
+/// Fills in the fields that were omitted because the previous run order has them.
+fn fill_shared_fields(spec: v1::TaskSpec, previous: &mut Option<v1::TaskSpec>) -> v1::TaskSpec {
     if !spec.workload.is_empty() {
-        *before = Some(spec.clone());
+        *previous = Some(spec.clone());
         return spec;
     }
-    let Some(before) = before else { return spec };
+    let Some(previous) = previous else {
+        return spec;
+    };
     v1::TaskSpec {
-        namespace: before.namespace.clone(),
-        kind: before.kind.clone(),
-        workload: before.workload.clone(),
-        workload_generation: before.workload_generation,
-        template_json: before.template_json.clone(),
+        namespace: previous.namespace.clone(),
+        kind: previous.kind.clone(),
+        workload: previous.workload.clone(),
+        workload_generation: previous.workload_generation,
+        template_json: previous.template_json.clone(),
         ..spec
     }
 }
@@ -88,8 +90,8 @@ fn read_run(task: TaskId, generation: u64, spec: v1::TaskSpec) -> Order {
             return Order::Invalid { reason };
         }
     };
-    let less = spec.resources.into_iter().collect();
-    template.resources = template.resources.at_most(&less);
+    let granted = spec.resources.into_iter().collect();
+    template.resources = template.resources.capped_at(&granted);
     let mut ports = BTreeMap::new();
     for (name, number) in spec.ports {
         let Ok(number) = u16::try_from(number) else {
@@ -143,7 +145,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_order_that_cannot_be_read_spoils_no_other() {
+    fn an_invalid_order_does_not_affect_the_others() {
         let run = |task, template_json: &str, port| v1::Assignment {
             task,
             generation: 1,
@@ -174,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn what_tasks_of_a_workload_have_in_common_is_said_once() {
+    fn fields_shared_within_a_workload_are_sent_once() {
         let run = |task: u64, workload: &str, template_json: &str| v1::Assignment {
             task,
             generation: 1,
@@ -229,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn a_task_that_takes_less_than_its_template_asks_for_is_held_to_that() {
+    fn a_task_granted_less_than_its_template_is_limited_to_the_grant() {
         let template =
             r#"{"run":{"command":"true"},"resources":{"cpus":"2","memory":"1Gi","disk":"0"}}"#;
         let order = run_order(v1::TaskSpec {
@@ -242,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn a_task_that_asks_for_nothing_new_is_written_down_as_the_first_agents_did() {
+    fn an_order_without_newer_features_keeps_the_original_encoding() {
         let spec = v1::TaskSpec {
             template_json: r#"{"run":{"command":"true"}}"#.to_owned(),
             slot: 2,
@@ -258,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_is_whole_only_between_its_begin_and_its_end() {
+    fn a_full_list_needs_both_a_begin_and_an_end() {
         let part = |task| v1::Assignments {
             tasks: vec![v1::Assignment {
                 task,

@@ -1,4 +1,4 @@
-//! Attaching, talking, and attaching again.
+//! Runs the session with the kernel: attaches, exchanges messages and heartbeats, and reconnects.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -12,7 +12,7 @@ use kelson_model::session::SessionEnd;
 use kelson_model::volume::VolumeLabel;
 use kelson_proto::v1::agents_client::AgentsClient;
 use kelson_proto::v1::{self, AgentMessage, agent_message, kernel_message};
-use kelson_trust::{Address, Addresses, Dialer, TrustFolder};
+use kelson_trust::{Address, Addresses, Dialer, TrustDirectory};
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio_stream::StreamExt;
@@ -21,7 +21,7 @@ use tonic::Streaming;
 use tonic::transport::Channel;
 
 use super::backoff::Backoff;
-use super::channel::{Reached, channel, reach};
+use super::channel::{MemberConnection, channel, connect_to_member};
 use super::logs;
 use super::orders::OrderReader;
 use super::requests::Requests;
@@ -29,70 +29,70 @@ use crate::clock;
 use crate::config::AgentError;
 use crate::identity::Identity;
 use crate::layout::Layout;
-use crate::lease::{Heartbeats, LeaseKeeper};
+use crate::lease::{Heartbeats, LeaseWriter};
 use crate::proxy::Link;
-use crate::supervisor::Notice;
+use crate::supervisor::SupervisorEvent;
 
-/// Messages that wait for the stream.
-const OUTGOING: usize = 256;
-/// Pieces of output that wait for the stream.
-const OUTGOING_OUTPUT: usize = 4;
-/// The kernel must answer an Attach within this.
-const ATTACH_DEADLINE: Duration = Duration::from_secs(10);
-/// How long no kernel may answer a new process before people are told how to name another one.
-const LONELY: Duration = Duration::from_secs(5);
-/// Most outputs that are read at the same time.
+/// The length of the queue of outgoing messages.
+const MESSAGE_QUEUE_LENGTH: usize = 256;
+/// The length of the queue of outgoing log chunks.
+const LOG_QUEUE_LENGTH: usize = 4;
+/// The timeout for the kernel's reply to an Attach.
+const ATTACH_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a new process waits for any kernel before it suggests checking `--kernel`.
+const NO_KERNEL_WARNING_DELAY: Duration = Duration::from_secs(5);
+/// Maximum number of concurrent log requests.
 const MAX_LOG_REQUESTS: usize = 64;
-/// Most chunks of one output that may be under way.
+/// Maximum number of chunks in flight per log request.
 const MAX_WINDOW: usize = 1024;
-/// Shortest lease that is believed.
-const SHORTEST_LEASE: u64 = 300;
+/// The lower bound on the lease duration that the kernel sends.
+const MIN_LEASE_MS: u64 = 300;
 
-/// What a session needs.
+/// The state shared by successive sessions.
 #[derive(Debug)]
-pub(crate) struct Attachment {
+pub(crate) struct SessionContext {
     pub(crate) dialer: Dialer,
     /// The addresses that it was started with.
-    pub(crate) given: Addresses,
+    pub(crate) configured_addresses: Addresses,
     pub(crate) identity: Identity,
     pub(crate) root: PathBuf,
     pub(crate) description: AgentDescription,
     pub(crate) layout: Layout,
     pub(crate) images: kelson_images::Store,
-    pub(crate) supervisor: mpsc::Sender<Notice>,
-    /// The id, once the kernel has given it and it is durable here.
+    pub(crate) supervisor: mpsc::Sender<SupervisorEvent>,
+    /// The agent's ID, once it is assigned and saved durably.
     pub(crate) registered: watch::Sender<Option<AgentId>>,
-    pub(crate) lease: LeaseKeeper,
-    pub(crate) told: Told,
-    /// Hears of each change of the cluster's CAs.
-    pub(crate) authorities: watch::Sender<Index>,
-    /// Hears whether it is to run another program.
-    pub(crate) replace: watch::Sender<bool>,
+    pub(crate) lease: LeaseWriter,
+    pub(crate) progress: AssignmentProgress,
+    /// Publishes each change to the cluster's CAs.
+    pub(crate) ca_updates: watch::Sender<Index>,
+    /// Publishes whether the agent should upgrade its binary.
+    pub(crate) upgrade_requested: watch::Sender<bool>,
     /// The current session, for the relay to the proxy.
     pub(crate) link: watch::Sender<Option<Link>>,
 }
 
-/// What this process was told of its assignments, whichever member it was.
+/// How far this process has received its assignments, from any member.
 #[derive(Debug, Default)]
-pub(crate) struct Told {
-    /// How many sessions there were.
+pub(crate) struct AssignmentProgress {
+    /// The number of sessions so far.
     sessions: u64,
-    /// Everything is known up to this index of the log.
+    /// All assignments up to this log index were received.
     complete: u64,
-    /// The list that is being told is from there.
+    /// The log index of the full list in progress.
     listing: u64,
 }
 
-/// A move to another member, which is done when that one has renewed the lease.
+/// A move to another member, complete once that member has renewed the lease.
 #[derive(Debug)]
-struct Move {
+struct SessionMove {
     address: Address,
-    /// By then, or the rest of the lease is needed to go back.
+    /// The deadline. The rest of the lease is reserved for moving back.
     until: tokio::time::Instant,
 }
 
 /// A session whose Attach was answered.
-struct Begun {
+struct EstablishedSession {
     /// Holds the connection.
     channel: Channel,
     attached: v1::Attached,
@@ -102,21 +102,21 @@ struct Begun {
     requests: Requests,
 }
 
-/// Why a session is over.
+/// Why a session ended.
 #[derive(Debug, thiserror::Error)]
 enum SessionError {
     #[error("{0}")]
     Status(String),
     #[error("{0}; if this kernel belongs to a multi-node cluster, run `kelson agent join`")]
-    Unintelligible(String),
+    TlsMismatch(String),
     #[error("the stream has ended")]
     Ended,
     #[error("no response to the Attach request within {0:?}")]
-    Silent(Duration),
+    AttachTimeout(Duration),
     #[error("the kernel stopped renewing the lease")]
-    Forsaken,
+    LeaseNotRenewed,
     #[error("moving to {}, which has fewer agents", .0.address)]
-    Moving(Move, Channel),
+    Moving(SessionMove, Channel),
     #[error(
         "this kernel member is behind: it is at index {index}, and the agent has assignments up \
          to {known}"
@@ -125,7 +125,7 @@ enum SessionError {
     #[error("protocol error: the kernel's first message was not Attached")]
     Protocol,
     #[error("the kernel identifies this agent as agt_{given}, but it is agt_{own}")]
-    OtherId { own: u64, given: u64 },
+    IdMismatch { own: u64, given: u64 },
     #[error("{message}")]
     Goodbye {
         end: Option<SessionEnd>,
@@ -142,11 +142,12 @@ impl From<tonic::Status> for SessionError {
 }
 
 impl SessionError {
-    /// Why there was no answer: whoever speaks TLS understands nothing that is said in plain.
-    fn unanswered(status: tonic::Status, is_secure: bool) -> Self {
-        let is_unintelligible = !is_secure && status.code() == tonic::Code::Internal;
+    /// Classifies a failed Attach. An internal error over plaintext suggests that the kernel
+    /// expects TLS.
+    fn from_attach_failure(status: tonic::Status, is_secure: bool) -> Self {
+        let is_tls_mismatch = !is_secure && status.code() == tonic::Code::Internal;
         match Self::from(status) {
-            Self::Status(why) if is_unintelligible => Self::Unintelligible(why),
+            Self::Status(why) if is_tls_mismatch => Self::TlsMismatch(why),
             error => error,
         }
     }
@@ -161,44 +162,43 @@ impl From<v1::Goodbye> for SessionError {
     }
 }
 
-/// Keeps a session for ever.
+/// Maintains a session indefinitely.
 ///
-/// *Guarantees*: after each Attach everything that is not acknowledged is sent again. A member that
-/// renews the lease no more, because it hangs or is cut off, is left for the next one while the
-/// lease still lasts. Nothing is taken from a member that knows less than an earlier one. Asked to
-/// go to another member, it leaves only once it is connected there, and comes back where that one
-/// has not renewed the lease before half of it is over.
+/// *Guarantees*: everything unacknowledged is resent after each Attach. If a member stops renewing
+/// the lease because it hangs or is partitioned, the agent fails over before the lease expires.
+/// Assignments from a member that lags behind an earlier one are rejected. When redirected, the
+/// agent leaves only once it is connected to the new member, and returns unless that member renews
+/// the lease within its first half.
 ///
 /// # Errors
-/// Where the kernel says that this process must not speak for the agent any more, or the identity
-/// cannot be kept.
-pub(crate) async fn run_connection(mut attachment: Attachment) -> AgentError {
+/// The kernel rejects this process permanently, or the identity cannot be saved.
+pub(crate) async fn run_connection(mut context: SessionContext) -> AgentError {
     let mut backoff = Backoff::default();
-    let (begun, mut is_told) = (Instant::now(), false);
+    let (begun, mut has_warned) = (Instant::now(), false);
     let mut next = None;
     loop {
-        let (mut moving, over) = next.take().unzip();
-        let error = attachment.session(&mut backoff, over, &mut moving).await;
-        attachment.link.send_replace(None);
-        let _ = attachment.supervisor.send(Notice::SessionDown).await;
+        let (mut moving, transport) = next.take().unzip();
+        let error = context.session(&mut backoff, transport, &mut moving).await;
+        context.link.send_replace(None);
+        let _ = context.supervisor.send(SupervisorEvent::SessionDown).await;
         match error {
             SessionError::Fatal(error) => return error,
             SessionError::Goodbye {
                 end: Some(end),
                 message,
-            } if end.is_final() => return AgentError::Dismissed { end, message },
-            SessionError::Moving(to, over) => next = Some((to, over)),
+            } if end.is_final() => return AgentError::Rejected { end, message },
+            SessionError::Moving(to, transport) => next = Some((to, transport)),
             error if moving.is_some() => {
                 tracing::info!(%error, "the move failed; reconnecting to the previous kernel member")
             }
             error => {
-                attachment.dialer.turn_away();
-                let pause = backoff.pause();
+                context.dialer.skip_preferred();
+                let pause = backoff.next_delay();
                 tracing::info!(%error, pause_ms = u64::try_from(pause.as_millis()).unwrap_or(0), "no session with the kernel");
-                let is_new = attachment.registered.borrow().is_none();
-                if is_new && !is_told && begun.elapsed() > LONELY {
-                    is_told = true;
-                    let kernel = attachment.dialer.addresses();
+                let is_new = context.registered.borrow().is_none();
+                if is_new && !has_warned && begun.elapsed() > NO_KERNEL_WARNING_DELAY {
+                    has_warned = true;
+                    let kernel = context.dialer.addresses();
                     tracing::warn!(%kernel, "no kernel has answered yet; check --kernel");
                 }
                 tokio::time::sleep(pause).await;
@@ -213,34 +213,37 @@ fn message(message: agent_message::Message) -> AgentMessage {
     }
 }
 
-impl Attachment {
+impl SessionContext {
     async fn session(
         &mut self,
         backoff: &mut Backoff,
-        over: Option<Channel>,
-        moving: &mut Option<Move>,
+        transport: Option<Channel>,
+        moving: &mut Option<SessionMove>,
     ) -> SessionError {
-        let patience = moving.as_ref().map_or(ATTACH_DEADLINE, |to| {
+        let timeout = moving.as_ref().map_or(ATTACH_TIMEOUT, |to| {
             to.until.duration_since(tokio::time::Instant::now())
         });
-        // A connection of its own: the next session begins with another member.
-        let over = over.unwrap_or_else(|| channel(&self.dialer));
-        let ended = match self.attach(over, patience).await {
-            Ok(begun) => self.talk(begun, backoff, moving).await,
+        // Use a new connection, so that the next session can start with another member.
+        let transport = transport.unwrap_or_else(|| channel(&self.dialer));
+        let ended = match self.attach(transport, timeout).await {
+            Ok(begun) => self.run_session(begun, backoff, moving).await,
             Err(error) => Err(error),
         };
         ended.err().unwrap_or(SessionError::Ended)
     }
 
-    async fn attach(&mut self, over: Channel, patience: Duration) -> Result<Begun, SessionError> {
-        self.told.sessions += 1;
-        let mut client = AgentsClient::new(over.clone())
+    async fn attach(
+        &mut self,
+        transport: Channel,
+        timeout: Duration,
+    ) -> Result<EstablishedSession, SessionError> {
+        self.progress.sessions += 1;
+        let mut client = AgentsClient::new(transport.clone())
             .max_decoding_message_size(kelson_proto::MAX_MESSAGE)
             .max_encoding_message_size(kelson_proto::MAX_MESSAGE);
-        let (out, outgoing) = mpsc::channel(OUTGOING);
-        // Outputs have a place of their own, so that a busy one does not hold up statuses and
-        // heartbeats.
-        let (output, outgoing_output) = mpsc::channel(OUTGOING_OUTPUT);
+        let (out, outgoing) = mpsc::channel(MESSAGE_QUEUE_LENGTH);
+        // Logs have their own queue, so that they do not delay statuses and heartbeats.
+        let (output, outgoing_output) = mpsc::channel(LOG_QUEUE_LENGTH);
         let (requests, frames) = Requests::new(self.layout.clone(), self.images.clone());
         let frames = frames.map(agent_message::Message::Stream).map(message);
         let bulk = ReceiverStream::new(outgoing_output).merge(frames);
@@ -253,8 +256,8 @@ impl Attachment {
             description: Some(v1::AgentDescription::from(&self.description)),
             token: self.identity.token.clone(),
             cluster: self.identity.cluster.clone().unwrap_or_default(),
-            session: self.told.sessions,
-            index: self.told.complete,
+            session: self.progress.sessions,
+            index: self.progress.complete,
         };
         let _ = out
             .send(message(agent_message::Message::Attach(attach)))
@@ -263,22 +266,22 @@ impl Attachment {
         let begin = async {
             let answer = client.session(outgoing).await;
             let mut stream = answer
-                .map_err(|status| SessionError::unanswered(status, is_secure))?
+                .map_err(|status| SessionError::from_attach_failure(status, is_secure))?
                 .into_inner();
             let first = stream.message().await?;
             Ok::<_, SessionError>((stream, first))
         };
-        let (stream, first) = tokio::time::timeout(patience, begin)
+        let (stream, first) = tokio::time::timeout(timeout, begin)
             .await
-            .map_err(|_| SessionError::Silent(patience))??;
+            .map_err(|_| SessionError::AttachTimeout(timeout))??;
         let attached = match first.and_then(|first| first.message) {
             Some(kernel_message::Message::Attached(attached)) => attached,
             Some(kernel_message::Message::Goodbye(goodbye)) => return Err(goodbye.into()),
             Some(_) => return Err(SessionError::Protocol),
             None => return Err(SessionError::Ended),
         };
-        Ok(Begun {
-            channel: over,
+        Ok(EstablishedSession {
+            channel: transport,
             attached,
             stream,
             out,
@@ -287,13 +290,13 @@ impl Attachment {
         })
     }
 
-    async fn talk(
+    async fn run_session(
         &mut self,
-        begun: Begun,
+        begun: EstablishedSession,
         backoff: &mut Backoff,
-        moving: &mut Option<Move>,
+        moving: &mut Option<SessionMove>,
     ) -> Result<(), SessionError> {
-        let Begun {
+        let EstablishedSession {
             channel,
             attached,
             mut stream,
@@ -301,120 +304,123 @@ impl Attachment {
             output,
             mut requests,
         } = begun;
-        self.keep_id(attached.agent, &attached.cluster)?;
-        self.learn(&attached.members);
+        self.save_id(attached.agent, &attached.cluster)?;
+        self.update_members(&attached.members);
         backoff.reset();
         tracing::info!(agent = %AgentId(attached.agent), cluster = attached.cluster, "attached");
-        let _ = self.supervisor.send(Notice::SessionUp(out.clone())).await;
+        let _ = self
+            .supervisor
+            .send(SupervisorEvent::SessionUp(out.clone()))
+            .await;
         self.link.send_replace(Some(Link {
             serves_discovery: attached.serves_discovery,
             channel,
             out: out.clone(),
         }));
 
-        let lease = Millis(attached.lease_ms.max(SHORTEST_LEASE));
+        let lease = Millis(attached.lease_ms.max(MIN_LEASE_MS));
         let begun = clock::now();
         let mut beats = Heartbeats::new(lease, begun);
         let mut heartbeat = tokio::time::interval(Duration::from_millis(beats.interval().0));
         heartbeat.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        let mut readers = Readers::default();
+        let mut readers = LogStreams::default();
         let mut orders = OrderReader::default();
-        let mut reaching = JoinSet::new();
+        let mut connecting = JoinSet::new();
         let until = moving.as_ref().map(|to| to.until);
         let until = until.unwrap_or_else(tokio::time::Instant::now);
         loop {
             tokio::select! {
                 () = tokio::time::sleep_until(until), if moving.is_some() => {
-                    return Err(SessionError::Forsaken);
+                    return Err(SessionError::LeaseNotRenewed);
                 }
                 received = stream.message() => match received?.map(|one| one.message) {
                     Some(Some(kernel_message::Message::Renewed(renewed))) => {
-                        if let Some(end) = beats.answer(renewed.number) {
-                            self.lease.keep(begun, end);
+                        if let Some(end) = beats.acknowledge(renewed.number) {
+                            self.lease.renew(begun, end);
                             if let Some(to) = moving.take() {
                                 self.dialer.prefer(&to.address);
                             }
                         }
-                        self.learn(&renewed.members);
-                        if let Some(to) = renewed.elsewhere.filter(|_| reaching.is_empty()) {
-                            reaching.spawn(reach(self.dialer.clone(), to.address));
+                        self.update_members(&renewed.members);
+                        if let Some(to) = renewed.elsewhere.filter(|_| connecting.is_empty()) {
+                            connecting.spawn(connect_to_member(self.dialer.clone(), to.address));
                         }
-                        self.replace.send_replace(renewed.replace);
-                        self.authorities.send_if_modified(|known| {
-                            let told = Index(renewed.authorities);
-                            let is_new = told > *known;
-                            *known = told.max(*known);
+                        self.upgrade_requested.send_replace(renewed.replace);
+                        self.ca_updates.send_if_modified(|known| {
+                            let reported = Index(renewed.authorities);
+                            let is_new = reported > *known;
+                            *known = reported.max(*known);
                             is_new
                         });
                     }
                     Some(Some(kernel_message::Message::Stream(frame))) => requests.receive(frame),
-                    Some(Some(received)) => self.received(received, &output, &mut readers, &mut orders).await?,
-                    // A newer kernel says something that this agent does not know.
+                    Some(Some(received)) => self.handle_message(received, &output, &mut readers, &mut orders).await?,
+                    // An unknown message from a newer kernel.
                     Some(None) => {}
                     None => return Ok(()),
                 },
                 _ = heartbeat.tick() => {
                     let now = clock::now();
-                    if beats.is_forsaken(now) {
-                        return Err(SessionError::Forsaken);
+                    if beats.should_fail_over(now) {
+                        return Err(SessionError::LeaseNotRenewed);
                     }
                     let heartbeat = v1::Heartbeat { number: beats.send(now) };
-                    // Where the stream is full, the next one may get through.
+                    // If the queue is full, the next heartbeat may get through.
                     let _ = out.try_send(message(agent_message::Message::Heartbeat(heartbeat)));
                 }
-                Some(reached) = reaching.join_next() => {
-                    if let Ok(Some(Reached { address, channel })) = reached
-                        && let Some(spare) = beats.time_to_move(clock::now())
+                Some(reached) = connecting.join_next() => {
+                    if let Ok(Some(MemberConnection { address, channel })) = reached
+                        && let Some(spare) = beats.migration_budget(clock::now())
                     {
                         let until = tokio::time::Instant::now() + Duration::from_millis(spare.0);
-                        return Err(SessionError::Moving(Move { address, until }, channel));
+                        return Err(SessionError::Moving(SessionMove { address, until }, channel));
                     }
                 }
-                Some(_) = readers.work.join_next(), if !readers.work.is_empty() => readers.tidy(),
+                Some(_) = readers.work.join_next(), if !readers.work.is_empty() => readers.remove_finished(),
             }
         }
     }
 
-    /// Takes up where members are now, unless none is named; what cannot be kept is told again with
-    /// the next session.
-    fn learn(&self, members: &[String]) {
-        let Ok(told) = Addresses::new(members) else {
+    /// Updates the members' addresses, unless the list is empty. If saving fails, a later session
+    /// sends them again.
+    fn update_members(&self, members: &[String]) {
+        let Ok(reported) = Addresses::new(members) else {
             return;
         };
         let name = AgentId(self.identity.agent).to_string();
-        let now = told.for_name(&name).and(&self.given);
+        let now = reported.for_name(&name).and(&self.configured_addresses);
         if now == self.dialer.addresses() {
             return;
         }
         tracing::info!(members = %now, "the members' addresses have changed");
         if self.dialer.is_secure()
-            && let Err(error) = TrustFolder::of(&self.root).save_addresses(&now)
+            && let Err(error) = TrustDirectory::new(&self.root).save_addresses(&now)
         {
             tracing::warn!(%error, "cannot save the members' addresses");
         }
         self.dialer.replace_addresses(now);
     }
 
-    fn keep_id(&mut self, given: u64, cluster: &str) -> Result<(), SessionError> {
+    fn save_id(&mut self, given: u64, cluster: &str) -> Result<(), SessionError> {
         let own = self.identity.agent;
         if own != 0 && own != given {
-            return Err(SessionError::OtherId { own, given });
+            return Err(SessionError::IdMismatch { own, given });
         }
         self.identity
-            .settle(&self.root, given, cluster)
+            .record_registration(&self.root, given, cluster)
             .map_err(SessionError::Fatal)?;
         self.registered.send_replace(Some(AgentId(given)));
         Ok(())
     }
 
-    async fn received(
+    async fn handle_message(
         &mut self,
         received: kernel_message::Message,
         output: &mpsc::Sender<AgentMessage>,
-        readers: &mut Readers,
+        readers: &mut LogStreams,
         orders: &mut OrderReader,
     ) -> Result<(), SessionError> {
-        let (mut complete, mut told) = (0, Vec::new());
+        let (mut complete, mut reported) = (0, Vec::new());
         let notice = match received {
             kernel_message::Message::Attached(_)
             | kernel_message::Message::Renewed(_)
@@ -422,7 +428,7 @@ impl Attachment {
                 return Err(SessionError::Protocol);
             }
             kernel_message::Message::Goodbye(goodbye) => {
-                self.learn(&goodbye.members);
+                self.update_members(&goodbye.members);
                 return Err(goodbye.into());
             }
             kernel_message::Message::Log(request) => {
@@ -430,67 +436,70 @@ impl Attachment {
                 return Ok(());
             }
             kernel_message::Message::Window(window) => {
-                readers.widen(&window);
+                readers.add_credit(&window);
                 return Ok(());
             }
             kernel_message::Message::ListBegin(begin) => {
-                let (index, known) = (begin.index, self.told.complete);
+                let (index, known) = (begin.index, self.progress.complete);
                 if index < known {
-                    // What it does not know yet would be ended here, and what is over started.
+                    // A stale list would stop new tasks and start terminated ones.
                     return Err(SessionError::Behind { index, known });
                 }
-                self.told.listing = index;
+                self.progress.listing = index;
                 orders.begin_list();
                 return Ok(());
             }
             kernel_message::Message::Assignments(mut assignments) => {
                 complete = assignments.complete;
-                told.append(&mut assignments.told);
-                Notice::Orders(orders.read(assignments))
+                reported.append(&mut assignments.told);
+                SupervisorEvent::Orders(orders.read(assignments))
             }
             kernel_message::Message::ListEnd(_) => {
-                complete = self.told.listing;
-                Notice::Orders(orders.end_list())
+                complete = self.progress.listing;
+                SupervisorEvent::Orders(orders.end_list())
             }
-            kernel_message::Message::DeleteVolumes(given_up) => {
-                let labels = given_up.volumes.into_iter().map(VolumeLabel::try_from);
-                // What cannot be read stays.
-                Notice::GiveUpVolumes(labels.filter_map(Result::ok).collect())
+            kernel_message::Message::DeleteVolumes(deletion) => {
+                let labels = deletion.volumes.into_iter().map(VolumeLabel::try_from);
+                // A volume whose label cannot be decoded is not deleted.
+                SupervisorEvent::DeleteVolumes(labels.filter_map(Result::ok).collect())
             }
-            kernel_message::Message::Acks(acks) => Notice::Acks(
+            kernel_message::Message::Acks(acks) => SupervisorEvent::Acks(
                 acks.acks
                     .iter()
                     .map(|ack| (TaskId(ack.task), ack.sequence))
                     .collect(),
             ),
-            kernel_message::Message::WordAcks(acks) => Notice::WordAcks(acks),
+            kernel_message::Message::WordAcks(acks) => SupervisorEvent::MessageAcks(acks),
         };
         let taken = self.supervisor.send(notice).await;
         taken.map_err(|_| SessionError::Ended)?;
-        if !told.is_empty() {
-            let taken = self.supervisor.send(Notice::Told(told)).await;
+        if !reported.is_empty() {
+            let taken = self
+                .supervisor
+                .send(SupervisorEvent::SchedulerMessages(reported))
+                .await;
             taken.map_err(|_| SessionError::Ended)?;
         }
-        self.told.complete = self.told.complete.max(complete);
+        self.progress.complete = self.progress.complete.max(complete);
         Ok(())
     }
 }
 
-/// Who reads outputs at the moment; all of them end with the session.
+/// The active log requests, all of which end with the session.
 #[derive(Debug, Default)]
-struct Readers {
+struct LogStreams {
     work: JoinSet<()>,
-    by_request: BTreeMap<u64, Reader>,
+    by_request: BTreeMap<u64, LogStream>,
 }
 
 #[derive(Debug)]
-struct Reader {
+struct LogStream {
     work: AbortHandle,
     /// How many chunks it may still send.
     window: Arc<Semaphore>,
 }
 
-impl Readers {
+impl LogStreams {
     fn request(
         &mut self,
         layout: &Layout,
@@ -503,7 +512,7 @@ impl Readers {
             }
             return;
         }
-        self.tidy();
+        self.remove_finished();
         if self.by_request.len() >= MAX_LOG_REQUESTS {
             let refused = v1::LogChunk {
                 request: request.request,
@@ -521,23 +530,23 @@ impl Readers {
         let id = request.request;
         let chunks = usize::try_from(request.window).unwrap_or(0);
         let window = Arc::new(Semaphore::new(chunks.min(MAX_WINDOW)));
-        let chunks = logs::Chunks::new(id, out.clone(), Arc::clone(&window));
+        let chunks = logs::ChunkSender::new(id, out.clone(), Arc::clone(&window));
         let work = self
             .work
-            .spawn(logs::answer(layout.clone(), request, chunks));
-        self.by_request.insert(id, Reader { work, window });
+            .spawn(logs::serve(layout.clone(), request, chunks));
+        self.by_request.insert(id, LogStream { work, window });
     }
 
-    /// The client has taken some: as many more may be sent.
-    fn widen(&self, window: &v1::LogWindow) {
+    /// Extends a request's window by the chunks that the client has consumed.
+    fn add_credit(&self, window: &v1::LogWindow) {
         if let Some(reader) = self.by_request.get(&window.request) {
             let chunks = usize::try_from(window.chunks).unwrap_or(0);
-            let room = MAX_WINDOW.saturating_sub(reader.window.available_permits());
-            reader.window.add_permits(chunks.min(room));
+            let capacity = MAX_WINDOW.saturating_sub(reader.window.available_permits());
+            reader.window.add_permits(chunks.min(capacity));
         }
     }
 
-    fn tidy(&mut self) {
+    fn remove_finished(&mut self) {
         self.by_request
             .retain(|_, reader| !reader.work.is_finished());
     }
@@ -548,10 +557,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_agent_that_never_joined_is_told_so_where_the_kernel_speaks_tls() {
+    fn a_plaintext_attach_to_a_tls_kernel_suggests_joining() {
         let said = |is_secure| {
             let status = tonic::Status::internal("h2 protocol error: http2 error");
-            SessionError::unanswered(status, is_secure).to_string()
+            SessionError::from_attach_failure(status, is_secure).to_string()
         };
         assert!(said(false).contains("`kelson agent join`"));
         assert!(!said(true).contains("join"));

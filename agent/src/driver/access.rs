@@ -9,11 +9,11 @@ use std::process::Stdio;
 use kelson_agent_core::{Environment, TaskOrder};
 use kelson_model::id::TaskId;
 use kelson_shim::channel::receive_descriptors;
-use kelson_shim::{ExecOrder, ExecVerdict, proc};
+use kelson_shim::{ExecOrder, ExecOutcome, proc};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpSocket, TcpStream};
 
-use crate::isolation::Groups;
+use crate::isolation::TaskCgroups;
 use crate::layout::Layout;
 use crate::record::{RUNNING, RunningRecord, SPEC, SpecRecord, WORK, read_record};
 use crate::shim_binary;
@@ -23,7 +23,7 @@ use crate::shim_binary;
 pub(crate) struct Exec {
     /// The program and its arguments.
     pub(crate) command: Vec<String>,
-    /// Variables beside the task's.
+    /// Variables in addition to the task's.
     pub(crate) environment: Environment,
     /// Absent: `/dev/null`.
     pub(crate) stdio: Option<[OwnedFd; 3]>,
@@ -31,7 +31,7 @@ pub(crate) struct Exec {
     pub(crate) is_terminal: bool,
 }
 
-/// How such a command ended.
+/// How such a command exited.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ExecExit {
     pub(crate) code: Option<i32>,
@@ -52,7 +52,7 @@ impl TaskAccess {
         let directory = layout.task(task);
         let running = read_record::<RunningRecord>(&directory, RUNNING);
         let running = running.map_err(|error| error.to_string())?;
-        let running = running.filter(|it| it.boot_id == proc::boot_id() && proc::is_there(it.shim));
+        let running = running.filter(|it| it.boot_id == proc::boot_id() && proc::is_alive(it.shim));
         let spec = read_record(&directory, SPEC).map_err(|error| error.to_string())?;
         let (spec, running) = spec
             .zip(running)
@@ -68,7 +68,7 @@ impl TaskAccess {
         &self.spec.order
     }
 
-    pub(crate) fn groups(&self) -> &Groups {
+    pub(crate) fn groups(&self) -> &TaskCgroups {
         &self.spec.launch.groups
     }
 
@@ -81,8 +81,8 @@ impl TaskAccess {
         self.order().bound_ports().get(name).copied()
     }
 
-    /// Runs a command to its end. Dropping the future kills it, and so does the agent's death: the
-    /// helper then reads the end of its input.
+    /// Runs a command to completion. Dropping the future kills it, and so does the agent's death:
+    /// the helper then reads EOF.
     pub(crate) async fn exec(&self, exec: Exec) -> Result<ExecExit, String> {
         let order = self.exec_order(&exec)?;
         let program = &order.program;
@@ -101,7 +101,7 @@ impl TaskAccess {
         read.map_err(failed)?;
         let _ = child.wait().await;
         drop(input);
-        let ExecVerdict {
+        let ExecOutcome {
             code,
             signal,
             not_started,

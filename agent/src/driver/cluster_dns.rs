@@ -17,12 +17,12 @@ use kelson_model::discovery::DOMAIN;
 use kelson_model::id::TaskId;
 use kelson_model::template::DnsMode;
 use kelson_shim::namespaces::Handle;
-use kelson_shim::proc::path_of_open;
+use kelson_shim::proc::descriptor_path;
 use kelson_shim::resolver::is_detached;
 use rustix::process::geteuid;
 
 use super::Repair;
-use crate::isolation::Binding;
+use crate::isolation::BindMount;
 use crate::layout::Layout;
 use crate::record::SpecRecord;
 use crate::shim_binary;
@@ -48,7 +48,7 @@ pub(crate) struct ClusterDns {
     layout: Layout,
     pub(super) has_proxy: bool,
     /// With the mounts of those that are processes.
-    tasks: Mutex<BTreeMap<TaskId, Vec<Binding>>>,
+    tasks: Mutex<BTreeMap<TaskId, Vec<BindMount>>>,
     /// The proxy's count of repairs that have been reported.
     repairs: AtomicU64,
 }
@@ -77,7 +77,7 @@ impl ClusterDns {
             Some(_) => Err(format!("`run.dns: cluster` is unavailable: {reason}")),
             None => Ok(None),
         };
-        let path = |handle| Some(path_of_open(handles.get(&handle)?).into());
+        let path = |handle| Some(descriptor_path(handles.get(&handle)?).into());
         let attachment = match (path(Handle::User), path(Handle::Network)) {
             _ if !self.has_proxy => return unavailable("this agent has no proxy"),
             (None, _) => Attachment::Host,
@@ -111,7 +111,7 @@ impl ClusterDns {
         &self,
         task: TaskId,
         resolv_conf: String,
-    ) -> io::Result<Vec<Binding>> {
+    ) -> io::Result<Vec<BindMount>> {
         if fs::symlink_metadata(RESOLV_CONF).is_err() {
             return Err(io::Error::other(format!(
                 "the host has no {RESOLV_CONF}; create an empty one"
@@ -123,7 +123,7 @@ impl ClusterDns {
         for (name, content) in switch.into_iter().chain([("resolv.conf", resolv_conf)]) {
             fs::write(own.join(name), content)?;
             fs::set_permissions(own.join(name), Permissions::from_mode(0o644))?;
-            mounts.push(Binding {
+            mounts.push(BindMount {
                 directory: own.join(name),
                 at: Path::new("/etc").join(name),
             });
@@ -132,7 +132,7 @@ impl ClusterDns {
         if let Ok(at) = fs::canonicalize("/var/run/nscd") {
             let directory = own.join("nscd");
             fs::create_dir(&directory)?;
-            mounts.push(Binding { directory, at });
+            mounts.push(BindMount { directory, at });
         }
         self.tasks().insert(task, mounts.clone());
         Ok(mounts)
@@ -166,7 +166,7 @@ impl ClusterDns {
         repairs
     }
 
-    fn tasks(&self) -> MutexGuard<'_, BTreeMap<TaskId, Vec<Binding>>> {
+    fn tasks(&self) -> MutexGuard<'_, BTreeMap<TaskId, Vec<BindMount>>> {
         self.tasks.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -15,7 +15,7 @@ use super::oci::{Networks, Oci};
 use super::process::Process;
 use crate::config::AgentConfig;
 use crate::fetch::Fetched;
-use crate::isolation::{Binding, Groups, Isolation};
+use crate::isolation::{BindMount, Isolation, TaskCgroups};
 use crate::launch::Launcher;
 use crate::layout::Layout;
 use crate::record::SpecRecord;
@@ -42,7 +42,7 @@ pub(crate) trait Driver: std::fmt::Debug + Send + Sync {
         None
     }
 
-    /// Lays out a task in its directory.
+    /// Prepares a task in its directory.
     fn prepare(&self, task: Preparation) -> Result<Prepared, String>;
 
     /// The descriptors that the task's shim keeps open, as listed in [`Prepared::namespaces`].
@@ -65,7 +65,7 @@ pub(crate) trait Driver: std::fmt::Debug + Send + Sync {
     fn adopt(&self, _running: &[SpecRecord]) {}
 }
 
-/// A task to lay out.
+/// A task to prepare.
 pub(crate) struct Preparation<'a> {
     pub(crate) launcher: &'a Launcher,
     pub(crate) order: &'a TaskOrder,
@@ -75,7 +75,7 @@ pub(crate) struct Preparation<'a> {
     /// The volumes of the other tasks of its group.
     pub(crate) group_volumes: &'a [VolumeOrder],
     /// Its cgroups, which exist.
-    pub(crate) groups: &'a mut Groups,
+    pub(crate) groups: &'a mut TaskCgroups,
 }
 
 /// A driver's part of the specification.
@@ -86,7 +86,7 @@ pub(crate) struct Prepared {
     pub(crate) installed: Option<Installed>,
     pub(crate) namespaces: Vec<Handle>,
     pub(crate) network: Option<NetworkRecord>,
-    pub(crate) resolver: Vec<Binding>,
+    pub(crate) resolver: Vec<BindMount>,
 }
 
 /// The drivers of an agent.
@@ -108,12 +108,12 @@ impl Drivers {
             process: Process {
                 networks,
                 dns,
-                can_mount: isolation.binds,
+                can_mount: isolation.can_bind,
             },
         }
     }
 
-    pub(crate) fn of(&self, order: &TaskOrder) -> &dyn Driver {
+    pub(crate) fn for_order(&self, order: &TaskOrder) -> &dyn Driver {
         match order.is_container() {
             true => &self.oci,
             false => &self.process,

@@ -1,6 +1,6 @@
 //! Task drivers: how a planned task becomes something that a shim can run.
 //!
-//! A [`Driver`] lays out the task and owns what it needs on the host. Fetching, cgroups, the shim,
+//! A [`Driver`] prepares the task and owns what it needs on the host. Fetching, cgroups, the shim,
 //! logs, health checks, recovery and drift are the same for all drivers, and so is [`TaskAccess`].
 
 mod access;

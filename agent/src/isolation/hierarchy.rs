@@ -1,8 +1,8 @@
-//! Where the cgroup hierarchies are mounted, and where in them we stand.
+//! Finds the mounted cgroup hierarchies and the agent's cgroup in each.
 
 use std::path::{Path, PathBuf};
 
-use kelson_shim::cgroup::Version;
+use kelson_shim::cgroup::CgroupVersion;
 
 /// The v2 group that an agent moves into, so that its own may have controllers for its children.
 pub(super) const LEAF: &str = "kelson-agent";
@@ -10,7 +10,7 @@ pub(super) const LEAF: &str = "kelson-agent";
 /// One mounted hierarchy, and our own group in it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Hierarchy {
-    pub(super) version: Version,
+    pub(super) version: CgroupVersion,
     /// Controllers of a v1 hierarchy; empty for v2, whose controllers each group lists itself.
     pub(super) controllers: Vec<String>,
     /// The directory of our own group: never assumed to be the root.
@@ -25,7 +25,7 @@ impl Hierarchy {
     }
 }
 
-/// Reads /proc/self/mountinfo and /proc/self/cgroup.
+/// Parses /proc/self/mountinfo and /proc/self/cgroup.
 pub(super) fn parse_hierarchies(mountinfo: &str, cgroup: &str) -> Vec<Hierarchy> {
     mountinfo
         .lines()
@@ -39,8 +39,8 @@ fn parse_mount(line: &str, cgroup: &str) -> Option<Hierarchy> {
     let (root, mount_point) = (unescape(before.next()?), unescape(before.next()?));
     let mut after = after.split(' ');
     let version = match after.next()? {
-        "cgroup" => Version::V1,
-        "cgroup2" => Version::V2,
+        "cgroup" => CgroupVersion::V1,
+        "cgroup2" => CgroupVersion::V2,
         _ => return None,
     };
     let options: Vec<&str> = after.nth(1)?.split(',').collect();
@@ -49,8 +49,10 @@ fn parse_mount(line: &str, cgroup: &str) -> Option<Hierarchy> {
         let (number, names, path) = (parts.next()?, parts.next()?, parts.next()?);
         let names: Vec<&str> = names.split(',').filter(|name| !name.is_empty()).collect();
         let is_this = match version {
-            Version::V2 => number == "0" && names.is_empty(),
-            Version::V1 => !names.is_empty() && names.iter().all(|name| options.contains(name)),
+            CgroupVersion::V2 => number == "0" && names.is_empty(),
+            CgroupVersion::V1 => {
+                !names.is_empty() && names.iter().all(|name| options.contains(name))
+            }
         };
         is_this.then(|| {
             (
@@ -66,8 +68,8 @@ fn parse_mount(line: &str, cgroup: &str) -> Option<Hierarchy> {
         path.strip_prefix(root.as_str())?
     };
     let mut own = Path::new(&mount_point).join(below.trim_start_matches('/'));
-    // The program before this one has moved the process there.
-    if version == Version::V2 && own.ends_with(LEAF) {
+    // The previous binary moved this process there before a self-upgrade.
+    if version == CgroupVersion::V2 && own.ends_with(LEAF) {
         own.pop();
     }
     Some(Hierarchy {
@@ -98,7 +100,7 @@ mod tests {
 ";
 
     #[test]
-    fn a_hybrid_machine_shows_its_own_group_in_each_hierarchy() {
+    fn a_hybrid_node_has_an_own_cgroup_in_each_hierarchy() {
         let found = parse_hierarchies(
             HYBRID,
             "9:name=systemd:/\n4:memory:/api/94a0\n1:cpu,cpuacct:/\n0::/user\n",
@@ -111,18 +113,21 @@ mod tests {
         };
         assert_eq!(own("memory").unwrap(), "/sys/fs/cgroup/memory/api/94a0");
         assert_eq!(own("cpu").unwrap(), "/sys/fs/cgroup/cpu,cpuacct/");
-        let unified = found.iter().find(|one| one.version == Version::V2).unwrap();
+        let unified = found
+            .iter()
+            .find(|one| one.version == CgroupVersion::V2)
+            .unwrap();
         assert_eq!(unified.own, Path::new("/sys/fs/cgroup/unified/user"));
     }
 
     #[test]
-    fn an_agent_that_takes_the_place_of_another_in_its_process_has_the_group_of_that_one() {
+    fn a_re_executed_agent_finds_its_original_cgroup() {
         let own = |cgroup: &str| parse_hierarchies(HYBRID, cgroup);
         assert_eq!(own("0::/unit/kelson-agent\n"), own("0::/unit\n"));
     }
 
     #[test]
-    fn a_mount_of_a_part_is_followed_and_one_that_does_not_hold_us_is_not() {
+    fn a_partial_mount_is_used_only_if_it_contains_the_agents_cgroup() {
         let inside = "35 31 0:32 /docker/abc /sys/fs/cgroup/memory ro - cgroup cgroup rw,memory\n";
         let found = parse_hierarchies(inside, "4:memory:/docker/abc/x\n");
         assert_eq!(

@@ -1,15 +1,15 @@
-//! The cgroup limits that follow from the resources of a task.
+//! Converts a task's resources to cgroup limits.
 
 use kelson_model::quantity::{Bytes, MilliCpus};
-use kelson_shim::cgroup::{Group, Limit, Version};
+use kelson_shim::cgroup::{Cgroup, CgroupVersion, Limit};
 
-/// Most processes and threads of one task.
+/// Maximum number of processes and threads per task.
 const MAX_PIDS: u64 = 16_384;
-/// Memory limits are kept in whole pages.
+/// Linux rounds memory limits to whole pages.
 const PAGE: u64 = 4096;
 
-/// The limits that a task's resources mean in its groups.
-pub(super) fn plan_limits(groups: &[Group], cpus: MilliCpus, memory: Bytes) -> Vec<Limit> {
+/// The limits to set in a task's cgroups.
+pub(super) fn plan_limits(groups: &[Cgroup], cpus: MilliCpus, memory: Bytes) -> Vec<Limit> {
     let mut out = Vec::new();
     for group in groups {
         let mut add = |file: &str, value: u64| {
@@ -21,7 +21,7 @@ pub(super) fn plan_limits(groups: &[Group], cpus: MilliCpus, memory: Bytes) -> V
         };
         let shares = (cpus.0.saturating_mul(1024) / 1000).clamp(2, 262_144);
         match group.version {
-            Version::V1 => {
+            CgroupVersion::V1 => {
                 if group.has("memory") {
                     add("memory.limit_in_bytes", memory.0 / PAGE * PAGE);
                 }
@@ -29,11 +29,11 @@ pub(super) fn plan_limits(groups: &[Group], cpus: MilliCpus, memory: Bytes) -> V
                     add("cpu.shares", shares);
                 }
             }
-            Version::V2 => {
+            CgroupVersion::V2 => {
                 if group.has("memory") {
                     add("memory.max", memory.0 / PAGE * PAGE);
-                    // What is over the limit is killed, not moved to a disk, and not in part: half
-                    // a task is no task.
+                    // A task over its limit is killed instead of swapped, and as a whole, since a
+                    // partly killed task is broken.
                     add("memory.swap.max", 0);
                     add("memory.oom.group", 1);
                 }
@@ -59,8 +59,8 @@ mod tests {
 
     use super::*;
 
-    fn group(version: Version, controllers: &[&str]) -> Group {
-        Group {
+    fn group(version: CgroupVersion, controllers: &[&str]) -> Cgroup {
+        Cgroup {
             version,
             controllers: controllers.iter().map(|name| (*name).to_owned()).collect(),
             path: PathBuf::from("/g"),
@@ -68,8 +68,8 @@ mod tests {
     }
 
     #[test]
-    fn resources_become_the_files_of_either_version() {
-        let limits = |group: Group| {
+    fn resources_map_to_v1_and_v2_files() {
+        let limits = |group: Cgroup| {
             plan_limits(&[group], MilliCpus(500), Bytes(64 << 20))
                 .into_iter()
                 .map(|limit| (limit.file, limit.value))
@@ -77,7 +77,7 @@ mod tests {
         };
         let all = ["memory", "cpu", "pids"];
         assert_eq!(
-            limits(group(Version::V1, &all)),
+            limits(group(CgroupVersion::V1, &all)),
             [
                 ("memory.limit_in_bytes".to_owned(), 64 << 20),
                 ("cpu.shares".to_owned(), 512),
@@ -85,7 +85,7 @@ mod tests {
             ]
         );
         assert_eq!(
-            limits(group(Version::V2, &all)),
+            limits(group(CgroupVersion::V2, &all)),
             [
                 ("memory.max".to_owned(), 64 << 20),
                 ("memory.swap.max".to_owned(), 0),
@@ -94,25 +94,25 @@ mod tests {
                 ("pids.max".to_owned(), MAX_PIDS)
             ]
         );
-        assert!(limits(group(Version::V2, &[])).is_empty());
+        assert!(limits(group(CgroupVersion::V2, &[])).is_empty());
     }
 
     #[test]
-    fn a_limit_that_this_machine_does_not_have_is_left_out() {
+    fn an_unsupported_limit_is_skipped() {
         let directory = tempfile::tempdir().unwrap();
         let limit = |file: &str| Limit {
             path: directory.path().to_owned(),
             file: file.to_owned(),
             value: 1,
         };
-        assert!(limit("memory.max").can_be_set());
-        assert!(!limit("memory.oom.group").can_be_set());
+        assert!(limit("memory.max").is_supported());
+        assert!(!limit("memory.oom.group").is_supported());
         fs::write(directory.path().join("memory.oom.group"), "0").unwrap();
-        assert!(limit("memory.oom.group").can_be_set());
+        assert!(limit("memory.oom.group").is_supported());
     }
 
     #[test]
-    fn a_limit_changed_by_hand_is_seen_and_put_back() {
+    fn a_manually_changed_limit_is_detected_and_reverted() {
         let directory = tempfile::tempdir().unwrap();
         let limit = Limit {
             path: directory.path().to_owned(),

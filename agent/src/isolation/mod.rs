@@ -1,19 +1,18 @@
-//! What keeps tasks apart: cgroups where they can be used, directories that one task alone sees in
-//! its own, and an honest word where neither can be had.
+//! Resource isolation for tasks: cgroups and private bind mounts, where the node supports them.
 //!
-//! *Flow*: [`Isolation::find_out`] at the agent's start finds out what can be enforced, by doing
-//! it; [`Isolation::create`] makes the groups of one task; the start gate [enters](Groups::enter)
-//! them before it opens; whoever must end a task [kills](Groups::kill) the groups. Everything here
-//! works without cgroups too, and says so.
+//! *Flow*: at startup, [`Isolation::detect`] tests what can be enforced; [`Isolation::create`]
+//! creates a task's cgroups; the start gate [enters](TaskCgroups::enter) them before it opens;
+//! killing a task [kills](TaskCgroups::kill) its cgroups. Everything here also works without
+//! cgroups, and reports what is not enforced.
 
-mod binding;
-mod budget;
-mod capability;
+mod bind_mount;
+mod cgroup_record;
+mod cgroups;
 mod hierarchy;
-mod known;
 mod limits;
+mod memory_limit;
 mod systemd;
 
-pub(crate) use budget::memory_limits;
-pub(crate) use capability::Isolation;
-pub(crate) use kelson_shim::cgroup::{Binding, Difference, Groups, Limit};
+pub(crate) use cgroups::Isolation;
+pub(crate) use kelson_shim::cgroup::{BindMount, Difference, Limit, TaskCgroups};
+pub(crate) use memory_limit::memory_limits;

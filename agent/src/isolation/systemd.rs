@@ -44,7 +44,7 @@ pub(super) struct Service {
 
 impl Service {
     /// The innermost unit around a v2 cgroup, if it is a service.
-    pub(super) fn around(cgroup: &Path) -> Option<Self> {
+    pub(super) fn containing(cgroup: &Path) -> Option<Self> {
         let is = |path: &Path, kind: &str| path.extension().is_some_and(|it| it == kind);
         let is_unit = |path: &&Path| ["service", "scope", "slice"].iter().any(|it| is(path, it));
         let cgroup = cgroup.ancestors().find(is_unit)?.to_owned();

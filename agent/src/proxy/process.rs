@@ -97,14 +97,14 @@ pub(super) fn reap_inherited(root: &Path) {
 /// Kills all proxies of a data directory. Blocks.
 pub(super) fn kill(root: &Path) {
     let deadline = Instant::now() + KILL_TIMEOUT;
-    for process in running(root).filter_map(proc::name_of) {
+    for process in running(root).filter_map(proc::identify) {
         if let Some(pid) = to_pid(process.pid) {
             let _ = kill_process(pid, Signal::KILL);
         }
-        while proc::is_there(process) && Instant::now() < deadline {
+        while proc::is_alive(process) && Instant::now() < deadline {
             std::thread::sleep(Duration::from_millis(5));
         }
-        if proc::is_there(process) {
+        if proc::is_alive(process) {
             tracing::warn!(pid = process.pid, "cannot kill a proxy");
         }
     }

@@ -18,9 +18,9 @@ use tonic::transport::Channel;
 use crate::connection::Backoff;
 
 /// Three of the kernel's keep-alive intervals.
-const SILENCE: Duration = Duration::from_secs(30);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Stale endpoints fail requests, so retries stay frequent.
-const MAX_PAUSE: Duration = Duration::from_secs(1);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The agent's current session.
 #[derive(Debug, Clone)]
@@ -66,18 +66,18 @@ async fn retry(root: &Path, link: &Link, problem: &watch::Sender<Option<String>>
             problem.send_replace(None);
         };
         let Err(status) = relay(root, link, on_batch).await;
-        if opened.elapsed() > MAX_PAUSE {
+        if opened.elapsed() > MAX_RETRY_DELAY {
             backoff.reset();
         }
         tracing::info!(error = status.message(), "reopening the discovery stream");
-        let mut pause = backoff.pause();
-        if worked.elapsed() > SILENCE {
+        let mut pause = backoff.next_delay();
+        if worked.elapsed() > IDLE_TIMEOUT {
             let cause = status.code().description();
             problem.send_replace(Some(format!(
                 "endpoints are stale; see the agent's log: {cause}"
             )));
         } else {
-            pause = pause.min(MAX_PAUSE);
+            pause = pause.min(MAX_RETRY_DELAY);
         }
         sleep(pause).await;
     }
@@ -100,9 +100,9 @@ async fn relay(root: &Path, link: &Link, mut on_batch: impl FnMut()) -> Result<I
         let silent = |_| Status::deadline_exceeded("the kernel member does not respond");
         let mut client = DiscoveryClient::new(link.channel.clone())
             .max_decoding_message_size(kelson_proto::MAX_MESSAGE);
-        let call = timeout(SILENCE, client.watch(ReceiverStream::new(outgoing)));
+        let call = timeout(IDLE_TIMEOUT, client.watch(ReceiverStream::new(outgoing)));
         let mut batches = call.await.map_err(silent)??.into_inner();
-        while let Some(batch) = timeout(SILENCE, batches.message())
+        while let Some(batch) = timeout(IDLE_TIMEOUT, batches.message())
             .await
             .map_err(silent)??
         {

@@ -105,7 +105,7 @@ impl Supervision {
             }
             match since.elapsed() > STABLE {
                 true => backoff.reset(),
-                false => sleep(backoff.pause()).await,
+                false => sleep(backoff.next_delay()).await,
             }
         }
     }

@@ -19,9 +19,9 @@ use tokio::time::sleep;
 use super::Supervisor;
 
 /// The time allowed for the removal of an endpoint to reach every agent.
-const PROPAGATION: Duration = Duration::from_millis(500);
+const PROPAGATION_DELAY: Duration = Duration::from_millis(500);
 /// The time between two reads of the socket tables.
-const POLL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// `ESTABLISHED` and `SYN_RECV`, as `/proc/net/tcp` prints them.
 const OPEN_STATES: [&str; 2] = ["01", "03"];
 
@@ -124,11 +124,11 @@ impl Supervisor {
 
 async fn wait_until_idle(listeners: Vec<Listener>) -> io::Result<()> {
     if !listeners.is_empty() {
-        sleep(PROPAGATION).await;
+        sleep(PROPAGATION_DELAY).await;
     }
     for listener in listeners {
         while is_busy(listener.clone()).await? {
-            sleep(POLL).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
     Ok(())

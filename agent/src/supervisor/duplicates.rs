@@ -10,12 +10,12 @@ use kelson_model::id::TaskId;
 
 use super::Supervisor;
 use crate::clock;
-use crate::launch::not_laid;
+use crate::launch::prepare_failure;
 
 impl Supervisor {
     /// Prepares a newly assigned task, unless it must wait for its slot or its group.
     pub(super) fn admit(&mut self, task: TaskId) {
-        match self.obstacle(task) {
+        match self.blocked_reason(task) {
             Some(_) => drop(self.deferred.insert(task, clock::now())),
             None => self.prepare(task, clock::now()),
         }
@@ -24,26 +24,29 @@ impl Supervisor {
     /// Prepares the deferred tasks that may start, and reports what the others wait for.
     pub(super) fn resume_deferred(&mut self) {
         for (task, ordered_at) in self.deferred.clone() {
-            let obstacle = self.obstacle(task);
-            self.input(task, Input::Remark(obstacle.clone().unwrap_or_default()));
-            if obstacle.is_none() {
+            let blocked_reason = self.blocked_reason(task);
+            self.handle_input(
+                task,
+                Input::StatusMessage(blocked_reason.clone().unwrap_or_default()),
+            );
+            if blocked_reason.is_none() {
                 self.deferred.remove(&task);
                 self.prepare(task, ordered_at);
             }
         }
     }
 
-    /// Ends a stopped task that is still deferred.
+    /// Terminates a stopped task that is still deferred.
     pub(super) fn cancel_deferred(&mut self, task: TaskId) {
         if self.deferred.remove(&task).is_some() {
-            self.input(
+            self.handle_input(
                 task,
-                not_laid("it was stopped before it started".to_owned()),
+                prepare_failure("it was stopped before it started".to_owned()),
             );
         }
     }
 
-    fn obstacle(&self, task: TaskId) -> Option<String> {
+    fn blocked_reason(&self, task: TaskId) -> Option<String> {
         let occupied = self.occupant(task).map(|other| {
             format!("unmanaged task {other} still runs in this slot; `kelson stop {other}` lets this one start")
         });
@@ -62,7 +65,7 @@ impl Supervisor {
                 .map(|it| (&it.namespace, &it.kind, &it.name))
         };
         let slot = slot_of(task)?;
-        self.strangers
+        self.unknown_tasks
             .iter()
             .find(|other| *other != task && slot_of(*other) == Some(slot))
     }

@@ -1,20 +1,20 @@
-//! Doing what the machines of tasks ask for. What takes time is done by futures that answer with a
+//! Executes the effects of the task state machines. Slow ones run in futures that answer with a
 //! message.
 
 use std::sync::Arc;
 
-use kelson_agent_core::{Effect, Input, Moment, Which};
+use kelson_agent_core::{BootTime, CheckKind, Effect, Input};
 use kelson_model::id::TaskId;
 use tracing::Instrument;
 
-use super::{Notice, Supervisor};
-use crate::drift::{Seen, Watched, compare};
-use crate::launch::not_laid;
-use crate::record::write_notes;
+use super::{Supervisor, SupervisorEvent};
+use crate::drift::{DriftObservation, DriftTarget, compare};
+use crate::launch::prepare_failure;
+use crate::record::write_checkpoint;
 use kelson_shim::{Command, send_command};
 
 impl Supervisor {
-    pub(super) fn carry_out(&mut self, task: TaskId, effects: Vec<Effect>) {
+    pub(super) fn run_effects(&mut self, task: TaskId, effects: Vec<Effect>) {
         for effect in effects {
             match effect {
                 Effect::Prepare => self.admit(task),
@@ -25,9 +25,9 @@ impl Supervisor {
                 }
                 Effect::Drain => self.drain(task),
                 Effect::Signal(number) => self.signal(task, number),
-                Effect::Note(note) => {
+                Effect::Checkpoint(checkpoint) => {
                     let directory = self.launcher.layout.task(task);
-                    if let Err(error) = write_notes(&directory, &self.boot_id, note) {
+                    if let Err(error) = write_checkpoint(&directory, &self.boot_id, checkpoint) {
                         tracing::warn!(%task, %error, "cannot save the task's record; its state \
                              may be incomplete after an agent restart");
                     }
@@ -41,7 +41,7 @@ impl Supervisor {
                         self.drift.forget(task);
                         self.cancel_drain(task);
                         self.unreported.remove(&task);
-                        for which in [Which::Health, Which::Readiness] {
+                        for which in [CheckKind::Health, CheckKind::Readiness] {
                             if let Some(probe) = self.probes.remove(&(task, which)) {
                                 probe.abort();
                             }
@@ -57,7 +57,7 @@ impl Supervisor {
                         let removed =
                             tokio::task::spawn_blocking(move || launcher.remove(task)).await;
                         if removed.is_ok() {
-                            let _ = notices.send(Notice::Deleted(task)).await;
+                            let _ = notices.send(SupervisorEvent::Deleted(task)).await;
                         }
                     });
                 }
@@ -65,7 +65,7 @@ impl Supervisor {
         }
     }
 
-    pub(super) fn prepare(&mut self, task: TaskId, ordered_at: Moment) {
+    pub(super) fn prepare(&mut self, task: TaskId, ordered_at: BootTime) {
         let Some(entry) = self.tasks.get(&task) else {
             return;
         };
@@ -74,7 +74,7 @@ impl Supervisor {
         };
         let has_volumes = !order.volumes.is_empty();
         let group_volumes = self.group_volumes(&order);
-        let halt = Arc::clone(&entry.halt);
+        let cancel = Arc::clone(&entry.cancel);
         let (launcher, inputs, notices) = (
             Arc::clone(&self.launcher),
             self.inputs.clone(),
@@ -82,12 +82,12 @@ impl Supervisor {
         );
         let prepare = async move {
             // A full queue drops progress, which the next report replaces.
-            let report = |remark| drop(inputs.try_send((task, Input::Remark(remark))));
+            let report = |message| drop(inputs.try_send((task, Input::StatusMessage(message))));
             let prepared = async {
                 launcher.create_directory(task).await?;
                 let fetched = tokio::select! {
                     fetched = launcher.fetch(&order, &plan, &report) => fetched?,
-                    () = halt.notified() => return Err("it was cancelled".to_owned()),
+                    () = cancel.notified() => return Err("it was cancelled".to_owned()),
                 };
                 launcher
                     .prepare(order, ordered_at, plan, fetched, group_volumes)
@@ -98,24 +98,26 @@ impl Supervisor {
                     if let Some(warning) = spec.warning() {
                         let _ = inputs.send((task, Input::Warning(warning))).await;
                     }
-                    let _ = notices.send(Notice::Groups(task, spec.groups)).await;
-                    // Behind the progress reports. The loop takes notices first.
+                    let _ = notices
+                        .send(SupervisorEvent::Groups(task, spec.groups))
+                        .await;
+                    // Queued behind the progress reports. The loop handles supervisor events first.
                     let _ = inputs.send((task, Input::Prepared)).await;
                 }
                 Err(reason) => {
                     if has_volumes {
-                        let _ = notices.send(Notice::Volumes).await;
+                        let _ = notices.send(SupervisorEvent::Volumes).await;
                     }
-                    let _ = inputs.send((task, not_laid(reason))).await;
+                    let _ = inputs.send((task, prepare_failure(reason))).await;
                 }
             }
         };
         self.work.spawn(prepare.instrument(span(task)));
     }
 
-    /// Ends the tasks whose program has ended at the last look and at the one before, and whose
-    /// shims have said nothing: they are stuck.
-    pub(super) fn end_unreported(&mut self, seen: &[Seen]) {
+    /// Kills tasks whose program had exited at two consecutive checks without a report from the
+    /// shim, which must be stuck.
+    pub(super) fn kill_unreported(&mut self, seen: &[DriftObservation]) {
         for one in seen {
             if !one.is_unreaped {
                 self.unreported.remove(&one.task());
@@ -125,8 +127,8 @@ impl Supervisor {
         }
     }
 
-    /// Ends all of a task; one attempt at a time, since each takes as long as its shim is patient
-    /// with it.
+    /// Kills all of a task's processes. Only one attempt runs at a time, since each may wait for
+    /// the shim's timeout.
     fn kill(&mut self, task: TaskId) {
         if self
             .kills
@@ -137,7 +139,7 @@ impl Supervisor {
         }
         let launcher = Arc::clone(&self.launcher);
         let kill = self.work.spawn_blocking(move || {
-            if !launcher.carriers(task).end() {
+            if !launcher.processes(task).kill_all() {
                 tracing::warn!(%task, "some of the task's processes cannot be killed yet");
             }
         });
@@ -148,13 +150,13 @@ impl Supervisor {
         self.cancel_drain(task);
         let directory = self.launcher.layout.task(task);
         if let Err(error) = send_command(&directory, Command::Signal(number)) {
-            // The shim is gone, and whoever watches it is about to say so; the kill after the grace
-            // needs no shim.
+            // The shim is gone, which its watcher is about to report. The kill after the grace
+            // period needs no shim.
             tracing::debug!(%task, %error, "cannot send a signal through the shim");
         }
     }
 
-    fn probe(&mut self, task: TaskId, which: Which) {
+    fn probe(&mut self, task: TaskId, which: CheckKind) {
         let Some(entry) = self.tasks.get(&task) else {
             return;
         };
@@ -168,8 +170,8 @@ impl Supervisor {
         let (prober, inputs) = (Arc::clone(&self.prober), self.inputs.clone());
         let probe = self.work.spawn(async move {
             let check = match which {
-                Which::Health => plan.health.as_ref(),
-                Which::Readiness => plan.readiness.as_ref(),
+                CheckKind::Health => plan.health.as_ref(),
+                CheckKind::Readiness => plan.readiness.as_ref(),
             };
             let Some(check) = check else {
                 return;
@@ -180,20 +182,20 @@ impl Supervisor {
         self.probes.insert((task, which), probe);
     }
 
-    pub(super) fn compare_limits(&mut self) {
+    pub(super) fn check_drift(&mut self) {
         if self.is_comparing {
             return;
         }
-        let watched: Vec<Watched> = self
+        let watched: Vec<DriftTarget> = self
             .tasks
             .iter()
             .filter(|(_, entry)| entry.machine.pid().is_some())
             .filter(|(_, entry)| !entry.machine.state().is_terminal())
-            .map(|(task, entry)| Watched {
+            .map(|(task, entry)| DriftTarget {
                 task: *task,
                 pid: entry.machine.pid(),
                 limits: entry.groups.limits.clone(),
-                started: Arc::clone(&entry.started),
+                started: Arc::clone(&entry.baseline),
                 is_enforced: entry
                     .order
                     .as_ref()
@@ -214,7 +216,7 @@ impl Supervisor {
         };
         self.work.spawn(async move {
             let seen = tokio::task::spawn_blocking(check).await.unwrap_or_default();
-            let _ = notices.send(Notice::Drift(seen)).await;
+            let _ = notices.send(SupervisorEvent::Drift(seen)).await;
         });
     }
 }

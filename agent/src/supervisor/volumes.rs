@@ -1,4 +1,4 @@
-//! Looking after volumes: which tasks have them, which may go, and how full they are.
+//! Reports the agent's volumes, deletes them on the kernel's order, and measures their usage.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -11,134 +11,136 @@ use kelson_model::task::TaskState;
 use kelson_model::volume::VolumeLabel;
 use kelson_proto::v1;
 
-use super::{Notice, Supervisor};
-use crate::volumes::{Held, Volumes};
+use super::{Supervisor, SupervisorEvent};
+use crate::volumes::{VolumeInventory, Volumes};
 
-/// After measuring the volumes of a task, it is rested this many times as long.
-const REST: u32 = 50;
+/// The delay after measuring a task's volumes, as a multiple of the time that it took.
+const MEASURE_DELAY_FACTOR: u32 = 50;
 
-/// What is known of volumes beside their labels.
+/// The supervisor's state for volumes.
 #[derive(Debug, Default)]
-pub(super) struct VolumeBook {
-    /// Whether it has to be found out which are there.
-    is_unknown: bool,
-    /// Whether it had to be, and they could not be read.
-    is_unread: bool,
-    /// Whether that is done now, or what is given up is deleted.
-    is_looking: bool,
-    /// Those that are there, where the kernel has to be told.
-    found: Option<Held>,
-    /// Those that the kernel wants to be deleted.
-    given_up: BTreeMap<VolumeId, VolumeLabel>,
+pub(super) struct VolumeTracker {
+    /// Whether the volumes must be listed again.
+    needs_scan: bool,
+    /// Whether the last listing failed and must be retried.
+    scan_failed: bool,
+    /// Whether a scan, including its deletions, is in progress.
+    is_scanning: bool,
+    /// The inventory to report to the kernel, if any.
+    unreported: Option<VolumeInventory>,
+    /// The volumes that the kernel has ordered to be deleted.
+    pending_deletion: BTreeMap<VolumeId, VolumeLabel>,
     /// The last task whose volumes were measured.
-    measured: TaskId,
-    /// When the next ones may be; absent: at any time.
-    rests_until: Option<Instant>,
+    last_measured: TaskId,
+    /// The earliest time of the next measurement, if it is throttled.
+    next_measurement: Option<Instant>,
     is_measuring: bool,
 }
 
-/// What came of a look at the volumes' disk.
+/// The result of a scan of the volumes.
 #[derive(Debug)]
-pub(crate) struct Looked {
-    /// What was given up and is not there any more.
+pub(crate) struct VolumeScan {
+    /// The volumes whose deletion is complete.
     deleted: Vec<VolumeId>,
-    held: std::io::Result<Held>,
+    inventory: std::io::Result<VolumeInventory>,
 }
 
-/// What the volumes of a task were found to take.
+/// The measured disk usage of a task's volumes.
 #[derive(Debug)]
-pub(crate) struct Measured {
+pub(crate) struct VolumeUsage {
     task: TaskId,
     bytes: Vec<(VolumeId, u64)>,
-    took: Duration,
+    elapsed: Duration,
 }
 
 impl Supervisor {
-    /// The volumes that are there may be others than the kernel thinks.
-    pub(super) fn tell_volumes(&mut self) {
-        self.volumes.is_unknown = true;
-        self.look_for_volumes();
+    /// Schedules a new inventory, because the kernel's may be stale.
+    pub(super) fn request_volume_report(&mut self) {
+        self.volumes.needs_scan = true;
+        self.scan_volumes();
     }
 
-    /// Gives all volumes that are there, where the kernel has to be told.
-    pub(super) fn take_volume_news(&mut self) -> Option<v1::Volumes> {
-        let held = self.volumes.found.take()?;
-        if !self.launcher.volumes.are_all(&held) {
-            // A task may be said to run by now whose volume was made since.
-            self.tell_volumes();
+    /// Takes the inventory if a report is due.
+    pub(super) fn take_volume_report(&mut self) -> Option<v1::Volumes> {
+        let inventory = self.volumes.unreported.take()?;
+        if !self.launcher.volumes.is_current(&inventory) {
+            // The inventory is stale: a task with a newer volume may already be reported as
+            // running.
+            self.request_volume_report();
             return None;
         }
-        let volumes = held.labels.iter().map(v1::Volume::from).collect();
+        let volumes = inventory.labels.iter().map(v1::Volume::from).collect();
         Some(v1::Volumes { volumes })
     }
 
-    /// Deletes the volumes that are given up and that no task has any more, and finds out which are
-    /// there then. The disk may hang: one look at a time waits for it, and no task does.
-    fn look_for_volumes(&mut self) {
-        let given_up = self.volumes.given_up.values();
-        let free = given_up.filter(|label| self.user_of(label.id).is_none());
+    /// Deletes the unused volumes that are pending deletion, then lists the rest. The disk may
+    /// hang, so only one scan runs at a time, and no task waits for it.
+    fn scan_volumes(&mut self) {
+        let pending_deletion = self.volumes.pending_deletion.values();
+        let free = pending_deletion.filter(|label| self.task_using(label.id).is_none());
         let free: Vec<VolumeLabel> = free.cloned().collect();
-        let is_due = self.volumes.is_unknown || !free.is_empty();
-        if !is_due || self.volumes.is_looking {
+        let is_due = self.volumes.needs_scan || !free.is_empty();
+        if !is_due || self.volumes.is_scanning {
             return;
         }
-        self.volumes.is_looking = true;
-        self.volumes.is_unknown = false;
+        self.volumes.is_scanning = true;
+        self.volumes.needs_scan = false;
         let (launcher, notices) = (Arc::clone(&self.launcher), self.notices.clone());
-        let look = move || Looked {
+        let scan = move || VolumeScan {
             deleted: free
                 .iter()
                 .filter_map(|label| delete(&launcher.volumes, label))
                 .collect(),
-            held: launcher.volumes.held(),
+            inventory: launcher.volumes.inventory(),
         };
         self.work.spawn(async move {
-            let looked = tokio::task::spawn_blocking(look).await;
-            let looked = looked.unwrap_or_else(|error| Looked {
+            let result = tokio::task::spawn_blocking(scan).await;
+            let result = result.unwrap_or_else(|error| VolumeScan {
                 deleted: Vec::new(),
-                held: Err(std::io::Error::other(error)),
+                inventory: Err(std::io::Error::other(error)),
             });
-            let _ = notices.send(Notice::Looked(looked)).await;
+            let _ = notices.send(SupervisorEvent::VolumesScanned(result)).await;
         });
     }
 
-    /// Takes what came of a look.
-    pub(super) fn looked(&mut self, looked: Looked) {
-        self.volumes.is_looking = false;
-        for id in &looked.deleted {
-            self.volumes.given_up.remove(id);
+    /// Applies the result of a scan.
+    pub(super) fn handle_volume_scan(&mut self, result: VolumeScan) {
+        self.volumes.is_scanning = false;
+        for id in &result.deleted {
+            self.volumes.pending_deletion.remove(id);
         }
-        if !looked.deleted.is_empty() {
-            self.clear_volumes();
+        if !result.deleted.is_empty() {
+            self.purge_volumes();
         }
-        match looked.held {
-            Ok(held) => self.volumes.found = Some(held),
+        match result.inventory {
+            Ok(inventory) => self.volumes.unreported = Some(inventory),
             Err(error) => {
-                // To say that none is there would be wrong.
+                // Reporting an empty list would be wrong.
                 tracing::error!(%error, "the volumes of this agent cannot be read");
-                self.volumes.is_unread = true;
+                self.volumes.scan_failed = true;
             }
         }
-        if self.volumes.is_unknown {
-            self.look_for_volumes();
+        if self.volumes.needs_scan {
+            self.scan_volumes();
         }
     }
 
-    /// The kernel wants volumes to be deleted, with all that is in them.
-    pub(super) fn give_up_volumes(&mut self, volumes: Vec<VolumeLabel>) {
-        let given_up = volumes.into_iter().map(|label| (label.id, label));
-        self.volumes.given_up.extend(given_up);
-        self.look_for_volumes();
+    /// Queues volumes for deletion, with their data, on the kernel's order.
+    pub(super) fn delete_volumes(&mut self, volumes: Vec<VolumeLabel>) {
+        let pending_deletion = volumes.into_iter().map(|label| (label.id, label));
+        self.volumes.pending_deletion.extend(pending_deletion);
+        self.scan_volumes();
     }
 
-    /// Deletes what was in volumes that are given up.
-    pub(super) fn clear_volumes(&mut self) {
+    /// Removes the data of deleted volumes.
+    pub(super) fn purge_volumes(&mut self) {
         let launcher = Arc::clone(&self.launcher);
-        self.work.spawn_blocking(move || launcher.volumes.clear());
+        self.work
+            .spawn_blocking(move || launcher.volumes.purge_deleted());
     }
 
-    /// The task that has a volume and has not ended.
-    fn user_of(&self, id: VolumeId) -> Option<TaskId> {
+    /// The live task that uses a volume.
+    fn task_using(&self, id: VolumeId) -> Option<TaskId> {
         let live = self.tasks.values();
         let live = live.filter(|entry| !entry.machine.state().is_terminal());
         let mut orders = live.filter_map(|entry| entry.order.as_ref());
@@ -146,13 +148,13 @@ impl Supervisor {
         orders.find(has_it).map(|order| order.task)
     }
 
-    /// Whether no other task has the volumes of an order.
+    /// Checks that no other task uses the volumes of an order.
     ///
     /// # Errors
-    /// A sentence for people.
+    /// A human-readable message.
     pub(super) fn check_volumes(&self, order: &TaskOrder) -> Result<(), String> {
         let mut volumes = order.volumes.iter().map(|volume| volume.label.id);
-        match volumes.find_map(|id| Some((id, self.user_of(id)?))) {
+        match volumes.find_map(|id| Some((id, self.task_using(id)?))) {
             Some((id, task)) => Err(format!(
                 "{task} still uses its volume {id}; stop it with `kelson stop {task}`"
             )),
@@ -160,13 +162,13 @@ impl Supervisor {
         }
     }
 
-    /// Deletes what may go by now, and measures the volumes of the next running task.
-    pub(super) fn look_after_volumes(&mut self) {
-        self.volumes.is_unknown |= std::mem::take(&mut self.volumes.is_unread);
-        self.look_for_volumes();
-        let rests_until = self.volumes.rests_until;
-        let rests = rests_until.is_some_and(|until| Instant::now() < until);
-        if rests || self.volumes.is_measuring {
+    /// Retries pending scans and deletions, and measures the volumes of the next running task.
+    pub(super) fn maintain_volumes(&mut self) {
+        self.volumes.needs_scan |= std::mem::take(&mut self.volumes.scan_failed);
+        self.scan_volumes();
+        let next_measurement = self.volumes.next_measurement;
+        let is_throttled = next_measurement.is_some_and(|until| Instant::now() < until);
+        if is_throttled || self.volumes.is_measuring {
             return;
         }
         let used: BTreeSet<VolumeId> = self
@@ -176,8 +178,11 @@ impl Supervisor {
             .flat_map(|entry| entry.order.iter().flat_map(|order| &order.volumes))
             .map(|volume| volume.label.id)
             .collect();
-        self.launcher.volumes.count_only(&used);
-        let after = (Bound::Excluded(self.volumes.measured), Bound::Unbounded);
+        self.launcher.volumes.retain_scans(&used);
+        let after = (
+            Bound::Excluded(self.volumes.last_measured),
+            Bound::Unbounded,
+        );
         let all = self.tasks.range(after).chain(&self.tasks);
         let mut running = all.filter(|(_, entry)| entry.machine.state() == TaskState::Running);
         let next = running.find_map(|(task, entry)| {
@@ -188,7 +193,7 @@ impl Supervisor {
         let Some((task, ids)) = next else {
             return;
         };
-        self.volumes.measured = task;
+        self.volumes.last_measured = task;
         self.volumes.is_measuring = true;
         let (launcher, notices) = (Arc::clone(&self.launcher), self.notices.clone());
         self.work.spawn(async move {
@@ -198,19 +203,21 @@ impl Supervisor {
                 ids.into_iter().map(measure).collect()
             };
             let bytes = tokio::task::spawn_blocking(measure).await;
-            let measured = Measured {
+            let measured = VolumeUsage {
                 task,
                 bytes: bytes.unwrap_or_default(),
-                took: begin.elapsed(),
+                elapsed: begin.elapsed(),
             };
-            let _ = notices.send(Notice::Measured(measured)).await;
+            let _ = notices
+                .send(SupervisorEvent::VolumesMeasured(measured))
+                .await;
         });
     }
 
-    /// Says of a task which of its volumes hold more than their size.
-    pub(super) fn measured(&mut self, measured: &Measured) {
-        let rest = measured.took.saturating_mul(REST);
-        self.volumes.rests_until = Instant::now().checked_add(rest);
+    /// Lists the volumes that exceed their size in the task's status message.
+    pub(super) fn handle_volume_usage(&mut self, measured: &VolumeUsage) {
+        let delay = measured.elapsed.saturating_mul(MEASURE_DELAY_FACTOR);
+        self.volumes.next_measurement = Instant::now().checked_add(delay);
         self.volumes.is_measuring = false;
         let Some(entry) = self.tasks.get(&measured.task) else {
             return;
@@ -220,23 +227,23 @@ impl Supervisor {
             let label = &volume.label;
             let mut bytes = measured.bytes.iter();
             let (_, bytes) = bytes.find(|(id, _)| *id == label.id)?;
-            let size = label.size.for_people();
+            let size = label.size.humanize();
             (*bytes > label.size.0).then(|| format!("{} ({})", label.name, size))
         });
         let full: Vec<String> = full.collect();
-        let remark = if full.is_empty() {
+        let message = if full.is_empty() {
             String::new()
         } else {
             format!("volumes exceed their declared size: {}", full.join(", "))
         };
-        self.input(measured.task, Input::Remark(remark));
+        self.handle_input(measured.task, Input::StatusMessage(message));
     }
 }
 
-/// Deletes a volume; gives its id once it is not there any more.
+/// Deletes a volume, and returns its ID if it is gone.
 fn delete(volumes: &Volumes, label: &VolumeLabel) -> Option<VolumeId> {
     let id = label.id;
-    match volumes.give_up(label) {
+    match volumes.mark_deleted(label) {
         Ok(true) => tracing::info!(%id, "deleted a volume at the kernel's request"),
         Ok(false) => tracing::info!(%id, "cannot find a volume that the kernel asked to delete"),
         Err(error) => {

@@ -259,7 +259,7 @@ impl Host {
         let rules = sh("nft list ruleset");
         assert!(!rules.contains("tcp . ") && !rules.contains("udp . "));
         self.kill_agent();
-        kelson_agent::end_everything(&self.path("agent")).unwrap();
+        kelson_agent::kill_all_tasks(&self.path("agent")).unwrap();
         assert_eq!(cgroups("") + &sh("nft list ruleset"), "");
     }
 }
@@ -267,6 +267,6 @@ impl Host {
 impl Drop for Host {
     fn drop(&mut self) {
         self.kill_agent();
-        drop(kelson_agent::end_everything(&self.path("agent")));
+        drop(kelson_agent::kill_all_tasks(&self.path("agent")));
     }
 }

@@ -115,7 +115,7 @@ impl Plan {
     }
 
     /// Forgets all about tasks that are not among these, and the blocks of those given up.
-    pub fn keep_only(&mut self, live: &BTreeSet<u64>) {
+    pub fn retain(&mut self, live: &BTreeSet<u64>) {
         self.heard.retain(|task, _| live.contains(task));
         self.given_up.retain(|task| live.contains(task));
         let good = live - &self.given_up;

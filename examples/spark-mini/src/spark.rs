@@ -60,7 +60,7 @@ impl Spec for Spark {
         let mut plan: Plan = work.kept("plan")?.unwrap_or_default();
         let driver = tasks.iter().rfind(|task| task.slot == DRIVER);
         if let Some(driver) = driver.filter(|task| is_end(task, work)) {
-            wind_up(driver, &plan, work);
+            merge_terminated(driver, &plan, work);
             return Ok(());
         }
         // Two versions of a program cannot work together, so all tasks are replaced at once.
@@ -108,7 +108,7 @@ fn is_end(driver: &Task, work: &Work<'_, '_>) -> bool {
 
 /// Ends the workers. The driver's row stays, so that what it has printed can be read, and the
 /// program is over until the template is another.
-fn wind_up(driver: &Task, plan: &Plan, work: &mut Work<'_, '_>) {
+fn merge_terminated(driver: &Task, plan: &Plan, work: &mut Work<'_, '_>) {
     for task in work.tasks.clone().iter().filter(|it| it.id != driver.id) {
         if task.state.is_terminal() {
             work.forget(task.id);
@@ -139,7 +139,7 @@ fn learn(plan: &mut Plan, live: &[&Task], work: &mut Work<'_, '_>) -> Result<(),
             plan.given_up.insert(task.id);
         }
     }
-    plan.keep_only(&live.iter().map(|task| task.id).collect());
+    plan.retain(&live.iter().map(|task| task.id).collect());
     Ok(())
 }
 

@@ -6,7 +6,7 @@ use std::io::{self, BufReader, Read};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 
-use kelson_model::text::cut;
+use kelson_model::text::truncate;
 use tar::{Entry, EntryType};
 
 use super::tree::{Metadata, Scope, Tree};
@@ -28,13 +28,16 @@ pub(crate) fn unpack(input: impl Read, tree: &mut Tree) -> Result<(), Error> {
     });
     for entry in archive.entries()? {
         let mut entry = entry.map_err(|error| {
-            Error::invalid(cut(&error.to_string(), 60))
+            Error::invalid(truncate(&error.to_string(), 60))
                 .context("not a valid tar archive (plain, gzip or zstd)")
         })?;
         allowance.set(None);
         let name = entry.path()?.into_owned();
         write(&mut entry, &name, tree).map_err(|error| {
-            error.context(format!("entry \"{}\"", cut(&name.to_string_lossy(), 200)))
+            error.context(format!(
+                "entry \"{}\"",
+                truncate(&name.to_string_lossy(), 200)
+            ))
         })?;
         allowance.set(Some(MAX_HEADERS));
     }

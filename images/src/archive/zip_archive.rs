@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{BufReader, Read as _};
 use std::path::Path;
 
-use kelson_model::text::cut;
+use kelson_model::text::truncate;
 use zip::ZipArchive;
 use zip::read::ZipFile;
 
@@ -17,7 +17,7 @@ pub(crate) fn unpack(file: File, tree: &mut Tree) -> Result<(), Error> {
         let entry = archive.by_index(index).map_err(Error::invalid)?;
         let name = entry.name().map_err(Error::invalid)?.replace('\\', "/");
         write(entry, &name, tree)
-            .map_err(|error| error.context(format!("entry \"{}\"", cut(&name, 200))))?;
+            .map_err(|error| error.context(format!("entry \"{}\"", truncate(&name, 200))))?;
     }
     Ok(())
 }

@@ -1,6 +1,6 @@
 //! A container: its command, variables, resources, ports and probes.
 
-use kelson_model::interpolation::literal;
+use kelson_model::interpolation::escape;
 
 use super::objects::{Object, Objects};
 use crate::secrets::{check_path, is_secret_field, is_secret_variable};
@@ -73,7 +73,7 @@ fn references(text: &str, task: &Task) -> String {
             }
         };
     }
-    out + &literal(rest)
+    out + &escape(rest)
 }
 
 /// The name of the port that a number or name refers to.
@@ -153,7 +153,7 @@ impl Pod<'_> {
                 "metadata.namespace" => "${KELSON_NAMESPACE}".to_owned(),
                 "status.hostIP" | "spec.nodeName" => "${KELSON_HOST_ADDRESS}".to_owned(),
                 "status.podIP" if task.has_host_network => "${KELSON_HOST_ADDRESS}".to_owned(),
-                _ => literal(
+                _ => escape(
                     &self
                         .labels
                         .key(path.strip_prefix("metadata.labels['")?.strip_suffix("']")?)
@@ -193,7 +193,7 @@ impl Pod<'_> {
             let (name, bytes) = (format!("{name}-{key}"), Some(value.into_bytes()));
             Env::Secret(app.secret(&self.object.namespace, &name, bytes, source))
         } else {
-            Env::Template(literal(&value))
+            Env::Template(escape(&value))
         })
     }
 
@@ -213,7 +213,7 @@ impl Pod<'_> {
                 let value = if is_secret {
                     Env::Secret(self.secret(&name, &key, source, app))
                 } else {
-                    Env::Template(literal(&at.text().unwrap_or_default()))
+                    Env::Template(escape(&at.text().unwrap_or_default()))
                 };
                 task.set_variable(&format!("{prefix}{key}"), value, &at);
             }

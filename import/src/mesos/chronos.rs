@@ -1,6 +1,6 @@
 //! Chronos jobs: a schedule, or parents to run after.
 
-use kelson_model::interpolation::literal;
+use kelson_model::interpolation::escape;
 
 use crate::text::{self, duration, seconds};
 use crate::tree::Node;
@@ -26,7 +26,7 @@ fn task(job: &Node, name: &str, app: &mut Application) -> Task {
     match (&command, job.get("shell").boolean()) {
         (Some(script), None | Some(true)) => task.run_script(script),
         _ => {
-            task.command.extend(command.as_deref().map(literal));
+            task.command.extend(command.as_deref().map(escape));
             task.args = literals(&job.get("arguments").texts());
         }
     }
@@ -45,7 +45,7 @@ fn task(job: &Node, name: &str, app: &mut Application) -> Task {
         }
     }
     let own = [
-        ("CHRONOS_JOB_NAME", literal(name)),
+        ("CHRONOS_JOB_NAME", escape(name)),
         ("mesos_task_id", "${KELSON_TASK_ID}".to_owned()),
     ];
     for (variable, value) in own {

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use kelson_model::interpolation::{Piece, literal, pieces};
+use kelson_model::interpolation::{InterpolationToken, escape, tokenize};
 
 use super::names::{is_secret_file, is_secret_variable, is_sensitive, is_value};
 use super::patterns::embedded;
@@ -25,17 +25,17 @@ fn plain(template: &str) -> String {
 fn replace(template: &str, value: &str, mut variable: impl FnMut() -> String) -> String {
     let mut convert = |run: &str| {
         if value.is_empty() || !run.contains(value) {
-            return literal(run);
+            return escape(run);
         }
-        let parts: Vec<String> = run.split(value).map(literal).collect();
+        let parts: Vec<String> = run.split(value).map(escape).collect();
         parts.join(&format!("${{{}}}", variable()))
     };
     let (mut out, mut run) = (String::new(), String::new());
-    for piece in pieces(template) {
+    for piece in tokenize(template) {
         match piece {
-            Ok(Piece::Text(text)) => run.push_str(text),
-            Ok(Piece::Dollar) => run.push('$'),
-            Ok(Piece::Name(name)) => {
+            Ok(InterpolationToken::Text(text)) => run.push_str(text),
+            Ok(InterpolationToken::Dollar) => run.push('$'),
+            Ok(InterpolationToken::Name(name)) => {
                 out.push_str(&convert(&std::mem::take(&mut run)));
                 out.extend(["${", name, "}"]);
             }
@@ -138,7 +138,7 @@ impl Extractor<'_> {
                 Some((key, value)) if key.starts_with('-') && is_sensitive(key) => Some(value),
                 _ => None,
             };
-            if let Some(whole) = whole.filter(|it| is_value(it) && word.contains(&literal(it))) {
+            if let Some(whole) = whole.filter(|it| is_value(it) && word.contains(&escape(it))) {
                 values = vec![whole];
             }
             values.extend(
@@ -269,16 +269,16 @@ impl Extractor<'_> {
 }
 
 fn uses_secret(template: &str, task: &Task) -> bool {
-    pieces(template).any(|it| matches!(it, Ok(Piece::Name(name)) if matches!(task.variable(name), Some(Env::Secret(_)))))
+    tokenize(template).any(|it| matches!(it, Ok(InterpolationToken::Name(name)) if matches!(task.variable(name), Some(Env::Secret(_)))))
 }
 
 /// Kelson expands no secret in arguments, so a shell does it.
 fn through_shell(words: &[String]) -> Vec<String> {
     let quoted = words.iter().map(|word| {
-        let parts = pieces(word).flatten().map(|piece| match piece {
-            Piece::Text(text) => text::quote(text),
-            Piece::Dollar => r"\$".to_owned(),
-            Piece::Name(name) => format!("\"${{{name}}}\""),
+        let parts = tokenize(word).flatten().map(|piece| match piece {
+            InterpolationToken::Text(text) => text::quote(text),
+            InterpolationToken::Dollar => r"\$".to_owned(),
+            InterpolationToken::Name(name) => format!("\"${{{name}}}\""),
         });
         if word.is_empty() {
             "''".to_owned()

@@ -1,10 +1,10 @@
-//! The thread that owns the machine: what is committed is applied there, and nowhere else, so that
-//! however long it takes, elections and replication go on.
+//! The apply thread, which owns the state machine, so that a slow apply never delays elections or
+//! replication.
 //!
-//! *Flow*: the replica hands it one job at a time and waits for its end: entries to apply, a state
-//! to take a snapshot of, a snapshot to restore. *Guarantees*: answers reach proposers after the
-//! state was shown; a panic of the machine is an error with its text. It ends when the replica lets
-//! go of it.
+//! *Flow*: the replica submits one job at a time and waits for it: apply entries, capture a
+//! snapshot, or restore one. *Guarantees*: proposers get their replies after the state is
+//! published. A panic in the state machine becomes an error with its message. The thread exits when
+//! the replica is dropped.
 
 use std::any::Any;
 use std::collections::BTreeSet;
@@ -19,24 +19,24 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
 use super::compaction::Compaction;
-use super::idle_time::Lull;
+use super::idle_time::IdleTime;
 use super::log::LogWatch;
-use super::machine::{Encode, Machine, Position};
 use super::roster::Roster;
 use super::snapshot::SnapshotMeta;
+use super::state_machine::{Encode, Position, StateMachine};
 use super::types::{Entry, LogId, Payload, Reply, StoredMembership, TypeConfig, position};
-use kelson_kernel_runtime::faults::{Bug, Point, has, reach};
+use kelson_kernel_runtime::faults::{Bug, FailPoint, fail_point, has_bug};
 
-/// A committed entry, and who waits for its answer.
+/// A committed entry and its proposer's responder.
 pub(crate) type Committed = (Entry, Option<ApplyResponder<TypeConfig>>);
 /// What the thread reads a snapshot from.
 pub(crate) type Body = Box<dyn Read + Send>;
 
-/// What a snapshot is made of.
+/// The inputs of a snapshot.
 pub(crate) struct Capture {
-    /// What it covers.
+    /// Its last log ID and membership.
     pub(crate) meta: SnapshotMeta,
-    /// Who is no more.
+    /// The IDs of removed members.
     pub(crate) departed: BTreeSet<u64>,
     /// Writes the state.
     pub(crate) encode: Encode,
@@ -54,41 +54,44 @@ enum Job {
     State(oneshot::Sender<(Option<LogId>, StoredMembership)>),
 }
 
-/// Gives jobs to the thread.
+/// Submits jobs to the apply thread.
 pub(crate) struct Applier {
     jobs: mpsc::Sender<Job>,
-    /// Who does them where there are no threads.
+    /// Runs the jobs inline in a simulation, which has no threads.
     #[cfg(feature = "testing")]
-    here: Option<std::sync::Mutex<(Worker, mpsc::Receiver<Job>)>>,
+    inline: Option<std::sync::Mutex<(Worker, mpsc::Receiver<Job>)>>,
 }
 
-/// What the thread tells others.
-pub(crate) struct Outlets {
-    /// The last entry that was applied and shown.
+/// The components that the apply thread notifies.
+pub(crate) struct ApplyObservers {
+    /// The last applied and published entry.
     pub(crate) progress: watch::Sender<Position>,
-    /// Who belongs to the cluster.
+    /// The applied membership.
     pub(crate) roster: watch::Sender<Roster>,
-    /// The log, to count what was written.
+    /// The log, for its count of written bytes.
     pub(crate) log: LogWatch,
-    /// Who makes snapshots when enough was.
+    /// Decides when a snapshot is due.
     pub(crate) compaction: Arc<Compaction>,
-    /// Hears of each entry before it is shown.
-    pub(crate) lull: Arc<Lull>,
+    /// Notified of each entry before it is published.
+    pub(crate) idle: Arc<IdleTime>,
 }
 
 impl Applier {
     /// Starts the thread with a machine that has applied nothing yet.
-    pub(crate) fn start(machine: Box<dyn Machine>, outlets: Outlets) -> io::Result<Self> {
+    pub(crate) fn start(
+        machine: Box<dyn StateMachine>,
+        observers: ApplyObservers,
+    ) -> io::Result<Self> {
         let (jobs, queue) = mpsc::channel();
         let worker = Worker {
             machine,
             applied: None,
-            outlets,
+            observers,
         };
         #[cfg(feature = "testing")]
         if kelson_kernel_runtime::simulation::context::is_simulated() {
-            let here = Some(std::sync::Mutex::new((worker, queue)));
-            return Ok(Self { jobs, here });
+            let inline = Some(std::sync::Mutex::new((worker, queue)));
+            return Ok(Self { jobs, inline });
         }
         std::thread::Builder::new()
             .name("kelson-apply".to_owned())
@@ -96,7 +99,7 @@ impl Applier {
         Ok(Self {
             jobs,
             #[cfg(feature = "testing")]
-            here: None,
+            inline: None,
         })
     }
 
@@ -105,26 +108,26 @@ impl Applier {
         let (sender, answer) = oneshot::channel();
         self.jobs.send(job(sender)).map_err(|_| ended())?;
         #[cfg(feature = "testing")]
-        if let Some(here) = &self.here {
-            kelson_kernel_runtime::simulation::context::take_time(
+        if let Some(inline) = &self.inline {
+            kelson_kernel_runtime::simulation::context::simulate_latency(
                 std::time::Duration::from_millis(10),
             )
             .await;
-            let mut here = here
+            let mut inline = inline
                 .lock()
                 .unwrap_or_else(std::sync::PoisonError::into_inner);
-            let (worker, queue) = &mut *here;
+            let (worker, queue) = &mut *inline;
             queue.try_iter().for_each(|job| worker.work(job));
         }
         answer.await.map_err(|_| ended())
     }
 
-    /// Applies entries and shows the state; whoever waits for an answer has it then.
+    /// Applies entries, publishes the state and replies to the proposers.
     pub(crate) async fn apply(&self, entries: Vec<Committed>) -> io::Result<()> {
         self.ask(|done| Job::Apply(entries, done)).await?
     }
 
-    /// Gives what a snapshot of the present state is made of.
+    /// Captures the current state for a snapshot.
     pub(crate) async fn capture(&self) -> io::Result<Capture> {
         self.ask(Job::Capture).await
     }
@@ -140,17 +143,17 @@ impl Applier {
             .await?
     }
 
-    /// Gives the last applied entry, and the members as of then.
+    /// Returns the last applied entry and the membership at that entry.
     pub(crate) async fn state(&self) -> io::Result<(Option<LogId>, StoredMembership)> {
         self.ask(Job::State).await
     }
 }
 
-/// What the thread owns.
+/// The apply thread's state.
 struct Worker {
-    machine: Box<dyn Machine>,
+    machine: Box<dyn StateMachine>,
     applied: Option<LogId>,
-    outlets: Outlets,
+    observers: ApplyObservers,
 }
 
 impl Worker {
@@ -172,7 +175,7 @@ impl Worker {
                 let _ = done.send(self.restore(&meta, departed, body));
             }
             Job::State(done) => {
-                let members = self.outlets.roster.borrow().stored().clone();
+                let members = self.observers.roster.borrow().stored().clone();
                 let _ = done.send((self.applied, members));
             }
         }
@@ -180,7 +183,7 @@ impl Worker {
 
     fn apply(&mut self, entries: Vec<Committed>) -> io::Result<()> {
         let (mut answers, begun) = (Vec::new(), Instant::now());
-        reach(Point::BeforeApply);
+        fail_point(FailPoint::BeforeApply);
         for (entry, responder) in entries {
             let reply = match entry.payload {
                 EntryPayload::Blank => Reply(Bytes::new()),
@@ -188,34 +191,34 @@ impl Worker {
                     self.apply_payload(position(&entry.log_id), &bytes)?
                 }
                 EntryPayload::Membership(membership) => {
-                    self.outlets
+                    self.observers
                         .roster
-                        .send_modify(|roster| roster.follow(entry.log_id, membership));
+                        .send_modify(|roster| roster.apply(entry.log_id, membership));
                     Reply(Bytes::new())
                 }
             };
             self.applied = Some(entry.log_id);
             answers.extend(responder.map(|responder| (responder, reply)));
         }
-        reach(Point::AfterApply);
+        fail_point(FailPoint::AfterApply);
         self.publish();
-        let written = self.outlets.log.written_bytes();
-        let compaction = &self.outlets.compaction;
+        let written = self.observers.log.written_bytes();
+        let compaction = &self.observers.compaction;
         compaction.note_applied(written, begun.elapsed());
         if !answers.is_empty() {
-            reach(Point::BeforeAnswer);
+            fail_point(FailPoint::BeforeAnswer);
             for (responder, reply) in answers {
                 responder.send(reply);
             }
-            reach(Point::AfterAnswer);
+            fail_point(FailPoint::AfterAnswer);
         }
         Ok(())
     }
 
     fn apply_payload(&mut self, at: Position, payload: &[u8]) -> io::Result<Reply> {
-        self.outlets.lull.note_entry();
+        self.observers.idle.note_entry();
         let machine = &mut self.machine;
-        // A panic would end the thread without a word and leave every proposer waiting.
+        // An uncaught panic would silently kill the thread and leave every proposer waiting.
         let applied = catch_unwind(AssertUnwindSafe(|| machine.apply(at, payload)));
         match applied {
             Ok(Ok(reply)) => Ok(Reply(Bytes::from(reply))),
@@ -235,11 +238,11 @@ impl Worker {
         let Some(applied) = self.applied else { return };
         let at = position(&applied);
         self.machine.publish(at);
-        self.outlets.progress.send_replace(at);
+        self.observers.progress.send_replace(at);
     }
 
     fn capture(&self) -> Capture {
-        let roster = self.outlets.roster.borrow();
+        let roster = self.observers.roster.borrow();
         Capture {
             meta: SnapshotMeta {
                 last_log_id: self.applied,
@@ -257,8 +260,8 @@ impl Worker {
         mut body: Body,
     ) -> io::Result<()> {
         let machine = &mut self.machine;
-        let mut restore = |machine: &mut Box<dyn Machine>| {
-            if has(Bug::SnapshotNotRestored) {
+        let mut restore = |machine: &mut Box<dyn StateMachine>| {
+            if has_bug(Bug::SnapshotNotRestored) {
                 return Ok(());
             }
             machine.restore(&mut body)
@@ -272,10 +275,10 @@ impl Worker {
             })?
             .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error.to_string()))?;
         self.applied = meta.last_log_id;
-        self.outlets.lull.note_entry();
-        self.outlets
+        self.observers.idle.note_entry();
+        self.observers
             .roster
-            .send_modify(|roster| roster.take_over(meta.last_membership.clone(), departed));
+            .send_modify(|roster| roster.restore(meta.last_membership.clone(), departed));
         self.publish();
         Ok(())
     }

@@ -1,10 +1,9 @@
-//! Candidacy: whether this member stands for election. It does not while it would lead to no use.
+//! Keeps a member out of elections while it could not make progress as the leader.
 //!
-//! *Flow*: a member whose disk is full hands the leadership over, has its log compacted, and stands
-//! again when there is room. A leader that was answered and yet got nothing committed lets the
-//! others go first for a while: with the longest log it would be elected again and again.
-//! *Guarantees*: nobody abstains for ever because of what has passed. *Caveats*: a cluster of one
-//! has nobody else, so its member goes on leading.
+//! *Flow*: a member with a full disk transfers leadership, compacts its log, and campaigns again
+//! once it has space. A leader that reached a quorum but committed nothing abstains for a while,
+//! because its longer log would win every election. *Guarantees*: a past condition never causes
+//! permanent abstention. *Caveats*: the member of a single-member cluster remains the leader.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,32 +14,32 @@ use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
 
 use super::compaction::Compaction;
+use super::disk_reserve::DiskReserve;
 use super::replica::Replica;
-use super::reserve::Reserve;
 use super::types::TypeConfig;
 
-/// How often a member with a full disk looks whether there is room.
-const LOOK_FOR_ROOM: Duration = Duration::from_secs(1);
-/// How many of the longest election time-outs a leader abstains that got nothing committed; longer
-/// than its [silence](super::voice), in which the others elect.
-const ABSTENTION: u32 = 10;
+/// How often a full disk is checked for free space.
+const DISK_POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// How many election timeouts a stuck leader abstains for. It exceeds the [heartbeat
+/// pause](super::quorum_check), during which the others hold an election.
+const ABSTAIN_TIMEOUTS: u32 = 10;
 
-/// What decides whether a member stands.
+/// Decides whether this member campaigns.
 pub(crate) struct Candidacy {
     /// The member's openraft.
     pub(crate) raft: Raft<TypeConfig, Replica>,
-    /// Says whether the disk is full.
-    pub(crate) reserve: Arc<Reserve>,
-    /// Makes room.
+    /// Reports a full disk.
+    pub(crate) reserve: Arc<DiskReserve>,
+    /// Frees disk space.
     pub(crate) compaction: Arc<Compaction>,
-    /// Told when this member led and nothing was committed.
+    /// Notified when this member, as the leader, could not commit.
     pub(crate) was_stuck: Arc<Notify>,
-    /// The longest that the others wait for a leader.
+    /// The maximum election timeout.
     pub(crate) election: Duration,
 }
 
 impl Candidacy {
-    /// Stands for election or abstains, until the member stops.
+    /// Enables and disables elections until the member stops.
     pub(crate) async fn run(self, mut stopping: watch::Receiver<bool>) {
         let work = async {
             loop {
@@ -51,12 +50,12 @@ impl Candidacy {
                 self.raft.runtime_config().elect(false);
                 if is_full {
                     tracing::warn!("the disk is full: this member will not run for election");
-                    self.wait_for_room().await;
+                    self.wait_for_disk_space().await;
                 } else {
                     tracing::warn!(
                         "nothing was committed while this member was leader; deferring to other candidates"
                     );
-                    sleep(self.election * ABSTENTION).await;
+                    sleep(self.election * ABSTAIN_TIMEOUTS).await;
                 }
                 self.raft.runtime_config().elect(true);
             }
@@ -67,25 +66,25 @@ impl Candidacy {
         }
     }
 
-    async fn wait_for_room(&self) {
-        // What snapshots already cover can go, and perhaps a new one covers more.
+    async fn wait_for_disk_space(&self) {
+        // Purge what snapshots already cover. A new snapshot may cover more.
         self.compaction.due.notify_one();
         loop {
-            sleep(LOOK_FOR_ROOM).await;
+            sleep(DISK_POLL_INTERVAL).await;
             if self.reserve.ensure() {
                 return;
             }
-            if let Some(heir) = self.heir()
-                && let Err(error) = self.raft.trigger().transfer_leader(heir).await
+            if let Some(successor) = self.successor()
+                && let Err(error) = self.raft.trigger().transfer_leader(successor).await
             {
-                // The member has ended, which others tell.
-                tracing::debug!(%error, heir, "leadership transfer failed");
+                // The member has stopped, which is reported elsewhere.
+                tracing::debug!(%error, heir = successor, "leadership transfer failed");
             }
         }
     }
 
-    /// The voter that can take over soonest, if this member leads others.
-    fn heir(&self) -> Option<u64> {
+    /// The most up-to-date other voter, if this member is the leader.
+    fn successor(&self) -> Option<u64> {
         let metrics = self.raft.metrics();
         let now = metrics.borrow_watched();
         if now.state != ServerState::Leader {

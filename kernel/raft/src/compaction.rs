@@ -1,11 +1,10 @@
-//! When snapshots are made, and how the log is cut behind them.
+//! Schedules snapshots and purges the log behind them.
 //!
-//! *Flow*: the replica counts what was logged and how long it took to apply, and wakes the loop
-//! here; the loop asks openraft for a snapshot, waits for its outcome, and purges the log up to the
-//! older of the two snapshots that are kept, so that a damaged newest one costs nothing.
-//! *Guarantees*: one attempt at a time; a failed attempt is told and leaves everything as it was; a
-//! tail of the log stays for members that lag.
-//! *Caveats*: entries that are being read for a lagging member are purged later.
+//! *Flow*: the replica counts logged bytes and apply time, and wakes this loop. The loop triggers a
+//! snapshot, waits for it, and purges the log up to the older of the two retained snapshots, so
+//! that a corrupt latest one loses nothing. *Guarantees*: attempts are serialized. A failed attempt
+//! is reported and changes nothing. A log tail is retained for lagging members. *Caveats*: entries
+//! being read for a lagging member are purged later.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -14,37 +13,35 @@ use openraft::{Raft, RaftMetrics};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::Instant;
 
+use super::disk_reserve::DiskReserve;
 use super::log::LogWatch;
-use super::machine::Position;
 use super::replica::Replica;
-use super::reserve::Reserve;
 use super::snapshot::{SnapshotDirectory, SnapshotError};
+use super::state_machine::Position;
 use super::types::TypeConfig;
-use kelson_kernel_runtime::watchdog::Heart;
+use kelson_kernel_runtime::watchdog::WatchdogHandle;
 
-/// How long a snapshot waits for the log to be purged after it; a purge that is held up happens
-/// later.
-const PURGE_PATIENCE: Duration = Duration::from_secs(10);
-/// How long a snapshot may take before somebody should look.
-const SNAPSHOT: Duration = Duration::from_secs(120);
-/// Applying has to take this many times as long as the last snapshot did before it calls for
-/// another one.
-const SPARING: u32 = 4;
+/// How long a compaction waits for the purge. A blocked purge completes later.
+const PURGE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Watchdog deadline for a snapshot.
+const SNAPSHOT_DEADLINE: Duration = Duration::from_secs(120);
+/// Apply time triggers a snapshot only once it is this multiple of the last snapshot's duration.
+const APPLY_TIME_FACTOR: u32 = 4;
 
-/// When a snapshot is due, and what became of the last attempt.
+/// Tracks when a snapshot is due and the last attempt's outcome.
 pub(crate) struct Compaction {
     after_bytes: u64,
     after_applying: Duration,
-    since: Mutex<Since>,
+    since: Mutex<SinceSnapshot>,
     /// Wakes the loop that asks for snapshots.
     pub(crate) due: Notify,
     /// Counts attempts, with the outcome of the last.
     pub(crate) outcome: watch::Sender<(u64, Option<Arc<SnapshotError>>)>,
 }
 
-/// The newest snapshot, and what has come since the last attempt.
+/// The latest snapshot's cost, and the work since the last attempt.
 #[derive(Debug, Default)]
-struct Since {
+struct SinceSnapshot {
     newest_bytes: u64,
     newest_took: Duration,
     /// How much was logged until that attempt.
@@ -53,7 +50,7 @@ struct Since {
 }
 
 impl Compaction {
-    /// Starts counting at nothing.
+    /// Creates a tracker with these thresholds.
     pub(crate) fn new(after_bytes: u64, after_applying: Duration) -> Self {
         Self {
             after_bytes,
@@ -64,23 +61,25 @@ impl Compaction {
         }
     }
 
-    fn since(&self) -> MutexGuard<'_, Since> {
+    fn since(&self) -> MutexGuard<'_, SinceSnapshot> {
         self.since.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Notes how large the newest snapshot is: the next one is due after as much was logged, so
-    /// that those which are due by bytes never cost more writing than the log itself.
+    /// Records the latest snapshot's size. At least that much must be logged before the next, so
+    /// size-triggered snapshots never write more than the log does.
     pub(crate) fn note_size(&self, bytes: u64) {
         self.since().newest_bytes = bytes;
     }
 
-    /// Notes how much was logged in all and how long the last of it took to apply, and wakes the
-    /// loop when it is enough. Bytes alone say little of a replay: a launch has ten.
+    /// Records the total logged bytes and a batch's apply time, and wakes the loop at a threshold.
+    /// Bytes alone predict replay time poorly: a launch takes only ten.
     pub(crate) fn note_applied(&self, written: u64, took: Duration) {
         let mut since = self.since();
         since.applying += took;
         let bytes = self.after_bytes.max(since.newest_bytes);
-        let time = self.after_applying.max(since.newest_took * SPARING);
+        let time = self
+            .after_applying
+            .max(since.newest_took * APPLY_TIME_FACTOR);
         if written.saturating_sub(since.written) >= bytes || since.applying >= time {
             // Counted from here even if the attempt fails: a full disk must not make one attempt
             // per entry.
@@ -98,26 +97,26 @@ impl Compaction {
     }
 }
 
-/// What the loop of snapshots works with.
+/// The compaction loop's dependencies.
 pub(crate) struct Compactor {
     /// The member's openraft.
     pub(crate) raft: Raft<TypeConfig, Replica>,
     /// Its snapshots.
     pub(crate) snapshots: Arc<SnapshotDirectory>,
-    /// What it keeps back for a full disk.
-    pub(crate) reserve: Arc<Reserve>,
+    /// The disk reserve.
+    pub(crate) reserve: Arc<DiskReserve>,
     /// Its log.
     pub(crate) log: LogWatch,
-    /// Who counts.
+    /// The snapshot trigger.
     pub(crate) compaction: Arc<Compaction>,
-    /// What is applied.
+    /// The applied position.
     pub(crate) progress: watch::Receiver<Position>,
-    /// How many of the newest entries stay, for members that lag.
+    /// How many entries are retained for lagging members.
     pub(crate) kept_entries: u64,
-    /// How many bytes these may have.
+    /// Their maximum total size.
     pub(crate) kept_bytes: u64,
-    /// Tells how the loop does.
-    pub(crate) heart: Heart,
+    /// The loop's watchdog handle.
+    pub(crate) watchdog: WatchdogHandle,
 }
 
 /// Makes a snapshot when enough was logged, or when asked; one at a time.
@@ -127,7 +126,7 @@ pub(crate) async fn run_compactor(
     mut stopping: watch::Receiver<bool>,
 ) {
     loop {
-        compactor.heart.waits("for enough entries", None);
+        compactor.watchdog.waiting("for enough entries", None);
         let request = tokio::select! {
             _ = stopping.wait_for(|stop| *stop) => return,
             () = compactor.compaction.due.notified() => None,
@@ -136,7 +135,9 @@ pub(crate) async fn run_compactor(
                 None => return,
             },
         };
-        compactor.heart.works("makes a snapshot", SNAPSHOT);
+        compactor
+            .watchdog
+            .working("makes a snapshot", SNAPSHOT_DEADLINE);
         let outcome = tokio::select! {
             _ = stopping.wait_for(|stop| *stop) => return,
             outcome = compactor.compact() => outcome,
@@ -160,7 +161,7 @@ impl Compactor {
         self.compaction.note_size(self.snapshots.newest_bytes());
         if newest().is_none_or(|newest| newest.index < applied) {
             let mut outcomes = self.compaction.outcome.subscribe();
-            let (before, begun) = (outcomes.borrow_and_update().0, Instant::now());
+            let (before, started) = (outcomes.borrow_and_update().0, Instant::now());
             self.raft
                 .trigger()
                 .snapshot()
@@ -172,8 +173,8 @@ impl Compactor {
                 .map_err(|_| stopped())?
                 .1
                 .clone();
-            self.compaction.since().newest_took = begun.elapsed();
-            // On a full disk what the last one covers can go all the same.
+            self.compaction.since().newest_took = started.elapsed();
+            // On a full disk, still purge what the previous snapshot covers.
             failure = outcome;
             if failure.is_some() && !self.reserve.is_missing() {
                 return failure.map_or(Ok(()), Err);
@@ -183,7 +184,7 @@ impl Compactor {
         let Some(newest) = newest() else {
             return Err(failure.unwrap_or_else(|| Arc::new(SnapshotError::Nothing)));
         };
-        // The file is there; openraft has to have heard of it before it lets entries go.
+        // openraft must know of the snapshot before it purges entries.
         let knows = |metrics: &RaftMetrics<TypeConfig>| {
             metrics.running_state.is_err()
                 || metrics
@@ -195,12 +196,12 @@ impl Compactor {
             .metrics(knows, "the snapshot is known")
             .await
             .map_err(|_| stopped())?;
-        // On a full disk room comes before the comfort of a second snapshot and of entries for
-        // members that lag.
+        // On a full disk, free space takes precedence over the fallback snapshot and the tail for
+        // lagging members.
         let upto = if self.reserve.is_missing() {
             Some(newest.index)
         } else {
-            // The entry before the tail is the last that may go.
+            // Purge at most up to the entry before the tail.
             let before_tail = self
                 .log
                 .tail(self.kept_entries, self.kept_bytes)
@@ -224,7 +225,7 @@ impl Compactor {
             };
             if self
                 .raft
-                .wait(Some(PURGE_PATIENCE))
+                .wait(Some(PURGE_TIMEOUT))
                 .metrics(is_purged, "the log is purged")
                 .await
                 .is_err()
@@ -265,7 +266,7 @@ mod tests {
             compaction.note_applied(written, Duration::ZERO);
             compaction.due.notified().now_or_never().is_some()
         };
-        // A small one brings none forward.
+        // A small snapshot does not lower the threshold.
         compaction.note_size(10);
         assert_eq!([99, 100].map(is_due_at), [false, true]);
         compaction.note_size(1_000);

@@ -1,4 +1,4 @@
-//! What a member is started with.
+//! The configuration of a Raft member.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use super::error::RaftError;
 use super::identity::ClusterId;
 use kelson_kernel_runtime::faults::small_log;
 use kelson_kernel_runtime::wall_clock::WallClock;
-use kelson_kernel_runtime::watchdog::Hearts;
+use kelson_kernel_runtime::watchdog::Watchdog;
 
 /// Receives how long each batch of log records took to write and sync.
 #[derive(Clone, Default)]
@@ -34,75 +34,72 @@ impl std::fmt::Debug for WriteObserver {
     }
 }
 
-/// What an empty data directory becomes. One that is not empty goes on as what it is.
+/// How an empty data directory is initialized. An initialized one ignores this.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Beginning {
+pub enum BootstrapMode {
     /// The first member of a new cluster.
     #[default]
-    Found,
-    /// A member of a cluster that exists: it waits until the leader has added it.
+    Bootstrap,
+    /// A member of an existing cluster, which waits for the leader to add it.
     Join,
 }
 
-/// How a member is started; [`MemberConfig::new`] gives what suits a disk and a small cluster.
+/// A member's settings. [`MemberConfig::new`] has defaults for a disk and a small cluster.
 #[derive(Debug, Clone)]
 pub struct MemberConfig {
-    /// The member's number in its cluster: given once, never used again for another.
+    /// The member ID, which is never reused.
     pub member: u64,
     /// The data directory; made if it is missing.
     pub directory: PathBuf,
-    /// What an empty directory becomes.
-    pub beginning: Beginning,
-    /// The cluster that the directory must belong to; `None` takes what is there, or draws a new
-    /// one for an empty directory. Whoever joins names it.
+    /// How to initialize an empty directory.
+    pub bootstrap_mode: BootstrapMode,
+    /// The expected cluster ID, required when joining. `None` uses the stored ID or generates one.
     pub cluster: Option<ClusterId>,
-    /// Where this member's API listens, as `host:port`, for the others to know; empty when it does
-    /// not matter yet.
+    /// The advertised API address as `host:port`, or empty if none is needed yet.
     pub address: String,
-    /// How it reaches the others.
+    /// Connects to other members.
     pub dialer: Arc<dyn Dialer>,
-    /// From which length on a segment of the log is finished, in bytes.
+    /// The size in bytes at which a log segment is rotated.
     pub segment_bytes: u64,
     /// How many bytes of durable entries stay in memory for readers.
     pub cache_bytes: usize,
     /// A snapshot is made when this many bytes were logged since the last one.
     pub snapshot_after_bytes: u64,
-    /// And when what was logged since has taken this long to apply: a start takes as long again.
+    /// A snapshot is also made after this much apply time, which bounds the replay at startup.
     pub snapshot_after_applying: Duration,
-    /// How many entries stay in the log when it is cut behind a snapshot, for members that lag.
+    /// How many entries a purge retains for lagging members.
     pub kept_entries: u64,
-    /// How many bytes these may have.
+    /// Their maximum total size.
     pub kept_bytes: u64,
-    /// Most bytes of a snapshot that are sent to one member in a second.
+    /// The rate limit of a snapshot transfer to one member.
     pub transfer_bytes_per_second: u64,
-    /// How much disk space is kept back for restarting on a full disk, in bytes; 0 keeps none.
+    /// Disk space reserved for restarting on a full disk, in bytes. 0 disables the reserve.
     pub reserve_bytes: u64,
-    /// How often a leader tells the others that it leads.
+    /// The heartbeat interval.
     pub heartbeat: Duration,
-    /// How long a member waits for its leader at least before it stands for election.
+    /// The minimum election timeout.
     pub election_min: Duration,
-    /// How long at most; also how long a leader may go without a majority before it refuses
-    /// proposals.
+    /// The maximum election timeout. A leader without a quorum for this long refuses proposals.
     pub election_max: Duration,
     /// How long a proposal or a read barrier waits for its answer.
-    pub patience: Duration,
-    /// The machine's clock, which the leader compares with its own.
+    pub request_timeout: Duration,
+    /// The node's wall clock, which the leader compares with its own.
     pub wall: WallClock,
-    /// Where its loops tell how they do.
-    pub hearts: Hearts,
-    /// Where it is measured.
+    /// The watchdog of the member's loops.
+    pub watchdog: Watchdog,
+    /// Receives log write latencies.
     pub on_write: WriteObserver,
 }
 
 impl MemberConfig {
-    /// Gives the settings for a member with this number in this directory.
+    /// The default settings for a member.
     #[must_use]
     pub fn new(member: u64, directory: impl Into<PathBuf>, timers: crate::Timers) -> Self {
         let (after_bytes, kept_entries) = small_log().unwrap_or((64 << 20, 100_000));
         Self {
             member,
             directory: directory.into(),
-            beginning: Beginning::Found,
+            bootstrap_mode: BootstrapMode::Bootstrap,
             cluster: None,
             address: String::new(),
             dialer: Arc::new(PlainDialer),
@@ -117,9 +114,9 @@ impl MemberConfig {
             heartbeat: timers.heartbeat(),
             election_min: timers.election() / 2,
             election_max: timers.election(),
-            patience: Duration::from_secs(10),
+            request_timeout: Duration::from_secs(10),
             wall: WallClock::default(),
-            hearts: Hearts::default(),
+            watchdog: Watchdog::default(),
             on_write: WriteObserver::default(),
         }
     }
@@ -138,11 +135,11 @@ impl MemberConfig {
             election_timeout_min: millis(self.election_min),
             election_timeout_max: millis(self.election_max),
             enable_pre_vote: Some(true),
-            // The machine is in memory and the commit mark is not synced, so a member that led
-            // before must be elected again before it leads.
+            // The state machine is in memory and the commit index is not synced, so a restarted
+            // leader must be re-elected.
             enable_leader_restore: Some(false),
             snapshot_policy: openraft::SnapshotPolicy::Never,
-            // Purging is ours too: it keeps what the older of the two snapshots needs.
+            // This crate also controls purging, to retain what the older snapshot needs.
             max_in_snapshot_log_to_keep: u64::MAX / 2,
             replication_lag_threshold: self.kept_entries.saturating_mul(2).max(200_000),
             install_snapshot_timeout: 600_000,

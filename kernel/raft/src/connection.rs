@@ -1,5 +1,4 @@
-//! Serving the connections of other members on this member's own threads: what keeps the threads of
-//! the listener busy then keeps nobody from hearing its leader.
+//! Serves other members' connections on the Raft threads, so that API load cannot delay heartbeats.
 
 use std::future::Future;
 use std::io;
@@ -15,45 +14,43 @@ use tonic::transport::server::Connected;
 
 use super::dialer::{CONNECTION_WINDOW, STREAM_WINDOW};
 use super::member::Member;
-use super::service::{Receiver, server};
+use super::service::{ServiceState, server};
 
-/// Lets other members in on this member's own threads.
+/// Serves connections on the Raft runtime.
 #[derive(Clone)]
-pub struct Usher {
-    receiver: Arc<Receiver>,
+pub struct RaftServer {
+    receiver: Arc<ServiceState>,
     threads: Handle,
 }
 
 impl Member {
-    /// Gives what lets other members in; it does not keep this member.
+    /// Returns a server handle, which does not keep this member alive.
     #[must_use]
-    pub fn usher(&self) -> Usher {
-        Usher {
+    pub fn raft_server(&self) -> RaftServer {
+        RaftServer {
             receiver: Arc::clone(&self.inner.receiver),
             threads: self.inner.runtime.handle().clone(),
         }
     }
 }
 
-impl Usher {
-    /// Does something on the threads of the log, where nothing else may keep it waiting; it ends
-    /// with the member.
+impl RaftServer {
+    /// Spawns a task on the Raft threads, isolated from other load. It stops with the member.
     pub fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
         self.threads.spawn(work);
     }
 
-    /// Serves one connection of another member until it ends. Where it shows which one, as
-    /// `speaker`, nothing is taken over it that somebody else would say. `open` is called on this
-    /// member's runtime and must give a connection that belongs to it: one that another runtime has
-    /// taken goes there by way of the standard library's.
+    /// Serves one connection until it closes. If `peer_id` is authenticated, messages from any
+    /// other sender are rejected. `open` runs on the Raft runtime and must register the connection
+    /// there: move one from another runtime through its standard library type.
     pub fn serve<Io>(
         &self,
-        speaker: Option<u64>,
+        peer_id: Option<u64>,
         open: impl FnOnce() -> io::Result<Io> + Send + 'static,
     ) where
         Io: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
-        let service = server(Arc::clone(&self.receiver), speaker);
+        let service = server(Arc::clone(&self.receiver), peer_id);
         self.threads.spawn(async move {
             let connection = match open() {
                 Ok(connection) => Incoming(connection),
@@ -74,7 +71,7 @@ impl Usher {
     }
 }
 
-/// A connection as the server takes it.
+/// Adapts a connection for the gRPC server.
 struct Incoming<Io>(Io);
 
 impl<Io> Connected for Incoming<Io> {

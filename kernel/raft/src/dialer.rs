@@ -1,4 +1,4 @@
-//! How a member reaches another one: an address becomes a channel.
+//! Creates gRPC channels to other members.
 
 use std::fmt;
 use std::time::Duration;
@@ -6,25 +6,25 @@ use std::time::Duration;
 use tonic::transport::{Channel, Endpoint};
 
 /// How long a connection may take to be made.
-const CONNECT: Duration = Duration::from_millis(1_000);
-/// After how long without a message a busy connection is asked whether it still is one.
-const PING: Duration = Duration::from_secs(2);
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_000);
+/// A connection with open streams is pinged after this much silence.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
 /// How long the answer to that may take.
-const PONG: Duration = Duration::from_secs(3);
-/// How many bytes of a stream may be under way before the receiver has read any.
+const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(3);
+/// The flow-control window of a stream.
 pub(super) const STREAM_WINDOW: u32 = 4 << 20;
-/// How many of a connection.
+/// The flow-control window of a connection.
 pub(super) const CONNECTION_WINDOW: u32 = 8 << 20;
 
-/// What a connection to a member is for: what elections depend on never waits behind entries and
-/// snapshots, and neither behind what its API is asked.
+/// The traffic class of a connection. Election traffic never queues behind entries or snapshots,
+/// and neither queues behind API calls.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Lane {
-    /// Votes, signs of life, read indexes.
+    /// Votes, heartbeats and read indexes.
     Urgent,
     /// Entries and snapshots.
     Bulk,
-    /// Everything that is not the log's: the same API as everybody's.
+    /// Calls to the regular API.
     Api,
 }
 
@@ -41,10 +41,10 @@ pub struct DialError {
 /// Makes channels to other members. A channel connects when it is first used, and again when the
 /// connection was lost.
 pub trait Dialer: fmt::Debug + Send + Sync + 'static {
-    /// Gives a new channel to a member; must not block, and is called in a tokio runtime.
+    /// Creates a channel to a member. It is called in a Tokio runtime and must not block.
     ///
     /// # Errors
-    /// When the address makes no sense.
+    /// The address is invalid.
     fn dial(&self, member: u64, address: &str, lane: Lane) -> Result<Channel, DialError>;
 }
 
@@ -58,11 +58,11 @@ impl Dialer for PlainDialer {
     }
 }
 
-/// Gives an endpoint with the settings that every connection between members has: small messages
-/// leave at once, and a connection that has silently died is noticed.
+/// Creates an endpoint with the settings for all member connections, including `TCP_NODELAY` and
+/// keepalives.
 ///
 /// # Errors
-/// When the address makes no sense.
+/// The address is invalid.
 pub fn endpoint(scheme: &str, address: &str) -> Result<Endpoint, DialError> {
     let endpoint =
         Endpoint::from_shared(format!("{scheme}://{address}")).map_err(|error| DialError {
@@ -70,10 +70,10 @@ pub fn endpoint(scheme: &str, address: &str) -> Result<Endpoint, DialError> {
             reason: error.to_string(),
         })?;
     Ok(endpoint
-        .connect_timeout(CONNECT)
+        .connect_timeout(CONNECT_TIMEOUT)
         .tcp_nodelay(true)
-        .http2_keep_alive_interval(PING)
-        .keep_alive_timeout(PONG)
+        .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
+        .keep_alive_timeout(KEEPALIVE_TIMEOUT)
         .keep_alive_while_idle(false)
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW))

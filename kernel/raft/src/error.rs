@@ -1,4 +1,4 @@
-//! Why a member does not start, a proposal is not taken, or a read cannot be promised.
+//! The errors of startup, proposals, membership changes and reads.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -13,11 +13,11 @@ pub enum RaftError {
     /// The operating system refused an operation on the data directory.
     #[error("{action} {}: {source}", path.display())]
     Io {
-        /// What was being done.
+        /// The operation.
         action: &'static str,
-        /// To which file or directory.
+        /// The file or directory.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying error.
         source: io::Error,
     },
     /// Another process uses the data directory.
@@ -34,7 +34,7 @@ pub enum RaftError {
         /// The identity file.
         path: PathBuf,
     },
-    /// There is a log but nothing says whose it is.
+    /// A log or snapshot exists without an identity file.
     #[error("{} is missing, but {} exists: the data directory is incomplete", path.display(), found.display())]
     MissingIdentity {
         /// The identity file.
@@ -80,14 +80,14 @@ pub enum RaftError {
         /// What is wrong with it.
         reason: String,
     },
-    /// Whoever joins must say which cluster.
+    /// Joining requires a cluster ID.
     #[error("member {member} cannot join without a cluster ID")]
     NoCluster {
         /// The member that was started.
         member: u64,
     },
-    /// The cluster has removed this member; its id is never used again. The process must end, and
-    /// the machine comes back as a new member on an empty directory.
+    /// The cluster has removed this member, and its ID is never reused. The process must exit. The
+    /// node can rejoin with an empty directory.
     #[error(
         "member {member} was removed from cluster {cluster}; to rejoin as a new member, use an empty data directory"
     )]
@@ -97,7 +97,7 @@ pub enum RaftError {
         /// The cluster.
         cluster: ClusterId,
     },
-    /// The directory lacks entries that this member has confirmed: to let it vote could lose them.
+    /// The directory lacks entries that this member acknowledged. Letting it vote could lose them.
     #[error(
         "the data directory of member {member} is empty or an older copy, and lacks entries that it acknowledged in cluster {cluster}: remove member {member} from the cluster, and add this node as a new member"
     )]
@@ -121,8 +121,7 @@ pub enum RaftError {
         /// The last entry in the newest usable snapshot.
         snapshot: Option<u64>,
     },
-    /// The member had to stop: its log, its snapshots or its machine failed. The process must end
-    /// and be started again.
+    /// The log, the snapshots or the state machine failed. The process must be restarted.
     #[error("the member stopped: {0}")]
     Fatal(String),
 }
@@ -138,10 +137,10 @@ impl RaftError {
     }
 }
 
-/// Why a proposal has no answer.
+/// Why a proposal failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
-    /// Another member leads, or none does. The payload is not in the log; ask there.
+    /// This member is not the leader. The payload is not in the log.
     #[error("this member is not the leader{}", leader.map_or_else(String::new, |leader| format!("; the leader is member {leader}")))]
     NotLeader {
         /// The member that leads, when known.
@@ -164,7 +163,7 @@ pub enum ProposeError {
     /// The disk is too full to take more. The payload is not in the log.
     #[error("the disk of this member is full")]
     DiskFull,
-    /// Nobody led before the deadline. The payload is not in the log.
+    /// No leader was elected before the deadline. The payload is not in the log.
     #[error("no leader was found in time")]
     NoLeaderInTime,
     /// The answer did not come in time, or leadership was lost meanwhile: the payload may be
@@ -178,15 +177,15 @@ pub enum ProposeError {
     /// meanwhile, the payload may be committed, now or later.
     #[error("the member stopped: {reason}")]
     Stopped {
-        /// Why.
+        /// The cause.
         reason: String,
     },
 }
 
-/// Why the members stay as they are.
+/// Why a membership change failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeError {
-    /// Another member leads, or none does; ask there.
+    /// This member is not the leader.
     #[error("this member is not the leader{}", leader.map_or_else(String::new, |leader| format!("; the leader is member {leader}")))]
     NotLeader {
         /// The member that leads, when known.
@@ -194,9 +193,9 @@ pub enum ChangeError {
         /// Its address, when known.
         address: Option<String>,
     },
-    /// The id was given once to a member that is gone. Ids are never used again.
+    /// The ID belonged to a removed member.
     #[error("member {member} was removed, and member IDs cannot be reused")]
-    UsedBefore {
+    IdReused {
         /// The id.
         member: u64,
     },
@@ -205,7 +204,7 @@ pub enum ChangeError {
     Exists {
         /// The id.
         member: u64,
-        /// Where it is.
+        /// The existing member's address.
         address: String,
     },
     /// No member has this id.
@@ -214,7 +213,7 @@ pub enum ChangeError {
         /// The id.
         member: u64,
     },
-    /// The member has too little of the log to vote.
+    /// The member lags too far behind to vote.
     #[error("member {member} has not caught up in time: it has entries up to {}, the leader up to {last}", matched.map_or_else(|| "none".to_owned(), |matched| matched.to_string()))]
     Behind {
         /// The member.
@@ -224,7 +223,7 @@ pub enum ChangeError {
         /// The leader's last entry.
         last: u64,
     },
-    /// The last voter cannot go.
+    /// The last voter cannot be removed.
     #[error("member {member} is the only voter and cannot be removed")]
     LastVoter {
         /// The member.
@@ -236,27 +235,27 @@ pub enum ChangeError {
         /// The member.
         member: u64,
     },
-    /// Another change is under way and did not end in time.
+    /// Another change did not finish in time.
     #[error("another membership change is in progress")]
     InProgress,
-    /// The answer did not come in time: it may have happened, or still happen.
+    /// The change timed out or was interrupted. It may have been committed, or may still be.
     #[error("the outcome is unknown: {reason}")]
-    Unclear {
+    OutcomeUnknown {
         /// What happened.
         reason: String,
     },
     /// The member has stopped.
     #[error("the member stopped: {reason}")]
     Stopped {
-        /// Why.
+        /// The cause.
         reason: String,
     },
 }
 
-/// Why a linearizable read cannot be promised.
+/// Why a read barrier failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
-    /// Another member leads, or none does.
+    /// This member is not the leader.
     #[error("this member is not the leader{}", leader.map_or_else(String::new, |leader| format!("; the leader is member {leader}")))]
     NotLeader {
         /// The member that leads, when known.
@@ -268,7 +267,7 @@ pub enum ReadError {
     /// The member has stopped.
     #[error("the member stopped: {reason}")]
     Stopped {
-        /// Why.
+        /// The cause.
         reason: String,
     },
 }

@@ -1,7 +1,7 @@
-//! Who a data directory belongs to: one member of one cluster, for ever.
+//! The identity file, which binds a data directory permanently to one member of one cluster.
 //!
-//! A member id used twice, or a log of one cluster read by another, can lose committed entries; so
-//! both are written once and compared at each start.
+//! Reusing a member ID or reading another cluster's log can lose committed entries, so both IDs are
+//! written once and checked at every start.
 
 use std::fmt;
 use std::fs::{self, File};
@@ -9,39 +9,39 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
-use super::config::Beginning;
+use super::config::BootstrapMode;
 use super::error::RaftError;
+use super::field_reader::FieldReader;
 use super::lock::DirectoryLock;
-use super::wire::Fields;
 
 const MAGIC: &[u8; 8] = b"KELSONID";
-/// The version of a member that joined; a founder's is the one before, without the last byte.
+/// The format version for a joined member. A bootstrapping member writes version 1, which lacks the
+/// final flag byte.
 const VERSION: u32 = 2;
-const FOUNDER: u32 = 1;
+const BOOTSTRAP_VERSION: u32 = 1;
 const JOINED: u8 = 1;
 
-/// The name of a cluster: 128 random bits, drawn when its first member starts on an empty
-/// directory.
+/// A cluster's ID: 128 random bits, generated at bootstrap.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClusterId([u8; 16]);
 
 impl ClusterId {
-    /// Takes 16 bytes as they are.
+    /// Creates an ID from its bytes.
     #[must_use]
     pub const fn from_bytes(bytes: [u8; 16]) -> Self {
         Self(bytes)
     }
 
-    /// Gives the 16 bytes.
+    /// Returns the bytes.
     #[must_use]
     pub const fn to_bytes(self) -> [u8; 16] {
         self.0
     }
 
-    /// Draws a new one from the system's random source.
+    /// Generates a random ID.
     ///
     /// # Errors
-    /// When the system has no random source to give.
+    /// The system's random source failed.
     pub fn random() -> io::Result<Self> {
         let mut bytes = [0_u8; 16];
         let mut filled = 0;
@@ -52,7 +52,7 @@ impl ClusterId {
     }
 }
 
-/// A text that names no cluster.
+/// The string is not a cluster ID.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("a cluster ID has 32 hex digits")]
 pub struct ParseClusterError;
@@ -86,30 +86,30 @@ impl fmt::Debug for ClusterId {
     }
 }
 
-/// What the identity file says.
+/// The content of the identity file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Identity {
     /// The cluster.
     pub(crate) cluster: ClusterId,
     /// The member's number in it.
     pub(crate) member: u64,
-    /// What the directory was made for. A member that joins and was never heard of again must not
-    /// make a cluster of its own.
-    pub(crate) beginning: Beginning,
+    /// How the directory was initialized. A joining member that was never contacted must not
+    /// bootstrap its own cluster.
+    pub(crate) bootstrap_mode: BootstrapMode,
 }
 
 impl Identity {
     fn encode(self) -> Vec<u8> {
         let mut out = Vec::with_capacity(41);
         out.extend(MAGIC);
-        let version = match self.beginning {
-            Beginning::Found => FOUNDER,
-            Beginning::Join => VERSION,
+        let version = match self.bootstrap_mode {
+            BootstrapMode::Bootstrap => BOOTSTRAP_VERSION,
+            BootstrapMode::Join => VERSION,
         };
         out.extend(version.to_le_bytes());
         out.extend(self.cluster.0);
         out.extend(self.member.to_le_bytes());
-        if self.beginning == Beginning::Join {
+        if self.bootstrap_mode == BootstrapMode::Join {
             out.push(JOINED);
         }
         let checksum = crc32c::crc32c(&out);
@@ -121,12 +121,12 @@ impl Identity {
         let damaged = || RaftError::DamagedIdentity {
             path: path.to_owned(),
         };
-        let mut fields = Fields::new(bytes);
+        let mut fields = FieldReader::new(bytes);
         if fields.array::<8>().as_ref() != Some(MAGIC) {
             return Err(damaged());
         }
         let version = fields.u32().ok_or_else(damaged)?;
-        if !(FOUNDER..=VERSION).contains(&version) {
+        if !(BOOTSTRAP_VERSION..=VERSION).contains(&version) {
             return Err(RaftError::UnknownVersion {
                 path: path.to_owned(),
                 found: version,
@@ -135,9 +135,9 @@ impl Identity {
         }
         let cluster = ClusterId(fields.array().ok_or_else(damaged)?);
         let member = fields.u64().ok_or_else(damaged)?;
-        let beginning = match version {
-            FOUNDER => Beginning::Found,
-            _ if fields.u8() == Some(JOINED) => Beginning::Join,
+        let bootstrap_mode = match version {
+            BOOTSTRAP_VERSION => BootstrapMode::Bootstrap,
+            _ if fields.u8() == Some(JOINED) => BootstrapMode::Join,
             _ => return Err(damaged()),
         };
         let covered = bytes.len().checked_sub(4).ok_or_else(damaged)?;
@@ -149,7 +149,7 @@ impl Identity {
         Ok(Self {
             cluster,
             member,
-            beginning,
+            bootstrap_mode,
         })
     }
 }
@@ -161,21 +161,21 @@ pub(crate) fn read_identity(directory: &Path) -> Result<Identity, RaftError> {
     Identity::decode(&bytes, &path)
 }
 
-/// Makes a data directory that of a member which has joined, before it holds anything: so one that
-/// is emptied later is told apart from one that is new. May be done again.
+/// Writes a joined member's identity before any data, so that a wiped directory can be told from a
+/// new one. Idempotent.
 ///
 /// # Errors
-/// The directory is in use, is another member's, or cannot be written.
+/// The directory is in use, belongs to another member or cannot be written.
 pub fn claim_directory(directory: &Path, member: u64, cluster: ClusterId) -> Result<(), RaftError> {
     let _lock = DirectoryLock::acquire(directory)?;
-    ensure_identity(directory, member, Some(cluster), Beginning::Join)?;
+    ensure_identity(directory, member, Some(cluster), BootstrapMode::Join)?;
     Ok(())
 }
 
-/// Says which member of which cluster a data directory is; `None`: it is nobody's yet.
+/// Returns a data directory's member and cluster, or `None` if it is uninitialized.
 ///
 /// # Errors
-/// What says it cannot be read.
+/// The identity file cannot be read.
 pub fn owner_of(directory: &Path) -> Result<Option<(u64, ClusterId)>, RaftError> {
     if !directory.join("identity").exists() {
         return Ok(None);
@@ -192,7 +192,7 @@ pub(crate) fn ensure_identity(
     directory: &Path,
     member: u64,
     cluster: Option<ClusterId>,
-    beginning: Beginning,
+    bootstrap_mode: BootstrapMode,
 ) -> Result<Identity, RaftError> {
     let path = directory.join("identity");
     let found = match fs::read(&path) {
@@ -208,7 +208,7 @@ pub(crate) fn ensure_identity(
             }
             let cluster = match cluster {
                 Some(cluster) => cluster,
-                None if beginning == Beginning::Join => {
+                None if bootstrap_mode == BootstrapMode::Join => {
                     return Err(RaftError::NoCluster { member });
                 }
                 None => ClusterId::random().map_err(|source| {
@@ -218,7 +218,7 @@ pub(crate) fn ensure_identity(
             let identity = Identity {
                 cluster,
                 member,
-                beginning,
+                bootstrap_mode,
             };
             kelson_durable::replace(&path, &identity.encode(), kelson_durable::Mode::Preserve)
                 .map_err(|source| RaftError::io("writing", &path, source))?;
@@ -263,11 +263,11 @@ mod tests {
     const CLUSTER: ClusterId = ClusterId::from_bytes(*b"0123456789abcdef");
 
     #[test]
-    fn the_identity_file_keeps_its_bytes() {
+    fn the_identity_encoding_is_stable() {
         let bytes = Identity {
             cluster: CLUSTER,
             member: 7,
-            beginning: Beginning::Found,
+            bootstrap_mode: BootstrapMode::Bootstrap,
         }
         .encode();
         let mut expected = b"KELSONID\x01\0\0\x000123456789abcdef\x07\0\0\0\0\0\0\0".to_vec();
@@ -276,21 +276,22 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_joined_stays_one_and_its_bytes_are_kept() {
+    fn a_joined_identity_persists_and_its_encoding_is_stable() {
         let identity = Identity {
             cluster: CLUSTER,
             member: 7,
-            beginning: Beginning::Join,
+            bootstrap_mode: BootstrapMode::Join,
         };
         let mut expected = b"KELSONID\x02\0\0\x000123456789abcdef\x07\0\0\0\0\0\0\0\x01".to_vec();
         expected.extend(crc32c::crc32c(&expected).to_le_bytes());
         assert_eq!(identity.encode(), expected);
         let directory = tempfile::tempdir().unwrap();
-        let join = || ensure_identity(directory.path(), 7, None, Beginning::Join);
+        let join = || ensure_identity(directory.path(), 7, None, BootstrapMode::Join);
         assert!(matches!(join(), Err(RaftError::NoCluster { member: 7 })));
-        let joined = ensure_identity(directory.path(), 7, Some(CLUSTER), Beginning::Join).unwrap();
+        let joined =
+            ensure_identity(directory.path(), 7, Some(CLUSTER), BootstrapMode::Join).unwrap();
         assert_eq!(joined, identity);
-        let again = ensure_identity(directory.path(), 7, None, Beginning::Found).unwrap();
+        let again = ensure_identity(directory.path(), 7, None, BootstrapMode::Bootstrap).unwrap();
         assert_eq!(again, identity);
         for position in 0..expected.len() {
             let mut bad = expected.clone();
@@ -305,13 +306,19 @@ mod tests {
     #[test]
     fn a_directory_keeps_its_identity_and_refuses_another() {
         let directory = tempfile::tempdir().unwrap();
-        let first = ensure_identity(directory.path(), 1, None, Beginning::Found).unwrap();
+        let first = ensure_identity(directory.path(), 1, None, BootstrapMode::Bootstrap).unwrap();
         assert_eq!(
-            ensure_identity(directory.path(), 1, Some(first.cluster), Beginning::Found).unwrap(),
+            ensure_identity(
+                directory.path(),
+                1,
+                Some(first.cluster),
+                BootstrapMode::Bootstrap
+            )
+            .unwrap(),
             first
         );
         assert!(matches!(
-            ensure_identity(directory.path(), 2, None, Beginning::Found),
+            ensure_identity(directory.path(), 2, None, BootstrapMode::Bootstrap),
             Err(RaftError::WrongMember {
                 found: 1,
                 expected: 2,
@@ -319,7 +326,7 @@ mod tests {
             })
         ));
         assert!(matches!(
-            ensure_identity(directory.path(), 1, Some(CLUSTER), Beginning::Found),
+            ensure_identity(directory.path(), 1, Some(CLUSTER), BootstrapMode::Bootstrap),
             Err(RaftError::WrongCluster { .. })
         ));
     }
@@ -327,7 +334,7 @@ mod tests {
     #[test]
     fn any_flipped_bit_of_an_identity_is_noticed() {
         let directory = tempfile::tempdir().unwrap();
-        ensure_identity(directory.path(), 1, Some(CLUSTER), Beginning::Found).unwrap();
+        ensure_identity(directory.path(), 1, Some(CLUSTER), BootstrapMode::Bootstrap).unwrap();
         let path = directory.path().join("identity");
         let good = fs::read(&path).unwrap();
         for position in 0..good.len() {
@@ -335,7 +342,7 @@ mod tests {
             bad[position] ^= 1;
             fs::write(&path, &bad).unwrap();
             assert!(
-                ensure_identity(directory.path(), 1, None, Beginning::Found).is_err(),
+                ensure_identity(directory.path(), 1, None, BootstrapMode::Bootstrap).is_err(),
                 "byte {position}"
             );
         }
@@ -347,7 +354,7 @@ mod tests {
         fs::create_dir(directory.path().join("log")).unwrap();
         fs::write(directory.path().join("log/0000000000000001.wal"), b"x").unwrap();
         assert!(matches!(
-            ensure_identity(directory.path(), 1, None, Beginning::Found),
+            ensure_identity(directory.path(), 1, None, BootstrapMode::Bootstrap),
             Err(RaftError::MissingIdentity { .. })
         ));
     }

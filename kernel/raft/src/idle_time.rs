@@ -1,37 +1,38 @@
-//! Lulls: for how long no leader was heard of, and for how long one has led without an entry.
+//! Measures the time since the last leader contact, and the time under a leader since the last
+//! entry.
 //!
-//! *Guarantees*: both are counted on this machine's steady clock, and the second is never more than
-//! has passed since the newest entry was made.
+//! *Guarantees*: both use the monotonic clock. The second never exceeds the real time since the
+//! latest entry was created.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Between two signs of a leader that are further apart, nobody has led.
-const LONGEST_GAP: Duration = Duration::from_secs(1);
+/// A longer gap between leader contacts counts as leaderless.
+const MAX_GAP: Duration = Duration::from_secs(1);
 
-/// The lulls of one member.
+/// One member's idle timers.
 #[derive(Debug)]
-pub(crate) struct Lull(Mutex<Inner>);
+pub(crate) struct IdleTime(Mutex<Inner>);
 
 #[derive(Debug)]
 struct Inner {
-    /// The last sign of a leader.
-    heard: Instant,
-    /// Up to when `unwritten` is counted.
+    /// The last contact with a leader.
+    last_contact: Instant,
+    /// Up to when `led_since_entry` is counted.
     counted: Instant,
-    unwritten: Duration,
+    led_since_entry: Duration,
 }
 
-impl Lull {
+impl IdleTime {
     /// Begins to count.
     pub(crate) fn new() -> Self {
         let now = Instant::now();
         Self(Mutex::new(Inner {
-            heard: now,
+            last_contact: now,
             counted: now,
-            unwritten: Duration::ZERO,
+            led_since_entry: Duration::ZERO,
         }))
     }
 
@@ -39,31 +40,31 @@ impl Lull {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Notes that somebody leads: another member, or this one.
+    /// Records contact with a leader, which may be this member.
     pub(crate) fn note_leader(&self) {
         let mut inner = self.lock();
         let now = Instant::now();
         let gap = now.saturating_duration_since(inner.counted);
-        if gap <= LONGEST_GAP {
-            inner.unwritten += gap;
+        if gap <= MAX_GAP {
+            inner.led_since_entry += gap;
         }
-        (inner.heard, inner.counted) = (now, now);
+        (inner.last_contact, inner.counted) = (now, now);
     }
 
-    /// Notes that the machine has been given entries, or a snapshot.
+    /// Records that an entry or a snapshot was applied.
     pub(crate) fn note_entry(&self) {
         let mut inner = self.lock();
-        (inner.counted, inner.unwritten) = (Instant::now(), Duration::ZERO);
+        (inner.counted, inner.led_since_entry) = (Instant::now(), Duration::ZERO);
     }
 
-    /// For how long there was no sign of a leader.
-    pub(crate) fn unheard(&self) -> Duration {
-        self.lock().heard.elapsed()
+    /// The time since the last leader contact.
+    pub(crate) fn since_leader_contact(&self) -> Duration {
+        self.lock().last_contact.elapsed()
     }
 
-    /// For how long somebody has led since the machine's last entry.
-    pub(crate) fn unwritten(&self) -> Duration {
-        self.lock().unwritten
+    /// The time under a leader since the last applied entry.
+    pub(crate) fn led_since_entry(&self) -> Duration {
+        self.lock().led_since_entry
     }
 }
 
@@ -75,17 +76,17 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn only_the_time_under_a_leader_counts_and_only_since_the_last_entry() {
-        let lull = Lull::new();
+        let idle = IdleTime::new();
         let beat = async |millis| {
             advance(Duration::from_millis(millis)).await;
-            lull.note_leader();
-            lull.unwritten().as_millis()
+            idle.note_leader();
+            idle.led_since_entry().as_millis()
         };
         assert_eq!([beat(50).await, beat(50).await], [50, 100]);
         assert_eq!([beat(60_000).await, beat(50).await], [100, 150]);
         advance(Duration::from_millis(30)).await;
-        lull.note_entry();
-        assert_eq!(lull.unheard(), Duration::from_millis(30));
+        idle.note_entry();
+        assert_eq!(idle.since_leader_contact(), Duration::from_millis(30));
         assert_eq!(beat(20).await, 20);
     }
 }

@@ -1,23 +1,22 @@
-//! The replicated log: what every member agrees on, in which order, and that it survives a power
-//! cut.
+//! A durable, Raft-replicated log of opaque payloads.
 //!
-//! This crate decides nothing about resources, tasks or frameworks: it carries opaque payloads to a
-//! [`Machine`] in one order on every member, and keeps them on disk. It is the only user of
-//! openraft, and no openraft type leaves it: neither in an interface, nor on disk, nor on a wire.
+//! This crate knows nothing about resources, tasks or frameworks. It stores payloads on disk and
+//! delivers them to a [`StateMachine`] in the same order on every member. It is the only user of
+//! openraft, whose types appear in no public API, file or message.
 //!
 //! The data directory of a member:
 //!
 //! ```text
-//! lock               held while a process uses the directory; names its process id
-//! identity           which cluster and which member this is; never changes
-//! reserve            space given back when the disk is full, so that the log can be compacted
+//! lock               held while a process uses the directory; contains its PID
+//! identity           the cluster and member IDs; never changes
+//! reserve            space released when the disk is full, so that the log can be compacted
 //! log/               segments of the write-ahead log: votes, entries, truncations, purges, commits
-//! snapshots/         the newest snapshot of the machine and the one before it
+//! snapshots/         the two latest snapshots of the state machine
 //! ```
 //!
-//! Read `member.rs` first (the handle that the kernel holds), then `machine.rs` (what the kernel
-//! gives), `membership.rs`, `log/mod.rs` and `snapshot/mod.rs`; for what members say to each other,
-//! `network.rs` (the sender) and `service.rs` (the receiver).
+//! Read `member.rs` first (the kernel's handle), then `state_machine.rs` (the trait that the kernel
+//! implements), `membership.rs`, `log/mod.rs` and `snapshot/mod.rs`. `network.rs` sends Raft RPCs
+//! and `service.rs` serves them.
 
 mod applier;
 mod candidacy;
@@ -25,13 +24,14 @@ mod compaction;
 mod config;
 mod connection;
 mod dialer;
+mod disk_reserve;
 mod error;
-mod examine;
+mod field_reader;
 mod identity;
 mod idle_time;
+mod inspect;
 mod lock;
 mod log;
-mod machine;
 mod member;
 mod membership;
 mod message;
@@ -42,38 +42,37 @@ mod network;
 mod peers;
 mod propose;
 mod quorum_check;
-mod reads;
-mod receive;
+mod read_index;
 mod replica;
-mod reserve;
 mod restore;
 mod roster;
 #[cfg(feature = "testing")]
 mod seeded_runtime;
 mod service;
 mod snapshot;
+mod snapshot_receiver;
+mod snapshot_sender;
 mod start;
+mod state_machine;
 mod timers;
-mod transfer;
 mod types;
-mod wire;
 
 #[cfg(test)]
 mod tests;
 
-pub use config::{Beginning, MemberConfig, WriteObserver};
-pub use connection::Usher;
+pub use config::{BootstrapMode, MemberConfig, WriteObserver};
+pub use connection::RaftServer;
 pub use dialer::{DialError, Dialer, Lane, PlainDialer, endpoint};
 pub use error::{ChangeError, ProposeError, RaftError, ReadError};
-pub use examine::{Examination, Reach, examine};
 pub use identity::{ClusterId, ParseClusterError, claim_directory, owner_of};
+pub use inspect::{Inspection, ReplayLimit, inspect_directory};
 pub use log::LogError;
-pub use machine::{Encode, Machine, MachineError, Position};
 pub use member::{Leadership, Member};
-pub use membership::CAUGHT_UP;
+pub use membership::MAX_CAUGHT_UP_LAG;
 pub use membership::{MemberView, Role};
 pub use propose::{Committed, MAX_PAYLOAD_BYTES};
-pub use restore::begin_behind;
+pub use restore::bootstrap_from_snapshot;
 pub use service::MemberService;
 pub use snapshot::SnapshotError;
+pub use state_machine::{Encode, Position, StateMachine, StateMachineError};
 pub use timers::{Timers, TimersError};

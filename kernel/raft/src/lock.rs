@@ -1,4 +1,4 @@
-//! One process per data directory: two writers to one log would destroy it.
+//! Locks the data directory for one process, since two writers would corrupt the log.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Seek, Write};
@@ -8,15 +8,14 @@ use rustix::fs::{FlockOperation, flock};
 
 use super::error::RaftError;
 
-/// Holds the directory for as long as it lives; the operating system lets go when the process dies,
-/// however it dies.
+/// An exclusive lock, released on drop or by the OS when the process dies.
 #[derive(Debug)]
 pub(crate) struct DirectoryLock {
     _file: File,
 }
 
 impl DirectoryLock {
-    /// Takes the lock, or says which process has it.
+    /// Takes the lock, or reports the process that holds it.
     pub(crate) fn acquire(directory: &Path) -> Result<Self, RaftError> {
         fs::create_dir_all(directory)
             .map_err(|source| RaftError::io("creating", directory, source))?;
@@ -41,8 +40,7 @@ impl DirectoryLock {
             }
             Err(errno) => return Err(RaftError::io("locking", &path, errno.into())),
         }
-        // The process id is for people, so a full disk must not stop a member that could otherwise
-        // start.
+        // The PID is only informational, so a full disk must not prevent the start.
         if let Err(error) = write_holder(&mut file) {
             tracing::debug!(path = %path.display(), %error, "cannot write the process ID to the lock file");
         }
@@ -63,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_second_holder_is_refused_and_told_who_has_it() {
+    fn a_second_lock_fails_and_reports_the_holder() {
         let directory = tempfile::tempdir().unwrap();
         let held = DirectoryLock::acquire(directory.path()).unwrap();
         let refused = DirectoryLock::acquire(directory.path()).unwrap_err();

@@ -1,4 +1,4 @@
-//! One member of the cluster, as the kernel holds it: propose, read, watch, stop.
+//! The handle to a Raft member: read barriers, watches and shutdown.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -14,47 +14,47 @@ use tokio::sync::{Mutex, mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::config::MemberConfig;
+use super::disk_reserve::DiskReserve;
 use super::error::{ProposeError, RaftError, ReadError};
 use super::identity::ClusterId;
 use super::log::LogWatch;
-use super::machine::Position;
-use super::monitor::End;
+use super::monitor::MemberExit;
 use super::peers::Peers;
-use super::reads::Reads;
+use super::read_index::Reads;
 use super::replica::Replica;
-use super::reserve::Reserve;
 use super::roster::Roster;
-use super::service::{MemberService, Receiver, server};
+use super::service::{MemberService, ServiceState, server};
 use super::snapshot::SnapshotError;
+use super::state_machine::Position;
 use super::types::TypeConfig;
 use kelson_kernel_runtime::blocking::blocking;
-use kelson_kernel_runtime::executor::OwnRuntime;
-use kelson_kernel_runtime::faults::{Bug, has};
+use kelson_kernel_runtime::executor::DedicatedRuntime;
+use kelson_kernel_runtime::faults::{Bug, has_bug};
 
-/// How long a call waits before it asks again who leads.
-pub(super) const RETRY: Duration = Duration::from_millis(2);
+/// Delay between retries while leadership is unsettled.
+pub(super) const RETRY_DELAY: Duration = Duration::from_millis(2);
 
-/// A running member; clones are the same member.
+/// A shared handle to a running member.
 ///
-/// *Guarantees*: what [`propose`](Member::propose) has answered survives `kill -9` and is applied
-/// once on every member, in one order. A failure of disk or machine ends the member for good:
-/// [`stopped`](Member::stopped) says so and the process must exit. Elections and replication run on
-/// threads of their own. *Assumes*: it is called in a tokio runtime with timers.
+/// *Guarantees*: an entry that [`propose`](Member::propose) acknowledged survives `kill -9` and is
+/// applied once on every member, in the same order. A disk or state machine failure stops the
+/// member permanently: [`stopped`](Member::stopped) completes and the process must exit. Elections
+/// and replication have dedicated threads. *Assumes*: a Tokio runtime with timers.
 #[derive(Clone)]
 pub struct Member {
     pub(super) inner: Arc<Inner>,
 }
 
-/// Who leads, as far as this member knows.
+/// This member's view of the leadership.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Leadership {
-    /// The term that this is about.
+    /// The current term.
     pub term: u64,
-    /// The member that leads in it, when there is one.
+    /// The term's leader, if known.
     pub leader: Option<u64>,
     /// Whether that is this member. Before it acts on its state it still has to pass a [read
     /// barrier](Member::read_barrier).
-    pub is_mine: bool,
+    pub is_leader: bool,
 }
 
 /// What the clones of a member share.
@@ -63,52 +63,50 @@ pub(super) struct Inner {
     pub(super) config: MemberConfig,
     pub(super) cluster: ClusterId,
     pub(super) log: LogWatch,
-    pub(super) reserve: Arc<Reserve>,
+    pub(super) reserve: Arc<DiskReserve>,
     pub(super) peers: Peers,
     pub(super) roster: watch::Receiver<Roster>,
     pub(super) reads: Reads,
-    pub(super) receiver: Arc<Receiver>,
-    /// Held by the change of the members that is under way.
+    pub(super) receiver: Arc<ServiceState>,
+    /// Held during a membership change.
     pub(super) changing: Arc<Mutex<()>>,
     pub(super) progress: watch::Receiver<Position>,
     pub(super) leadership: watch::Receiver<Leadership>,
-    pub(super) end: watch::Receiver<Option<End>>,
+    pub(super) stop_reason: watch::Receiver<Option<MemberExit>>,
     pub(super) snapshots: mpsc::Sender<oneshot::Sender<Result<(), Arc<SnapshotError>>>>,
     /// Dropping it ends the tasks of this member.
     pub(super) stop: watch::Sender<bool>,
-    /// The last to go.
-    pub(super) runtime: OwnRuntime,
+    /// Dropped last.
+    pub(super) runtime: DedicatedRuntime,
 }
 
 impl Member {
-    /// Waits until everything committed before this call is applied here: what is read then is not
-    /// stale. Works on every member; one that does not lead asks the leader. Many at once share one
-    /// question.
+    /// Waits until everything committed before this call is applied locally, which makes the next
+    /// read linearizable. A follower asks the leader, and concurrent calls share one request.
     ///
     /// # Errors
-    /// When no majority answers in time, or nobody leads.
+    /// There is no leader, or no quorum responds in time.
     pub async fn read_barrier(&self) -> Result<(), ReadError> {
-        if has(Bug::ReadWithoutBarrier) {
+        if has_bug(Bug::ReadWithoutBarrier) {
             return Ok(());
         }
         self.barrier(self.inner.reads.index()).await
     }
 
-    /// The same, as long as this member leads: when it is passed, a majority has confirmed so after
-    /// the call.
+    /// A read barrier that also has a quorum confirm, after the call, that this member is the
+    /// leader.
     ///
     /// # Errors
-    /// When no majority answers in time, or another one leads.
+    /// This member is not the leader, or no quorum responds in time.
     pub async fn leader_barrier(&self) -> Result<(), ReadError> {
         self.barrier(self.inner.reads.index_as_leader()).await
     }
 
-    /// Waits until a majority has confirmed after the call that this member leads, and for nothing
-    /// to be applied.
+    /// Has a quorum confirm this member's leadership, without waiting for entries to be applied.
     ///
     /// # Errors
     /// As [`leader_barrier`](Self::leader_barrier).
-    pub async fn confirm_lead(&self) -> Result<(), ReadError> {
+    pub async fn confirm_leadership(&self) -> Result<(), ReadError> {
         let index = self.inner.reads.index_as_leader().await;
         index
             .map(drop)
@@ -119,7 +117,7 @@ impl Member {
         &self,
         index: impl Future<Output = Result<u64, ReadError>>,
     ) -> Result<(), ReadError> {
-        let deadline = Instant::now() + self.inner.config.patience;
+        let deadline = Instant::now() + self.inner.config.request_timeout;
         let index = match timeout_at(deadline, index).await {
             Err(_) => return Err(ReadError::NoQuorumInTime),
             Ok(index) => index.map_err(|error| self.inner.read_error(error))?,
@@ -127,17 +125,16 @@ impl Member {
         self.wait_applied(index, deadline).await
     }
 
-    /// Says whether this member leads and has heard from a majority so lately that nobody else can
-    /// lead: what is read then is not stale, as long as the clocks of the members run about equally
-    /// fast. Asks the others only if their last answer is not recent.
+    /// A read barrier under the leader lease, which is safe if clock drift is bounded. It contacts
+    /// the other members only if their last acknowledgement is old.
     ///
     /// # Errors
-    /// When another member leads, or no majority has been heard of in time.
+    /// This member is not the leader, or no quorum responds in time.
     pub async fn lease_barrier(&self) -> Result<(), ReadError> {
-        if has(Bug::LeaseWithoutMajority) && self.is_leader() {
+        if has_bug(Bug::LeaseWithoutMajority) && self.is_leader() {
             return Ok(());
         }
-        let deadline = Instant::now() + self.inner.config.patience;
+        let deadline = Instant::now() + self.inner.config.request_timeout;
         loop {
             let barrier = self.inner.raft.get_read_linearizer(ReadPolicy::LeaseRead);
             let error = match timeout_at(deadline, barrier).await {
@@ -167,10 +164,10 @@ impl Member {
                     | LinearizableReadError::QuorumNotEnough(_),
                 ) => {}
             }
-            if Instant::now() + RETRY >= deadline {
+            if Instant::now() + RETRY_DELAY >= deadline {
                 return Err(ReadError::NoQuorumInTime);
             }
-            sleep(RETRY).await;
+            sleep(RETRY_DELAY).await;
         }
     }
 
@@ -195,14 +192,14 @@ impl Member {
         }
     }
 
-    /// Gives the service that the other members call, for connections that do not show who speaks;
-    /// it belongs on the listener whose address this member is known by.
+    /// The Raft gRPC service for unauthenticated connections. Serve it at this member's advertised
+    /// address.
     #[must_use]
     pub fn service(&self) -> MembersServer<MemberService> {
         server(Arc::clone(&self.inner.receiver), None)
     }
 
-    /// Says whether this member leads, as far as it knows.
+    /// Whether this member considers itself the leader.
     #[must_use]
     pub fn is_leader(&self) -> bool {
         self.inner.raft.is_leader()
@@ -214,25 +211,25 @@ impl Member {
         self.inner.raft.metrics().borrow_watched().current_term
     }
 
-    /// Watches who leads; changes with each election.
+    /// Watches leadership changes.
     #[must_use]
     pub fn watch_leadership(&self) -> watch::Receiver<Leadership> {
         self.inner.leadership.clone()
     }
 
-    /// The last entry that was applied and shown here.
+    /// The last applied and published entry.
     #[must_use]
     pub fn applied(&self) -> Position {
         *self.inner.progress.borrow()
     }
 
-    /// For how long somebody has led since the machine's last entry, at least.
+    /// A lower bound on the time under a leader since the last applied entry.
     #[must_use]
     pub fn led_since_entry(&self) -> Duration {
-        self.inner.receiver.lull.unwritten()
+        self.inner.receiver.idle.led_since_entry()
     }
 
-    /// Watches what is applied and shown; changes once per batch.
+    /// Watches the applied position, which changes once per batch.
     #[must_use]
     pub fn watch_applied(&self) -> watch::Receiver<Position> {
         self.inner.progress.clone()
@@ -262,13 +259,13 @@ impl Member {
         self.inner.log.durable()
     }
 
-    /// Whether this member may speak as a leader, or is silent.
+    /// Whether this member may send heartbeats and entries, or has paused them.
     #[cfg(feature = "testing")]
-    pub fn may_speak(&self) -> bool {
-        self.inner.peers.may_speak()
+    pub fn may_replicate(&self) -> bool {
+        self.inner.peers.may_replicate()
     }
 
-    /// Who votes, as of what is applied here; `None` while that changes.
+    /// The voters in the applied membership, or `None` during joint consensus.
     #[cfg(feature = "testing")]
     pub fn voters(&self) -> Option<std::collections::BTreeSet<u64>> {
         let roster = self.inner.roster.borrow();
@@ -294,10 +291,10 @@ impl Member {
             .unwrap_or_else(|_| Err(Arc::new(SnapshotError::Stopped)))
     }
 
-    /// Completes when the member has ended for good, with the reason; the process must then exit.
-    /// Never completes for one that was shut down in order.
+    /// Completes with the reason when the member has stopped permanently. The process must then
+    /// exit. It never completes after a graceful shutdown.
     pub fn stopped(&self) -> impl Future<Output = RaftError> + Send + use<> {
-        let mut end = self.inner.end.clone();
+        let mut end = self.inner.stop_reason.clone();
         let (member, cluster) = (self.inner.config.member, self.inner.cluster);
         async move {
             loop {
@@ -312,19 +309,18 @@ impl Member {
         }
     }
 
-    /// Stops in order: what was queued becomes durable, and the data directory is free again when
-    /// this returns.
+    /// Shuts down gracefully. Queued writes are made durable and the data directory is unlocked.
     pub async fn shutdown(&self) {
         self.inner.stop.send_replace(true);
         if let Err(error) = self.inner.raft.shutdown().await {
             tracing::error!(%error, "the member did not shut down cleanly");
         }
         close(self.inner.log.clone()).await;
-        self.inner.runtime.end();
+        self.inner.runtime.shutdown();
     }
 
-    /// Right after an election, and after a pause of the process, a leader has to hear from a
-    /// majority before it goes on: that takes a moment.
+    /// Whether a retry may succeed. After an election or a process pause, a leader first needs a
+    /// quorum's acknowledgement.
     pub(super) fn may_lead_soon(&self, forward: &ForwardToLeader<TypeConfig>) -> bool {
         match forward.reason {
             ForwardReason::LeaseExpired => true,
@@ -337,11 +333,17 @@ impl Member {
 }
 
 impl Inner {
-    /// The reason for a stop; a failed log is the cause, what openraft says of it is the symptom.
+    /// The reason for a stop. A log failure takes precedence, since openraft's error is only its
+    /// symptom.
     pub(super) fn reason(&self, symptom: String) -> String {
         let cause = self.log.failure().map(|failure| failure.to_string());
         cause
-            .or_else(|| self.end.borrow().as_ref().map(End::to_string))
+            .or_else(|| {
+                self.stop_reason
+                    .borrow()
+                    .as_ref()
+                    .map(MemberExit::to_string)
+            })
             .unwrap_or(symptom)
     }
 
@@ -361,7 +363,7 @@ impl Inner {
     }
 }
 
-/// Closes the log, and lets go of the data directory.
+/// Closes the log and unlocks the data directory.
 pub(super) async fn close(log: LogWatch) {
     if let Err(error) = blocking(move || log.close_and_wait()).await {
         tracing::error!(%error, "closing the log panicked");

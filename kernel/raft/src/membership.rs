@@ -1,10 +1,10 @@
-//! Changing who belongs to the cluster: one member at a time, on the leader.
+//! Raft membership changes and leadership transfer, one at a time on the leader.
 //!
-//! *Flow*: a new member is a learner first, and votes once it has caught up. A change of voters
-//! takes two entries, the joint set and the final one; a loop on whoever leads writes the second
-//! where a leader died between the two. *Guarantees*: each change is refused by the log when the
-//! members are not those any more that it was decided on; ids of members that are gone are never
-//! used again; a leader that removes itself hands over first, and goes.
+//! *Flow*: a new member is a learner until it has caught up. A voter change uses joint consensus
+//! and takes two entries. If a leader dies between them, the next one writes the second.
+//! *Guarantees*: a change is rejected if the membership that it was based on has changed. IDs of
+//! removed members are never reused. A leader that removes itself transfers leadership before it
+//! stops.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -17,23 +17,23 @@ use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::error::ChangeError;
-use super::member::{Member, RETRY};
+use super::member::{Member, RETRY_DELAY};
 use super::replica::Replica;
 use super::roster::Roster;
 use super::types::{Peer, TypeConfig};
-use kelson_kernel_runtime::watchdog::Heart;
+use kelson_kernel_runtime::watchdog::WatchdogHandle;
 
 /// How far behind the leader a member may be to count as caught up, in entries.
-pub const CAUGHT_UP: u64 = 1_000;
-/// How long the loop that ends interrupted changes waits after a failure.
-const PAUSE: Duration = Duration::from_millis(200);
+pub const MAX_CAUGHT_UP_LAG: u64 = 1_000;
+/// Delay between attempts to finish an interrupted change.
+const RETRY_BACKOFF: Duration = Duration::from_millis(200);
 
-/// What a member is in its cluster.
+/// A member's Raft role.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Role {
-    /// Its confirmation counts.
+    /// Counts towards the quorum.
     Voter,
-    /// It follows, and its confirmation does not count.
+    /// Replicates the log but does not count towards the quorum.
     Learner,
 }
 
@@ -44,32 +44,30 @@ pub struct MemberView {
     pub id: u64,
     /// Where its API listens, as `host:port`.
     pub address: String,
-    /// What it is.
+    /// Its role.
     pub role: Role,
-    /// The index up to which it has what the leader has. Known of oneself, and to the leader of
-    /// all.
+    /// Its match index. The leader knows it for all members, and a follower only for itself.
     pub matched: Option<u64>,
     /// Whether it leads.
     pub is_leader: bool,
-    /// Whether it answered the last time that this member asked it something; `None` when it never
-    /// did. Only the leader asks everybody.
+    /// Whether it answered this member's last request. `None` if it was never contacted. Only the
+    /// leader contacts all members.
     pub is_reachable: Option<bool>,
-    /// By how many milliseconds its clock is ahead of this one's, as it has said lately; less than
-    /// nothing: behind.
+    /// Its recent clock offset from this member in milliseconds. Negative means behind.
     pub clock_ahead: Option<i64>,
 }
 
 type Changes = ChangeMembers<u64, Peer>;
 
-/// Why an attempt did not do it.
-enum Refusal {
-    /// The members changed meanwhile, or the leader is not ready: look again.
-    Again(ChangeError),
+/// Why an attempt failed.
+enum AttemptError {
+    /// The membership changed concurrently, or the leader is not ready.
+    Retryable(ChangeError),
     Final(ChangeError),
 }
 
 impl Member {
-    /// Adds a member that follows and does not vote. Once more is no error.
+    /// Adds a learner. Idempotent.
     ///
     /// # Errors
     /// See [`ChangeError`].
@@ -81,7 +79,7 @@ impl Member {
         let address = address.into();
         self.change(|roster| {
             if roster.has_departed(id) {
-                return Err(ChangeError::UsedBefore { member: id });
+                return Err(ChangeError::IdReused { member: id });
             }
             match roster.membership().get_node(&id) {
                 Some(peer) if peer.address == address => Ok(None),
@@ -100,7 +98,7 @@ impl Member {
         .await
     }
 
-    /// Says in the log where a member is. Once more is no error.
+    /// Updates a member's address in the log. Idempotent.
     ///
     /// # Errors
     /// See [`ChangeError`].
@@ -119,10 +117,10 @@ impl Member {
         .await
     }
 
-    /// Makes a learner a voter, once it has caught up. Once more is no error.
+    /// Promotes a learner once it has caught up. Idempotent.
     ///
     /// # Errors
-    /// See [`ChangeError`]; `Behind` when it has not caught up in time.
+    /// See [`ChangeError`]; `Behind` if it does not catch up in time.
     pub async fn promote(&self, id: u64) -> Result<(), ChangeError> {
         self.wait_caught_up(id).await?;
         self.change(|roster| {
@@ -135,8 +133,8 @@ impl Member {
         .await
     }
 
-    /// Removes a member for good. A leader that removes itself leads until that is committed, then
-    /// hands over. Once more is no error.
+    /// Removes a member permanently. A leader that removes itself steps down once that is
+    /// committed. Idempotent.
     ///
     /// # Errors
     /// See [`ChangeError`].
@@ -148,7 +146,7 @@ impl Member {
             if !roster.has(id) {
                 return Err(ChangeError::Unknown { member: id });
             }
-            if roster.is_alone(id) {
+            if roster.is_sole_voter(id) {
                 return Err(ChangeError::LastVoter { member: id });
             }
             let ids = BTreeSet::from([id]);
@@ -162,15 +160,15 @@ impl Member {
         .await
     }
 
-    /// Makes a voter the leader in the place of this member, and waits until it is.
+    /// Transfers leadership to a voter and waits for its election.
     ///
     /// # Errors
     /// See [`ChangeError`].
     pub async fn transfer(&self, id: u64) -> Result<(), ChangeError> {
-        let _turn = self.inner.changing.lock().await;
+        let _guard = self.inner.changing.lock().await;
         let raft = &self.inner.raft;
         let mut metrics = raft.metrics();
-        let deadline = Instant::now() + self.inner.config.patience;
+        let deadline = Instant::now() + self.inner.config.request_timeout;
         let known = metrics.borrow_watched().clone();
         if known.current_leader == Some(id) {
             return Ok(());
@@ -183,7 +181,8 @@ impl Member {
             Standing::Learner => return Err(ChangeError::NoVoter { member: id }),
             Standing::Unknown => return Err(ChangeError::Unknown { member: id }),
         }
-        // A transfer cannot be canceled: to a member that lags, it would leave nobody leading.
+        // A transfer cannot be cancelled, so one to a lagging member would leave the cluster
+        // leaderless.
         let has_caught_up = |now: &openraft::RaftMetrics<TypeConfig>| {
             let matched = now.replication.as_ref().and_then(|it| *it.get(&id)?);
             matched.map(|it| it.index) >= known.last_log_index
@@ -194,7 +193,7 @@ impl Member {
             if now.state != ServerState::Leader || now.current_term != known.current_term {
                 return Err(self.not_leader(now.current_leader));
             }
-            let lagging = |_| ChangeError::Unclear {
+            let lagging = |_| ChangeError::OutcomeUnknown {
                 reason: format!(
                     "member {id} has not caught up with the log; the leader is unchanged"
                 ),
@@ -203,7 +202,7 @@ impl Member {
                 .map_err(lagging)?
                 .map_err(|error| self.has_stopped(&error))?;
         }
-        let deadline = Instant::now() + self.inner.config.patience;
+        let deadline = Instant::now() + self.inner.config.request_timeout;
         raft.trigger()
             .transfer_leader(id)
             .await
@@ -217,7 +216,7 @@ impl Member {
             match now.current_leader {
                 Some(leader) if now.current_term > term && leader == id => return Ok(()),
                 Some(leader) if now.current_term > term => {
-                    return Err(ChangeError::Unclear {
+                    return Err(ChangeError::OutcomeUnknown {
                         reason: format!("member {leader} was elected instead"),
                     });
                 }
@@ -227,7 +226,7 @@ impl Member {
                 Ok(Ok(())) => {}
                 Ok(Err(error)) => return Err(self.has_stopped(&error)),
                 Err(_) => {
-                    return Err(ChangeError::Unclear {
+                    return Err(ChangeError::OutcomeUnknown {
                         reason: "no leader was elected in time".to_owned(),
                     });
                 }
@@ -235,7 +234,7 @@ impl Member {
         }
     }
 
-    /// Lists all members, as of what is applied here.
+    /// Lists the applied membership.
     #[must_use]
     pub fn members(&self) -> Vec<MemberView> {
         let metrics = self.inner.raft.metrics().borrow_watched().clone();
@@ -298,7 +297,7 @@ impl Member {
     /// See [`ChangeError`]; `Behind` when it has not in time.
     pub async fn wait_caught_up(&self, id: u64) -> Result<(), ChangeError> {
         let mut metrics = self.inner.raft.metrics();
-        let deadline = Instant::now() + self.inner.config.patience;
+        let deadline = Instant::now() + self.inner.config.request_timeout;
         loop {
             let now = metrics.borrow_watched().clone();
             if let Err(error) = &now.running_state {
@@ -318,7 +317,9 @@ impl Member {
                 .flatten()
                 .map(|matched| matched.index);
             let is_own = id == self.inner.config.member;
-            if is_own || matched.is_some_and(|matched| last - matched.min(last) <= CAUGHT_UP) {
+            if is_own
+                || matched.is_some_and(|matched| last - matched.min(last) <= MAX_CAUGHT_UP_LAG)
+            {
                 return Ok(());
             }
             match timeout_at(deadline, metrics.changed()).await {
@@ -335,14 +336,14 @@ impl Member {
         }
     }
 
-    /// Decides on a change from the members as they are, and has it committed; `None` when there is
-    /// nothing to do. Decides again when they have changed meanwhile.
+    /// Commits the change that `decide` derives from the current membership, if any. Retries if the
+    /// membership changes concurrently.
     async fn change(
         &self,
         decide: impl Fn(&Roster) -> Result<Option<Changes>, ChangeError>,
     ) -> Result<(), ChangeError> {
-        let deadline = Instant::now() + self.inner.config.patience;
-        let Ok(_turn) = timeout_at(deadline, self.inner.changing.lock()).await else {
+        let deadline = Instant::now() + self.inner.config.request_timeout;
+        let Ok(_guard) = timeout_at(deadline, self.inner.changing.lock()).await else {
             return Err(ChangeError::InProgress);
         };
         loop {
@@ -350,12 +351,13 @@ impl Member {
             let refusal = match decide(&roster) {
                 Ok(None) => match self.is_still_leader().await {
                     Ok(()) => return Ok(()),
-                    Err(error) => Refusal::Final(error),
+                    Err(error) => AttemptError::Final(error),
                 },
-                // What is applied here may be old, and only the leader's word counts.
+                // The local membership may be stale, so only a confirmed leader may reject the
+                // change.
                 Err(error) => match self.is_still_leader().await {
-                    Ok(()) => Refusal::Final(error),
-                    Err(other) => Refusal::Final(other),
+                    Ok(()) => AttemptError::Final(error),
+                    Err(other) => AttemptError::Final(other),
                 },
                 Ok(Some(changes)) => match self.attempt(&roster, changes, deadline).await {
                     Ok(()) => return Ok(()),
@@ -363,9 +365,11 @@ impl Member {
                 },
             };
             match refusal {
-                Refusal::Final(error) => return Err(error),
-                Refusal::Again(error) if Instant::now() + RETRY >= deadline => return Err(error),
-                Refusal::Again(_) => sleep(RETRY).await,
+                AttemptError::Final(error) => return Err(error),
+                AttemptError::Retryable(error) if Instant::now() + RETRY_DELAY >= deadline => {
+                    return Err(error);
+                }
+                AttemptError::Retryable(_) => sleep(RETRY_DELAY).await,
             }
         }
     }
@@ -379,7 +383,7 @@ impl Member {
             .map(drop)
             .map_err(|error| match error {
                 ReadError::NotLeader { leader } => self.not_leader(leader),
-                ReadError::NoQuorumInTime => ChangeError::Unclear {
+                ReadError::NoQuorumInTime => ChangeError::OutcomeUnknown {
                     reason: error.to_string(),
                 },
                 ReadError::Stopped { reason } => ChangeError::Stopped { reason },
@@ -391,7 +395,7 @@ impl Member {
         roster: &Roster,
         changes: Changes,
         deadline: Instant,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), AttemptError> {
         let precondition = Precondition::LastMembershipLogId {
             last_membership_log_id: *roster.stored().log_id(),
         };
@@ -400,35 +404,37 @@ impl Member {
             .raft
             .change_membership_if(changes, false, [precondition]);
         let error = match timeout_at(deadline, written).await {
-            // Whoever gets this answer finds the roster changed.
+            // The roster is already updated when this reply arrives.
             Ok(Ok(_)) => return Ok(()),
             Ok(Err(ApiError::Fatal(error))) => {
-                return Err(Refusal::Final(self.has_stopped(&error)));
+                return Err(AttemptError::Final(self.has_stopped(&error)));
             }
             Ok(Err(ApiError::APIError(error))) => error,
             Err(_) => {
-                return Err(Refusal::Final(ChangeError::Unclear {
+                return Err(AttemptError::Final(ChangeError::OutcomeUnknown {
                     reason: "the request timed out".to_owned(),
                 }));
             }
         };
         Err(match error {
             ClientWriteError::ForwardToLeader(forward) if self.may_lead_soon(&forward) => {
-                Refusal::Again(self.not_leader(forward.leader_id))
+                AttemptError::Retryable(self.not_leader(forward.leader_id))
             }
             ClientWriteError::ForwardToLeader(forward) => {
-                Refusal::Final(self.not_leader(forward.leader_id))
+                AttemptError::Final(self.not_leader(forward.leader_id))
             }
-            ClientWriteError::LogEntryDiscarded(_) => Refusal::Final(ChangeError::Unclear {
-                reason: "leadership was lost".to_owned(),
-            }),
+            ClientWriteError::LogEntryDiscarded(_) => {
+                AttemptError::Final(ChangeError::OutcomeUnknown {
+                    reason: "leadership was lost".to_owned(),
+                })
+            }
             ClientWriteError::PreconditionFailed(_)
             | ClientWriteError::ChangeMembershipError(
                 ChangeMembershipError::InProgress(_)
                 | ChangeMembershipError::UncommittedLeaderLog(_),
-            ) => Refusal::Again(ChangeError::InProgress),
+            ) => AttemptError::Retryable(ChangeError::InProgress),
             ClientWriteError::ChangeMembershipError(error) => {
-                Refusal::Final(ChangeError::Unclear {
+                AttemptError::Final(ChangeError::OutcomeUnknown {
                     reason: error.to_string(),
                 })
             }
@@ -436,13 +442,14 @@ impl Member {
     }
 }
 
-/// Writes the second half of a change that a leader left behind, whenever this member leads.
-pub(crate) async fn run_changes(
+/// While this member is the leader, finishes joint configurations that a previous leader left
+/// behind.
+pub(crate) async fn finish_joint_changes(
     raft: Raft<TypeConfig, Replica>,
     changing: std::sync::Arc<Mutex<()>>,
     mut roster: watch::Receiver<Roster>,
-    patience: Duration,
-    heart: Heart,
+    request_timeout: Duration,
+    watchdog: WatchdogHandle,
     mut stopping: watch::Receiver<bool>,
 ) {
     let work = async {
@@ -456,9 +463,9 @@ pub(crate) async fn run_changes(
                 > 1;
             let leads = server.borrow_watched().state == ServerState::Leader;
             if is_joint && leads {
-                heart.works("completes a change of the members", patience * 3);
-                // Whoever changes something here ends it as well.
-                let _turn = changing.lock().await;
+                watchdog.working("completes a change of the members", request_timeout * 3);
+                // A change in progress on this member finishes its own joint configuration.
+                let _guard = changing.lock().await;
                 let (is_joint, at) = {
                     let roster = roster.borrow();
                     let sets = roster.membership().get_joint_config().len();
@@ -470,7 +477,7 @@ pub(crate) async fn run_changes(
                     };
                     let nothing_more = Changes::AddVoterIds(BTreeSet::new());
                     let ended = raft.change_membership_if(nothing_more, false, [precondition]);
-                    match timeout(patience, ended).await {
+                    match timeout(request_timeout, ended).await {
                         Ok(Ok(_)) => tracing::info!("completed an interrupted membership change"),
                         Ok(Err(ApiError::Fatal(_))) => return,
                         Ok(Err(error)) => {
@@ -479,11 +486,11 @@ pub(crate) async fn run_changes(
                         Err(_) => tracing::debug!("a membership change is still in progress"),
                     }
                 }
-                drop(_turn);
-                sleep(PAUSE).await;
+                drop(_guard);
+                sleep(RETRY_BACKOFF).await;
                 continue;
             }
-            heart.waits("for a change that was left half done", None);
+            watchdog.waiting("for a change that was left half done", None);
             tokio::select! {
                 changed = roster.changed() => if changed.is_err() { return },
                 changed = server.changed() => if changed.is_err() { return },

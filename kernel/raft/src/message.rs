@@ -1,5 +1,5 @@
-//! What members send each other, to and from openraft's types. Whatever makes no sense is refused
-//! with its name; nothing is guessed.
+//! Converts Raft messages between protobuf and openraft's types. An invalid message is rejected
+//! with a specific error, never repaired.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,20 +14,20 @@ use super::types::{
     Entry, LogId, MAX_ADDRESS, Membership, Payload, Peer, TypeConfig, Vote, log_id, vote,
 };
 
-/// The protocol that this program speaks, and the newest that it understands.
+/// The protocol version that this binary sends, and the newest that it accepts.
 pub(crate) const PROTOCOL: u32 = 1;
-/// Most members that a membership may name: far beyond what a cluster has.
+/// Maximum members in a message, far above any real cluster.
 const MAX_MEMBERS: usize = 1_000;
 
-/// What an append came to, as openraft wants it.
+/// The result of an append, in openraft's types.
 pub(crate) type AppendResult = Result<Option<LogId>, StreamAppendError<TypeConfig>>;
 
-/// Why a message makes no sense: which part of it.
+/// Names the invalid part of a message.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("invalid message: {0}")]
-pub(crate) struct Nonsense(pub(crate) &'static str);
+pub(crate) struct InvalidMessage(pub(crate) &'static str);
 
-/// Makes the head of a message.
+/// Builds a message header.
 pub(crate) fn envelope(
     cluster: ClusterId,
     from: u64,
@@ -43,26 +43,26 @@ pub(crate) fn envelope(
     }
 }
 
-pub(crate) fn put_position(id: &LogId) -> v1::LogPosition {
+pub(crate) fn encode_position(id: &LogId) -> v1::LogPosition {
     v1::LogPosition {
         term: id.leader_id.term,
         index: id.index,
     }
 }
 
-pub(crate) fn take_position(position: &v1::LogPosition) -> LogId {
+pub(crate) fn decode_position(position: &v1::LogPosition) -> LogId {
     log_id(position.term, position.index)
 }
 
-fn put_optional(id: Option<&LogId>) -> Option<v1::LogPosition> {
-    id.map(put_position)
+fn encode_optional(id: Option<&LogId>) -> Option<v1::LogPosition> {
+    id.map(encode_position)
 }
 
-fn take_optional(position: Option<&v1::LogPosition>) -> Option<LogId> {
-    position.map(take_position)
+fn decode_optional(position: Option<&v1::LogPosition>) -> Option<LogId> {
+    position.map(decode_position)
 }
 
-pub(crate) fn put_ballot(vote: &Vote) -> v1::Ballot {
+pub(crate) fn encode_vote(vote: &Vote) -> v1::Ballot {
     v1::Ballot {
         term: vote.leader_id.term,
         member: vote.leader_id.voted_for,
@@ -70,12 +70,12 @@ pub(crate) fn put_ballot(vote: &Vote) -> v1::Ballot {
     }
 }
 
-pub(crate) fn take_ballot(ballot: Option<&v1::Ballot>) -> Result<Vote, Nonsense> {
-    let ballot = ballot.ok_or(Nonsense("the ballot is missing"))?;
+pub(crate) fn decode_vote(ballot: Option<&v1::Ballot>) -> Result<Vote, InvalidMessage> {
+    let ballot = ballot.ok_or(InvalidMessage("the ballot is missing"))?;
     Ok(vote(ballot.term, ballot.member, ballot.is_won))
 }
 
-fn put_members(membership: &Membership) -> v1::MemberSets {
+fn encode_members(membership: &Membership) -> v1::MemberSets {
     v1::MemberSets {
         voters: membership
             .get_joint_config()
@@ -94,7 +94,7 @@ fn put_members(membership: &Membership) -> v1::MemberSets {
     }
 }
 
-fn take_members(sets: v1::MemberSets) -> Result<Membership, Nonsense> {
+fn decode_members(sets: v1::MemberSets) -> Result<Membership, InvalidMessage> {
     let is_long = sets.members.len() > MAX_MEMBERS
         || sets.voters.len() > 2
         || sets
@@ -102,12 +102,12 @@ fn take_members(sets: v1::MemberSets) -> Result<Membership, Nonsense> {
             .iter()
             .any(|set| set.members.len() > MAX_MEMBERS);
     if is_long {
-        return Err(Nonsense("it names too many members"));
+        return Err(InvalidMessage("it names too many members"));
     }
     let mut peers = BTreeMap::new();
     for member in sets.members {
         if member.address.len() > MAX_ADDRESS {
-            return Err(Nonsense("the address of a member is too long"));
+            return Err(InvalidMessage("the address of a member is too long"));
         }
         let peer = Peer {
             address: member.address,
@@ -119,14 +119,14 @@ fn take_members(sets: v1::MemberSets) -> Result<Membership, Nonsense> {
         .into_iter()
         .map(|set| set.members.into_iter().collect())
         .collect();
-    Membership::new(voters, peers).map_err(|_| Nonsense("its voters are not members"))
+    Membership::new(voters, peers).map_err(|_| InvalidMessage("its voters are not members"))
 }
 
-fn put_entry(entry: Entry) -> v1::LogEntry {
+fn encode_entry(entry: Entry) -> v1::LogEntry {
     let content = match entry.payload {
         EntryPayload::Blank => Content::Blank(v1::Blank {}),
         EntryPayload::Normal(Payload(bytes)) => Content::Payload(bytes),
-        EntryPayload::Membership(membership) => Content::Members(put_members(&membership)),
+        EntryPayload::Membership(membership) => Content::Members(encode_members(&membership)),
     };
     v1::LogEntry {
         term: entry.log_id.leader_id.term,
@@ -134,15 +134,15 @@ fn put_entry(entry: Entry) -> v1::LogEntry {
     }
 }
 
-fn take_entry(index: u64, entry: v1::LogEntry) -> Result<Entry, Nonsense> {
+fn decode_entry(index: u64, entry: v1::LogEntry) -> Result<Entry, InvalidMessage> {
     let payload = match entry.content {
-        // To skip it would let members drift apart.
+        // Skipping it would make members diverge.
         None => {
-            return Err(Nonsense("unknown entry type"));
+            return Err(InvalidMessage("unknown entry type"));
         }
         Some(Content::Blank(_)) => EntryPayload::Blank,
         Some(Content::Payload(bytes)) => EntryPayload::Normal(Payload(bytes)),
-        Some(Content::Members(sets)) => EntryPayload::Membership(take_members(sets)?),
+        Some(Content::Members(sets)) => EntryPayload::Membership(decode_members(sets)?),
     };
     Ok(Entry {
         log_id: log_id(entry.term, index),
@@ -150,46 +150,46 @@ fn take_entry(index: u64, entry: v1::LogEntry) -> Result<Entry, Nonsense> {
     })
 }
 
-/// Writes a request of the leader.
-pub(crate) fn put_append(
+/// Encodes an AppendEntries request.
+pub(crate) fn encode_append(
     envelope: v1::Envelope,
     request: AppendEntriesRequest<TypeConfig>,
 ) -> v1::AppendRequest {
     v1::AppendRequest {
         envelope: Some(envelope),
-        leader: Some(put_ballot(&request.vote)),
-        previous: put_optional(request.prev_log_id.as_ref()),
-        committed: put_optional(request.leader_commit.as_ref()),
-        entries: request.entries.into_iter().map(put_entry).collect(),
+        leader: Some(encode_vote(&request.vote)),
+        previous: encode_optional(request.prev_log_id.as_ref()),
+        committed: encode_optional(request.leader_commit.as_ref()),
+        entries: request.entries.into_iter().map(encode_entry).collect(),
     }
 }
 
-/// Reads what [`put_append`] wrote.
-pub(crate) fn take_append(
+/// Reads what [`encode_append`] wrote.
+pub(crate) fn decode_append(
     request: v1::AppendRequest,
-) -> Result<AppendEntriesRequest<TypeConfig>, Nonsense> {
-    let previous = take_optional(request.previous.as_ref());
+) -> Result<AppendEntriesRequest<TypeConfig>, InvalidMessage> {
+    let previous = decode_optional(request.previous.as_ref());
     let first = previous.map_or(0, |previous| previous.index.saturating_add(1));
     let entries = (first..)
         .zip(request.entries)
-        .map(|(index, entry)| take_entry(index, entry))
+        .map(|(index, entry)| decode_entry(index, entry))
         .collect::<Result<_, _>>()?;
     Ok(AppendEntriesRequest {
-        vote: take_ballot(request.leader.as_ref())?,
+        vote: decode_vote(request.leader.as_ref())?,
         prev_log_id: previous,
         entries,
-        leader_commit: take_optional(request.committed.as_ref()),
+        leader_commit: decode_optional(request.committed.as_ref()),
     })
 }
 
-/// Writes what an append came to.
-pub(crate) fn put_append_result(result: &AppendResult) -> v1::AppendReply {
+/// Encodes the result of an append.
+pub(crate) fn encode_append_result(result: &AppendResult) -> v1::AppendReply {
     let outcome = match result {
         Ok(upto) => AppendOutcome::Matched(v1::Matched {
-            upto: put_optional(upto.as_ref()),
+            upto: encode_optional(upto.as_ref()),
         }),
-        Err(StreamAppendError::Conflict(at)) => AppendOutcome::Conflict(put_position(at)),
-        Err(StreamAppendError::HigherVote(vote)) => AppendOutcome::Newer(put_ballot(vote)),
+        Err(StreamAppendError::Conflict(at)) => AppendOutcome::Conflict(encode_position(at)),
+        Err(StreamAppendError::HigherVote(vote)) => AppendOutcome::Newer(encode_vote(vote)),
     };
     v1::AppendReply {
         outcome: Some(outcome),
@@ -197,81 +197,83 @@ pub(crate) fn put_append_result(result: &AppendResult) -> v1::AppendReply {
     }
 }
 
-/// Reads what [`put_append_result`] wrote.
-pub(crate) fn take_append_result(reply: v1::AppendReply) -> Result<AppendResult, Nonsense> {
+/// Reads what [`encode_append_result`] wrote.
+pub(crate) fn decode_append_result(reply: v1::AppendReply) -> Result<AppendResult, InvalidMessage> {
     match reply.outcome {
-        None => Err(Nonsense("unknown outcome type")),
-        Some(AppendOutcome::Matched(matched)) => Ok(Ok(take_optional(matched.upto.as_ref()))),
+        None => Err(InvalidMessage("unknown outcome type")),
+        Some(AppendOutcome::Matched(matched)) => Ok(Ok(decode_optional(matched.upto.as_ref()))),
         Some(AppendOutcome::Conflict(at)) => {
-            Ok(Err(StreamAppendError::Conflict(take_position(&at))))
+            Ok(Err(StreamAppendError::Conflict(decode_position(&at))))
         }
-        Some(AppendOutcome::Newer(ballot)) => Ok(Err(StreamAppendError::HigherVote(take_ballot(
+        Some(AppendOutcome::Newer(ballot)) => Ok(Err(StreamAppendError::HigherVote(decode_vote(
             Some(&ballot),
         )?))),
     }
 }
 
 /// Writes a request for a vote.
-pub(crate) fn put_vote_request(
+pub(crate) fn encode_vote_request(
     envelope: v1::Envelope,
     request: &VoteRequest<TypeConfig>,
 ) -> v1::VoteRequest {
     v1::VoteRequest {
         envelope: Some(envelope),
-        candidate: Some(put_ballot(&request.vote)),
-        last: put_optional(request.last_log_id.as_ref()),
+        candidate: Some(encode_vote(&request.vote)),
+        last: encode_optional(request.last_log_id.as_ref()),
         is_hand_over: request.leadership_transfer,
     }
 }
 
-/// Reads what [`put_vote_request`] wrote.
-pub(crate) fn take_vote_request(
+/// Reads what [`encode_vote_request`] wrote.
+pub(crate) fn decode_vote_request(
     request: &v1::VoteRequest,
-) -> Result<VoteRequest<TypeConfig>, Nonsense> {
-    let mut taken = VoteRequest::new(
-        take_ballot(request.candidate.as_ref())?,
-        take_optional(request.last.as_ref()),
+) -> Result<VoteRequest<TypeConfig>, InvalidMessage> {
+    let mut decoded = VoteRequest::new(
+        decode_vote(request.candidate.as_ref())?,
+        decode_optional(request.last.as_ref()),
     );
-    taken.leadership_transfer = request.is_hand_over;
-    Ok(taken)
+    decoded.leadership_transfer = request.is_hand_over;
+    Ok(decoded)
 }
 
 /// Writes an answer to a request for a vote.
-pub(crate) fn put_vote_reply(reply: &VoteResponse<TypeConfig>) -> v1::VoteReply {
+pub(crate) fn encode_vote_reply(reply: &VoteResponse<TypeConfig>) -> v1::VoteReply {
     v1::VoteReply {
-        ballot: Some(put_ballot(&reply.vote)),
+        ballot: Some(encode_vote(&reply.vote)),
         is_granted: reply.vote_granted,
-        last: put_optional(reply.last_log_id.as_ref()),
+        last: encode_optional(reply.last_log_id.as_ref()),
     }
 }
 
-/// Reads what [`put_vote_reply`] wrote.
-pub(crate) fn take_vote_reply(reply: &v1::VoteReply) -> Result<VoteResponse<TypeConfig>, Nonsense> {
+/// Reads what [`encode_vote_reply`] wrote.
+pub(crate) fn decode_vote_reply(
+    reply: &v1::VoteReply,
+) -> Result<VoteResponse<TypeConfig>, InvalidMessage> {
     Ok(VoteResponse::new(
-        take_ballot(reply.ballot.as_ref())?,
-        take_optional(reply.last.as_ref()),
+        decode_vote(reply.ballot.as_ref())?,
+        decode_optional(reply.last.as_ref()),
         reply.is_granted,
     ))
 }
 
 /// Writes what the receiver of a snapshot must have, or has.
-pub(crate) fn put_matched(upto: Option<&LogId>) -> v1::Matched {
+pub(crate) fn encode_matched(upto: Option<&LogId>) -> v1::Matched {
     v1::Matched {
-        upto: put_optional(upto),
+        upto: encode_optional(upto),
     }
 }
 
-/// Reads what [`put_matched`] wrote.
-pub(crate) fn take_matched(matched: &v1::Matched) -> Option<LogId> {
-    take_optional(matched.upto.as_ref())
+/// Reads what [`encode_matched`] wrote.
+pub(crate) fn decode_matched(matched: &v1::Matched) -> Option<LogId> {
+    decode_optional(matched.upto.as_ref())
 }
 
 /// Reads an optional position.
-pub(crate) fn take_last(position: Option<&v1::LogPosition>) -> Option<LogId> {
-    take_optional(position)
+pub(crate) fn decode_last(position: Option<&v1::LogPosition>) -> Option<LogId> {
+    decode_optional(position)
 }
 
 /// Writes an optional position.
-pub(crate) fn put_last(id: Option<&LogId>) -> Option<v1::LogPosition> {
-    put_optional(id)
+pub(crate) fn encode_last(id: Option<&LogId>) -> Option<v1::LogPosition> {
+    encode_optional(id)
 }

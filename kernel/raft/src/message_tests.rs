@@ -1,4 +1,4 @@
-//! The bytes that members send each other: another version must read them.
+//! Tests that the wire format stays readable by other versions.
 
 #![expect(clippy::unwrap_used, reason = "tests")]
 
@@ -49,8 +49,8 @@ fn append() -> AppendEntriesRequest<TypeConfig> {
 }
 
 #[test]
-fn a_request_with_every_kind_of_entry_keeps_its_bytes_and_comes_back_as_it_was() {
-    let bytes = put_append(head(), append()).encode_to_vec();
+fn an_append_with_every_entry_type_has_stable_bytes_and_round_trips() {
+    let bytes = encode_append(head(), append()).encode_to_vec();
     let envelope = "0a1a0801121030313233343536373839616263646566180120022802";
     let leader = "1206080310011801";
     let (previous, committed) = ("1a0408021006", "220408021005");
@@ -65,18 +65,18 @@ fn a_request_with_every_kind_of_entry_keeps_its_bytes_and_comes_back_as_it_was()
     );
     let message = v1::AppendRequest::decode(bytes.as_slice()).unwrap();
     assert_eq!(message.envelope, Some(head()));
-    let read = take_append(message).unwrap();
+    let read = decode_append(message).unwrap();
     assert_eq!(format!("{read:?}"), format!("{:?}", append()));
     assert_eq!(read.entries, append().entries);
 }
 
 #[test]
 fn an_entry_of_an_unknown_kind_is_refused_and_not_skipped() {
-    let mut message = put_append(head(), append());
+    let mut message = encode_append(head(), append());
     for entry in &mut message.entries {
         entry.content = None;
     }
-    let refused = take_append(message).err().unwrap();
+    let refused = decode_append(message).err().unwrap();
     assert!(
         refused.to_string().contains("unknown entry type"),
         "{refused}"
@@ -84,11 +84,11 @@ fn an_entry_of_an_unknown_kind_is_refused_and_not_skipped() {
 }
 
 #[test]
-fn what_makes_no_sense_is_refused() {
-    let mut headless = put_append(head(), append());
+fn invalid_messages_are_rejected() {
+    let mut headless = encode_append(head(), append());
     headless.leader = None;
-    assert!(take_append(headless).is_err());
-    let mut strange = put_append(head(), append());
+    assert!(decode_append(headless).is_err());
+    let mut strange = encode_append(head(), append());
     let Some(v1::log_entry::Content::Members(sets)) = strange
         .entries
         .last_mut()
@@ -97,13 +97,13 @@ fn what_makes_no_sense_is_refused() {
         unreachable!("the last entry is a membership")
     };
     sets.voters.push(v1::VoterSet { members: vec![9] });
-    assert!(take_append(strange).is_err(), "three sets of voters");
-    assert!(take_append_result(v1::AppendReply::default()).is_err());
-    assert!(take_vote_reply(&v1::VoteReply::default()).is_err());
+    assert!(decode_append(strange).is_err(), "three sets of voters");
+    assert!(decode_append_result(v1::AppendReply::default()).is_err());
+    assert!(decode_vote_reply(&v1::VoteReply::default()).is_err());
 }
 
 #[test]
-fn outcomes_and_votes_come_back_as_they_were() {
+fn outcomes_and_votes_round_trip() {
     let results: [AppendResult; 4] = [
         Ok(None),
         Ok(Some(log_id(3, 9))),
@@ -111,14 +111,17 @@ fn outcomes_and_votes_come_back_as_they_were() {
         Err(StreamAppendError::HigherVote(vote(7, 2, false))),
     ];
     for result in results {
-        assert_eq!(take_append_result(put_append_result(&result)), Ok(result));
+        assert_eq!(
+            decode_append_result(encode_append_result(&result)),
+            Ok(result)
+        );
     }
     let mut request = VoteRequest::<TypeConfig>::new(vote(4, 2, false), Some(log_id(3, 9)));
     request.leadership_transfer = true;
     assert_eq!(
-        take_vote_request(&put_vote_request(head(), &request)),
+        decode_vote_request(&encode_vote_request(head(), &request)),
         Ok(request)
     );
     let reply = VoteResponse::<TypeConfig>::new(vote(4, 2, false), None, true);
-    assert_eq!(take_vote_reply(&put_vote_reply(&reply)), Ok(reply));
+    assert_eq!(decode_vote_reply(&encode_vote_reply(&reply)), Ok(reply));
 }

@@ -1,4 +1,4 @@
-//! Watching a member: who leads, and whether it has come to its end.
+//! Monitors a member for leadership changes, fatal errors and its removal from the cluster.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -18,32 +18,32 @@ use super::dialer::Lane;
 use super::error::RaftError;
 use super::log::LogWatch;
 use super::member::Leadership;
-use super::quorum_check::{Seen, Voice};
+use super::quorum_check::{LeaderProgress, QuorumCheck};
 use super::replica::Replica;
-use super::service::Receiver;
+use super::service::ServiceState;
 use super::types::TypeConfig;
-use kelson_kernel_runtime::faults::{Bug, has};
-use kelson_kernel_runtime::watchdog::Heart;
+use kelson_kernel_runtime::faults::{Bug, has_bug};
+use kelson_kernel_runtime::watchdog::WatchdogHandle;
 
-/// How long a member hears of no leader before it asks the others whether it still belongs to them.
-const SILENCE: Duration = Duration::from_secs(2);
-/// The longest pause between such questions.
-const LONGEST_PAUSE: Duration = Duration::from_secs(15);
+/// How long a member goes without a leader before it asks its peers whether it was removed.
+const PROBE_AFTER: Duration = Duration::from_secs(2);
+/// Maximum interval between those probes.
+const MAX_PROBE_INTERVAL: Duration = Duration::from_secs(15);
 /// How long an answer may take.
-const ANSWER: Duration = Duration::from_secs(1);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Why a member has ended for good.
+/// Why a member stopped permanently.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum End {
-    /// Something failed.
+pub(crate) enum MemberExit {
+    /// A fatal error occurred.
     Failed(String),
     /// The cluster has removed it.
     Removed,
-    /// Its directory lacks entries that it has confirmed.
+    /// Its directory lacks entries that it acknowledged.
     DataLost,
 }
 
-impl fmt::Display for End {
+impl fmt::Display for MemberExit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Failed(reason) => f.write_str(reason),
@@ -53,8 +53,8 @@ impl fmt::Display for End {
     }
 }
 
-impl End {
-    /// Says it as the kernel hears it.
+impl MemberExit {
+    /// Converts to the public error.
     pub(crate) fn to_error(&self, member: u64, cluster: ClusterId) -> RaftError {
         match self {
             Self::Failed(reason) => RaftError::Fatal(reason.clone()),
@@ -64,63 +64,62 @@ impl End {
     }
 }
 
-/// What the watching loop watches and tells.
+/// The monitor loop's inputs and outputs.
 pub(crate) struct Monitor {
     /// The member's openraft.
     pub(crate) raft: Raft<TypeConfig, Replica>,
     /// Its log.
     pub(crate) log: LogWatch,
-    /// What others say to it.
-    pub(crate) receiver: Arc<Receiver>,
-    /// Where the leadership is told.
+    /// The state of the Raft service.
+    pub(crate) receiver: Arc<ServiceState>,
+    /// Publishes the leadership.
     pub(crate) leadership: watch::Sender<Leadership>,
-    /// Told when this member leads and nothing is committed.
+    /// Notified when this member, as the leader, cannot commit.
     pub(crate) was_stuck: Arc<Notify>,
-    /// Where the end is told.
-    pub(crate) end: watch::Sender<Option<End>>,
-    /// How often a leader beats, and the longest that the others wait for it.
-    pub(crate) pace: [Duration; 2],
-    /// Tells how the loop does.
-    pub(crate) heart: Heart,
+    /// Publishes why the member stopped.
+    pub(crate) exit: watch::Sender<Option<MemberExit>>,
+    /// The heartbeat interval and the maximum election timeout.
+    pub(crate) timers: [Duration; 2],
+    /// The loop's watchdog handle.
+    pub(crate) watchdog: WatchdogHandle,
 }
 
 impl Monitor {
-    /// Waits for the end of the member, and says why it came.
+    /// Waits for the member to stop and publishes the reason.
     pub(crate) async fn run(self, mut stopping: watch::Receiver<bool>) {
-        self.heart
-            .waits("for news of its term, its leader or its end", None);
-        let end = tokio::select! {
-            // An ordered stop, or everybody has let go of the member.
+        self.watchdog
+            .waiting("for news of its term, its leader or its end", None);
+        let exit = tokio::select! {
+            // A graceful shutdown, or all handles were dropped.
             _ = stopping.wait_for(|stop| *stop) => return,
-            cause = self.log.failed() => End::Failed(cause.to_string()),
-            symptom = self.follow() => End::Failed(self.log.failure().map_or(symptom, |cause| cause.to_string())),
-            () = self.removed() => End::Removed,
-            () = is_true(self.receiver.is_lost.subscribe()) => End::DataLost,
+            cause = self.log.failed() => MemberExit::Failed(cause.to_string()),
+            symptom = self.track_leadership() => MemberExit::Failed(self.log.failure().map_or(symptom, |cause| cause.to_string())),
+            () = self.removed() => MemberExit::Removed,
+            () = is_true(self.receiver.is_lost.subscribe()) => MemberExit::DataLost,
             () = self.forget_departed() => return,
         };
         if *stopping.borrow() {
             return;
         }
-        tracing::error!(reason = %end, "the member has stopped");
-        drop(self.heart);
-        let goes_on = !matches!(end, End::Failed(_));
-        self.end.send_replace(Some(end));
-        if goes_on && let Err(error) = self.raft.shutdown().await {
+        tracing::error!(reason = %exit, "the member has stopped");
+        drop(self.watchdog);
+        let is_running = !matches!(exit, MemberExit::Failed(_));
+        self.exit.send_replace(Some(exit));
+        if is_running && let Err(error) = self.raft.shutdown().await {
             tracing::error!(%error, "the member did not shut down cleanly");
         }
         // Keeps the reason readable for as long as the member is held.
         let _ = stopping.wait_for(|stop| *stop).await;
     }
 
-    /// Tells of every change of the leadership, until openraft ends; lets a leader speak, or be
-    /// silent.
-    async fn follow(&self) -> String {
+    /// Publishes leadership changes and runs the quorum check until openraft exits.
+    async fn track_leadership(&self) -> String {
         let mut metrics = self.raft.metrics();
-        let [beat, election] = self.pace;
-        let mut looks = interval(beat);
-        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut voice = (0, Voice::new(beat, election));
-        let mut is_look = false;
+        let [beat, election] = self.timers;
+        let mut ticks = interval(beat);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut check = (0, QuorumCheck::new(beat, election));
+        let mut is_tick = false;
         loop {
             let needs_others = {
                 let now = metrics.borrow_watched();
@@ -129,33 +128,33 @@ impl Monitor {
                 }
                 let is_leader = now.state.is_leader();
                 let needs_others = is_leader && !is_alone(&now);
-                if voice.0 != now.current_term {
-                    voice = (now.current_term, Voice::new(beat, election));
+                if check.0 != now.current_term {
+                    check = (now.current_term, QuorumCheck::new(beat, election));
                 }
-                let mut speaks = true;
-                if needs_others && is_look {
-                    speaks = voice.1.look(seen(&now));
-                    if voice.1.gives_way() {
+                let mut may_send = true;
+                if needs_others && is_tick {
+                    may_send = check.1.tick(progress_of(&now));
+                    if check.1.is_stuck() {
                         self.was_stuck.notify_one();
                     }
                 }
-                if is_look || !needs_others {
+                if is_tick || !needs_others {
                     let peers = &self.receiver.peers;
-                    peers.let_speak(speaks || has(Bug::NeverSilent));
+                    peers.set_replicating(may_send || has_bug(Bug::NeverSilent));
                 }
-                let is_forsaken = needs_others && voice.1.is_forsaken();
-                if is_leader && !is_forsaken {
-                    self.receiver.lull.note_leader();
+                let has_lost_quorum = needs_others && check.1.has_lost_quorum();
+                if is_leader && !has_lost_quorum {
+                    self.receiver.idle.note_leader();
                 }
                 let found = Leadership {
                     term: now.current_term,
-                    leader: now.current_leader.filter(|_| !is_forsaken),
-                    is_mine: is_leader && !is_forsaken,
+                    leader: now.current_leader.filter(|_| !has_lost_quorum),
+                    is_leader: is_leader && !has_lost_quorum,
                 };
                 self.leadership.send_if_modified(|known| {
-                    let is_news = *known != found;
+                    let has_changed = *known != found;
                     *known = found;
-                    is_news
+                    has_changed
                 });
                 needs_others
             };
@@ -164,28 +163,28 @@ impl Monitor {
                     if changed.is_err() {
                         return "its Raft core exited".to_owned();
                     }
-                    is_look = false;
+                    is_tick = false;
                 }
-                _ = looks.tick(), if needs_others => is_look = true,
+                _ = ticks.tick(), if needs_others => is_tick = true,
             }
         }
     }
 
-    /// Lets go of the connections to members that are no more.
+    /// Drops the connections to removed members.
     async fn forget_departed(&self) {
         let mut roster = self.receiver.roster.clone();
         while roster.changed().await.is_ok() {
             let roster = roster.borrow_and_update();
             self.receiver
                 .peers
-                .keep_only(|member| !roster.has_departed(member));
+                .retain(|member| !roster.has_departed(member));
         }
-        // The machine is gone, and the log or openraft says why.
+        // The state machine is gone. The log or openraft reports why.
         std::future::pending().await
     }
 
-    /// Completes when this member is known to be removed: by what is applied here, or by what
-    /// others say. A leader leads until it has handed over.
+    /// Completes when the log or a peer shows that this member was removed. A leader first steps
+    /// down.
     async fn removed(&self) {
         let member = self.receiver.member;
         let mut roster = self.receiver.roster.clone();
@@ -215,13 +214,13 @@ impl Monitor {
     }
 }
 
-/// Says whether a member is all of its cluster, so that nobody has to answer it.
+/// Whether this member is the only voter and so needs no acknowledgements.
 fn is_alone(now: &RaftMetrics<TypeConfig>) -> bool {
     now.membership_config.voter_ids().eq([now.id])
 }
 
-fn seen(now: &RaftMetrics<TypeConfig>) -> Seen {
-    Seen {
+fn progress_of(now: &RaftMetrics<TypeConfig>) -> LeaderProgress {
+    LeaderProgress {
         answered: now.last_quorum_acked.map(SerdeInstant::into_inner),
         last: now.last_log_index,
         committed: now.cluster_committed.map(|at| at.index),
@@ -234,19 +233,19 @@ async fn is_true(mut signal: watch::Receiver<bool>) {
     }
 }
 
-/// Asks the others whether this member still belongs to them, and says where it is, while it hears
-/// of no leader: whoever was removed while it was away, or has moved, is called by nobody any more.
-pub(crate) async fn run_greetings(receiver: Arc<Receiver>, mut stopping: watch::Receiver<bool>) {
+/// Without a leader, asks the peers whether this member was removed and announces its address. No
+/// peer contacts a member that was removed while offline or has moved.
+pub(crate) async fn run_probes(receiver: Arc<ServiceState>, mut stopping: watch::Receiver<bool>) {
     let work = async {
-        let mut pause = SILENCE;
+        let mut pause = PROBE_AFTER;
         loop {
             let is_leader =
                 receiver.raft.server_metrics().borrow_watched().state == ServerState::Leader;
-            if is_leader || receiver.lull.unheard() < SILENCE {
-                pause = SILENCE;
+            if is_leader || receiver.idle.since_leader_contact() < PROBE_AFTER {
+                pause = PROBE_AFTER;
             } else {
-                greet(&receiver).await;
-                pause = (pause * 2).min(LONGEST_PAUSE);
+                probe_peers(&receiver).await;
+                pause = (pause * 2).min(MAX_PROBE_INTERVAL);
             }
             sleep(pause).await;
         }
@@ -257,8 +256,8 @@ pub(crate) async fn run_greetings(receiver: Arc<Receiver>, mut stopping: watch::
     }
 }
 
-/// Asks the others; what they say is noted by their links.
-async fn greet(receiver: &Receiver) {
+/// Probes all peers. Their links record the responses.
+async fn probe_peers(receiver: &ServiceState) {
     let mut others: BTreeMap<u64, String> = {
         let roster = receiver.roster.borrow();
         let nodes = roster.membership().nodes();
@@ -266,12 +265,13 @@ async fn greet(receiver: &Receiver) {
             .map(|(id, peer)| (*id, peer.address.clone()))
             .collect()
     };
-    // An old copy of a member that has moved is where its log says: nobody is to look for it there.
+    // Announce only a changed address, so that a stale copy of a moved member cannot attract its
+    // traffic.
     let in_log = others.remove(&receiver.member);
     let has_moved = in_log.is_some_and(|in_log| in_log != receiver.address);
     let own = has_moved.then(|| receiver.address.clone());
     let own = &own.unwrap_or_default();
-    let greetings = others.into_iter().map(|(member, address)| async move {
+    let probes = others.into_iter().map(|(member, address)| async move {
         let link = receiver.peers.link(member, &address);
         let Ok(mut client) = link.client(Lane::Urgent) else {
             return;
@@ -281,9 +281,9 @@ async fn greet(receiver: &Receiver) {
             address: own.clone(),
         };
         let attempt = link.attempt(Lane::Urgent);
-        if let Ok(reply) = timeout(ANSWER, client.greet(request)).await {
-            let _ = attempt.end(reply);
+        if let Ok(reply) = timeout(PROBE_TIMEOUT, client.greet(request)).await {
+            let _ = attempt.finish(reply);
         }
     });
-    join_all(greetings).await;
+    join_all(probes).await;
 }

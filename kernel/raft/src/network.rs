@@ -1,11 +1,10 @@
-//! What openraft sends to other members.
+//! Implements openraft's network traits, which send RPCs to other members.
 //!
-//! *Flow*: openraft makes one connection for entries, one for signs of life and one for snapshots
-//! of each member; all of one member share a [`Link`]. Entries go up one stream, many requests
-//! under way at once, and their replies come back in order. *Guarantees*: nothing more is sent
-//! while [`WINDOW`] bytes of entries wait for a reply; a stream on which replies stay out ends with
-//! an error, and openraft begins another; no reply is taken for that of a later request. *Assumes*:
-//! the log hands out entries in batches well below the largest message.
+//! *Flow*: openraft opens separate connections to a member for entries, heartbeats and snapshots,
+//! which share a [`Link`]. Appends are pipelined on one stream and answered in order. *Guarantees*:
+//! sending pauses at [`WINDOW`] unacknowledged bytes. A stalled stream fails, and openraft opens
+//! another. A reply is never attributed to a later request. *Assumes*: the log returns batches well
+//! below the message size limit.
 
 use std::collections::VecDeque;
 use std::future::Future;
@@ -33,23 +32,23 @@ use tokio_stream::wrappers::UnboundedReceiverStream;
 
 use super::dialer::Lane;
 use super::message::{
-    AppendResult, Nonsense, put_append, put_ballot, put_last, put_vote_request, take_append_result,
-    take_ballot, take_matched, take_vote_reply,
+    AppendResult, InvalidMessage, decode_append_result, decode_matched, decode_vote,
+    decode_vote_reply, encode_append, encode_last, encode_vote, encode_vote_request,
 };
-use super::peers::{Client, Failure, Link, Peers};
+use super::peers::{Client, Link, Peers, RpcFailure};
 use super::snapshot::{Snapshot, SnapshotFile};
-use super::transfer::{Pace, send_snapshot};
+use super::snapshot_sender::{RateLimit, send_snapshot};
 use super::types::{Peer, TypeConfig, Vote};
-use kelson_kernel_runtime::faults::{Bug, has};
-use kelson_kernel_runtime::wall_clock::Glance;
+use kelson_kernel_runtime::faults::{Bug, has_bug};
+use kelson_kernel_runtime::wall_clock::ClockSample;
 
-/// How many bytes of entries may wait for replies of one member before no more are sent.
+/// Maximum unacknowledged bytes of entries per member.
 const WINDOW: usize = 8 << 20;
 /// How long a stream may take to begin.
-const SETUP: Duration = Duration::from_secs(2);
+const SETUP_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the oldest request of a stream may go without a reply: a disk may be slow.
-const STALL: Duration = Duration::from_secs(5);
-/// The first pause of openraft before it tries an unreachable member again, and the longest.
+const STALL_TIMEOUT: Duration = Duration::from_secs(5);
+/// The initial and maximum backoff for an unreachable member.
 const BACKOFF: [Duration; 2] = [Duration::from_millis(50), Duration::from_millis(500)];
 
 type Replies<'s> = BoxStream<'s, Result<AppendResult, RPCError<TypeConfig>>>;
@@ -58,22 +57,22 @@ type Replies<'s> = BoxStream<'s, Result<AppendResult, RPCError<TypeConfig>>>;
 #[derive(Clone)]
 pub(crate) struct Network {
     peers: Peers,
-    pace: Pace,
+    rate_limit: RateLimit,
 }
 
 impl Network {
-    /// Uses the links of `peers`, and sends snapshots at this pace.
-    pub(crate) fn new(peers: Peers, pace: Pace) -> Self {
-        Self { peers, pace }
+    /// Uses the links of `peers` and sends snapshots at `rate_limit`.
+    pub(crate) fn new(peers: Peers, rate_limit: RateLimit) -> Self {
+        Self { peers, rate_limit }
     }
 
-    fn connect(&self, target: u64, peer: &Peer, is_for_beats: bool) -> Connection {
+    fn connect(&self, target: u64, peer: &Peer, is_for_heartbeats: bool) -> Connection {
         Connection {
             target,
-            is_for_beats,
+            is_for_heartbeats,
             link: self.peers.link(target, &peer.address),
             peers: self.peers.clone(),
-            pace: self.pace,
+            rate_limit: self.rate_limit,
         }
     }
 }
@@ -93,22 +92,24 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 /// A connection to one other member, for one of openraft's tasks.
 pub(crate) struct Connection {
     target: u64,
-    /// Whether it carries signs of life only: those go alone, and never behind entries.
-    is_for_beats: bool,
+    /// Whether it carries only heartbeats, which are unary calls and never queue behind entries.
+    is_for_heartbeats: bool,
     link: Arc<Link>,
     peers: Peers,
-    pace: Pace,
+    rate_limit: RateLimit,
 }
 
-/// Says what a failure means for openraft: whether to pause before the next attempt.
-fn rpc_error(failure: &Failure) -> RPCError<TypeConfig> {
+/// Maps a failure to openraft's error, which decides whether it backs off.
+fn rpc_error(failure: &RpcFailure) -> RPCError<TypeConfig> {
     match failure {
-        Failure::Unreachable(_) | Failure::Refused(..) => Unreachable::from_string(failure).into(),
-        Failure::Silent | Failure::Broken(_) => NetworkError::from_string(failure).into(),
+        RpcFailure::Unreachable(_) | RpcFailure::Refused(..) => {
+            Unreachable::from_string(failure).into()
+        }
+        RpcFailure::Timeout | RpcFailure::Broken(_) => NetworkError::from_string(failure).into(),
     }
 }
 
-fn nonsense(error: &Nonsense) -> RPCError<TypeConfig> {
+fn invalid_message(error: &InvalidMessage) -> RPCError<TypeConfig> {
     NetworkError::new(error).into()
 }
 
@@ -120,7 +121,7 @@ impl Connection {
     /// Makes one call on the urgent lane.
     async fn call<T, Call>(
         &self,
-        client: Result<Client, Failure>,
+        client: Result<Client, RpcFailure>,
         call: impl FnOnce(Client) -> Call,
     ) -> Result<T, RPCError<TypeConfig>>
     where
@@ -129,7 +130,7 @@ impl Connection {
         let client = client.map_err(|failure| rpc_error(&failure))?;
         let attempt = self.link.attempt(Lane::Urgent);
         attempt
-            .end(call(client).await)
+            .finish(call(client).await)
             .map(tonic::Response::into_inner)
             .map_err(|failure| rpc_error(&failure))
     }
@@ -143,51 +144,51 @@ impl Connection {
     {
         let mut client = self
             .link
-            .client_in_time(Lane::Bulk)
+            .client_after_backoff(Lane::Bulk)
             .await
             .map_err(|failure| rpc_error(&failure))?;
         let (up, messages) = mpsc::unbounded_channel();
         let messages = UnboundedReceiverStream::new(messages);
         let attempt = self.link.attempt(Lane::Bulk);
-        let response = match timeout(SETUP, client.append(messages)).await {
+        let response = match timeout(SETUP_TIMEOUT, client.append(messages)).await {
             Ok(response) => attempt
-                .end(response)
+                .finish(response)
                 .map_err(|failure| rpc_error(&failure))?,
             Err(_) => {
                 drop(attempt);
-                return Err(rpc_error(&Failure::Silent));
+                return Err(rpc_error(&RpcFailure::Timeout));
             }
         };
-        let exchange = Exchange {
+        let append = AppendStream {
             requests,
             up: Some(up),
             down: response.into_inner(),
-            under_way: VecDeque::new(),
+            in_flight: VecDeque::new(),
             bytes: 0,
             link: Arc::clone(&self.link),
             peers: self.peers.clone(),
             target: self.target,
         };
-        Ok(stream::unfold(Some(exchange), |exchange| async move {
-            let mut exchange = exchange?;
-            let reply = exchange.next().await?;
-            let goes_on = matches!(reply, Ok(Ok(_)));
-            Some((reply, goes_on.then_some(exchange)))
+        Ok(stream::unfold(Some(append), |append| async move {
+            let mut append = append?;
+            let reply = append.next().await?;
+            let continues = matches!(reply, Ok(Ok(_)));
+            Some((reply, continues.then_some(append)))
         })
         .boxed())
     }
 }
 
-/// One stream of entries. It asks openraft for the next request only while openraft waits for a
-/// reply: so it is known which requests openraft has handed out when it takes one.
-struct Exchange<Requests> {
+/// One append stream. It polls openraft for requests only while openraft awaits a reply, so the
+/// outstanding requests are known whenever a reply is delivered.
+struct AppendStream<Requests> {
     requests: Requests,
     /// `None` once there is nothing more to send.
     up: Option<mpsc::UnboundedSender<v1::AppendRequest>>,
     down: tonic::Streaming<v1::AppendReply>,
-    /// What waits for its reply, in order.
-    under_way: VecDeque<Sent>,
-    /// All of its bytes.
+    /// Unacknowledged requests, in order.
+    in_flight: VecDeque<Sent>,
+    /// Their total size.
     bytes: usize,
     link: Arc<Link>,
     peers: Peers,
@@ -202,24 +203,24 @@ struct Sent {
     is_empty: bool,
 }
 
-impl<Requests> Exchange<Requests>
+impl<Requests> AppendStream<Requests>
 where
     Requests: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin,
 {
     async fn next(&mut self) -> Option<Result<AppendResult, RPCError<TypeConfig>>> {
         loop {
             let may_send = self.up.is_some() && self.bytes < WINDOW;
-            let stalls = self.under_way.front().map(|sent| sent.at + STALL);
+            let stalls = self.in_flight.front().map(|sent| sent.at + STALL_TIMEOUT);
             let (peers, requests) = (&self.peers, &mut self.requests);
             let message = tokio::select! {
                 biased;
                 message = self.down.message() => message,
                 () = until(stalls) => {
-                    self.link.failed(Lane::Bulk, &Failure::Silent);
-                    return Some(Err(rpc_error(&Failure::Silent)));
+                    self.link.failed(Lane::Bulk, &RpcFailure::Timeout);
+                    return Some(Err(rpc_error(&RpcFailure::Timeout)));
                 }
                 request = async {
-                    peers.until_it_may_speak().await;
+                    peers.wait_until_replicating().await;
                     requests.next().await
                 }, if may_send => {
                     self.send(request);
@@ -230,19 +231,19 @@ where
                 Ok(None) => None,
                 Ok(Some(reply)) => {
                     self.link.succeeded(Lane::Bulk);
-                    let answered = self.under_way.pop_front();
+                    let answered = self.in_flight.pop_front();
                     self.bytes -= answered.map_or(0, |sent| sent.bytes);
-                    let result = take_append_result(reply);
-                    // openraft takes this for the reply to all requests up to the same entry, and
-                    // so for a sign that this member led when it made the last of them.
-                    let is_early = self.under_way.front().is_some_and(|next| next.is_empty);
-                    if is_early && matches!(result, Ok(Ok(_))) && !has(Bug::EarlyReply) {
+                    let result = decode_append_result(reply);
+                    // openraft would credit this reply to all requests that end at the same entry,
+                    // and so treat leadership as confirmed at the time of the last one.
+                    let is_early = self.in_flight.front().is_some_and(|next| next.is_empty);
+                    if is_early && matches!(result, Ok(Ok(_))) && !has_bug(Bug::EarlyReply) {
                         continue;
                     }
-                    Some(result.map_err(|error| nonsense(&error)))
+                    Some(result.map_err(|error| invalid_message(&error)))
                 }
                 Err(status) => {
-                    let failure = Failure::from(status);
+                    let failure = RpcFailure::from(status);
                     self.link.failed(Lane::Bulk, &failure);
                     Some(Err(rpc_error(&failure)))
                 }
@@ -256,16 +257,16 @@ where
             return;
         };
         let is_empty = request.entries.is_empty();
-        let message = put_append(self.peers.envelope(self.target), request);
+        let message = encode_append(self.peers.envelope(self.target), request);
         let bytes = message.encoded_len();
         self.bytes += bytes;
-        self.under_way.push_back(Sent {
+        self.in_flight.push_back(Sent {
             bytes,
             at: Instant::now(),
             is_empty,
         });
         if let Some(up) = &self.up {
-            // Where the stream has ended, the replies say why.
+            // If the stream has closed, the reply side reports why.
             let _ = up.send(message);
         }
     }
@@ -286,28 +287,28 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         request: AppendEntriesRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        if !self.peers.may_speak() {
+        if !self.peers.may_replicate() {
             let silence = "this leader has paused heartbeats to trigger an election";
-            return Err(rpc_error(&Failure::Unreachable(silence.to_owned())));
+            return Err(rpc_error(&RpcFailure::Unreachable(silence.to_owned())));
         }
         let is_at_the_beginning = request.prev_log_id.is_none();
-        let message = put_append(self.envelope(), request);
-        let asked = Instant::now();
+        let message = encode_append(self.envelope(), request);
+        let sent_at = Instant::now();
         let reply = self
             .call(self.link.client(Lane::Urgent), |mut client| async move {
                 client.beat(message).await
             })
             .await?;
-        // A member of an earlier version does not say what its clock shows.
+        // Older members do not report their clock.
         if reply.wall_ms > 0 {
-            let glance = Glance::new(WallTime(reply.wall_ms), asked);
-            self.link.note_clock(glance);
+            let sample = ClockSample::new(WallTime(reply.wall_ms), sent_at);
+            self.link.note_clock(sample);
         }
-        let result = take_append_result(reply).map_err(|error| nonsense(&error))?;
+        let result = decode_append_result(reply).map_err(|error| invalid_message(&error))?;
         Ok(match result {
             Ok(_) => AppendEntriesResponse::Success,
             Err(StreamAppendError::Conflict(_)) if is_at_the_beginning => {
-                return Err(nonsense(&Nonsense(
+                return Err(invalid_message(&InvalidMessage(
                     "nothing can be missing before the beginning",
                 )));
             }
@@ -324,7 +325,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
     where
         Requests: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
-        if self.is_for_beats {
+        if self.is_for_heartbeats {
             return stream_append_sequential(self, requests, option);
         }
         async move {
@@ -339,7 +340,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         request: VoteRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let message = put_vote_request(self.envelope(), &request);
+        let message = encode_vote_request(self.envelope(), &request);
         let client = self.link.urgent_client(Lane::Urgent);
         let reply = self
             .call(
@@ -347,23 +348,23 @@ impl RaftNetworkV2<TypeConfig> for Connection {
                 |mut client| async move { client.vote(message).await },
             )
             .await?;
-        take_vote_reply(&reply).map_err(|error| nonsense(&error))
+        decode_vote_reply(&reply).map_err(|error| invalid_message(&error))
     }
 
-    // The default grants, which would make pre-vote mean nothing.
+    // The default implementation always grants, which would defeat pre-vote.
     async fn pre_vote(
         &mut self,
         request: VoteRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let message = put_vote_request(self.envelope(), &request);
+        let message = encode_vote_request(self.envelope(), &request);
         let client = self.link.urgent_client(Lane::Urgent);
         let reply = self
             .call(client, |mut client| async move {
                 client.pre_vote(message).await
             })
             .await?;
-        take_vote_reply(&reply).map_err(|error| nonsense(&error))
+        decode_vote_reply(&reply).map_err(|error| invalid_message(&error))
     }
 
     async fn full_snapshot(
@@ -374,7 +375,7 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         _option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let envelope = self.envelope();
-        let sending = send_snapshot(&self.link, envelope, &vote, &snapshot, self.pace);
+        let sending = send_snapshot(&self.link, envelope, &vote, &snapshot, self.rate_limit);
         tokio::select! {
             closed = cancel => Err(StreamingError::Closed(closed)),
             sent = sending => sent.map_err(|failure| rpc_error(&failure).into()),
@@ -388,9 +389,9 @@ impl RaftNetworkV2<TypeConfig> for Connection {
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
         let message = v1::HandOverRequest {
             envelope: Some(self.envelope()),
-            leader: Some(put_ballot(request.from_leader())),
+            leader: Some(encode_vote(request.from_leader())),
             successor: *request.to_node_id(),
-            last: put_last(request.last_log_id()),
+            last: encode_last(request.last_log_id()),
         };
         let client = self.link.urgent_client(Lane::Urgent);
         let reply = self
@@ -402,13 +403,15 @@ impl RaftNetworkV2<TypeConfig> for Connection {
             Some(HandOverOutcome::Agreed(_)) => Ok(Ok(())),
             Some(HandOverOutcome::Newer(ballot)) => Ok(Err(TransferLeaderError::VoteChanged {
                 expected: *request.from_leader(),
-                actual: take_ballot(Some(&ballot)).map_err(|error| nonsense(&error))?,
+                actual: decode_vote(Some(&ballot)).map_err(|error| invalid_message(&error))?,
             })),
             Some(HandOverOutcome::Behind(matched)) => Ok(Err(TransferLeaderError::LogNotFlushed {
                 expected: request.last_log_id().copied(),
-                actual: take_matched(&matched),
+                actual: decode_matched(&matched),
             })),
-            None => Err(nonsense(&Nonsense("the outcome is not known here"))),
+            None => Err(invalid_message(&InvalidMessage(
+                "the outcome is not known here",
+            ))),
         }
     }
 

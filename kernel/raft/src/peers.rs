@@ -1,11 +1,8 @@
-//! The other members as this one sees them: their channels, whether they answer, and when to try
-//! again.
+//! Tracks each peer's channels, reachability and retry backoff.
 //!
-//! *Guarantees*: a member that does not answer is tried again after a pause that grows to half a
-//! second, and at once when it is heard of; a connection on which nothing comes back is given up
-//! for a new one; whoever has moved is looked for where it says that it is; each change is told
-//! once. *Caveats*: votes are sent without a pause, since an
-//! election cannot wait.
+//! *Guarantees*: backoff grows to half a second and ends as soon as the peer makes contact. An
+//! unresponsive connection is replaced. A peer that has moved is dialed at its announced address.
+//! Each change is logged once. *Caveats*: votes ignore the backoff, since an election cannot wait.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -25,43 +22,43 @@ use super::ClusterId;
 use super::dialer::{Dialer, Lane};
 use super::message::envelope;
 use super::roster::Roster;
-use kelson_kernel_runtime::wall_clock::Glance;
+use kelson_kernel_runtime::wall_clock::ClockSample;
 
-/// The first pause after a failure.
-const FIRST_PAUSE: Duration = Duration::from_millis(20);
-/// The longest.
-const LONGEST_PAUSE: Duration = Duration::from_millis(500);
-/// How long it counts what the clock of a member has shown. A leader sees it many times a second.
-const LATELY: Duration = Duration::from_secs(2);
+/// The initial backoff.
+const MIN_BACKOFF: Duration = Duration::from_millis(20);
+/// The maximum backoff.
+const MAX_BACKOFF: Duration = Duration::from_millis(500);
+/// How long a peer's clock sample is valid. A leader gets several per second.
+const CLOCK_SAMPLE_TTL: Duration = Duration::from_secs(2);
 
 /// A client of another member.
 pub(crate) type Client = MembersClient<Channel>;
 
-/// Why a call to another member came to nothing.
+/// Why an RPC to a peer failed.
 #[derive(Debug, Clone)]
-pub(crate) enum Failure {
-    /// It could not be reached, or the pause after that is not over.
+pub(crate) enum RpcFailure {
+    /// The peer is unreachable or in backoff.
     Unreachable(String),
     /// No answer came in time.
-    Silent,
+    Timeout,
     /// It answered with a refusal.
     Refused(Reason, String),
-    /// Anything else that went wrong on the way.
+    /// Any other transport error.
     Broken(String),
 }
 
-impl fmt::Display for Failure {
+impl fmt::Display for RpcFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Unreachable(text) | Self::Refused(_, text) | Self::Broken(text) => {
                 f.write_str(text)
             }
-            Self::Silent => f.write_str("it did not answer in time"),
+            Self::Timeout => f.write_str("it did not answer in time"),
         }
     }
 }
 
-impl From<Status> for Failure {
+impl From<Status> for RpcFailure {
     fn from(status: Status) -> Self {
         let text = describe(&status);
         match status.code() {
@@ -71,13 +68,13 @@ impl From<Status> for Failure {
                 Self::Refused(reason, text)
             }
             Code::Unavailable => Self::Unreachable(text),
-            Code::DeadlineExceeded => Self::Silent,
+            Code::DeadlineExceeded => Self::Timeout,
             _ => Self::Broken(text),
         }
     }
 }
 
-/// Gives the text of a status with its causes, which the transport hides.
+/// Formats a status with its causes, which the transport hides.
 fn describe(status: &Status) -> String {
     let mut text = status.message().to_owned();
     let mut cause = std::error::Error::source(status);
@@ -104,15 +101,15 @@ struct Shared {
     member: u64,
     dialer: Arc<dyn Dialer>,
     roster: watch::Receiver<Roster>,
-    /// What others said of this member: that it was removed.
+    /// Set when a peer reports that this member was removed.
     removed: watch::Sender<bool>,
-    /// Whether this member may speak as a leader.
-    speaks: watch::Sender<bool>,
+    /// Whether this member may send heartbeats and entries.
+    may_send: watch::Sender<bool>,
     links: Mutex<BTreeMap<u64, Arc<Link>>>,
 }
 
 impl Peers {
-    /// Starts with nobody.
+    /// Creates an empty set of peers.
     pub(crate) fn new(
         dead_after: Duration,
         cluster: ClusterId,
@@ -128,7 +125,7 @@ impl Peers {
                 dialer,
                 roster,
                 removed: watch::Sender::new(false),
-                speaks: watch::Sender::new(true),
+                may_send: watch::Sender::new(true),
                 links: Mutex::default(),
             }),
         }
@@ -141,7 +138,7 @@ impl Peers {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Gives the link to a member, which the log has at this address.
+    /// Returns the link to a member. `address` is the one in the log.
     pub(crate) fn link(&self, member: u64, address: &str) -> Arc<Link> {
         let mut links = self.links();
         let link = links.entry(member).or_insert_with(|| {
@@ -151,71 +148,70 @@ impl Peers {
                 peers: Arc::downgrade(&self.shared),
                 dialer: Arc::clone(&self.shared.dialer),
                 state: Mutex::default(),
-                heard: Notify::new(),
+                contacted: Notify::new(),
             })
         });
         let mut state = link.state();
         if state.in_log != address {
             address.clone_into(&mut state.in_log);
-            state.go_to(address);
+            state.switch_address(address);
         }
         drop(state);
         Arc::clone(link)
     }
 
-    /// Notes where a member says that it is, which counts until the log has another address of it.
-    pub(crate) fn found_at(&self, member: u64, address: &str) {
+    /// Uses a member's announced address until its address in the log changes.
+    pub(crate) fn set_address(&self, member: u64, address: &str) {
         if let Some(link) = self.links().get(&member)
-            && link.state().go_to(address)
+            && link.state().switch_address(address)
         {
             tracing::info!(member, address, "the member's address has changed");
-            link.heard.notify_waiters();
+            link.contacted.notify_waiters();
         }
     }
 
-    /// Forgets the links to members that are no more.
-    pub(crate) fn keep_only(&self, is_member: impl Fn(u64) -> bool) {
+    /// Drops the links to removed members.
+    pub(crate) fn retain(&self, is_member: impl Fn(u64) -> bool) {
         self.links().retain(|member, _| is_member(*member));
     }
 
-    /// Makes the head of a message.
+    /// Builds a message header.
     pub(crate) fn envelope(&self, to: u64) -> v1::Envelope {
         let standing = self.shared.roster.borrow().standing(to);
         envelope(self.shared.cluster, self.shared.member, to, standing)
     }
 
-    /// Notes that a member has spoken: it can be reached again, most likely.
-    pub(crate) fn heard_of(&self, member: u64) {
+    /// Clears a member's backoff after it made contact, since it is probably reachable again.
+    pub(crate) fn record_contact(&self, member: u64) {
         if let Some(link) = self.links().get(&member) {
             for lane in link.state().lanes.values_mut() {
                 lane.retry_at = None;
             }
-            link.heard.notify_waiters();
+            link.contacted.notify_waiters();
         }
     }
 
-    /// Says whether a member answered the last time that it was asked; `None` when it was never
-    /// asked.
+    /// Whether a member answered its last request, or `None` if it was never contacted.
     pub(crate) fn is_reachable(&self, member: u64) -> Option<bool> {
         let links = self.links();
         let state = links.get(&member)?.state();
         state.lanes.get(&Lane::Urgent)?.is_up
     }
 
-    /// What the clock of a member has shown lately.
-    pub(crate) fn clock(&self, member: u64) -> Option<Glance> {
+    /// A member's recent clock sample.
+    pub(crate) fn clock(&self, member: u64) -> Option<ClockSample> {
         let links = self.links();
         let state = links.get(&member)?.state();
-        state.clock.filter(|clock| clock.age() < LATELY)
+        state.clock.filter(|clock| clock.age() < CLOCK_SAMPLE_TTL)
     }
 
-    /// Lets this member speak as a leader, or holds back its beats and entries.
-    pub(crate) fn let_speak(&self, speaks: bool) {
-        let has_changed = self.shared.speaks.send_if_modified(|now| {
-            let was = std::mem::replace(now, speaks);
-            was != speaks
+    /// Resumes or pauses heartbeats and entries.
+    pub(crate) fn set_replicating(&self, may_send: bool) {
+        let has_changed = self.shared.may_send.send_if_modified(|now| {
+            let was = std::mem::replace(now, may_send);
+            was != may_send
         });
-        if has_changed && !speaks {
+        if has_changed && !may_send {
             tracing::warn!(
                 member = self.shared.member,
                 "this leader cannot replicate to a majority; pausing heartbeats to trigger an election"
@@ -223,54 +219,54 @@ impl Peers {
         }
     }
 
-    /// Says whether this member may speak as a leader.
-    pub(crate) fn may_speak(&self) -> bool {
-        *self.shared.speaks.borrow()
+    /// Whether this member may send heartbeats and entries.
+    pub(crate) fn may_replicate(&self) -> bool {
+        *self.shared.may_send.borrow()
     }
 
-    /// Waits until it may.
-    pub(crate) async fn until_it_may_speak(&self) {
-        let mut speaks = self.shared.speaks.subscribe();
+    /// Waits until sending is resumed.
+    pub(crate) async fn wait_until_replicating(&self) {
+        let mut may_send = self.shared.may_send.subscribe();
         // The sender lives as long as this.
-        let _ = speaks.wait_for(|speaks| *speaks).await;
+        let _ = may_send.wait_for(|may_send| *may_send).await;
     }
 
-    /// Watches whether another member has said that this one was removed.
+    /// Watches for a peer's report that this member was removed.
     pub(crate) fn watch_removed(&self) -> watch::Receiver<bool> {
         self.shared.removed.subscribe()
     }
 }
 
-/// The way to one member.
+/// The connections to one member.
 pub(crate) struct Link {
     dead_after: Duration,
     member: u64,
     peers: std::sync::Weak<Shared>,
     dialer: Arc<dyn Dialer>,
     state: Mutex<LinkState>,
-    /// The member has spoken.
-    heard: Notify,
+    /// Notified when the member makes contact.
+    contacted: Notify,
 }
 
 #[derive(Default)]
 struct LinkState {
-    /// Where the log has it.
+    /// The address in the log.
     in_log: String,
-    /// Where it is.
+    /// The address in use.
     address: String,
     lanes: BTreeMap<Lane, LaneState>,
-    /// The refusal that was told last.
+    /// The last logged refusal.
     refusal: Option<String>,
-    /// What its clock has shown last.
-    clock: Option<Glance>,
+    /// The last clock sample.
+    clock: Option<ClockSample>,
 }
 
-/// One of the two connections. What goes wrong with one says nothing of the other: beats must not
-/// pause because entries do not get through.
+/// The state of one lane. Lanes fail independently, so that blocked entries do not pause
+/// heartbeats.
 #[derive(Default)]
 struct LaneState {
     channel: Option<Channel>,
-    /// When the first of the failures was that no success has ended.
+    /// When the current run of failures began.
     failing_since: Option<Instant>,
     pause: Option<Duration>,
     retry_at: Option<Instant>,
@@ -279,16 +275,16 @@ struct LaneState {
 }
 
 impl LaneState {
-    /// Lets the next attempts wait, longer each time.
+    /// Increases the backoff.
     fn pause(&mut self, now: Instant) {
         let pause = self
             .pause
-            .map_or(FIRST_PAUSE, |pause| (pause * 2).min(LONGEST_PAUSE));
+            .map_or(MIN_BACKOFF, |pause| (pause * 2).min(MAX_BACKOFF));
         self.pause = Some(pause);
         self.retry_at = Some(now + pause);
     }
 
-    /// Notes an answer; says whether that is news.
+    /// Records a response. Returns whether the lane just became reachable.
     fn answered(&mut self) -> bool {
         self.failing_since = None;
         self.pause = None;
@@ -298,8 +294,8 @@ impl LaneState {
 }
 
 impl LinkState {
-    /// Makes new connections there; says whether it is another address.
-    fn go_to(&mut self, address: &str) -> bool {
+    /// Switches to an address and drops the old connections. Returns whether it changed.
+    fn switch_address(&mut self, address: &str) -> bool {
         let is_other = self.address != address;
         if is_other {
             address.clone_into(&mut self.address);
@@ -314,12 +310,12 @@ impl Link {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Gives a client, unless the member failed a moment ago.
-    pub(crate) fn client(&self, lane: Lane) -> Result<Client, Failure> {
+    /// Returns a client, unless the lane is in backoff.
+    pub(crate) fn client(&self, lane: Lane) -> Result<Client, RpcFailure> {
         let state = self.state();
         let retry_at = state.lanes.get(&lane).and_then(|lane| lane.retry_at);
         if retry_at.is_some_and(|at| Instant::now() < at) {
-            return Err(Failure::Unreachable(format!(
+            return Err(RpcFailure::Unreachable(format!(
                 "member {} at '{}' did not answer a moment ago",
                 self.member, state.address
             )));
@@ -328,11 +324,11 @@ impl Link {
         self.urgent_client(lane)
     }
 
-    /// Gives a client once the member may be tried again. openraft replicates again as soon as it
-    /// hears of a failure, and would do nothing else while a member is away.
-    pub(crate) async fn client_in_time(&self, lane: Lane) -> Result<Client, Failure> {
+    /// Returns a client after the backoff. openraft retries replication immediately and would
+    /// otherwise spin while a member is down.
+    pub(crate) async fn client_after_backoff(&self, lane: Lane) -> Result<Client, RpcFailure> {
         loop {
-            let heard = self.heard.notified();
+            let contacted = self.contacted.notified();
             let paused = self
                 .state()
                 .lanes
@@ -342,14 +338,14 @@ impl Link {
                 return self.urgent_client(lane);
             };
             tokio::select! {
-                () = heard => {}
+                () = contacted => {}
                 () = sleep_until(retry_at) => {}
             }
         }
     }
 
-    /// Gives a client even if the member failed a moment ago.
-    pub(crate) fn urgent_client(&self, lane: Lane) -> Result<Client, Failure> {
+    /// Returns a client, ignoring the backoff.
+    pub(crate) fn urgent_client(&self, lane: Lane) -> Result<Client, RpcFailure> {
         let mut state = self.state();
         let LinkState { lanes, address, .. } = &mut *state;
         let lane_state = lanes.entry(lane).or_default();
@@ -359,7 +355,7 @@ impl Link {
                 let channel = self
                     .dialer
                     .dial(self.member, address, lane)
-                    .map_err(|error| Failure::Unreachable(error.to_string()))?;
+                    .map_err(|error| RpcFailure::Unreachable(error.to_string()))?;
                 lane_state.channel = Some(channel.clone());
                 channel
             }
@@ -369,12 +365,12 @@ impl Link {
             .max_encoding_message_size(kelson_proto::MAX_MESSAGE))
     }
 
-    /// Notes what the member's clock shows.
-    pub(crate) fn note_clock(&self, clock: Glance) {
+    /// Records a clock sample.
+    pub(crate) fn note_clock(&self, clock: ClockSample) {
         self.state().clock = Some(clock);
     }
 
-    /// Notes an answer.
+    /// Records a successful call.
     pub(crate) fn succeeded(&self, lane: Lane) {
         let mut state = self.state();
         state.refusal = None;
@@ -383,12 +379,12 @@ impl Link {
         }
     }
 
-    /// Notes that there was none, or a refusal.
-    pub(crate) fn failed(&self, lane: Lane, failure: &Failure) {
+    /// Records a failed or refused call.
+    pub(crate) fn failed(&self, lane: Lane, failure: &RpcFailure) {
         let now = Instant::now();
         let mut state = self.state();
-        if let Failure::Refused(reason, text) = failure {
-            // It is there, and says no; asking again at once does not change its mind.
+        if let RpcFailure::Refused(reason, text) = failure {
+            // The peer is reachable, but an immediate retry would be refused too.
             if state.refusal.as_ref() != Some(text) {
                 tracing::warn!(member = self.member, address = %state.address, text, "the member rejects this member's requests");
                 state.refusal = Some(text.clone());
@@ -408,13 +404,13 @@ impl Link {
         let lane_state = lanes.entry(lane).or_default();
         let since = *lane_state.failing_since.get_or_insert(now);
         let is_dead = now.duration_since(since) >= self.dead_after;
-        if is_dead || matches!(failure, Failure::Broken(_)) {
-            // What is sent into a connection that lost its way arrives after a time-out of the
-            // system, if at all; a new one arrives at once when the way is free.
+        if is_dead || matches!(failure, RpcFailure::Broken(_)) {
+            // A black-holed connection recovers only after a TCP timeout, if at all. A new one
+            // works as soon as the network does.
             lane_state.channel = None;
             lane_state.failing_since = Some(now);
         }
-        if !is_dead && !matches!(failure, Failure::Unreachable(_)) {
+        if !is_dead && !matches!(failure, RpcFailure::Unreachable(_)) {
             return;
         }
         lane_state.pause(now);
@@ -423,8 +419,7 @@ impl Link {
         }
     }
 
-    /// Watches one call: unless it is told otherwise, the call counts as one without an answer when
-    /// this is dropped.
+    /// Tracks one call, which counts as timed out if it is dropped unfinished.
     pub(crate) fn attempt(self: &Arc<Self>, lane: Lane) -> Attempt {
         Attempt {
             link: Arc::clone(self),
@@ -442,8 +437,8 @@ pub(crate) struct Attempt {
 }
 
 impl Attempt {
-    /// Ends it with what came of it.
-    pub(crate) fn end<T>(mut self, outcome: Result<T, Status>) -> Result<T, Failure> {
+    /// Records the call's outcome.
+    pub(crate) fn finish<T>(mut self, outcome: Result<T, Status>) -> Result<T, RpcFailure> {
         self.is_over = true;
         match outcome {
             Ok(value) => {
@@ -451,7 +446,7 @@ impl Attempt {
                 Ok(value)
             }
             Err(status) => {
-                let failure = Failure::from(status);
+                let failure = RpcFailure::from(status);
                 self.link.failed(self.lane, &failure);
                 Err(failure)
             }
@@ -462,7 +457,7 @@ impl Attempt {
 impl Drop for Attempt {
     fn drop(&mut self) {
         if !self.is_over {
-            self.link.failed(self.lane, &Failure::Silent);
+            self.link.failed(self.lane, &RpcFailure::Timeout);
         }
     }
 }
@@ -484,13 +479,13 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn whoever_cannot_be_reached_is_left_alone_for_longer_and_longer_on_that_lane() {
+    async fn an_unreachable_peer_gets_exponential_backoff_per_lane() {
         let (peers, _roster) = peers();
         let link = peers.link(2, "127.0.0.1:1");
         assert_eq!(peers.is_reachable(2), None);
         let mut pauses = Vec::new();
         for _ in 0..8 {
-            link.failed(Lane::Bulk, &Failure::Unreachable("refused".to_owned()));
+            link.failed(Lane::Bulk, &RpcFailure::Unreachable("refused".to_owned()));
             let start = Instant::now();
             while link.client(Lane::Bulk).is_err() {
                 tokio::time::advance(Duration::from_millis(10)).await;
@@ -498,10 +493,10 @@ mod tests {
             pauses.push(start.elapsed().as_millis());
         }
         assert_eq!(pauses, [20, 40, 80, 160, 320, 500, 500, 500]);
-        link.failed(Lane::Bulk, &Failure::Unreachable("refused".to_owned()));
+        link.failed(Lane::Bulk, &RpcFailure::Unreachable("refused".to_owned()));
         assert!(link.client(Lane::Urgent).is_ok(), "beats go on");
         assert!(link.urgent_client(Lane::Bulk).is_ok());
-        peers.heard_of(2);
+        peers.record_contact(2);
         assert!(link.client(Lane::Bulk).is_ok());
         assert_eq!(peers.is_reachable(2), None, "nothing urgent was asked");
         link.succeeded(Lane::Urgent);
@@ -509,25 +504,25 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn whoever_has_entries_for_a_member_that_is_away_waits_until_it_may_be_tried_again() {
+    async fn replication_waits_for_the_backoff() {
         let (peers, _roster) = peers();
         let link = peers.link(2, "127.0.0.1:1");
         for _ in 0..3 {
-            link.failed(Lane::Bulk, &Failure::Unreachable("refused".to_owned()));
+            link.failed(Lane::Bulk, &RpcFailure::Unreachable("refused".to_owned()));
         }
         let start = Instant::now();
-        link.client_in_time(Lane::Bulk).await.unwrap();
-        assert!(start.elapsed() >= FIRST_PAUSE * 4);
-        link.failed(Lane::Bulk, &Failure::Unreachable("refused".to_owned()));
+        link.client_after_backoff(Lane::Bulk).await.unwrap();
+        assert!(start.elapsed() >= MIN_BACKOFF * 4);
+        link.failed(Lane::Bulk, &RpcFailure::Unreachable("refused".to_owned()));
         let start = Instant::now();
-        let waiting = link.client_in_time(Lane::Bulk);
-        let (client, ()) = tokio::join!(waiting, async { peers.heard_of(2) });
+        let waiting = link.client_after_backoff(Lane::Bulk);
+        let (client, ()) = tokio::join!(waiting, async { peers.record_contact(2) });
         client.unwrap();
         assert_eq!(start.elapsed(), Duration::ZERO, "it was heard of");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_connection_on_which_nothing_comes_back_is_given_up() {
+    async fn an_unresponsive_connection_is_replaced() {
         let (peers, _roster) = peers();
         let link = peers.link(2, "127.0.0.1:1");
         link.client(Lane::Urgent).unwrap();
@@ -546,12 +541,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_member_is_where_it_says_that_it_is_until_the_log_has_it_elsewhere() {
+    async fn an_announced_address_is_used_until_the_log_changes_it() {
         let (peers, _roster) = peers();
         let link = peers.link(2, "127.0.0.1:1");
         let address = || link.state().address.clone();
-        link.failed(Lane::Urgent, &Failure::Unreachable("refused".to_owned()));
-        peers.found_at(2, "127.0.0.1:2");
+        link.failed(Lane::Urgent, &RpcFailure::Unreachable("refused".to_owned()));
+        peers.set_address(2, "127.0.0.1:2");
         assert_eq!(address(), "127.0.0.1:2");
         assert!(link.client(Lane::Urgent).is_ok(), "it is tried at once");
         peers.link(2, "127.0.0.1:1");
@@ -561,11 +556,11 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_member_that_says_this_one_was_removed_is_believed() {
+    async fn a_removal_reported_by_a_peer_is_trusted() {
         let (peers, _roster) = peers();
         let link = peers.link(2, "127.0.0.1:1");
         let removed = peers.watch_removed();
-        let refused = |reason| Failure::Refused(reason, "no".to_owned());
+        let refused = |reason| RpcFailure::Refused(reason, "no".to_owned());
         link.failed(Lane::Urgent, &refused(Reason::OtherMember));
         assert!(!*removed.borrow());
         link.failed(Lane::Urgent, &refused(Reason::SenderRemoved));

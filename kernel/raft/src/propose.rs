@@ -1,4 +1,4 @@
-//! Proposing: into the log, through the machine, and back with its answer.
+//! Proposes payloads and returns the state machine's replies.
 
 use bytes::Bytes;
 use openraft::errors::ClientWriteError;
@@ -6,47 +6,45 @@ use openraft::impls::ProgressResponder;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::error::ProposeError;
-use super::machine::Position;
-use super::member::{Member, RETRY};
+use super::member::{Member, RETRY_DELAY};
+use super::state_machine::Position;
 use super::types::{Payload, TypeConfig, position};
-use kelson_kernel_runtime::faults::{Bug, has};
+use kelson_kernel_runtime::faults::{Bug, has_bug};
 
 /// Longest payload of an entry, in bytes; what is larger is staged in parts.
 pub const MAX_PAYLOAD_BYTES: usize = 256 * 1024;
 
-/// What became of a proposal: committed, applied, and shown before this was given.
+/// A proposal that has been committed, applied and published.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Committed {
-    /// Where it stands in the log.
+    /// Its log position.
     pub at: Position,
-    /// What the machine answered.
+    /// The state machine's reply.
     pub reply: Bytes,
 }
 
 impl Member {
-    /// Proposes a payload; answers when it is committed and applied here. Many callers at once
-    /// share one sync of the disk.
+    /// Proposes a payload and waits until it is committed and applied locally. Concurrent proposals
+    /// share an fsync.
     ///
-    /// Dropping the future does not take the payload back.
+    /// Dropping the future does not cancel the proposal.
     ///
     /// # Errors
-    /// See [`ProposeError`]: only `Unknown` and `Stopped` leave open whether the payload is in the
-    /// log.
+    /// See [`ProposeError`]. Only after `Unknown` or `Stopped` may the payload be in the log.
     pub async fn propose(&self, payload: impl Into<Bytes>) -> Result<Committed, ProposeError> {
         self.propose_fenced(payload.into(), None).await
     }
 
-    /// Proposes a payload that is only meant for this term: refused when another leader came in
-    /// between.
+    /// Proposes a payload that is fenced by `term`.
     ///
     /// # Errors
-    /// As [`propose`](Member::propose), and `TermOver`.
+    /// As [`propose`](Member::propose), and `TermOver` if the leader has changed.
     pub async fn propose_in_term(
         &self,
         term: u64,
         payload: impl Into<Bytes>,
     ) -> Result<Committed, ProposeError> {
-        let term = (!has(Bug::UnfencedTurn)).then_some(term);
+        let term = (!has_bug(Bug::UnfencedTurn)).then_some(term);
         self.propose_fenced(payload.into(), term).await
     }
 
@@ -56,7 +54,7 @@ impl Member {
         term: Option<u64>,
     ) -> Result<Committed, ProposeError> {
         self.check_payload(&payload)?;
-        let deadline = Instant::now() + self.inner.config.patience;
+        let deadline = Instant::now() + self.inner.config.request_timeout;
         loop {
             let (responder, answer) = ProgressResponder::complete_only();
             let request = self
@@ -90,9 +88,9 @@ impl Member {
         }
     }
 
-    /// Refuses what this member cannot take, whoever leads.
+    /// Rejects a payload that this member cannot accept, whether or not it is the leader.
     pub fn check_payload(&self, payload: &Bytes) -> Result<(), ProposeError> {
-        if self.inner.end.borrow().is_some() || *self.inner.stop.borrow() {
+        if self.inner.stop_reason.borrow().is_some() || *self.inner.stop.borrow() {
             return Err(self.inner.stopped(&"it has stopped"));
         }
         if payload.len() > MAX_PAYLOAD_BYTES {
@@ -106,8 +104,8 @@ impl Member {
         Ok(())
     }
 
-    /// Says what a refused write means for its proposer; `None` when it never reached the log and
-    /// may be tried again.
+    /// Maps a rejected write to an error. `None` means that it never reached the log and can be
+    /// retried.
     fn refusal(
         &self,
         error: ClientWriteError<TypeConfig>,
@@ -137,10 +135,10 @@ impl Member {
     }
 
     async fn retry(&self, deadline: Instant) -> Result<(), ProposeError> {
-        if Instant::now() + RETRY >= deadline {
+        if Instant::now() + RETRY_DELAY >= deadline {
             return Err(ProposeError::NoLeaderInTime);
         }
-        sleep(RETRY).await;
+        sleep(RETRY_DELAY).await;
         Ok(())
     }
 }

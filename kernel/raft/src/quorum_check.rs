@@ -1,12 +1,11 @@
-//! Voice: whether a leader speaks. One that no majority answers, or that can commit nothing
-//! although it is answered, falls silent, so that the others miss it and elect another.
+//! Pauses the heartbeats of a leader that has no quorum or cannot commit, so that the others elect
+//! a new one.
 //!
-//! *Flow*: while this member leads, the [monitor](super::monitor) looks once for each beat. Silence
-//! lasts long enough for an election; then it speaks again for a moment, in case that nobody can
-//! take its place. *Guarantees*: a leader whose answers are lost is replaced almost as quickly as a
-//! dead one, and a little later one whose entries get lost although its beats do not. *Caveats*:
-//! looks are counted and not time, so a process that was stopped does not take its own absence for
-//! that of the others.
+//! *Flow*: the leader's [monitor](super::monitor) ticks once per heartbeat interval. A pause lasts
+//! long enough for an election. Heartbeats then resume briefly, in case no other member can take
+//! over. *Guarantees*: a leader whose responses are lost is replaced almost as fast as a dead one.
+//! One that loses only entries is replaced a little later. *Caveats*: it counts ticks rather than
+//! time, so a suspended process does not mistake its own pause for a lost quorum.
 
 use std::time::Duration;
 
@@ -14,16 +13,17 @@ use openraft::alias::InstantOf;
 
 use super::types::TypeConfig;
 
-/// How many times the longest election time-out a silence lasts: the others have to miss the leader
-/// first, and then to agree on one of them.
-const SILENCE: u32 = 3;
-/// How many of them entries may wait for a majority that answers: a disk may be slow.
-const STUCK: u32 = 10;
+/// The length of a pause in election timeouts. The others must first time out, then hold an
+/// election.
+const PAUSE_TIMEOUTS: u32 = 3;
+/// How many election timeouts entries may stay uncommitted despite a quorum, since a disk may be
+/// slow.
+const STUCK_TIMEOUTS: u32 = 10;
 
-/// What is known of the log of a leader.
+/// A leader's replication progress.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) struct Seen {
-    /// When the newest message was sent that a majority has answered.
+pub(crate) struct LeaderProgress {
+    /// When the latest message that a quorum acknowledged was sent.
     pub(crate) answered: Option<InstantOf<TypeConfig>>,
     /// The last entry, if there is one.
     pub(crate) last: Option<u64>,
@@ -31,72 +31,74 @@ pub(crate) struct Seen {
     pub(crate) committed: Option<u64>,
 }
 
-/// The voice of one term.
+/// The quorum check of one term.
 #[derive(Debug)]
-pub(crate) struct Voice {
-    /// Looks in the longest election time-out.
-    patience: u32,
-    seen: Seen,
-    /// Looks since a majority answered, or since the last silence.
+pub(crate) struct QuorumCheck {
+    /// Ticks per maximum election timeout.
+    timeout_ticks: u32,
+    progress: LeaderProgress,
+    /// Ticks since a quorum responded or the last pause ended.
     unanswered: u32,
-    /// Looks since a majority answered.
-    unheard: u32,
-    /// Looks since something was committed, with entries that wait.
+    /// Ticks since a quorum responded.
+    since_quorum: u32,
+    /// Ticks without a commit while entries are pending.
     stuck: u32,
-    /// Looks that are left of a silence.
-    silent: u32,
-    /// Whether the last look began a silence because nothing was committed.
-    gives_way: bool,
+    /// Remaining ticks of the current pause.
+    paused: u32,
+    /// Whether the last tick began a pause because nothing was committed.
+    is_stuck: bool,
 }
 
-impl Voice {
-    /// Begins with a term; there is a look for each beat.
+impl QuorumCheck {
+    /// Starts a term's check, with one tick per heartbeat.
     pub(crate) fn new(beat: Duration, election: Duration) -> Self {
-        let looks = election.as_micros().div_ceil(beat.as_micros().max(1));
+        let ticks = election.as_micros().div_ceil(beat.as_micros().max(1));
         Self {
-            patience: u32::try_from(looks).unwrap_or(u32::MAX).max(1),
-            seen: Seen::default(),
+            timeout_ticks: u32::try_from(ticks).unwrap_or(u32::MAX).max(1),
+            progress: LeaderProgress::default(),
             unanswered: 0,
-            unheard: 0,
+            since_quorum: 0,
             stuck: 0,
-            silent: 0,
-            gives_way: false,
+            paused: 0,
+            is_stuck: false,
         }
     }
 
-    /// Looks once; says whether the leader may speak until the next look.
-    pub(crate) fn look(&mut self, now: Seen) -> bool {
-        let is_answered = now.answered != self.seen.answered;
-        let has_moved = now.committed != self.seen.committed || now.committed >= now.last;
-        self.seen = now;
+    /// Advances one tick. Returns whether the leader may send until the next.
+    pub(crate) fn tick(&mut self, now: LeaderProgress) -> bool {
+        let is_answered = now.answered != self.progress.answered;
+        let has_moved = now.committed != self.progress.committed || now.committed >= now.last;
+        self.progress = now;
         self.unanswered += 1;
-        self.unheard = self.unheard.saturating_add(1);
+        self.since_quorum = self.since_quorum.saturating_add(1);
         self.stuck += 1;
         if is_answered {
-            (self.unanswered, self.unheard) = (0, 0);
+            (self.unanswered, self.since_quorum) = (0, 0);
         }
         if has_moved {
             self.stuck = 0;
         }
-        self.gives_way = false;
-        if self.silent > 0 {
-            self.silent -= 1;
+        self.is_stuck = false;
+        if self.paused > 0 {
+            self.paused -= 1;
             (self.unanswered, self.stuck) = (0, 0);
-        } else if self.unanswered >= self.patience || self.stuck >= self.patience * STUCK {
-            self.silent = self.patience * SILENCE;
-            self.gives_way = self.unanswered < self.patience;
+        } else if self.unanswered >= self.timeout_ticks
+            || self.stuck >= self.timeout_ticks * STUCK_TIMEOUTS
+        {
+            self.paused = self.timeout_ticks * PAUSE_TIMEOUTS;
+            self.is_stuck = self.unanswered < self.timeout_ticks;
         }
-        self.silent == 0
+        self.paused == 0
     }
 
-    /// Says whether it has just fallen silent although it was answered, since nothing is committed.
-    pub(crate) fn gives_way(&self) -> bool {
-        self.gives_way
+    /// Whether a pause has just begun because nothing commits despite a quorum.
+    pub(crate) fn is_stuck(&self) -> bool {
+        self.is_stuck
     }
 
-    /// Says whether no majority has answered for so long that another may lead by now.
-    pub(crate) fn is_forsaken(&self) -> bool {
-        self.unheard >= self.patience * SILENCE
+    /// Whether the quorum has been lost for long enough that another leader may exist.
+    pub(crate) fn has_lost_quorum(&self) -> bool {
+        self.since_quorum >= self.timeout_ticks * PAUSE_TIMEOUTS
     }
 }
 
@@ -109,61 +111,65 @@ mod tests {
     const BEAT: Duration = Duration::from_millis(50);
     const ELECTION: Duration = Duration::from_millis(400);
 
-    /// Looks so many times; gives the looks at which the voice came or went.
-    fn turns(voice: &mut Voice, looks: u32, seen: impl Fn(u32) -> Seen) -> Vec<(u32, bool)> {
+    /// Runs `ticks` ticks and returns those at which sending paused or resumed.
+    fn transitions(
+        check: &mut QuorumCheck,
+        ticks: u32,
+        progress: impl Fn(u32) -> LeaderProgress,
+    ) -> Vec<(u32, bool)> {
         let mut speaks = true;
-        let mut turns = Vec::new();
-        for look in 1..=looks {
-            let now = voice.look(seen(look));
+        let mut transitions = Vec::new();
+        for tick in 1..=ticks {
+            let now = check.tick(progress(tick));
             if now != speaks {
-                turns.push((look, now));
+                transitions.push((tick, now));
             }
             speaks = now;
         }
-        turns
+        transitions
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_leader_that_nobody_answers_is_silent_for_an_election_and_then_tries_again() {
-        let mut voice = Voice::new(BEAT, ELECTION);
-        let turned = turns(&mut voice, 64, |_| Seen::default());
+    async fn a_leader_without_a_quorum_pauses_for_an_election_and_then_retries() {
+        let mut check = QuorumCheck::new(BEAT, ELECTION);
+        let turned = transitions(&mut check, 64, |_| LeaderProgress::default());
         assert_eq!(turned, [(8, false), (32, true), (40, false), (64, true)]);
-        assert!(voice.is_forsaken());
+        assert!(check.has_lost_quorum());
         let start = TypeConfig::now();
-        let answered = Seen {
+        let answered = LeaderProgress {
             answered: Some(start),
-            ..Seen::default()
+            ..LeaderProgress::default()
         };
-        assert!(voice.look(answered) && !voice.is_forsaken());
+        assert!(check.tick(answered) && !check.has_lost_quorum());
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_leader_that_commits_or_has_nothing_to_commit_is_never_silent() {
+    async fn a_committing_or_idle_leader_never_pauses() {
         let start = TypeConfig::now();
-        let mut voice = Voice::new(BEAT, ELECTION);
-        let idle = |look| Seen {
-            answered: Some(start + BEAT * look),
+        let mut check = QuorumCheck::new(BEAT, ELECTION);
+        let idle = |tick| LeaderProgress {
+            answered: Some(start + BEAT * tick),
             last: Some(7),
             committed: Some(7),
         };
-        assert_eq!(turns(&mut voice, 500, idle), []);
-        let slow = |look| Seen {
+        assert_eq!(transitions(&mut check, 500, idle), []);
+        let slow = |tick| LeaderProgress {
             last: Some(1000),
-            committed: Some(7 + u64::from(look / 60)),
-            ..idle(look)
+            committed: Some(7 + u64::from(tick / 60)),
+            ..idle(tick)
         };
-        assert_eq!(turns(&mut voice, 500, slow), []);
-        let stuck = |look| Seen {
+        assert_eq!(transitions(&mut check, 500, slow), []);
+        let stuck = |tick| LeaderProgress {
             last: Some(1001),
-            ..idle(look)
+            ..idle(tick)
         };
-        assert_eq!(turns(&mut voice, 81, stuck), [(81, false)]);
-        assert!(voice.gives_way());
+        assert_eq!(transitions(&mut check, 81, stuck), [(81, false)]);
+        assert!(check.is_stuck());
         assert_eq!(
-            turns(&mut voice, 39, |look| stuck(81 + look)),
+            transitions(&mut check, 39, |tick| stuck(81 + tick)),
             [(1, false), (24, true)]
         );
-        assert!(!voice.gives_way());
-        assert!(!voice.is_forsaken());
+        assert!(!check.is_stuck());
+        assert!(!check.has_lost_quorum());
     }
 }

@@ -1,4 +1,5 @@
-//! The machine as openraft sees it: hands on what is committed, makes snapshots, takes them over.
+//! Implements openraft's state machine traits: applies committed entries, and builds and installs
+//! snapshots.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -11,22 +12,22 @@ use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 
 use super::applier::{Applier, Capture, Committed};
 use super::compaction::Compaction;
-use super::reserve::Reserve;
+use super::disk_reserve::DiskReserve;
 use super::snapshot::{Snapshot, SnapshotDirectory, SnapshotError, SnapshotFile, SnapshotMeta};
 use super::types::{Entry, LogId, Payload, StoredMembership, TypeConfig};
 use kelson_kernel_runtime::blocking::blocking;
-use kelson_kernel_runtime::faults::{Event, happened};
+use kelson_kernel_runtime::faults::{Event, record_event};
 
-/// Entries applied before the state is shown and the proposers are answered.
+/// Maximum entries applied before the state is published and the proposers are answered.
 const BATCH: usize = 1024;
 /// Bytes of payloads after which a batch is applied, however few entries it has.
 const BATCH_BYTES: usize = 4 << 20;
 
-/// One member's copy of the machine.
+/// One member's replica of the state machine.
 pub(crate) struct Replica {
     applier: Applier,
     snapshots: Arc<SnapshotDirectory>,
-    reserve: Arc<Reserve>,
+    reserve: Arc<DiskReserve>,
     compaction: Arc<Compaction>,
 }
 
@@ -35,7 +36,7 @@ impl Replica {
     pub(crate) fn new(
         applier: Applier,
         snapshots: Arc<SnapshotDirectory>,
-        reserve: Arc<Reserve>,
+        reserve: Arc<DiskReserve>,
         compaction: Arc<Compaction>,
     ) -> Self {
         Self {
@@ -56,11 +57,11 @@ impl Replica {
         }
     }
 
-    fn check_room(&self) -> Result<(), SnapshotError> {
+    fn check_disk_space(&self) -> Result<(), SnapshotError> {
         let needed = self.snapshots.expected_bytes();
         match self.reserve.available() {
             Some(available) if available < needed => {
-                Err(SnapshotError::NoRoom { needed, available })
+                Err(SnapshotError::NoSpace { needed, available })
             }
             _ => Ok(()),
         }
@@ -113,7 +114,7 @@ impl RaftStateMachine<TypeConfig> for Replica {
             let refused = if is_empty {
                 Err(SnapshotError::Nothing)
             } else {
-                self.check_room()
+                self.check_disk_space()
             };
             if let Err(error) = refused {
                 tracing::warn!(%error, "no snapshot was made");
@@ -144,7 +145,7 @@ impl RaftStateMachine<TypeConfig> for Replica {
             .unwrap_or(Err(SnapshotError::Stopped))
             .map_err(|error| error.to_io())?;
         self.applier.restore(meta.clone(), departed, body).await?;
-        happened(Event::Installed);
+        record_event(Event::Installed);
         Ok(())
     }
 
@@ -155,11 +156,11 @@ impl RaftStateMachine<TypeConfig> for Replica {
 
 /// Writes one snapshot, of the state as it was when this was made.
 pub(crate) struct Builder {
-    /// Whether openraft cannot go on without it.
+    /// Whether openraft cannot continue without it.
     is_forced: bool,
     capture: Mutex<Option<Capture>>,
     snapshots: Arc<SnapshotDirectory>,
-    /// How many bytes it may take: a snapshot must not take the room that the log needs meanwhile.
+    /// Its maximum size, which leaves disk space for the log.
     budget: u64,
     compaction: Arc<Compaction>,
 }

@@ -1,25 +1,25 @@
-//! Beginning behind a snapshot: the data directory of a new cluster that holds something already.
+//! Bootstraps a new cluster's data directory from a snapshot.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use super::config::Beginning;
+use super::config::BootstrapMode;
 use super::error::RaftError;
 use super::identity::{ClusterId, ensure_identity};
 use super::lock::DirectoryLock;
-use super::machine::Encode;
 use super::snapshot::{SnapshotDirectory, SnapshotMeta};
+use super::state_machine::Encode;
 use super::types::{Membership, Peer, StoredMembership, log_id};
 
-/// The member that founds a cluster.
-const FOUNDER: u64 = 1;
+/// The member that bootstraps a cluster.
+const FIRST_MEMBER: u64 = 1;
 
-/// Makes a data directory whose only member, with the id 1, has a snapshot that ends at `index`;
-/// the first entry of its log comes behind that. Blocks on I/O.
+/// Creates the data directory of a sole member with ID 1, whose log starts after a snapshot at
+/// `index`. Blocks on I/O.
 ///
 /// # Errors
-/// The directory is in use, belongs to somebody already, or cannot be written.
-pub fn begin_behind(
+/// The directory is in use, belongs to another member or cluster, or cannot be written.
+pub fn bootstrap_from_snapshot(
     directory: &Path,
     cluster: ClusterId,
     address: &str,
@@ -27,14 +27,19 @@ pub fn begin_behind(
     encode: Encode,
 ) -> Result<(), RaftError> {
     let _lock = DirectoryLock::acquire(directory)?;
-    ensure_identity(directory, FOUNDER, Some(cluster), Beginning::Found)?;
+    ensure_identity(
+        directory,
+        FIRST_MEMBER,
+        Some(cluster),
+        BootstrapMode::Bootstrap,
+    )?;
     let peer = Peer {
         address: address.to_owned(),
     };
-    let voters = vec![BTreeSet::from([FOUNDER])];
-    let membership = Membership::new(voters, BTreeMap::from([(FOUNDER, peer)]))
+    let voters = vec![BTreeSet::from([FIRST_MEMBER])];
+    let membership = Membership::new(voters, BTreeMap::from([(FIRST_MEMBER, peer)]))
         .map_err(|error| RaftError::Fatal(error.to_string()))?;
-    // Before any term that somebody can be elected in.
+    // Term 0 precedes every election.
     let last = Some(log_id(0, index));
     let meta = SnapshotMeta {
         last_log_id: last,

@@ -1,7 +1,6 @@
-//! Who belongs to the cluster, and who once did: as of what is applied here.
+//! The applied membership and the IDs of removed members.
 //!
-//! An id that belonged to a member is never used again, so everybody whose id is known as departed
-//! can be told so for good.
+//! Member IDs are never reused, so a departed ID can be rejected permanently.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +8,7 @@ use kelson_proto::v1::Standing;
 
 use super::types::{LogId, Membership, StoredMembership};
 
-/// The members and those that were.
+/// The current and former members.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Roster {
     members: StoredMembership,
@@ -17,8 +16,8 @@ pub(crate) struct Roster {
 }
 
 impl Roster {
-    /// Takes the next membership; whoever is in it no more has departed.
-    pub(crate) fn follow(&mut self, at: LogId, membership: Membership) {
+    /// Applies a membership entry and records the members that it removes.
+    pub(crate) fn apply(&mut self, at: LogId, membership: Membership) {
         for (member, _) in self.members.nodes() {
             if membership.get_node(member).is_none() {
                 self.departed.insert(*member);
@@ -27,8 +26,8 @@ impl Roster {
         self.members = StoredMembership::new(Some(at), membership);
     }
 
-    /// Takes what a snapshot says, whatever happened in between.
-    pub(crate) fn take_over(&mut self, members: StoredMembership, departed: BTreeSet<u64>) {
+    /// Adopts a snapshot's membership and departed IDs.
+    pub(crate) fn restore(&mut self, members: StoredMembership, departed: BTreeSet<u64>) {
         for (member, _) in self.members.nodes() {
             if members.membership().get_node(member).is_none() {
                 self.departed.insert(*member);
@@ -38,7 +37,7 @@ impl Roster {
         self.members = members;
     }
 
-    /// The members, and the entry that made them so.
+    /// The membership and the log ID of its entry.
     pub(crate) fn stored(&self) -> &StoredMembership {
         &self.members
     }
@@ -53,17 +52,17 @@ impl Roster {
         &self.departed
     }
 
-    /// Says whether an id belonged to a member that is gone.
+    /// Whether the ID belonged to a removed member.
     pub(crate) fn has_departed(&self, member: u64) -> bool {
         self.departed.contains(&member)
     }
 
-    /// Says whether an id belongs to a member.
+    /// Whether the ID belongs to a current member.
     pub(crate) fn has(&self, member: u64) -> bool {
         self.members.membership().get_node(&member).is_some()
     }
 
-    /// Says what a member is.
+    /// A member's role.
     pub(crate) fn standing(&self, member: u64) -> Standing {
         if self.members.voter_ids().any(|voter| voter == member) {
             Standing::Voter
@@ -74,8 +73,8 @@ impl Roster {
         }
     }
 
-    /// Says whether this is the only voter.
-    pub(crate) fn is_alone(&self, member: u64) -> bool {
+    /// Whether `member` is the only voter.
+    pub(crate) fn is_sole_voter(&self, member: u64) -> bool {
         self.members.voter_ids().eq([member])
     }
 }
@@ -100,17 +99,17 @@ mod tests {
     }
 
     #[test]
-    fn whoever_left_has_departed_for_good_and_a_voter_made_learner_has_not() {
+    fn a_removed_member_has_departed_and_a_demoted_voter_has_not() {
         let mut roster = Roster::default();
-        roster.follow(log_id(0, 0), membership(&[1], &[]));
-        roster.follow(log_id(1, 1), membership(&[1], &[2, 3]));
+        roster.apply(log_id(0, 0), membership(&[1], &[]));
+        roster.apply(log_id(1, 1), membership(&[1], &[2, 3]));
         assert_eq!(roster.standing(2), Standing::Learner);
-        roster.follow(log_id(1, 2), membership(&[1, 2], &[3]));
+        roster.apply(log_id(1, 2), membership(&[1, 2], &[3]));
         assert_eq!(roster.standing(2), Standing::Voter);
-        roster.follow(log_id(1, 3), membership(&[2], &[1]));
-        assert!(roster.is_alone(2) && roster.has(1) && !roster.has_departed(1));
+        roster.apply(log_id(1, 3), membership(&[2], &[1]));
+        assert!(roster.is_sole_voter(2) && roster.has(1) && !roster.has_departed(1));
         assert!(roster.has_departed(3) && !roster.has(3));
-        roster.follow(log_id(1, 4), membership(&[2], &[]));
+        roster.apply(log_id(1, 4), membership(&[2], &[]));
         assert_eq!(roster.departed(), &BTreeSet::from([1, 3]));
     }
 }

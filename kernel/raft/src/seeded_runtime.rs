@@ -1,5 +1,4 @@
-//! What openraft runs on in tests: tokio, but that the numbers it draws come from the dice where
-//! this thread simulates.
+//! openraft's runtime in tests: Tokio, with the simulation's seeded RNG on simulated threads.
 
 use std::future::Future;
 use std::hash::{BuildHasher, RandomState};
@@ -13,7 +12,7 @@ use kelson_kernel_runtime::simulation::context::{below, is_simulated};
 
 type Tokio = TokioRuntime;
 
-/// See above.
+/// Delegates everything except the RNG to Tokio.
 #[derive(Debug)]
 pub(crate) struct Runtime(Tokio);
 

@@ -1,10 +1,9 @@
-//! What other members ask of this one: the service that stands on the one listener beside the rest
-//! of the API.
+//! The gRPC service that handles Raft RPCs. It shares a listener with the rest of the API.
 //!
-//! *Guarantees*: a message for another cluster or another member, of a newer protocol, of a member
-//! that was removed, of one that this member cannot belong with, or of another one than the
-//! connection shows, changes nothing and is refused by name; so is everything while this member's
-//! own data is lost. Work of openraft happens on its runtime, whichever thread polls the answer.
+//! *Guarantees*: a message is rejected with a specific reason and no effect if it is for another
+//! cluster or member, uses a newer protocol, or comes from a removed member, a different history or
+//! a sender other than the authenticated peer. Messages are also rejected while this member's data
+//! is lost. openraft's work runs on its own runtime, whichever thread polls the response.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -28,68 +27,71 @@ use tonic::{Code, Request, Response, Status, Streaming};
 
 use super::ClusterId;
 use super::error::ReadError;
-use super::idle_time::Lull;
+use super::idle_time::IdleTime;
 use super::message::{
-    Nonsense, PROTOCOL, put_append_result, put_ballot, put_matched, put_vote_reply, take_append,
-    take_ballot, take_last, take_vote_request,
+    InvalidMessage, PROTOCOL, decode_append, decode_last, decode_vote, decode_vote_request,
+    encode_append_result, encode_matched, encode_vote, encode_vote_reply,
 };
 use super::peers::Peers;
-use super::reads::Reads;
-use super::receive::Intake;
+use super::read_index::Reads;
 use super::replica::Replica;
 use super::roster::Roster;
+use super::snapshot_receiver::SnapshotReceiver;
 use super::types::TypeConfig;
 use kelson_kernel_runtime::wall_clock::WallClock;
 
-/// Answers of one call that has several.
-type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+/// A streaming response.
+type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 /// The service that other members call; see [`Member::service`](super::Member::service).
 #[derive(Clone)]
 pub struct MemberService {
-    pub(super) inner: Arc<Receiver>,
-    /// Who is at the other end, where the connection shows it.
-    speaker: Option<u64>,
+    pub(super) inner: Arc<ServiceState>,
+    /// The authenticated peer, if any.
+    peer_id: Option<u64>,
 }
 
-/// What the service works with.
-pub(crate) struct Receiver {
+/// The state that all connections share.
+pub(crate) struct ServiceState {
     /// This member's openraft.
     pub(crate) raft: Raft<TypeConfig, Replica>,
-    /// Where its work happens.
+    /// The Raft runtime.
     pub(crate) runtime: Handle,
     /// The cluster.
     pub(crate) cluster: ClusterId,
     /// This member.
     pub(crate) member: u64,
-    /// Where others reach it; empty: nobody needs to.
+    /// The advertised address, or empty.
     pub(crate) address: String,
     /// The others.
     pub(crate) peers: Peers,
-    /// Who belongs to the cluster.
+    /// The applied membership.
     pub(crate) roster: watch::Receiver<Roster>,
     /// Barriers for the reads of followers.
     pub(crate) reads: Reads,
-    /// Where snapshots arrive.
-    pub(crate) intake: Intake,
+    /// Receives snapshots.
+    pub(crate) snapshot_receiver: SnapshotReceiver,
     /// Whether nothing was ever stored here.
     pub(crate) is_empty: AtomicBool,
-    /// The machine's clock.
+    /// The node's wall clock.
     pub(crate) wall: WallClock,
-    /// Set when this member turns out to have lost what it had.
+    /// Set when this member turns out to have lost acknowledged entries.
     pub(crate) is_lost: watch::Sender<bool>,
-    /// Hears of each sign of a leader.
-    pub(crate) lull: Arc<Lull>,
+    /// Records each leader contact.
+    pub(crate) idle: Arc<IdleTime>,
 }
 
-/// Wraps the service for a server, or for one connection that shows who speaks.
-pub(crate) fn server(inner: Arc<Receiver>, speaker: Option<u64>) -> MembersServer<MemberService> {
-    MembersServer::new(MemberService { inner, speaker })
+/// Wraps the service for a server, or for one authenticated connection.
+pub(crate) fn server(
+    inner: Arc<ServiceState>,
+    peer_id: Option<u64>,
+) -> MembersServer<MemberService> {
+    MembersServer::new(MemberService { inner, peer_id })
         .max_decoding_message_size(kelson_proto::MAX_MESSAGE)
         .max_encoding_message_size(kelson_proto::MAX_MESSAGE)
 }
 
-/// Makes a refusal that the sender can tell from others.
+/// Builds a refusal with a machine-readable reason.
 fn refusal(reason: Reason, text: String) -> Status {
     let details = v1::MemberRefusal {
         reason: reason.into(),
@@ -101,7 +103,7 @@ fn refusal(reason: Reason, text: String) -> Status {
     )
 }
 
-pub(super) fn nonsense(error: &Nonsense) -> Status {
+pub(super) fn invalid_message(error: &InvalidMessage) -> Status {
     Status::invalid_argument(error.to_string())
 }
 
@@ -109,10 +111,11 @@ pub(super) fn stopped(error: &dyn std::fmt::Display) -> Status {
     Status::unavailable(format!("the member stopped: {error}"))
 }
 
-impl Receiver {
-    /// Checks the head of a message, and gives its sender.
+impl ServiceState {
+    /// Validates a message header and returns the sender.
     fn check(&self, envelope: Option<&v1::Envelope>) -> Result<u64, Status> {
-        let envelope = envelope.ok_or_else(|| nonsense(&Nonsense("its header is missing")))?;
+        let envelope =
+            envelope.ok_or_else(|| invalid_message(&InvalidMessage("its header is missing")))?;
         let (own, from) = (self.member, envelope.from);
         if envelope.protocol > PROTOCOL {
             return Err(refusal(
@@ -125,7 +128,7 @@ impl Receiver {
         }
         let cluster = <[u8; 16]>::try_from(envelope.cluster.as_ref())
             .map(ClusterId::from_bytes)
-            .map_err(|_| nonsense(&Nonsense("its cluster ID is invalid")))?;
+            .map_err(|_| invalid_message(&InvalidMessage("its cluster ID is invalid")))?;
         if cluster != self.cluster {
             return Err(refusal(
                 Reason::OtherCluster,
@@ -151,8 +154,8 @@ impl Receiver {
                 format!("member {from} was removed from cluster {cluster}"),
             ));
         }
-        // Whoever leads beside a cluster of one belongs to another history of the same cluster.
-        if roster.is_alone(own) && !roster.has(from) {
+        // An unknown peer of a sole voter belongs to a different history of the same cluster.
+        if roster.is_sole_voter(own) && !roster.has(from) {
             return Err(refusal(
                 Reason::Stranger,
                 format!("member {own} is the only voter of its cluster and knows no member {from}"),
@@ -160,14 +163,14 @@ impl Receiver {
         }
         drop(roster);
         if envelope.standing() == v1::Standing::Voter && self.is_empty.load(Ordering::Acquire) {
-            return Err(self.lost());
+            return Err(self.data_lost());
         }
-        self.peers.heard_of(from);
+        self.peers.record_contact(from);
         Ok(from)
     }
 
-    /// Notes that the cluster knows more of this member than its directory does.
-    fn lost(&self) -> Status {
+    /// Records that this member's directory lacks data that the cluster expects it to have.
+    fn data_lost(&self) -> Status {
         self.is_lost.send_replace(true);
         refusal(
             Reason::DataLost,
@@ -184,53 +187,53 @@ impl Receiver {
 }
 
 impl MemberService {
-    /// Checks the head of a message, and gives its sender, who has to be at the other end.
+    /// Validates a message header and that its sender is the authenticated peer.
     pub(super) fn check(&self, envelope: Option<&v1::Envelope>) -> Result<u64, Status> {
-        if let (Some(speaker), Some(envelope)) = (self.speaker, envelope)
-            && envelope.from != speaker
+        if let (Some(peer_id), Some(envelope)) = (self.peer_id, envelope)
+            && envelope.from != peer_id
         {
             return Err(Status::permission_denied(format!(
-                "this connection is authenticated as member {speaker}, which cannot act for member {}",
+                "this connection is authenticated as member {peer_id}, which cannot act for member {}",
                 envelope.from
             )));
         }
         self.inner.check(envelope)
     }
 
-    fn take_append(
+    fn accept_append(
         &self,
         request: v1::AppendRequest,
     ) -> Result<AppendEntriesRequest<TypeConfig>, Status> {
         self.check(request.envelope.as_ref())?;
-        let request = take_append(request).map_err(|error| nonsense(&error))?;
-        self.inner.lull.note_leader();
+        let request = decode_append(request).map_err(|error| invalid_message(&error))?;
+        self.inner.idle.note_leader();
         Ok(request)
     }
 }
 
 #[tonic::async_trait]
 impl Members for MemberService {
-    type AppendStream = Answers<v1::AppendReply>;
-    type SendSnapshotStream = Answers<v1::SnapshotDown>;
+    type AppendStream = ResponseStream<v1::AppendReply>;
+    type SendSnapshotStream = ResponseStream<v1::SnapshotDown>;
 
     async fn append(
         &self,
         request: Request<Streaming<v1::AppendRequest>>,
     ) -> Result<Response<Self::AppendStream>, Status> {
-        let (told, fault) = oneshot::channel();
-        // Ends with the first message that cannot be taken, and tells why.
+        let (error_sender, failure) = oneshot::channel();
+        // The stream ends at the first invalid message and reports the error.
         let requests = stream::unfold(
-            (request.into_inner(), Some(told), self.clone()),
-            |(mut incoming, mut told, service)| async move {
-                let taken = match incoming.message().await {
+            (request.into_inner(), Some(error_sender), self.clone()),
+            |(mut incoming, mut error_sender, service)| async move {
+                let decoded = match incoming.message().await {
                     Ok(None) => return None,
-                    Ok(Some(message)) => service.take_append(message),
+                    Ok(Some(message)) => service.accept_append(message),
                     Err(status) => Err(status),
                 };
-                match taken {
-                    Ok(request) => Some((request, (incoming, told, service))),
+                match decoded {
+                    Ok(request) => Some((request, (incoming, error_sender, service))),
                     Err(status) => {
-                        let _ = told.take()?.send(status);
+                        let _ = error_sender.take()?.send(status);
                         None
                     }
                 }
@@ -246,23 +249,24 @@ impl Members for MemberService {
                 if matches!(result, Ok(Some(_))) {
                     inner.note_stored();
                 }
-                Ok(put_append_result(&result))
+                Ok(encode_append_result(&result))
             }
             Err(error) => Err(stopped(&error)),
         });
-        let fault = stream::once(fault).filter_map(|fault| std::future::ready(fault.ok().map(Err)));
-        Ok(Response::new(replies.chain(fault).boxed()))
+        let failure =
+            stream::once(failure).filter_map(|failure| std::future::ready(failure.ok().map(Err)));
+        Ok(Response::new(replies.chain(failure).boxed()))
     }
 
     async fn beat(
         &self,
         request: Request<v1::AppendRequest>,
     ) -> Result<Response<v1::AppendReply>, Status> {
-        let request = self.take_append(request.into_inner())?;
+        let request = self.accept_append(request.into_inner())?;
         let known = request.prev_log_id;
-        // A beat says what the leader knows this member to have.
+        // A heartbeat carries this member's match index.
         if known.is_some() && self.inner.is_empty.load(Ordering::Acquire) {
-            return Err(self.inner.lost());
+            return Err(self.inner.data_lost());
         }
         let response = self
             .inner
@@ -275,14 +279,14 @@ impl Members for MemberService {
             AppendEntriesResponse::PartialSuccess(upto) => Ok(upto),
             AppendEntriesResponse::HigherVote(vote) => Err(StreamAppendError::HigherVote(vote)),
             AppendEntriesResponse::Conflict => match known {
-                // It has confirmed that entry to this very leader.
-                Some(_) => return Err(self.inner.lost()),
+                // This member acknowledged that entry to the same leader.
+                Some(_) => return Err(self.inner.data_lost()),
                 None => return Err(Status::internal("nothing is missing before the beginning")),
             },
         };
         Ok(Response::new(v1::AppendReply {
             wall_ms: self.inner.wall.now().0,
-            ..put_append_result(&result)
+            ..encode_append_result(&result)
         }))
     }
 
@@ -292,14 +296,14 @@ impl Members for MemberService {
     ) -> Result<Response<v1::VoteReply>, Status> {
         let request = request.into_inner();
         self.check(request.envelope.as_ref())?;
-        let request = take_vote_request(&request).map_err(|error| nonsense(&error))?;
+        let request = decode_vote_request(&request).map_err(|error| invalid_message(&error))?;
         let reply = self
             .inner
             .raft
             .vote(request)
             .await
             .map_err(|error| stopped(&error))?;
-        Ok(Response::new(put_vote_reply(&reply)))
+        Ok(Response::new(encode_vote_reply(&reply)))
     }
 
     async fn pre_vote(
@@ -308,14 +312,14 @@ impl Members for MemberService {
     ) -> Result<Response<v1::VoteReply>, Status> {
         let request = request.into_inner();
         self.check(request.envelope.as_ref())?;
-        let request = take_vote_request(&request).map_err(|error| nonsense(&error))?;
+        let request = decode_vote_request(&request).map_err(|error| invalid_message(&error))?;
         let reply = self
             .inner
             .raft
             .pre_vote(request)
             .await
             .map_err(|error| stopped(&error))?;
-        Ok(Response::new(put_vote_reply(&reply)))
+        Ok(Response::new(encode_vote_reply(&reply)))
     }
 
     async fn hand_over(
@@ -324,8 +328,9 @@ impl Members for MemberService {
     ) -> Result<Response<v1::HandOverReply>, Status> {
         let request = request.into_inner();
         self.check(request.envelope.as_ref())?;
-        let leader = take_ballot(request.leader.as_ref()).map_err(|error| nonsense(&error))?;
-        let last = take_last(request.last.as_ref());
+        let leader =
+            decode_vote(request.leader.as_ref()).map_err(|error| invalid_message(&error))?;
+        let last = decode_last(request.last.as_ref());
         let request = TransferLeaderRequest::new(leader, request.successor, last);
         let reply = self
             .inner
@@ -336,10 +341,10 @@ impl Members for MemberService {
         let outcome = match reply {
             Ok(()) => HandOverOutcome::Agreed(v1::Blank {}),
             Err(TransferLeaderError::VoteChanged { actual, .. }) => {
-                HandOverOutcome::Newer(put_ballot(&actual))
+                HandOverOutcome::Newer(encode_vote(&actual))
             }
             Err(TransferLeaderError::LogNotFlushed { actual, .. }) => {
-                HandOverOutcome::Behind(put_matched(actual.as_ref()))
+                HandOverOutcome::Behind(encode_matched(actual.as_ref()))
             }
         };
         Ok(Response::new(v1::HandOverReply {
@@ -372,7 +377,7 @@ impl Members for MemberService {
         let greeting = request.into_inner();
         let from = self.check(greeting.envelope.as_ref())?;
         if !greeting.address.is_empty() {
-            self.inner.peers.found_at(from, &greeting.address);
+            self.inner.peers.set_address(from, &greeting.address);
         }
         Ok(Response::new(v1::GreetReply {}))
     }
@@ -381,7 +386,7 @@ impl Members for MemberService {
         &self,
         request: Request<Streaming<v1::SnapshotUp>>,
     ) -> Result<Response<Self::SendSnapshotStream>, Status> {
-        let answers = super::receive::receive(self.clone(), request.into_inner());
+        let answers = super::snapshot_receiver::receive(self.clone(), request.into_inner());
         Ok(Response::new(answers.boxed()))
     }
 }

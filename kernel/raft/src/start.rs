@@ -1,4 +1,4 @@
-//! Starting a member on its data directory.
+//! Opens a member's data directory and starts its tasks.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,57 +8,59 @@ use std::time::Duration;
 use openraft::Raft;
 use tokio::sync::{Mutex, Notify, mpsc, watch};
 
-use super::applier::{Applier, Outlets};
+use super::applier::{Applier, ApplyObservers};
 use super::candidacy::Candidacy;
 use super::compaction::{Compaction, Compactor, run_compactor};
-use super::config::{Beginning, MemberConfig};
+use super::config::{BootstrapMode, MemberConfig};
+use super::disk_reserve::DiskReserve;
 use super::error::{RaftError, ReadError};
 use super::identity::{Identity, ensure_identity, sync_directory};
-use super::idle_time::Lull;
+use super::idle_time::IdleTime;
 use super::lock::DirectoryLock;
 use super::log::{LogOptions, LogStore};
-use super::machine::{Machine, Position};
 use super::member::{Inner, Leadership, Member, close};
-use super::membership::run_changes;
-use super::monitor::{Monitor, run_greetings};
+use super::membership::finish_joint_changes;
+use super::monitor::{Monitor, run_probes};
 use super::network::Network;
 use super::peers::Peers;
-use super::reads::{Reads, run_reads};
-use super::receive::Intake;
+use super::read_index::{Reads, run_reads};
 use super::replica::Replica;
-use super::reserve::Reserve;
 use super::roster::Roster;
-use super::service::Receiver;
+use super::service::ServiceState;
 use super::snapshot::SnapshotDirectory;
-use super::transfer::Pace;
+use super::snapshot_receiver::SnapshotReceiver;
+use super::snapshot_sender::RateLimit;
+use super::state_machine::{Position, StateMachine};
 use super::types::{LogId, Peer};
 use kelson_kernel_runtime::blocking::blocking;
-use kelson_kernel_runtime::executor::OwnRuntime;
+use kelson_kernel_runtime::executor::DedicatedRuntime;
 
-/// A member that has heard of no leader for so long is not ready.
-const LEADERLESS: Duration = Duration::from_secs(5);
+/// A member without leader contact for this long is not ready.
+const LEADERLESS_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What was found in the data directory.
+/// The opened parts of the data directory.
 struct Opened {
     identity: Identity,
     log: LogStore,
     snapshots: Arc<SnapshotDirectory>,
-    reserve: Arc<Reserve>,
+    reserve: Arc<DiskReserve>,
 }
 
 impl Member {
-    /// Starts a member on its data directory. An empty one becomes a cluster of one, or waits to be
-    /// added to the cluster that it joins; any other goes on where it stopped.
+    /// Starts a member. An empty directory bootstraps a cluster or waits to be added to one; any
+    /// other resumes.
     ///
-    /// Returns when the member can answer: a sole member has then won its election and applied
-    /// everything that was committed. Others can only be called once [`service`](Member::service)
-    /// is served.
+    /// A sole member returns once it is elected and has applied all committed entries. Other
+    /// members are reachable only once [`service`](Member::service) is served.
     ///
     /// # Errors
-    /// When the directory is in use, belongs to another member or cluster, is damaged, or cannot be
-    /// read or written.
-    pub async fn start(config: MemberConfig, machine: impl Machine) -> Result<Self, RaftError> {
-        let runtime = OwnRuntime::start("kelson-raft")
+    /// The directory is in use, belongs to another member or cluster, is corrupt, or cannot be read
+    /// or written.
+    pub async fn start(
+        config: MemberConfig,
+        machine: impl StateMachine,
+    ) -> Result<Self, RaftError> {
+        let runtime = DedicatedRuntime::start("kelson-raft")
             .map_err(|source| RaftError::io("starting threads for", &config.directory, source))?;
         let handle = runtime.handle().clone();
         handle
@@ -67,8 +69,8 @@ impl Member {
             .map_err(|error| RaftError::Fatal(error.to_string()))?
     }
 
-    /// Makes the cluster if there is none, and leads it if nobody else could.
-    async fn take_up(&self, beginning: Beginning) -> Result<(), RaftError> {
+    /// Bootstraps the cluster if needed. A sole voter then becomes the leader.
+    async fn bootstrap_or_elect(&self, bootstrap_mode: BootstrapMode) -> Result<(), RaftError> {
         let fatal = |error: String| RaftError::Fatal(self.inner.reason(error));
         let raft = &self.inner.raft;
         let member = self.inner.config.member;
@@ -76,7 +78,7 @@ impl Member {
             .is_initialized()
             .await
             .map_err(|error| fatal(error.to_string()))?;
-        if is_new && beginning == Beginning::Join {
+        if is_new && bootstrap_mode == BootstrapMode::Join {
             return Ok(());
         }
         if is_new {
@@ -88,7 +90,7 @@ impl Member {
                 .map_err(|error| fatal(error.to_string()))?;
             self.inner.receiver.note_stored();
         }
-        // Asked of the core: its metrics lag behind.
+        // Ask the Raft core, because its metrics lag.
         let is_alone = raft.with_raft_state(move |state| {
             state.membership_state.effective().voter_ids().eq([member])
         });
@@ -96,8 +98,8 @@ impl Member {
             return Ok(());
         }
         if !is_new {
-            // Alone, there is nobody whose time-out it would have to wait for. A new cluster has
-            // called its election itself.
+            // A sole voter need not wait for the election timeout. Bootstrapping has already
+            // started an election.
             raft.trigger()
                 .elect(false)
                 .await
@@ -111,10 +113,10 @@ impl Member {
                 Err(ReadError::NotLeader { .. } | ReadError::NoQuorumInTime) => {}
             }
         }
-        // The metrics lag behind what was just proven, and who leads is told behind them.
-        let (mut leadership, mut end) = (self.watch_leadership(), self.inner.end.clone());
+        // The leadership watch derives from the metrics, which lag behind the barrier.
+        let (mut leadership, mut end) = (self.watch_leadership(), self.inner.stop_reason.clone());
         let leads = tokio::select! {
-            told = leadership.wait_for(|it| it.is_mine) => told.is_ok(),
+            elected = leadership.wait_for(|it| it.is_leader) => elected.is_ok(),
             _ = end.wait_for(Option::is_some) => false,
         };
         leads
@@ -126,8 +128,8 @@ impl Member {
 /// Starts everything; runs on the member's own runtime.
 async fn start(
     config: MemberConfig,
-    machine: Box<dyn Machine>,
-    runtime: OwnRuntime,
+    machine: Box<dyn StateMachine>,
+    runtime: DedicatedRuntime,
 ) -> Result<Member, RaftError> {
     let mut openraft_config = config.to_openraft()?;
     let settings = config.clone();
@@ -135,9 +137,12 @@ async fn start(
         .await
         .map_err(|error| RaftError::Fatal(error.to_string()))??;
     let Opened {
-        identity: Identity {
-            cluster, beginning, ..
-        },
+        identity:
+            Identity {
+                cluster,
+                bootstrap_mode,
+                ..
+            },
         log,
         snapshots,
         reserve,
@@ -152,15 +157,15 @@ async fn start(
     compaction.note_size(snapshots.newest_bytes());
     let (progress_sender, progress) = watch::channel(Position::default());
     let (roster_sender, roster) = watch::channel(Roster::default());
-    let lull = Arc::new(Lull::new());
-    let outlets = Outlets {
-        lull: Arc::clone(&lull),
+    let idle = Arc::new(IdleTime::new());
+    let observers = ApplyObservers {
+        idle: Arc::clone(&idle),
         progress: progress_sender,
         roster: roster_sender,
         log: watch_log.clone(),
         compaction: Arc::clone(&compaction),
     };
-    let applier = Applier::start(machine, outlets)
+    let applier = Applier::start(machine, observers)
         .map_err(|source| RaftError::io("starting a thread for", &config.directory, source))?;
     let replica = Replica::new(
         applier,
@@ -175,7 +180,7 @@ async fn start(
         Arc::clone(&config.dialer),
         roster.clone(),
     );
-    let network = Network::new(peers.clone(), Pace(config.transfer_bytes_per_second));
+    let network = Network::new(peers.clone(), RateLimit(config.transfer_bytes_per_second));
     let started = Raft::new(
         config.member,
         Arc::new(openraft_config),
@@ -196,15 +201,15 @@ async fn start(
         }
     };
 
-    // Nobody could be heard during the replay, however long that took.
-    lull.note_leader();
+    // The replay time does not count as time without a leader.
+    idle.note_leader();
     let (stop, stopping) = watch::channel(false);
     let (end_sender, end) = watch::channel(None);
     let (leadership_sender, leadership) = watch::channel(Leadership::default());
     let (snapshot_sender, snapshot_requests) = mpsc::channel(16);
     let (reads, read_requests) = Reads::new();
     let changing = Arc::new(Mutex::new(()));
-    let receiver = Arc::new(Receiver {
+    let receiver = Arc::new(ServiceState {
         raft: raft.clone(),
         runtime: runtime.handle().clone(),
         cluster,
@@ -213,11 +218,11 @@ async fn start(
         peers: peers.clone(),
         roster: roster.clone(),
         reads: reads.clone(),
-        intake: Intake::new(Arc::clone(&snapshots), Arc::clone(&reserve)),
+        snapshot_receiver: SnapshotReceiver::new(Arc::clone(&snapshots), Arc::clone(&reserve)),
         is_empty: AtomicBool::new(is_empty),
         wall: config.wall.clone(),
         is_lost: watch::Sender::new(false),
-        lull: Arc::clone(&lull),
+        idle: Arc::clone(&idle),
     });
     let was_stuck = Arc::new(Notify::new());
     let monitor = Monitor {
@@ -226,34 +231,35 @@ async fn start(
         receiver: Arc::clone(&receiver),
         leadership: leadership_sender,
         was_stuck: Arc::clone(&was_stuck),
-        end: end_sender,
-        pace: [config.heartbeat, config.election_max],
-        heart: config.hearts.start("member"),
+        exit: end_sender,
+        timers: [config.heartbeat, config.election_max],
+        watchdog: config.watchdog.register("member"),
     };
     tokio::spawn(monitor.run(stopping.clone()));
-    tokio::spawn(run_greetings(Arc::clone(&receiver), stopping.clone()));
+    tokio::spawn(run_probes(Arc::clone(&receiver), stopping.clone()));
     tokio::spawn(run_reads(
         read_requests,
         raft.clone(),
         peers.clone(),
         config.member,
-        config.patience,
-        config.hearts.start("reads"),
+        config.request_timeout,
+        config.watchdog.register("reads"),
         stopping.clone(),
     ));
-    tokio::spawn(run_changes(
+    tokio::spawn(finish_joint_changes(
         raft.clone(),
         Arc::clone(&changing),
         roster.clone(),
-        config.patience,
-        config.hearts.start("membership"),
+        config.request_timeout,
+        config.watchdog.register("membership"),
         stopping.clone(),
     ));
-    let asked = Arc::clone(&reserve);
-    config.hearts.check("log", move || asked.fault());
+    let checked = Arc::clone(&reserve);
+    config.watchdog.set_check("log", move || checked.problem());
     let who_leads = leadership.clone();
-    config.hearts.check("member", move || {
-        let is_leaderless = !who_leads.borrow().is_mine && lull.unheard() > LEADERLESS;
+    config.watchdog.set_check("member", move || {
+        let is_leaderless =
+            !who_leads.borrow().is_leader && idle.since_leader_contact() > LEADERLESS_TIMEOUT;
         is_leaderless
             .then(|| "it has no contact with a leader, so its state may be stale".to_owned())
     });
@@ -274,7 +280,7 @@ async fn start(
         progress: progress.clone(),
         kept_entries: config.kept_entries,
         kept_bytes: config.kept_bytes,
-        heart: config.hearts.start("compaction"),
+        watchdog: config.watchdog.register("compaction"),
     };
     tokio::spawn(run_compactor(compactor, snapshot_requests, stopping));
     let inner = Inner {
@@ -290,7 +296,7 @@ async fn start(
         changing,
         progress,
         leadership,
-        end,
+        stop_reason: end,
         snapshots: snapshot_sender,
         stop,
         runtime,
@@ -298,7 +304,7 @@ async fn start(
     let member = Member {
         inner: Arc::new(inner),
     };
-    if let Err(error) = member.take_up(beginning).await {
+    if let Err(error) = member.bootstrap_or_elect(bootstrap_mode).await {
         member.shutdown().await;
         return Err(error);
     }
@@ -313,9 +319,9 @@ fn open(config: &MemberConfig) -> Result<Opened, RaftError> {
         &config.directory,
         config.member,
         config.cluster,
-        config.beginning,
+        config.bootstrap_mode,
     )?;
-    let reserve = Arc::new(Reserve::open(&config.directory, config.reserve_bytes));
+    let reserve = Arc::new(DiskReserve::open(&config.directory, config.reserve_bytes));
     let snapshots = Arc::new(SnapshotDirectory::open(
         config.directory.join("snapshots"),
         identity.cluster,
@@ -326,15 +332,15 @@ fn open(config: &MemberConfig) -> Result<Opened, RaftError> {
         segment_bytes: config.segment_bytes,
         cache_bytes: config.cache_bytes,
         reserve: Arc::clone(&reserve),
-        hearts: config.hearts.clone(),
+        watchdog: config.watchdog.clone(),
         on_write: config.on_write.clone(),
     };
     let log = LogStore::open(options, Some(lock))?;
     let last = snapshots.newest().and_then(|it| it.meta.last_log_id);
-    // The names of the two directories, which may be new.
-    let named = sync_directory(&config.directory)
+    // Make the entries of the two subdirectories durable, since they may be new.
+    let synced = sync_directory(&config.directory)
         .map_err(|source| RaftError::io("syncing", &config.directory, source));
-    if let Err(error) = named.and_then(|()| join(&log, last, config)) {
+    if let Err(error) = synced.and_then(|()| align_log_with_snapshot(&log, last, config)) {
         log.watch().close_and_wait();
         return Err(error);
     }
@@ -346,16 +352,20 @@ fn open(config: &MemberConfig) -> Result<Opened, RaftError> {
     })
 }
 
-/// Sees to it that the log goes on where the newest snapshot ends.
-fn join(log: &LogStore, last: Option<LogId>, config: &MemberConfig) -> Result<(), RaftError> {
+/// Ensures that the log continues from the latest snapshot.
+fn align_log_with_snapshot(
+    log: &LogStore,
+    last: Option<LogId>,
+    config: &MemberConfig,
+) -> Result<(), RaftError> {
     let snapshot = last.map(|last| last.index);
     if let Some(purged) = log.watch().purged().map(|purged| purged.index)
         && snapshot < Some(purged)
     {
         return Err(RaftError::SnapshotBehindLog { purged, snapshot });
     }
-    let joined = last.map_or(Ok(()), |last| log.go_on_from(last));
-    joined.map_err(|source| RaftError::io("dropping the log of", &config.directory, source))
+    let aligned = last.map_or(Ok(()), |last| log.continue_from(last));
+    aligned.map_err(|source| RaftError::io("dropping the log of", &config.directory, source))
 }
 
 #[cfg(test)]
@@ -365,9 +375,9 @@ mod tests {
     use super::*;
     use kelson_kernel_runtime::simulation::disk::synced_by;
 
-    /// A process that was killed leaves what can be read, and what a power cut still takes away.
+    /// A killed process leaves data that is readable but would not survive a power failure.
     #[tokio::test]
-    async fn what_a_start_finds_is_synced_before_anybody_is_told_of_it() {
+    async fn recovered_data_is_synced_before_it_is_acknowledged() {
         let directory = tempfile::tempdir().unwrap();
         let open_and_close = || {
             let opened = open(&MemberConfig::new(1, directory.path(), crate::Timers::LAN)).unwrap();

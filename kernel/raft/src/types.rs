@@ -1,5 +1,4 @@
-//! The types that openraft is configured with, and how those that reach the disk become our own
-//! bytes.
+//! openraft's type configuration, and the on-disk encoding of those types.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -8,8 +7,8 @@ use bytes::Bytes;
 use openraft::alias::{LogIdOf, StoredMembershipOf, VoteOf};
 use openraft::impls::leader_id_std;
 
-use super::machine::Position;
-use super::wire::Fields;
+use super::field_reader::FieldReader;
+use super::state_machine::Position;
 
 #[cfg(not(feature = "testing"))]
 type Runtime = openraft::TokioRuntime;
@@ -31,16 +30,16 @@ openraft::declare_raft_types!(
 
 /// An entry as openraft hands it to the log.
 pub(crate) type Entry = <TypeConfig as openraft::RaftTypeConfig>::Entry;
-/// Where an entry stands: term and index.
+/// An entry's term and index.
 pub(crate) type LogId = LogIdOf<TypeConfig>;
-/// A ballot, given or committed.
+/// A vote, granted or committed.
 pub(crate) type Vote = VoteOf<TypeConfig>;
-/// The members, and the entry that made them so.
+/// A membership with the log ID of its entry.
 pub(crate) type StoredMembership = StoredMembershipOf<TypeConfig>;
-/// The members alone.
+/// A membership.
 pub(crate) type Membership = openraft::Membership<u64, Peer>;
 
-/// Makes a log id of its two numbers.
+/// Builds a log ID.
 pub(crate) fn log_id(term: u64, index: u64) -> LogId {
     LogId {
         leader_id: term.into(),
@@ -48,7 +47,7 @@ pub(crate) fn log_id(term: u64, index: u64) -> LogId {
     }
 }
 
-/// Gives the two numbers of a log id.
+/// Converts a log ID to a position.
 pub(crate) fn position(id: &LogId) -> Position {
     Position {
         term: id.leader_id.term,
@@ -56,7 +55,7 @@ pub(crate) fn position(id: &LogId) -> Position {
     }
 }
 
-/// Makes a vote of its three facts.
+/// Builds a vote.
 pub(crate) fn vote(term: u64, member: u64, committed: bool) -> Vote {
     Vote {
         leader_id: leader_id_std::LeaderId {
@@ -67,18 +66,18 @@ pub(crate) fn vote(term: u64, member: u64, committed: bool) -> Vote {
     }
 }
 
-/// What a proposal carries: bytes that only the machine understands.
+/// A proposal's bytes, which only the state machine interprets.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Payload(pub(crate) Bytes);
 
-/// What the machine answered to a payload; empty for entries that never reach it.
+/// The state machine's reply. Empty for entries that never reach it.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Reply(pub(crate) Bytes);
 
 /// A member as the others know it.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Peer {
-    /// Where the member's API listens, as `host:port`; empty when it has not said.
+    /// The member's API address as `host:port`, or empty if unknown.
     pub(crate) address: String,
 }
 
@@ -105,40 +104,40 @@ impl fmt::Debug for Reply {
 pub(crate) const MAX_ADDRESS: usize = 1024;
 
 /// Appends a log id: term, index.
-pub(crate) fn put_log_id(out: &mut Vec<u8>, id: &LogId) {
+pub(crate) fn encode_log_id(out: &mut Vec<u8>, id: &LogId) {
     out.extend(id.leader_id.term.to_le_bytes());
     out.extend(id.index.to_le_bytes());
 }
 
-/// Reads what [`put_log_id`] wrote.
-pub(crate) fn take_log_id(fields: &mut Fields<'_>) -> Option<LogId> {
+/// Reads what [`encode_log_id`] wrote.
+pub(crate) fn decode_log_id(fields: &mut FieldReader<'_>) -> Option<LogId> {
     let term = fields.u64()?;
     Some(log_id(term, fields.u64()?))
 }
 
 /// Appends an optional log id: one byte that says whether it is there, then the id.
-pub(crate) fn put_optional_log_id(out: &mut Vec<u8>, id: Option<&LogId>) {
+pub(crate) fn encode_optional_log_id(out: &mut Vec<u8>, id: Option<&LogId>) {
     match id {
         None => out.push(0),
         Some(id) => {
             out.push(1);
-            put_log_id(out, id);
+            encode_log_id(out, id);
         }
     }
 }
 
-/// Reads what [`put_optional_log_id`] wrote; the outer `None` means that the bytes are wrong.
-pub(crate) fn take_optional_log_id(fields: &mut Fields<'_>) -> Option<Option<LogId>> {
+/// Reads what [`encode_optional_log_id`] wrote; the outer `None` means that the bytes are wrong.
+pub(crate) fn decode_optional_log_id(fields: &mut FieldReader<'_>) -> Option<Option<LogId>> {
     match fields.u8()? {
         0 => Some(None),
-        1 => take_log_id(fields).map(Some),
+        1 => decode_log_id(fields).map(Some),
         _ => None,
     }
 }
 
-/// Appends a membership: the voter sets (two of them while a change is under way), then every
-/// member with its address.
-pub(crate) fn put_membership(out: &mut Vec<u8>, membership: &Membership) {
+/// Appends a membership: the voter sets (two during joint consensus), then every member with its
+/// address.
+pub(crate) fn encode_membership(out: &mut Vec<u8>, membership: &Membership) {
     let put_count = |out: &mut Vec<u8>, count: usize| {
         out.extend(u32::try_from(count).unwrap_or(u32::MAX).to_le_bytes())
     };
@@ -164,8 +163,8 @@ pub(crate) fn put_membership(out: &mut Vec<u8>, membership: &Membership) {
     }
 }
 
-/// Reads what [`put_membership`] wrote.
-pub(crate) fn take_membership(fields: &mut Fields<'_>) -> Option<Membership> {
+/// Reads what [`encode_membership`] wrote.
+pub(crate) fn decode_membership(fields: &mut FieldReader<'_>) -> Option<Membership> {
     let mut sets = Vec::new();
     for _ in 0..fields.u32()? {
         let mut set = BTreeSet::new();
@@ -197,7 +196,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_joint_membership_comes_back_as_it_was() {
+    fn a_joint_membership_round_trips() {
         let membership = Membership::new(
             vec![BTreeSet::from([1, 2, 3]), BTreeSet::from([2, 3, 4])],
             BTreeMap::from([1, 2, 3, 4, 9].map(|id| {
@@ -211,14 +210,14 @@ mod tests {
         )
         .unwrap();
         let mut bytes = Vec::new();
-        put_membership(&mut bytes, &membership);
-        let mut fields = Fields::new(&bytes);
-        assert_eq!(take_membership(&mut fields), Some(membership));
+        encode_membership(&mut bytes, &membership);
+        let mut fields = FieldReader::new(&bytes);
+        assert_eq!(decode_membership(&mut fields), Some(membership));
         assert!(fields.is_empty());
     }
 
     #[test]
-    fn a_membership_cut_anywhere_is_refused() {
+    fn a_truncated_membership_is_rejected() {
         let membership = Membership::new(
             vec![BTreeSet::from([1])],
             BTreeMap::from([(
@@ -230,10 +229,10 @@ mod tests {
         )
         .unwrap();
         let mut bytes = Vec::new();
-        put_membership(&mut bytes, &membership);
+        encode_membership(&mut bytes, &membership);
         for cut in 0..bytes.len() {
             assert_eq!(
-                take_membership(&mut Fields::new(bytes.get(..cut).unwrap())),
+                decode_membership(&mut FieldReader::new(bytes.get(..cut).unwrap())),
                 None,
                 "cut at {cut}"
             );

@@ -1,25 +1,25 @@
-//! Work that blocks: on a thread of its own, and in the simulation where the dice say.
+//! Runs blocking work without stalling the async runtime.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::task::{JoinError, block_in_place};
 
-/// Does something that blocks, where it holds up nobody.
+/// Runs `work` on a blocking thread. A simulation runs it inline after a random delay.
 pub async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, JoinError> {
     #[cfg(feature = "testing")]
     if crate::simulation::context::is_simulated() {
-        crate::simulation::context::take_time(std::time::Duration::from_millis(20)).await;
+        crate::simulation::context::simulate_latency(std::time::Duration::from_millis(20)).await;
         return Ok(work());
     }
     tokio::task::spawn_blocking(work).await
 }
 
-/// Takes a lock that somebody may hold for long. While it waits, the other tasks of its thread go
-/// on elsewhere.
-pub fn lock_aside<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+/// Acquires a lock that may be held for long. While it waits, this worker's other tasks move to
+/// another thread.
+pub fn lock_blocking<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     if let Ok(guard) = mutex.try_lock() {
         return guard;
     }
@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whoever_waits_for_a_lock_keeps_no_other_task_waiting() {
+    fn waiting_for_a_lock_blocks_no_other_task() {
         static MUTEX: Mutex<()> = Mutex::new(());
         let mut builder = tokio::runtime::Builder::new_multi_thread();
         let runtime = builder.worker_threads(1).build().unwrap();
@@ -48,7 +48,7 @@ mod tests {
         let (say, said) = channel();
         runtime.spawn(async move {
             tokio::spawn(async move { say.send(()) });
-            drop(lock_aside(&MUTEX));
+            drop(lock_blocking(&MUTEX));
         });
         said.recv_timeout(Duration::from_secs(60)).unwrap();
     }

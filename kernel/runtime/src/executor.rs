@@ -1,21 +1,21 @@
-//! Runtimes beside that of the API, whose queue is long when thousands of agents attach. The log
-//! has one, so that no heartbeat is late, and rounds have one, so that no placement is.
+//! Dedicated Tokio runtimes for Raft and for scheduling rounds. They keep heartbeats and placements
+//! out of the API's run queue, which is long when thousands of agents attach.
 
 use std::io;
 use std::sync::{Mutex, PoisonError};
 
 use tokio::runtime::{Builder, Handle, Runtime};
 
-/// Threads of each: one for its loop, one for what that has begun.
+/// One thread for the main loop and one for the tasks that it spawns.
 const THREADS: usize = 2;
 
-/// A runtime; it ends when this is dropped, wherever that is.
-pub struct OwnRuntime {
+/// A runtime that can be dropped from any context.
+pub struct DedicatedRuntime {
     runtime: Mutex<Option<Runtime>>,
     handle: Handle,
 }
 
-impl OwnRuntime {
+impl DedicatedRuntime {
     /// Starts it, with threads of this name.
     pub fn start(name: &str) -> io::Result<Self> {
         #[cfg(feature = "testing")]
@@ -37,27 +37,27 @@ impl OwnRuntime {
         })
     }
 
-    /// Gives the way to run things on it.
+    /// The handle for spawning tasks.
     pub fn handle(&self) -> &Handle {
         &self.handle
     }
 
-    /// Ends it, with all that runs on it.
-    pub fn end(&self) {
+    /// Shuts down the runtime and cancels its tasks.
+    pub fn shutdown(&self) {
         let runtime = self
             .runtime
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .take();
         if let Some(runtime) = runtime {
-            // Waiting for its tasks is not allowed here: one of them may be who ends it.
+            // Do not wait for its tasks, since the caller may be one of them.
             runtime.shutdown_background();
         }
     }
 }
 
-impl Drop for OwnRuntime {
+impl Drop for DedicatedRuntime {
     fn drop(&mut self) {
-        self.end();
+        self.shutdown();
     }
 }

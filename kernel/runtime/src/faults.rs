@@ -1,56 +1,56 @@
-//! Faults that tests ask for: places at which this process ends or is held up, and bugs that it
-//! has on purpose. Exists behind the feature `testing`; without it every call here is empty.
+//! Fail-points and deliberate bugs for tests. Without the `testing` feature, every function is a
+//! no-op.
 //!
-//! *Flow*: whoever starts a process names a folder in `KELSON_FAULTS`. The process writes there
-//! which places it has (`points`), and looks at each of them for an order: a file `order` that says
-//! `before-sync kill` or `before-sync wait 700`. It is carried out once, and noted in `struck`, as
-//! is what happens rarely. `KELSON_BUG` names a bug. *Guarantees*: an order is noted before it is
-//! carried out, so what has struck can be counted. *Caveats*: to wait holds up the thread, which is
-//! what is wanted.
+//! *Flow*: `KELSON_FAULTS` names a control directory. The process lists its fail-points in
+//! `points`, and checks the file `order` at each one for an action such as `before-sync kill` or
+//! `before-sync wait 700`. An action runs once and is appended to `struck`, as are rare events.
+//! `KELSON_BUG` enables a bug. These names derive from the enum variants. *Guarantees*: an action
+//! is recorded before it runs, so it can be counted. *Caveats*: `wait` deliberately blocks the
+//! thread.
 
-/// A place of the kernel that tests know by name.
+/// A named fail-point.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Point {
+pub enum FailPoint {
     /// Entries are about to be written to the log.
     BeforeWrite,
     /// They are written, and a power cut would lose them.
     BeforeSync,
-    /// What was written is durable, and nobody knows.
+    /// They are durable but not acknowledged.
     AfterSync,
-    /// Entries are committed, which is about to be noted.
+    /// Entries are committed, and the commit mark is about to be queued.
     BeforeCommit,
-    /// It is noted, and nothing is applied.
+    /// The commit mark is queued, and nothing is applied yet.
     AfterCommit,
     /// Entries are about to be applied.
     BeforeApply,
-    /// They are applied, and nobody has seen it.
+    /// They are applied but not published.
     AfterApply,
-    /// A snapshot is whole, under a temporary name.
+    /// A snapshot is complete under its temporary name.
     BeforeRename,
-    /// It has its own name, which a power cut may still lose.
+    /// It is renamed, but the directory is not synced.
     AfterRename,
     /// Assignments are about to be sent to an agent.
     BeforeAssignment,
-    /// They are on their way.
+    /// They have been queued for sending.
     AfterAssignment,
-    /// Whoever proposed is about to be answered.
+    /// Replies are about to be sent to the proposers.
     BeforeAnswer,
-    /// The answers are on their way.
+    /// The replies have been sent.
     AfterAnswer,
 }
 
-/// Something rare that tests want to have happened.
+/// A rare event that tests must exercise.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Event {
-    /// This member leads, and knows all that was committed before.
+    /// This member became the leader and passed its read barrier.
     Led,
-    /// A snapshot of another member has taken the place of the state.
+    /// A snapshot from another member was installed.
     Installed,
-    /// Entries of a leader that was replaced were taken out of the log.
+    /// A deposed leader's entries were truncated.
     Truncated,
 }
 
-/// Something that is wrong with this process on purpose, to see whether it is found.
+/// A deliberate bug that the tests must detect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Bug {
     /// Entries count as durable before they are.
@@ -59,43 +59,43 @@ pub enum Bug {
     VoteNotSaved,
     /// A read does not ask whether this member still leads.
     ReadWithoutBarrier,
-    /// What a leader decides in one term is taken in another.
+    /// A leader's proposal is accepted in a later term.
     UnfencedTurn,
-    /// A leader takes itself for confirmed although nobody answers it.
+    /// A leader serves lease reads without a quorum.
     LeaseWithoutMajority,
-    /// A leader that is cut off goes on renewing the leases of its agents.
+    /// A partitioned leader keeps renewing its agents' leases.
     RenewedWhileCutOff,
-    /// A request that is tried again has lost its number.
+    /// A retry loses its client ID and sequence.
     RetryWithoutNumber,
-    /// Clients share their numbers.
+    /// All clients share one ID.
     AnswerOfAnother,
-    /// A change is answered before it can be read where it was asked for.
+    /// A write is acknowledged before the receiving member has applied it.
     AnswerBeforeApplied,
-    /// The snapshot of another member is kept, and its state is not taken over.
+    /// A received snapshot is stored but not restored.
     SnapshotNotRestored,
-    /// A leader whose answers are lost goes on beating.
+    /// A leader whose responses are lost keeps sending heartbeats.
     NeverSilent,
-    /// A reply is taken for that of later requests, and a leader of the past for the present one.
+    /// A reply is credited to later requests, so a deposed leader appears current.
     EarlyReply,
 }
 
 #[cfg(not(feature = "testing"))]
 mod absent {
-    use super::{Bug, Event, Point};
+    use super::{Bug, Event, FailPoint};
 
     /// Has no effect outside test builds.
     #[inline(always)]
-    pub const fn has(_bug: Bug) -> bool {
+    pub const fn has_bug(_bug: Bug) -> bool {
         false
     }
 
     /// Has no effect outside test builds.
     #[inline(always)]
-    pub const fn reach(_point: Point) {}
+    pub const fn fail_point(_point: FailPoint) {}
 
     /// Has no effect outside test builds.
     #[inline(always)]
-    pub const fn happened(_event: Event) {}
+    pub const fn record_event(_event: Event) {}
 
     /// Has no effect outside test builds.
     #[inline(always)]
@@ -107,7 +107,7 @@ mod absent {
 #[cfg(not(feature = "testing"))]
 pub use absent::{happened, has, reach, small_log};
 #[cfg(feature = "testing")]
-pub use present::{happened, has, reach, small_log};
+pub use present::{fail_point, has_bug, record_event, small_log};
 
 #[cfg(feature = "testing")]
 mod present {
@@ -120,22 +120,22 @@ mod present {
 
     use rustix::process::{Signal, getpid, kill_process};
 
-    use super::{Bug, Event, Point};
+    use super::{Bug, Event, FailPoint};
 
-    const POINTS: [Point; 13] = [
-        Point::BeforeWrite,
-        Point::BeforeSync,
-        Point::AfterSync,
-        Point::BeforeCommit,
-        Point::AfterCommit,
-        Point::BeforeApply,
-        Point::AfterApply,
-        Point::BeforeRename,
-        Point::AfterRename,
-        Point::BeforeAssignment,
-        Point::AfterAssignment,
-        Point::BeforeAnswer,
-        Point::AfterAnswer,
+    const POINTS: [FailPoint; 13] = [
+        FailPoint::BeforeWrite,
+        FailPoint::BeforeSync,
+        FailPoint::AfterSync,
+        FailPoint::BeforeCommit,
+        FailPoint::AfterCommit,
+        FailPoint::BeforeApply,
+        FailPoint::AfterApply,
+        FailPoint::BeforeRename,
+        FailPoint::AfterRename,
+        FailPoint::BeforeAssignment,
+        FailPoint::AfterAssignment,
+        FailPoint::BeforeAnswer,
+        FailPoint::AfterAnswer,
     ];
 
     /// `BeforeSync` is called `before-sync`.
@@ -150,10 +150,10 @@ mod present {
         name
     }
 
-    /// Where orders are; on the first call it is told there which places this process has.
-    fn folder() -> Option<&'static Path> {
-        static FOLDER: OnceLock<Option<PathBuf>> = OnceLock::new();
-        let found = FOLDER.get_or_init(|| {
+    /// The control directory. The first call writes the list of fail-points to it.
+    fn control_dir() -> Option<&'static Path> {
+        static DIRECTORY: OnceLock<Option<PathBuf>> = OnceLock::new();
+        let found = DIRECTORY.get_or_init(|| {
             let folder = PathBuf::from(std::env::var_os("KELSON_FAULTS")?);
             let points = POINTS.map(name).join("\n");
             if let Err(error) = fs::write(folder.join("points"), points) {
@@ -165,72 +165,74 @@ mod present {
         found.as_deref()
     }
 
-    /// Carries out the order for this place, if there is one.
-    pub fn reach(point: Point) {
-        if let Some(folder) = folder()
-            && let Some(order) = take_order(folder, point)
+    /// Runs the action for this fail-point, if there is one.
+    pub fn fail_point(point: FailPoint) {
+        if let Some(directory) = control_dir()
+            && let Some(order) = take_action(directory, point)
         {
             match order {
-                Order::Wait(time) => std::thread::sleep(time),
-                Order::Kill => {
-                    // As sudden as a power cut: nothing is written, nobody is told.
+                Action::Wait(time) => std::thread::sleep(time),
+                Action::Kill => {
+                    // Exit without flushing or notifying anything.
                     let _ = kill_process(getpid(), Signal::KILL);
                 }
             }
         }
     }
 
-    /// Notes that something has happened.
-    pub fn happened(event: Event) {
+    /// Records a rare event.
+    pub fn record_event(event: Event) {
         crate::simulation::context::count(&name(event));
-        if let Some(folder) = folder()
-            && let Err(error) = note(folder, &name(event))
+        if let Some(directory) = control_dir()
+            && let Err(error) = note(directory, &name(event))
         {
             tracing::error!(%error, ?event, "this is not counted");
         }
     }
 
-    /// After how many bytes the log is to be cut, and how many entries are kept, where members are
-    /// to fall behind it soon.
+    /// A low snapshot threshold in bytes and a short log tail, so that members soon need a
+    /// snapshot.
     pub fn small_log() -> Option<(u64, u64)> {
         if crate::simulation::context::is_simulated() {
             return Some((4 << 10, 15));
         }
-        folder().map(|_| (64 << 10, 200))
+        control_dir().map(|_| (64 << 10, 200))
     }
 
-    /// Says whether this process has a bug.
-    pub fn has(bug: Bug) -> bool {
-        static ASKED: OnceLock<Option<String>> = OnceLock::new();
-        let asked = ASKED.get_or_init(|| std::env::var("KELSON_BUG").ok());
-        asked.as_ref().is_some_and(|asked| *asked == name(bug))
+    /// Whether a bug is enabled.
+    pub fn has_bug(bug: Bug) -> bool {
+        static ENABLED: OnceLock<Option<String>> = OnceLock::new();
+        let enabled = ENABLED.get_or_init(|| std::env::var("KELSON_BUG").ok());
+        enabled
+            .as_ref()
+            .is_some_and(|enabled| *enabled == name(bug))
     }
 
     #[derive(Debug, PartialEq, Eq)]
-    enum Order {
+    enum Action {
         Kill,
         Wait(Duration),
     }
 
-    fn take_order(folder: &Path, point: Point) -> Option<Order> {
-        let path = folder.join("order");
+    fn take_action(directory: &Path, point: FailPoint) -> Option<Action> {
+        let path = directory.join("order");
         let text = fs::read_to_string(&path).ok()?;
         let mut words = text.split_whitespace();
         if words.next()? != name(point) {
             return None;
         }
         let order = match words.next()? {
-            "wait" => Order::Wait(Duration::from_millis(words.next()?.parse().ok()?)),
-            _ => Order::Kill,
+            "wait" => Action::Wait(Duration::from_millis(words.next()?.parse().ok()?)),
+            _ => Action::Kill,
         };
-        // Of several threads, the one that removes it carries it out.
+        // Only the thread that removes the file runs the action.
         fs::remove_file(&path).ok()?;
-        note(folder, &text).ok()?;
+        note(directory, &text).ok()?;
         Some(order)
     }
 
-    fn note(folder: &Path, order: &str) -> io::Result<()> {
-        let path = folder.join("struck");
+    fn note(directory: &Path, order: &str) -> io::Result<()> {
+        let path = directory.join("struck");
         let mut file = File::options().append(true).create(true).open(path)?;
         file.write_all(format!("{}\n", order.trim()).as_bytes())
     }
@@ -242,17 +244,20 @@ mod present {
         use super::*;
 
         #[test]
-        fn an_order_is_carried_out_once_at_its_own_place_and_noted() {
-            let folder = tempfile::tempdir().unwrap();
-            let path = folder.path();
-            assert_eq!(take_order(path, Point::AfterSync), None);
+        fn an_action_runs_once_at_its_fail_point_and_is_recorded() {
+            let directory = tempfile::tempdir().unwrap();
+            let path = directory.path();
+            assert_eq!(take_action(path, FailPoint::AfterSync), None);
             fs::write(path.join("order"), "after-sync wait 700").unwrap();
-            assert_eq!(take_order(path, Point::BeforeSync), None);
-            let wait = Order::Wait(Duration::from_millis(700));
-            assert_eq!(take_order(path, Point::AfterSync), Some(wait));
-            assert_eq!(take_order(path, Point::AfterSync), None);
+            assert_eq!(take_action(path, FailPoint::BeforeSync), None);
+            let wait = Action::Wait(Duration::from_millis(700));
+            assert_eq!(take_action(path, FailPoint::AfterSync), Some(wait));
+            assert_eq!(take_action(path, FailPoint::AfterSync), None);
             fs::write(path.join("order"), "before-answer kill").unwrap();
-            assert_eq!(take_order(path, Point::BeforeAnswer), Some(Order::Kill));
+            assert_eq!(
+                take_action(path, FailPoint::BeforeAnswer),
+                Some(Action::Kill)
+            );
             let struck = fs::read_to_string(path.join("struck")).unwrap();
             assert_eq!(struck, "after-sync wait 700\nbefore-answer kill\n");
         }

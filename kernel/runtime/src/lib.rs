@@ -1,4 +1,4 @@
-//! What the kernel and its Raft log take from the host: threads, the wall clock and a watchdog.
+//! Host services for the kernel and its Raft log: threads, the wall clock and a watchdog.
 //!
 //! This crate knows nothing about a cluster. It is the seam at which tests replace the host: the
 //! feature `testing`, which only dev-dependencies enable, adds fail-points ([`faults`]) and the

@@ -1,8 +1,7 @@
-//! Heartbeats: every loop of the kernel says now and then that it goes on, and what it waits for.
+//! A watchdog for the kernel's loops. Each loop reports its current activity and a deadline.
 //!
-//! *Guarantees:* a loop that has not been heard of for longer than it said itself is late, and one
-//! that has ended says so; both are shown to whoever asks. *Caveats:* a loop that waits for
-//! something without a limit of time is never late while it waits.
+//! *Guarantees:* loops that miss their deadline or exit appear in the report. *Caveats:* a loop
+//! that waits without a deadline is never late.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -11,141 +10,142 @@ use std::time::Duration;
 use kelson_model::report::{LoopReport, LoopState};
 use tokio::time::Instant;
 
-/// Asked whenever somebody wants to know: why a loop cannot do its work, if so.
+/// Returns why a loop is blocked, if it is. It runs for each report.
 type Check = Arc<dyn Fn() -> Option<String> + Send + Sync>;
 
-/// The loops of one process; clones are the same.
+/// A shared registry of a process's loops.
 #[derive(Clone, Default)]
-pub struct Hearts {
-    beats: Arc<Mutex<BTreeMap<String, Beat>>>,
+pub struct Watchdog {
+    loops: Arc<Mutex<BTreeMap<String, Progress>>>,
     checks: Arc<Mutex<BTreeMap<String, Check>>>,
 }
 
-impl std::fmt::Debug for Hearts {
+impl std::fmt::Debug for Watchdog {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_tuple("Hearts").field(&self.beats()).finish()
+        f.debug_tuple("Hearts").field(&self.loops()).finish()
     }
 }
 
-/// What a loop said last.
+/// A loop's last report.
 #[derive(Debug, Clone)]
-struct Beat {
+struct Progress {
     at: Instant,
     doing: String,
-    /// When it is heard of again at the latest, counted from `at`.
+    /// The deadline for the next report, relative to `at`.
     limit: Option<Duration>,
     has_ended: bool,
 }
 
-/// One loop's voice. Dropped, the loop has ended.
+/// One loop's handle. Dropping it marks the loop as exited.
 #[derive(Debug)]
-pub struct Heart {
-    hearts: Hearts,
+pub struct WatchdogHandle {
+    watchdog: Watchdog,
     name: String,
-    /// Whether it is meant to end.
-    is_passing: bool,
+    /// Whether the loop is expected to exit.
+    is_transient: bool,
 }
 
-impl Hearts {
-    /// Begins to listen to a loop that is meant to end, and is forgotten then.
-    pub fn start_for_a_while(&self, name: &str) -> Heart {
-        let mut heart = self.start(name);
-        heart.is_passing = true;
-        heart
+impl Watchdog {
+    /// Registers a loop that is expected to exit and is then unregistered.
+    pub fn register_transient(&self, name: &str) -> WatchdogHandle {
+        let mut handle = self.register(name);
+        handle.is_transient = true;
+        handle
     }
 
-    /// Begins to listen to a loop.
-    pub fn start(&self, name: &str) -> Heart {
-        let heart = Heart {
-            hearts: self.clone(),
+    /// Registers a loop.
+    pub fn register(&self, name: &str) -> WatchdogHandle {
+        let handle = WatchdogHandle {
+            watchdog: self.clone(),
             name: name.to_owned(),
-            is_passing: false,
+            is_transient: false,
         };
-        heart.waits("to begin", None);
-        heart
+        handle.waiting("to begin", None);
+        handle
     }
 
-    /// Listens to a loop no more: it is not meant to go on here.
-    pub fn forget(&self, name: &str) {
-        self.beats().remove(name);
+    /// Unregisters a loop that was stopped on purpose.
+    pub fn unregister(&self, name: &str) {
+        self.loops().remove(name);
     }
 
-    /// Says how to find out why a loop cannot do its work; in place of what was said before of it.
-    pub fn check(&self, name: &str, why: impl Fn() -> Option<String> + Send + Sync + 'static) {
+    /// Sets or replaces the check that reports why a loop is blocked.
+    pub fn set_check(&self, name: &str, why: impl Fn() -> Option<String> + Send + Sync + 'static) {
         let mut checks = self.checks.lock().unwrap_or_else(PoisonError::into_inner);
         checks.insert(name.to_owned(), Arc::new(why));
     }
 
-    fn beats(&self) -> MutexGuard<'_, BTreeMap<String, Beat>> {
-        self.beats.lock().unwrap_or_else(PoisonError::into_inner)
+    fn loops(&self) -> MutexGuard<'_, BTreeMap<String, Progress>> {
+        self.loops.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn note(&self, name: &str, doing: String, limit: Option<Duration>, has_ended: bool) {
-        let beat = Beat {
+        let progress = Progress {
             at: Instant::now(),
             doing,
             limit,
             has_ended,
         };
-        self.beats().insert(name.to_owned(), beat);
+        self.loops().insert(name.to_owned(), progress);
     }
 
-    /// How all loops do, by name.
+    /// The status of all loops, sorted by name.
     pub fn report(&self) -> Vec<LoopReport> {
         let checks = self.checks.lock().unwrap_or_else(PoisonError::into_inner);
         let checks = checks.clone();
-        let asked = |(name, check): (String, Check)| Some((name, check()?));
-        let mut blocked: BTreeMap<String, String> = checks.into_iter().filter_map(asked).collect();
+        let run_check = |(name, check): (String, Check)| Some((name, check()?));
+        let mut blocked: BTreeMap<String, String> =
+            checks.into_iter().filter_map(run_check).collect();
         let now = Instant::now();
-        let report = |(name, beat): (&String, &Beat)| {
+        let report = |(name, progress): (&String, &Progress)| {
             let why = blocked.remove(name);
-            let silent = now.saturating_duration_since(beat.at);
-            let is_late = beat.limit.is_some_and(|limit| silent > limit);
+            let silent = now.saturating_duration_since(progress.at);
+            let is_late = progress.limit.is_some_and(|limit| silent > limit);
             let millis = |span: Duration| u64::try_from(span.as_millis()).unwrap_or(u64::MAX);
             LoopReport {
                 name: name.clone(),
-                state: match (beat.has_ended, &why, is_late) {
+                state: match (progress.has_ended, &why, is_late) {
                     (true, ..) => LoopState::Ended,
                     (false, Some(_), _) => LoopState::Blocked,
                     (false, None, true) => LoopState::Late,
                     (false, None, false) => LoopState::Alive,
                 },
-                doing: why.unwrap_or_else(|| beat.doing.clone()),
+                doing: why.unwrap_or_else(|| progress.doing.clone()),
                 silent_ms: millis(silent),
-                limit_ms: beat.limit.map(millis),
+                limit_ms: progress.limit.map(millis),
             }
         };
-        self.beats().iter().map(report).collect()
+        self.loops().iter().map(report).collect()
     }
 
     /// The loops that are late or blocked, or have ended.
-    pub fn late(&self) -> Vec<LoopReport> {
+    pub fn unhealthy(&self) -> Vec<LoopReport> {
         let mut all = self.report();
         all.retain(|report| report.state != LoopState::Alive);
         all
     }
 }
 
-impl Heart {
-    /// Says what the loop waits for, and for how long at most where there is a limit.
-    pub fn waits(&self, for_what: impl Into<String>, limit: Option<Duration>) {
+impl WatchdogHandle {
+    /// Reports that the loop is waiting, with an optional deadline.
+    pub fn waiting(&self, for_what: impl Into<String>, limit: Option<Duration>) {
         let doing = format!("waits {}", for_what.into());
-        self.hearts.note(&self.name, doing, limit, false);
+        self.watchdog.note(&self.name, doing, limit, false);
     }
 
-    /// Says what the loop does, and by when it is done.
-    pub fn works(&self, at_what: &str, limit: Duration) {
-        self.hearts
-            .note(&self.name, at_what.to_owned(), Some(limit), false);
+    /// Reports that the loop is busy and must finish within `limit`.
+    pub fn working(&self, activity: &str, limit: Duration) {
+        self.watchdog
+            .note(&self.name, activity.to_owned(), Some(limit), false);
     }
 }
 
-impl Drop for Heart {
+impl Drop for WatchdogHandle {
     fn drop(&mut self) {
-        if self.is_passing {
-            return self.hearts.forget(&self.name);
+        if self.is_transient {
+            return self.watchdog.unregister(&self.name);
         }
-        self.hearts
+        self.watchdog
             .note(&self.name, "has ended".to_owned(), None, true);
     }
 }
@@ -156,47 +156,47 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_loop_is_late_when_it_is_silent_for_longer_than_it_said() {
-        let hearts = Hearts::default();
-        let heart = hearts.start("rounds");
-        heart.waits("for a change", Some(Duration::from_secs(5)));
+    async fn a_loop_is_late_after_its_deadline() {
+        let watchdog = Watchdog::default();
+        let handle = watchdog.register("rounds");
+        handle.waiting("for a change", Some(Duration::from_secs(5)));
         tokio::time::advance(Duration::from_secs(5)).await;
-        assert!(hearts.late().is_empty());
+        assert!(watchdog.unhealthy().is_empty());
         tokio::time::advance(Duration::from_secs(1)).await;
-        let late = hearts.late();
+        let late = watchdog.unhealthy();
         assert_eq!((late.len(), late[0].state), (1, LoopState::Late));
         assert_eq!(late[0].doing, "waits for a change");
         assert_eq!((late[0].silent_ms, late[0].limit_ms), (6000, Some(5000)));
-        heart.works("plans a round", Duration::from_secs(1));
-        assert!(hearts.late().is_empty());
+        handle.working("plans a round", Duration::from_secs(1));
+        assert!(watchdog.unhealthy().is_empty());
     }
 
     #[tokio::test]
-    async fn a_loop_that_cannot_do_its_work_says_why_until_it_can() {
-        let hearts = Hearts::default();
-        let heart = hearts.start("log");
-        heart.waits("for entries", None);
+    async fn a_blocked_loop_reports_why_until_it_recovers() {
+        let watchdog = Watchdog::default();
+        let handle = watchdog.register("log");
+        handle.waiting("for entries", None);
         let full = Arc::new(Mutex::new(Some("the disk is full".to_owned())));
-        let asked = Arc::clone(&full);
-        hearts.check("log", move || asked.lock().unwrap().clone());
-        let late = hearts.late();
+        let run_check = Arc::clone(&full);
+        watchdog.set_check("log", move || run_check.lock().unwrap().clone());
+        let late = watchdog.unhealthy();
         assert_eq!((late.len(), late[0].state), (1, LoopState::Blocked));
         assert_eq!(
             late[0].to_string(),
             "the loop log is blocked: the disk is full"
         );
         *full.lock().unwrap() = None;
-        assert!(hearts.late().is_empty());
+        assert!(watchdog.unhealthy().is_empty());
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_loop_without_a_limit_is_never_late_and_one_that_has_ended_says_so() {
-        let hearts = Hearts::default();
-        let heart = hearts.start("dispatch");
-        heart.waits("for a change", None);
+    async fn a_loop_without_a_deadline_is_never_late_and_an_exit_is_reported() {
+        let watchdog = Watchdog::default();
+        let handle = watchdog.register("dispatch");
+        handle.waiting("for a change", None);
         tokio::time::advance(Duration::from_secs(100_000)).await;
-        assert!(hearts.late().is_empty());
-        drop(heart);
-        assert_eq!(hearts.late()[0].state, LoopState::Ended);
+        assert!(watchdog.unhealthy().is_empty());
+        drop(handle);
+        assert_eq!(watchdog.unhealthy()[0].state, LoopState::Ended);
     }
 }

@@ -1,22 +1,22 @@
-//! Why a call of a scheduler has come to nothing, and why a component cannot be used at all.
+//! The errors of calling a scheduler and of loading a component.
 
-/// Why a call was void. Nothing of it has happened.
+/// Why a call was aborted. It has had no effect.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum TurnFault {
+pub enum TurnError {
     /// It used up its fuel.
     #[error("out of fuel: the {call} call did not end within its limit")]
     OutOfFuel {
         /// `turn`, `restore`, …
         call: &'static str,
     },
-    /// It used more time of a processor than the guard allows, which stands far above its fuel.
+    /// It exceeded the CPU time guard, which is far above what its fuel allows.
     #[error("the {call} call used more processor time than its guard allows")]
     TimedOut {
         /// `turn`, `restore`, …
         call: &'static str,
     },
-    /// It asked for more memory than it may have and gave up.
-    #[error("out of memory: the limit is {}", limit.for_people())]
+    /// It failed after exceeding its memory limit.
+    #[error("out of memory: the limit is {}", limit.humanize())]
     OutOfMemory {
         /// The limit.
         limit: kelson_model::quantity::Bytes,
@@ -26,7 +26,7 @@ pub enum TurnFault {
     Trapped {
         /// `turn`, `restore`, …
         call: &'static str,
-        /// What the sandbox said.
+        /// The sandbox's message.
         message: String,
     },
     /// It returned an error.
@@ -34,48 +34,48 @@ pub enum TurnFault {
     Failed {
         /// `turn`, `restore`, …
         call: &'static str,
-        /// What it said, cut at 1,000 bytes.
+        /// Its message, truncated to 1,000 bytes.
         message: String,
     },
-    /// Its outcome broke the treaty: columns of unequal length, an offer that is not of this turn,
-    /// one thing that is larger than a turn.
+    /// Its outcome violated the scheduler API, for example with columns of unequal length, an offer
+    /// from another turn, or one item larger than a turn.
     #[error("violated the scheduler API: {message}")]
     Malformed {
-        /// What exactly.
+        /// The violation.
         message: String,
     },
-    /// It has counted as far as it went, and that has changed nothing.
+    /// It was full, and the part that was committed changed nothing.
     #[error("the turn is full, and none of its operations could be applied")]
-    Fruitless,
-    /// It is the first turn of a new component, and ends more than its dry run did.
+    NoProgress,
+    /// It is the first turn of a new component, and stops more tasks than its dry run did.
     #[error("its first turn stops {ends} of its tasks, but its dry run predicted {foretold}")]
-    Unforeseen {
-        /// How many running tasks it ends.
+    ExceedsDryRun {
+        /// How many running tasks it stops.
         ends: u32,
-        /// How many the dry run ended.
+        /// How many the dry run stopped.
         foretold: u32,
     },
 }
 
 /// Why a component cannot be used at all.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum LoadFault {
-    /// It is no WASM component.
+pub enum ComponentLoadError {
+    /// It is not a WebAssembly component.
     #[error("is not a WebAssembly component: {0}")]
     NotAComponent(String),
-    /// Compiling it takes more than is allowed.
+    /// Compiling it exceeds the limits.
     #[error("is too expensive to compile: {0}")]
     TooCostly(String),
-    /// The machine did not compile it; another time it may.
+    /// Compilation failed on this node; a retry may succeed.
     #[error("could not be compiled: {0}")]
     NotCompiled(String),
-    /// It imports something that the sandbox does not give (clocks, randomness, files, …).
+    /// It imports something that the sandbox does not provide, such as clocks, randomness or files.
     #[error("imports {0}, which the sandbox does not provide")]
     ForbiddenImport(String),
     /// It does not export `kelson:scheduler/scheduler@0.1.1`, or with other types.
     #[error("does not export the scheduler interface: {0}")]
     MissingExport(String),
-    /// `describe` trapped, ended in an error or returned something unreadable.
+    /// `describe` trapped, failed or returned an invalid description.
     #[error("describe failed: {0}")]
     BadDescription(String),
 }

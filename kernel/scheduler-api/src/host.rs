@@ -6,32 +6,32 @@ use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::quantity::Millis;
 use kelson_model::time::ClusterTime;
 
-use crate::errors::{LoadFault, TurnFault};
+use crate::errors::{ComponentLoadError, TurnError};
 use crate::outcome::TurnOutcome;
 use crate::recording::RecordingFormat;
 use crate::request::{SeatId, TurnRequest};
 
-/// How long a host takes at most to compile a component; whoever waits for it is not late before.
-pub const COMPILATION: Millis = Millis(900_000);
+/// Maximum time that a host takes to compile a component. Callers must not time out earlier.
+pub const COMPILE_TIMEOUT: Millis = Millis(900_000);
 
-/// One line that a scheduler wrote for its author.
+/// One line of a scheduler's log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogLine {
-    /// Who wrote it.
+    /// The seat that wrote it.
     pub seat: SeatId,
-    /// In which turn; a void turn's number comes again.
+    /// The turn's number, which is reused after an abort.
     pub turn_no: u64,
     /// When that turn began.
     pub at: ClusterTime,
-    /// How grave it is.
+    /// Its severity.
     pub level: LogLevel,
     /// The line.
     pub text: String,
-    /// Whether that turn was void, so that nothing but its lines is left of it.
-    pub is_void: bool,
+    /// Whether that turn was aborted, so that only its log remains.
+    pub is_aborted: bool,
 }
 
-/// Something that a component says is wrong with a specification.
+/// A validation error that a component reports for a specification.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problem {
     /// A JSON pointer into the specification.
@@ -43,73 +43,73 @@ pub struct Problem {
 /// A host of scheduler components. Calls block; different seats may be called at the same time from
 /// different threads.
 pub trait SchedulerHost: Send + Sync + 'static {
-    /// Compiles a component (or takes it from the cache) and asks it to describe itself. Loading
-    /// twice is cheap.
+    /// Compiles a component, or takes it from the cache, and returns its description. Loading it
+    /// again is cheap.
     ///
     /// # Errors
-    /// Says why the component cannot be used.
+    /// The reason why the component cannot be used.
     fn load(
         &self,
         digest: &Digest,
         component: &[u8],
         limits: &Limits,
-    ) -> Result<Description, LoadFault>;
+    ) -> Result<Description, ComponentLoadError>;
 
-    /// Lets go of a component that no framework uses any more; calls of it fail until it is loaded
-    /// again.
+    /// Unloads a component that no framework uses. Calls to it fail until it is loaded again.
     fn unload(&self, component: &Digest);
 
-    /// Asks a loaded component about one specification (JSON text).
+    /// Has a loaded component validate a JSON specification.
     ///
     /// # Errors
-    /// The call was void, or the component is not loaded.
+    /// The call was aborted, or the component is not loaded.
     fn validate(
         &self,
         component: &Digest,
         kind: &str,
         spec: &str,
-    ) -> Result<Vec<Problem>, TurnFault>;
+    ) -> Result<Vec<Problem>, TurnError>;
 
-    /// The same, and about the change to it from the one `before`, where there is one.
+    /// Validates a specification and its change from `before`, if given.
     ///
     /// # Errors
-    /// The call was void, or the component is not loaded.
+    /// The call was aborted, or the component is not loaded.
     fn validate_change(
         &self,
         component: &Digest,
         kind: &str,
         spec: &str,
         before: Option<&str>,
-    ) -> Result<Vec<Problem>, TurnFault> {
-        let _is_not_asked_about = before;
+    ) -> Result<Vec<Problem>, TurnError> {
+        let _unused = before;
         self.validate(component, kind, spec)
     }
 
-    /// Carries out one turn; restores an instance first where there is none.
+    /// Runs one turn, first restoring an instance if there is none.
     ///
     /// # Errors
-    /// The turn was void; the instance is dropped.
-    fn turn(&self, request: &TurnRequest) -> Result<TurnOutcome, TurnFault>;
+    /// The turn was aborted, and the instance is dropped.
+    fn turn(&self, request: &TurnRequest) -> Result<TurnOutcome, TurnError>;
 
-    /// Asks a read-only verb on a throw-away instance; JSON text in and out.
+    /// Runs a read-only command on a throw-away instance, with JSON input and output.
     ///
     /// # Errors
-    /// The call was void, or the component is not loaded.
+    /// The call was aborted, or the component is not loaded.
     fn query(
         &self,
         request: &TurnRequest,
-        verb: &str,
+        command: &str,
         arguments: &str,
-    ) -> Result<String, TurnFault>;
+    ) -> Result<String, TurnError>;
 
     /// The newest lines that the schedulers of a framework wrote, in one namespace or in all,
     /// oldest first. They are kept in memory only.
     fn log_lines(&self, framework: &ObjectKey, namespace: Option<&Namespace>) -> Vec<LogLine> {
-        let _nothing_is_kept = (framework, namespace);
+        let _unused = (framework, namespace);
         Vec::new()
     }
 
-    /// What the turns of each seat have used since this host was made. It is kept in memory only.
+    /// The resource usage of each seat's turns since this host was created. It is kept in memory
+    /// only.
     fn usage(&self) -> Vec<(SeatId, SeatUsage)> {
         Vec::new()
     }
@@ -125,36 +125,35 @@ pub trait SchedulerHost: Send + Sync + 'static {
         None
     }
 
-    /// Says that the last turn of this seat did not become true (void in apply, lost, a new
-    /// leader): its instance is dropped.
+    /// Drops a seat's instance because its last turn was not committed: it was aborted in apply,
+    /// lost, or overtaken by a new leader.
     fn drop_instance(&self, seat: &SeatId);
 
     /// Begins turns on a fork of the state, for a preview.
     fn fork(&self) -> Box<dyn ForkTurns + '_>;
 }
 
-/// Turns on a fork of the state. Their instances are the fork's own: they stay from turn to turn as
-/// those of the cluster do, and end
-/// with it.
+/// Runs turns on a fork of the state. The fork has its own instances, which persist between turns
+/// like the cluster's and are dropped with it.
 pub trait ForkTurns {
-    /// Loads a component for this fork alone.
+    /// Loads a component for this fork only.
     ///
     /// # Errors
-    /// Says why the component cannot be used.
+    /// The reason why the component cannot be used.
     fn load(
         &mut self,
         _: &Digest,
         _component: &[u8],
         _: &Limits,
-    ) -> Result<Description, LoadFault> {
-        Err(LoadFault::NotCompiled(
+    ) -> Result<Description, ComponentLoadError> {
+        Err(ComponentLoadError::NotCompiled(
             "this host cannot compile components".to_owned(),
         ))
     }
 
-    /// Carries out one turn; restores an instance first where there is none.
+    /// Runs one turn, first restoring an instance if there is none.
     ///
     /// # Errors
-    /// The turn was void; the instance is dropped.
-    fn turn(&self, request: &TurnRequest) -> Result<TurnOutcome, TurnFault>;
+    /// The turn was aborted, and the instance is dropped.
+    fn turn(&self, request: &TurnRequest) -> Result<TurnOutcome, TurnError>;
 }

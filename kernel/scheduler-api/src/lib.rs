@@ -22,15 +22,15 @@ pub mod refusal;
 mod request;
 pub mod turn_size;
 
-pub use self::errors::{LoadFault, TurnFault};
-pub use self::host::{COMPILATION, ForkTurns, LogLine, Problem, SchedulerHost};
+pub use self::errors::{ComponentLoadError, TurnError};
+pub use self::host::{COMPILE_TIMEOUT, ForkTurns, LogLine, Problem, SchedulerHost};
 pub use self::limits::{
-    KEPT_ENDED_OF_SLOT, KEPT_GENERATIONS, MAX_SLOT, MAX_TASKS_PER_SEAT, MOST_CALL_BYTES,
-    MOST_CALLS, MOST_KEY_BYTES, MOST_MESSAGE_BYTES, MOST_MESSAGES, MOST_REFUSALS,
-    MOST_VARIABLE_BYTES, MOST_VARIABLES, MOST_WAITING_BYTES,
+    MAX_CALL_BYTES, MAX_CALLS, MAX_KEY_BYTES, MAX_MESSAGE_BYTES, MAX_MESSAGES, MAX_REFUSALS,
+    MAX_SLOT, MAX_TASKS_PER_SEAT, MAX_VARIABLE_BYTES, MAX_VARIABLES, MAX_WAITING_BYTES,
+    RETAINED_GENERATIONS, RETAINED_TERMINATED_PER_SLOT,
 };
 pub use self::outcome::{
-    CallAnswer, Demand, NOT_OFFERED, Op, Operation, Placement, StateWrite, Together, TurnOutcome,
+    CallAnswer, Demand, GangSpec, NOT_OFFERED, Op, Operation, Placement, StateWrite, TurnOutcome,
 };
 pub use self::recording::{RecordingFormat, TurnRecorder};
 pub use self::request::{

@@ -1,33 +1,31 @@
-//! How much a scheduler may say and is told: the numbers of the treaty that the kernel itself goes
-//! by, where no Framework sets them.
+//! The fixed limits of the scheduler API, which the kernel enforces and a Framework cannot set.
 
-/// Most bytes of the arguments of a call, and of its answer.
-pub const MOST_CALL_BYTES: usize = 64 << 10;
-/// Most calls of a seat that wait for an answer, and most answers that are kept.
-pub const MOST_CALLS: usize = 64;
-/// Most bytes of a message between a task and its scheduler.
-pub const MOST_MESSAGE_BYTES: usize = 4 << 10;
-/// Most messages of one task that wait, and most for one.
-pub const MOST_MESSAGES: usize = 64;
-/// Most bytes of what waits of all tasks of a seat, and of what waits for them.
-pub const MOST_WAITING_BYTES: u64 = 1 << 20;
-/// Most refusals of one turn that are told; of more, the last row says how many.
-pub const MOST_REFUSALS: usize = 1000;
-/// Most bytes of a key of a seat's pairs.
-pub const MOST_KEY_BYTES: usize = 256;
+/// Maximum size of a call's arguments, and of its answer.
+pub const MAX_CALL_BYTES: usize = 64 << 10;
+/// Maximum number of pending calls per seat, and of retained answers.
+pub const MAX_CALLS: usize = 64;
+/// Maximum size of a message between a task and its scheduler.
+pub const MAX_MESSAGE_BYTES: usize = 4 << 10;
+/// Maximum number of queued messages per task, in each direction.
+pub const MAX_MESSAGES: usize = 64;
+/// Maximum size of the queued messages per seat, in each direction.
+pub const MAX_WAITING_BYTES: u64 = 1 << 20;
+/// Maximum number of refusals reported per turn. A final row counts the rest.
+pub const MAX_REFUSALS: usize = 1000;
+/// Maximum length of a key in a seat's state.
+pub const MAX_KEY_BYTES: usize = 256;
 /// Highest slot of a workload.
 pub const MAX_SLOT: u32 = 1_000_000;
-/// Most variables that a launch gives to its task.
-pub const MOST_VARIABLES: usize = 32;
-/// Most bytes of their names and values together.
-pub const MOST_VARIABLE_BYTES: usize = 4096;
+/// Maximum number of environment variables that a launch sets.
+pub const MAX_VARIABLES: usize = 32;
+/// Maximum total size of their names and values.
+pub const MAX_VARIABLE_BYTES: usize = 4096;
 
-/// How many generations of a workload the kernel keeps, beside the good one.
-pub const KEPT_GENERATIONS: usize = 10;
+/// How many generations of a workload are retained in addition to the last good one.
+pub const RETAINED_GENERATIONS: usize = 10;
 
-/// How many ended tasks of a slot are kept, at most: the youngest, whether their scheduler has done
-/// with them or not.
-pub const KEPT_ENDED_OF_SLOT: usize = 4;
+/// How many of a slot's newest terminated tasks are retained, forgotten or not.
+pub const RETAINED_TERMINATED_PER_SLOT: usize = 4;
 
-/// Most tasks that one seat is offered in one round, but for those that start together.
+/// Maximum number of tasks offered to one seat in a round, except for gangs.
 pub const MAX_TASKS_PER_SEAT: u32 = 2000;

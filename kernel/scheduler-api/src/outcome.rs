@@ -9,89 +9,89 @@ use kelson_model::task::StopReason;
 use kelson_model::time::{ClusterTime, WallTime};
 use serde::Deserialize;
 
-/// Where a launch goes that is not what its offer was cut for, or more than that: to no agent, so
-/// that it is refused with its group.
+/// The agent of a launch that does not match its offer or exceeds it. No agent has this ID, so the
+/// launch is rejected with its group.
 pub const NOT_OFFERED: AgentId = AgentId(0);
 
-/// One wish of a scheduler for a change, with its group.
+/// One operation of a scheduler, with its group.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct Operation {
-    /// 0: on its own; any other: accepted or refused with the rest of the group.
+    /// Operations with the same non-zero group are atomic. Those in group 0 are independent.
     pub group: u32,
-    /// What is wished.
+    /// The operation.
     pub op: Op,
 }
 
-/// What a scheduler may wish for.
+/// The operations that a scheduler can request.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Op {
     /// Start a task from an offer of this turn.
     Launch {
-        /// Whose.
+        /// The workload.
         workload: WorkloadId,
-        /// What it runs.
+        /// The generation to run.
         generation: u64,
-        /// Which template.
+        /// The template's index.
         template: u32,
-        /// Which slot.
+        /// The slot.
         slot: u32,
-        /// Where; the host has looked it up from the offer. See [`NOT_OFFERED`].
+        /// The agent, which the host takes from the offer. See [`NOT_OFFERED`].
         agent: AgentId,
-        /// Variables that go over those of the template.
+        /// Variables that override those of the template.
         #[serde(default)]
         environment: BTreeMap<String, String>,
-        /// How much it takes of these resources, thousandths of one or bytes, where that is less
-        /// than the template asks for.
+        /// The resources of which it takes less than the template requests, in thousandths or
+        /// bytes.
         #[serde(skip)]
         resources: BTreeMap<String, u64>,
     },
-    /// End a task.
+    /// Stop a task.
     Kill {
-        /// Which.
+        /// The task.
         task: TaskId,
-        /// Why.
+        /// The reason.
         reason: StopReason,
     },
     /// Drop a terminal task.
     Forget {
-        /// Which.
+        /// The task.
         task: TaskId,
     },
-    /// Say how a workload does.
+    /// Set a workload's status.
     SetStatus {
-        /// Which.
+        /// The workload.
         workload: WorkloadId,
-        /// The generation it is about.
+        /// The observed generation.
         generation: u64,
-        /// How well.
+        /// Its health.
         health: Health,
-        /// Where its rollout stands.
+        /// The state of its rollout.
         rollout: RolloutState,
-        /// One word.
+        /// A one-word reason.
         reason: String,
-        /// One sentence.
+        /// A one-sentence explanation.
         message: String,
     },
     /// Declare a generation good.
     SetGoodGeneration {
-        /// Which.
+        /// The workload.
         workload: WorkloadId,
         /// The generation.
         generation: u64,
     },
-    /// Give a generation up.
+    /// Mark a generation failed.
     Quarantine {
-        /// Which.
+        /// The workload.
         workload: WorkloadId,
         /// The generation.
         generation: u64,
-        /// Why.
+        /// Why it failed.
         reason: String,
     },
-    /// An event for people.
+    /// Emit an event.
     Note {
-        /// About which workload.
+        /// The workload concerned.
         workload: WorkloadId,
         /// The text.
         text: String,
@@ -99,27 +99,27 @@ pub enum Op {
     /// Answer a call.
     #[serde(skip)]
     Reply {
-        /// Which.
+        /// The call's ID.
         call: Index,
         /// The answer.
         answer: CallAnswer,
     },
-    /// Say something to a task.
+    /// Send a message to a task.
     #[serde(skip)]
     Send {
-        /// Which.
+        /// The recipient.
         task: TaskId,
         /// JSON text.
         body: String,
     },
 }
 
-/// What a scheduler answers to a call.
+/// A scheduler's answer to a call.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CallAnswer {
-    /// Whether it does what was asked for.
+    /// Whether the call succeeded.
     pub is_done: bool,
-    /// JSON text; where it does not, why, for people.
+    /// The JSON result, or an error message.
     pub text: String,
 }
 
@@ -127,60 +127,60 @@ pub struct CallAnswer {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Placement {
-    /// Over as many agents as possible; of a workload with a hundred tasks or more, each agent
-    /// takes a fiftieth at once.
+    /// Over as many agents as possible. For a workload of 100 tasks or more, each agent takes 2% of
+    /// them at a time.
     #[default]
     Spread,
     /// On as few agents as possible.
     Pack,
 }
 
-/// What a scheduler says that it wants offers for; the shape is the template's.
+/// A scheduler's request for offers. The template determines the size of each task.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 pub struct Demand {
-    /// The scheduler's own name for it.
+    /// An ID chosen by the scheduler.
     pub key: u64,
-    /// For which workload.
+    /// The workload.
     pub workload: WorkloadId,
-    /// Of which generation.
+    /// The generation.
     pub generation: u64,
-    /// From which template.
+    /// The template's index.
     pub template: u32,
-    /// For how many tasks.
+    /// The number of tasks.
     pub count: u32,
     /// Spread or pack.
     pub placement: Placement,
     /// Higher first within the seat.
     pub priority: i32,
-    /// The only agent that will do; absent: any.
+    /// The only eligible agent; `None` means any.
     #[serde(default)]
     pub agent: Option<AgentId>,
-    /// Among how many agents its scheduler wants to choose, though its tasks need fewer; 0: it
-    /// takes what comes.
+    /// The number of agents to choose from, even if its tasks need fewer; 0 accepts the allocator's
+    /// choice.
     #[serde(default)]
     pub choices: u32,
-    /// Whether its tasks start together or not at all; absent: each starts when it has a place.
+    /// Present for a gang. Otherwise each task starts as soon as it fits.
     #[serde(skip)]
-    pub together: Option<Together>,
-    /// Whether nobody is to give way to its tasks.
+    pub together: Option<GangSpec>,
+    /// Whether it opts out of preempting other tasks.
     #[serde(skip)]
     pub spares_others: bool,
 }
 
 impl Demand {
-    /// How many of its tasks must have a place at once.
-    pub fn least(&self) -> u32 {
+    /// How many of its tasks must fit simultaneously.
+    pub fn min_count(&self) -> u32 {
         let min = self.together.map_or(1, |together| together.min);
         min.min(self.count).max(1)
     }
 }
 
-/// Tasks that start together or not at all.
+/// The settings of a gang: tasks that start together or not at all.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Together {
-    /// How many must have a place at once; where fewer are wanted, all.
+pub struct GangSpec {
+    /// How many must fit simultaneously, capped by the demand's count.
     pub min: u32,
-    /// Until when room may be held back for them.
+    /// Until when capacity may be held for them.
     pub until: ClusterTime,
 }
 
@@ -191,29 +191,29 @@ pub struct StateWrite {
     pub group: u32,
     /// 1 to 256 bytes.
     pub key: String,
-    /// Absent: the pair goes.
+    /// The new value; `None` deletes the key.
     pub value: Option<Vec<u8>>,
 }
 
-/// What a turn that counts wants.
+/// The output of a turn that was not aborted.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct TurnOutcome {
-    /// In the order in which they were asked for.
+    /// In the order requested.
     pub operations: Vec<Operation>,
     /// In order.
     pub writes: Vec<StateWrite>,
-    /// Absent: the demand stays as it was.
+    /// The complete new demand; `None` leaves it unchanged.
     pub demand: Option<Vec<Demand>>,
-    /// Rows of demand that replace, end (`count` 0) or join the others, after `demand`.
+    /// Demand rows to replace, remove (`count` 0) or add, applied after `demand`.
     pub demand_changes: Vec<Demand>,
-    /// The next turn at the latest.
+    /// The latest time for the next turn.
     pub wake_at: Option<ClusterTime>,
-    /// The same, by wall time.
+    /// Like `wake_at`, in wall time.
     pub wake_at_wall: Option<WallTime>,
-    /// Lines for the author.
+    /// The scheduler's log lines.
     pub log: Vec<(LogLevel, String)>,
     /// Fuel that was used; the same for the same input.
     pub fuel: u64,
-    /// Whether it said more than a turn may, so that this is a part of it.
+    /// Whether the output exceeded a turn's limits and was truncated.
     pub is_full: bool,
 }

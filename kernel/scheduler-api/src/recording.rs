@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::errors::TurnFault;
+use crate::errors::TurnError;
 use crate::outcome::TurnOutcome;
 use crate::request::{Pairs, TurnRequest};
 
@@ -25,6 +25,6 @@ pub trait TurnRecorder {
         self: Box<Self>,
         before: Option<&Pairs>,
         is_restored: bool,
-        result: &Result<TurnOutcome, TurnFault>,
+        result: &Result<TurnOutcome, TurnError>,
     ) -> Arc<[u8]>;
 }

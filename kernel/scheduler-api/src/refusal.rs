@@ -1,25 +1,25 @@
-//! Refusals: what was refused of a turn and why, in numbers that stay the same whatever is said to
-//! people.
+//! Describes the rejected operations of a turn, with numeric codes that do not depend on message
+//! wording.
 
 use crate::outcome::Op;
 use crate::request::RefusalRow;
 
-/// What a refusal is about; see `refusal-detail-columns` of the treaty, whose numbers these are.
+/// The details of a refusal, numbered as in the scheduler API's `refusal-detail-columns`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct RefusalDetails {
-    /// What was refused.
-    pub wish: RefusedWish,
-    /// Why.
+    /// The kind of operation.
+    pub kind: RefusedOp,
+    /// The cause.
     pub code: RefusalCode,
-    /// Which slot a launch was for; 0 of anything else.
+    /// The slot of a launch; 0 for other operations.
     pub slot: u32,
 }
 
-/// The kind of a wish that was refused.
+/// The kind of a rejected operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[expect(missing_docs, reason = "each is named as the function of the treaty")]
-pub enum RefusedWish {
-    /// Several, of which the reason tells the number.
+pub enum RefusedOp {
+    /// Several operations, which the reason counts.
     #[default]
     Several = 0,
     Launch = 1,
@@ -36,60 +36,60 @@ pub enum RefusedWish {
     Send = 11,
 }
 
-/// Why a wish was refused.
+/// Why an operation was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum RefusalCode {
-    /// The reason alone tells.
+    /// Only the message gives the cause.
     #[default]
     Other = 0,
-    /// The launch is not what its offer is for, or the offer is used up.
+    /// The launch does not match its offer, or the offer is used up.
     NotOffered = 1,
-    /// It names nothing that the seat has, or what is not kept any more.
+    /// Its target does not belong to the seat or is no longer retained.
     Unknown = 2,
-    /// The workload was removed, the task has ended, or the call waits no more.
+    /// The workload was removed, the task has terminated, or the call is no longer pending.
     Over = 3,
     /// The generation is quarantined.
     Quarantined = 4,
     /// The agent cannot take the task now.
     NoPlace = 5,
-    /// A namespace would hold more than its limit.
+    /// It would exceed a namespace's quota.
     NamespaceLimit = 6,
-    /// It is more than may be, or has no right form.
+    /// It exceeds a limit or is malformed.
     Beyond = 7,
 }
 
-/// Why something is not done.
+/// The code and message with which an operation is rejected.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Objection {
+pub struct OpRejection {
     code: RefusalCode,
     reason: String,
 }
 
 impl RefusalCode {
-    /// Says the reason for people.
-    pub fn because(self, reason: impl Into<String>) -> Objection {
-        Objection {
+    /// Adds a message for users.
+    pub fn because(self, reason: impl Into<String>) -> OpRejection {
+        OpRejection {
             code: self,
             reason: reason.into(),
         }
     }
 }
 
-impl Objection {
+impl OpRejection {
     /// Refuses an operation.
     pub fn refuse(self, group: u32, op: &Op) -> RefusalRow {
-        let (wish, subject) = match op {
-            Op::Launch { workload, .. } => (RefusedWish::Launch, workload.0),
-            Op::Kill { task, .. } => (RefusedWish::Kill, task.0),
-            Op::Forget { task } => (RefusedWish::Forget, task.0),
-            Op::SetStatus { workload, .. } => (RefusedWish::SetStatus, workload.0),
-            Op::SetGoodGeneration { workload, .. } => (RefusedWish::SetGoodGeneration, workload.0),
-            Op::Quarantine { workload, .. } => (RefusedWish::Quarantine, workload.0),
-            Op::Note { workload, .. } => (RefusedWish::Note, workload.0),
-            Op::Reply { call, .. } => (RefusedWish::Reply, call.0),
-            Op::Send { task, .. } => (RefusedWish::Send, task.0),
+        let (kind, subject) = match op {
+            Op::Launch { workload, .. } => (RefusedOp::Launch, workload.0),
+            Op::Kill { task, .. } => (RefusedOp::Kill, task.0),
+            Op::Forget { task } => (RefusedOp::Forget, task.0),
+            Op::SetStatus { workload, .. } => (RefusedOp::SetStatus, workload.0),
+            Op::SetGoodGeneration { workload, .. } => (RefusedOp::SetGoodGeneration, workload.0),
+            Op::Quarantine { workload, .. } => (RefusedOp::Quarantine, workload.0),
+            Op::Note { workload, .. } => (RefusedOp::Note, workload.0),
+            Op::Reply { call, .. } => (RefusedOp::Reply, call.0),
+            Op::Send { task, .. } => (RefusedOp::Send, task.0),
         };
-        let mut row = self.row(group, wish);
+        let mut row = self.row(group, kind);
         row.subject = subject;
         if let Op::Launch { slot, .. } = op {
             row.details.slot = *slot;
@@ -97,14 +97,14 @@ impl Objection {
         row
     }
 
-    /// Refuses what names neither a workload nor a task.
-    pub fn row(self, group: u32, wish: RefusedWish) -> RefusalRow {
+    /// Builds a refusal row without a workload or task.
+    pub fn row(self, group: u32, kind: RefusedOp) -> RefusalRow {
         RefusalRow {
             group,
             subject: 0,
             reason: self.reason,
             details: RefusalDetails {
-                wish,
+                kind,
                 code: self.code,
                 slot: 0,
             },

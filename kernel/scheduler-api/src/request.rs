@@ -27,11 +27,11 @@ pub struct SeatId {
 }
 
 impl SeatId {
-    /// What comes before every seat of a framework.
+    /// A key that sorts before every seat of a framework.
     pub fn first_of(framework: &ObjectKey) -> Self {
         Self {
             framework: framework.clone(),
-            namespace: Namespace::first(),
+            namespace: Namespace::lower_bound(),
         }
     }
 }
@@ -42,10 +42,10 @@ impl fmt::Display for SeatId {
     }
 }
 
-/// A workload as its scheduler sees it; see `workload-columns` of the treaty.
+/// A workload as its scheduler sees it; see `workload-columns` in the scheduler API.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WorkloadRow {
-    /// Names it for ever.
+    /// Its permanent ID.
     pub id: WorkloadId,
     /// The newest generation.
     pub generation: u64,
@@ -57,62 +57,62 @@ pub struct WorkloadRow {
     pub template_id: u64,
     /// Content id of template 0 of `good_generation`; 0: none.
     pub good_template_id: u64,
-    /// When `generation` came to be.
+    /// When `generation` was created.
     pub generation_since: ClusterTime,
-    /// Place of the kind in the framework's description.
+    /// The index of its kind in the framework's description.
     pub kind: u32,
-    /// It was removed; its tasks must end.
+    /// Whether it was removed, so that its tasks must stop.
     pub is_gone: bool,
 }
 
-/// A task as its scheduler sees it; see `task-columns` of the treaty.
+/// A task as its scheduler sees it; see `task-columns` in the scheduler API.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TaskRow {
-    /// Names it for ever.
+    /// Its permanent ID.
     pub id: TaskId,
-    /// Whose it is.
+    /// Its workload.
     pub workload: WorkloadId,
-    /// What it runs.
+    /// The generation that it runs.
     pub generation: u64,
-    /// Which template of the kind.
+    /// Its template's index.
     pub template: u32,
     /// Content id of that template.
     pub template_id: u64,
-    /// Which slot of the workload.
+    /// Its slot in the workload.
     pub slot: u32,
-    /// Where.
+    /// Its agent.
     pub agent: AgentId,
-    /// Where it stands.
+    /// Its lifecycle state.
     pub state: TaskState,
-    /// What its health check says.
+    /// The result of its health check.
     pub health: CheckState,
     /// Whether it is ready for traffic.
     pub is_ready: bool,
-    /// Whether it was asked to end.
-    pub is_stop_asked: bool,
-    /// Whether a person ended it.
-    pub is_ended_by_hand: bool,
+    /// Whether it has a stop order.
+    pub is_stop_requested: bool,
+    /// Whether a user stopped it.
+    pub is_stopped_manually: bool,
     /// Whether the memory limit killed it.
     pub is_out_of_memory: bool,
-    /// Whether its agent or the machine died under it.
+    /// Whether it lost its agent or node.
     pub is_agent_lost: bool,
-    /// Whether it never ran because others had its ports.
+    /// Whether it never ran because its ports were in use.
     pub is_port_taken: bool,
-    /// Whether it never ran because its machine could not start it.
-    pub is_machine_unfit: bool,
+    /// Whether it never ran because its node could not start it.
+    pub is_node_unfit: bool,
     /// Whether the kernel has forgotten it.
     pub is_gone: bool,
-    /// Since when it is in `state`.
+    /// When it entered `state`.
     pub state_since: ClusterTime,
-    /// Since when it is healthy without a break.
+    /// The start of its current healthy period.
     pub healthy_since: Option<ClusterTime>,
-    /// Until when it is to move off: tasks of a higher priority need its room, and the kernel ends
-    /// it then; or it would stand better elsewhere, and stays. Absent: it need not go.
+    /// Its eviction deadline, if any. A preempted task is stopped then; one that is being
+    /// rebalanced stays.
     pub deadline: Option<ClusterTime>,
     /// Its exit status.
     pub exit_code: Option<i32>,
-    /// How often its slot was tried in a row, this task included; where it was refused: how often
-    /// in a row that happened.
+    /// The number of consecutive attempts in its slot, including this one. For a refused task, the
+    /// number of consecutive refusals.
     pub attempts: u32,
 }
 
@@ -125,14 +125,14 @@ pub struct Endpoint {
     pub ports: BTreeMap<String, u16>,
 }
 
-/// How an agent stands to schedulers.
+/// An agent's availability to schedulers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Availability {
-    /// Tasks may go there.
+    /// It accepts tasks.
     Ready,
-    /// It is offered no more, and its tasks are to move off.
+    /// It is no longer offered, and its tasks should move off.
     Draining,
-    /// It cannot be reached now; what runs there may still run.
+    /// It is unreachable, but its tasks may still be running.
     Unreachable,
     /// It will not come back.
     Gone,
@@ -141,23 +141,23 @@ pub enum Availability {
 /// An agent as schedulers see it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AgentRow {
-    /// Names it; its number fits 32 bits.
+    /// Its ID, which fits in 32 bits.
     pub id: AgentId,
-    /// Whether it can be counted on.
+    /// Its availability.
     pub state: Availability,
-    /// Since when.
+    /// When it entered that state.
     pub since: ClusterTime,
-    /// When the kernel ends what is left there of a drain.
+    /// When the kernel stops the tasks that remain in a drain.
     pub deadline: Option<ClusterTime>,
-    /// What it gives.
+    /// Its total resources.
     pub total: Resources,
-    /// What is free on it.
+    /// Its free resources.
     pub free: Resources,
     /// Its attributes, name and value.
     pub attributes: Arc<Vec<(String, String)>>,
 }
 
-/// Room for `count` tasks of one demand on one agent, for one turn.
+/// Capacity for `count` tasks of one demand on one agent, valid for one turn.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct Offer {
     /// The demand that it answers.
@@ -168,48 +168,48 @@ pub struct Offer {
     pub generation: u64,
     /// The template of that demand.
     pub template: u32,
-    /// Where.
+    /// The agent.
     pub agent: AgentId,
-    /// For how many tasks.
+    /// The number of tasks.
     pub count: u32,
 }
 
-/// Something that somebody has asked of the scheduler and that waits for an answer.
+/// A pending call to the scheduler.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CallRow {
-    /// Names it: the entry that has recorded it.
+    /// Its ID: the index of the entry that recorded it.
     pub id: Index,
-    /// When it came.
+    /// When it arrived.
     pub since: ClusterTime,
-    /// One of the framework's own verbs.
+    /// A command that the framework defines.
     pub verb: String,
-    /// Who asks.
+    /// The caller's name.
     pub caller: String,
     /// JSON text.
     pub arguments: Arc<str>,
 }
 
-/// Something that a task has said to its scheduler.
+/// A message from a task to its scheduler.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Message {
-    /// Which task.
+    /// The sender.
     pub task: TaskId,
-    /// Its number: those of a task are counted from 1.
+    /// Its sequence number within the task, starting at 1.
     pub number: u64,
     /// JSON text.
     pub body: Arc<str>,
 }
 
-/// An operation of the last counted turn that was not carried out.
+/// A rejected operation of the last committed turn.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct RefusalRow {
     /// The group it was in.
     pub group: u32,
     /// The task, workload or call that it named; 0 where it named none.
     pub subject: u64,
-    /// Why, for people.
+    /// The message for users.
     pub reason: String,
-    /// The same in numbers.
+    /// The numeric details.
     #[serde(skip)]
     pub details: RefusalDetails,
 }
@@ -225,12 +225,11 @@ pub struct SeatRows {
     pub agents: Vec<AgentRow>,
 }
 
-/// Reads of one seat beyond the changed rows: made when they are asked for, from the state of the
-/// turn.
+/// A seat's reads beyond its changed rows, computed on demand from the turn's state.
 pub trait SeatView: Send + Sync {
     /// All rows, for `restore`.
     fn all_rows(&self) -> SeatRows;
-    /// How many workloads and tasks these are.
+    /// The number of workloads and tasks among all rows.
     fn row_count(&self) -> usize;
     /// The normalised specification of a generation of one of the seat's own workloads, as JSON
     /// text.
@@ -239,35 +238,35 @@ pub trait SeatView: Send + Sync {
     fn name(&self, workload: WorkloadId) -> Option<String>;
     /// The attributes of an agent that may serve the seat or runs its tasks.
     fn attributes(&self, agent: AgentId) -> Option<Arc<Vec<(String, String)>>>;
-    /// How one of the seat's own tasks ended, for people.
-    fn end(&self, task: TaskId) -> Option<String>;
-    /// Where one of the seat's own tasks can be reached, while it has not ended.
+    /// The exit reason of one of the seat's tasks, for display.
+    fn exit_reason(&self, task: TaskId) -> Option<String>;
+    /// The endpoint of one of the seat's live tasks.
     fn endpoint(&self, task: TaskId) -> Option<Endpoint>;
-    /// The slots of one of the seat's own workloads that have volumes which a template asks for, by
-    /// number, and the agent that their tasks can be launched on; none: nowhere for now.
+    /// The slots of one of the seat's workloads that have volumes which a template requests, in
+    /// order. Each has the agent for its tasks, or `None` if it cannot be placed now.
     fn volumes(
         &self,
         workload: WorkloadId,
         generation: u64,
         template: u32,
     ) -> Vec<(u32, Option<AgentId>)>;
-    /// Agents on which a task of one of the seat's own workloads belongs, in order, each with
-    /// whether it takes tasks now.
-    fn suitable_agents(&self, _asked: Suitable) -> Vec<(AgentId, bool)> {
+    /// The agents eligible for a task of one of the seat's workloads, in order, each with whether
+    /// it accepts tasks now.
+    fn suitable_agents(&self, _query: Suitable) -> Vec<(AgentId, bool)> {
         Vec::new()
     }
     /// The capacity bits of `suitable-flags` for the result of [`Self::suitable_agents`],
     /// in the same order. Empty if none is set.
-    fn capacity_flags(&self, _asked: Suitable, _agents: &[(AgentId, bool)]) -> Vec<u32> {
+    fn capacity_flags(&self, _query: Suitable, _agents: &[(AgentId, bool)]) -> Vec<u32> {
         Vec::new()
     }
-    /// What is free of each device that makes up a resource of an agent that may serve the seat or
-    /// runs its tasks.
+    /// The free share of each device of a resource, on an agent that may serve the seat or runs its
+    /// tasks.
     fn devices(&self, agent: AgentId, resource: &str) -> Vec<Amount>;
     /// The ids of these devices, in the same order.
     fn device_ids(&self, agent: AgentId, resource: &str) -> Vec<String>;
-    /// Whether this operation would say of a workload what was said of it last.
-    fn is_said(&self, status: &Op) -> bool;
+    /// Whether this operation would set the status that the workload already has.
+    fn is_status_unchanged(&self, status: &Op) -> bool;
     /// The demand that the seat holds.
     fn demand(&self) -> Arc<Vec<Demand>>;
 }
@@ -275,52 +274,52 @@ pub trait SeatView: Send + Sync {
 /// Everything that one turn is a function of.
 #[derive(Clone)]
 pub struct TurnRequest {
-    /// Which seat.
+    /// The seat.
     pub seat: SeatId,
     /// The component; it must have been loaded.
     pub component: Digest,
-    /// What it may use.
+    /// Its resource limits.
     pub limits: Limits,
     /// `spec.config` as JSON text.
     pub config: Arc<str>,
-    /// The number of this turn; one more than the last that counted.
+    /// The turn's number: one more than the last committed.
     pub turn_no: u64,
     /// Cluster time.
     pub now: ClusterTime,
-    /// Wall time, as the log has it; it may go back.
+    /// Wall time according to the log. It may go backwards.
     pub wall: WallTime,
     /// Below 2^53.
     pub seed: u64,
-    /// The rows changed since the last counted turn.
+    /// The rows changed since the last committed turn.
     pub changed: SeatRows,
-    /// The offers cut for this turn.
+    /// The offers for this turn.
     pub offers: Vec<Offer>,
-    /// What was refused of the last counted turn.
+    /// The rejected operations of the last committed turn.
     pub refusals: Vec<RefusalRow>,
-    /// What waits for an answer.
+    /// The pending calls.
     pub calls: Vec<CallRow>,
-    /// What tasks have said, those of each task in their order.
+    /// Task messages, in order for each task.
     pub messages: Vec<Message>,
     /// The seat's key-value pairs.
     pub pairs: OrdMap<String, Arc<[u8]>>,
     /// Everything else that it may read.
     pub view: Arc<dyn SeatView>,
-    /// Whether the instance is made anew for this turn and dropped after it.
+    /// Whether an instance is created for this turn and dropped afterwards.
     pub is_throw_away: bool,
 }
 
-/// A question for the agents that suit a template.
+/// A query for the agents that are eligible for a template.
 #[derive(Debug, Clone, Copy)]
 pub struct Suitable {
-    /// Whose.
+    /// The workload.
     pub workload: WorkloadId,
-    /// Of which generation.
+    /// The generation.
     pub generation: u64,
-    /// Its place in the kind's list.
+    /// The template's index.
     pub template: u32,
-    /// Those behind this one.
+    /// Only agents with a higher ID are returned.
     pub after: AgentId,
-    /// How many at the most.
+    /// The maximum number of results.
     pub most: usize,
 }
 

@@ -1,34 +1,33 @@
-//! How much a turn may say: the bytes that its entry takes, counted from above as its wishes come.
+//! Computes an upper bound on the size of a turn's log entry as its operations arrive.
 //!
-//! What a turn may say and what an entry of the log holds are one number. Whoever collects wishes
-//! counts them here, so that a turn that is complete always fits its entry. In an entry most rows
-//! take far less (`kernel/state/src/codec/turn.rs`): the prices are what they take where nothing is
-//! alike, and are held against that form.
+//! The output limit of a turn is the size limit of an entry. The host counts each operation here,
+//! so a completed turn always fits. Most rows encode far smaller
+//! (`kernel/state/src/codec/turn.rs`): these costs assume that nothing compresses, and are tested
+//! against that encoding.
 
 use crate::outcome::{Demand, Op, Operation, StateWrite};
 
-/// Bytes that one turn may say.
+/// Maximum size of a turn's output.
 pub const TURN_BYTES: u64 = 252 * 1024;
-/// Bytes of an entry that are left for what is not said by the scheduler: seat, component, cursor,
-/// principal.
+/// The bytes of an entry reserved for the kernel's fields: seat, component, cursor and principal.
 pub const ENTRY_HEAD_BYTES: u64 = 4 * 1024;
 
-/// What one row counts, beside its texts, keys and values.
+/// The fixed cost of one row, excluding its strings, keys and values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Price {
-    /// A task that is started.
+pub enum RowCost {
+    /// Launching a task.
     Launch,
-    /// A task that is ended.
+    /// Stopping a task.
     Kill,
-    /// A task that is dropped.
+    /// Forgetting a task.
     Forget,
-    /// How a workload does.
+    /// Setting a workload's status.
     SetStatus,
-    /// A generation that is good.
+    /// Declaring a generation good.
     SetGoodGeneration,
-    /// A generation that is given up.
+    /// Quarantining a generation.
     Quarantine,
-    /// An event for people.
+    /// Emitting an event.
     Note,
     /// A row of demand.
     Demand,
@@ -36,9 +35,9 @@ pub enum Price {
     Write,
 }
 
-impl Price {
-    /// All prices, in the order in which the treaty tells them.
-    pub const ALL: [Price; 9] = [
+impl RowCost {
+    /// All costs, in the order of the scheduler API.
+    pub const ALL: [RowCost; 9] = [
         Self::Launch,
         Self::Kill,
         Self::Forget,
@@ -50,8 +49,7 @@ impl Price {
         Self::Write,
     ];
 
-    /// Bytes of one row: every number at its longest, the lengths of its texts, and a run of its
-    /// own.
+    /// The worst-case size of one row: maximal integers, string lengths and its own run header.
     pub fn bytes(self) -> u32 {
         match self {
             Self::Demand => 56,
@@ -69,16 +67,15 @@ fn length(text: &str) -> u64 {
     u64::try_from(text.len()).unwrap_or(u64::MAX)
 }
 
-/// What a variable of a launch counts, beside the launch; without a value, how much it takes of a
-/// resource.
+/// The cost of a launch's variable or, with an empty value, of a resource override.
 pub fn variable_bytes(name: &str, value: &str) -> u64 {
-    u64::from(Price::Write.bytes())
+    u64::from(RowCost::Write.bytes())
         .saturating_add(length(name))
         .saturating_add(length(value))
 }
 
-/// What is said before a launch counts; nothing of any other operation.
-fn bytes_before(operation: &Operation) -> u64 {
+/// The cost of a launch's variables and resource overrides; 0 for other operations.
+fn override_bytes(operation: &Operation) -> u64 {
     let Op::Launch {
         environment,
         resources,
@@ -93,61 +90,62 @@ fn bytes_before(operation: &Operation) -> u64 {
     variables.chain(sizes).sum()
 }
 
-/// What an operation counts; of a launch, without what is said before it.
+/// The cost of an operation, excluding a launch's overrides.
 pub fn operation_bytes(operation: &Operation) -> u64 {
-    let (price, texts) = match &operation.op {
-        Op::Launch { .. } => (Price::Launch, 0),
-        Op::Kill { .. } => (Price::Kill, 0),
-        Op::Forget { .. } => (Price::Forget, 0),
+    let (cost, string_bytes) = match &operation.op {
+        Op::Launch { .. } => (RowCost::Launch, 0),
+        Op::Kill { .. } => (RowCost::Kill, 0),
+        Op::Forget { .. } => (RowCost::Forget, 0),
         Op::SetStatus {
             reason, message, ..
         } => (
-            Price::SetStatus,
+            RowCost::SetStatus,
             length(reason).saturating_add(length(message)),
         ),
-        Op::SetGoodGeneration { .. } => (Price::SetGoodGeneration, 0),
-        Op::Quarantine { reason, .. } => (Price::Quarantine, length(reason)),
-        Op::Note { text, .. } => (Price::Note, length(text)),
+        Op::SetGoodGeneration { .. } => (RowCost::SetGoodGeneration, 0),
+        Op::Quarantine { reason, .. } => (RowCost::Quarantine, length(reason)),
+        Op::Note { text, .. } => (RowCost::Note, length(text)),
         // Neither takes more than a note.
-        Op::Reply { answer, .. } => (Price::Note, length(&answer.text)),
-        Op::Send { body, .. } => (Price::Note, length(body)),
+        Op::Reply { answer, .. } => (RowCost::Note, length(&answer.text)),
+        Op::Send { body, .. } => (RowCost::Note, length(body)),
     };
-    u64::from(price.bytes()).saturating_add(texts)
+    u64::from(cost.bytes()).saturating_add(string_bytes)
 }
 
-/// What these rows of demand count: one of tasks that start together as much as a write beside it.
+/// The cost of demand rows. A gang row additionally costs as much as a write.
 pub fn demand_bytes(rows: &[Demand]) -> u64 {
     let bytes = |row: &Demand| {
-        let together = row.together.map_or(0, |_| Price::Write.bytes());
-        u64::from(Price::Demand.bytes() + together)
+        let together = row.together.map_or(0, |_| RowCost::Write.bytes());
+        u64::from(RowCost::Demand.bytes() + together)
     };
     rows.iter().map(bytes).sum()
 }
 
-/// What a write of this key and value counts.
+/// The cost of writing this key and value.
 pub fn write_bytes(key: &str, value: Option<&[u8]>) -> u64 {
     let value = value.map_or(0, |value| u64::try_from(value.len()).unwrap_or(u64::MAX));
-    u64::from(Price::Write.bytes())
+    u64::from(RowCost::Write.bytes())
         .saturating_add(length(key))
         .saturating_add(value)
 }
 
-/// What a whole outcome counts.
+/// The cost of a whole outcome.
 pub fn outcome_bytes(
     operations: &[Operation],
     writes: &[StateWrite],
     demand: Option<&[Demand]>,
     demand_changes: &[Demand],
 ) -> u64 {
-    let said = operations
+    let operation_total = operations
         .iter()
-        .map(|operation| operation_bytes(operation).saturating_add(bytes_before(operation)))
+        .map(|operation| operation_bytes(operation).saturating_add(override_bytes(operation)))
         .sum::<u64>();
     let written = writes
         .iter()
         .map(|write| write_bytes(&write.key, write.value.as_deref()))
         .sum::<u64>();
-    said.saturating_add(written)
+    operation_total
+        .saturating_add(written)
         .saturating_add(demand.map_or(0, demand_bytes))
         .saturating_add(demand_bytes(demand_changes))
 }

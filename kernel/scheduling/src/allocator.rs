@@ -1,21 +1,25 @@
-//! The allocator: cuts offers for demands.
+//! The allocator, which computes offers for demand.
 //!
-//! *Flow:* demands of the highest priority are served first, whose ever they are, then those of the
-//! next. Among them, the seat furthest below its weighted share gets room for tasks of its first
-//! demand, as many as it takes until another seat is further below, again and again, until nothing
-//! more fits or nobody wants more. What is left then goes to schedulers that want to choose: they
-//! are offered more agents than they need. *Guarantees:* offers of one round never overlap, so
-//! turns may run in parallel and none is refused for want of room; what a template's constraints
-//! say holds for all offers for it together; the result depends on the state, on what is kept
-//! for turns under way and on who has precedence alone. Tasks that start together are all given
-//! room, or none is. A demand that one agent alone will do for gets room there whatever its
-//! template says of all tasks together. *Caveats:* an agent that a demand was shown and that its
-//! scheduler declined is not cut again for that demand before it has new room or the demand
-//! changes; the caller keeps that memory. Of a seat that wants very many things in vain, a part is
-//! looked at in each round, so that nobody else waits for that. Shares of devices are cut in an
-//! order in which they fit: where several demands have some on one agent, and are launched in
-//! another order, the last may be refused. So may a task whose disk a volume has grown into since
-//! it was offered.
+//! *Flow:* demand is served by descending priority across all seats. Within a priority, the seat
+//! furthest below its weighted share gets capacity for its first demand until another seat is
+//! further below. This repeats until nothing fits or all demand is met. The remaining capacity goes
+//! to schedulers that want to choose among more agents than they need.
+//!
+//! *Guarantees:*
+//! - A round's offers never overlap, so turns can run in parallel and no launch is rejected for
+//!   lack of capacity.
+//! - A template's constraints hold across all of its offers, except that demand pinned to one agent
+//!   ignores topology constraints.
+//! - The result depends only on the state, the offers in flight and the demand that has precedence.
+//! - A gang is offered capacity for all of its tasks or none.
+//!
+//! *Limits:*
+//! - A declined agent is not offered again for that demand until its capacity or the demand
+//!   changes. The caller remembers declines.
+//! - A seat with very many unplaceable demands is evaluated in parts over several rounds, so that
+//!   it delays no other.
+//! - Device shares fit in the order offered. If several demands on one agent launch in another
+//!   order, the last may be rejected, as may a task whose disk a volume has since grown into.
 //!
 //! `filling.rs` picks the next seat, `capacity_index.rs` orders agents by free capacity, `pools.rs`
 //! filters them by constraints, and `search.rs` finds agents for one demand. `precedence.rs` picks
@@ -37,31 +41,32 @@ use kelson_model::id::{AgentId, WorkloadId};
 use kelson_model::object::Namespace;
 use kelson_model::resources::Resources;
 use kelson_model::template::TaskTemplate;
-use kelson_scheduler_api::demand::MOST_CHOICES;
+use kelson_scheduler_api::demand::MAX_CHOICES;
 use kelson_scheduler_api::{Demand, MAX_TASKS_PER_SEAT, Offer, SeatId};
 use kelson_state::State;
 use kelson_state::placement::{
-    Room, amount, awaited_for, demanded_template, is_apart, may_launch, still_suits,
+    AgentCapacity, awaited_agent, demanded_template, has_topology_constraints, is_still_eligible,
+    may_launch, scalar_size,
 };
 use kelson_state::record::Agent;
 
 use self::pools::{PoolId, Pools};
-use self::search::{Ground, Search};
+use self::search::{Search, SearchContext};
 
-pub(crate) use self::capacity_index::Rooms;
-pub(crate) use self::filling::{cut_offers, rest_of};
-pub(crate) use self::gangs::count_places;
-pub(crate) use self::precedence::{Precedence, places_when_empty};
+pub(crate) use self::capacity_index::CapacityIndex;
+pub(crate) use self::filling::{allocate_offers, remaining_demand};
+pub(crate) use self::gangs::count_placeable;
+pub(crate) use self::precedence::{Precedence, count_on_empty_agents};
 
-/// How many of their demands were looked at so far, of the seats that have too many for one round.
-pub(crate) type Progress = BTreeMap<SeatId, usize>;
+/// The number of demands evaluated so far, for seats that have too many for one round.
+pub(crate) type DemandCursors = BTreeMap<SeatId, usize>;
 
-/// Offers by seat, each with the template that it is room for.
+/// Offers by seat, each with its template.
 pub(crate) type Offers = BTreeMap<SeatId, Vec<(Offer, Arc<TaskTemplate>)>>;
 
-/// Knows which room is not to be shown to a seat.
+/// The declined offers that must not be repeated to a seat.
 pub(crate) trait Declines {
-    /// Whether that of an agent is not, for a row of its demand.
+    /// Whether an agent's current capacity was declined for a demand row.
     fn has(&self, key: u64, agent: &Agent) -> bool;
 }
 
@@ -71,58 +76,59 @@ impl<F: Fn(AgentId) -> bool> Declines for F {
     }
 }
 
-/// A demand while a round is cut.
-struct Wish<'a> {
+/// The progress of one demand during allocation.
+struct DemandAllocation<'a> {
     demand: &'a Demand,
     declined: Option<&'a dyn Declines>,
     namespace: Namespace,
-    /// Whether agents keep room for its namespace.
+    /// Whether its namespace has reservations.
     has_reserved: bool,
     template: Arc<TaskTemplate>,
     pool: PoolId,
-    /// Whether room is only left for it, a whole agent at a time: that costs a look at each one.
-    is_rest: bool,
+    /// Whether capacity is only set aside for it. It then takes whole agents, so each is visited
+    /// once.
+    is_remainder: bool,
     left: u32,
-    /// How many must have a place at once; 0: they had.
-    least: u32,
+    /// How many tasks must fit simultaneously; 0 once they have.
+    min_count: u32,
     /// Whether it has precedence.
-    is_first: bool,
-    /// Whether too few had a place for want of room.
-    is_passed: bool,
-    /// Agents that have made room for it: in this round it goes there and nowhere else.
+    has_precedence: bool,
+    /// Whether too few tasks were placed for lack of capacity.
+    is_passed_over: bool,
+    /// The agents claimed for it. In this round it uses only those.
     claimed: Vec<AgentId>,
-    /// Whether agents that make room for others have some for it, should it find no other.
-    may_pass: bool,
+    /// Whether agents claimed for others have capacity for it, as a last resort.
+    may_backfill: bool,
     search: Option<Search>,
-    given: BTreeMap<AgentId, u32>,
+    allocated: BTreeMap<AgentId, u32>,
 }
 
-/// Why no place is looked for.
+/// Why a demand is not searched for.
 enum Skipped {
-    /// No launch could count.
-    Void,
-    /// No agent has room.
-    NoRoom,
+    /// No launch could be accepted.
+    Unlaunchable,
+    /// No agent has capacity.
+    NoCapacity,
 }
 
-impl Wish<'_> {
-    /// Whether it is to be offered more agents than it needs. Tasks that start together are not,
-    /// nor those that go to one agent alone, or to where room was made for them.
+impl DemandAllocation<'_> {
+    /// Whether it gets more agents than it needs. Gangs, pinned demand and demand with claims do
+    /// not.
     fn may_choose(&self) -> bool {
         let demand = self.demand;
         let is_free = demand.agent.is_none() && demand.together.is_none();
         demand.choices > 0 && is_free && self.claimed.is_empty()
     }
 
-    /// Whether its scheduler has left this room.
-    fn has_declined(&self, room: &Room) -> bool {
+    /// Whether its scheduler has declined this capacity.
+    fn has_declined(&self, capacity: &AgentCapacity) -> bool {
         let declined = self.declined;
-        declined.is_some_and(|declined| declined.has(self.demand.key, &room.agent))
+        declined.is_some_and(|declined| declined.has(self.demand.key, &capacity.agent))
     }
 
-    /// The room that it was given.
+    /// The offers for its allocated capacity.
     fn offers(&self) -> impl Iterator<Item = (Offer, Arc<TaskTemplate>)> + '_ {
-        self.given.iter().map(move |(agent, count)| {
+        self.allocated.iter().map(move |(agent, count)| {
             let offer = Offer {
                 key: self.demand.key,
                 workload: self.demand.workload,
@@ -136,257 +142,283 @@ impl Wish<'_> {
     }
 }
 
-/// What a round is cut from.
-struct Cut<'a> {
+/// The state of one round's allocation.
+struct Allocator<'a> {
     state: &'a State,
-    rooms: &'a mut Rooms,
+    capacities: &'a mut CapacityIndex,
     pools: Pools,
-    /// Shapes that fit on no agent of a pool any more, with the namespace where that is one for
-    /// which some keep room: while a round is cut, room only shrinks. So a thousand demands that
-    /// wait for room cost no more than one.
-    nowhere: Vec<(PoolId, Option<Namespace>, Resources)>,
+    /// Sizes that no longer fit on any agent of a pool, with the namespace if it has reservations.
+    /// Capacity only shrinks during a round, so a thousand waiting demands cost no more than one.
+    unplaceable: Vec<(PoolId, Option<Namespace>, Resources)>,
     precedence: &'a mut Precedence,
     /// Whether the demand that has precedence cannot be offered anything now.
-    is_first_away: bool,
-    /// What agents had left before they were tried for tasks that start together.
-    tried: BTreeMap<AgentId, Room>,
-    /// Agents on which room is taken for nobody's offers.
+    is_holder_absent: bool,
+    /// The capacity of agents before a gang's tentative placement.
+    tried: BTreeMap<AgentId, AgentCapacity>,
+    /// Agents whose capacity is held without an offer.
     held_back: BTreeSet<AgentId>,
-    /// Where earlier rows were given room, by workload and template, of those whose constraints say
-    /// something of all their tasks together.
-    apart: BTreeMap<(WorkloadId, u32), BTreeMap<AgentId, u32>>,
+    /// The placements of earlier rows with topology constraints, by workload and template.
+    topology_offers: BTreeMap<(WorkloadId, u32), BTreeMap<AgentId, u32>>,
 }
 
-impl<'a> Cut<'a> {
-    /// Shapes that are remembered.
-    const MOST_NOWHERE: usize = 16;
+impl<'a> Allocator<'a> {
+    /// Maximum number of cached unplaceable sizes.
+    const MAX_UNPLACEABLE: usize = 16;
 
-    fn new(state: &'a State, rooms: &'a mut Rooms, precedence: &'a mut Precedence) -> Self {
+    fn new(
+        state: &'a State,
+        capacities: &'a mut CapacityIndex,
+        precedence: &'a mut Precedence,
+    ) -> Self {
         Self {
             state,
-            rooms,
+            capacities,
             pools: Pools::default(),
-            nowhere: Vec::new(),
+            unplaceable: Vec::new(),
             precedence,
-            is_first_away: false,
+            is_holder_absent: false,
             tried: BTreeMap::new(),
             held_back: BTreeSet::new(),
-            apart: BTreeMap::new(),
+            topology_offers: BTreeMap::new(),
         }
     }
 
-    /// Looks at a demand.
-    fn begin<'d>(&mut self, seat: &SeatId, demand: &'d Demand) -> Result<Wish<'d>, Skipped> {
-        let least = demand.least();
-        if least > MAX_TASKS_PER_SEAT || !may_launch(self.state, seat, demand) {
-            return Err(Skipped::Void);
+    /// Starts allocating for a demand, unless it can be skipped.
+    fn begin<'d>(
+        &mut self,
+        seat: &SeatId,
+        demand: &'d Demand,
+    ) -> Result<DemandAllocation<'d>, Skipped> {
+        let min_count = demand.min_count();
+        if min_count > MAX_TASKS_PER_SEAT || !may_launch(self.state, seat, demand) {
+            return Err(Skipped::Unlaunchable);
         }
-        let template = demanded_template(self.state, demand).ok_or(Skipped::Void)?;
-        if awaited_for(self.state, demand, &template).is_some() {
-            return Err(Skipped::Void);
+        let template = demanded_template(self.state, demand).ok_or(Skipped::Unlaunchable)?;
+        if awaited_agent(self.state, demand, &template).is_some() {
+            return Err(Skipped::Unlaunchable);
         }
         let (wanted, namespace) = (&template.resources, &seat.namespace);
-        let offered = self.apart.get(&(demand.workload, demand.template));
-        let suits = |room: &&Room| still_suits(self.state, demand, &template, &room.agent, offered);
-        let claimed = self.rooms.claimed_for(demand).filter(suits);
-        let claimed = claimed.map(|room| {
-            let count = room.count_of(&template, least, namespace);
-            (room.agent.id, count)
+        let offered = self
+            .topology_offers
+            .get(&(demand.workload, demand.template));
+        let suits = |capacity: &&AgentCapacity| {
+            is_still_eligible(self.state, demand, &template, &capacity.agent, offered)
+        };
+        let claimed = self.capacities.claimed_for(demand).filter(suits);
+        let claimed = claimed.map(|capacity| {
+            let count = capacity.count_fitting(&template, min_count, namespace);
+            (capacity.agent.id, count)
         });
         let claimed = claimed.filter(|(_, count)| *count > 0);
         let (mut claimed, places): (Vec<AgentId>, Vec<u32>) = claimed.unzip();
-        if places.iter().sum::<u32>() < least {
+        if places.iter().sum::<u32>() < min_count {
             claimed.clear();
         }
-        let mut making_room = self.rooms.claimed();
-        let may_pass = least <= 1 && making_room.any(|it| it.has_resources(wanted, namespace));
-        let is_first = self.precedence.is_of(seat, demand.key);
-        // For whoever has precedence agents may have to be emptied.
-        let is_usual = claimed.is_empty() && !may_pass && !is_first;
-        let has_reserved = self.state.has_keepers(namespace);
+        let mut with_claims = self.capacities.claimed();
+        let may_backfill =
+            min_count <= 1 && with_claims.any(|it| it.has_resources(wanted, namespace));
+        let has_precedence = self.precedence.is_held_by(seat, demand.key);
+        // The demand with precedence may need agents to be emptied.
+        let is_usual = claimed.is_empty() && !may_backfill && !has_precedence;
+        let has_reserved = self.state.has_reservations(namespace);
         let reserved = has_reserved.then_some(namespace);
-        // Where not even the agent with most room will do, none is looked for.
-        let most = self.rooms.order().last().map_or(0, |(_, most, _)| *most);
-        if is_usual && !has_reserved && amount(wanted) > most {
-            return Err(Skipped::NoRoom);
+        // Skip the search if even the emptiest agent is too small.
+        let max = self.capacities.order().last().map_or(0, |(_, max, _)| *max);
+        if is_usual && !has_reserved && scalar_size(wanted) > max {
+            return Err(Skipped::NoCapacity);
         }
-        let pool = self
-            .pools
-            .of(self.state, self.rooms, namespace, &template.placement);
-        let mut nowhere = self.nowhere.iter();
-        let mut is_nowhere = || {
-            nowhere.any(|(known, whose, shape)| {
+        let pool =
+            self.pools
+                .get_or_create(self.state, self.capacities, namespace, &template.placement);
+        let mut unplaceable = self.unplaceable.iter();
+        let mut is_unplaceable = || {
+            unplaceable.any(|(known, whose, shape)| {
                 *known == pool && whose.as_ref() == reserved && wanted.fits(shape)
             })
         };
-        if is_usual && is_nowhere() {
-            return Err(Skipped::NoRoom);
+        if is_usual && is_unplaceable() {
+            return Err(Skipped::NoCapacity);
         }
-        Ok(Wish {
+        Ok(DemandAllocation {
             demand,
             declined: None,
             namespace: namespace.clone(),
             has_reserved,
             template,
             pool,
-            is_rest: false,
+            is_remainder: false,
             left: demand.count,
-            least,
-            is_first,
-            is_passed: false,
+            min_count,
+            has_precedence,
+            is_passed_over: false,
             claimed,
-            may_pass,
+            may_backfill,
             search: None,
-            given: BTreeMap::new(),
+            allocated: BTreeMap::new(),
         })
     }
 
-    /// Gives tasks of a demand places, `wanted` at the most; returns how many have one.
-    fn place(&mut self, wish: &mut Wish<'_>, wanted: u32) -> u32 {
-        if !wish.claimed.is_empty() {
-            return self.place_in_claimed(wish, wanted);
+    /// Places up to `wanted` tasks of a demand, and returns how many.
+    fn place(&mut self, allocation: &mut DemandAllocation<'_>, wanted: u32) -> u32 {
+        if !allocation.claimed.is_empty() {
+            return self.place_in_claimed(allocation, wanted);
         }
-        let placed = self.place_in_free(wish, wanted);
-        if placed < wanted && wish.may_pass {
-            return placed + self.place_in_passing(wish, wanted - placed);
+        let placed = self.place_in_free(allocation, wanted);
+        if placed < wanted && allocation.may_backfill {
+            return placed + self.place_by_backfill(allocation, wanted - placed);
         }
         placed
     }
 
-    /// The same on agents that make room for nobody.
-    fn place_in_free(&mut self, wish: &mut Wish<'_>, wanted: u32) -> u32 {
-        if let Some(agent) = wish.demand.agent {
-            let count = self.count_on(wish, agent, wanted);
+    /// Places tasks on agents without a claim.
+    fn place_in_free(&mut self, allocation: &mut DemandAllocation<'_>, wanted: u32) -> u32 {
+        if let Some(agent) = allocation.demand.agent {
+            let count = self.count_on(allocation, agent, wanted);
             if count > 0 {
-                self.give(wish, agent, count);
+                self.allocate(allocation, agent, count);
             }
             return count;
         }
-        let search = wish.search.take();
-        let mut search = search.unwrap_or_else(|| Search::new(&self.ground(wish)));
+        let search = allocation.search.take();
+        let mut search = search.unwrap_or_else(|| Search::new(&self.search_context(allocation)));
         let mut placed = 0;
         while placed < wanted {
-            let Some((agent, count)) = search.next(&self.ground(wish), wanted - placed) else {
-                if search.lacks_room() && self.nowhere.len() < Self::MOST_NOWHERE {
-                    let shape = wish.template.resources.clone();
-                    let reserved = wish.has_reserved.then(|| wish.namespace.clone());
-                    self.nowhere.push((wish.pool.clone(), reserved, shape));
+            let Some((agent, count)) =
+                search.next(&self.search_context(allocation), wanted - placed)
+            else {
+                if search.lacks_only_capacity() && self.unplaceable.len() < Self::MAX_UNPLACEABLE {
+                    let shape = allocation.template.resources.clone();
+                    let reserved = allocation
+                        .has_reserved
+                        .then(|| allocation.namespace.clone());
+                    self.unplaceable
+                        .push((allocation.pool.clone(), reserved, shape));
                 }
                 break;
             };
-            self.give(wish, agent, count);
+            self.allocate(allocation, agent, count);
             placed += count;
         }
-        wish.search = Some(search);
+        allocation.search = Some(search);
         placed
     }
 
-    /// For how many tasks of a demand there is room on the one agent that will do, up to `most`.
-    fn count_on(&self, wish: &Wish<'_>, agent: AgentId, most: u32) -> u32 {
-        let will_do = |room: &&Room| self.pools.has(&wish.pool, room) && !wish.has_declined(room);
-        let room = self.rooms.of(agent).filter(will_do);
-        room.map_or(0, |room| {
-            room.count_of(&wish.template, most, &wish.namespace)
+    /// How many tasks of a pinned demand fit on its agent, up to `max`.
+    fn count_on(&self, allocation: &DemandAllocation<'_>, agent: AgentId, max: u32) -> u32 {
+        let is_eligible = |capacity: &&AgentCapacity| {
+            self.pools.has(&allocation.pool, capacity) && !allocation.has_declined(capacity)
+        };
+        let capacity = self.capacities.get(agent).filter(is_eligible);
+        capacity.map_or(0, |capacity| {
+            capacity.count_fitting(&allocation.template, max, &allocation.namespace)
         })
     }
 
-    /// Whether a task of a demand would be given room that others may want, too.
-    fn competes(&self, wish: &Wish<'_>) -> bool {
-        let ground = self.ground(wish);
-        wish.claimed.is_empty()
-            && match wish.demand.agent {
-                Some(agent) => self.count_on(wish, agent, 1) > 0,
-                None => Search::new(&ground).next(&ground, 1).is_some(),
+    /// Whether a task of this demand would get capacity that others may want too.
+    fn competes(&self, allocation: &DemandAllocation<'_>) -> bool {
+        let context = self.search_context(allocation);
+        allocation.claimed.is_empty()
+            && match allocation.demand.agent {
+                Some(agent) => self.count_on(allocation, agent, 1) > 0,
+                None => Search::new(&context).next(&context, 1).is_some(),
             }
     }
 
-    /// What is looked at to find agents for a demand.
-    fn ground<'g>(&'g self, wish: &'g Wish<'_>) -> Ground<'g> {
-        let demand = wish.demand;
-        Ground {
+    /// The inputs of the agent search for a demand.
+    fn search_context<'g>(&'g self, allocation: &'g DemandAllocation<'_>) -> SearchContext<'g> {
+        let demand = allocation.demand;
+        SearchContext {
             state: self.state,
             demand,
-            namespace: &wish.namespace,
-            template: &wish.template,
-            rooms: self.rooms,
+            namespace: &allocation.namespace,
+            template: &allocation.template,
+            capacities: self.capacities,
             pools: &self.pools,
-            pool: &wish.pool,
-            is_rest: wish.is_rest,
-            declined: wish.declined,
-            offered: self.apart.get(&(demand.workload, demand.template)),
+            pool: &allocation.pool,
+            is_remainder: allocation.is_remainder,
+            declined: allocation.declined,
+            offered: self
+                .topology_offers
+                .get(&(demand.workload, demand.template)),
         }
     }
 
-    /// Gives a demand room for a task each on more agents than it needs, `most` at the most;
-    /// returns on how many. They are the first that have room, so that these fill up and others
-    /// stay empty for what is large.
-    fn add_choices(&mut self, wish: &mut Wish<'_>, most: u32) -> u32 {
-        let has = std::mem::take(&mut wish.given);
-        let wanted = usize::try_from(wish.demand.choices.min(MOST_CHOICES)).unwrap_or(0);
-        let most = usize::try_from(most).unwrap_or(0);
-        let ground = self.ground(wish);
-        let mut search = Search::new(&ground);
-        // Most of a full cluster is passed over by this alone.
-        let rooms = self.rooms.all();
-        let others =
-            rooms.filter(|room| room.has_resources(&wish.template.resources, &wish.namespace));
-        let others = others.map(|room| room.agent.id);
+    /// Offers one task on each of up to `max` additional agents, and returns how many. It takes the
+    /// first that fit, so that these fill up and others stay empty for large tasks.
+    fn add_choices(&mut self, allocation: &mut DemandAllocation<'_>, max: u32) -> u32 {
+        let has = std::mem::take(&mut allocation.allocated);
+        let wanted = usize::try_from(allocation.demand.choices.min(MAX_CHOICES)).unwrap_or(0);
+        let max = usize::try_from(max).unwrap_or(0);
+        let context = self.search_context(allocation);
+        let mut search = Search::new(&context);
+        // This filter alone skips most of a full cluster.
+        let capacities = self.capacities.all();
+        let others = capacities.filter(|capacity| {
+            capacity.has_resources(&allocation.template.resources, &allocation.namespace)
+        });
+        let others = others.map(|capacity| capacity.agent.id);
         let others = others.filter(|agent| !has.contains_key(agent));
-        let others = others.filter(|agent| search.could_take(&ground, *agent));
+        let others = others.filter(|agent| search.could_take(&context, *agent));
         let others: Vec<AgentId> = others
-            .take(wanted.saturating_sub(has.len()).min(most))
+            .take(wanted.saturating_sub(has.len()).min(max))
             .collect();
-        let mut given = 0;
+        let mut allocated = 0;
         for agent in others {
-            self.give(wish, agent, 1);
-            given += 1;
+            self.allocate(allocation, agent, 1);
+            allocated += 1;
         }
-        given
+        allocated
     }
 
-    /// Gives tasks of a demand the room that was made for them.
-    fn place_in_claimed(&mut self, wish: &mut Wish<'_>, wanted: u32) -> u32 {
-        // Where one task goes decides where the next one may, however much room was made.
-        let wanted = if is_apart(&wish.template) && wish.demand.agent.is_none() {
-            wanted.min(u32::from(wish.given.is_empty()))
+    /// Places tasks on the agents claimed for them.
+    fn place_in_claimed(&mut self, allocation: &mut DemandAllocation<'_>, wanted: u32) -> u32 {
+        // The placement of one task constrains the next, however much capacity was freed.
+        let wanted = if has_topology_constraints(&allocation.template)
+            && allocation.demand.agent.is_none()
+        {
+            wanted.min(u32::from(allocation.allocated.is_empty()))
         } else {
             wanted
         };
         let mut placed = 0;
-        for agent in wish.claimed.clone() {
-            let room = self.rooms.as_it_is(agent);
-            let count = room
-                .filter(|room| !wish.has_declined(room))
-                .map_or(0, |room| {
-                    room.count_of(&wish.template, wanted - placed, &wish.namespace)
+        for agent in allocation.claimed.clone() {
+            let capacity = self.capacities.get_including_claimed(agent);
+            let count = capacity
+                .filter(|capacity| !allocation.has_declined(capacity))
+                .map_or(0, |capacity| {
+                    capacity.count_fitting(
+                        &allocation.template,
+                        wanted - placed,
+                        &allocation.namespace,
+                    )
                 });
             if count > 0 {
-                self.give(wish, agent, count);
+                self.allocate(allocation, agent, count);
                 placed += count;
             }
         }
         placed
     }
 
-    /// Gives tasks of a demand room on an agent.
-    fn give(&mut self, wish: &mut Wish<'_>, agent: AgentId, count: u32) {
-        if wish.least > 1
-            && !wish.is_first
-            && let Some(room) = self.rooms.as_it_is(agent)
+    /// Allocates capacity for `count` tasks on an agent.
+    fn allocate(&mut self, allocation: &mut DemandAllocation<'_>, agent: AgentId, count: u32) {
+        if allocation.min_count > 1
+            && !allocation.has_precedence
+            && let Some(capacity) = self.capacities.get_including_claimed(agent)
         {
-            self.tried.entry(agent).or_insert_with(|| room.clone());
+            self.tried.entry(agent).or_insert_with(|| capacity.clone());
         }
-        self.change(agent, |room| {
-            room.take(&wish.template, count, &wish.namespace);
+        self.change(agent, |capacity| {
+            capacity.take(&allocation.template, count, &allocation.namespace);
         });
-        *wish.given.entry(agent).or_default() += count;
-        wish.left = wish.left.saturating_sub(count);
+        *allocation.allocated.entry(agent).or_default() += count;
+        allocation.left = allocation.left.saturating_sub(count);
     }
 
-    /// Changes what an agent has left.
-    fn change(&mut self, agent: AgentId, change: impl FnOnce(&mut Room)) {
-        if let Some((before, after)) = self.rooms.change(agent, change) {
-            self.pools.note(before, after);
+    /// Changes an agent's free capacity, and updates the pools.
+    fn change(&mut self, agent: AgentId, change: impl FnOnce(&mut AgentCapacity)) {
+        if let Some((before, after)) = self.capacities.change(agent, change) {
+            self.pools.update_rank(before, after);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What the life of many tasks and of many seats costs, in what was looked at.
+//! Complexity tests, which count the tasks, agents and seats visited.
 
 #![expect(clippy::unwrap_used, clippy::panic, reason = "tests")]
 
@@ -20,8 +20,8 @@ use kelson_state::command::{Command, CommitTurn, InstallFramework, RecordStatuse
 use kelson_state::{Entry, Records, Reply, State, apply, steps};
 use serde_json::{Value, json};
 
-use crate::allocator::{Precedence, Rooms, cut_offers};
-use crate::fairness::Held;
+use crate::allocator::{CapacityIndex, Precedence, allocate_offers};
+use crate::fairness::InFlightUsage;
 use crate::round::{RoundMemory, plan_round, steps as round_steps};
 
 fn key(kind: &str, name: &str) -> ObjectKey {
@@ -47,7 +47,7 @@ fn put(state: &mut State, command: Command) -> Reply {
     reply
 }
 
-/// A cluster with room for everything, and this many workloads.
+/// A cluster with ample capacity and this many workloads.
 fn cluster(workloads: u32) -> State {
     let mut state = State::default();
     let kind = KindDescription {
@@ -178,8 +178,8 @@ fn launch(workload: u32, slot: u32) -> Op {
     }
 }
 
-/// Launches, ends and forgets `tasks` tasks, twice over, and then launches and removes them;
-/// returns how many were looked at.
+/// Launches, stops and forgets `tasks` tasks twice, then launches and removes them. Returns the
+/// number of visits.
 fn cost(workloads: u32, tasks: u32) -> u64 {
     let mut state = cluster(workloads);
     steps::take();
@@ -246,7 +246,7 @@ fn the_tasks_of_one_workload_cost_as_much_as_those_of_a_hundred() {
 }
 
 /// An idle cluster with one seat for the workloads and 50 empty seats, and its leader's memory.
-fn at_rest(workloads: u32) -> (State, RoundMemory) {
+fn idle_cluster(workloads: u32) -> (State, RoundMemory) {
     let mut records = Records::from(cluster(workloads));
     let first = records.seats.values().next().unwrap().clone();
     for number in 0..50 {
@@ -259,7 +259,7 @@ fn at_rest(workloads: u32) -> (State, RoundMemory) {
     for _ in 0..3 {
         let round = plan_round(&state, &mut memory, ClusterTime(1));
         for planned in round.turns {
-            memory.turn_counted(&planned, &state);
+            memory.turn_succeeded(&planned, &state);
         }
         turn(&mut state, std::iter::empty());
     }
@@ -269,8 +269,8 @@ fn at_rest(workloads: u32) -> (State, RoundMemory) {
 }
 
 #[test]
-fn a_round_looks_at_the_seats_that_something_has_stirred_and_at_no_other() {
-    let (mut state, mut memory) = at_rest(1);
+fn a_round_visits_only_dirty_seats() {
+    let (mut state, mut memory) = idle_cluster(1);
     plan_round(&state, &mut memory, ClusterTime(1));
     round_steps::take();
     plan_round(&state, &mut memory, ClusterTime(2));
@@ -303,17 +303,17 @@ fn demand(generation: u64, count: u32) -> Demand {
     }
 }
 
-/// How many tasks of a demand are offered room.
+/// How many tasks of a demand get offers.
 fn offered(state: &State, demand: Demand) -> u32 {
     let seat = SeatId {
         framework: key("Framework", "service"),
         namespace: Namespace::default_namespace(),
     };
-    let (mut rooms, mut precedence) = (Rooms::default(), Precedence::default());
-    rooms.follow(&state.agents);
+    let (mut rooms, mut precedence) = (CapacityIndex::default(), Precedence::default());
+    rooms.sync(&state.agents);
     let seats = BTreeMap::from([(seat, Arc::new(vec![demand]))]);
-    let held = Held::default();
-    let offers = cut_offers(
+    let held = InFlightUsage::default();
+    let offers = allocate_offers(
         state,
         &mut rooms,
         &mut precedence,
@@ -327,7 +327,7 @@ fn offered(state: &State, demand: Demand) -> u32 {
 }
 
 #[test]
-fn whoever_wants_more_than_any_agent_has_costs_no_look_at_each() {
+fn an_oversized_demand_does_not_scan_the_agents() {
     let mut state = cluster(1);
     let mut set = |field: &str, value: Value| {
         let set = SetField {
@@ -349,7 +349,7 @@ fn whoever_wants_more_than_any_agent_has_costs_no_look_at_each() {
 }
 
 #[test]
-fn a_task_for_one_machine_costs_no_look_at_the_others() {
+fn a_task_pinned_to_a_node_visits_no_other_agent() {
     let mut state = cluster(1);
     let known = state.agents.get(&AgentId(1)).unwrap().description.clone();
     for number in 0..20 {
@@ -382,9 +382,9 @@ fn a_task_for_one_machine_costs_no_look_at_the_others() {
 #[test]
 fn an_agent_is_found_by_its_token_and_an_object_by_its_kind() {
     let mut state = cluster(3);
-    let known = state.agent_of("token").unwrap().id;
+    let known = state.agent_by_token("token").unwrap().id;
     assert_eq!(known, AgentId(1));
-    assert!(state.agent_of("other").is_none());
+    assert!(state.agent_by_token("other").is_none());
     assert_eq!(state.kinds().collect::<Vec<_>>(), ["Service"]);
     assert_eq!(state.objects_of_kind("Service").count(), 3);
     assert_eq!(state.objects_of_kind("Servic").count(), 0);
@@ -394,7 +394,7 @@ fn an_agent_is_found_by_its_token_and_an_object_by_its_kind() {
 }
 
 #[test]
-fn what_is_counted_of_a_workload_is_not_looked_for() {
+fn task_counts_need_no_scan() {
     let mut state = cluster(1);
     turn(&mut state, (0..100).map(|slot| launch(1, slot)));
     steps::take();

@@ -1,11 +1,11 @@
-//! Explanations: why something does not happen. The answer is always there.
+//! Explains why an object is not in its desired state, for `kelson why`. There is always an answer.
 
 mod agents;
-mod claims;
 mod demand;
+mod evictions;
 mod fixes;
 mod gangs;
-mod limits;
+mod quotas;
 mod reservations;
 mod seat_snapshot;
 mod sources;
@@ -14,7 +14,7 @@ mod volumes;
 
 use kelson_model::code::Code;
 use kelson_model::declared::is_for_reconciler;
-use kelson_model::framework::FaultCause;
+use kelson_model::framework::FrameworkFailureCause;
 use kelson_model::history::{Change, Happening, Operation, Outcome};
 use kelson_model::namespace::NAMESPACE;
 use kelson_model::object::{Health, Namespace, ObjectKey, Sync};
@@ -23,58 +23,63 @@ use kelson_model::pool::AGENT_POOL;
 use kelson_model::reason::KeptReason;
 use kelson_model::source::{Fault, Kept, SourceRecord};
 use kelson_model::task::StopReason;
-use kelson_model::text::number;
+use kelson_model::text::pluralize;
 use kelson_model::time::ClusterTime;
 use kelson_scheduler_api::SeatId;
-use kelson_state::lifecycle::{goes_in_order, why_it_stays};
-use kelson_state::report::{explain_promotion, framework_fault, line, object_status, of_pool};
+use kelson_state::lifecycle::{deletion_blocker, is_in_ordered_removal};
+use kelson_state::report::{explain_promotion, framework_failure, line, object_status, pool_drift};
 use kelson_state::{State, TaskRef};
 
 use self::agents::explain_agents;
-use self::claims::explain_leaving;
 use self::demand::explain_with;
-use self::gangs::explain_held_back;
-use self::limits::explain_enforcement;
-use self::reservations::explain_keepers;
+use self::evictions::explain_evictions;
+use self::gangs::explain_precedence;
+use self::quotas::explain_enforcement;
+use self::reservations::explain_reservation_holders;
 use self::sources::explain_source;
 use self::volumes::explain_volumes;
-use crate::round::{Pause, RoundMemory, Standing};
+use crate::round::{RoundMemory, SeatBackoff, TurnEligibility};
 
 pub use self::demand::{explain_demand, explain_waiting};
-pub use self::seat_snapshot::Glance;
-pub use self::sources::explain_unwell;
+pub use self::seat_snapshot::SeatSnapshot;
+pub use self::sources::explain_unhealthy;
 
 pub use kelson_model::view::Explanation;
 
-/// Most demands of an object that are told one by one: each costs a look at the agents.
+/// Maximum number of demands explained per object, because each scans the agents.
 const MAX_DEMANDS: usize = 10;
-/// Most lines of one sort, where each task or agent may have one.
+/// Maximum number of per-task or per-agent lines of one kind.
 const MAX_ALIKE: usize = 20;
 
-/// The first of these lines, each of which is about one `noun`, and how many more there are.
-fn first_of(mut lines: Vec<Explanation>, noun: &str) -> Vec<Explanation> {
+/// Keeps the first lines, each about one `noun`, and counts the rest.
+fn truncate_lines(mut lines: Vec<Explanation>, noun: &str) -> Vec<Explanation> {
     let rest = lines.split_off(lines.len().min(MAX_ALIKE));
     let count = u64::try_from(rest.len()).unwrap_or(u64::MAX);
-    let more = number(count, &format!("more {noun}"));
+    let more = pluralize(count, &format!("more {noun}"));
     let next = rest.first();
     lines.extend(next.map(|next| line(&next.reason, format!("and {more}"))));
     lines
 }
 
-/// Why an object is not as it should be; one line says that it is.
+/// Explains why an object is not in its desired state, or states in one line that it is.
 pub fn explain_object(
     state: &State,
     memory: &RoundMemory,
     key: &ObjectKey,
     now: ClusterTime,
 ) -> Option<Vec<Explanation>> {
-    explain_glanced(state, &Glance::of(state, memory, key, now), key, now)
+    explain_from_snapshot(
+        state,
+        &SeatSnapshot::capture(state, memory, key, now),
+        key,
+        now,
+    )
 }
 
-/// The same, for whoever may not keep the memory of rounds for as long as that takes.
-pub fn explain_glanced(
+/// Like `explain_object`, for a caller that cannot hold the round memory for that long.
+pub fn explain_from_snapshot(
     state: &State,
-    glance: &Glance,
+    snapshot: &SeatSnapshot,
     key: &ObjectKey,
     now: ClusterTime,
 ) -> Option<Vec<Explanation>> {
@@ -88,11 +93,11 @@ pub fn explain_glanced(
     }) {
         lines.extend(explain_holds(record));
         let overrides = record
-            .in_force(state.wall_at(now))
+            .active_overrides(state.wall_at(now))
             .filter(|it| match &it.order {
                 Order::Suspend(Some(object)) => object == key,
                 Order::Pin(_) => true,
-                // The first is a hold, and the others no difference.
+                // The first is reported as a hold, and the others cause no difference from git.
                 Order::Suspend(None) | Order::Promote(_) | Order::Approve(_) => false,
             });
         lines.extend(overrides.map(|it| line("Overridden", it.to_string())));
@@ -107,9 +112,9 @@ pub fn explain_glanced(
                         .iter()
                         .any(|it| it.object == *key && is_cause(fault, it)))
         }) {
-            lines.push(explain_fault(fault));
+            lines.push(explain_error(fault));
         }
-        // A rollback is told below, with what runs instead.
+        // A rollback is explained below, with the generation that runs instead.
         let kept = record.kept.iter().filter(|kept| kept.object == *key);
         lines.extend(
             kept.filter(|kept| kept.reason != KeptReason::RolledBack)
@@ -124,9 +129,9 @@ pub fn explain_glanced(
             "its source is no longer declared; any source with a manifest for it adopts it";
         lines.push(line("Orphan", message));
     }
-    if let Some(reason) = why_it_stays(state, key) {
-        lines.push(line(FaultCause::Held.reason(), reason));
-    } else if goes_in_order(state, key) {
+    if let Some(reason) = deletion_blocker(state, key) {
+        lines.push(line(FrameworkFailureCause::Held.reason(), reason));
+    } else if is_in_ordered_removal(state, key) {
         lines.push(line(
             "Removed",
             "its manifest was removed; its scheduler is stopping its tasks in order, and `kelson \
@@ -138,11 +143,11 @@ pub fn explain_glanced(
             "its manifest was removed; it is deleted once its tasks have stopped",
         ));
     }
-    let in_force = object
+    let active = object
         .quarantine
         .as_ref()
         .filter(|quarantine| quarantine.generation == object.generation);
-    if let Some(quarantine) = in_force {
+    if let Some(quarantine) = active {
         let good = object.good_generation;
         lines.push(line(
             "RolledBack",
@@ -165,15 +170,15 @@ pub fn explain_glanced(
             Sync::Synced => {}
         }
     }
-    if key.kind == AGENT_POOL && of_pool(state, object).is_some() {
+    if key.kind == AGENT_POOL && pool_drift(state, object).is_some() {
         let message = "its agents do not match its specification; see `kelson drift show`";
         lines.push(line("Drift", message));
     }
     match state.seat_of(key) {
         None if key.kind == NAMESPACE || is_for_reconciler(&key.kind) || state.is_route(key) => {
             let status = object_status(state, object);
-            let said = status.reason.zip(status.message);
-            lines.extend(said.map(|(reason, message)| line(&reason, message)));
+            let detail = status.reason.zip(status.message);
+            lines.extend(detail.map(|(reason, message)| line(&reason, message)));
             lines.extend(explain_enforcement(state, key).unwrap_or_default());
             let mut more = explain_source(state, key);
             more.retain(|it| !lines.contains(it));
@@ -187,12 +192,12 @@ pub fn explain_glanced(
             ),
         )),
         None => {
-            let fault = framework_fault(state, key, |_, _| true);
+            let fault = framework_failure(state, key, |_, _| true);
             lines.extend(fault.map(|(cause, reason)| line(cause.reason(), reason)));
             let status = object_status(state, object);
             if status.gating_health() != status.health {
-                let said = status.reason.zip(status.message);
-                lines.extend(said.map(|(reason, message)| line(&reason, message)));
+                let detail = status.reason.zip(status.message);
+                lines.extend(detail.map(|(reason, message)| line(&reason, message)));
             }
         }
         Some(seat) => {
@@ -202,16 +207,16 @@ pub fn explain_glanced(
                     kelson_state::report::WHY_SKIPPED,
                 ));
             }
-            if let Some(pause) = &glance.pause {
+            if let Some(pause) = &snapshot.pause {
                 lines.push(line(
                     "SchedulerPaused",
                     format!(
                         "the scheduler of {seat} has failed {} times in a row: {}",
-                        pause.failures, pause.fault
+                        pause.failures, pause.error
                     ),
                 ));
             }
-            if let Some(Pause { fault, .. }) = &glance.deafness {
+            if let Some(SeatBackoff { error: fault, .. }) = &snapshot.delivery_backoff {
                 let message = format!(
                     "a call or a message is pending, because the scheduler of {seat} fails on it: {fault}"
                 );
@@ -227,18 +232,18 @@ pub fn explain_glanced(
                 .filter(|demand| Some(demand.workload) == object.workload && demand.count > 0);
             let told = lines.len();
             let first = own.by_ref().take(MAX_DEMANDS);
-            let declined = glance.declined.as_ref();
+            let declined = snapshot.declined.as_ref();
             lines.extend(first.map(|demand| {
                 explain_with(state, demand, |agent| {
                     declined.is_some_and(|it| it.has(demand.key, agent))
                 })
             }));
             if let more @ 1.. = own.count() {
-                let more = number(u64::try_from(more).unwrap_or(u64::MAX), "more demand");
+                let more = pluralize(u64::try_from(more).unwrap_or(u64::MAX), "more demand");
                 lines.push(line("Waiting", format!("its scheduler has {more} for it")));
             }
             if lines.len() > told {
-                lines.extend(explain_held_back(state, glance, object, now));
+                lines.extend(explain_precedence(state, snapshot, object, now));
             }
             let violation = state.explain_violation(object, object.generation);
             lines.extend(violation.filter(|it| !lines.contains(it)));
@@ -254,7 +259,7 @@ pub fn explain_glanced(
             lines.extend(
                 workload
                     .into_iter()
-                    .flat_map(|it| first_of(explain_leaving(state, it, now), "agent")),
+                    .flat_map(|it| truncate_lines(explain_evictions(state, it, now), "agent")),
             );
         }
     }
@@ -288,7 +293,7 @@ pub fn explain_glanced(
         .workload
         .into_iter()
         .flat_map(|workload| state.tasks_of(workload));
-    // What came before the newest task of a slot is over.
+    // Only the newest task of each slot is relevant.
     let is_newest = |task: &TaskRef<'_>| {
         let newest = state.newest_of_slot(task.workload(), task.slot());
         newest.is_some_and(|newest| newest.id() == task.id())
@@ -298,8 +303,8 @@ pub fn explain_glanced(
         .filter(|task| !task.is_forgotten())
         .filter(is_newest)
     {
-        let said = match task.exit() {
-            // What was asked to end and has ended explains nothing.
+        let detail = match task.exit() {
+            // A task that was stopped deliberately explains nothing.
             Some(_)
                 if task
                     .stop()
@@ -317,46 +322,46 @@ pub fn explain_glanced(
             } else {
                 "Task"
             },
-            format!("{} ({}): {said}", task.name(), task.id()),
+            format!("{} ({}): {detail}", task.name(), task.id()),
         ));
     }
-    lines.extend(first_of(of_tasks, "task"));
+    lines.extend(truncate_lines(of_tasks, "task"));
     if let Some(seat) = state.seat_of(key).filter(|_| !is_settled) {
-        if let Some(row) = &glance.refused {
+        if let Some(row) = &snapshot.refused {
             let (slot, reason) = (row.details.slot, &row.reason);
             let message =
                 format!("within the last minute a launch of slot {slot} was refused: {reason}");
             lines.push(line("LaunchRefused", message));
         }
-        lines.extend(explain_seat(glance, &seat, now));
+        lines.extend(explain_seat(snapshot, &seat, now));
     }
     if lines.is_empty() {
         lines.push(as_it_should_be());
     }
-    lines.extend(explain_keepers(state, key));
+    lines.extend(explain_reservation_holders(state, key));
     let source = object.source.as_deref();
     lines.extend(source.and_then(|source| explain_promotion(state, source)));
     Some(lines)
 }
 
-/// What the seat of an object waits for that is not as it should be.
-fn explain_seat(glance: &Glance, seat: &SeatId, now: ClusterTime) -> Option<Explanation> {
+/// Explains what the seat of an unsettled object is waiting for.
+fn explain_seat(snapshot: &SeatSnapshot, seat: &SeatId, now: ClusterTime) -> Option<Explanation> {
     let seconds = |from: ClusterTime, to: ClusterTime| to.since(from).0.div_ceil(1000);
-    Some(match glance.standing.clone()? {
-        // The framework's own fault, or the pause, is told already.
-        Standing::NoComponent | Standing::Paused { .. } => return None,
-        Standing::Loading => line(
+    Some(match snapshot.eligibility.clone()? {
+        // The framework's failure or the backoff has already been reported.
+        TurnEligibility::NoComponent | TurnEligibility::Paused { .. } => return None,
+        TurnEligibility::Loading => line(
             "SchedulerLoading",
             format!("the leader is still loading the scheduler of {seat}"),
         ),
-        Standing::UnderWay { since } => line(
+        TurnEligibility::InFlight { since } => line(
             "TurnUnderWay",
             format!(
                 "a turn of the scheduler of {seat} has been running for {} s",
                 seconds(since, now)
             ),
         ),
-        Standing::Slowed { until } => line(
+        TurnEligibility::Slowed { until } => line(
             "SchedulerPaced",
             format!(
                 "the scheduler of {seat} keeps exceeding the output limit of a turn; its next \
@@ -364,7 +369,7 @@ fn explain_seat(glance: &Glance, seat: &SeatId, now: ClusterTime) -> Option<Expl
                 seconds(now, until)
             ),
         ),
-        Standing::Paced { until } => line(
+        TurnEligibility::RateLimited { until } => line(
             "SchedulerPaced",
             format!(
                 "the scheduler of {seat} keeps requesting turns although nothing changed; its \
@@ -372,90 +377,90 @@ fn explain_seat(glance: &Glance, seat: &SeatId, now: ClusterTime) -> Option<Expl
                 seconds(now, until)
             ),
         ),
-        Standing::Due(reasons) => line(
+        TurnEligibility::Due(reasons) => line(
             "TurnDue",
             format!(
                 "the scheduler of {seat} gets a turn next: {}",
-                reasons.in_words()
+                reasons.describe()
             ),
         ),
-        Standing::Waits { until: Some(until) } => line(
+        TurnEligibility::Idle { until: Some(until) } => line(
             "WaitsForTime",
             format!(
                 "the scheduler of {seat} is up to date, and runs again in {} s",
                 seconds(now, until)
             ),
         ),
-        Standing::Waits { until: None } => line(
+        TurnEligibility::Idle { until: None } => line(
             "WaitsForChange",
             format!("the scheduler of {seat} is up to date, and runs at the next change"),
         ),
     })
 }
 
-/// Most faults of a revision that are told of an object that is not there.
-const MAX_FAULTS: usize = 20;
+/// Maximum number of a revision's errors reported for a missing object.
+const MAX_ERRORS: usize = 20;
 
-/// What is known of an object that was never accepted, or is removed.
+/// The explanation of an object that was never accepted or has been removed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Absent {
-    /// The object, as well as it is known.
+    /// The object's key, as far as it is known.
     pub key: ObjectKey,
-    /// What a source says of it, and what keeps back a revision that may bring it.
+    /// Its status in a source, and whatever blocks a revision that may contain it.
     pub lines: Vec<Explanation>,
 }
 
-/// Why an object that is named by its kind (in any case, where it is known), namespace and name is
-/// not there. `None` where there is no such object: no source names it, the history has no removal
-/// of it, and every newest revision is accepted as a whole.
+/// Explains why an object does not exist. `kind` is optional and case-insensitive. Returns `None`
+/// if no source lists it, the history has no removal of it, and all newest revisions are fully
+/// accepted.
 pub fn explain_absent(
     state: &State,
     kind: Option<&str>,
     namespace: &Namespace,
     name: &str,
 ) -> Option<Absent> {
-    let is_meant = |key: &ObjectKey| {
+    let is_target = |key: &ObjectKey| {
         let is_kind = kind.is_none_or(|kind| key.kind.eq_ignore_ascii_case(kind));
         is_kind && key.namespace == *namespace && key.name == name
     };
     let mut key = ObjectKey::new(kind.unwrap_or_default(), namespace.clone(), name);
     let all = state.sources.values();
     let told: Vec<_> = all
-        .filter(|it| state.is_told_of(&it.name, namespace))
+        .filter(|it| state.is_source_visible(&it.name, namespace))
         .collect();
     let is_named = told
         .iter()
         .flat_map(|it| &it.kept)
-        .any(|kept| is_meant(&kept.object));
-    let removal = last_removal(state, is_meant).filter(|_| !is_named);
+        .any(|kept| is_target(&kept.object));
+    let removal = last_removal(state, is_target).filter(|_| !is_named);
     let mut lines = Vec::new();
     for record in told {
-        for kept in record.kept.iter().filter(|kept| is_meant(&kept.object)) {
+        for kept in record.kept.iter().filter(|kept| is_target(&kept.object)) {
             key = kept.object.clone();
             lines.push(line(kept.reason.word(), kept.message.clone()));
         }
-        lines.extend(explain_unlisted(record, namespace, is_meant));
+        lines.extend(explain_unlisted(record, namespace, is_target));
         if removal.is_some_and(|(row, _)| row.source != record.name) {
-            // Nothing says that this source has to do with it.
+            // Nothing links this source to the object.
             continue;
         }
         let Some(observed) = &record.observed else {
-            // There is no revision yet that could bring it.
+            // There is no revision yet that could contain it.
             continue;
         };
         lines.extend(explain_holds(record));
-        let faults = || record.errors.iter().filter(|fault| fault.keeps_back());
-        let kept = record.kept.iter().find(|it| is_meant(&it.object));
+        let errors = || record.errors.iter().filter(|fault| fault.is_blocking());
+        let kept = record.kept.iter().find(|it| is_target(&it.object));
         let causes: Vec<&Fault> = match kept {
-            Some(kept) => causes_of(kept, faults().collect()),
+            Some(kept) => causes_of(kept, errors().collect()),
             None if is_named => continue,
             // It may be in a file that cannot be parsed.
-            None => faults()
+            None => errors()
                 .filter(|it| it.code != Code::DownloadFailed)
                 .collect(),
         };
         if causes.iter().any(|it| it.code != Code::DownloadFailed) {
-            let count = faults().count();
+            let count = errors().count();
             let noun = if count == 1 { "error" } else { "errors" };
             lines.push(line(
                 "NotAccepted",
@@ -470,7 +475,7 @@ pub fn explain_absent(
                 format!("revision {} is not applied yet", observed.short()),
             ));
         }
-        lines.extend(causes.into_iter().take(MAX_FAULTS).map(explain_fault));
+        lines.extend(causes.into_iter().take(MAX_ERRORS).map(explain_error));
     }
     if let Some((row, change)) = removal {
         key = change.object.clone();
@@ -494,24 +499,24 @@ fn is_cause(fault: &Fault, kept: &Kept) -> bool {
 }
 
 /// The errors that keep a new object back.
-fn causes_of<'a>(kept: &Kept, mut faults: Vec<&'a Fault>) -> Vec<&'a Fault> {
+fn causes_of<'a>(kept: &Kept, mut errors: Vec<&'a Fault>) -> Vec<&'a Fault> {
     // The error may be in an overlay, or in the manifest of its framework.
     let is_elsewhere = matches!(
         kept.reason,
         KeptReason::BadFile | KeptReason::WaitsForFramework
-    ) && !faults.iter().any(|it| is_cause(it, kept));
-    faults.retain(|it| is_elsewhere || is_cause(it, kept));
-    faults
+    ) && !errors.iter().any(|it| is_cause(it, kept));
+    errors.retain(|it| is_elsewhere || is_cause(it, kept));
+    errors
 }
 
-/// The last that the history has of an object, where that is its removal.
+/// An object's last history row, if that is its removal.
 fn last_removal(
     state: &State,
-    is_meant: impl Fn(&ObjectKey) -> bool,
+    is_target: impl Fn(&ObjectKey) -> bool,
 ) -> Option<(&Happening, &Change)> {
     for row in state.history.iter().rev() {
         let row: &Happening = row;
-        if let Some(change) = row.changes.iter().find(|it| is_meant(&it.object)) {
+        if let Some(change) = row.changes.iter().find(|it| is_target(&it.object)) {
             return (change.operation == Operation::Removed).then_some((row, change));
         }
     }
@@ -531,15 +536,15 @@ fn explain_removal(row: &Happening) -> Explanation {
     line("Removed", format!("it was removed at {at} {how}"))
 }
 
-/// That an object may wait, where its source lists only some of those that do, and not this one;
-/// and the causes of those in its namespace.
+/// Explains that an object may be waiting although its source's truncated list omits it, with the
+/// causes for its namespace.
 fn explain_unlisted(
     record: &SourceRecord,
     namespace: &Namespace,
-    is_meant: impl Fn(&ObjectKey) -> bool,
+    is_target: impl Fn(&ObjectKey) -> bool,
 ) -> Vec<Explanation> {
     let (source, more) = (&record.name, record.waiting_more);
-    if more == 0 || record.kept.iter().any(|kept| is_meant(&kept.object)) {
+    if more == 0 || record.kept.iter().any(|kept| is_target(&kept.object)) {
         return Vec::new();
     }
     let message = format!(
@@ -558,19 +563,19 @@ fn explain_unlisted(
 fn explain_holds(record: &SourceRecord) -> impl Iterator<Item = Explanation> + '_ {
     let only = record.held.iter().filter(|_| record.holds.is_empty());
     record.holds.iter().chain(only).map(|held| {
-        let cure = held
+        let hint = held
             .confirm
             .as_ref()
             .map(|confirm| format!("; `{confirm}` releases it"))
             .unwrap_or_default();
         line(
             held.reason.word(),
-            format!("the newest revision is held: {}{cure}", held.message),
+            format!("the newest revision is held: {}{hint}", held.message),
         )
     })
 }
 
-fn explain_fault(fault: &Fault) -> Explanation {
+fn explain_error(fault: &Fault) -> Explanation {
     let place = match (fault.file.is_empty(), fault.line) {
         (true, _) => String::new(),
         (false, 0) => format!("{}: ", fault.file),
@@ -589,7 +594,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn of_an_object_of_which_nobody_knows_what_git_asked_it_is_said() {
+    fn an_unknown_desired_state_is_explained() {
         let mut records = kelson_state::Records::default();
         let mut unknown = object(json!({"instances": 1}).into());
         unknown.desired = None;

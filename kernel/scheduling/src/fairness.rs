@@ -1,11 +1,10 @@
-//! Fairness: who is furthest below its share.
+//! Orders seats by hierarchical, weighted dominant resource fairness.
 //!
-//! Namespaces are a tree, and so are those that want something. At each level the one comes first
-//! that has least of what it is sure of, or has somebody below it who has; after them, the one that
-//! room is held back for, and then the one with the smallest share: the largest of its parts of all
-//! that there is, divided by its weight. What somebody is sure of counts for a task that takes some
-//! of it, and for no other. What stands in a namespace itself counts as one more namespace in it,
-//! of weight 1; among the seats there, the one that holds least comes first. Shares are integers.
+//! At each level of the namespace tree, the node furthest below its guarantee, or with a descendant
+//! that is, comes first. Next is the one with precedence, and then the one with the smallest share:
+//! its largest fraction of any cluster resource, divided by its weight. A guarantee counts only for
+//! a task that uses a guaranteed resource. A namespace's own workloads count as one more child of
+//! weight 1, and among its seats the one with the least usage is first. Shares are integers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,7 +18,7 @@ use kelson_state::State;
 /// The whole of a resource, as a share.
 const WHOLE: u128 = 1_000_000_000_000;
 
-/// How large a part of its whole something is, where it has one.
+/// The fraction `held / whole`, unless `whole` is 0.
 fn part((held, whole): (u64, u64)) -> Option<u128> {
     if held == 0 {
         return (whole > 0).then_some(0);
@@ -27,33 +26,33 @@ fn part((held, whole): (u64, u64)) -> Option<u128> {
     (u128::from(held) * WHOLE).checked_div(whole.into())
 }
 
-/// Where one stands among its neighbours: the least comes first.
+/// A node's rank among its siblings. The lowest comes first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Rank {
-    /// It has this much of what it is sure of, or somebody below it has, and that is not all.
-    Owed(u128),
-    /// Room is held back for it, or for somebody below it.
-    Awaited,
-    /// It has this share.
+    /// It or a descendant has only this fraction of its guarantee.
+    BelowGuarantee(u128),
+    /// Capacity is being held for it or a descendant.
+    HasPrecedence,
+    /// Its weighted dominant share.
     Share(u128),
 }
 
-/// One place in the tree.
+/// One node of the tree.
 struct Node {
-    /// What it is in; the root is in nothing.
+    /// Its parent; `None` for the root.
     parent: Option<usize>,
-    /// The seat that it is, as long as that wants something.
+    /// Its seat, while that has demand.
     seat: Option<SeatId>,
-    /// Whether room is held back for that seat.
-    is_awaited: bool,
-    /// What its manifest says, where it is a namespace that has one.
+    /// Whether capacity is being held for that seat.
+    has_precedence: bool,
+    /// Its specification, if it is a declared namespace.
     spec: Option<Arc<NamespaceSpec>>,
     weight: u32,
     used: Resources,
-    /// What the next task takes, of a seat or of the first one below; absent: nobody has looked.
-    takes: Option<Resources>,
+    /// The resources of the next task of this seat or of its first descendant, if known.
+    next_request: Option<Resources>,
     rank: Rank,
-    /// Those right in it that want something, or have somebody in them who does.
+    /// Its children that have demand, directly or through descendants.
     waiting: BTreeSet<(Rank, usize)>,
 }
 
@@ -62,71 +61,73 @@ impl Node {
         Self {
             parent,
             seat: None,
-            is_awaited: false,
+            has_precedence: false,
             spec: None,
             weight: 1,
             used,
-            takes: None,
+            next_request: None,
             rank: Rank::Share(0),
             waiting: BTreeSet::new(),
         }
     }
 
-    /// How much of what it is sure of there is in `used`: of the resources that the next task
-    /// takes, the one counts of which there is most. As long as nobody has looked, it may be any.
-    fn part_held(&self, used: &Resources) -> Option<u128> {
-        let takes = self.takes.as_ref();
-        let sure = self.spec.as_ref()?.guarantee.iter();
-        let counted = sure.filter(|(name, _)| takes.is_none_or(|it| it.amount_of(name) > 0));
-        let parts = counted.filter_map(|(name, sure)| part((used.amount_of(name), sure)));
-        if takes.is_some() {
+    /// The fraction of its guarantee that `used` reaches: the largest among the resources of the
+    /// next task or, while that is unknown, the smallest of all.
+    fn guarantee_fraction(&self, used: &Resources) -> Option<u128> {
+        let next_request = self.next_request.as_ref();
+        let guaranteed = self.spec.as_ref()?.guarantee.iter();
+        let counted =
+            guaranteed.filter(|(name, _)| next_request.is_none_or(|it| it.amount_of(name) > 0));
+        let parts =
+            counted.filter_map(|(name, guaranteed)| part((used.amount_of(name), guaranteed)));
+        if next_request.is_some() {
             parts.max()
         } else {
             parts.min()
         }
     }
 
-    /// Its rank if it held `used`, and the first of those in it had the rank `first`.
+    /// Its rank if its usage were `used` and its first child had rank `first`.
     fn rank_with(&self, used: &Resources, first: Option<Rank>, total: &Resources) -> Rank {
-        let own = self.part_held(used);
+        let own = self.guarantee_fraction(used);
         let below = match first {
-            Some(Rank::Owed(has)) => Some(has),
-            Some(Rank::Awaited | Rank::Share(_)) | None => None,
+            Some(Rank::BelowGuarantee(has)) => Some(has),
+            Some(Rank::HasPrecedence | Rank::Share(_)) | None => None,
         };
         let owed = own.filter(|has| *has < WHOLE).into_iter().chain(below);
         owed.min().map_or_else(
             || {
-                if self.is_awaited || first == Some(Rank::Awaited) {
-                    return Rank::Awaited;
+                if self.has_precedence || first == Some(Rank::HasPrecedence) {
+                    return Rank::HasPrecedence;
                 }
-                let share = used.parts_of(total).filter_map(part).max().unwrap_or(0);
+                let share = used.paired_with(total).filter_map(part).max().unwrap_or(0);
                 Rank::Share(share / u128::from(self.weight.max(1)))
             },
-            Rank::Owed,
+            Rank::BelowGuarantee,
         )
     }
 }
 
-/// What turns under way may come to hold.
+/// The resources that turns in flight may consume.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Held {
-    /// By namespace: in itself, and with all below it.
+pub(crate) struct InFlightUsage {
+    /// By namespace: its own, and including its descendants.
     paths: BTreeMap<String, [Resources; 2]>,
-    /// All of it.
+    /// The total.
     pub(crate) all: Resources,
-    /// What their seats want beyond that.
-    pub(crate) rests: BTreeMap<SeatId, Arc<Vec<Demand>>>,
+    /// The demand of their seats beyond their offers.
+    pub(crate) remainders: BTreeMap<SeatId, Arc<Vec<Demand>>>,
 }
 
-impl Held {
-    /// Changes what may come to be held in a namespace.
+impl InFlightUsage {
+    /// Changes a namespace's potential usage.
     pub(crate) fn change(
         &mut self,
         namespace: &Namespace,
         change: impl Fn(&Resources) -> Resources,
     ) {
         self.all = change(&self.all);
-        for path in namespace.around() {
+        for path in namespace.ancestors() {
             let [own, all] = self.paths.entry(path.to_owned()).or_default();
             *all = change(all);
             if path == namespace.as_str() {
@@ -139,50 +140,50 @@ impl Held {
     }
 }
 
-/// Seats that want something, ordered so that the one furthest below its share is first.
-pub(crate) struct Queue {
+/// The seats with demand, ordered so that the one furthest below its share is first.
+pub(crate) struct FairShareQueue {
     total: Resources,
-    /// The root first, and each node behind the one that it is in.
+    /// The root first, and each node after its parent.
     nodes: Vec<Node>,
     seats: BTreeMap<SeatId, usize>,
-    /// Namespaces by path. What stands in one itself is the node right behind it.
-    spaces: BTreeMap<String, usize>,
+    /// Namespace nodes by path. The node for a namespace's own workloads follows it directly.
+    namespaces: BTreeMap<String, usize>,
 }
 
-impl Queue {
-    /// Ranks these seats by what they and their namespaces hold now.
+impl FairShareQueue {
+    /// Ranks these seats by their own and their namespaces' current usage.
     pub(crate) fn new<'a>(state: &State, seats: impl Iterator<Item = &'a SeatId>) -> Self {
-        Self::beside(state, seats, &Held::default())
+        Self::with_in_flight(state, seats, &InFlightUsage::default())
     }
 
-    /// The same, where their namespaces may come to hold so much more.
-    pub(crate) fn beside<'a>(
+    /// Like `new`, adding the usage of turns in flight.
+    pub(crate) fn with_in_flight<'a>(
         state: &State,
         seats: impl Iterator<Item = &'a SeatId>,
-        held: &Held,
+        held: &InFlightUsage,
     ) -> Self {
         let mut queue = Self {
             total: state.capacity(),
             nodes: vec![Node::new(None, Resources::default())],
             seats: BTreeMap::new(),
-            spaces: BTreeMap::new(),
+            namespaces: BTreeMap::new(),
         };
         for id in seats {
             queue.add_unplaced(state, id, held);
         }
         for at in (0..queue.nodes.len()).rev() {
-            queue.place(at);
+            queue.rerank(at);
         }
         queue
     }
 
     /// Ranks one more seat.
-    pub(crate) fn add_seat(&mut self, state: &State, id: &SeatId, held: &Held) {
+    pub(crate) fn add_seat(&mut self, state: &State, id: &SeatId, held: &InFlightUsage) {
         let at = self.add_unplaced(state, id, held);
         self.add_used(at, &Resources::default());
     }
 
-    fn add_unplaced(&mut self, state: &State, id: &SeatId, held: &Held) -> usize {
+    fn add_unplaced(&mut self, state: &State, id: &SeatId, held: &InFlightUsage) -> usize {
         let namespace = self.add_namespace(state, &id.namespace, held);
         let seat = state.seats.get(id);
         let used = seat.map(|seat| seat.used.clone()).unwrap_or_default();
@@ -199,11 +200,16 @@ impl Queue {
         self.nodes.len() - 1
     }
 
-    /// The node of what stands in a namespace itself, made where there is none yet.
-    fn add_namespace(&mut self, state: &State, namespace: &Namespace, held: &Held) -> usize {
+    /// The node for a namespace's own workloads, which is created if needed.
+    fn add_namespace(
+        &mut self,
+        state: &State,
+        namespace: &Namespace,
+        held: &InFlightUsage,
+    ) -> usize {
         let mut at = 0;
-        for path in namespace.around() {
-            if let Some(known) = self.spaces.get(path) {
+        for path in namespace.ancestors() {
+            if let Some(known) = self.namespaces.get(path) {
                 at = *known;
                 continue;
             }
@@ -211,45 +217,46 @@ impl Queue {
             at = self.add(Node {
                 spec: state.declared(path).cloned(),
                 weight: state.weight_of(path),
-                ..Node::new(Some(at), state.held_in(path).plus(&all_more))
+                ..Node::new(Some(at), state.usage_of(path).plus(&all_more))
             });
             let own = state.namespaces.get(path);
             let own = own.map(|record| record.used.clone()).unwrap_or_default();
             self.add(Node::new(Some(at), own.plus(&own_more)));
-            self.spaces.insert(path.to_owned(), at);
+            self.namespaces.insert(path.to_owned(), at);
         }
         at + 1
     }
 
-    /// Puts a node where it belongs among its neighbours, after those in it; returns what it is in.
-    fn place(&mut self, at: usize) -> Option<usize> {
+    /// Repositions a node among its siblings and returns its parent. Its children must be ranked
+    /// already.
+    fn rerank(&mut self, at: usize) -> Option<usize> {
         let first = self.nodes.get(at)?.waiting.first().copied();
         let next = first.and_then(|(_, next)| self.nodes.get(next));
-        let takes = next.map(|next| next.takes.clone());
+        let next_request = next.map(|next| next.next_request.clone());
         let node = self.nodes.get_mut(at)?;
-        if let Some(takes) = takes {
-            node.takes = takes;
+        if let Some(next_request) = next_request {
+            node.next_request = next_request;
         }
         let before = node.rank;
         node.rank = node.rank_with(&node.used, first.map(|(rank, _)| rank), &self.total);
         let (rank, parent) = (node.rank, node.parent?);
         let is_waiting = node.seat.is_some() || !node.waiting.is_empty();
-        let neighbours = &mut self.nodes.get_mut(parent)?.waiting;
-        neighbours.remove(&(before, at));
+        let siblings = &mut self.nodes.get_mut(parent)?.waiting;
+        siblings.remove(&(before, at));
         if is_waiting {
-            neighbours.insert((rank, at));
+            siblings.insert((rank, at));
         }
         Some(parent)
     }
 
-    /// Adds to what a node holds, and each one that it is in.
+    /// Adds usage to a node and its ancestors.
     fn add_used(&mut self, at: usize, more: &Resources) {
         let mut next = Some(at);
         while let Some(at) = next {
             if let Some(node) = self.nodes.get_mut(at) {
                 node.used = node.used.plus(more);
             }
-            next = self.place(at);
+            next = self.rerank(at);
         }
     }
 
@@ -262,27 +269,33 @@ impl Queue {
         node.seat.clone()
     }
 
-    /// Notes what the next task of a seat takes; nothing: nobody has looked. Says whether the seat
-    /// that was first is so still.
-    pub(crate) fn note_next(&mut self, seat: &SeatId, takes: Option<&Resources>) -> bool {
+    /// Sets the resources of a seat's next task, or `None` if unknown. Returns whether the seat is
+    /// still first.
+    pub(crate) fn set_next_request(
+        &mut self,
+        seat: &SeatId,
+        next_request: Option<&Resources>,
+    ) -> bool {
         let Some(at) = self.seats.get(seat).copied() else {
             return true;
         };
         match self.nodes.get_mut(at) {
-            Some(node) if node.takes.as_ref() != takes => node.takes = takes.cloned(),
+            Some(node) if node.next_request.as_ref() != next_request => {
+                node.next_request = next_request.cloned()
+            }
             Some(_) | None => return true,
         }
         self.add_used(at, &Resources::default());
         self.first().as_ref() == Some(seat)
     }
 
-    /// Takes a seat out: it wants nothing more, or nothing that fits, or not yet.
+    /// Removes a seat whose demand is met, does not fit, or is not due yet.
     pub(crate) fn remove(&mut self, seat: &SeatId) {
         self.set_waiting(seat, false);
     }
 
-    /// Takes a seat in again.
-    pub(crate) fn put_back(&mut self, seat: &SeatId) {
+    /// Reinserts a seat.
+    pub(crate) fn reinsert(&mut self, seat: &SeatId) {
         self.set_waiting(seat, true);
     }
 
@@ -298,38 +311,38 @@ impl Queue {
         }
     }
 
-    /// Says whether room is held back for a seat, which then comes right after all that have less
-    /// than they are sure of.
-    pub(crate) fn set_awaited(&mut self, seat: &SeatId, is_awaited: bool) {
+    /// Sets whether capacity is held for a seat. If so, it ranks right after those below their
+    /// guarantee.
+    pub(crate) fn set_precedence(&mut self, seat: &SeatId, has_precedence: bool) {
         let Some(at) = self.seats.get(seat).copied() else {
             return;
         };
         if let Some(node) = self.nodes.get_mut(at)
-            && node.is_awaited != is_awaited
+            && node.has_precedence != has_precedence
         {
-            node.is_awaited = is_awaited;
+            node.has_precedence = has_precedence;
             self.add_used(at, &Resources::default());
         }
     }
 
-    /// Charges a seat, its namespace and those around it.
+    /// Charges a seat, its namespace and their ancestors.
     pub(crate) fn charge(&mut self, seat: &SeatId, resources: &Resources) {
         if let Some(at) = self.seats.get(seat).copied() {
             self.add_used(at, resources);
         }
     }
 
-    /// How many tasks of a shape the seat that is first takes in one go: as many as it would get
-    /// one after another before somebody else is first, and at most `most`. 0: the limit of a
-    /// namespace around it leaves room for none.
-    pub(crate) fn run(&self, seat: &SeatId, shape: &Resources, most: u32) -> u32 {
+    /// How many tasks of this size, up to `max`, the first seat would get one by one before another
+    /// becomes first. It is 0 if a quota allows none.
+    pub(crate) fn batch_size(&self, seat: &SeatId, shape: &Resources, max: u32) -> u32 {
         let Some(at) = self.seats.get(seat).copied() else {
             return 0;
         };
-        let most = self.room_below_limits(at, shape, most.into());
-        // After so many it is first still; what is added grows until it is not, and shrinks again.
+        let max = self.count_within_quotas(at, shape, max.into());
+        // An exponential search, then a binary one, for the largest count after which it is still
+        // first.
         let (mut first_after, mut more) = (0, 1);
-        let stays = |count: u64| count < most && self.stays_first(at, &shape.times(count));
+        let stays = |count: u64| count < max && self.stays_first(at, &shape.times(count));
         while stays(first_after + more) {
             first_after += more;
             more *= 2;
@@ -340,28 +353,27 @@ impl Queue {
                 first_after += more;
             }
         }
-        u32::try_from(most.min(first_after + 1)).unwrap_or(u32::MAX)
+        u32::try_from(max.min(first_after + 1)).unwrap_or(u32::MAX)
     }
 
-    /// How many tasks of a shape a seat may take at once, whoever is first: `most`, unless the
-    /// limit of a namespace around it leaves room for fewer.
-    pub(crate) fn run_at_once(&self, seat: &SeatId, shape: &Resources, most: u32) -> u32 {
+    /// How many tasks of this size, up to `max`, a seat's quotas allow, regardless of its rank.
+    pub(crate) fn quota_batch_size(&self, seat: &SeatId, shape: &Resources, max: u32) -> u32 {
         let at = self.seats.get(seat).copied();
-        let room = at.map_or(0, |at| self.room_below_limits(at, shape, most.into()));
-        u32::try_from(room).unwrap_or(most)
+        let allowed = at.map_or(0, |at| self.count_within_quotas(at, shape, max.into()));
+        u32::try_from(allowed).unwrap_or(max)
     }
 
-    /// How many tasks of a shape the limits of the namespaces around a seat leave room for.
-    fn room_below_limits(&self, seat: usize, shape: &Resources, most: u64) -> u64 {
-        let around =
+    /// How many tasks of this size fit in the quotas of a seat's ancestors.
+    fn count_within_quotas(&self, seat: usize, shape: &Resources, max: u64) -> u64 {
+        let ancestors =
             std::iter::successors(self.nodes.get(seat), |node| self.nodes.get(node.parent?));
-        around.fold(most, |most, node| match &node.spec {
-            Some(spec) => spec.limit.count_of(&node.used, shape, most),
-            None => most,
+        ancestors.fold(max, |max, node| match &node.spec {
+            Some(spec) => spec.limit.fit_count(&node.used, shape, max),
+            None => max,
         })
     }
 
-    /// Whether the seat that is first is so still once it holds so much more.
+    /// Whether the first seat stays first with this additional usage.
     fn stays_first(&self, seat: usize, more: &Resources) -> bool {
         let (mut at, mut below) = (seat, None);
         while let Some(node) = self.nodes.get(at) {
@@ -369,8 +381,8 @@ impl Queue {
             let Some(parent) = node.parent else {
                 return true;
             };
-            let neighbours = self.nodes.get(parent).map(|parent| &parent.waiting);
-            let second = neighbours.and_then(|all| all.iter().nth(1));
+            let siblings = self.nodes.get(parent).map(|parent| &parent.waiting);
+            let second = siblings.and_then(|all| all.iter().nth(1));
             if second.is_some_and(|second| *second < (rank, at)) {
                 return false;
             }

@@ -15,7 +15,7 @@ use crate::test_objects::object;
 fn holds(cpus: u64, gpus: u64) -> Resources {
     let gpus = [(Arc::from("gpus"), Amount(gpus * 1000))];
     Resources {
-        others: gpus.into_iter().collect(),
+        custom: gpus.into_iter().collect(),
         ..Resources::new(MilliCpus(cpus * 1000), Bytes(0), Bytes(0))
     }
 }
@@ -28,7 +28,7 @@ fn seat(path: &str, framework: usize) -> SeatId {
     }
 }
 
-/// A state whose members know of namespaces, with what manifests say of some.
+/// A state that supports namespaces, with these specifications.
 fn declared(specs: impl IntoIterator<Item = (&'static str, Value)>) -> State {
     let mut records = Records {
         cluster_version: 2,
@@ -48,26 +48,26 @@ fn declared(specs: impl IntoIterator<Item = (&'static str, Value)>) -> State {
     State::from(records)
 }
 
-/// What seats want: the shape of a task, and how many.
+/// Each seat's demand: a task size and a count.
 type Wants = BTreeMap<SeatId, (Resources, u32)>;
 
-/// Lets all take what they want, at most so much in one go; tells who took a task after whom.
-/// `see` is shown each seat that is about to take something, and what.
+/// Serves all demand in batches of limited size, and returns the order in which seats got tasks.
+/// `see` is called before each batch.
 fn fill(
-    mut queue: Queue,
+    mut queue: FairShareQueue,
     wants: &Wants,
     most: u32,
-    see: impl Fn(&Queue, &SeatId, &Resources),
+    see: impl Fn(&FairShareQueue, &SeatId, &Resources),
 ) -> Vec<SeatId> {
     let mut left: BTreeMap<&SeatId, u32> = wants.iter().map(|(id, want)| (id, want.1)).collect();
     let mut order = Vec::new();
     while let Some(id) = queue.first() {
         let shape = &wants[&id].0;
-        if !queue.note_next(&id, Some(shape)) {
+        if !queue.set_next_request(&id, Some(shape)) {
             continue;
         }
         let left = left.get_mut(&id).unwrap();
-        let count = queue.run(&id, shape, most.min(*left));
+        let count = queue.batch_size(&id, shape, most.min(*left));
         if count == 0 {
             queue.remove(&id);
             continue;
@@ -81,9 +81,9 @@ fn fill(
     order
 }
 
-/// How many tasks of one cpu each seat has of the first `count`, where all want as many as that.
+/// How many of the first `count` one-CPU tasks each seat gets if all request that many.
 fn shares(state: &State, seats: &[SeatId], count: u32) -> Vec<usize> {
-    let mut queue = Queue::new(state, seats.iter());
+    let mut queue = FairShareQueue::new(state, seats.iter());
     queue.total = holds(count.into(), 0);
     let wants = seats.iter().map(|id| (id.clone(), (holds(1, 0), count)));
     let mut order = fill(queue, &wants.collect(), count, |_, _, _| {});
@@ -103,28 +103,28 @@ fn shares_follow_weights_at_each_level() {
 }
 
 #[test]
-fn what_stands_in_a_namespace_itself_counts_as_one_more_in_it() {
+fn own_workloads_count_as_one_more_child_namespace() {
     let seats = [seat("a", 0), seat("a", 1), seat("a/b", 0)];
     assert_eq!(shares(&declared([]), &seats, 20), [5, 5, 10]);
 }
 
 #[test]
-fn who_has_least_of_a_guarantee_comes_first_however_deep_it_stands() {
+fn the_seat_furthest_below_a_guarantee_is_first_at_any_depth() {
     let sure = |cpus: &str| json!({"guarantee": {"cpus": cpus}});
     let state = declared([("a/b", sure("4")), ("e", sure("8"))]);
     let seats = [seat("a/b", 0), seat("a/c", 0), seat("e", 0), seat("f", 0)];
-    // All is guaranteed; what is more goes by shares.
+    // All guarantees are met, so the rest goes by share.
     assert_eq!(shares(&state, &seats, 12), [4, 0, 8, 0]);
     assert_eq!(shares(&state, &seats, 6), [2, 0, 4, 0]);
     assert_eq!(shares(&state, &seats, 24), [4, 4, 8, 8]);
 }
 
 #[test]
-fn a_guarantee_brings_no_task_forward_that_takes_none_of_it() {
+fn a_guarantee_does_not_favour_tasks_that_use_none_of_it() {
     let state = declared([("a", json!({"guarantee": {"gpus": "4"}}))]);
     let seats = [seat("a", 0), seat("e", 0)];
     assert_eq!(shares(&state, &seats, 20), [10, 10]);
-    let mut queue = Queue::new(&state, seats.iter());
+    let mut queue = FairShareQueue::new(&state, seats.iter());
     queue.total = holds(20, 8);
     queue.charge(&seats[0], &holds(10, 3));
     let with_gpus = Wants::from(seats.map(|id| (id, (holds(1, 1), 2))));
@@ -134,33 +134,33 @@ fn a_guarantee_brings_no_task_forward_that_takes_none_of_it() {
 }
 
 #[test]
-fn who_has_room_held_back_comes_after_those_who_are_owed_some_and_before_all_others() {
+fn precedence_ranks_after_guarantees_and_before_shares() {
     let state = declared([("e", json!({"guarantee": {"cpus": "1"}}))]);
     let seats = [seat("a", 0), seat("b", 0), seat("e", 0)];
-    let mut queue = Queue::new(&state, seats.iter());
+    let mut queue = FairShareQueue::new(&state, seats.iter());
     queue.total = holds(10, 0);
     queue.charge(&seats[1], &holds(5, 0));
-    queue.set_awaited(&seats[1], true);
+    queue.set_precedence(&seats[1], true);
     let [a, b, e] = seats.clone();
     assert_eq!(queue.in_order(), [e, b.clone(), a.clone()]);
-    queue.set_awaited(&b, false);
+    queue.set_precedence(&b, false);
     assert_eq!(queue.in_order().last(), Some(&b));
 }
 
 const PATHS: [&str; 6] = ["a", "a/b", "a/b/d", "a/c", "e", "e/f"];
 
-/// What is drawn of a namespace.
+/// A randomly generated namespace.
 #[derive(Debug, Clone)]
-struct Drawn {
+struct NamespaceCase {
     weight: u32,
     /// Cpus and gpus.
     guarantee: [Option<u64>; 2],
     limit: [Option<u64>; 2],
-    /// What each of its seats holds, what a task of it takes, and how many it wants.
+    /// Each seat's usage, task size and task count.
     seats: Vec<([u64; 2], [u64; 2], u32)>,
 }
 
-fn drawn() -> impl Strategy<Value = Vec<Drawn>> {
+fn drawn() -> impl Strategy<Value = Vec<NamespaceCase>> {
     let amounts = |most: u64| {
         let one = || prop::option::of(0..most);
         [one(), one()]
@@ -168,7 +168,7 @@ fn drawn() -> impl Strategy<Value = Vec<Drawn>> {
     let seat = ([0..5_u64, 0..5], [0..4_u64, 0..4], 1..40_u32);
     let seats = prop::collection::vec(seat, 0..3);
     let one = (1..5_u32, amounts(30), amounts(60), seats);
-    let one = one.prop_map(|(weight, guarantee, limit, seats)| Drawn {
+    let one = one.prop_map(|(weight, guarantee, limit, seats)| NamespaceCase {
         weight,
         guarantee,
         limit,
@@ -177,14 +177,14 @@ fn drawn() -> impl Strategy<Value = Vec<Drawn>> {
     prop::collection::vec(one, PATHS.len())
 }
 
-/// What stands so in a manifest.
+/// The amounts as written in a manifest.
 fn amounts(drawn: [Option<u64>; 2]) -> Value {
     let named = ["cpus", "gpus"].into_iter().zip(drawn);
     let said = named.filter_map(|(name, amount)| Some((name, amount?.to_string())));
     said.collect()
 }
 
-fn ranked(drawn: &[Drawn]) -> (Queue, Wants) {
+fn ranked(drawn: &[NamespaceCase]) -> (FairShareQueue, Wants) {
     let specs = PATHS.into_iter().zip(drawn).map(|(path, drawn)| {
         let (guarantee, limit) = (amounts(drawn.guarantee), amounts(drawn.limit));
         let spec = json!({"weight": drawn.weight, "guarantee": guarantee, "limit": limit});
@@ -199,7 +199,7 @@ fn ranked(drawn: &[Drawn]) -> (Queue, Wants) {
             held.push((id, holds(*cpus, *gpus)));
         }
     }
-    let mut queue = Queue::new(&state, wants.keys());
+    let mut queue = FairShareQueue::new(&state, wants.keys());
     queue.total = holds(500, 100);
     for (id, held) in held {
         queue.charge(&id, &held);
@@ -207,17 +207,17 @@ fn ranked(drawn: &[Drawn]) -> (Queue, Wants) {
     (queue, wants)
 }
 
-/// The namespaces around a seat: what each holds, and what its manifest says.
-fn around(queue: &Queue, id: &SeatId) -> Vec<(Resources, Arc<NamespaceSpec>)> {
-    let paths = id.namespace.around();
-    let nodes = paths.map(|path| queue.nodes.get(queue.spaces[path]).unwrap());
+/// The usage and specification of each of a seat's ancestors.
+fn ancestors(queue: &FairShareQueue, id: &SeatId) -> Vec<(Resources, Arc<NamespaceSpec>)> {
+    let paths = id.namespace.ancestors();
+    let nodes = paths.map(|path| queue.nodes.get(queue.namespaces[path]).unwrap());
     let said = nodes.map(|node| (node.used.clone(), node.spec.clone().unwrap()));
     said.collect()
 }
 
-/// Whether a namespace around a seat has less than it is sure of, of all that a task takes.
-fn is_owed(queue: &Queue, id: &SeatId, shape: &Resources) -> bool {
-    around(queue, id).iter().any(|(used, spec)| {
+/// Whether an ancestor of a seat is below its guarantee in all resources that a task uses.
+fn is_below_guarantee(queue: &FairShareQueue, id: &SeatId, shape: &Resources) -> bool {
+    ancestors(queue, id).iter().any(|(used, spec)| {
         let sure = spec.guarantee.iter();
         let taken = sure.filter(|(name, sure)| *sure > 0 && shape.amount_of(name) > 0);
         let parts: Vec<(&str, u64)> = taken.collect();
@@ -228,10 +228,10 @@ fn is_owed(queue: &Queue, id: &SeatId, shape: &Resources) -> bool {
     })
 }
 
-/// Whether a seat is the first one in each namespace around it.
-fn leads(queue: &Queue, id: &SeatId) -> bool {
-    id.namespace.around().all(|path| {
-        let mut node = queue.nodes.get(queue.spaces[path]).unwrap();
+/// Whether a seat is first in each of its ancestors.
+fn leads(queue: &FairShareQueue, id: &SeatId) -> bool {
+    id.namespace.ancestors().all(|path| {
+        let mut node = queue.nodes.get(queue.namespaces[path]).unwrap();
         while let Some((_, next)) = node.waiting.first() {
             node = queue.nodes.get(*next).unwrap();
         }
@@ -243,7 +243,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(96))]
 
     #[test]
-    fn runs_come_to_what_one_task_after_another_comes_to(drawn in drawn()) {
+    fn batches_give_the_same_order_as_single_tasks(drawn in drawn()) {
         let fill = |most| {
             let (queue, wants) = ranked(&drawn);
             fill(queue, &wants, most, |_, _, _| {})
@@ -254,20 +254,20 @@ proptest! {
     }
 
     #[test]
-    fn nobody_goes_beyond_a_limit_at_any_level(drawn in drawn()) {
+    fn no_quota_is_exceeded_at_any_level(drawn in drawn()) {
         let (queue, wants) = ranked(&drawn);
         fill(queue, &wants, u32::MAX, |queue, id, taken| {
-            for (used, spec) in around(queue, id) {
+            for (used, spec) in ancestors(queue, id) {
                 assert_eq!(spec.limit.exceeded_by(&used.plus(taken)), None, "{id}");
             }
         });
     }
 
     #[test]
-    fn nobody_gets_more_than_is_guaranteed_while_somebody_waits_who_has_less(drawn in drawn()) {
+    fn no_guarantee_is_exceeded_while_a_seat_below_its_own_waits(drawn in drawn()) {
         let (queue, wants) = ranked(&drawn);
         fill(queue, &wants, 1, |queue, id, _| {
-            let is_owed = |id: &SeatId| is_owed(queue, id, &wants[id].0);
+            let is_owed = |id: &SeatId| is_below_guarantee(queue, id, &wants[id].0);
             let mut waiting = queue.in_order().into_iter().filter(|other| leads(queue, other));
             assert!(is_owed(id) || !waiting.any(|other| is_owed(&other)), "{id}");
         });

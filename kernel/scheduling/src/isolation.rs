@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use kelson_model::id::WorkloadId;
 use kelson_scheduler_api::turn_size::TURN_BYTES;
-use kelson_scheduler_api::{Op, SchedulerHost, TurnFault, TurnOutcome, TurnRequest};
+use kelson_scheduler_api::{Op, SchedulerHost, TurnError, TurnOutcome, TurnRequest};
 use kelson_state::command::IsolateWorkload;
 use kelson_state::record::WorkloadFailure;
 
@@ -25,7 +25,7 @@ use crate::view::{StateView, objects_of};
 pub use self::budgets::Overuse;
 pub use self::retries::{Retries, Retry, outdated};
 
-type TurnResult = Result<TurnOutcome, TurnFault>;
+type TurnResult = Result<TurnOutcome, TurnError>;
 
 /// Why a turn needs a diagnosis.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,7 +40,7 @@ pub enum Symptom {
 
 impl Symptom {
     /// The symptom of a turn, if it has one and its seat can isolate a workload.
-    pub fn of(turn: &PlannedTurn, result: &TurnResult, memory: &RoundMemory) -> Option<Self> {
+    pub fn detect(turn: &PlannedTurn, result: &TurnResult, memory: &RoundMemory) -> Option<Self> {
         let (state, seat) = (&turn.view.state, &turn.request.seat);
         let symptom = match memory.has_stalled(seat) {
             true => Self::Stall,
@@ -49,15 +49,15 @@ impl Symptom {
         let probation = state.probations.get(&seat.framework);
         // Only aborted turns roll a component back.
         let is_rolled_back =
-            result.is_err() && probation.is_some_and(|it| it.counts(&seat.namespace));
+            result.is_err() && probation.is_some_and(|it| it.counts_failures_in(&seat.namespace));
         let can_isolate = state.cluster_version >= IsolateWorkload::SINCE
-            && turn.view.hidden.len() < IsolateWorkload::MOST
+            && turn.view.hidden.len() < IsolateWorkload::MAX_PER_SEAT
             && !is_rolled_back;
         if !can_isolate {
             return None;
         }
         let outcome = result.as_ref().ok();
-        if let Some(overuse) = outcome.and_then(|it| Overuse::of(turn, it)) {
+        if let Some(overuse) = outcome.and_then(|it| Overuse::detect(turn, it)) {
             return Some(Self::Budget(Some(overuse)));
         }
         if symptom.shows(&turn.request, result) {
@@ -82,7 +82,7 @@ pub fn diagnose(
 ) -> Option<IsolateWorkload> {
     let (state, request) = (&turn.view.state, &turn.request);
     if let Symptom::Budget(known) = symptom {
-        let probed = || Overuse::of(turn, &host.turn(&with_ample_state(request)).ok()?);
+        let probed = || Overuse::detect(turn, &host.turn(&with_ample_state(request)).ok()?);
         let overuse = known.or_else(probed)?;
         return command(turn, overuse.workload, overuse.error(), true);
     }

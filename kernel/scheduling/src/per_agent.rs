@@ -1,4 +1,4 @@
-//! Kinds that want a task on each agent: which agents those are, and who is told when that changes.
+//! Finds the objects of kinds that run a task on every agent, and their eligible agents.
 
 use std::ops::Bound;
 
@@ -11,7 +11,7 @@ use kelson_state::State;
 use kelson_state::placement::{Matchers, attribute, missing_capability};
 use kelson_state::record::Agent;
 
-/// The objects of all kinds that want a task on each agent.
+/// The objects of all per-agent kinds.
 pub(crate) fn per_agent_objects(state: &State) -> impl Iterator<Item = &ObjectKey> {
     let descriptions = state.frameworks.values();
     let descriptions = descriptions.filter_map(|framework| framework.description.as_ref());
@@ -22,23 +22,23 @@ pub(crate) fn per_agent_objects(state: &State) -> impl Iterator<Item = &ObjectKe
         .map(|(key, _)| key)
 }
 
-/// The agents behind `after` on which a task of this template belongs, in order, each with whether
-/// it takes tasks now. One that is drained is among them until all tasks of other kinds have left.
-/// One that lacks a capability is among them and takes none, so that it keeps its older task.
+/// The eligible agents after `after`, in order, each with whether it accepts tasks now. A draining
+/// agent is included until all tasks of other kinds have left. One that lacks a capability is
+/// included but accepts none, so that it keeps its older task.
 pub(crate) fn suitable_agents<'a>(
     state: &'a State,
     object: &ObjectKey,
     template: &'a TaskTemplate,
     after: AgentId,
 ) -> impl Iterator<Item = (AgentId, bool)> + 'a {
-    let matchers = Matchers::of(state, Some(&object.namespace), &template.placement);
+    let matchers = Matchers::new(state, Some(&object.namespace), &template.placement);
     let agents = state
         .agents
         .range((Bound::Excluded(after), Bound::Unbounded));
     agents
         .filter(move |(_, agent)| {
             let suits = matchers.constraints().iter().all(|it| {
-                it.suits(|name| attribute(agent, name))
+                it.matches(|name| attribute(agent, name))
                     || Capability::required_by(it.constraint).is_some()
             });
             agent.state != AgentState::Gone && suits && !is_drained(state, agent)
@@ -46,12 +46,12 @@ pub(crate) fn suitable_agents<'a>(
         .map(move |(id, agent)| {
             (
                 *id,
-                agent.takes_tasks() && missing_capability(agent, template).is_none(),
+                agent.is_schedulable() && missing_capability(agent, template).is_none(),
             )
         })
 }
 
-/// Whether nothing is left of a drain but tasks that each agent has.
+/// Whether only per-agent tasks remain on a draining agent.
 fn is_drained(state: &State, agent: &Agent) -> bool {
     let is_per_agent = |key: &ObjectKey| {
         let framework = state.framework_for(&key.kind, &key.namespace);

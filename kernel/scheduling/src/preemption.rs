@@ -1,14 +1,14 @@
-//! Preemption: for which demands others are asked to give way, and on which agents.
+//! Chooses the demands for which to preempt, and the agents on which to do it.
 //!
-//! *Flow:* the leader looks again and again while there are priorities. What a seat wants with one
-//! priority stands in a line, and each look takes demands from the lines in turn, from new ones
-//! first. Those that find no room anywhere are held against some of the agents that suit them;
-//! where least harm is done, a command asks for room. *Guarantees:* who gives way is found out once
-//! more when that is applied (`kernel/state/src/command/tasks/preempt.rs`); nobody does where room
-//! is on its way, nor for a part of the tasks that start together; a long line keeps no other
-//! waiting. Who has left room that was made for it gets none made for a while, ever longer.
-//! *Caveats:* a look takes [`MOST_DEMANDS`] demands and for each [`MOST_AGENTS`] agents. The next
-//! one goes on behind them, so that what is best among them need not be the best of all.
+//! *Flow:* the leader polls while any workload has a priority. Each seat has a queue per priority,
+//! and a pass takes demands from the queues round-robin, new queues first. A demand that fits
+//! nowhere is evaluated on some eligible agents, and a command is proposed for the cheapest.
+//! *Guarantees:* victims are selected again when it is applied
+//! (`kernel/state/src/command/tasks/preempt.rs`). Nothing is preempted if capacity is already being
+//! freed, or for part of a gang. A long queue delays no other. A workload that leaves its freed
+//! capacity unused backs off exponentially. *Limits:* a pass covers [`MAX_DEMANDS`] demands and
+//! [`MAX_AGENTS`] agents for each, and the next continues after them, so the choice may not be
+//! globally optimal.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,55 +23,56 @@ use kelson_scheduler_api::{Demand, SeatId};
 use kelson_state::State;
 use kelson_state::command::Preempt;
 use kelson_state::placement::{
-    Budgets, Claimant, Domains, Matchers, Outlook, Room, Spare, Victims, amount,
+    AgentCapacity, DisruptionBudgets, Matchers, PreemptionOutcome, Preemptor, SpareCapacity,
+    TopologyConstraints, Victims, scalar_size,
 };
 use kelson_state::record::Agent;
 
-use crate::allocator::Rooms;
+use crate::allocator::CapacityIndex;
 
-/// Demands of one look.
-const MOST_DEMANDS: usize = 16;
-/// Agents that a demand is held against in one look, of those that suit it.
-const MOST_AGENTS: usize = 256;
-/// First and longest time for which nobody gives way to a workload that has left the room which was
-/// made for it; it doubles in between.
-const FIRST_REST: Millis = Millis(120_000);
-const LONGEST_REST: Millis = Millis(1_920_000);
+/// Maximum number of demands per pass.
+const MAX_DEMANDS: usize = 16;
+/// Maximum number of eligible agents evaluated per demand and pass.
+const MAX_AGENTS: usize = 256;
+/// The initial and maximum backoff of a workload that left its freed capacity unused. It doubles
+/// each time.
+const INITIAL_BACKOFF: Millis = Millis(120_000);
+const MAX_BACKOFF: Millis = Millis(1_920_000);
 
-/// What a leader remembers from look to look.
+/// The leader's state between passes.
 #[derive(Debug, Default)]
-pub struct Lookout {
-    rooms: Rooms,
-    /// The agent that was looked at last.
+pub struct PreemptionPlanner {
+    capacities: CapacityIndex,
+    /// The last agent evaluated.
     last: AgentId,
-    /// How many looks there have been.
-    looks: u64,
-    lines: BTreeMap<(Reverse<Priority>, SeatId), Line>,
-    /// Room that has been made and was not taken yet: where, for whom, and until when it is kept.
-    made: Vec<(AgentId, WorkloadId, ClusterTime)>,
-    rests: BTreeMap<WorkloadId, Rest>,
+    /// The number of passes so far.
+    passes: u64,
+    queues: BTreeMap<(Reverse<Priority>, SeatId), QueueCursor>,
+    /// Freed capacity that is still unused: its agent, preemptor and expiry.
+    unused_claims: Vec<(AgentId, WorkloadId, ClusterTime)>,
+    backoffs: BTreeMap<WorkloadId, Backoff>,
 }
 
-/// How far the demands of a seat with one priority were looked at.
+/// The position in the queue of one seat and priority.
 #[derive(Debug, Clone, Copy, Default)]
-struct Line {
-    /// The last look that has taken some of them; 0: none has.
-    look: u64,
-    /// The place of the next one.
+struct QueueCursor {
+    /// The last pass that took from it; 0 if none has.
+    last_pass: u64,
+    /// The index of the next demand.
     next: usize,
 }
 
-/// Until when nobody gives way to a workload.
+/// A period in which a workload may not preempt.
 #[derive(Debug)]
-struct Rest {
-    /// Its generation and its scheduler then: with another one it may take the room.
-    of: (u64, Option<Digest>),
+struct Backoff {
+    /// Its generation and component at the time. Another version may use the capacity.
+    version: (u64, Option<Digest>),
     length: Millis,
     until: ClusterTime,
 }
 
-/// What decides whether a workload takes room; nothing where it is gone.
-fn taker(state: &State, workload: WorkloadId) -> Option<(u64, Option<Digest>)> {
+/// A workload's generation and scheduler component; `None` if it is gone.
+fn workload_version(state: &State, workload: WorkloadId) -> Option<(u64, Option<Digest>)> {
     let object = state.object_of(workload)?;
     let framework = state
         .frameworks
@@ -79,17 +80,17 @@ fn taker(state: &State, workload: WorkloadId) -> Option<(u64, Option<Digest>)> {
     Some((object.generation, framework.component.clone()))
 }
 
-impl Lookout {
-    /// Says for which demands room is to be made, and where. `now` is cluster time.
-    pub fn look(&mut self, state: &State, now: ClusterTime) -> Vec<Preempt> {
-        if !state.has_ranks() {
+impl PreemptionPlanner {
+    /// Runs one pass, and returns the preemptions to propose. `now` is cluster time.
+    pub fn plan(&mut self, state: &State, now: ClusterTime) -> Vec<Preempt> {
+        if !state.has_priorities() {
             return Vec::new();
         }
-        self.rooms.follow(&state.agents);
-        self.note_left(state, now);
-        let mut budgets = Budgets::of(state);
+        self.capacities.sync(&state.agents);
+        self.update_backoffs(state, now);
+        let mut budgets = DisruptionBudgets::new(state);
         let mut taken = BTreeSet::new();
-        let mut spare = Spare::of(state, usize::MAX);
+        let mut spare = SpareCapacity::from_claims(state, usize::MAX);
         let mut wanted = Vec::new();
         let mut stays = BTreeSet::new();
         for (rank, seat, place, demand) in self.next_demands(state, now) {
@@ -98,11 +99,11 @@ impl Lookout {
                 continue;
             }
             taken.extend(&agents);
-            // It may want more than one look finds: its line goes on with it.
-            if let Some(line) = self.lines.get_mut(&(rank, seat.clone()))
+            // It may need more than one pass finds, so its queue resumes with it.
+            if let Some(cursor) = self.queues.get_mut(&(rank, seat.clone()))
                 && stays.insert((rank, seat))
             {
-                line.next = place;
+                cursor.next = place;
             }
             wanted.push(Preempt {
                 seat: seat.clone(),
@@ -113,33 +114,40 @@ impl Lookout {
         wanted
     }
 
-    /// Notes who has not taken room for as long as it was kept.
-    fn note_left(&mut self, state: &State, now: ClusterTime) {
+    /// Starts a backoff for each workload whose claim expired unused.
+    fn update_backoffs(&mut self, state: &State, now: ClusterTime) {
         let claims = state.claims().filter_map(|(agent, claim)| {
             let leaving = claim.leaving.iter();
             let mut leaving = leaving.filter_map(|task| state.tasks.get(*task));
             let is_made = leaving.all(|task| task.state().is_terminal());
             Some((agent.id, claim.workload.filter(|_| is_made)?, claim.until))
         });
-        let before = std::mem::replace(&mut self.made, claims.collect());
-        self.rests.retain(|workload, rest| {
-            now < rest.until.after(LONGEST_REST)
-                && taker(state, *workload).as_ref() == Some(&rest.of)
+        let before = std::mem::replace(&mut self.unused_claims, claims.collect());
+        self.backoffs.retain(|workload, backoff| {
+            now < backoff.until.after(MAX_BACKOFF)
+                && workload_version(state, *workload).as_ref() == Some(&backoff.version)
         });
         let over = before.into_iter().filter(|(.., until)| *until <= now);
         for (_, workload, _) in over {
-            let known = self.rests.get(&workload);
-            let rests = known.is_some_and(|rest| rest.until > now);
-            if let Some(of) = taker(state, workload).filter(|_| !rests) {
-                let doubled = known.map(|rest| Millis(rest.length.0 * 2).min(LONGEST_REST));
-                let length = doubled.unwrap_or(FIRST_REST);
+            let known = self.backoffs.get(&workload);
+            let backoffs = known.is_some_and(|backoff| backoff.until > now);
+            if let Some(version) = workload_version(state, workload).filter(|_| !backoffs) {
+                let doubled = known.map(|backoff| Millis(backoff.length.0 * 2).min(MAX_BACKOFF));
+                let length = doubled.unwrap_or(INITIAL_BACKOFF);
                 let until = now.after(length);
-                self.rests.insert(workload, Rest { of, length, until });
+                self.backoffs.insert(
+                    workload,
+                    Backoff {
+                        version,
+                        length,
+                        until,
+                    },
+                );
             }
         }
     }
 
-    /// The demands of this look with their places in their lines, the most urgent first.
+    /// The demands of this pass with their queue positions, highest priority first.
     fn next_demands<'a>(
         &mut self,
         state: &'a State,
@@ -149,92 +157,94 @@ impl Lookout {
         for (id, seat) in &state.seats {
             for demand in seat.demand.iter() {
                 let rank = state.priority_of(demand.workload, demand.template);
-                let rest = self.rests.get(&demand.workload);
-                let spares = demand.spares_others || rest.is_some_and(|rest| rest.until > now);
+                let backoff = self.backoffs.get(&demand.workload);
+                let spares =
+                    demand.spares_others || backoff.is_some_and(|backoff| backoff.until > now);
                 if demand.count > 0 && !spares && !rank.is_revocable() {
                     waiting.entry((Reverse(rank), id)).or_default().push(demand);
                 }
             }
         }
-        let known = std::mem::take(&mut self.lines);
-        let lines = waiting.into_iter().map(|((rank, seat), demands)| {
-            let line = known.get(&(rank, seat.clone())).copied();
-            (line.unwrap_or_default(), rank, seat, demands)
+        let known = std::mem::take(&mut self.queues);
+        let queues = waiting.into_iter().map(|((rank, seat), demands)| {
+            let cursor = known.get(&(rank, seat.clone())).copied();
+            (cursor.unwrap_or_default(), rank, seat, demands)
         });
-        let mut lines: Vec<_> = lines.collect();
-        lines.sort_by_key(|(line, ..)| line.look);
-        self.looks += 1;
+        let mut queues: Vec<_> = queues.collect();
+        queues.sort_by_key(|(cursor, ..)| cursor.last_pass);
+        self.passes += 1;
         let mut next = Vec::new();
-        for taken in 0..MOST_DEMANDS {
-            let open = lines.iter_mut().filter(|(.., all)| all.len() > taken);
-            for (line, rank, seat, demands) in open.take(MOST_DEMANDS - next.len()) {
-                let place = line.next % demands.len();
+        for taken in 0..MAX_DEMANDS {
+            let open = queues.iter_mut().filter(|(.., all)| all.len() > taken);
+            for (cursor, rank, seat, demands) in open.take(MAX_DEMANDS - next.len()) {
+                let place = cursor.next % demands.len();
                 next.extend(demands.get(place).map(|it| (*rank, *seat, place, *it)));
-                (line.look, line.next) = (self.looks, place + 1);
+                (cursor.last_pass, cursor.next) = (self.passes, place + 1);
             }
         }
-        let lines = lines.into_iter();
-        let lines = lines.map(|(line, rank, seat, _)| ((rank, seat.clone()), line));
-        self.lines = lines.collect();
+        let queues = queues.into_iter();
+        let queues = queues.map(|(cursor, rank, seat, _)| ((rank, seat.clone()), cursor));
+        self.queues = queues.collect();
         next.sort_by_key(|(rank, ..)| *rank);
         next
     }
 
-    /// The agents that are to make room for a demand, where least harm is done first; none of those
-    /// that are `taken` for others, and none for tasks that fit into what others `spare`.
+    /// The agents on which to preempt for a demand, cheapest first. It skips agents `taken` by
+    /// other demands, and tasks that fit in the `spare` capacity of other claims.
     fn agents_for(
         &mut self,
         state: &State,
         seat: &SeatId,
         demand: &Demand,
-        (taken, spare): (&BTreeSet<AgentId>, &mut Vec<Spare>),
-        budgets: &mut Budgets,
+        (taken, spare): (&BTreeSet<AgentId>, &mut Vec<SpareCapacity>),
+        budgets: &mut DisruptionBudgets,
     ) -> Vec<AgentId> {
-        let Some(claimant) = Claimant::of(state, seat, demand) else {
+        let Some(preemptor) = Preemptor::for_demand(state, seat, demand) else {
             return Vec::new();
         };
-        let matchers = claimant.matchers(state, seat);
-        let domains = domains_of(&claimant, state, &self.rooms, &matchers);
-        if finds_room(&claimant, state, &self.rooms, &matchers, &domains) {
+        let matchers = preemptor.matchers(state, seat);
+        let domains = domains_of(&preemptor, state, &self.capacities, &matchers);
+        if fits_without_preemption(&preemptor, state, &self.capacities, &matchers, &domains) {
             return Vec::new();
         }
-        let will_do = |agent: &&Arc<Agent>| {
-            let room = self
-                .rooms
-                .of(agent.id)
+        let is_eligible = |agent: &&Arc<Agent>| {
+            let capacity = self
+                .capacities
+                .get(agent.id)
                 .filter(|_| !taken.contains(&agent.id));
-            room.is_some() && matchers.suits(agent) && domains.allow(agent)
+            capacity.is_some() && matchers.matches(agent) && domains.allow(agent)
         };
         let behind = (Bound::Excluded(self.last), Bound::Unbounded);
         let all = state.agents.range(behind);
         let all = all.chain(state.agents.range(..=self.last));
-        let suiting = all.map(|(_, agent)| agent).filter(will_do);
-        if claimant.is_gang() {
-            let agents: Vec<Arc<Agent>> = suiting.take(MOST_AGENTS).cloned().collect();
+        let eligible = all.map(|(_, agent)| agent).filter(is_eligible);
+        if preemptor.is_gang() {
+            let agents: Vec<Arc<Agent>> = eligible.take(MAX_AGENTS).cloned().collect();
             self.last = agents.last().map_or(self.last, |agent| agent.id);
-            let victims = claimant.gather(state, &agents, budgets).into_iter();
+            let victims = preemptor.gang_victims(state, &agents, budgets).into_iter();
             return victims.map(|victims| victims.agent).collect();
         }
-        let mut left = claimant.count_on(spare, |it| matchers.suits(it) && domains.allow(it));
+        let mut left =
+            preemptor.consume_spare(spare, |it| matchers.matches(it) && domains.allow(it));
         let mut last = self.last;
         let mut found: Vec<Victims> = Vec::new();
-        for agent in suiting.take(MOST_AGENTS) {
+        for agent in eligible.take(MAX_AGENTS) {
             last = agent.id;
-            match claimant.look_at(state, agent, (claimant.left, 1), budgets) {
-                Outlook::Room(count) => left = left.saturating_sub(count),
-                Outlook::Victims(victims) => found.push(victims),
-                Outlook::Nothing => {}
+            match preemptor.evaluate_agent(state, agent, (preemptor.unclaimed, 1), budgets) {
+                PreemptionOutcome::Fits(count) => left = left.saturating_sub(count),
+                PreemptionOutcome::Victims(victims) => found.push(victims),
+                PreemptionOutcome::Infeasible => {}
             }
         }
-        found.sort_by_key(Victims::harm);
+        found.sort_by_key(Victims::cost);
         let mut agents = Vec::new();
-        for victims in found.into_iter().take(Preempt::MOST) {
+        for victims in found.into_iter().take(Preempt::MAX_AGENTS) {
             if left == 0 {
                 break;
             }
             left = left.saturating_sub(victims.count);
             budgets.spend(state, &victims.tasks);
-            spare.extend(claimant.leaves(state, &victims));
+            spare.extend(preemptor.spare_after(state, &victims));
             agents.push(victims.agent);
         }
         self.last = last;
@@ -242,51 +252,52 @@ impl Lookout {
     }
 }
 
-/// What is asked of all agents together.
+/// The preemptor's topology constraints.
 fn domains_of(
-    claimant: &Claimant,
+    preemptor: &Preemptor,
     state: &State,
-    rooms: &Rooms,
+    capacities: &CapacityIndex,
     matchers: &Matchers<'_>,
-) -> Domains {
-    if claimant.demand.agent.is_some() {
-        return Domains::default();
+) -> TopologyConstraints {
+    if preemptor.demand.agent.is_some() {
+        return TopologyConstraints::default();
     }
-    let all = rooms.all().chain(rooms.claimed());
-    let suiting = all.filter(|room| matchers.suits(&room.agent));
-    Domains::of(state, &claimant.demand, &claimant.template, suiting).with_any_first()
+    let all = capacities.all().chain(capacities.claimed());
+    let eligible = all.filter(|capacity| matchers.matches(&capacity.agent));
+    TopologyConstraints::for_demand(state, &preemptor.demand, &preemptor.template, eligible)
+        .with_any_initial_value()
 }
 
-/// Whether agents have room for a task as things are, or for all that start together.
-fn finds_room(
-    claimant: &Claimant,
+/// Whether one task, or the whole gang, already fits.
+fn fits_without_preemption(
+    preemptor: &Preemptor,
     state: &State,
-    rooms: &Rooms,
+    capacities: &CapacityIndex,
     matchers: &Matchers<'_>,
-    domains: &Domains,
+    domains: &TopologyConstraints,
 ) -> bool {
-    let will_do = |room: &Room| {
-        let is_home = claimant
+    let is_eligible = |capacity: &AgentCapacity| {
+        let is_home = preemptor
             .demand
             .agent
-            .is_none_or(|only| only == room.agent.id);
-        is_home && matchers.suits(&room.agent) && domains.allow(&room.agent)
+            .is_none_or(|only| only == capacity.agent.id);
+        is_home && matchers.matches(&capacity.agent) && domains.allow(&capacity.agent)
     };
-    let least = amount(&claimant.template.resources);
-    let best_first = rooms.order().iter().rev();
-    let enough = best_first.take_while(|(_, free, _)| *free >= least);
-    let keepers = rooms.keepers(state, &claimant.namespace);
+    let min_size = scalar_size(&preemptor.template.resources);
+    let best_first = capacities.order().iter().rev();
+    let enough = best_first.take_while(|(_, free, _)| *free >= min_size);
+    let reserving = capacities.reserving_agents(state, &preemptor.namespace);
     let others = enough.map(|(.., agent)| agent.0);
-    let others = others.filter(|agent| !keepers.contains(agent));
-    let mut with_room = keepers
+    let others = others.filter(|agent| !reserving.contains(agent));
+    let mut candidates = reserving
         .iter()
         .copied()
         .chain(others)
-        .filter_map(|agent| rooms.of(agent));
-    let mut left = claimant.demand.least();
-    with_room.any(|room| {
-        let count = room.count_of(&claimant.template, left, &claimant.namespace);
-        if count > 0 && will_do(room) {
+        .filter_map(|agent| capacities.get(agent));
+    let mut left = preemptor.demand.min_count();
+    candidates.any(|capacity| {
+        let count = capacity.count_fitting(&preemptor.template, left, &preemptor.namespace);
+        if count > 0 && is_eligible(capacity) {
             left = left.saturating_sub(count);
         }
         left == 0

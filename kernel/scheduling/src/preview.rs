@@ -1,14 +1,13 @@
-//! Previews: runs the real schedulers against a fork of the state.
+//! Previews a change by running the real schedulers on a fork of the state.
 //!
-//! *Flow:* fork the state, accept the given objects in the fork, run rounds until nothing happens;
-//! then assume that what was launched turns healthy and what was asked to end has ended, and go on.
-//! Others give way to higher priorities as they would, and a Framework's new component decides.
-//! The same is done without the objects, and what happens anyway is left out, but not that the
-//! scheduler of a given object fails. *Guarantees:* nothing of it is proposed, and the member's
-//! state is left as it is; the first step is what the next round would do.
-//! *Caveats:* later steps assume, and say so; time moves only by wake-ups. A task that its kind
-//! marks as one-off succeeds in the next step. Other tasks that exit by themselves, such as those
-//! of gates and Jobs, succeed only at their timeout.
+//! *Flow:* accept the given objects in a fork and run rounds until it is idle. Then assume that
+//! launched tasks become healthy and stopped ones exit, and repeat. Preemption happens as it would,
+//! and a Framework's new component is used. A baseline run without the objects is subtracted,
+//! except for scheduler failures on the given objects. *Guarantees:* nothing is proposed, and the
+//! member's state is unchanged. The first step is what the next round would do. *Limits:* later
+//! steps rest on assumptions, which they state, and time advances only to wake-ups. A task that its
+//! kind marks as one-off succeeds in the next step. Other tasks that exit by themselves, such as
+//! those of gates and Jobs, succeed only at their timeout.
 
 mod completion;
 pub mod framework_upgrade_check;
@@ -18,7 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use kelson_model::declared::RESERVED_KINDS;
-use kelson_model::framework::{Ceiling, FaultCause, FrameworkSpec};
+use kelson_model::framework::{Ceiling, FrameworkFailureCause, FrameworkSpec};
 use kelson_model::id::{AgentId, Digest, Index, Revision, TaskId};
 use kelson_model::object::ObjectKey;
 use kelson_model::overrides::{Order, SetOverride};
@@ -30,7 +29,7 @@ use kelson_model::task::{CheckState, Exit, StopReason, TaskState, TaskStatus};
 use kelson_model::time::{ClusterTime, WallTime};
 use kelson_scheduler_api::{ForkTurns, Op, SchedulerHost};
 use kelson_state::command::{
-    Command, InstallFramework, RecordBlobs, RecordStatuses, SettleAgents, framework_objection,
+    Command, InstallFramework, ProcessAgentDeadlines, RecordBlobs, RecordStatuses, activation_error,
 };
 use kelson_state::{Entry, State, TaskRef, apply};
 use serde::Deserialize as _;
@@ -38,25 +37,25 @@ use serde::Deserialize as _;
 use self::completion::one_off_tasks;
 use self::framework_upgrade_check::{dry_run, replaced};
 use crate::explain::explain_waiting;
-use crate::preemption::Lookout;
-use crate::quota::limits_to_enforce;
-use crate::round::{RoundMemory, Standing, plan_round, says_nothing};
+use crate::preemption::PreemptionPlanner;
+use crate::quota::quotas_to_enforce;
+use crate::round::{RoundMemory, TurnEligibility, is_no_op, plan_round};
 
-/// Most steps of a preview.
+/// Maximum number of steps in a preview.
 const MAX_STEPS: usize = 50;
-/// Most rounds within a step.
+/// Maximum number of rounds per step.
 const MAX_ROUNDS: usize = 200;
 /// A wake-up that is at most this far away belongs to the same step.
-const AT_ONCE: Millis = Millis(100);
+const SAME_STEP_WINDOW: Millis = Millis(100);
 /// How far time may be moved to reach a wake-up.
 const HORIZON_MS: u64 = 3_600_000;
-/// Why an object waits whose scheduler has failed; `why` says it with the same word.
+/// The reason for an object whose scheduler has failed, as in `kelson why`.
 const SCHEDULER_PAUSED: &str = "SchedulerPaused";
-/// Why an object waits whose scheduler is not there yet; `why` says this with the same word, too.
+/// The reason for an object whose scheduler is not loaded yet, as in `kelson why`.
 const NO_FRAMEWORK: &str = "NoFramework";
 
-/// Shows what would happen to `origin` at `now`. Blocks: run it on a blocking thread. It takes no
-/// further round once it `is_given_up`, and is cut short then.
+/// Predicts what would happen to `origin` at `now`. It blocks, so run it on a blocking thread. Once
+/// `is_cancelled` is set, it starts no further round and the result is truncated.
 ///
 /// # Errors
 /// The objects cannot be accepted.
@@ -67,10 +66,10 @@ pub fn preview(
     host: &dyn SchedulerHost,
     request: &PlanRequest,
     candidates: &Candidates,
-    is_given_up: Arc<AtomicBool>,
+    is_cancelled: Arc<AtomicBool>,
 ) -> Result<Preview, kelson_model::request::Refusal> {
-    let mut origin = Fork::of(origin, now, wall);
-    origin.is_given_up = is_given_up;
+    let mut origin = Fork::new(origin, now, wall);
+    origin.is_cancelled = is_cancelled;
     let mut fork = origin.clone();
     if let Ok(revision) = "0".repeat(40).parse::<Revision>() {
         fork.accept(request, &revision)?;
@@ -78,7 +77,7 @@ pub fn preview(
     let (tried, held) = fork.install(host, candidates);
     let removals = stops_by_removal(&origin.state, &fork.state, &request.prune);
     let turns = candidates.fork(host);
-    let mut preview = fork.foretell(turns.as_ref(), &mut RoundMemory::unpaced());
+    let mut preview = fork.predict(turns.as_ref(), &mut RoundMemory::unpaced());
     if !removals.is_empty() {
         match preview.steps.first_mut().filter(|first| first.step == 1) {
             Some(first) => first.stops.extend(removals),
@@ -94,23 +93,24 @@ pub fn preview(
     }
     preview.index = origin.state.index.0;
     preview.tried = tried;
-    // Nothing can be foretold of objects whose scheduler fails or is not there: that is told even
-    // where it is so anyway.
+    // Objects whose scheduler fails or is missing cannot be predicted. Report that even if the
+    // baseline has it too.
     let given: BTreeSet<&ObjectKey> = request
         .objects
         .iter()
         .map(|object| &object.key)
         .chain(&request.prune)
         .collect();
-    let is_told = |waits: &Waiting| {
-        let is_unforeseen = waits.reason == SCHEDULER_PAUSED || waits.reason == NO_FRAMEWORK;
-        is_unforeseen && given.contains(&waits.workload)
+    let is_reported = |waits: &Waiting| {
+        let is_unpredictable = waits.reason == SCHEDULER_PAUSED || waits.reason == NO_FRAMEWORK;
+        is_unpredictable && given.contains(&waits.workload)
     };
     let waiting = std::mem::take(&mut preview.waiting);
-    let (told, waiting): (Vec<Waiting>, Vec<Waiting>) = waiting.into_iter().partition(is_told);
+    let (reported, waiting): (Vec<Waiting>, Vec<Waiting>) =
+        waiting.into_iter().partition(is_reported);
     preview.waiting = waiting;
-    preview.subtract(&origin.foretell(host.fork().as_ref(), &mut RoundMemory::unpaced()));
-    preview.waiting.extend(held.into_iter().chain(told));
+    preview.subtract(&origin.predict(host.fork().as_ref(), &mut RoundMemory::unpaced()));
+    preview.waiting.extend(held.into_iter().chain(reported));
     Ok(preview)
 }
 
@@ -132,27 +132,27 @@ fn stops_by_removal(before: &State, after: &State, deleted: &[ObjectKey]) -> Vec
         .collect()
 }
 
-/// The components that the Frameworks of a preview name, as far as they are stored.
+/// The stored components that the Frameworks of a preview reference.
 #[derive(Debug, Clone, Default)]
 pub struct Candidates {
-    /// By the object that names each.
+    /// By Framework.
     pub components: BTreeMap<ObjectKey, (Digest, Arc<[u8]>)>,
-    /// What the operator allows them.
+    /// The operator's limits for them.
     pub ceiling: Ceiling,
 }
 
 impl Candidates {
-    /// Turns on a fork that has them all; one that cannot be loaded is put in force nowhere.
+    /// A fork with all candidates loaded. One that fails to load is never activated.
     fn fork<'a>(&self, host: &'a dyn SchedulerHost) -> Box<dyn ForkTurns + 'a> {
         let mut turns = host.fork();
         for (digest, component) in self.components.values() {
-            let _is_told_by_install = turns.load(digest, component, &self.ceiling.each);
+            let _reported_by_install = turns.load(digest, component, &self.ceiling.each);
         }
         turns
     }
 }
 
-/// A state that nobody else sees.
+/// A private copy of the state.
 #[derive(Clone)]
 pub struct Fork {
     pub(crate) state: State,
@@ -161,27 +161,27 @@ pub struct Fork {
     wall: WallTime,
     /// How many more rounds it may run.
     pub(crate) rounds_left: usize,
-    is_given_up: Arc<AtomicBool>,
+    is_cancelled: Arc<AtomicBool>,
 }
 
 impl Fork {
     /// Copies `origin` at the given time.
-    pub fn of(origin: &State, now: ClusterTime, wall: WallTime) -> Self {
+    pub fn new(origin: &State, now: ClusterTime, wall: WallTime) -> Self {
         Self {
             state: origin.clone(),
             now,
             term: origin.term,
             wall,
             rounds_left: MAX_STEPS * MAX_ROUNDS,
-            is_given_up: Arc::default(),
+            is_cancelled: Arc::default(),
         }
     }
 
-    /// Shows everything that would happen from here on.
-    pub(crate) fn foretell(&mut self, turns: &dyn ForkTurns, memory: &mut RoundMemory) -> Preview {
+    /// Predicts everything that would happen from here on.
+    pub(crate) fn predict(&mut self, turns: &dyn ForkTurns, memory: &mut RoundMemory) -> Preview {
         let last_real = self.state.last_task;
         let mut preview = Preview::default();
-        let mut lookout = Lookout::default();
+        let mut planner = PreemptionPlanner::default();
         for number in 1..=MAX_STEPS {
             let mut step = Step {
                 step: number,
@@ -194,16 +194,16 @@ impl Fork {
                 ));
             }
             let mut statuses = BTreeMap::new();
-            let rested = self.run_rounds(turns, memory, &mut step, &mut statuses, last_real);
-            preview.truncated |= !rested;
-            let makes_room = self.make_room(&mut lookout, &mut step, last_real);
+            let is_quiescent = self.run_rounds(turns, memory, &mut step, &mut statuses, last_real);
+            preview.truncated |= !is_quiescent;
+            let has_evicted = self.run_evictions(&mut planner, &mut step, last_real);
             step.statuses = statuses.into_values().collect();
             let is_empty = step.launches.is_empty() && step.stops.is_empty();
             if !is_empty || !step.statuses.is_empty() {
                 preview.steps.push(step);
             }
-            let moved = self.turn_healthy(last_real);
-            if is_empty && !moved && !makes_room && !self.move_time(memory) {
+            let moved = self.assume_success(last_real);
+            if is_empty && !moved && !has_evicted && !self.advance_time(memory) {
                 break;
             }
             preview.truncated |= number == MAX_STEPS;
@@ -221,7 +221,7 @@ impl Fork {
             }
         }
         self.add_unplaceable(&mut preview);
-        preview.waiting.extend(self.unforeseen(memory));
+        preview.waiting.extend(self.unpredictable(memory));
         preview
     }
 
@@ -244,8 +244,8 @@ impl Fork {
             }));
     }
 
-    /// Puts candidates in force, also where they would be held. Gives those that it has, and why
-    /// any would not be.
+    /// Activates the candidates, even those that would await confirmation. Returns the activated
+    /// ones, and the reasons why any would be blocked.
     fn install(
         &mut self,
         host: &dyn SchedulerHost,
@@ -253,7 +253,7 @@ impl Fork {
     ) -> (Vec<ObjectKey>, Vec<Waiting>) {
         let (mut tried, mut held) = (Vec::new(), Vec::new());
         for (key, (digest, component)) in &candidates.components {
-            let mut hold = |cause: FaultCause, message| {
+            let mut hold = |cause: FrameworkFailureCause, message| {
                 let (workload, reason) = (key.clone(), cause.reason().to_owned());
                 held.push(Waiting {
                     workload,
@@ -271,7 +271,7 @@ impl Fork {
             {
                 Ok(description) => description,
                 Err(fault) => {
-                    hold(FaultCause::BadComponent, fault.to_string());
+                    hold(FrameworkFailureCause::BadComponent, fault.to_string());
                     continue;
                 }
             };
@@ -286,7 +286,7 @@ impl Fork {
                 ceiling: Some(candidates.ceiling.clone()),
                 generation: None,
             };
-            if let Some((cause, why)) = framework_objection(&self.state, &install) {
+            if let Some((cause, why)) = activation_error(&self.state, &install) {
                 hold(cause, why);
                 continue;
             }
@@ -294,7 +294,7 @@ impl Fork {
             if let Some(before) = before.filter(|_| spec.confirmed.as_ref() != Some(digest))
                 && let Some(why) = dry_run(self, &|| candidates.fork(host), before, &install).held
             {
-                hold(FaultCause::Unconfirmed, why);
+                hold(FrameworkFailureCause::Unconfirmed, why);
             }
             self.apply(Command::InstallFramework(Box::new(install)));
             tried.push(key.clone());
@@ -317,8 +317,8 @@ impl Fork {
         apply(&mut self.state, index, &entry)
     }
 
-    /// Does what a person would before the plan is carried out: ends overrides, and approves it.
-    fn consent(&mut self, source: &str) -> Vec<Digest> {
+    /// Does what a user would before applying the plan: lifts overrides and approves it.
+    fn approve_plan(&mut self, source: &str) -> Vec<Digest> {
         let record = self.state.sources.get(source).cloned().unwrap_or_default();
         let ended = record.overrides.iter().map(|it| (it.order.clone(), true));
         let plan = Digest::of(b"preview");
@@ -365,22 +365,22 @@ impl Fork {
             prune: request.prune.clone(),
             objects,
             going: 0,
-            released: self.consent(&request.source),
+            released: self.approve_plan(&request.source),
             hands: None,
             consent: None,
             transfers: 0,
         };
-        // Whoever carries the plan out stores its files first.
+        // Applying a plan uploads its files first.
         let objects = staged.objects.iter();
         let named = objects.flat_map(|object| self.state.blobs_of(&object.key, &object.spec));
         let named: Vec<(Digest, u64)> = named.map(|digest| (digest, 0)).collect();
-        let stored = named.chunks(RecordBlobs::MOST).map(|part| {
+        let stored = named.chunks(RecordBlobs::MAX_PER_ENTRY).map(|part| {
             Command::RecordBlobs(RecordBlobs {
                 blobs: part.to_vec(),
             })
         });
         for command in stored.chain([Command::Stage(staged), Command::Accept(accepted)]) {
-            kelson_state::codec::allow(&command, &self.state)?;
+            kelson_state::codec::check_cluster_version(&command, &self.state)?;
             if let kelson_state::Reply::Refused(refusal) = self.apply(command) {
                 return Err(refusal);
             }
@@ -388,8 +388,7 @@ impl Fork {
         Ok(())
     }
 
-    /// Runs rounds until none has a turn that says something. Returns whether it came to that
-    /// before they were too many.
+    /// Runs rounds until no turn is due. Returns whether that happened within the round limit.
     fn run_rounds(
         &mut self,
         turns: &dyn ForkTurns,
@@ -402,14 +401,17 @@ impl Fork {
             self.apply(Command::IsolateWorkload(release));
         }
         for _ in 0..MAX_ROUNDS.min(self.rounds_left) {
-            if self.is_given_up.load(Ordering::Relaxed) {
+            if self.is_cancelled.load(Ordering::Relaxed) {
                 break;
             }
             self.rounds_left -= 1;
             let round = plan_round(&self.state, memory, self.now);
             if round.turns.is_empty() {
-                // A scheduler that goes through many objects asks for its next turn at once.
-                match round.wake_at.filter(|at| at.since(self.now) <= AT_ONCE) {
+                // A scheduler that works through many objects requests its next turn immediately.
+                match round
+                    .wake_at
+                    .filter(|at| at.since(self.now) <= SAME_STEP_WINDOW)
+                {
                     Some(at) => self.now = at,
                     None => return true,
                 }
@@ -418,19 +420,19 @@ impl Fork {
                 let seat = turn.request.seat.clone();
                 let result = turns.turn(&turn.request);
                 if let Ok(outcome) = &result {
-                    memory.turn_wishes(&turn, outcome);
+                    memory.record_outcome(&turn, outcome);
                 }
                 match result {
-                    Err(fault) => memory.turn_was_void(&turn, &fault, self.now),
-                    Ok(outcome) if says_nothing(&self.state, &seat, &outcome, self.now) => {
-                        memory.turn_counted(&turn, &self.state)
+                    Err(fault) => memory.turn_aborted(&turn, &fault, self.now),
+                    Ok(outcome) if is_no_op(&self.state, &seat, &outcome, self.now) => {
+                        memory.turn_succeeded(&turn, &self.state)
                     }
                     Ok(outcome) => {
                         let last_task = self.state.last_task;
-                        self.note(&outcome.operations, step, statuses, last_real);
+                        self.record_operations(&outcome.operations, step, statuses, last_real);
                         let is_full = outcome.is_full;
                         let reply = self.apply(turn.commit(outcome, memory));
-                        note_launches(last_task, &self.state, step);
+                        record_launches(last_task, &self.state, step);
                         memory.turn_committed(&turn, &self.state, is_full, &reply, self.now);
                     }
                 }
@@ -439,14 +441,19 @@ impl Fork {
         false
     }
 
-    /// Has agents make room for higher priorities and enforces limits, and ends what has to go once
-    /// its time is over. Returns whether that changed anything.
-    fn make_room(&mut self, lookout: &mut Lookout, step: &mut Step, last_real: TaskId) -> bool {
+    /// Runs preemption and quota enforcement, and stops victims whose deadline has passed. Returns
+    /// whether anything changed.
+    fn run_evictions(
+        &mut self,
+        planner: &mut PreemptionPlanner,
+        step: &mut Step,
+        last_real: TaskId,
+    ) -> bool {
         let before = self.state.index;
-        for enforce in limits_to_enforce(&self.state) {
+        for enforce in quotas_to_enforce(&self.state) {
             self.apply(Command::EnforceLimit(enforce));
         }
-        for preempt in lookout.look(&self.state, self.now) {
+        for preempt in planner.plan(&self.state, self.now) {
             self.apply(Command::Preempt(preempt));
         }
         let due = self.claims().filter(|(at, _)| *at <= self.now);
@@ -455,7 +462,7 @@ impl Fork {
             let there = agents.iter().flat_map(|agent| self.state.tasks_on(*agent));
             let staying = there.filter(|task| task.stop().is_none());
             let staying: Vec<TaskId> = staying.map(|task| task.id()).collect();
-            self.apply(Command::SettleAgents(SettleAgents { agents }));
+            self.apply(Command::SettleAgents(ProcessAgentDeadlines { agents }));
             for task in staying
                 .iter()
                 .filter_map(|task| self.state.tasks.get(*task))
@@ -474,21 +481,21 @@ impl Fork {
         self.state.index != before
     }
 
-    /// When something changes of the room that agents make, and on which.
+    /// The next deadline of each claim, with its agent.
     fn claims(&self) -> impl Iterator<Item = (ClusterTime, AgentId)> + '_ {
-        let agents = self.state.unsettled_agents();
+        let agents = self.state.agents_with_deadlines();
         let claimed = agents.filter(|agent| agent.claim.is_some());
-        claimed.filter_map(|agent| Some((self.state.settles_at(agent)?, agent.id)))
+        claimed.filter_map(|agent| Some((self.state.next_deadline(agent)?, agent.id)))
     }
 
-    /// The objects whose scheduler has failed or is not there yet, and how that is.
-    fn unforeseen(&self, memory: &RoundMemory) -> Vec<Waiting> {
+    /// The objects whose scheduler has failed or is not loaded, with the reason.
+    fn unpredictable(&self, memory: &RoundMemory) -> Vec<Waiting> {
         let pauses = memory.pauses();
-        let unforeseen = self.state.objects.iter().filter_map(|(key, object)| {
+        let unpredictable = self.state.objects.iter().filter_map(|(key, object)| {
             let (reason, message) = match self.state.seat_of(key) {
                 Some(seat) => {
                     let pause = pauses.get(&seat)?;
-                    let message = format!("the scheduler of {seat} has failed: {}", pause.fault);
+                    let message = format!("the scheduler of {seat} has failed: {}", pause.error);
                     (SCHEDULER_PAUSED, message)
                 }
                 None if object.is_removed || self.state.is_route(key) => return None,
@@ -507,10 +514,10 @@ impl Fork {
                 message,
             })
         });
-        unforeseen.collect()
+        unpredictable.collect()
     }
 
-    fn note(
+    fn record_operations(
         &self,
         operations: &[kelson_scheduler_api::Operation],
         step: &mut Step,
@@ -544,13 +551,13 @@ impl Fork {
                     ..
                 } => {
                     if let Some(object) = self.state.object_of(*workload) {
-                        let said = StatusOf {
+                        let status = StatusOf {
                             workload: object.key.clone(),
                             health: *health,
                             rollout: *rollout,
                             message: message.clone(),
                         };
-                        statuses.insert(object.key.clone(), said);
+                        statuses.insert(object.key.clone(), status);
                     }
                 }
                 Op::Launch { .. }
@@ -564,8 +571,8 @@ impl Fork {
         }
     }
 
-    /// Assumes that every task does what it was asked to do. Returns whether that changed anything.
-    fn turn_healthy(&mut self, last_real: TaskId) -> bool {
+    /// Assumes that every task starts or stops as ordered. Returns whether anything changed.
+    fn assume_success(&mut self, last_real: TaskId) -> bool {
         let mut by_agent: BTreeMap<AgentId, Vec<TaskStatus>> = BTreeMap::new();
         let one_off = one_off_tasks(&self.state);
         for task in self
@@ -640,13 +647,15 @@ impl Fork {
     }
 
     /// Moves time to the next wake-up within the horizon. Returns whether there is one.
-    fn move_time(&mut self, memory: &mut RoundMemory) -> bool {
+    fn advance_time(&mut self, memory: &mut RoundMemory) -> bool {
         let wakes = self
             .state
             .seats
             .values()
             .filter(|seat| !memory.pauses().contains_key(&seat.id))
-            .filter(|seat| memory.standing(&self.state, &seat.id, self.now) != Standing::Loading)
+            .filter(|seat| {
+                memory.eligibility(&self.state, &seat.id, self.now) != TurnEligibility::Loading
+            })
             .filter_map(|seat| self.state.wakes_at(seat))
             .chain(self.claims().map(|(at, _)| at))
             .filter(|at| *at > self.now);
@@ -658,14 +667,14 @@ impl Fork {
     }
 }
 
-/// Whether a task is ended only because nothing ends by itself in a preview: it was started there
-/// and is healthy, so that it can be blamed for nothing but its time.
+/// Whether a task is stopped only because tasks never exit in a preview. It was launched there and
+/// is healthy, so the cause can only be its timeout.
 fn is_overdue(task: TaskRef<'_>, reason: StopReason, last_real: TaskId) -> bool {
     reason == StopReason::Unhealthy && task.id() > last_real && task.health() == CheckState::Healthy
 }
 
-/// Lists the tasks that one commit has made.
-fn note_launches(before: TaskId, after: &State, step: &mut Step) {
+/// Lists the tasks that one commit has created.
+fn record_launches(before: TaskId, after: &State, step: &mut Step) {
     let first = TaskId(before.0 + 1);
     for task in after.tasks.since(first) {
         step.launches.push(Launch {

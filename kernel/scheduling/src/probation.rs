@@ -1,6 +1,6 @@
 //! Reports failing turns in the status of their Framework.
 
-use kelson_model::framework::FaultCause;
+use kelson_model::framework::FrameworkFailureCause;
 use kelson_scheduler_api::SeatId;
 use kelson_state::State;
 use kelson_state::command::{FailFramework, IsolateWorkload};
@@ -11,14 +11,10 @@ use crate::round::RoundMemory;
 /// Consecutive aborted turns after which a framework that is not on probation is `Failing`.
 const STRIKES: u32 = 3;
 
-/// What is to be said behind a turn of a seat, since only the leader knows of void ones: that
-/// its component has begun to fail, or does so in no seat any more. On probation, before a turn
-/// has counted there, the state tells enough.
-pub fn news_of_probation(
-    state: &State,
-    memory: &RoundMemory,
-    seat: &SeatId,
-) -> Option<FailFramework> {
+/// The command to propose after a seat's turn if its component has begun to fail or has recovered
+/// in all seats. Only the leader knows of aborted turns. On probation, the state suffices until the
+/// seat has committed a turn.
+pub fn failure_update(state: &State, memory: &RoundMemory, seat: &SeatId) -> Option<FailFramework> {
     let key = &seat.framework;
     let (probation, framework) = (state.probations.get(key), state.frameworks.get(key)?);
     let is_reported = state.cluster_version >= IsolateWorkload::SINCE && !framework.is_built_in;
@@ -37,16 +33,16 @@ pub fn news_of_probation(
             let pause = memory
                 .failing(state, id)
                 .filter(|it| is_blocked && it.strikes >= STRIKES);
-            return pause.map(|it| format!("the turns of {id} abort: {}", it.fault));
+            return pause.map(|it| format!("the turns of {id} abort: {}", it.error));
         };
-        let counts = probation.counts(&id.namespace) && state.untried(seat).is_none();
+        let counts = probation.counts_failures_in(&id.namespace) && state.untried(seat).is_none();
         let pause = memory.failing(state, id);
-        let fault = &pause.filter(|it| counts && it.strikes > 0)?.fault;
+        let fault = &pause.filter(|it| counts && it.strikes > 0)?.error;
         Some(format!(
             "turns of {id} were aborted during its probation: {fault}"
         ))
     };
-    let cause = FaultCause::Failing;
+    let cause = FrameworkFailureCause::Failing;
     let reason = if framework.fault.is_none() {
         failure(state.seats.get(seat)?.as_ref())?
     } else {

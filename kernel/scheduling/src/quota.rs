@@ -2,17 +2,17 @@
 
 use kelson_model::object::Namespace;
 use kelson_state::State;
-use kelson_state::command::EnforceLimit;
-use kelson_state::placement::to_be_told;
+use kelson_state::command::EnforceQuota;
+use kelson_state::placement::quota_victims;
 
-/// Namespaces of one look.
-const MOST_NAMESPACES: usize = 16;
+/// Maximum number of namespaces per pass.
+const MAX_NAMESPACES: usize = 16;
 
-/// Says in which namespaces tasks can be given notice now. Inner ones come first: what ends for
-/// them counts for those around them.
-pub fn limits_to_enforce(state: &State) -> Vec<EnforceLimit> {
-    let can_tell = |namespace: &&Namespace| !to_be_told(state, namespace).is_empty();
-    let due = state.enforcing().rev().filter(can_tell);
-    let due = due.take(MOST_NAMESPACES).cloned();
-    due.map(|namespace| EnforceLimit { namespace }).collect()
+/// The namespaces whose tasks can be given eviction notice now. Descendants come first, because
+/// their evictions also count for their ancestors.
+pub fn quotas_to_enforce(state: &State) -> Vec<EnforceQuota> {
+    let has_victims = |namespace: &&Namespace| !quota_victims(state, namespace).is_empty();
+    let due = state.enforcing().rev().filter(has_victims);
+    let due = due.take(MAX_NAMESPACES).cloned();
+    due.map(|namespace| EnforceQuota { namespace }).collect()
 }

@@ -1,19 +1,24 @@
-//! Rebalance: which tasks would stand better elsewhere, and where.
+//! Plans which tasks to move for rebalancing, and where.
 //!
-//! *Flow:* first come tasks whose constraints do not hold any more where they are. After them come,
-//! as it is wished, those of agents that are much fuller than others, or all that runs on agents
-//! that can be emptied. For each the allocator is asked for a place, as if its scheduler asked now.
-//! *Guarantees:* nothing is proposed for which it has no place, or none that is better; nothing
-//! that has a volume, or whose agent keeps room for it, unless a constraint does not hold there;
-//! and of a workload no more than may be on their way at a time by its own word (`update`), so
-//! nothing of one that says nothing, or that is not whole. No agent both loses tasks and gets some.
-//! Of two agents the fuller one is less full after a task was spread than it was before, and the
-//! other one never as full, so that plan after plan comes to an end. The result depends on the
-//! state alone. *Caveats:* it costs a look at each object and agent, at all agents for each object
-//! whose constraints are about all its tasks together, and at them again for each of [`TRIES`]
-//! tasks at most. What others wait for may take a place first.
+//! *Flow:* tasks that violate their constraints come first. Then, depending on the options, come
+//! tasks on agents that are much fuller than others, or all tasks of agents that can be emptied.
+//! The allocator finds each destination as if the task's scheduler requested one now.
 //!
-//! `affinity.rs` keeps back the moves that would break a `with` or a `without`.
+//! *Guarantees:*
+//! - A move is proposed only to a better destination.
+//! - No task with a volume moves, nor one on its namespace's reservation unless it violates a
+//!   constraint there.
+//! - A workload moves no more tasks at a time than its `update` settings allow, and none if it has
+//!   no such settings or is not fully healthy.
+//! - No agent both loses and gains tasks.
+//! - A spreading move leaves both agents less full than its source was, so repeated plans converge.
+//! - The result depends only on the state.
+//!
+//! *Limits:* it visits each object and agent once, and all agents again for each object with
+//! topology constraints and for each of up to [`MAX_SEARCHES`] tasks. Pending demand may take a
+//! destination first.
+//!
+//! `affinity.rs` rejects moves that would break a `with` or `without` constraint.
 
 mod affinity;
 
@@ -28,72 +33,71 @@ use kelson_model::resources::Resources;
 use kelson_model::template::TaskTemplate;
 use kelson_scheduler_api::{Demand, Offer, Placement, SeatId};
 use kelson_state::object::{Generation, Object};
-use kelson_state::placement::{Domains, Matchers, attribute, stated_part};
+use kelson_state::placement::{Matchers, TopologyConstraints, attribute, resolve_count_or_percent};
 use kelson_state::record::Agent;
 use kelson_state::{State, TaskRef, desired_count};
 
-use self::affinity::Ties;
-use crate::allocator::{Precedence, Rooms, cut_offers};
-use crate::fairness::Held;
+use self::affinity::Affinities;
+use crate::allocator::{CapacityIndex, Precedence, allocate_offers};
+use crate::fairness::InFlightUsage;
 
-/// Tasks for which a place is looked for, at most.
-const TRIES: usize = 200;
-/// How many tasks of one agent are tried in vain before those of the next one are.
-const MISSES: usize = 5;
-/// By how much an agent is fuller than the one that takes a task of it, in millionths of all that
-/// it has.
-const MUCH: u64 = 250_000;
+/// Maximum number of tasks for which a destination is sought.
+const MAX_SEARCHES: usize = 200;
+/// The number of failed searches on one agent before moving on to the next.
+const MAX_MISSES: usize = 5;
+/// The minimum difference in utilization between source and destination, in millionths.
+const MIN_IMBALANCE: u64 = 250_000;
 
-/// What is wished of a plan.
+/// The options of a rebalancing plan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Wish {
-    /// How many tasks move, at most.
-    pub most: usize,
-    /// Whether agents are emptied whose tasks are packed, and not full ones relieved.
-    pub empties: bool,
+pub struct RebalanceOptions {
+    /// Maximum number of tasks to move.
+    pub max_moves: usize,
+    /// Whether to empty agents with packed tasks instead of relieving full ones.
+    pub consolidates: bool,
 }
 
-impl Default for Wish {
+impl Default for RebalanceOptions {
     fn default() -> Self {
         Self {
-            most: 20,
-            empties: false,
+            max_moves: 20,
+            consolidates: false,
         }
     }
 }
 
-/// Proposes moves, those first whose constraints do not hold.
-pub fn plan_moves(state: &State, wish: Wish) -> Vec<Move> {
+/// Proposes moves, constraint violations first.
+pub fn plan_moves(state: &State, options: RebalanceOptions) -> Vec<Move> {
     let mut plan = Plan {
         state,
-        rooms: Rooms::default(),
-        most: wish.most,
-        tries: TRIES,
-        paces: BTreeMap::new(),
-        ties: Ties::of(state),
+        capacities: CapacityIndex::default(),
+        max_moves: options.max_moves,
+        tries: MAX_SEARCHES,
+        move_budgets: BTreeMap::new(),
+        affinities: Affinities::new(state),
         steps: Vec::new(),
     };
-    plan.rooms.follow(&state.agents);
-    plan.keep_constraints();
-    if wish.empties {
-        plan.empty_agents();
+    plan.capacities.sync(&state.agents);
+    plan.fix_violations();
+    if options.consolidates {
+        plan.consolidate();
     } else {
         plan.relieve_agents();
     }
     plan.steps.into_iter().map(Step::view).collect()
 }
 
-/// A plan while it is made.
+/// A plan under construction.
 struct Plan<'a> {
     state: &'a State,
-    /// What agents have left once these moves are made, without what is left behind.
-    rooms: Rooms,
-    most: usize,
-    /// For how many more tasks a place may be looked for.
+    /// The free capacity after these moves, not counting what they vacate.
+    capacities: CapacityIndex,
+    max_moves: usize,
+    /// The number of searches left.
     tries: usize,
     /// How many more tasks of workloads may move.
-    paces: BTreeMap<WorkloadId, u64>,
-    ties: Ties<'a>,
+    move_budgets: BTreeMap<WorkloadId, u64>,
+    affinities: Affinities<'a>,
     steps: Vec<Step<'a>>,
 }
 
@@ -119,22 +123,23 @@ impl Step<'_> {
     }
 }
 
-/// A place that the allocator has for a task. Its room is taken.
-struct Place {
+/// A destination from the allocator, whose capacity is already deducted.
+struct Destination {
     agent: AgentId,
     seat: SeatId,
     offers: Vec<(Offer, Arc<TaskTemplate>)>,
 }
 
 impl<'a> Plan<'a> {
-    /// Moves tasks whose constraints do not hold any more where they are.
-    fn keep_constraints(&mut self) {
+    /// Moves tasks that violate their constraints.
+    fn fix_violations(&mut self) {
         let state = self.state;
         for object in state.objects.values() {
-            if self.is_over() {
+            if self.is_exhausted() {
                 return;
             }
-            let (Some(workload), Some(generation)) = (object.workload, wanted(object)) else {
+            let (Some(workload), Some(generation)) = (object.workload, target_generation(object))
+            else {
                 continue;
             };
             for (place, template) in (0..).zip(&generation.templates) {
@@ -143,7 +148,7 @@ impl<'a> Plan<'a> {
                 }
                 let demand = demand_for(workload, generation.number, place, template);
                 for (task, message) in self.misplaced(object, &demand, template) {
-                    // Where one finds no place, the others find none.
+                    // If one has no destination, the others have none either.
                     if self.may_move(task)
                         && !self.propose(task, "Constraints", |_, _| Some(message))
                     {
@@ -154,8 +159,7 @@ impl<'a> Plan<'a> {
         }
     }
 
-    /// The tasks of a template whose constraints do not hold where they are, the youngest first,
-    /// each with those.
+    /// The tasks of a template that violate a constraint, newest first, each with a message.
     fn misplaced(
         &self,
         object: &Object,
@@ -163,23 +167,25 @@ impl<'a> Plan<'a> {
         template: &TaskTemplate,
     ) -> Vec<(TaskRef<'a>, String)> {
         let state = self.state;
-        let matchers = Matchers::of(state, Some(&object.key.namespace), &template.placement);
-        let about_all: Vec<String> = about_all(template).map(ToString::to_string).collect();
-        let mut suiting: Vec<&Arc<Agent>> = Vec::new();
+        let matchers = Matchers::new(state, Some(&object.key.namespace), &template.placement);
+        let about_all: Vec<String> = topology_constraints(template)
+            .map(ToString::to_string)
+            .collect();
+        let mut eligible: Vec<&Arc<Agent>> = Vec::new();
         if !about_all.is_empty() {
             let agents = state.agents.values();
-            suiting.extend(agents.filter(|agent| matchers.suits(agent)));
+            eligible.extend(agents.filter(|agent| matchers.matches(agent)));
         }
-        let suiting = suiting.iter();
-        let suiting = suiting.filter_map(|agent| self.rooms.as_it_is(agent.id));
-        let domains = Domains::of(state, demand, template, suiting);
-        // A task is not in its own way.
+        let eligible = eligible.iter();
+        let eligible = eligible.filter_map(|agent| self.capacities.get_including_claimed(agent.id));
+        let domains = TopologyConstraints::for_demand(state, demand, template, eligible);
+        // A task does not conflict with itself.
         let own = format!("{}/{}", object.key.kind, object.key.name);
         let what_fails = |agent: &Agent| {
             let mut alone = matchers.constraints().iter();
             let alone = alone.find(|one| {
                 let is_own = one.constraint.without.as_ref() == Some(&own);
-                !is_own && !one.suits(|name| attribute(agent, name))
+                !is_own && !one.matches(|name| attribute(agent, name))
             });
             let together = || about_all.join(", ");
             let is_beyond = domains.are_exceeded_at(agent);
@@ -200,14 +206,13 @@ impl<'a> Plan<'a> {
         misplaced
     }
 
-    /// Moves tasks that are to be spread off agents that are much fuller than others, the largest
-    /// first.
+    /// Moves `spread` tasks, largest first, off agents that are much fuller than others.
     fn relieve_agents(&mut self) {
         let state = self.state;
-        let agents = self.by_fullness();
-        let least = agents.last().map_or(0, |(full, _)| *full);
+        let agents = self.by_utilization();
+        let lowest = agents.last().map_or(0, |(full, _)| *full);
         for (full, agent) in agents {
-            if full <= least + MUCH || self.is_over() {
+            if full <= lowest + MIN_IMBALANCE || self.is_exhausted() {
                 return;
             }
             let mut tasks = tasks_on(state, agent);
@@ -215,13 +220,13 @@ impl<'a> Plan<'a> {
                 has_strategy(state, *task, Strategy::Spread) && !has_reserved(agent, *task)
             });
             tasks.sort_by_key(|task| {
-                let size = fullness(task.resources(), agent);
+                let size = utilization(task.resources(), agent);
                 (Reverse(size), Reverse(task.id()))
             });
             let mut misses = 0;
             for task in tasks {
-                let is_done = fullness(&self.used(agent), agent) <= least + MUCH;
-                if misses == MISSES || is_done {
+                let is_done = utilization(&self.used(agent), agent) <= lowest + MIN_IMBALANCE;
+                if misses == MAX_MISSES || is_done {
                     break;
                 }
                 if self.may_move(task)
@@ -233,16 +238,16 @@ impl<'a> Plan<'a> {
         }
     }
 
-    /// Why a task that is to be spread stands better on another agent; nothing where it does not.
+    /// Why another agent is better for a `spread` task; `None` if it is not.
     fn why_spread(&self, task: TaskRef<'_>, from: &Agent, to: &Agent) -> Option<String> {
         let (_, template) = template_of(self.state, task)?;
         let namespace = Some(&task.object().namespace);
-        let matchers = Matchers::of(self.state, namespace, &template.placement);
+        let matchers = Matchers::new(self.state, namespace, &template.placement);
         let (had, has) = (self.used(from), self.used(to));
-        let (full, empty) = (fullness(&had, from), fullness(&has, to));
-        let after = fullness(&has.plus(task.resources()), to);
+        let (full, empty) = (utilization(&had, from), utilization(&has, to));
+        let after = utilization(&has.plus(task.resources()), to);
         let workload = task.workload();
-        let is_better = full >= after.saturating_add(MUCH)
+        let is_better = full >= after.saturating_add(MIN_IMBALANCE)
             && self.count_at(workload, to.id) < self.count_at(workload, from.id)
             && matchers.score(to) >= matchers.score(from);
         let percent = |part: u64| part / 10_000;
@@ -252,13 +257,12 @@ impl<'a> Plan<'a> {
         })
     }
 
-    /// Moves all that runs on an agent, where it is packed, to others in use: from those with the
-    /// least on.
-    fn empty_agents(&mut self) {
+    /// Moves all tasks of agents with only `pack` tasks to other agents in use, emptiest first.
+    fn consolidate(&mut self) {
         let state = self.state;
         let is_idle = |agent: AgentId| state.live_on(agent) == 0;
-        for (_, agent) in self.by_fullness().into_iter().rev() {
-            if self.is_over() {
+        for (_, agent) in self.by_utilization().into_iter().rev() {
+            if self.is_exhausted() {
                 return;
             }
             let (tasks, tries) = (tasks_on(state, agent), self.tries);
@@ -271,10 +275,10 @@ impl<'a> Plan<'a> {
                 continue;
             }
             let found = tasks.iter().map_while(|task| self.find(*task, is_idle));
-            let found: Vec<Place> = found.collect();
+            let found: Vec<Destination> = found.collect();
             if found.len() < tasks.len() {
                 let agents = found.into_iter().map(|place| place.agent);
-                self.rooms.look_again(agents.collect());
+                self.capacities.invalidate(agents.collect());
                 continue;
             }
             for (task, place) in tasks.into_iter().zip(found) {
@@ -287,36 +291,36 @@ impl<'a> Plan<'a> {
         }
     }
 
-    /// The agents that take tasks, the fullest first.
-    fn by_fullness(&self) -> Vec<(u64, &'a Agent)> {
+    /// The schedulable agents, fullest first.
+    fn by_utilization(&self) -> Vec<(u64, &'a Agent)> {
         let agents = self.state.agents.values().map(|agent| &**agent);
-        let open = agents.filter(|agent| self.rooms.of(agent.id).is_some());
-        let open = open.map(|agent| (fullness(&agent.used, agent), agent));
+        let open = agents.filter(|agent| self.capacities.get(agent.id).is_some());
+        let open = open.map(|agent| (utilization(&agent.used, agent), agent));
         let mut agents: Vec<(u64, &'a Agent)> = open.collect();
         agents.sort_by_key(|(full, agent)| (Reverse(*full), agent.id));
         agents
     }
 
     /// Whether no more moves are proposed.
-    fn is_over(&self) -> bool {
-        self.tries == 0 || self.steps.len() >= self.most
+    fn is_exhausted(&self) -> bool {
+        self.tries == 0 || self.steps.len() >= self.max_moves
     }
 
     /// Whether a task may move at all now.
     fn may_move(&mut self, task: TaskRef<'a>) -> bool {
         let (state, agent) = (self.state, task.agent());
-        if self.is_over() || self.rooms.of(agent).is_none() {
+        if self.is_exhausted() || self.capacities.get(agent).is_none() {
             return false;
         }
-        let pace = self.paces.entry(task.workload());
-        let pace = pace.or_insert_with(|| pace_of(state, task.workload()).unwrap_or(0));
-        *pace > 0
+        let budget = self.move_budgets.entry(task.workload());
+        let budget = budget.or_insert_with(|| move_budget(state, task.workload()).unwrap_or(0));
+        *budget > 0
             && self.steps.iter().all(|step| step.to != agent)
-            && self.ties.let_go(task, &self.steps)
+            && self.affinities.allows_leaving(task, &self.steps)
     }
 
-    /// Proposes to move a task where the allocator has a better place for it: `why` says what is
-    /// better about it. Returns whether it does.
+    /// Proposes a move if the allocator has a destination and `why` finds it better. Returns
+    /// whether it did.
     fn propose(
         &mut self,
         task: TaskRef<'a>,
@@ -328,55 +332,65 @@ impl<'a> Plan<'a> {
         };
         let to = self.state.agents.get(&place.agent);
         let Some(message) = to.and_then(|to| why(self, to)) else {
-            self.rooms.look_again(BTreeSet::from([place.agent]));
+            self.capacities.invalidate(BTreeSet::from([place.agent]));
             return false;
         };
         self.take(task, place, reason, message);
         true
     }
 
-    /// Finds the place that a task would have if its scheduler asked for one now, but for agents
-    /// that tasks leave and those that are out. It has none where others have to be without it.
-    fn find(&mut self, task: TaskRef<'a>, is_out: impl Fn(AgentId) -> bool) -> Option<Place> {
+    /// Finds the destination that the task's scheduler would be offered now, excluding source
+    /// agents and those that `is_out` rejects. `None` if it would break another workload's
+    /// `without`.
+    fn find(&mut self, task: TaskRef<'a>, is_out: impl Fn(AgentId) -> bool) -> Option<Destination> {
         self.tries = self.tries.checked_sub(1)?;
         let (generation, template) = template_of(self.state, task)?;
         let demand = demand_for(task.workload(), generation, task.template(), template);
         let seats = BTreeMap::from([(task.seat().clone(), Arc::new(vec![demand]))]);
-        self.rooms.follow(&self.state.agents);
+        self.capacities.sync(&self.state.agents);
         let steps = &self.steps;
         let is_left = |agent: AgentId| {
             agent == task.agent() || steps.iter().any(|step| step.task.agent() == agent)
         };
         let agents = &self.state.agents;
-        let makes_room = |agent| agents.get(&agent).is_some_and(|it| it.claim.is_some());
-        let will_not_do = |agent| is_left(agent) || is_out(agent) || makes_room(agent);
-        let ended = ended_first(self.state, task, template);
-        let offers = cut_offers(
+        let has_claim = |agent| agents.get(&agent).is_some_and(|it| it.claim.is_some());
+        let is_ineligible = |agent| is_left(agent) || is_out(agent) || has_claim(agent);
+        let ended = state_after_stop(self.state, task, template);
+        let offers = allocate_offers(
             ended.as_ref().unwrap_or(self.state),
-            &mut self.rooms,
+            &mut self.capacities,
             &mut Precedence::default(),
             &seats,
-            &Held::default(),
+            &InFlightUsage::default(),
             None,
-            |_| Some(&will_not_do),
+            |_| Some(&is_ineligible),
         );
         let (seat, offers) = offers.into_iter().next()?;
         let agent = offers.first()?.0.agent;
-        if !self.ties.let_come(task, self.state.agents.get(&agent)?) {
-            self.rooms.look_again(BTreeSet::from([agent]));
+        if !self
+            .affinities
+            .allows_arriving(task, self.state.agents.get(&agent)?)
+        {
+            self.capacities.invalidate(BTreeSet::from([agent]));
             return None;
         }
-        Some(Place {
+        Some(Destination {
             agent,
             seat,
             offers,
         })
     }
 
-    fn take(&mut self, task: TaskRef<'a>, place: Place, reason: &'static str, message: String) {
-        self.rooms.keep(&place.seat, &place.offers);
-        if let Some(pace) = self.paces.get_mut(&task.workload()) {
-            *pace = pace.saturating_sub(1);
+    fn take(
+        &mut self,
+        task: TaskRef<'a>,
+        place: Destination,
+        reason: &'static str,
+        message: String,
+    ) {
+        self.capacities.hold_offers(&place.seat, &place.offers);
+        if let Some(budget) = self.move_budgets.get_mut(&task.workload()) {
+            *budget = budget.saturating_sub(1);
         }
         self.steps.push(Step {
             task,
@@ -386,7 +400,7 @@ impl<'a> Plan<'a> {
         });
     }
 
-    /// What the tasks of an agent take once these moves are made.
+    /// An agent's usage after these moves.
     fn used(&self, agent: &Agent) -> Resources {
         let mut used = agent.used.clone();
         for Step { task, to, .. } in &self.steps {
@@ -414,10 +428,10 @@ impl<'a> Plan<'a> {
     }
 }
 
-/// The generation that the tasks of an object are to run.
-fn wanted(object: &Object) -> Option<&Arc<Generation>> {
-    let is_given_up = object.quarantined_generation() == object.generation;
-    let number = if is_given_up {
+/// The generation that an object's tasks should run.
+fn target_generation(object: &Object) -> Option<&Arc<Generation>> {
+    let is_quarantined = object.quarantined_generation() == object.generation;
+    let number = if is_quarantined {
         object.good_generation
     } else {
         object.generation
@@ -426,22 +440,22 @@ fn wanted(object: &Object) -> Option<&Arc<Generation>> {
     generation.filter(|_| !object.is_removed)
 }
 
-/// The template that a task runs with the generation that has it, where that is what it is to run.
+/// A task's template and the target generation, if the task is up to date.
 fn template_of<'a>(state: &'a State, task: TaskRef<'_>) -> Option<(u64, &'a Arc<TaskTemplate>)> {
-    let generation = wanted(state.object_of(task.workload())?)?;
+    let generation = target_generation(state.object_of(task.workload())?)?;
     let place = usize::try_from(task.template()).ok()?;
     let is_same = generation.template_ids.get(place) == Some(&task.template_id());
     let template = generation.templates.get(place).filter(|_| is_same)?;
     Some((generation.number, template))
 }
 
-/// What the constraints of a template say of all its tasks together.
-fn about_all(template: &TaskTemplate) -> impl Iterator<Item = &Constraint> {
+/// The topology constraints of a template.
+fn topology_constraints(template: &TaskTemplate) -> impl Iterator<Item = &Constraint> {
     let constraints = template.placement.constraints.iter();
-    constraints.filter(|constraint| constraint.is_about_all())
+    constraints.filter(|constraint| constraint.is_collective())
 }
 
-/// The tasks of an agent that have not ended.
+/// The live tasks of an agent.
 fn tasks_on<'a>(state: &'a State, agent: &Agent) -> Vec<TaskRef<'a>> {
     let all = state.tasks_on(agent.id);
     all.filter(|task| !task.state().is_terminal()).collect()
@@ -452,14 +466,14 @@ fn has_strategy(state: &State, task: TaskRef<'_>, strategy: Strategy) -> bool {
     template.is_some_and(|(_, template)| template.placement.strategy == strategy)
 }
 
-/// Whether an agent keeps room for a task: it would be placed there before all others.
+/// Whether an agent has a reservation for a task, and so would be preferred to all others.
 fn has_reserved(agent: &Agent, task: TaskRef<'_>) -> bool {
     let namespace = &task.object().namespace;
     let mut kept = agent.reservations.iter();
     kept.any(|one| namespace.is_within(&one.namespace))
 }
 
-/// What a scheduler asks for that wants one task more.
+/// The demand of a scheduler for one more task.
 fn demand_for(
     workload: WorkloadId,
     generation: u64,
@@ -484,19 +498,19 @@ fn demand_for(
     }
 }
 
-/// The state once a task has ended, where a limit lets no successor start beside it. Nothing where
-/// it may not end first, or where others want tasks below that limit: they might take what it gives
-/// back, for good.
-fn ended_first(state: &State, task: TaskRef<'_>, template: &TaskTemplate) -> Option<State> {
+/// The state after a task has stopped, if a quota prevents starting its replacement first. `None`
+/// if it may not stop first, or if other demand under that quota might permanently take what it
+/// releases.
+fn state_after_stop(state: &State, task: TaskRef<'_>, template: &TaskTemplate) -> Option<State> {
     let namespace = &task.object().namespace;
-    state.limit_reached(namespace, &template.resources)?;
+    state.exceeded_quota(namespace, &template.resources)?;
     let object = state.object_of(task.workload())?;
     let count = desired_count(state, object)?;
-    let fewer = stated_part(object, "/update/maxUnavailable", count)?;
+    let fewer = resolve_count_or_percent(object, "/update/maxUnavailable", count)?;
     let has_limit = |path: &str| state.declared(path).is_some_and(|it| !it.limit.is_empty());
-    let widest = namespace.around().find(|path| has_limit(path))?;
+    let widest = namespace.ancestors().find(|path| has_limit(path))?;
     let is_wanted = state.seats.values().any(|seat| {
-        let is_within = seat.id.namespace.around().any(|path| path == widest);
+        let is_within = seat.id.namespace.ancestors().any(|path| path == widest);
         is_within && seat.demand.iter().any(|row| row.count > 0)
     });
     if fewer == 0 || is_wanted {
@@ -505,36 +519,34 @@ fn ended_first(state: &State, task: TaskRef<'_>, template: &TaskTemplate) -> Opt
     Some(state.with_released(task))
 }
 
-/// How many tasks of a workload may move at a time: as many as may be on their way in a rollout,
-/// and one where it depends on the others where each may go. Nothing where it does not say, has
-/// volumes, or is not whole.
-fn pace_of(state: &State, workload: WorkloadId) -> Option<u64> {
+/// How many tasks of a workload may move at a time: as many as in a rollout, or one with topology
+/// constraints. `None` if it has no update settings, has volumes or is not fully healthy.
+fn move_budget(state: &State, workload: WorkloadId) -> Option<u64> {
     let object = state.object_of(workload)?;
     let count = desired_count(state, object)?;
-    let fewer = stated_part(object, "/update/maxUnavailable", count)?;
-    let more = stated_part(object, "/update/maxSurge", count).unwrap_or(0);
+    let fewer = resolve_count_or_percent(object, "/update/maxUnavailable", count)?;
+    let more = resolve_count_or_percent(object, "/update/maxSurge", count).unwrap_or(0);
     let counts = state.counts_of(workload);
     let mut is_apart = false;
     let stays_well = |task: TaskRef<'_>| {
         let agent = state.agents.get(&task.agent());
         template_of(state, task).is_some_and(|(_, template)| {
-            is_apart |= about_all(template).next().is_some();
+            is_apart |= topology_constraints(template).next().is_some();
             template.volumes.is_empty()
         }) && task.is_ready()
             && task.stop().is_none()
-            && state.leaves_by(task).is_none()
-            && agent.is_some_and(|agent| agent.takes_tasks())
+            && state.eviction_deadline(task).is_none()
+            && agent.is_some_and(|agent| agent.is_schedulable())
     };
     let is_whole = counts.live == count
         && counts.healthy == count
         && state.live_tasks_of(workload).all(stays_well);
-    let pace = more.saturating_add(fewer).max(1);
-    is_whole.then_some(if is_apart { 1 } else { pace })
+    let budget = more.saturating_add(fewer).max(1);
+    is_whole.then_some(if is_apart { 1 } else { budget })
 }
 
-/// How full an agent is on which so much is used, in millionths: by cpus or by memory, whichever is
-/// scarcer.
-fn fullness(used: &Resources, agent: &Agent) -> u64 {
+/// An agent's utilization at this usage, in millionths: the higher of CPU and memory.
+fn utilization(used: &Resources, agent: &Agent) -> u64 {
     let all = &agent.description.resources;
     let parts = [(used.cpus.0, all.cpus.0), (used.memory.0, all.memory.0)];
     let parts = parts.into_iter();

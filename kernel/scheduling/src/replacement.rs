@@ -16,7 +16,8 @@ use kelson_model::template::TaskTemplate;
 use kelson_scheduler_api::{Demand, Placement, SeatId, Suitable};
 use kelson_state::object::Object;
 use kelson_state::placement::{
-    Budgets, Claimant, Domains, Matchers, Outlook, Room, demanded_template, is_apart, room_without,
+    AgentCapacity, DisruptionBudgets, Matchers, PreemptionOutcome, Preemptor, TopologyConstraints,
+    capacity_without, demanded_template, has_topology_constraints,
 };
 use kelson_state::record::Agent;
 use kelson_state::{State, TaskRef};
@@ -40,10 +41,10 @@ pub(crate) fn capacity_flags(
     state: &State,
     seat: &SeatId,
     object: &Object,
-    asked: Suitable,
+    query: Suitable,
     agents: &[(AgentId, bool)],
 ) -> Option<Vec<u32>> {
-    let successor = Successor::of(state, object, asked)?;
+    let successor = Successor::new(state, object, query)?;
     let old = successor.predecessors();
     let mut instances = old.values().map(|tasks| successor.next_to_stop(tasks));
     let sample = instances.find(|tasks| !tasks.is_empty())?;
@@ -53,7 +54,7 @@ pub(crate) fn capacity_flags(
         .values()
         .flatten()
         .any(|it| state.start_hold(*it).is_some())
-        || state.explain_violation(object, asked.generation).is_some()
+        || state.explain_violation(object, query.generation).is_some()
     {
         return Some(vec![NO_CAPACITY; agents.len()]);
     }
@@ -65,21 +66,21 @@ pub(crate) fn capacity_flags(
         .filter(|it| !it.state().is_terminal());
     let held = running.fold(Resources::default(), |sum, it| sum.plus(it.resources()));
     let growth = template.resources.times(total.into()).minus(&held);
-    let has_quota_for_all = state.limit_reached(namespace, &growth).is_none();
+    let has_quota_for_all = state.exceeded_quota(namespace, &growth).is_none();
 
-    let matchers = Matchers::of(state, Some(namespace), &template.placement);
+    let matchers = Matchers::new(state, Some(namespace), &template.placement);
     let has_quota_for_one = state
-        .limit_reached(namespace, &template.resources.minus(&held))
+        .exceeded_quota(namespace, &template.resources.minus(&held))
         .is_none();
     let after_all = |id: &AgentId| {
         let agent = state
             .agents
             .get(id)
-            .filter(|it| it.claim.is_none() && matchers.suits(it));
-        let room = agent
+            .filter(|it| it.claim.is_none() && matchers.matches(it));
+        let capacity = agent
             .zip(old.get(id))
-            .map(|(it, own)| successor.room_after(it, own));
-        let fits = room.is_some_and(|it| it.count_of(template, 1, namespace) > 0);
+            .map(|(it, own)| successor.capacity_after(it, own));
+        let fits = capacity.is_some_and(|it| it.count_fitting(template, 1, namespace) > 0);
         if fits && has_quota_for_one {
             AFTER_ALL
         } else {
@@ -90,7 +91,7 @@ pub(crate) fn capacity_flags(
     let release = |state: State, task: &TaskRef<'_>| state.with_released(*task);
     let released = sample.iter().fold(state.clone(), release);
     if released
-        .limit_reached(namespace, &template.resources)
+        .exceeded_quota(namespace, &template.resources)
         .is_some()
     {
         return Some(
@@ -100,19 +101,19 @@ pub(crate) fn capacity_flags(
                 .collect(),
         );
     }
-    let rooms = || {
+    let capacities = || {
         let agents = state.agents.values();
-        let open = agents.filter(|it| it.takes_tasks() && matchers.suits(it));
-        open.map(|agent| Room::of(Arc::clone(agent)))
+        let open = agents.filter(|it| it.is_schedulable() && matchers.matches(it));
+        open.map(|agent| AgentCapacity::new(Arc::clone(agent)))
     };
-    let [domains, final_domains] = successor.domains(rooms(), &old);
+    let [domains, final_domains] = successor.domains(capacities(), &old);
     let mut left = total;
     let are_all_free = has_quota_for_all
         && domains.is_empty()
-        && rooms()
-            .filter(|room| room.agent.claim.is_none())
-            .any(|room| {
-                left = left.saturating_sub(room.count_of(template, left, namespace));
+        && capacities()
+            .filter(|capacity| capacity.agent.claim.is_none())
+            .any(|capacity| {
+                left = left.saturating_sub(capacity.count_fitting(template, left, namespace));
                 left == 0
             });
 
@@ -123,33 +124,36 @@ pub(crate) fn capacity_flags(
         && !old.iter().all(|(id, tasks)| {
             let agent = state.agents.get(id);
             agent.is_some_and(|it| {
-                it.takes_tasks()
+                it.is_schedulable()
                     && it.claim.is_none()
-                    && matchers.suits(it)
+                    && matchers.matches(it)
                     && successor.all_fit(it, tasks)
             })
         });
 
-    let claimant = state
-        .has_ranks()
-        .then(|| Claimant::of(&released, seat, &successor.demand));
-    let mut preemption = claimant.flatten().map(|it| (it, Budgets::of(state)));
+    let preemptor = state
+        .has_priorities()
+        .then(|| Preemptor::for_demand(&released, seat, &successor.demand));
+    let mut preemption = preemptor
+        .flatten()
+        .map(|it| (it, DisruptionBudgets::new(state)));
     let mut checks = 0..PREEMPTION_CHECKS;
-    let mut fits = |room: &Room| {
-        room.count_of(template, 1, namespace) > 0
-            || preemption.as_mut().is_some_and(|(claimant, budgets)| {
-                let mut outlook = || claimant.look_at(state, &room.agent, (1, 1), budgets);
-                checks.next().is_some() && matches!(outlook(), Outlook::Victims(_))
+    let mut fits = |capacity: &AgentCapacity| {
+        capacity.count_fitting(template, 1, namespace) > 0
+            || preemption.as_mut().is_some_and(|(preemptor, budgets)| {
+                let mut outcome =
+                    || preemptor.evaluate_agent(state, &capacity.agent, (1, 1), budgets);
+                checks.next().is_some() && matches!(outcome(), PreemptionOutcome::Victims(_))
             })
     };
     let flags = agents.iter().map(|(id, _)| {
         let agent = state.agents.get(id);
-        let Some(agent) = agent.filter(|it| it.claim.is_none() && matchers.suits(it)) else {
+        let Some(agent) = agent.filter(|it| it.claim.is_none() && matchers.matches(it)) else {
             return NO_CAPACITY;
         };
         let own = old.get(id).map_or(&[][..], Vec::as_slice);
-        let (room, count) = (Room::of(Arc::clone(agent)), successor.count(own));
-        let is_free = domains.allow(agent) && fits(&room);
+        let (capacity, count) = (AgentCapacity::new(Arc::clone(agent)), successor.count(own));
+        let is_free = domains.allow(agent) && fits(&capacity);
         // A task whose sidecars alone change is already counted in its domain.
         let is_counted = own
             .iter()
@@ -157,7 +161,7 @@ pub(crate) fn capacity_flags(
         let is_in_place = is_free
             || !own.is_empty()
                 && (is_counted || domains.allow(agent))
-                && fits(&successor.room_after(agent, &successor.next_to_stop(own)));
+                && fits(&successor.capacity_after(agent, &successor.next_to_stop(own)));
         let are_all_in_place = is_in_place
             && has_quota_for_all
             && !final_domains.are_exceeded_at(agent)
@@ -195,17 +199,17 @@ struct Successor<'a> {
 }
 
 impl<'a> Successor<'a> {
-    fn of(state: &'a State, object: &'a Object, asked: Suitable) -> Option<Self> {
+    fn new(state: &'a State, object: &'a Object, query: Suitable) -> Option<Self> {
         let key = &object.key;
         let framework = state.framework_for(&key.kind, &key.namespace)?;
         let (_, kind) = framework.kind(&key.kind)?;
         let is_group = kind.counts_first_only();
-        let generation = object.generation_of(asked.generation)?;
-        let main = if is_group { 0 } else { asked.template };
+        let generation = object.generation_of(query.generation)?;
+        let main = if is_group { 0 } else { query.template };
         let demand = Demand {
             key: 0,
-            workload: asked.workload,
-            generation: asked.generation,
+            workload: query.workload,
+            generation: query.generation,
             template: main,
             count: 1,
             placement: Placement::Spread,
@@ -214,11 +218,11 @@ impl<'a> Successor<'a> {
             choices: 0,
             together: None,
             // Groups do not preempt.
-            spares_others: main != asked.template,
+            spares_others: main != query.template,
         };
         let (first, last) = (
             usize::try_from(main).ok()?,
-            usize::try_from(asked.template).ok()?,
+            usize::try_from(query.template).ok()?,
         );
         let (stated, sidecars) = generation.templates.get(first..=last)?.split_first()?;
         // `tables.volumes` accounts for the disk of slots that have volumes.
@@ -260,7 +264,7 @@ impl<'a> Successor<'a> {
             } else {
                 !self.current.contains(&task.template_id())
                     || self.is_group && task.generation() != self.demand.generation
-                    || state.leaves_by(task).is_some()
+                    || state.eviction_deadline(task).is_some()
                     || state
                         .agents
                         .get(&task.agent())
@@ -282,15 +286,15 @@ impl<'a> Successor<'a> {
     }
 
     /// An agent's free capacity once these tasks have stopped.
-    fn room_after(&self, agent: &Agent, tasks: &[TaskRef<'_>]) -> Room {
+    fn capacity_after(&self, agent: &Agent, tasks: &[TaskRef<'_>]) -> AgentCapacity {
         let ids: Vec<TaskId> = tasks.iter().map(|task| task.id()).collect();
-        room_without(self.state, agent, &ids)
+        capacity_without(self.state, agent, &ids)
     }
 
     /// Whether an agent could hold the successors of all these tasks in their place.
     fn all_fit(&self, agent: &Agent, tasks: &[TaskRef<'_>]) -> bool {
-        let (room, count) = (self.room_after(agent, tasks), self.count(tasks));
-        room.count_of(&self.template, count, self.namespace) >= count
+        let (capacity, count) = (self.capacity_after(agent, tasks), self.count(tasks));
+        capacity.count_fitting(&self.template, count, self.namespace) >= count
     }
 
     /// Selects the tasks of one agent that a single replacement would stop.
@@ -317,21 +321,32 @@ impl<'a> Successor<'a> {
     }
 
     /// Counts the spread constraints now, and after replacing every task in place.
-    fn domains(&self, rooms: impl Iterator<Item = Room>, old: &Predecessors<'_>) -> [Domains; 2] {
-        if self.is_pinned || !is_apart(&self.template) {
+    fn domains(
+        &self,
+        capacities: impl Iterator<Item = AgentCapacity>,
+        old: &Predecessors<'_>,
+    ) -> [TopologyConstraints; 2] {
+        if self.is_pinned || !has_topology_constraints(&self.template) {
             return Default::default();
         }
-        let rooms: Vec<Room> = rooms.collect();
-        let count = || Domains::of(self.state, &self.demand, &self.template, rooms.iter());
+        let capacities: Vec<AgentCapacity> = capacities.collect();
+        let count = || {
+            TopologyConstraints::for_demand(
+                self.state,
+                &self.demand,
+                &self.template,
+                capacities.iter(),
+            )
+        };
         let mut after = count();
-        for room in &rooms {
-            for task in old.get(&room.agent.id).into_iter().flatten() {
+        for capacity in &capacities {
+            for task in old.get(&capacity.agent.id).into_iter().flatten() {
                 if task.template() == self.demand.template && task.template_id() != self.template_id
                 {
-                    after.note(room);
+                    after.add_task(capacity);
                 }
             }
         }
-        [count().with_any_first(), after]
+        [count().with_any_initial_value(), after]
     }
 }

@@ -1,19 +1,26 @@
-//! Rounds: which seats get a turn now, with which changes and which offers.
+//! Plans rounds: which seats get a turn now, with which changes and offers.
 //!
-//! *Flow:* the leader calls `plan_round` after every change, whenever a turn has ended, and at
-//! every wake-up; each planned turn runs in its sandbox, and what it wants is proposed when it
-//! ends. *Guarantees:* a seat that has unseen changes, demand with new room, or a due wake-up gets
-//! a turn; a seat whose turn is under way is left alone, and the room that it was shown is kept for
-//! it, as is its share of what is free; a round in which there is nothing to do plans nothing and
-//! costs what changed, not what there is; a new leader goes on where the cursors in the state say,
-//! so that a seat to which nothing is new gets no turn, unless it wants a task on each agent or a
-//! call waits. *Assumes:* one leader, which hands the same memory to every call and tells it once
-//! how each turn ended. *Caveats:* a demand for more than a part of what is free is offered nothing
-//! while other seats look at workloads that are new or have changed, and where that takes long its
-//! seat has no turn (`demand_grace.rs`). A turn that says nothing writes no entry, so that no
-//! cursor moves before the next turn that counts, of whichever seat, moves the common one: what was
-//! shown in between is shown once more by the next leader. A seat whose turns are void, or whose
-//! component is still being loaded, holds the common cursor back; the others then have their own.
+//! *Flow:* the leader calls `plan_round` after every change, finished turn and wake-up. Each
+//! planned turn runs in its sandbox, and its outcome is then proposed.
+//!
+//! *Guarantees:*
+//! - A seat with unseen changes, demand with new capacity, or a due wake-up gets a turn.
+//! - A seat with a turn in flight is skipped. Its offers stay reserved, as does its share of the
+//!   free capacity.
+//! - An idle round plans nothing, and its cost is proportional to the changes.
+//! - A new leader resumes from the stored cursors. An up-to-date seat gets no turn unless it has
+//!   per-agent workloads or a pending call.
+//!
+//! *Assumes:* one leader, which passes the same memory to every call and reports each turn's result
+//! to it once.
+//!
+//! *Limits:*
+//! - Demand above a fair part of the free capacity gets no offers while other seats process new or
+//!   changed workloads. If that takes long, its seat gets no turn (`demand_grace.rs`).
+//! - A no-op turn writes no entry, so no cursor moves until any seat's next committed turn advances
+//!   the common one. A new leader redelivers the changes in between.
+//! - A seat whose turns abort, or whose component is loading, holds the common cursor back. The
+//!   others then use their own.
 
 mod changes;
 mod declined;
@@ -24,7 +31,7 @@ mod eligibility;
 mod failures;
 mod invariant;
 mod memory;
-mod pace;
+mod rate_limit;
 mod refused;
 mod stall;
 
@@ -43,15 +50,17 @@ use kelson_state::record::{Call, Seat};
 
 use self::changes::collect_changes;
 use self::declined::Declined;
-use self::delivery::Told;
-use self::memory::Cut;
-use crate::allocator::{Declines, Offers, Precedence, Progress, Rooms, cut_offers, rest_of};
-use crate::fairness::Queue;
+use self::delivery::TurnDelivery;
+use self::memory::AllocationVersion;
+use crate::allocator::{
+    CapacityIndex, Declines, DemandCursors, Offers, Precedence, allocate_offers, remaining_demand,
+};
+use crate::fairness::FairShareQueue;
 use crate::view::{Changes, StateView, rows_of};
 
-pub use self::eligibility::{Reasons, Standing};
+pub use self::eligibility::{TurnEligibility, TurnReasons};
 pub use self::invariant::overlooked_seats;
-pub use self::memory::{Pause, RoundMemory};
+pub use self::memory::{RoundMemory, SeatBackoff};
 pub(crate) use self::stall::{changes_state, is_stalled};
 
 /// One turn to run.
@@ -61,17 +70,17 @@ pub struct PlannedTurn {
     pub request: TurnRequest,
     /// The index up to which it sees changes.
     pub cursor: Index,
-    /// The changed rows, to be shown again where the turn does not become true.
+    /// The changed rows, to be redelivered if the turn is not committed.
     changes: Changes,
     /// The version of the demand that its offers answer.
     demand_version: u64,
-    /// The room of each offered agent when it was offered.
-    rooms: BTreeMap<AgentId, u64>,
+    /// The capacity version of each offered agent.
+    capacity_versions: BTreeMap<AgentId, u64>,
     /// The newest task when it was planned.
     last_task: TaskId,
-    /// Up to which entry it hears what is said to it; 0: nothing more than the one before.
-    heard: Index,
-    told: Told,
+    /// The entry up to which it receives calls and messages; 0 if there are no new ones.
+    delivered_until: Index,
+    delivery: TurnDelivery,
     /// The view in `request`.
     pub(crate) view: Arc<StateView>,
 }
@@ -79,17 +88,17 @@ pub struct PlannedTurn {
 /// One round.
 #[derive(Clone, Default)]
 pub struct Round {
-    /// In fair-share order, in which they are begun.
+    /// In fair-share order, in which they are started.
     pub turns: Vec<PlannedTurn>,
-    /// Seats whose instances may remember what is gone: they are dropped before these turns, and
-    /// see all rows when they come back.
-    pub unsure: Vec<SeatId>,
+    /// Seats whose instances may remember deleted rows. They are dropped before these turns and
+    /// restored from all rows.
+    pub stale_instances: Vec<SeatId>,
     /// When the next round is due even if nothing changes.
     pub wake_at: Option<ClusterTime>,
 }
 
 impl PlannedTurn {
-    /// The command that makes true what this turn wants, and tells how far all seats are.
+    /// The command that commits this turn and advances the common cursor.
     pub fn commit(&self, outcome: TurnOutcome, memory: &RoundMemory) -> Command {
         Command::CommitTurn(CommitTurn {
             seat: self.request.seat.clone(),
@@ -103,11 +112,11 @@ impl PlannedTurn {
             demand_changes: outcome.demand_changes,
             wake_at: outcome.wake_at,
             wake_at_wall: outcome.wake_at_wall,
-            // What it does about what it heard may be in the part that is left out.
+            // Its reaction to the messages may be in the truncated part.
             heard: if outcome.is_full {
                 Index(0)
             } else {
-                self.heard
+                self.delivered_until
             },
         })
     }
@@ -115,15 +124,15 @@ impl PlannedTurn {
 
 /// Plans the next round. `now` is cluster time; the state's own time may lag behind it.
 pub fn plan_round(state: &State, memory: &mut RoundMemory, now: ClusterTime) -> Round {
-    let unsure = collect_changes(state, memory);
+    let stale_instances = collect_changes(state, memory);
     memory.scanned = Some(state.index);
     memory.forget_gone(state);
     memory.renew_precedence(state, now);
     let mut due: BTreeSet<SeatId> = BTreeSet::new();
     let mut own: BTreeSet<SeatId> = BTreeSet::new();
     let mut wanting: BTreeMap<SeatId, Arc<Vec<Demand>>> = BTreeMap::new();
-    let mut ready: Vec<(&Seat, Reasons)> = Vec::new();
-    for id in memory.take_stirred(state, now) {
+    let mut ready: Vec<(&Seat, TurnReasons)> = Vec::new();
+    for id in memory.take_dirty(state, now) {
         let Some(seat) = state.seats.get(&id) else {
             continue;
         };
@@ -136,84 +145,91 @@ pub fn plan_round(state: &State, memory: &mut RoundMemory, now: ClusterTime) -> 
                 .get(&id)
                 .is_some_and(|known| known.refused.is_some())
         {
-            memory.seat(&id).note_refusals(seat, now);
+            memory.seat(&id).record_refusals(seat, now);
         }
         let wants = !seat.demand.is_empty();
-        let reasons = match memory.standing(state, &id, now) {
-            Standing::NoComponent => {
+        let reasons = match memory.eligibility(state, &id, now) {
+            TurnEligibility::NoComponent => {
                 memory.set_alarm(&id, None, wants);
-                memory.excuse(&id);
+                memory.exclude_from_common_cursor(&id);
                 continue;
             }
-            Standing::UnderWay { .. } => {
+            TurnEligibility::InFlight { .. } => {
                 memory.set_alarm(&id, None, wants);
                 continue;
             }
-            Standing::Loading => {
+            TurnEligibility::Loading => {
                 memory.set_alarm(&id, None, wants);
                 memory.await_component(id);
                 continue;
             }
-            Standing::Paused { until } | Standing::Slowed { until } | Standing::Paced { until } => {
+            TurnEligibility::Paused { until }
+            | TurnEligibility::Slowed { until }
+            | TurnEligibility::RateLimited { until } => {
                 memory.set_alarm(&id, Some(until), wants);
                 continue;
             }
-            Standing::Waits { until } => {
+            TurnEligibility::Idle { until } => {
                 memory.set_alarm(&id, until, wants);
                 continue;
             }
-            Standing::Due(reasons) => reasons,
+            TurnEligibility::Due(reasons) => reasons,
         };
         ready.push((seat, reasons));
     }
-    let wishing = ready.iter().filter(|(_, reasons)| reasons.demand);
-    let wishing = wishing.map(|(seat, _)| *seat);
+    let demanding = ready.iter().filter(|(_, reasons)| reasons.demand);
+    let demanding = demanding.map(|(seat, _)| *seat);
     let waiting = memory
-        .patience
-        .waiting(state, wishing, &memory.held.all, now);
+        .demand_grace
+        .waiting(state, demanding, &memory.held.all, now);
     for (seat, mut reasons) in ready {
         let (id, wants) = (seat.id.clone(), !seat.demand.is_empty());
         if waiting.contains(&id) {
             reasons.demand = false;
-            memory.seat(&id).cut = None;
-            if memory.patience.stills(&id, now).is_some() {
+            memory.seat(&id).allocated_at = None;
+            if memory.demand_grace.turns_deferred_until(&id, now).is_some() {
                 memory.set_alarm(&id, None, wants);
                 continue;
             }
-            // It is not paid for, or the seat might be paced just when the wait is over.
-            reasons.is_new |= reasons.is_certain() && memory.patience.go_on(&id, now);
+            // This turn is not charged, or the seat might be rate-limited just when the wait ends.
+            reasons.is_external |=
+                reasons.is_certain() && memory.demand_grace.begin_waiting_turn(&id, now);
         }
-        let times_left = memory.times_left;
+        let times_left = memory.release_count;
         let known = memory.seat(&id);
         if reasons.wake {
             known.woken = Some(seat.turn_no);
             known.declined = Declined::default();
         }
         if reasons.demand {
-            known.cut = Some(Cut {
-                room: state.room_version,
-                times_left,
+            known.allocated_at = Some(AllocationVersion {
+                capacity_version: state.room_version,
+                release_count: times_left,
                 demand: seat.demand_version,
             });
             wanting.insert(id.clone(), seat.demand.clone());
         }
         let refused = known.refused.as_ref().map(|refused| refused.at);
-        let told = known.hearing.pauses().map(|pause| pause.until);
-        let told = told.filter(|at| *at > now).min();
-        let moments = state.wakes_at(seat).into_iter().chain(refused).chain(told);
-        let moments = moments.chain(memory.patience.next_part(&id, now));
+        let delivery = known.delivery.pauses().map(|pause| pause.until);
+        let delivery = delivery.filter(|at| *at > now).min();
+        let moments = state
+            .wakes_at(seat)
+            .into_iter()
+            .chain(refused)
+            .chain(delivery);
+        let moments = moments.chain(memory.demand_grace.next_part(&id, now));
         memory.set_alarm(&id, moments.filter(|at| *at > now).min(), wants);
         if reasons.is_certain() {
             due.insert(id.clone());
         }
-        if !reasons.is_new {
+        if !reasons.is_external {
             own.insert(id);
         }
     }
-    let mut rooms = std::mem::take(&mut memory.rooms);
+    let mut rooms = std::mem::take(&mut memory.capacities);
     let mut precedence = std::mem::take(&mut memory.precedence);
     let mut progress = std::mem::take(&mut memory.progress);
-    let mut offers = cut_for(
+    let mut offers = compute_offers(
         state,
         memory,
         &mut rooms,
@@ -221,50 +237,52 @@ pub fn plan_round(state: &State, memory: &mut RoundMemory, now: ClusterTime) -> 
         &mut progress,
         &wanting,
     );
-    memory.rooms = rooms;
+    memory.capacities = rooms;
     memory.precedence = precedence;
     memory.progress = progress;
-    wanting.keys().for_each(|seat| memory.go_on(seat, now));
+    wanting
+        .keys()
+        .for_each(|seat| memory.schedule_next_part(seat, now));
     due.extend(offers.keys().cloned());
-    let order = Queue::new(state, due.iter()).in_order();
+    let order = FairShareQueue::new(state, due.iter()).in_order();
     let mut turns = Vec::new();
     for seat in order {
         let offers = offers.remove(&seat).unwrap_or_default();
-        memory.rooms.keep(&seat, &offers);
+        memory.capacities.hold_offers(&seat, &offers);
         if own.contains(&seat) {
-            memory.seat(&seat).pace.pay(now);
+            memory.seat(&seat).rate_limiter.consume(now);
         }
         match plan_turn(state, memory, &seat, offers, now) {
             Some(turn) => turns.push(turn),
             None => {
                 memory.end_flight(&seat);
-                memory.stir(&seat);
+                memory.mark_dirty(&seat);
             }
         }
     }
     Round {
         turns,
-        unsure,
+        stale_instances,
         wake_at: memory.first_alarm(),
     }
 }
 
-/// Cuts offers for these demands from what is free and not kept for turns under way.
-fn cut_for(
+/// Computes offers for these demands from the free capacity that no turn in flight holds.
+fn compute_offers(
     state: &State,
     memory: &RoundMemory,
-    rooms: &mut Rooms,
+    rooms: &mut CapacityIndex,
     precedence: &mut Precedence,
-    progress: &mut Progress,
+    progress: &mut DemandCursors,
     wanting: &BTreeMap<SeatId, Arc<Vec<Demand>>>,
 ) -> Offers {
     if wanting.is_empty() {
         return BTreeMap::new();
     }
-    rooms.follow(&state.agents);
+    rooms.sync(&state.agents);
     precedence.choose(state, |seat, key| memory.has_declined(state, seat, key));
     let progress = (!memory.is_unpaced).then_some(progress);
-    cut_offers(
+    allocate_offers(
         state,
         rooms,
         precedence,
@@ -275,12 +293,12 @@ fn cut_for(
     )
 }
 
-/// Whether an outcome of a turn that began at `now` would leave the state as it is: then no entry
-/// is written.
+/// Whether the outcome of a turn that began at `now` leaves the state unchanged, so that no entry
+/// is needed.
 ///
-/// A wish to be woken that is due is never the same as one before: the one before was answered by
-/// this very turn.
-pub fn says_nothing(state: &State, seat: &SeatId, outcome: &TurnOutcome, now: ClusterTime) -> bool {
+/// A requested wake-up that is already due never equals the previous one, which this turn has
+/// consumed.
+pub fn is_no_op(state: &State, seat: &SeatId, outcome: &TurnOutcome, now: ClusterTime) -> bool {
     let Some(record) = state.seats.get(seat) else {
         return true;
     };
@@ -294,13 +312,13 @@ pub fn says_nothing(state: &State, seat: &SeatId, outcome: &TurnOutcome, now: Cl
             let wall = state.wall_at(now);
             known.0.is_none_or(|at| at <= now) && known.1.is_none_or(|at| at <= wall)
         }
-        wish => wish == known && state.wakes_at(record).is_some_and(|at| at > now),
+        requested => requested == known && state.wakes_at(record).is_some_and(|at| at > now),
     };
     outcome.operations.is_empty()
         && outcome.writes.is_empty()
         && same_wake
         && record.refusals.is_empty()
-        && !record.is_called()
+        && !record.has_undelivered()
         && state.untried(record).is_none()
         && is_same_demand()
 }
@@ -320,29 +338,31 @@ fn plan_turn(
         known.seen = state.index;
     }
     let mut changes = known.pending.take().unwrap_or_default();
-    let told = known.hearing.tell(record, &component, now);
-    let hears = matches!(told, Told::Messages | Told::All);
-    let gives_up = known.hearing.gives_up();
-    let heard = match hears && known.hearing.has_news(record) {
+    let delivery = known.delivery.next_delivery(record, &component, now);
+    let delivers = matches!(delivery, TurnDelivery::Messages | TurnDelivery::All);
+    let gives_up = known.delivery.drops_messages();
+    let heard = match delivers && known.delivery.has_deliverable(record) {
         true => known
-            .hearing
+            .delivery
             .batch_end(state, record)
             .unwrap_or(state.index),
         false => Index(0),
     };
     let mut view = StateView::new(state, seat);
-    for (at, said) in record.messages.iter() {
-        // An end that is older than the words may have been shown, and is never taken back.
-        let speakers = said.iter().filter_map(|it| state.tasks.get(it.task));
-        let ended = speakers.filter(|task| task.state().is_terminal() && *at <= task.changed());
-        // Nor is one kept from a scheduler whose turns are full: it may never get to the words.
+    for (at, batch) in record.messages.iter() {
+        // An exit older than the messages may already have been shown, and is never retracted.
+        let senders = batch.iter().filter_map(|it| state.tasks.get(it.task));
+        let ended = senders.filter(|task| task.state().is_terminal() && *at <= task.changed());
+        // Nor is one withheld from a scheduler whose turns are full, which may never reach the
+        // messages.
         match *at <= heard || known.full.is_some() {
             true => changes.tasks.extend(ended.map(|task| task.id())),
-            false => view.unheard.extend(ended.map(|task| task.id())),
+            false => view.undelivered.extend(ended.map(|task| task.id())),
         }
     }
     let held = record.isolated.values().flat_map(|it| &it.messages);
-    view.unheard.extend(held.map(|(_, message)| message.task));
+    view.undelivered
+        .extend(held.map(|(_, message)| message.task));
     let view = Arc::new(view);
     let offered: Vec<AgentId> = offers.iter().map(|(offer, _)| offer.agent).collect();
     let changed = view.visible_rows(rows_of(state, seat, &changes, &offered));
@@ -351,11 +371,14 @@ fn plan_turn(
         .filter_map(|id| state.agents.get(id))
         .map(|agent| (agent.id, agent.room_version))
         .collect();
-    let calls = record.waiting_calls(now);
-    let calls = calls.filter(|(at, _)| known.hearing.shows(told, *at));
-    let hears_tasks = hears && !gives_up;
-    let messages = record.messages.range(..=heard).filter(|_| hears_tasks);
-    let messages = messages.flat_map(|(_, said)| said.iter().cloned());
+    let calls = record.pending_calls(now);
+    let calls = calls.filter(|(at, _)| known.delivery.shows(delivery, *at));
+    let delivers_messages = delivers && !gives_up;
+    let messages = record
+        .messages
+        .range(..=heard)
+        .filter(|_| delivers_messages);
+    let messages = messages.flat_map(|(_, batch)| batch.iter().cloned());
     let turn_no = record.turn_no + 1;
     let mut request = TurnRequest {
         seat: seat.clone(),
@@ -376,27 +399,27 @@ fn plan_turn(
         is_throw_away: false,
     };
     view.fill_state(&mut request);
-    let rest = rest_of(&record.demand, &request.offers);
-    memory.begin_flight(&request, held_of(&record.demand, &offers), rest);
+    let rest = remaining_demand(&record.demand, &request.offers);
+    memory.begin_flight(&request, potential_usage(&record.demand, &offers), rest);
     if !changes.objects.is_empty() {
-        memory.patience.begin(state, seat, now);
+        memory.demand_grace.begin(state, seat, now);
     }
     Some(PlannedTurn {
         request,
         cursor: state.index,
         changes,
         demand_version: record.demand_version,
-        rooms,
+        capacity_versions: rooms,
         last_task: state.last_task,
-        heard,
-        told,
+        delivered_until: heard,
+        delivery,
         view,
     })
 }
 
-/// What a turn may come to hold: all that it is offered, and where it chooses among agents as much
-/// as it asks for.
-fn held_of(demand: &[Demand], offers: &[(Offer, Arc<TaskTemplate>)]) -> Resources {
+/// The resources that a turn may consume: all its offers, capped at the requested count if it
+/// chooses among agents.
+fn potential_usage(demand: &[Demand], offers: &[(Offer, Arc<TaskTemplate>)]) -> Resources {
     let choosing = demand.iter().filter(|row| row.choices > 0);
     let mut left: BTreeMap<u64, u32> = choosing.map(|row| (row.key, row.count)).collect();
     let mut held = Resources::default();
@@ -421,8 +444,8 @@ fn call_row((id, call): (Index, &Arc<Call>)) -> CallRow {
     }
 }
 
-/// What a read-only question to a scheduler is asked with, on a throw-away instance; `None` where
-/// no component is in force, or it does not serve the namespace.
+/// The request for a read-only query on a throw-away instance; `None` if no active component serves
+/// the namespace.
 pub fn plan_query(state: &State, seat: &SeatId, now: ClusterTime) -> Option<TurnRequest> {
     let framework = state.frameworks.get(&seat.framework)?;
     if !framework.serves(&seat.namespace) {
@@ -461,7 +484,7 @@ fn seed(state: &State, seat: &SeatId, turn_no: u64) -> u64 {
     Digest::of(format!("{cluster} {framework} {namespace} {turn_no}").as_bytes()).number()
 }
 
-/// Counts how many seats were looked at, for tests of what a round costs.
+/// Counts visited seats, for complexity tests.
 #[cfg(test)]
 pub(crate) mod steps {
     use std::cell::Cell;
@@ -474,7 +497,7 @@ pub(crate) mod steps {
         STEPS.set(STEPS.get() + 1);
     }
 
-    /// Returns the number so far and begins again.
+    /// Returns the count and resets it.
     pub(crate) fn take() -> u64 {
         STEPS.take()
     }

@@ -1,4 +1,4 @@
-//! Rows: what a seat sees of the state.
+//! Builds the rows and reads through which one seat sees the state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use kelson_model::agent::AgentState;
 use kelson_model::capability::Capability;
 use kelson_model::id::{AgentId, TaskId, WorkloadId};
 use kelson_model::object::{Namespace, ObjectKey};
-use kelson_model::placement::MACHINE;
+use kelson_model::placement::NODE_ATTRIBUTE;
 use kelson_model::resources::Amount;
 use kelson_model::task::{ExitCause, StopReason, TaskState};
 use kelson_scheduler_api::{
@@ -15,9 +15,9 @@ use kelson_scheduler_api::{
     TurnRequest, WorkloadRow,
 };
 use kelson_state::object::{Object, row_of};
-use kelson_state::placement::{FreeDevices, attribute, homes_after};
+use kelson_state::placement::{FreeDevices, attribute, replacement_agents};
 use kelson_state::record::{Agent, Drain, Seat};
-use kelson_state::{Farewell, State, TaskRef};
+use kelson_state::{SeatTombstone, State, TaskRef};
 
 use crate::per_agent::suitable_agents;
 use crate::replacement::capacity_flags;
@@ -25,12 +25,12 @@ use crate::replacement::capacity_flags;
 /// A state as one seat reads it.
 #[derive(Clone)]
 pub struct StateView {
-    /// The state; a clone costs nothing.
+    /// The state, which is cheap to clone.
     pub state: State,
-    /// Who reads.
+    /// The reading seat.
     pub seat: SeatId,
-    /// Tasks that have said something which the seat is not told now.
-    pub unheard: BTreeSet<TaskId>,
+    /// Tasks with messages that this turn does not deliver.
+    pub undelivered: BTreeSet<TaskId>,
     /// Workloads whose specifications are hidden, in addition to the skipped ones.
     pub hidden: BTreeSet<WorkloadId>,
 }
@@ -70,21 +70,24 @@ impl SeatView for StateView {
         let mut all: BTreeMap<String, String> = agent.attributes.iter().cloned().collect();
         // The kernel enforces capabilities; a new one must not change what schedulers read.
         all.retain(|name, _| Capability::named(name).is_none());
-        all.extend(attribute(agent, MACHINE).map(|name| (MACHINE.to_owned(), name.to_owned())));
+        all.extend(
+            attribute(agent, NODE_ATTRIBUTE)
+                .map(|name| (NODE_ATTRIBUTE.to_owned(), name.to_owned())),
+        );
         Some(Arc::new(all.into_iter().collect()))
     }
 
     fn devices(&self, agent: AgentId, resource: &str) -> Vec<Amount> {
-        let free = self.agent(agent).map(|agent| FreeDevices::of(agent));
+        let free = self.agent(agent).map(|agent| FreeDevices::new(agent));
         free.map(|free| free.amounts(resource)).unwrap_or_default()
     }
 
     fn device_ids(&self, agent: AgentId, resource: &str) -> Vec<String> {
-        let free = self.agent(agent).map(|agent| FreeDevices::of(agent));
+        let free = self.agent(agent).map(|agent| FreeDevices::new(agent));
         free.map(|free| free.ids(resource)).unwrap_or_default()
     }
 
-    fn end(&self, task: TaskId) -> Option<String> {
+    fn exit_reason(&self, task: TaskId) -> Option<String> {
         let task = self.state.tasks.get(task)?;
         let exit = task.exit().filter(|_| *task.seat() == self.seat)?;
         Some(exit.reason.clone())
@@ -110,32 +113,32 @@ impl SeatView for StateView {
         let own = self.own(workload);
         let known = own.and_then(|object| {
             let template = object.generation_of(generation)?.templates.get(place)?;
-            Some(homes_after(&self.state, object, template))
+            Some(replacement_agents(&self.state, object, template))
         });
         known.unwrap_or_default()
     }
 
-    fn suitable_agents(&self, asked: Suitable) -> Vec<(AgentId, bool)> {
-        let place = usize::try_from(asked.template).unwrap_or(usize::MAX);
-        let known = self.own(asked.workload).and_then(|object| {
+    fn suitable_agents(&self, query: Suitable) -> Vec<(AgentId, bool)> {
+        let place = usize::try_from(query.template).unwrap_or(usize::MAX);
+        let known = self.own(query.workload).and_then(|object| {
             let template = object
-                .generation_of(asked.generation)?
+                .generation_of(query.generation)?
                 .templates
                 .get(place)?;
-            let agents = suitable_agents(&self.state, &object.key, template, asked.after);
-            Some(agents.take(asked.most).collect())
+            let agents = suitable_agents(&self.state, &object.key, template, query.after);
+            Some(agents.take(query.most).collect())
         });
         known.unwrap_or_default()
     }
 
-    fn capacity_flags(&self, asked: Suitable, agents: &[(AgentId, bool)]) -> Vec<u32> {
-        let object = self.own(asked.workload).filter(|_| !agents.is_empty());
+    fn capacity_flags(&self, query: Suitable, agents: &[(AgentId, bool)]) -> Vec<u32> {
+        let object = self.own(query.workload).filter(|_| !agents.is_empty());
         let flags =
-            object.and_then(|it| capacity_flags(&self.state, &self.seat, it, asked, agents));
+            object.and_then(|it| capacity_flags(&self.state, &self.seat, it, query, agents));
         flags.unwrap_or_default()
     }
 
-    fn is_said(&self, status: &Op) -> bool {
+    fn is_status_unchanged(&self, status: &Op) -> bool {
         let Op::SetStatus {
             workload,
             generation,
@@ -148,10 +151,11 @@ impl SeatView for StateView {
             return false;
         };
         self.own(*workload).is_some_and(|object| {
-            let said = &object.status;
-            (said.generation, said.health, said.rollout) == (*generation, *health, *rollout)
-                && said.reason == *reason
-                && said.message == *message
+            let current = &object.status;
+            (current.generation, current.health, current.rollout)
+                == (*generation, *health, *rollout)
+                && current.reason == *reason
+                && current.message == *message
         })
     }
 
@@ -173,7 +177,7 @@ impl StateView {
         Self {
             state: state.clone(),
             seat: seat.clone(),
-            unheard: BTreeSet::new(),
+            undelivered: BTreeSet::new(),
             hidden: isolated.map(|(workload, _)| *workload).collect(),
         }
     }
@@ -206,13 +210,13 @@ impl StateView {
             rows.workloads.retain(|it| !self.hides_entirely(it.id));
             rows.tasks.retain(|it| !self.hides_entirely(it.workload));
         }
-        self.without_unheard_ends(rows)
+        self.hide_early_exits(rows)
     }
 
-    /// Shows a task as stopping whose last words are not heard yet: what follows from its end may
-    /// depend on them.
-    fn without_unheard_ends(&self, mut rows: SeatRows) -> SeatRows {
-        for task in &self.unheard {
+    /// Shows a terminated task as stopping until its last messages are delivered, because the
+    /// reaction to its exit may depend on them.
+    fn hide_early_exits(&self, mut rows: SeatRows) -> SeatRows {
+        for task in &self.undelivered {
             let place = rows.tasks.binary_search_by_key(task, |row| row.id);
             let row = place.ok().and_then(|place| rows.tasks.get_mut(place));
             if let Some(row) = row.filter(|row| row.state.is_terminal() && !row.is_gone) {
@@ -229,7 +233,7 @@ impl StateView {
             let mut tasks = self.state.tasks_on(id);
             tasks.any(|task| *task.seat() == self.seat)
         };
-        (agent.takes_tasks() || serves()).then_some(agent)
+        (agent.is_schedulable() || serves()).then_some(agent)
     }
 
     /// The object of a workload, where it belongs to the seat that reads.
@@ -241,7 +245,7 @@ impl StateView {
     }
 }
 
-/// What has changed for one seat.
+/// The changes for one seat.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Changes {
     /// Objects that were written.
@@ -250,14 +254,14 @@ pub(crate) struct Changes {
     pub(crate) tasks: BTreeSet<TaskId>,
     /// Agents that were written.
     pub(crate) agents: BTreeSet<AgentId>,
-    /// Whether its framework was written, of which there is no row.
+    /// Whether its framework, which has no row, was written.
     pub(crate) is_framework_new: bool,
-    /// The rows that are gone.
-    pub(crate) gone: BTreeSet<Farewell>,
+    /// The deleted rows.
+    pub(crate) gone: BTreeSet<SeatTombstone>,
 }
 
 impl Changes {
-    /// Adds those of another.
+    /// Merges in other changes.
     pub(crate) fn add(&mut self, other: &Self) {
         self.objects.extend(other.objects.iter().cloned());
         self.tasks.extend(other.tasks.iter().copied());
@@ -297,8 +301,7 @@ pub(crate) fn objects_of<'a>(
     })
 }
 
-/// These rows of a seat, and the agents named beside them. A row that is gone appears with its
-/// `gone` flag.
+/// The rows for these changes and offered agents. A deleted row appears with its `gone` flag.
 pub(crate) fn rows_of(
     state: &State,
     seat: &SeatId,
@@ -343,18 +346,18 @@ pub(crate) fn rows_of(
     for (workload, _) in foreign.into_iter().filter(|(_, is_foreign)| *is_foreign) {
         workloads.insert(workload, gone_workload(workload));
     }
-    for farewell in &changes.gone {
-        match farewell {
-            Farewell::Workload(id) if !is_own(*id) => {
+    for tombstone in &changes.gone {
+        match tombstone {
+            SeatTombstone::Workload(id) if !is_own(*id) => {
                 workloads.insert(*id, gone_workload(*id));
             }
-            Farewell::Task(id, _)
+            SeatTombstone::Task(id, _)
                 if state.tasks.get(*id).is_none_or(|task| task.seat() != seat) =>
             {
                 tasks.push(gone_task(*id));
             }
             // It has come back since.
-            Farewell::Workload(_) | Farewell::Task(..) => {}
+            SeatTombstone::Workload(_) | SeatTombstone::Task(..) => {}
         }
     }
     tasks.sort_by_key(|row| row.id);
@@ -403,19 +406,19 @@ fn task_row(state: &State, task: TaskRef<'_>) -> TaskRow {
         state: task.state(),
         health: task.health(),
         is_ready: task.is_ready(),
-        is_stop_asked: task.stop().is_some(),
-        is_ended_by_hand: task.is_ended_by_hand(),
+        is_stop_requested: task.stop().is_some(),
+        is_stopped_manually: task.is_stopped_manually(),
         is_out_of_memory: task.exit().is_some_and(|exit| exit.oom),
-        is_agent_lost: cause.is_some_and(ExitCause::is_death_of_the_agent)
+        is_agent_lost: cause.is_some_and(ExitCause::is_agent_loss)
             || task.stop().is_some_and(|stop| {
                 matches!(stop.reason, StopReason::Drained | StopReason::Preempted)
             }),
         is_port_taken: task.is_port_taken(),
-        is_machine_unfit: task.is_machine_unfit(),
+        is_node_unfit: task.is_node_unfit(),
         is_gone: task.is_forgotten(),
         state_since: task.state_since(),
         healthy_since: task.healthy_since(),
-        deadline: state.leaves_by(task),
+        deadline: state.eviction_deadline(task),
         exit_code: task.exit().and_then(|exit| exit.code),
         attempts: if task.is_refused() {
             task.refusals().saturating_add(1)
@@ -437,12 +440,12 @@ fn gone_task(id: TaskId) -> TaskRow {
         state: kelson_model::task::TaskState::Lost,
         health: kelson_model::task::CheckState::Unknown,
         is_ready: false,
-        is_stop_asked: false,
-        is_ended_by_hand: false,
+        is_stop_requested: false,
+        is_stopped_manually: false,
         is_out_of_memory: false,
         is_agent_lost: false,
         is_port_taken: false,
-        is_machine_unfit: false,
+        is_node_unfit: false,
         is_gone: true,
         state_since: kelson_model::time::ClusterTime(0),
         healthy_since: None,
@@ -466,7 +469,7 @@ fn agent_row(agent: &Agent, namespace: &Namespace) -> AgentRow {
         id: agent.id,
         state,
         since,
-        deadline: drain.and_then(Drain::ends),
+        deadline: drain.and_then(Drain::expires_at),
         total: agent.description.resources.clone(),
         free: agent.free_for(namespace),
         attributes: agent.attributes.clone(),

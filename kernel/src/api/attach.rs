@@ -1,66 +1,68 @@
-//! Attaching: who may speak for an agent, and whether its session needs an entry of the log.
+//! Authorizes and registers an agent at the start of its session.
 
 use kelson_model::access::Role;
 use kelson_model::agent::AgentState;
 use kelson_model::id::{AgentId, Index};
 use kelson_model::session::SessionEnd;
 use kelson_proto::v1;
-use kelson_state::access::Who;
-use kelson_state::command::{OfAgent, RegisterAgent};
+use kelson_state::authz::Requester;
+use kelson_state::command::{AgentCommand, RegisterAgent};
 use kelson_state::{Reply, State};
 use tonic::Status;
 use tracing::info;
 
-use crate::api::access::deny;
+use crate::api::access_control::deny;
 use crate::kernel::Kernel;
-use crate::sessions::{Ending, SessionId};
+use crate::sessions::{CloseReason, SessionId};
 
 /// An agent that may begin its session.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Attached {
     pub(super) agent: AgentId,
     pub(super) id: SessionId,
-    /// Up to where it was told of its assignments.
-    pub(super) told: Index,
-    /// Whether it is told once what tasks have in common.
-    pub(super) reads_kin: bool,
-    /// The cluster's version, where that does not know all that the agent has.
-    pub(super) short: Option<u32>,
+    /// The index up to which the agent has received its assignments.
+    pub(super) assignment_index: Index,
+    /// Whether the agent supports shared task templates.
+    pub(super) supports_templates: bool,
+    /// The cluster version, if it is too old to record the agent's full description.
+    pub(super) limiting_version: Option<u32>,
 }
 
-/// Whom a connection may speak for.
+/// The agents that a connection may act for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Speaker {
-    /// Any agent: it is on this machine, or a member.
-    OfAll,
+enum AgentScope {
+    /// Any agent: the caller is local or a member.
+    AnyAgent,
     /// This one, and those that have joined with its key.
-    Of(AgentId),
+    Agent(AgentId),
 }
 
-impl Speaker {
-    /// Whom somebody may speak for.
+impl AgentScope {
+    /// Returns the agents that a caller may act for.
     ///
     /// # Errors
-    /// It is no agent.
-    fn of(who: &Who) -> Result<Self, Status> {
+    /// The caller is not an agent.
+    fn for_caller(who: &Requester) -> Result<Self, Status> {
         match who {
-            Who::Local => Ok(Self::OfAll),
-            Who::Known(known) if known.machine() == Some(Role::Member) => Ok(Self::OfAll),
-            Who::Known(known) => {
-                known.name.parse().map(Self::Of).map_err(|_| {
+            Requester::Local => Ok(Self::AnyAgent),
+            Requester::Known(known) if known.node_role() == Some(Role::Member) => {
+                Ok(Self::AnyAgent)
+            }
+            Requester::Known(known) => {
+                known.name.parse().map(Self::Agent).map_err(|_| {
                     Status::permission_denied(format!("{} is not an agent", known.name))
                 })
             }
-            Who::Stranger(_) => Err(Status::unauthenticated("cannot identify the agent")),
+            Requester::Stranger(_) => Err(Status::unauthenticated("cannot identify the agent")),
         }
     }
 
-    /// Checks whether it may speak for an agent.
+    /// Checks that the caller may act for `agent`.
     ///
     /// # Errors
-    /// Why it may not.
+    /// The reason for the denial.
     fn check(self, state: &State, agent: AgentId) -> Result<(), String> {
-        let Self::Of(own) = self else {
+        let Self::Agent(own) = self else {
             return Ok(());
         };
         let speaker = state.agents.get(&agent).and_then(|agent| agent.speaker);
@@ -73,35 +75,38 @@ impl Speaker {
     }
 }
 
-/// Refuses the Attach of an agent for which somebody does not speak, at this route.
-pub(super) fn ensure_speaker(
+/// Denies an Attach on `route` if the caller may not act for that agent.
+pub(super) fn authorize_attach(
     kernel: &Kernel,
-    who: &Who,
+    who: &Requester,
     attach: &v1::Attach,
     route: &str,
 ) -> Result<(), Status> {
-    let may = Speaker::of(who)?.check(&kernel.state(), AgentId(attach.agent));
-    may.map_err(|why| deny(kernel, who, route, why))
+    let allowed = AgentScope::for_caller(who)?.check(&kernel.state(), AgentId(attach.agent));
+    allowed.map_err(|why| deny(kernel, who, route, why))
 }
 
 /// Attaches an agent.
 ///
-/// *Guarantees:* one that says nothing new, of which the log counts the sessions already, is
-/// attached behind a read barrier and without an entry; what is read here then is as new as
-/// anything that the agent was told elsewhere. Everything else is an entry.
+/// *Guarantees:* a ready agent whose registration is unchanged attaches after a read barrier,
+/// without a log entry. The local state is then at least as new as anything that another member
+/// sent it. Every other attach writes an entry.
 ///
 /// # Errors
-/// How the session ends before it has begun.
-pub(super) async fn attach_agent(kernel: &Kernel, attach: v1::Attach) -> Result<Attached, Ending> {
-    let attaching = &kernel.sessions().attaching;
-    let _place = attaching.place(AgentId(attach.agent)).await?;
-    let misspoken = |message: String| Ending::new(SessionEnd::Misspoken, message);
+/// The reason for closing the session.
+pub(super) async fn attach_agent(
+    kernel: &Kernel,
+    attach: v1::Attach,
+) -> Result<Attached, CloseReason> {
+    let attaching = &kernel.sessions().attach_limiter;
+    let _permit = attaching.acquire(AgentId(attach.agent)).await?;
+    let protocol_error = |message: String| CloseReason::new(SessionEnd::Misspoken, message);
     let description = attach
         .description
-        .ok_or_else(|| misspoken("the agent's description is missing".to_owned()))?;
+        .ok_or_else(|| protocol_error("the agent's description is missing".to_owned()))?;
     let description = description
         .try_into()
-        .map_err(|error: kelson_proto::ConvertError| misspoken(error.to_string()))?;
+        .map_err(|error: kelson_proto::ConvertError| protocol_error(error.to_string()))?;
     let command = RegisterAgent {
         agent: (attach.agent > 0).then_some(AgentId(attach.agent)),
         token: attach.token,
@@ -109,54 +114,54 @@ pub(super) async fn attach_agent(kernel: &Kernel, attach: v1::Attach) -> Result<
         description,
         cluster: attach.cluster,
     };
-    if !command.is_known_since(kernel.state().cluster_version) {
-        // A member that is new or behind knows less than its cluster, which would lose what the
-        // agent has.
+    if !command.is_supported_by(kernel.state().cluster_version) {
+        // A new or lagging member may see an old cluster version and would drop parts of the
+        // agent's description.
         catch_up(kernel).await?;
     }
     let version = kernel.state().cluster_version;
-    let short = (!command.is_known_since(version)).then_some(version);
-    let command = command.known_since(version);
-    let (agent, since) = match standing(kernel, &command).await? {
+    let limiting_version = (!command.is_supported_by(version)).then_some(version);
+    let command = command.restricted_to(version);
+    let (agent, since) = match existing_registration(kernel, &command).await? {
         Some(known) => known,
-        None => match carry_out(kernel, OfAgent::Register(command)).await? {
+        None => match propose_for_agent(kernel, AgentCommand::Register(command)).await? {
             Reply::Attached { agent, session } => {
                 info!(%agent, incarnation = attach.incarnation, "an agent has attached");
                 (agent, session)
             }
-            reply => return Err(misspoken(format!("unexpected reply {reply:?}"))),
+            reply => return Err(protocol_error(format!("unexpected reply {reply:?}"))),
         },
     };
     let number = attach.session;
     Ok(Attached {
         agent,
         id: SessionId { since, number },
-        told: Index(attach.index),
-        reads_kin: attach.reads_kin,
-        short,
+        assignment_index: Index(attach.index),
+        supports_templates: attach.reads_kin,
+        limiting_version,
     })
 }
 
-/// The agent and since when its sessions count, where an entry would change nothing.
-async fn standing(
+/// Returns the agent and its session index if registering again would change nothing.
+async fn existing_registration(
     kernel: &Kernel,
     command: &RegisterAgent,
-) -> Result<Option<(AgentId, Index)>, Ending> {
-    if is_standing(&kernel.state(), command).is_none() {
+) -> Result<Option<(AgentId, Index)>, CloseReason> {
+    if unchanged_registration(&kernel.state(), command).is_none() {
         return Ok(None);
     }
-    kernel.sessions().attaching.fall_in().await;
+    kernel.sessions().attach_limiter.wait_for_batch().await;
     catch_up(kernel).await?;
-    Ok(is_standing(&kernel.state(), command))
+    Ok(unchanged_registration(&kernel.state(), command))
 }
 
-/// Waits until this member knows what its cluster does: it may be behind, or cut off.
-async fn catch_up(kernel: &Kernel) -> Result<(), Ending> {
+/// Waits for a read barrier, since this member may be lagging or partitioned.
+async fn catch_up(kernel: &Kernel) -> Result<(), CloseReason> {
     let barrier = kernel.member().read_barrier().await;
-    barrier.map_err(|error| Ending::new(SessionEnd::Unavailable, error.to_string()))
+    barrier.map_err(|error| CloseReason::new(SessionEnd::Unavailable, error.to_string()))
 }
 
-fn is_standing(state: &State, command: &RegisterAgent) -> Option<(AgentId, Index)> {
+fn unchanged_registration(state: &State, command: &RegisterAgent) -> Option<(AgentId, Index)> {
     let agent = state.agents.get(&command.agent?)?;
     let is_same = agent.state == AgentState::Ready
         && agent.incarnation == command.incarnation
@@ -166,15 +171,20 @@ fn is_standing(state: &State, command: &RegisterAgent) -> Option<(AgentId, Index
     is_same.then_some((agent.id, agent.session))
 }
 
-/// Carries out a command of an agent, or says how its session ends.
-pub(super) async fn carry_out(kernel: &Kernel, command: OfAgent) -> Result<Reply, Ending> {
-    match kernel.gather(command).await {
+/// Proposes an agent's command. An error is the reason for closing the session.
+pub(super) async fn propose_for_agent(
+    kernel: &Kernel,
+    command: AgentCommand,
+) -> Result<Reply, CloseReason> {
+    match kernel.propose_batched(command).await {
         Ok(Reply::SessionOver { end, refusal }) => {
             let message = format!("{refusal}; {}", refusal.hint);
-            Err(Ending::new(end, message))
+            Err(CloseReason::new(end, message))
         }
-        Ok(Reply::Refused(refusal)) => Err(Ending::new(SessionEnd::Misspoken, refusal.to_string())),
+        Ok(Reply::Refused(refusal)) => {
+            Err(CloseReason::new(SessionEnd::Misspoken, refusal.to_string()))
+        }
         Ok(reply) => Ok(reply),
-        Err(why) => Err(Ending::new(SessionEnd::Unavailable, why)),
+        Err(why) => Err(CloseReason::new(SessionEnd::Unavailable, why)),
     }
 }

@@ -14,16 +14,16 @@ use kelson_state::object::Object;
 use kelson_state::report::object_status;
 use serde_json::Value;
 
-use super::http::{Answered, Asked, Failure, reply};
+use super::http::{HttpError, HttpResult, QueryParams, reply};
 use crate::kernel::Kernel;
 
 const MAX_NODES: usize = 100;
 
-pub(super) async fn get(Shared(kernel): Shared<Kernel>, asked: Asked) -> Answered {
-    let state = asked.state(&kernel).await?;
-    let key = asked.object(&state)?.key.clone();
+pub(super) async fn get(Shared(kernel): Shared<Kernel>, params: QueryParams) -> HttpResult {
+    let state = params.state(&kernel).await?;
+    let key = params.object(&state)?.key.clone();
     let graph = blocking(move || graph(&state, &key)).await;
-    reply(graph.map_err(|error| Failure::unavailable(error.to_string()))?)
+    reply(graph.map_err(|error| HttpError::unavailable(error.to_string()))?)
 }
 
 fn graph(state: &State, root: &ObjectKey) -> DependencyGraph {

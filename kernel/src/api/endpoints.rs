@@ -8,17 +8,17 @@ use kelson_state::State;
 use kelson_state::endpoints::{endpoints_of, service_view};
 use kelson_state::object::Object;
 
-use crate::api::http::{Answered, Asked, list, offload, reply};
+use crate::api::http::{HttpResult, QueryParams, list, offload, reply};
 use crate::kernel::Kernel;
 
 /// Builds a response from the named object, or else from the workloads with ports. It runs on its
 /// own thread, because it may visit every task.
 async fn respond(
     kernel: &Kernel,
-    asked: Asked,
-    build: fn(&State, &Asked, Vec<&Object>) -> Answered,
-) -> Answered {
-    let (state, namespace) = (asked.state(kernel).await?, asked.namespace()?);
+    params: QueryParams,
+    build: fn(&State, &QueryParams, Vec<&Object>) -> HttpResult,
+) -> HttpResult {
+    let (state, namespace) = (params.state(kernel).await?, params.namespace()?);
     offload(move || {
         let is_selected = |it: &&Object| {
             it.has_ports()
@@ -26,8 +26,8 @@ async fn respond(
                     .as_ref()
                     .is_none_or(|wanted| it.key.namespace == *wanted)
         };
-        let objects = match asked.name.is_some() || asked.kind.is_some() {
-            true => vec![asked.object(&state)?],
+        let objects = match params.name.is_some() || params.kind.is_some() {
+            true => vec![params.object(&state)?],
             false => state
                 .objects
                 .values()
@@ -35,13 +35,13 @@ async fn respond(
                 .filter(is_selected)
                 .collect(),
         };
-        build(&state, &asked, objects)
+        build(&state, &params, objects)
     })
     .await
 }
 
-pub(super) async fn services(Shared(kernel): Shared<Kernel>, asked: Asked) -> Answered {
-    respond(&kernel, asked, |state, _, objects| {
+pub(super) async fn services(Shared(kernel): Shared<Kernel>, params: QueryParams) -> HttpResult {
+    respond(&kernel, params, |state, _, objects| {
         list(
             "EndpointList",
             objects
@@ -54,10 +54,10 @@ pub(super) async fn services(Shared(kernel): Shared<Kernel>, asked: Asked) -> An
 }
 
 /// Lists each TCP port of each started task. Unready tasks stay listed, so that `up` shows them.
-pub(super) async fn prometheus(Shared(kernel): Shared<Kernel>, asked: Asked) -> Answered {
-    respond(&kernel, asked, |state, asked, objects| {
+pub(super) async fn prometheus(Shared(kernel): Shared<Kernel>, params: QueryParams) -> HttpResult {
+    respond(&kernel, params, |state, params, objects| {
         let is_selected = |it: &&EndpointPort| {
-            it.protocol == Protocol::Tcp && asked.port.as_ref().is_none_or(|name| it.name == *name)
+            it.protocol == Protocol::Tcp && params.port.as_ref().is_none_or(|name| it.name == *name)
         };
         let mut groups = Vec::new();
         for object in objects {
@@ -97,8 +97,8 @@ fn target_group(object: &Object, endpoint: &EndpointView, port: &EndpointPort) -
     }
 }
 
-pub(super) async fn virtual_ips(Shared(kernel): Shared<Kernel>, asked: Asked) -> Answered {
-    let (state, namespace) = (asked.state(&kernel).await?, asked.namespace()?);
+pub(super) async fn virtual_ips(Shared(kernel): Shared<Kernel>, params: QueryParams) -> HttpResult {
+    let (state, namespace) = (params.state(&kernel).await?, params.namespace()?);
     let mut items = Vec::new();
     for (name, record) in &state.services {
         if namespace.as_ref().is_some_and(|it| *it != name.namespace) {

@@ -1,27 +1,27 @@
-//! Requests that only one member can answer, on their way to it.
+//! Forwards HTTP requests to the member that can answer them.
 //!
-//! What depends on what the leader remembers (pauses, rounds), on its sandbox, or on its say over
-//! the members, is answered there; the output of a task where its agent is attached. A request
-//! says how often it was handed on, and nobody hands it on for ever.
+//! The leader answers requests that need its in-memory state (pauses, rounds), its sandbox or its
+//! control of the membership. Task logs come from the member that holds the agent's session. A hop
+//! count prevents loops.
 
 use axum::body::Body;
 use axum::extract::{Request, State as Shared};
 use axum::http::{HeaderName, HeaderValue, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use kelson_state::access::Who;
+use kelson_state::authz::Requester;
 use tonic::client::GrpcService;
 
-use super::access::vouch;
-use super::http::Failure;
+use super::access_control::set_forwarded_caller;
+use super::http::HttpError;
 use crate::kernel::Kernel;
 
-/// How often a request was handed on.
-const HOPS: HeaderName = HeaderName::from_static("kelson-hops");
+/// The header that carries the hop count.
+const HOPS_HEADER: HeaderName = HeaderName::from_static("kelson-hops");
 /// To the leader, and from there to the member that an agent is attached to.
-const MOST_HOPS: u8 = 2;
-/// What belongs to one connection.
-const OF_CONNECTION: [HeaderName; 5] = [
+const MAX_HOPS: u8 = 2;
+/// Headers that apply to one connection only.
+const HOP_BY_HOP_HEADERS: [HeaderName; 5] = [
     header::CONNECTION,
     header::HOST,
     header::TRANSFER_ENCODING,
@@ -29,8 +29,8 @@ const OF_CONNECTION: [HeaderName; 5] = [
     HeaderName::from_static("keep-alive"),
 ];
 
-/// Answers here where this member leads, where nobody does, and where whoever asks takes what any
-/// member has.
+/// Middleware that forwards to the leader. It answers locally if this member is the leader, no
+/// leader is known, or the client accepts stale data.
 pub(super) async fn to_leader(
     Shared(kernel): Shared<Kernel>,
     request: Request,
@@ -40,9 +40,9 @@ pub(super) async fn to_leader(
         let mut parameters = query.split('&');
         parameters.any(|one| one == "stale=true")
     });
-    match kernel.leader_elsewhere() {
+    match kernel.remote_leader() {
         Some((leader, address)) if !is_stale && hops(&request) == 0 => {
-            hand_on(&kernel, leader, &address, request)
+            forward_request(&kernel, leader, &address, request)
                 .await
                 .unwrap_or_else(IntoResponse::into_response)
         }
@@ -50,30 +50,30 @@ pub(super) async fn to_leader(
     }
 }
 
-/// How often a request was handed on.
+/// How many times a request has been forwarded.
 pub(super) fn hops(request: &Request) -> u8 {
-    let told = request.headers().get(&HOPS);
-    let told = told.and_then(|told| told.to_str().ok());
-    told.and_then(|told| told.parse().ok()).unwrap_or(0)
+    let value = request.headers().get(&HOPS_HEADER);
+    let value = value.and_then(|value| value.to_str().ok());
+    value.and_then(|value| value.parse().ok()).unwrap_or(0)
 }
 
-/// Whether it may be handed on once more.
-pub(super) fn may_go_on(request: &Request) -> bool {
-    hops(request) < MOST_HOPS
+/// Whether the hop limit allows another forward.
+pub(super) fn may_forward(request: &Request) -> bool {
+    hops(request) < MAX_HOPS
 }
 
-/// Hands a request on to a member, and its answer back.
+/// Proxies a request to a member and returns its response.
 ///
 /// # Errors
-/// It cannot be reached.
-pub(super) async fn hand_on(
+/// The member is unreachable.
+pub(super) async fn forward_request(
     kernel: &Kernel,
     member: u64,
     address: &str,
     request: Request,
-) -> Result<Response, Failure> {
+) -> Result<Response, HttpError> {
     let lost = |why: &dyn std::fmt::Display| {
-        Failure::leaderless(format!(
+        HttpError::no_leader(format!(
             "member {member} at {address} does not answer: {why}"
         ))
     };
@@ -83,18 +83,18 @@ pub(super) async fn hand_on(
         .map_err(|error| lost(&error))?;
     let hops = HeaderValue::from(u16::from(hops(&request)) + 1);
     let (mut parts, body) = request.into_parts();
-    for name in &OF_CONNECTION {
+    for name in &HOP_BY_HOP_HEADERS {
         parts.headers.remove(name);
     }
     // This member has checked the origin, which would not match the next member's host.
     parts.headers.remove(header::ORIGIN);
-    parts.headers.insert(HOPS, hops);
-    // Without it, it is this member that asks.
-    if let Some(who) = parts.extensions.get::<Who>() {
-        vouch(who, &mut parts.headers);
+    parts.headers.insert(HOPS_HEADER, hops);
+    // Without an original caller, the request is made as this member.
+    if let Some(who) = parts.extensions.get::<Requester>() {
+        set_forwarded_caller(who, &mut parts.headers);
     }
     parts.version = axum::http::Version::HTTP_2;
-    // The connection knows whom it leads to.
+    // The channel supplies the scheme and authority.
     let path = parts.uri.path_and_query().cloned();
     parts.uri = path.map(axum::http::Uri::from).unwrap_or_default();
     parts.extensions.clear();
@@ -104,8 +104,8 @@ pub(super) async fn hand_on(
     })
     .await
     .map_err(|error| lost(&error))?;
-    let answer = GrpcService::call(&mut channel, request).await;
-    Ok(answer.map_err(|error| lost(&error))?.map(Body::new))
+    let response = GrpcService::call(&mut channel, request).await;
+    Ok(response.map_err(|error| lost(&error))?.map(Body::new))
 }
 
 #[cfg(test)]
@@ -115,21 +115,21 @@ mod tests {
     use axum::Router;
     use axum::http::{HeaderMap, StatusCode};
     use kelson_model::time::WallTime;
-    use kelson_state::access::{Known, Proof};
+    use kelson_state::authz::{CallerCredential, Known};
     use kelson_trust::Listener;
     use tokio::net::TcpListener;
 
     use super::*;
-    use crate::api::doors;
+    use crate::api::connections;
     use crate::support;
 
     #[tokio::test]
-    async fn what_somebody_in_many_groups_asks_is_handed_on_and_their_token_is_not() {
+    async fn a_caller_with_many_groups_is_forwarded_without_its_token() {
         let folder = tempfile::tempdir().unwrap();
         let kernel = support::start(folder.path()).await;
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let leader = listener.local_addr().unwrap().to_string();
-        let answer = |headers: HeaderMap| async move {
+        let response = |headers: HeaderMap| async move {
             if headers.contains_key(header::AUTHORIZATION) {
                 StatusCode::BAD_REQUEST
             } else {
@@ -137,12 +137,12 @@ mod tests {
             }
         };
         let listener = Listener::plain(listener).unwrap();
-        let router = Router::new().fallback(answer);
-        tokio::spawn(doors::serve(listener, router, std::future::pending()));
+        let router = Router::new().fallback(response);
+        tokio::spawn(connections::serve(listener, router, std::future::pending()));
         let groups = (0..500).map(|number| format!("group:team-{number:030}").parse().unwrap());
-        let alice = Who::Known(Known {
+        let alice = Requester::Known(Known {
             name: "oidc:alice".to_owned(),
-            proof: Proof::Provided {
+            proof: CallerCredential::Provided {
                 groups: groups.collect(),
                 until: WallTime(0),
             },
@@ -153,8 +153,8 @@ mod tests {
         let headers = request.headers_mut();
         headers.insert(header::AUTHORIZATION, token.parse().unwrap());
         request.extensions_mut().insert(alice);
-        let answer = hand_on(&kernel, 2, &leader, request).await;
-        let answer = answer.unwrap_or_else(IntoResponse::into_response);
-        assert_eq!(answer.status(), StatusCode::OK);
+        let response = forward_request(&kernel, 2, &leader, request).await;
+        let response = response.unwrap_or_else(IntoResponse::into_response);
+        assert_eq!(response.status(), StatusCode::OK);
     }
 }

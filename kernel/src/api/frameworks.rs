@@ -1,4 +1,4 @@
-//! What authors ask of their schedulers: the lines that they wrote, and verbs that only read.
+//! HTTP handlers for schedulers: logs, usage, recordings, resets, queries and call results.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,34 +20,34 @@ use kelson_model::view::{LogLineView, QueryReport, QueryRequest, ResetReport, Re
 use kelson_scheduler_api::{LogLine, SeatId};
 use kelson_scheduling::round::plan_query;
 use kelson_state::State;
-use kelson_state::access::{Place, Who};
+use kelson_state::authz::{AccessScope, Requester};
 use kelson_state::codec::recording;
-use kelson_state::command::RecordDeed;
+use kelson_state::command::RecordAudit;
 use kelson_state::record::Framework;
 use serde::Deserialize;
 use serde_json::Value;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-use super::http::{Answered, Failure, list, reply};
-use super::reads::{self, Freshness};
+use super::http::{HttpError, HttpResult, list, reply};
+use super::read_consistency::{self, ReadConsistency};
 use crate::kernel::Kernel;
 use crate::tenant_limit::TenantLimit;
 
-/// Bytes of the arguments of a query.
+/// Maximum size of a query's arguments.
 const MAX_ARGUMENTS: usize = 1 << 20;
 const MAX_TENANT_QUERIES: usize = 2;
 /// Queries of one tenant that run or wait, so that it cannot fill the shared queue.
 static TENANT_ADMITTED: TenantLimit = TenantLimit::new(8);
-/// Lines that are shown where nothing else is asked for.
-const LINES: usize = 200;
-/// How long the answer to a call is waited for at a time: less than clients wait for any answer.
+/// The default number of log lines.
+const DEFAULT_TAIL_LINES: usize = 200;
+/// Long-poll timeout for a call's result, below the client's request timeout.
 const CALL_WAIT: Duration = Duration::from_secs(10);
 
-/// Whose lines are asked for.
+/// Selects scheduler logs.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct LogsAsked {
+pub(super) struct LogsQuery {
     name: String,
     #[serde(default)]
     namespace: Option<Namespace>,
@@ -58,20 +58,22 @@ pub(super) struct LogsAsked {
 /// The newest lines that a framework's schedulers wrote.
 pub(super) async fn logs(
     Shared(kernel): Shared<Kernel>,
-    asked: Result<Query<LogsAsked>, axum::extract::rejection::QueryRejection>,
-) -> Answered {
-    let Query(asked) = asked.map_err(|error| Failure::bad(error.body_text()))?;
+    asked: Result<Query<LogsQuery>, axum::extract::rejection::QueryRejection>,
+) -> HttpResult {
+    let Query(asked) = asked.map_err(|error| HttpError::bad_request(error.body_text()))?;
     let state = kernel.state();
     let mut lines = Vec::new();
-    for framework in named(&state, &asked.name)? {
+    for framework in frameworks_named(&state, &asked.name)? {
         let of = kernel
             .host()
             .log_lines(&framework.key, asked.namespace.as_ref());
         lines.extend(of);
     }
     let (now, wall) = (kernel.now(), kernel.wall());
-    let spare = lines.len().saturating_sub(asked.tail.unwrap_or(LINES));
-    let items = lines.into_iter().skip(spare).map(|line| {
+    let skipped = lines
+        .len()
+        .saturating_sub(asked.tail.unwrap_or(DEFAULT_TAIL_LINES));
+    let items = lines.into_iter().skip(skipped).map(|line| {
         let at = WallTime(wall.0.saturating_sub(now.since(line.at).0));
         view(line, at)
     });
@@ -85,32 +87,32 @@ fn view(line: LogLine, at: WallTime) -> LogLineView {
         at: at.to_string(),
         level: line.level,
         text: line.text,
-        is_void: line.is_void,
+        is_void: line.is_aborted,
     }
 }
 
-/// What the turns of each seat have used, those that took longest first.
-pub(super) async fn usage(Shared(kernel): Shared<Kernel>) -> Answered {
+/// Lists each seat's resource usage, by descending run time.
+pub(super) async fn usage(Shared(kernel): Shared<Kernel>) -> HttpResult {
     let state = kernel.state();
     let all = kernel.host().usage().into_iter();
-    let there = all.filter_map(|(seat, usage)| state.seats.contains_key(&seat).then_some(usage));
-    let mut items: Vec<_> = there.collect();
+    let existing = all.filter_map(|(seat, usage)| state.seats.contains_key(&seat).then_some(usage));
+    let mut items: Vec<_> = existing.collect();
     items.sort_by_key(|usage| std::cmp::Reverse(usage.micros));
     list("SeatUsageList", items)
 }
 
-/// Begins to record the turns of a seat, or ends that.
-pub(super) async fn record(Shared(kernel): Shared<Kernel>, body: Bytes) -> Answered {
+/// Starts or stops recording a seat's turns.
+pub(super) async fn record(Shared(kernel): Shared<Kernel>, body: Bytes) -> HttpResult {
     let asked: RecordRequest =
-        serde_json::from_slice(&body).map_err(|error| Failure::bad(error.to_string()))?;
-    let seat = seat_named(&kernel.state(), &asked.framework, &asked.namespace)?;
+        serde_json::from_slice(&body).map_err(|error| HttpError::bad_request(error.to_string()))?;
+    let seat = find_seat(&kernel.state(), &asked.framework, &asked.namespace)?;
     if !kernel
         .host()
         .record(&seat, asked.records.then_some(recording::FORMAT))
     {
         let message = "the limit of concurrent recordings is reached";
         let hint = "end another recording with `kelson framework record --stop`";
-        return Err(Failure::new(
+        return Err(HttpError::new(
             StatusCode::CONFLICT,
             Code::Unavailable,
             message,
@@ -120,10 +122,10 @@ pub(super) async fn record(Shared(kernel): Shared<Kernel>, body: Bytes) -> Answe
     reply(asked)
 }
 
-/// Whose turns are asked for.
+/// Selects a seat's recording.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct RecordingAsked {
+pub(super) struct RecordingQuery {
     framework: String,
     namespace: Namespace,
 }
@@ -131,20 +133,20 @@ pub(super) struct RecordingAsked {
 /// The newest turns of a seat that is recorded.
 pub(super) async fn recording(
     Shared(kernel): Shared<Kernel>,
-    asked: Result<Query<RecordingAsked>, axum::extract::rejection::QueryRejection>,
-) -> Answered {
-    let Query(asked) = asked.map_err(|error| Failure::bad(error.body_text()))?;
-    let seat = seat_named(&kernel.state(), &asked.framework, &asked.namespace)?;
+    asked: Result<Query<RecordingQuery>, axum::extract::rejection::QueryRejection>,
+) -> HttpResult {
+    let Query(asked) = asked.map_err(|error| HttpError::bad_request(error.body_text()))?;
+    let seat = find_seat(&kernel.state(), &asked.framework, &asked.namespace)?;
     let recording = kernel.host().recording(&seat).ok_or_else(|| {
         let message = format!("this leader does not record the turns of {seat}");
         let hint = "begin with `kelson framework record`";
-        Failure::new(StatusCode::NOT_FOUND, Code::NoSuchObject, message, hint)
+        HttpError::new(StatusCode::NOT_FOUND, Code::NoSuchObject, message, hint)
     })?;
     Ok(recording.into_response())
 }
 
-/// A seat, also one whose framework has gone.
-fn seat_named(state: &State, framework: &str, namespace: &Namespace) -> Result<SeatId, Failure> {
+/// Finds a seat, even if its framework was removed.
+fn find_seat(state: &State, framework: &str, namespace: &Namespace) -> Result<SeatId, HttpError> {
     let seats = state.seats.keys();
     let seats = seats.filter(|it| it.framework.name == framework && it.namespace == *namespace);
     let seat = seats.max_by_key(|it| state.frameworks.contains_key(&it.framework));
@@ -155,42 +157,42 @@ fn seat_named(state: &State, framework: &str, namespace: &Namespace) -> Result<S
     })
 }
 
-/// Lets a framework's paused seats try again at once.
+/// Lets a framework's paused seats retry immediately.
 pub(super) async fn reset(
     Shared(kernel): Shared<Kernel>,
-    Extension(who): Extension<Who>,
+    Extension(who): Extension<Requester>,
     body: Bytes,
-) -> Answered {
+) -> HttpResult {
     let reset: ResetRequest =
-        serde_json::from_slice(&body).map_err(|error| Failure::bad(error.to_string()))?;
+        serde_json::from_slice(&body).map_err(|error| HttpError::bad_request(error.to_string()))?;
     let wanted = reset.namespace.as_ref();
-    let is_meant = |seat: &&SeatId| {
+    let is_selected = |seat: &&SeatId| {
         seat.framework.name == reset.framework
             && wanted.is_none_or(|wanted| seat.namespace == *wanted)
     };
     let state = kernel.state();
-    let seats: Vec<SeatId> = state.seats.keys().filter(is_meant).cloned().collect();
+    let seats: Vec<SeatId> = state.seats.keys().filter(is_selected).cloned().collect();
     if seats.is_empty() {
         let message = format!("framework {} has no such seat", reset.framework);
         return Err(not_found(message));
     }
-    let deed = RecordDeed::Reset {
+    let action = RecordAudit::Reset {
         framework: reset.framework,
         namespace: reset.namespace,
     };
-    let said = Principal::new("somebody", "api");
-    kernel.record_deed(&who, said, deed).await;
+    let principal = Principal::new("somebody", "api");
+    kernel.record_audit(&who, principal, action).await;
     for seat in &seats {
         kernel.host().drop_instance(seat);
         kernel.memory().reset(seat);
     }
-    kernel.poke();
+    kernel.request_round();
     let seats = seats.iter().map(ToString::to_string).collect();
     reply(ResetReport { seats })
 }
 
 /// Waits for the built-in schedulers, which a new cluster installs before they are compiled.
-pub(super) async fn wait_for_built_ins(kernel: &Kernel) -> Result<(), Failure> {
+pub(super) async fn wait_for_built_ins(kernel: &Kernel) -> Result<(), HttpError> {
     let (mut components, all) = (kernel.watch_components(), &kernel.config().built_in);
     let loaded = components.wait_for(|loaded| all.iter().all(|it| loaded.contains(&it.digest)));
     if tokio::time::timeout(Duration::from_secs(60), loaded)
@@ -199,7 +201,7 @@ pub(super) async fn wait_for_built_ins(kernel: &Kernel) -> Result<(), Failure> {
     {
         return Ok(());
     }
-    Err(Failure::unavailable(format!(
+    Err(HttpError::unavailable(format!(
         "built-in schedulers are still being compiled: {}",
         kernel.pending_built_ins().join(", ")
     )))
@@ -222,20 +224,20 @@ impl Default for TenantQueries {
 /// namespace may query it.
 pub(super) async fn query(
     Shared(kernel): Shared<Kernel>,
-    Extension(who): Extension<Who>,
+    Extension(who): Extension<Requester>,
     Extension(TenantQueries(slots)): Extension<TenantQueries>,
     body: Bytes,
-) -> Answered {
-    let question: QueryRequest =
-        serde_json::from_slice(&body).map_err(|error| Failure::bad(error.to_string()))?;
-    let place = Place::In(question.namespace.clone());
+) -> HttpResult {
+    let query: QueryRequest =
+        serde_json::from_slice(&body).map_err(|error| HttpError::bad_request(error.to_string()))?;
+    let place = AccessScope::In(query.namespace.clone());
     if let Err(refusal) = kernel.allow(&who, &[Role::Reader], &place) {
-        kernel.note_refused(&who, "/v1/frameworks/query", &refusal);
-        return Err(Failure::of(StatusCode::FORBIDDEN, refusal));
+        kernel.record_denial(&who, "/v1/frameworks/query", &refusal);
+        return Err(HttpError::from_refusal(StatusCode::FORBIDDEN, refusal));
     }
-    let arguments = question.arguments.to_string();
+    let arguments = query.arguments.to_string();
     if arguments.len() > MAX_ARGUMENTS {
-        return Err(Failure::bad(format!(
+        return Err(HttpError::bad_request(format!(
             "the arguments have {} bytes, more than {MAX_ARGUMENTS}",
             arguments.len()
         )));
@@ -243,79 +245,80 @@ pub(super) async fn query(
     let built_in = &kernel.config().built_in;
     if built_in
         .iter()
-        .any(|it| question.framework.ends_with(&it.name))
+        .any(|it| query.framework.ends_with(&it.name))
     {
         wait_for_built_ins(&kernel).await?;
     }
-    let slot = match reads::reads_all(&kernel, &who) {
+    let slot = match read_consistency::reads_all(&kernel, &who) {
         true => None,
         false => {
-            let admitted = TENANT_ADMITTED.of(&question.namespace).try_acquire_owned();
+            let admitted = TENANT_ADMITTED
+                .for_namespace(&query.namespace)
+                .try_acquire_owned();
             let admitted = admitted.map_err(|_| {
                 let message = "this tenant has too many scheduler queries running or queued";
                 let status = StatusCode::SERVICE_UNAVAILABLE;
-                Failure::new(status, Code::Unavailable, message, "retry in a moment")
+                HttpError::new(status, Code::Unavailable, message, "retry in a moment")
             })?;
             Some((admitted, slots.acquire_owned().await.ok()))
         }
     };
     let state = kernel.state();
-    let requests = named(&state, &question.framework)?
+    let requests = frameworks_named(&state, &query.framework)?
         .into_iter()
         .filter_map(|framework| {
             let seat = SeatId {
                 framework: framework.key.clone(),
-                namespace: question.namespace.clone(),
+                namespace: query.namespace.clone(),
             };
             plan_query(&state, &seat, kernel.now())
         });
     let Some(request) = requests.into_iter().next() else {
         return Err(not_found(format!(
             "framework {} has no active component in namespace {}",
-            question.framework, question.namespace
+            query.framework, query.namespace
         )));
     };
     let host = kernel.host().clone();
     let asked = tokio::task::spawn_blocking(move || {
         // Held here, so that a client cannot free its slot by disconnecting.
         let _slot = slot;
-        host.query(&request, &question.verb, &arguments)
+        host.query(&request, &query.verb, &arguments)
     })
     .await;
-    match asked.map_err(|error| Failure::unavailable(error.to_string()))? {
+    match asked.map_err(|error| HttpError::unavailable(error.to_string()))? {
         Ok(answer) => {
             let answer = serde_json::from_str(&answer)
-                .map_err(|error| Failure::unavailable(error.to_string()))?;
+                .map_err(|error| HttpError::unavailable(error.to_string()))?;
             reply(QueryReport { answer })
         }
-        Err(fault) => Err(unanswered(fault.to_string())),
+        Err(fault) => Err(scheduler_error(fault.to_string())),
     }
 }
 
-/// Which call is asked for.
+/// Identifies a call.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct CallAsked {
+pub(super) struct CallQuery {
     framework: String,
     namespace: Namespace,
     call: Index,
 }
 
-/// The answer of a framework's scheduler to a call, waited for a while: who waits for longer asks
-/// again.
+/// Long-polls for a scheduler's reply to a call.
 pub(super) async fn call(
     Shared(kernel): Shared<Kernel>,
-    asked: Result<Query<CallAsked>, axum::extract::rejection::QueryRejection>,
-) -> Answered {
-    let Query(asked) = asked.map_err(|error| Failure::bad(error.body_text()))?;
+    asked: Result<Query<CallQuery>, axum::extract::rejection::QueryRejection>,
+) -> HttpResult {
+    let Query(asked) = asked.map_err(|error| HttpError::bad_request(error.body_text()))?;
     // Another member may have recorded it.
-    let state = reads::state(&kernel, Freshness::Stale(asked.call)).await?;
+    let state = read_consistency::state(&kernel, ReadConsistency::Stale(asked.call)).await?;
     let call_of = |state: &State, seat: &SeatId| {
         let known = state.seats.get(seat)?;
         known.calls.get(&asked.call).cloned()
     };
     let gone = || not_found(format!("call {} is no longer retained", asked.call));
-    let seat = named(&state, &asked.framework)?
+    let seat = frameworks_named(&state, &asked.framework)?
         .into_iter()
         .map(|framework| SeatId {
             framework: framework.key.clone(),
@@ -339,20 +342,20 @@ pub(super) async fn call(
             let answer = serde_json::from_str(&answer.text);
             reply(CallReport {
                 is_waiting: false,
-                answer: answer.map_err(|error| Failure::unavailable(error.to_string()))?,
+                answer: answer.map_err(|error| HttpError::unavailable(error.to_string()))?,
             })
         }
-        Some(answer) => Err(unanswered(answer.text)),
+        Some(answer) => Err(scheduler_error(answer.text)),
     }
 }
 
-/// What a scheduler says where it does not do what is asked. Only it knows what to do instead.
-fn unanswered(message: String) -> Failure {
-    Failure::new(StatusCode::CONFLICT, Code::NoQueryAnswer, message, "")
+/// A scheduler's own error. It has no hint, because only the scheduler knows the fix.
+fn scheduler_error(message: String) -> HttpError {
+    HttpError::new(StatusCode::CONFLICT, Code::NoQueryAnswer, message, "")
 }
 
-/// The frameworks of a name, of which each namespace may have one.
-fn named<'a>(state: &'a State, name: &str) -> Result<Vec<&'a Framework>, Failure> {
+/// The frameworks with this name, at most one per namespace.
+fn frameworks_named<'a>(state: &'a State, name: &str) -> Result<Vec<&'a Framework>, HttpError> {
     let all = state.frameworks.values().map(AsRef::as_ref);
     let named: Vec<&Framework> = all.filter(|framework| framework.key.name == name).collect();
     if named.is_empty() {
@@ -361,8 +364,8 @@ fn named<'a>(state: &'a State, name: &str) -> Result<Vec<&'a Framework>, Failure
     Ok(named)
 }
 
-fn not_found(message: String) -> Failure {
-    Failure::new(
+fn not_found(message: String) -> HttpError {
+    HttpError::new(
         StatusCode::NOT_FOUND,
         Code::NoSuchObject,
         message,

@@ -10,14 +10,14 @@ use axum::http::Uri;
 use kelson_model::id::{AgentId, TaskId};
 use kelson_model::repository::RevisionPlan;
 use kelson_state::State;
-use kelson_state::access::Who;
+use kelson_state::authz::Requester;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::Semaphore;
 
 use super::git_port::{GitCall, GitFuture, GitPort};
-use super::http::{Answered, Failure, list, reply};
-use super::reads::{self, Freshness};
+use super::http::{HttpError, HttpResult, list, reply};
+use super::read_consistency::{self, ReadConsistency};
 use super::sources::{SourceQuery, find};
 use crate::kernel::Kernel;
 
@@ -64,9 +64,9 @@ struct PlanQuery {
 
 pub(super) async fn branches(
     Shared(kernel): Shared<Kernel>,
-    Extension(who): Extension<Who>,
+    Extension(who): Extension<Requester>,
     uri: Uri,
-) -> Answered {
+) -> HttpResult {
     let SourceQuery { source } = parse(&uri)?;
     let mut all = run(&kernel, who, source, &LISTINGS, |git, call| {
         git.branches(call)
@@ -78,13 +78,13 @@ pub(super) async fn branches(
 
 pub(super) async fn commits(
     Shared(kernel): Shared<Kernel>,
-    Extension(who): Extension<Who>,
+    Extension(who): Extension<Requester>,
     uri: Uri,
-) -> Answered {
+) -> HttpResult {
     let query: CommitsQuery = parse(&uri)?;
     let limit = query.limit.unwrap_or(50);
     if !(1..=MAX_COMMITS).contains(&limit) {
-        return Err(Failure::bad(format!(
+        return Err(HttpError::bad_request(format!(
             "`limit` must be from 1 to {MAX_COMMITS}"
         )));
     }
@@ -103,9 +103,9 @@ pub(super) async fn commits(
 
 pub(super) async fn diff(
     Shared(kernel): Shared<Kernel>,
-    Extension(who): Extension<Who>,
+    Extension(who): Extension<Requester>,
     uri: Uri,
-) -> Answered {
+) -> HttpResult {
     let DiffQuery { source, from, to } = parse(&uri)?;
     let diff = run(&kernel, who, source, &RENDERINGS, |git, call| {
         git.diff(call, from, to)
@@ -115,9 +115,9 @@ pub(super) async fn diff(
 
 pub(super) async fn plan(
     Shared(kernel): Shared<Kernel>,
-    Extension(who): Extension<Who>,
+    Extension(who): Extension<Requester>,
     uri: Uri,
-) -> Answered {
+) -> HttpResult {
     let PlanQuery { source, revision } = parse(&uri)?;
     super::frameworks::wait_for_built_ins(&kernel).await?;
     let plan = run(&kernel, who, source, &RENDERINGS, |git, call| {
@@ -143,26 +143,28 @@ pub(super) fn add_agents(plan: &mut RevisionPlan, state: &State) {
     plan.agent_names = names.collect();
 }
 
-pub(super) fn parse<T: DeserializeOwned>(uri: &Uri) -> Result<T, Failure> {
-    let query = Query::try_from_uri(uri).map_err(|error| Failure::bad(error.body_text()))?;
+pub(super) fn parse<T: DeserializeOwned>(uri: &Uri) -> Result<T, HttpError> {
+    let query =
+        Query::try_from_uri(uri).map_err(|error| HttpError::bad_request(error.body_text()))?;
     Ok(query.0)
 }
 
 /// Queues a request for one of `slots` and passes it to the port.
 pub(super) async fn run<'a, T>(
     kernel: &'a Kernel,
-    who: Who,
+    who: Requester,
     source: String,
     slots: &'static Semaphore,
     method: impl FnOnce(&'a dyn GitPort, GitCall) -> GitFuture<'a, T>,
-) -> Result<T, Failure> {
+) -> Result<T, HttpError> {
     let port = kernel.git_port();
-    let port = port.ok_or_else(|| Failure::unavailable("this member cannot read repositories"))?;
+    let port =
+        port.ok_or_else(|| HttpError::unavailable("this member cannot read repositories"))?;
     let _admitted = ADMITTED.try_acquire().map_err(|_| {
-        Failure::unavailable(format!("{MAX_ADMITTED} git requests are running or queued"))
+        HttpError::unavailable(format!("{MAX_ADMITTED} git requests are running or queued"))
     })?;
     find(
-        &reads::state(kernel, Freshness::Linearizable).await?,
+        &read_consistency::state(kernel, ReadConsistency::Linearizable).await?,
         &source,
     )?;
     let work = async {
@@ -171,10 +173,10 @@ pub(super) async fn run<'a, T>(
             kernel: kernel.clone(),
             source,
             who,
-            slot: Arc::new(slot.map_err(|error| Failure::unavailable(error.to_string()))?),
+            slot: Arc::new(slot.map_err(|error| HttpError::unavailable(error.to_string()))?),
         };
         method(port, call).await.map_err(|error| error.0)
     };
-    let late = |_| Failure::unavailable(format!("the git request timed out after {TIMEOUT:?}"));
+    let late = |_| HttpError::unavailable(format!("the git request timed out after {TIMEOUT:?}"));
     tokio::time::timeout(TIMEOUT, work).await.map_err(late)?
 }

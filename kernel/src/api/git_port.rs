@@ -12,10 +12,10 @@ use kelson_model::principal::Principal;
 use kelson_model::repository::{Branch, Commit, RevisionDiff, RevisionPlan};
 use kelson_model::secret::KeysReport;
 use kelson_model::view::NamespaceView;
-use kelson_state::access::Who;
+use kelson_state::authz::Requester;
 use tokio::sync::SemaphorePermit;
 
-use super::http::Failure;
+use super::http::HttpError;
 use super::package_port::PackagePort;
 use super::{images, previews, secrets, views};
 use crate::kernel::Kernel;
@@ -39,12 +39,12 @@ pub trait GitPort: PackagePort {
 }
 
 /// An error response.
-pub struct GitError(pub(super) Failure);
+pub struct GitError(pub(super) HttpError);
 
 impl GitError {
     /// The source or revision does not exist.
     pub fn not_found(message: String, hint: &str) -> Self {
-        Self(Failure::new(
+        Self(HttpError::new(
             StatusCode::NOT_FOUND,
             Code::NoSuchObject,
             message,
@@ -54,7 +54,7 @@ impl GitError {
 
     /// The repository or commit cannot be read.
     pub fn unreadable(message: String, hint: &str) -> Self {
-        Self(Failure::new(
+        Self(HttpError::new(
             StatusCode::CONFLICT,
             Code::UnreadableRevision,
             message,
@@ -69,7 +69,7 @@ pub struct GitCall {
     pub kernel: Kernel,
     /// The name of an existing source.
     pub source: String,
-    pub(super) who: Who,
+    pub(super) who: Requester,
     pub(super) slot: Arc<SemaphorePermit<'static>>,
 }
 
@@ -83,7 +83,7 @@ impl GitCall {
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, GitError> {
         let slot = Arc::clone(&self.slot);
-        let done = previews::aside(true, move |_| {
+        let done = previews::run_on_thread(true, move |_| {
             let _slot = slot;
             work()
         });

@@ -1,4 +1,4 @@
-//! Who was given which role: told, changed, and asked about.
+//! HTTP handlers that list, change and check role grants, lockouts and the OIDC provider.
 
 use axum::Extension;
 use axum::body::Bytes;
@@ -13,48 +13,48 @@ use kelson_model::grant::{
 use kelson_model::object::Namespace;
 use kelson_model::report::API_VERSION;
 use kelson_model::request::Refusal;
-use kelson_state::access::{Ground, Place, Right, Who, judge};
-use kelson_state::command::{Command, GrantRole, LetIn, LockOut, RevokeRole, SetProvider};
+use kelson_state::authz::{AccessScope, BindingOrigin, Requester, RoleBinding, find_binding};
+use kelson_state::command::{Command, GrantRole, LockOut, RevokeRole, SetProvider, Unlock};
 use kelson_state::record::{KeySource, Provider};
 use kelson_trust::ProviderKeys;
 use serde::Deserialize;
 
-use super::http::{Answered, Failure, reply};
-use super::reads::{self, Freshness};
-use super::tokens::{done, parse};
+use super::http::{HttpError, HttpResult, reply};
+use super::read_consistency::{self, ReadConsistency};
+use super::tokens::{parse, require_success};
 use crate::kernel::Kernel;
 
-/// Lists what was granted, as far as whoever asks could take it back.
+/// Lists the grants that the caller could revoke.
 pub(super) async fn list(
     Shared(kernel): Shared<Kernel>,
-    Extension(who): Extension<Who>,
-) -> Answered {
-    let state = reads::state(&kernel, Freshness::Linearizable).await?;
+    Extension(who): Extension<Requester>,
+) -> HttpResult {
+    let state = read_consistency::state(&kernel, ReadConsistency::Linearizable).await?;
     let rules = kernel.rules(&state);
-    let is_own = |namespace: &Option<Namespace>| {
-        let place = Place::of(namespace.as_ref());
-        rules.allow(&who, &[Role::Admin], &place).is_ok()
+    let is_manageable = |namespace: &Option<Namespace>| {
+        let place = AccessScope::for_namespace(namespace.as_ref());
+        rules.authorize(&who, &[Role::Admin], &place).is_ok()
     };
     let own = state
         .grants
         .iter()
-        .filter(|(key, _)| is_own(&key.namespace));
+        .filter(|(key, _)| is_manageable(&key.namespace));
     let items = own.map(|(key, grant)| GrantView {
         who: key.who.clone(),
         role: grant.role,
         namespace: key.namespace.clone(),
         by: grant.by.to_string(),
-        at: grant.made.to_string(),
+        at: grant.created.to_string(),
     });
     let sees_all = rules
-        .allow(&who, &[Role::Admin], &Place::Everywhere)
+        .authorize(&who, &[Role::Admin], &AccessScope::ClusterWide)
         .is_ok();
     let locked_out = state.lockouts.iter().filter(|_| sees_all);
-    let locked_out = locked_out.filter(|(_, lockout)| !lockout.is_past(rules.wall));
+    let locked_out = locked_out.filter(|(_, lockout)| !lockout.has_expired(rules.wall));
     let locked_out = locked_out.map(|(who, lockout)| LockoutView {
         who: who.clone(),
         by: lockout.by.to_string(),
-        at: lockout.made.to_string(),
+        at: lockout.created.to_string(),
     });
     let list = AccessList::new(state.rules, items.collect(), locked_out.collect());
     let provider = state.provider.as_ref().filter(|_| sees_all);
@@ -67,8 +67,8 @@ pub(super) async fn list(
 fn view(provider: &Provider) -> ProviderView {
     let (keys, key_set) = match &provider.keys {
         KeySource::Discovered => (None, None),
-        KeySource::At(url) => (Some(url.clone()), None),
-        KeySource::Given(keys) => (None, Some(keys.clone())),
+        KeySource::Url(url) => (Some(url.clone()), None),
+        KeySource::Inline(keys) => (None, Some(keys.clone())),
     };
     ProviderView {
         issuer: provider.issuer.clone(),
@@ -80,16 +80,17 @@ fn view(provider: &Provider) -> ProviderView {
     }
 }
 
-fn of_view(view: ProviderView) -> Result<Provider, Failure> {
+fn provider_from_view(view: ProviderView) -> Result<Provider, HttpError> {
     let keys = match (view.keys, view.key_set) {
         (None, None) => KeySource::Discovered,
-        (Some(url), None) => KeySource::At(url),
+        (Some(url), None) => KeySource::Url(url),
         (None, Some(keys)) => {
-            ProviderKeys::from_json(&keys).map_err(|error| Failure::bad(error.to_string()))?;
-            KeySource::Given(keys)
+            ProviderKeys::from_json(&keys)
+                .map_err(|error| HttpError::bad_request(error.to_string()))?;
+            KeySource::Inline(keys)
         }
         (Some(_), Some(_)) => {
-            return Err(Failure::bad(
+            return Err(HttpError::bad_request(
                 "set either a key URL or inline keys, not both",
             ));
         }
@@ -103,12 +104,12 @@ fn of_view(view: ProviderView) -> Result<Provider, Failure> {
     })
 }
 
-/// Changes who may do what.
+/// Changes the access rules.
 pub(super) async fn change(
     Shared(kernel): Shared<Kernel>,
-    Extension(who): Extension<Who>,
+    Extension(who): Extension<Requester>,
     body: Bytes,
-) -> Answered {
+) -> HttpResult {
     let AccessRequest { principal, change } = parse(&body)?;
     let command = match change {
         AccessChange::Grant {
@@ -124,103 +125,113 @@ pub(super) async fn change(
             Command::RevokeRole(RevokeRole { who, namespace })
         }
         AccessChange::Lock { who: other } => {
-            ensure_other(&who, &other)?;
+            refuse_self_lockout(&who, &other)?;
             Command::LockOut(LockOut { who: other })
         }
-        AccessChange::Unlock { who } => Command::LetIn(LetIn { who }),
+        AccessChange::Unlock { who } => Command::LetIn(Unlock { who }),
         AccessChange::Provider(view) => {
-            let provider = Some(of_view(view)?);
+            let provider = Some(provider_from_view(view)?);
             Command::SetProvider(Box::new(SetProvider { provider }))
         }
         AccessChange::NoProvider => Command::SetProvider(Box::new(SetProvider { provider: None })),
     };
-    done(kernel.propose_for(&who, principal, command).await)?;
+    require_success(kernel.propose_for(&who, principal, command).await)?;
     let revision = kernel.state().rules;
     reply(AccessAnswer { revision })
 }
 
-/// Refuses whoever would lock themselves out. Their groups are known only from their token.
-fn ensure_other(who: &Who, locked: &Subject) -> Result<(), Failure> {
-    let is_group = locked.as_str().starts_with(Subject::GROUP);
+/// Prevents callers from locking themselves out. It is checked here because their groups are known
+/// only from their token.
+fn refuse_self_lockout(who: &Requester, locked: &Subject) -> Result<(), HttpError> {
+    let is_group = locked.as_str().starts_with(Subject::GROUP_PREFIX);
     let (message, hint) = match who {
-        Who::Known(known) if !is_group && known.matches_lock(locked) => (
+        Requester::Known(known) if !is_group && known.matches_lock(locked) => (
             format!(
                 "cannot lock your own account ({locked}): the cluster could be left without an \
                  administrator"
             ),
             "ask another administrator; `kelson token create --role admin` creates one",
         ),
-        Who::Known(known) if known.matches_lock(locked) => (
+        Requester::Known(known) if known.matches_lock(locked) => (
             format!(
                 "cannot lock {locked}: you belong to it, so the cluster could be left without an \
                  administrator"
             ),
             "ask an administrator outside that group",
         ),
-        Who::Known(_) | Who::Local | Who::Stranger(_) => return Ok(()),
+        Requester::Known(_) | Requester::Local | Requester::Stranger(_) => return Ok(()),
     };
     let refusal = Refusal {
         code: Code::GrantRefused.into(),
         message,
         hint: hint.to_owned(),
     };
-    Err(Failure::of(axum::http::StatusCode::CONFLICT, refusal))
+    Err(HttpError::from_refusal(
+        axum::http::StatusCode::CONFLICT,
+        refusal,
+    ))
 }
 
-/// What is asked about somebody.
+/// The parameters of an access check.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Question {
-    /// Absent: whoever asks.
+struct CheckQuery {
+    /// The subject; by default the caller.
     who: Option<Subject>,
     role: Role,
     namespace: Option<Namespace>,
 }
 
-/// Says whether somebody has a role somewhere, and why. Of others than themselves it tells whoever
-/// administers the place.
+/// Reports whether a subject has a role in a scope, and why. Checking another subject requires the
+/// admin role in that scope.
 pub(super) async fn check(
     Shared(kernel): Shared<Kernel>,
-    Extension(asker): Extension<Who>,
+    Extension(caller): Extension<Requester>,
     uri: Uri,
-) -> Answered {
-    let question = Query::<Question>::try_from_uri(&uri);
-    let Query(Question {
+) -> HttpResult {
+    let query = Query::<CheckQuery>::try_from_uri(&uri);
+    let Query(CheckQuery {
         who,
         role,
         namespace,
-    }) = question.map_err(|error| Failure::bad(error.body_text()))?;
-    let place = Place::of(namespace.as_ref());
-    let state = reads::state(&kernel, Freshness::Linearizable).await?;
+    }) = query.map_err(|error| HttpError::bad_request(error.body_text()))?;
+    let place = AccessScope::for_namespace(namespace.as_ref());
+    let state = read_consistency::state(&kernel, ReadConsistency::Linearizable).await?;
     let rules = kernel.rules(&state);
-    let denied = |refusal| Failure::of(axum::http::StatusCode::FORBIDDEN, refusal);
-    let (name, rights) = match (who, &asker) {
+    let denied = |refusal| HttpError::from_refusal(axum::http::StatusCode::FORBIDDEN, refusal);
+    let (name, rights) = match (who, &caller) {
         (Some(who), _) => {
-            let allowed = rules.allow(&asker, &[Role::Admin], &place);
+            let allowed = rules.authorize(&caller, &[Role::Admin], &place);
             allowed.map_err(denied)?;
             (who.to_string(), rules.rights_of(&who))
         }
-        (None, Who::Known(known)) => (known.name.clone(), rules.rights(known).map_err(denied)?),
-        (None, Who::Local | Who::Stranger(_)) => ("any local user".to_owned(), vec![LOCAL]),
+        (None, Requester::Known(known)) => {
+            (known.name.clone(), rules.rights(known).map_err(denied)?)
+        }
+        (None, Requester::Local | Requester::Stranger(_)) => {
+            ("any local user".to_owned(), vec![LOCAL])
+        }
     };
-    // What a token and a grant both give is told once.
-    let mut distinct: Vec<Right> = Vec::new();
+    // Report a role once even if both a token and a grant give it.
+    let mut distinct: Vec<RoleBinding> = Vec::new();
     for right in &rights {
-        let is_same = |one: &Right| one.role == right.role && one.namespace == right.namespace;
+        let is_same =
+            |one: &RoleBinding| one.role == right.role && one.namespace == right.namespace;
         if !distinct.iter().any(is_same) {
             distinct.push(right.clone());
         }
     }
-    let judged = judge(&name, &distinct, &[role], &place);
-    let by = |right: &Right| format!("{name} is {right}, by {}", told(&right.by));
-    let (allowed, reason) = match judged {
+    let decision = find_binding(&name, &distinct, &[role], &place);
+    let by =
+        |right: &RoleBinding| format!("{name} is {right}, by {}", describe_origin(&right.origin));
+    let (allowed, reason) = match decision {
         Ok(right) => (true, right.map(by).unwrap_or_default()),
         Err(refusal) => (false, refusal.message),
     };
-    let view = |right: &Right| RightView {
+    let view = |right: &RoleBinding| RightView {
         role: right.role,
         namespace: right.namespace.clone(),
-        by: told(&right.by),
+        by: describe_origin(&right.origin),
     };
     reply(AccessCheck {
         api_version: API_VERSION.to_owned(),
@@ -234,18 +245,18 @@ pub(super) async fn check(
     })
 }
 
-/// What somebody at a listener in plain may do.
-const LOCAL: Right = Right {
+/// The permission of clients on a plaintext listener.
+const LOCAL: RoleBinding = RoleBinding {
     role: Role::Admin,
     namespace: None,
-    by: Ground::Machine,
+    origin: BindingOrigin::LocalAccess,
 };
 
-fn told(by: &Ground) -> String {
+fn describe_origin(by: &BindingOrigin) -> String {
     match by {
-        Ground::Machine => "local access".to_owned(),
-        Ground::Certificate => "a certificate".to_owned(),
-        Ground::Token(token) => token.to_string(),
-        Ground::Grant(who) => format!("a grant to {who}"),
+        BindingOrigin::LocalAccess => "local access".to_owned(),
+        BindingOrigin::Certificate => "a certificate".to_owned(),
+        BindingOrigin::Token(token) => token.to_string(),
+        BindingOrigin::Grant(who) => format!("a grant to {who}"),
     }
 }

@@ -1,4 +1,4 @@
-//! The history of sources, a page at a time.
+//! Serves the paged history of sources.
 
 use axum::extract::{Query, State as Shared};
 use axum::http::Uri;
@@ -6,17 +6,17 @@ use kelson_model::history::Happening;
 use kelson_model::view::List;
 use serde::Deserialize;
 
-use super::http::{Answered, Failure, reply};
-use super::reads::{self, Freshness};
+use super::http::{HttpError, HttpResult, reply};
+use super::read_consistency::{self, ReadConsistency};
 use crate::kernel::Kernel;
 
-/// Rows, their changes and fields in one answer, about.
-const PAGE: usize = 2000;
+/// Approximate size of a page, counting rows, changes and fields.
+const PAGE_SIZE: usize = 2000;
 
-/// What is asked for.
+/// The query parameters of `/v1/history`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-struct Question {
+struct HistoryQuery {
     /// Only rows with a lower number.
     before: Option<u64>,
     /// Only those of this source.
@@ -25,26 +25,21 @@ struct Question {
     limit: Option<usize>,
 }
 
-/// The newest rows that are asked for, the newest first; none: there are no more.
-pub(super) async fn list(Shared(kernel): Shared<Kernel>, uri: Uri) -> Answered {
-    let question = Query::<Question>::try_from_uri(&uri);
-    let Query(question) = question.map_err(|error| Failure::bad(error.body_text()))?;
-    let state = reads::state(&kernel, Freshness::Linearizable).await?;
-    let mut told = 0;
+/// Lists matching rows, newest first. An empty page is the last.
+pub(super) async fn list(Shared(kernel): Shared<Kernel>, uri: Uri) -> HttpResult {
+    let query = Query::<HistoryQuery>::try_from_uri(&uri);
+    let Query(query) = query.map_err(|error| HttpError::bad_request(error.body_text()))?;
+    let state = read_consistency::state(&kernel, ReadConsistency::Linearizable).await?;
+    let mut size = 0;
     let rows = state.history.iter().rev().map(AsRef::as_ref);
     let rows: Vec<&Happening> = rows
-        .filter(|it| question.before.is_none_or(|before| it.number < before))
-        .filter(|it| {
-            question
-                .source
-                .as_ref()
-                .is_none_or(|name| it.source == *name)
-        })
-        .take(question.limit.unwrap_or(PAGE))
+        .filter(|it| query.before.is_none_or(|before| it.number < before))
+        .filter(|it| query.source.as_ref().is_none_or(|name| it.source == *name))
+        .take(query.limit.unwrap_or(PAGE_SIZE))
         .take_while(|it| {
-            let has_room = told < PAGE;
-            told += 1 + it.named();
-            has_room
+            let fits = size < PAGE_SIZE;
+            size += 1 + it.change_count();
+            fits
         })
         .collect();
     reply(List::new("History", rows))

@@ -15,13 +15,13 @@ use kelson_state::object::Object;
 use serde::Deserialize;
 
 use crate::api::logs::SinceTime;
-use crate::api::reads::{self, Freshness};
+use crate::api::read_consistency::{self, ReadConsistency};
 use crate::kernel::Kernel;
 
-/// An answer that is no.
-pub(crate) struct Failure(StatusCode, Refusal);
+/// An error response.
+pub(crate) struct HttpError(StatusCode, Refusal);
 
-impl Failure {
+impl HttpError {
     pub(crate) fn new(
         status: StatusCode,
         code: Code,
@@ -38,11 +38,11 @@ impl Failure {
         )
     }
 
-    pub(super) fn of(status: StatusCode, refusal: Refusal) -> Self {
+    pub(super) fn from_refusal(status: StatusCode, refusal: Refusal) -> Self {
         Self(status, refusal)
     }
 
-    pub(super) fn bad(message: impl Into<String>) -> Self {
+    pub(super) fn bad_request(message: impl Into<String>) -> Self {
         Self::new(
             StatusCode::BAD_REQUEST,
             Code::UnreadableRequest,
@@ -61,9 +61,9 @@ impl Failure {
     }
 }
 
-impl Failure {
-    /// There is no leader, or there was another one in between.
-    pub(super) fn leaderless(message: impl Into<String>) -> Self {
+impl HttpError {
+    /// There is no leader, or the leader changed during the request.
+    pub(super) fn no_leader(message: impl Into<String>) -> Self {
         Self::new(
             StatusCode::SERVICE_UNAVAILABLE,
             Code::NoLeader,
@@ -73,34 +73,34 @@ impl Failure {
     }
 }
 
-impl IntoResponse for Failure {
+impl IntoResponse for HttpError {
     fn into_response(self) -> Response {
         (self.0, axum::Json(ErrorReport { error: self.1 })).into_response()
     }
 }
 
-pub(super) type Answered = Result<Response, Failure>;
+pub(super) type HttpResult = Result<Response, HttpError>;
 
-pub(super) fn reply(value: impl serde::Serialize) -> Answered {
+pub(super) fn reply(value: impl serde::Serialize) -> HttpResult {
     #[cfg(feature = "faults")]
-    let value = crate::api::next::with_more(&value);
+    let value = crate::api::next_version::with_extra_fields(&value);
     Ok(axum::Json(value).into_response())
 }
 
-pub(super) fn list<T: serde::Serialize>(kind: &str, items: Vec<T>) -> Answered {
+pub(super) fn list<T: serde::Serialize>(kind: &str, items: Vec<T>) -> HttpResult {
     reply(List::new(kind, items))
 }
 
 /// Builds a response on a blocking thread, where a scan of a large state delays no other request.
-pub(super) async fn offload(build: impl FnOnce() -> Answered + Send + 'static) -> Answered {
+pub(super) async fn offload(build: impl FnOnce() -> HttpResult + Send + 'static) -> HttpResult {
     let built = blocking(build).await;
-    built.map_err(|error| Failure::unavailable(error.to_string()))?
+    built.map_err(|error| HttpError::unavailable(error.to_string()))?
 }
 
-/// What may stand behind the question mark; each route reads what it needs.
+/// The query parameters of all routes. Each route reads those that it needs.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub(super) struct Asked {
+pub(super) struct QueryParams {
     namespace: Option<String>,
     pub(super) kind: Option<String>,
     pub(super) name: Option<String>,
@@ -137,33 +137,41 @@ pub(super) struct Asked {
     pub(super) workloads: Option<bool>,
 }
 
-impl Asked {
-    /// The state, as fresh as whoever asks wants it.
-    pub(super) async fn state(&self, kernel: &Kernel) -> Result<State, Failure> {
+impl QueryParams {
+    /// Reads the state with the requested consistency.
+    pub(super) async fn state(&self, kernel: &Kernel) -> Result<State, HttpError> {
         let freshness = match (self.stale.unwrap_or(false), self.lease.unwrap_or(false)) {
-            (true, true) => return Err(Failure::bad("`stale` and `lease` cannot be combined")),
-            (true, false) => Freshness::Stale(Index(self.min_index.unwrap_or(0))),
-            (false, _) if self.min_index.is_some() => {
-                return Err(Failure::bad("`min_index` requires `stale=true`"));
+            (true, true) => {
+                return Err(HttpError::bad_request(
+                    "`stale` and `lease` cannot be combined",
+                ));
             }
-            (false, true) => Freshness::Lease,
-            (false, false) => Freshness::Linearizable,
+            (true, false) => ReadConsistency::Stale(Index(self.min_index.unwrap_or(0))),
+            (false, _) if self.min_index.is_some() => {
+                return Err(HttpError::bad_request("`min_index` requires `stale=true`"));
+            }
+            (false, true) => ReadConsistency::Lease,
+            (false, false) => ReadConsistency::Linearizable,
         };
-        reads::state(kernel, freshness).await
+        read_consistency::state(kernel, freshness).await
     }
 
-    pub(super) fn namespace(&self) -> Result<Option<Namespace>, Failure> {
+    pub(super) fn namespace(&self) -> Result<Option<Namespace>, HttpError> {
         let parse = |text: &String| {
             text.parse()
-                .map_err(|error: kelson_model::id::ParseIdError| Failure::bad(error.to_string()))
+                .map_err(|error: kelson_model::id::ParseIdError| {
+                    HttpError::bad_request(error.to_string())
+                })
         };
         self.namespace.as_ref().map(parse).transpose()
     }
 
-    /// The object that is asked for; its kind in any case.
-    pub(super) fn object<'a>(&self, state: &'a State) -> Result<&'a Object, Failure> {
+    /// Finds the requested object. The kind is case-insensitive.
+    pub(super) fn object<'a>(&self, state: &'a State) -> Result<&'a Object, HttpError> {
         let (Some(kind), Some(name)) = (&self.kind, &self.name) else {
-            return Err(Failure::bad("kind, namespace and name are required"));
+            return Err(HttpError::bad_request(
+                "kind, namespace and name are required",
+            ));
         };
         let namespace = self
             .namespace()?
@@ -174,7 +182,7 @@ impl Asked {
         let keys = kinds.map(|known| ObjectKey::new(known, namespace.clone(), name));
         let found = keys.filter_map(|key| state.objects.get(&key)).next();
         found.map(AsRef::as_ref).ok_or_else(|| {
-            Failure::new(
+            HttpError::new(
                 StatusCode::NOT_FOUND,
                 Code::NoSuchObject,
                 format!("there is no {kind} {namespace}/{name}"),
@@ -184,10 +192,10 @@ impl Asked {
     }
 }
 
-/// Answers what no route is for.
+/// The 404 fallback handler.
 pub(crate) async fn no_such_route(uri: axum::http::Uri) -> Response {
     let message = format!("there is nothing at {}", uri.path());
-    Failure::new(
+    HttpError::new(
         StatusCode::NOT_FOUND,
         Code::UnreadableRequest,
         message,
@@ -196,13 +204,13 @@ pub(crate) async fn no_such_route(uri: axum::http::Uri) -> Response {
     .into_response()
 }
 
-impl<S: Send + Sync> FromRequestParts<S> for Asked {
-    type Rejection = Failure;
+impl<S: Send + Sync> FromRequestParts<S> for QueryParams {
+    type Rejection = HttpError;
 
-    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Failure> {
-        let query = Query::<Asked>::from_request_parts(parts, state).await;
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, HttpError> {
+        let query = Query::<QueryParams>::from_request_parts(parts, state).await;
         query
-            .map(|Query(asked)| asked)
-            .map_err(|error| Failure::bad(error.body_text()))
+            .map(|Query(params)| params)
+            .map_err(|error| HttpError::bad_request(error.body_text()))
     }
 }

@@ -15,10 +15,10 @@ use kelson_model::image_pins::{
 use kelson_model::object::Namespace;
 use kelson_model::spec::Spec;
 use kelson_state::State;
-use kelson_state::access::{Place, Who};
+use kelson_state::authz::{AccessScope, Requester};
 use tokio::time::timeout;
 
-use super::http::{Answered, Asked, Failure, reply};
+use super::http::{HttpError, HttpResult, QueryParams, reply};
 use crate::images::tags_of;
 use crate::kernel::Kernel;
 use crate::tenant_limit::TenantLimit;
@@ -33,20 +33,25 @@ const PREFETCH_DEADLINE: Duration = Duration::from_secs(1800);
 /// Has the agents of a workload download what the specification in the body needs.
 pub(super) async fn prefetch(
     Shared(kernel): Shared<Kernel>,
-    asked: Asked,
+    params: QueryParams,
     body: Bytes,
-) -> Answered {
-    let key = asked.object(&asked.state(&kernel).await?)?.key.clone();
+) -> HttpResult {
+    let key = params.object(&params.state(&kernel).await?)?.key.clone();
     if key.kind == "Framework" {
-        return Err(Failure::bad("a Framework has no images or artifacts"));
+        return Err(HttpError::bad_request(
+            "a Framework has no images or artifacts",
+        ));
     }
     let spec: serde_json::Value =
-        serde_json::from_slice(&body).map_err(|error| Failure::bad(error.to_string()))?;
+        serde_json::from_slice(&body).map_err(|error| HttpError::bad_request(error.to_string()))?;
     let downloading = async move {
-        let turn = PREFETCHES.of(&key.namespace).acquire_owned().await;
+        let permit = PREFETCHES
+            .for_namespace(&key.namespace)
+            .acquire_owned()
+            .await;
         // It outlives the request, so that the next poll does not restart a large layer.
         let job = tokio::spawn(timeout(PREFETCH_DEADLINE, async move {
-            let (_turn, spec) = (turn, Spec::from(spec));
+            let (_permit, spec) = (permit, Spec::from(spec));
             kernel
                 .prefetch(&key, &spec, &SecretFiles::new(), &|_| ())
                 .await
@@ -57,7 +62,7 @@ pub(super) async fn prefetch(
     };
     match timeout(LONG_POLL, downloading).await {
         Ok(Ok(())) => reply(PrefetchStatus { done: true }),
-        Ok(Err(delay)) => Err(Failure::new(
+        Ok(Err(delay)) => Err(HttpError::new(
             StatusCode::CONFLICT,
             Code::DownloadFailed,
             delay.message,
@@ -69,26 +74,27 @@ pub(super) async fn prefetch(
 
 pub(super) async fn resolve(
     Shared(kernel): Shared<Kernel>,
-    Extension(who): Extension<Who>,
-    asked: Asked,
+    Extension(who): Extension<Requester>,
+    params: QueryParams,
     body: Bytes,
-) -> Answered {
-    let namespace = asked
+) -> HttpResult {
+    let namespace = params
         .namespace()?
         .unwrap_or_else(Namespace::default_namespace);
-    let request = serde_json::from_slice(&body).map_err(|error| Failure::bad(error.to_string()))?;
+    let request =
+        serde_json::from_slice(&body).map_err(|error| HttpError::bad_request(error.to_string()))?;
     reply(resolve_as(&kernel, &who, &namespace, request).await)
 }
 
 /// Resolves a tag as far as the caller's role allows.
 pub(super) async fn resolve_as(
     kernel: &Kernel,
-    who: &Who,
+    who: &Requester,
     namespace: &Namespace,
     ResolveRequest { query, files }: ResolveRequest,
 ) -> Resolution {
     let is_operator = kernel
-        .allow(who, &[Role::Operator], &Place::In(namespace.clone()))
+        .allow(who, &[Role::Operator], &AccessScope::In(namespace.clone()))
         .is_ok();
     // Otherwise a reader could probe any address from the leader.
     if !is_operator && !is_in_use(&kernel.state(), namespace, &query) {
@@ -97,7 +103,7 @@ pub(super) async fn resolve_as(
             query.image
         )));
     }
-    let _turn = LOOKUPS.of(namespace).acquire_owned().await;
+    let _permit = LOOKUPS.for_namespace(namespace).acquire_owned().await;
     let resolved = kernel.resolve_image(namespace, &query, &files).await;
     resolved.map_or_else(Resolution::Unresolved, Resolution::Digest)
 }

@@ -1,5 +1,4 @@
-//! Logs: the output of a task from its agent to a client, as a body whose trailer says why it
-//! ends early.
+//! Streams a task's logs from its agent to an HTTP client. A trailer reports an early end.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -18,52 +17,52 @@ use serde_json::json;
 use tokio::sync::mpsc;
 
 use crate::kernel::Kernel;
-use crate::sessions::{Fault, Piece, WINDOW};
+use crate::sessions::{LogEvent, LogFailure, WINDOW};
 
-/// The trailer that says why an output ends early: a refusal as JSON.
+/// The trailer that carries a JSON refusal when the stream fails.
 pub(crate) const TRAILER: &str = "kelson-error";
-/// An agent says within this whether it has the output.
-const ANSWER: Duration = Duration::from_secs(10);
-/// After this many chunks the agent is told that they were taken.
-const TAKEN: u32 = WINDOW / 2;
+/// How long an agent may take to open the log.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
+/// The agent's flow-control window is replenished after this many chunks.
+const WINDOW_UPDATE_THRESHOLD: u32 = WINDOW / 2;
 
 /// An RFC 3339 time in a query.
 #[derive(Debug, Clone, Copy, serde::Deserialize)]
 #[serde(transparent)]
 pub(crate) struct SinceTime(#[serde(with = "rfc3339")] pub(crate) WallTime);
 
-/// What a client asks for.
+/// A client's log request.
 #[derive(Debug, Clone)]
 pub(crate) struct LogQuery {
-    /// Whose output.
+    /// The task to read.
     pub(crate) task: TaskId,
     /// `stdout` or `stderr`.
     pub(crate) stream: String,
-    /// At most this many bytes of the end at first; absent: all.
+    /// Start at most this many bytes before the end. By default, read everything.
     pub(crate) tail: Option<u64>,
-    /// Whether to go on.
+    /// Whether to keep streaming new output.
     pub(crate) follow: bool,
     /// Further limits on the start, and whether lines get timestamps.
     pub(crate) filter: v1::LogFilter,
 }
 
-/// Why there is no output, or nothing more of it.
+/// Why a log cannot be opened or was interrupted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum LogError {
     /// There is no such task.
     NoTask(TaskId),
     /// Its agent would ignore the filter.
     Unsupported(AgentId),
-    /// Its agent says why.
-    Failed(Fault, String),
+    /// The agent reported an error or is unavailable.
+    Failed(LogFailure, String),
 }
 
 impl LogError {
-    fn not_now(message: impl Into<String>) -> Self {
-        Self::Failed(Fault::NotNow, message.into())
+    fn unavailable(message: impl Into<String>) -> Self {
+        Self::Failed(LogFailure::Unavailable, message.into())
     }
 
-    /// The same for people.
+    /// The error as shown to the user.
     pub(crate) fn refusal(&self) -> Refusal {
         let (code, message, hint) = match self {
             Self::NoTask(task) => (
@@ -76,22 +75,22 @@ impl LogError {
                 crate::relay::too_old(*agent).message,
                 "upgrade the agent, or leave out --lines, --since and --timestamps",
             ),
-            Self::Failed(Fault::NoTimes, message) => (
+            Self::Failed(LogFailure::NoTimestamps, message) => (
                 Code::AgentUnsupported,
                 message.clone(),
                 "leave out --since and --timestamps, or replace the task with `kelson restart`",
             ),
-            Self::Failed(Fault::NotKept, message) => (
-                Code::OutputGone,
+            Self::Failed(LogFailure::NotRetained, message) => (
+                Code::LogsGone,
                 message.clone(),
                 "agents retain the output of only the most recent tasks of each slot: see `kelson agent --kept-outputs`",
             ),
-            Self::Failed(Fault::NotNow, message) => (
-                Code::OutputAway,
+            Self::Failed(LogFailure::Unavailable, message) => (
+                Code::LogsUnavailable,
                 message.clone(),
                 "try again; see `kelson agents`",
             ),
-            Self::Failed(Fault::NoStream, message) => (
+            Self::Failed(LogFailure::NoStream, message) => (
                 Code::UnreadableRequest,
                 message.clone(),
                 "see docs/reference/http.md",
@@ -105,33 +104,33 @@ impl LogError {
     }
 }
 
-/// The output of a task as it comes; dropping it tells the agent to stop.
+/// A streaming log body. Dropping it cancels the request on the agent.
 pub(crate) struct LogBody {
-    reading: Reading,
-    pieces: mpsc::Receiver<Piece>,
-    first: Option<Piece>,
-    taken: u32,
-    is_over: bool,
+    guard: LogRequestGuard,
+    chunks: mpsc::Receiver<LogEvent>,
+    first: Option<LogEvent>,
+    consumed: u32,
+    is_finished: bool,
     has_trailers: bool,
 }
 
-/// A reading that its agent is told to stop once nobody wants it any more.
-struct Reading {
+/// Cancels a log request on the agent when dropped.
+struct LogRequestGuard {
     kernel: Kernel,
     agent: AgentId,
     request: u64,
 }
 
-impl Reading {
-    fn ask(&self, down: Down) -> bool {
-        self.kernel.sessions().ask(self.agent, down)
+impl LogRequestGuard {
+    fn send(&self, down: Down) -> bool {
+        self.kernel.sessions().try_send(self.agent, down)
     }
 }
 
-impl Drop for Reading {
+impl Drop for LogRequestGuard {
     fn drop(&mut self) {
-        if self.kernel.sessions().outputs.end(self.request) {
-            self.ask(Down::Log(v1::LogRequest {
+        if self.kernel.sessions().log_streams.close(self.request) {
+            self.send(Down::Log(v1::LogRequest {
                 request: self.request,
                 cancel: true,
                 ..v1::LogRequest::default()
@@ -140,8 +139,8 @@ impl Drop for Reading {
     }
 }
 
-/// Asks a task's agent for its output and waits until it has found it; `has_trailers` says
-/// whether the client reads them.
+/// Requests a task's log and waits until its agent has opened it. `has_trailers` is whether the
+/// client accepts trailers.
 pub(crate) async fn open_log(
     kernel: &Kernel,
     query: LogQuery,
@@ -151,9 +150,9 @@ pub(crate) async fn open_log(
     let id = query.task;
     let gone = || {
         if id > TaskId(0) && id <= state.last_task {
-            // It was given once; nothing but the number is left of it.
+            // The ID was allocated, but the task has been garbage-collected.
             LogError::Failed(
-                Fault::NotKept,
+                LogFailure::NotRetained,
                 format!("the output of {id} is no longer retained"),
             )
         } else {
@@ -171,13 +170,13 @@ pub(crate) async fn open_log(
     if filter.is_some() && is_old {
         return Err(LogError::Unsupported(agent));
     }
-    let (request, mut pieces) = kernel.sessions().outputs.begin(agent);
-    let reading = Reading {
+    let (request, mut chunks) = kernel.sessions().log_streams.open(agent);
+    let guard = LogRequestGuard {
         kernel: kernel.clone(),
         agent,
         request,
     };
-    let asked = reading.ask(Down::Log(v1::LogRequest {
+    let sent = guard.send(Down::Log(v1::LogRequest {
         request,
         task: id.0,
         stream: query.stream,
@@ -188,105 +187,107 @@ pub(crate) async fn open_log(
         window: WINDOW,
         filter,
     }));
-    if !asked {
+    if !sent {
         let message = format!("{agent} cannot be reached; the output is stored on that node");
-        return Err(LogError::not_now(message));
+        return Err(LogError::unavailable(message));
     }
-    let first = tokio::time::timeout(ANSWER, pieces.recv()).await;
+    let first = tokio::time::timeout(OPEN_TIMEOUT, chunks.recv()).await;
     let first = first.map_err(|_| {
-        let seconds = ANSWER.as_secs();
-        LogError::not_now(format!("{agent} did not answer within {seconds} s"))
+        let seconds = OPEN_TIMEOUT.as_secs();
+        LogError::unavailable(format!("{agent} did not answer within {seconds} s"))
     })?;
     match first {
-        Some(first @ (Piece::Begun { .. } | Piece::Data(_) | Piece::End)) => Ok(LogBody {
-            reading,
-            pieces,
-            first: Some(first),
-            taken: 0,
-            is_over: false,
-            has_trailers,
-        }),
-        Some(Piece::Failed(Fault::NotKept, _)) if !is_ended => {
-            Err(LogError::not_now(format!("{id} has not been started yet")))
+        Some(first @ (LogEvent::Opened { .. } | LogEvent::Data(_) | LogEvent::End)) => {
+            Ok(LogBody {
+                guard,
+                chunks,
+                first: Some(first),
+                consumed: 0,
+                is_finished: false,
+                has_trailers,
+            })
         }
-        Some(Piece::Failed(fault, message)) => Err(LogError::Failed(fault, message)),
-        None => Err(LogError::not_now(format!("{agent} did not answer"))),
+        Some(LogEvent::Failed(LogFailure::NotRetained, _)) if !is_ended => Err(
+            LogError::unavailable(format!("{id} has not been started yet")),
+        ),
+        Some(LogEvent::Failed(fault, message)) => Err(LogError::Failed(fault, message)),
+        None => Err(LogError::unavailable(format!("{agent} did not answer"))),
     }
 }
 
 impl LogBody {
     /// The response header that reports output lost to log rotation, if any was.
     pub(crate) fn truncation(&self) -> Option<[(&'static str, &'static str); 1]> {
-        let is_truncated = self.first == Some(Piece::Begun { is_truncated: true });
+        let is_truncated = self.first == Some(LogEvent::Opened { is_truncated: true });
         is_truncated.then_some([("kelson-truncated", "true")])
     }
 
-    /// Counts what was taken; the agent may send as much again.
-    fn take(&mut self) {
-        self.taken += 1;
-        if self.taken >= TAKEN {
+    /// Counts a consumed chunk and returns flow-control credit to the agent.
+    fn consume_chunk(&mut self) {
+        self.consumed += 1;
+        if self.consumed >= WINDOW_UPDATE_THRESHOLD {
             let window = v1::LogWindow {
-                request: self.reading.request,
-                chunks: self.taken,
+                request: self.guard.request,
+                chunks: self.consumed,
             };
-            if self.reading.ask(Down::Window(window)) {
-                self.taken = 0;
+            if self.guard.send(Down::Window(window)) {
+                self.consumed = 0;
             }
         }
     }
 
-    fn fail(&mut self, error: &LogError) -> Poll<Option<Result<Frame<Bytes>, BrokenOff>>> {
-        self.is_over = true;
+    fn fail(&mut self, error: &LogError) -> Poll<Option<Result<Frame<Bytes>, LogInterrupted>>> {
+        self.is_finished = true;
         let refusal = json!(error.refusal()).to_string();
         match HeaderValue::from_bytes(refusal.as_bytes()) {
             Ok(value) if self.has_trailers => {
                 let trailers = HeaderMap::from_iter([(HeaderName::from_static(TRAILER), value)]);
                 Poll::Ready(Some(Ok(Frame::trailers(trailers))))
             }
-            Ok(_) | Err(_) => Poll::Ready(Some(Err(BrokenOff(refusal)))),
+            Ok(_) | Err(_) => Poll::Ready(Some(Err(LogInterrupted(refusal)))),
         }
     }
 }
 
-/// What breaks the answer off where the client reads no trailers: a clean end would say that this
-/// was all.
+/// Aborts the response for a client without trailers, to which a clean end would look like a
+/// complete log.
 #[derive(Debug, thiserror::Error)]
 #[error("the output was interrupted: {0}")]
-pub(crate) struct BrokenOff(String);
+pub(crate) struct LogInterrupted(String);
 
 impl Body for LogBody {
     type Data = Bytes;
-    type Error = BrokenOff;
+    type Error = LogInterrupted;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, BrokenOff>>> {
-        if self.is_over {
+    ) -> Poll<Option<Result<Frame<Bytes>, LogInterrupted>>> {
+        if self.is_finished {
             return Poll::Ready(None);
         }
         loop {
             let next = match self.first.take() {
                 Some(first) => Poll::Ready(Some(first)),
-                None => self.pieces.poll_recv(context),
+                None => self.chunks.poll_recv(context),
             };
             return match next {
                 Poll::Pending => Poll::Pending,
-                Poll::Ready(Some(Piece::Begun { .. })) => continue,
-                Poll::Ready(Some(Piece::Data(data))) => {
-                    self.take();
+                Poll::Ready(Some(LogEvent::Opened { .. })) => continue,
+                Poll::Ready(Some(LogEvent::Data(data))) => {
+                    self.consume_chunk();
                     Poll::Ready(Some(Ok(Frame::data(data))))
                 }
-                Poll::Ready(Some(Piece::End)) => {
-                    self.is_over = true;
+                Poll::Ready(Some(LogEvent::End)) => {
+                    self.is_finished = true;
                     Poll::Ready(None)
                 }
-                Poll::Ready(Some(Piece::Failed(fault, message))) => {
+                Poll::Ready(Some(LogEvent::Failed(fault, message))) => {
                     self.fail(&LogError::Failed(fault, message))
                 }
                 Poll::Ready(None) => {
-                    let message = format!("{} interrupted the output", self.reading.agent);
-                    self.fail(&LogError::not_now(message))
+                    let message = format!("{} interrupted the output", self.guard.agent);
+                    self.fail(&LogError::unavailable(message))
                 }
             };
         }

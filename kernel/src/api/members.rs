@@ -1,4 +1,4 @@
-//! The members, as people ask for them and change them.
+//! HTTP handlers that list and change the members.
 
 use std::time::Duration;
 
@@ -10,88 +10,93 @@ use axum::response::IntoResponse;
 use kelson_model::code::Code;
 use kelson_model::member::{MemberAnswer, MemberList, MemberRequest, MemberRow};
 use kelson_model::view::ErrorReport;
-use kelson_state::access::Who;
+use kelson_state::authz::Requester;
 
 use tokio::time::timeout;
 
-use super::forward::hand_on;
-use super::http::{Answered, Asked, Failure, reply};
+use super::forward::forward_request;
+use super::http::{HttpError, HttpResult, QueryParams, reply};
 use crate::kernel::Kernel;
-use crate::members::{AdmitError, MembersError};
+use crate::member_changes::{AdmitError, MembersError};
 use kelson_kernel_raft::ChangeError;
 
-/// How long the leader is asked for what it knows of the members, for a status.
-const ANSWER: Duration = Duration::from_secs(1);
-/// Bytes of a list of members, at most.
-const LIST_BYTES: usize = 64 << 10;
+/// How long a status report waits for the leader's member list.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
+/// Maximum size of a member list.
+const MAX_LIST_BYTES: usize = 64 << 10;
 
 /// All members.
-pub(super) async fn list(Shared(kernel): Shared<Kernel>, asked: Asked) -> Answered {
+pub(super) async fn list(Shared(kernel): Shared<Kernel>, asked: QueryParams) -> HttpResult {
     asked.state(&kernel).await?;
     reply(MemberList::new(kernel.member_rows()))
 }
 
-/// All members, where there are several: as the leader knows them, or as this one does while that
-/// does not answer.
-pub(super) async fn of_several(kernel: &Kernel) -> Vec<MemberRow> {
+/// The leader's member list, or the local one if the leader does not respond. Empty in a
+/// single-member cluster.
+pub(super) async fn rows_for_status(kernel: &Kernel) -> Vec<MemberRow> {
     let own = kernel.member_rows();
     if own.len() < 2 {
         return Vec::new();
     }
-    let Some((leader, address)) = kernel.leader_elsewhere() else {
+    let Some((leader, address)) = kernel.remote_leader() else {
         return own;
     };
     let asked = async {
         let request = Request::get("/v1/members").body(Body::empty()).ok()?;
-        let answer = hand_on(kernel, leader, &address, request).await.ok()?;
-        let bytes = axum::body::to_bytes(answer.into_body(), LIST_BYTES).await;
+        let answer = forward_request(kernel, leader, &address, request)
+            .await
+            .ok()?;
+        let bytes = axum::body::to_bytes(answer.into_body(), MAX_LIST_BYTES).await;
         let list: MemberList = serde_json::from_slice(&bytes.ok()?).ok()?;
         Some(list.items)
     };
-    let told = timeout(ANSWER, asked).await.ok().flatten();
-    told.unwrap_or(own)
+    let from_leader = timeout(LEADER_TIMEOUT, asked).await.ok().flatten();
+    from_leader.unwrap_or(own)
 }
 
-/// Changes who belongs to the cluster; this member leads.
+/// Changes the membership. Runs on the leader.
 pub(super) async fn change(
     Shared(kernel): Shared<Kernel>,
-    Extension(who): Extension<Who>,
+    Extension(who): Extension<Requester>,
     body: Bytes,
-) -> Answered {
+) -> HttpResult {
     let asked: MemberRequest =
-        serde_json::from_slice(&body).map_err(|error| Failure::bad(error.to_string()))?;
-    // It ends within its own time, and with its row in the audit, also where whoever asks hangs up.
+        serde_json::from_slice(&body).map_err(|error| HttpError::bad_request(error.to_string()))?;
+    // Spawned, so that the change finishes and is audited even if the client disconnects. It has
+    // its own timeout.
     let changed = tokio::spawn(async move { kernel.change_members(&who, asked).await }).await;
-    match changed.map_err(|error| Failure::unavailable(error.to_string()))? {
+    match changed.map_err(|error| HttpError::unavailable(error.to_string()))? {
         Ok(member) => reply(MemberAnswer {
             member: member.to_string(),
         }),
         Err(MembersError::Admit(AdmitError::Refused(error))) => {
             Ok((StatusCode::CONFLICT, axum::Json(ErrorReport { error })).into_response())
         }
-        Err(MembersError::Admit(AdmitError::Submit(error))) if error.is_open() => {
-            Err(Failure::leaderless(error.to_string()))
+        Err(MembersError::Admit(AdmitError::Submit(error))) if error.is_retryable() => {
+            Err(HttpError::no_leader(error.to_string()))
         }
         Err(MembersError::Admit(AdmitError::Submit(error))) => {
-            Err(Failure::unavailable(error.to_string()))
+            Err(HttpError::unavailable(error.to_string()))
         }
-        Err(error @ MembersError::Underway(_)) => Err(Failure::leaderless(error.to_string())),
+        Err(error @ MembersError::InProgress(_)) => Err(HttpError::no_leader(error.to_string())),
         Err(MembersError::Change(error)) => Err(failure(&error)),
     }
 }
 
-fn failure(error: &ChangeError) -> Failure {
+fn failure(error: &ChangeError) -> HttpError {
     let message = error.to_string();
     match error {
-        ChangeError::NotLeader { .. } | ChangeError::Unclear { .. } => Failure::leaderless(message),
-        ChangeError::Stopped { .. } => Failure::unavailable(message),
-        ChangeError::UsedBefore { .. }
+        ChangeError::NotLeader { .. } | ChangeError::OutcomeUnknown { .. } => {
+            HttpError::no_leader(message)
+        }
+        ChangeError::Stopped { .. } => HttpError::unavailable(message),
+        ChangeError::IdReused { .. }
         | ChangeError::Exists { .. }
         | ChangeError::Unknown { .. }
         | ChangeError::Behind { .. }
         | ChangeError::LastVoter { .. }
         | ChangeError::NoVoter { .. }
-        | ChangeError::InProgress => Failure::new(
+        | ChangeError::InProgress => HttpError::new(
             StatusCode::CONFLICT,
             Code::MemberRefused,
             message,

@@ -1,86 +1,84 @@
-//! The API: gRPC for machines, JSON over HTTP for people with curl, on one port.
+//! The kernel's API: gRPC and JSON over HTTP on one port.
 //!
-//! `sessions.rs` is the service that agents attach to, `racks.rs` has many of them on one stream,
-//! `recorder.rs` records what they say and `words.rs` what their tasks say to schedulers,
-//! `clients.rs` answers gRPC clients,
-//! `frameworks.rs` what authors ask of their schedulers, `routes.rs` lists the HTTP routes,
-//! `watch.rs` makes the rows that both stream, `views.rs` the JSON of objects, agents and
-//! frameworks, `logs.rs` relays the output of tasks, `members.rs` is about the members,
-//! `archive.rs` gives the whole cluster as one file, `reads.rs` says how fresh an answer is,
-//! `forward.rs` takes to another member what only that one can answer, `previews.rs` says
-//! whose preview is next. `task_access.rs` serves exec and port-forward over `websocket.rs`, and
-//! `usage.rs` measures tasks. `lists/` filters and pages, `summaries/` aggregates for the web UI,
-//! and `openapi/` describes all routes.
+//! - Serving: `connections.rs` accepts connections, `routes.rs` lists the HTTP routes, and
+//!   `openapi/` describes them. `read_consistency.rs` decides how fresh a response is, and
+//!   `forward.rs` proxies requests that only another member can answer.
+//! - Agents: `agent_service.rs` serves sessions, `multiplexing.rs` carries many on one stream,
+//!   `status_updates.rs` proposes their updates, and `task_messages.rs` passes messages from tasks
+//!   to schedulers.
+//! - Clients: `grpc_service.rs` serves gRPC, `watch.rs` produces watch rows for both protocols, and
+//!   `views.rs` renders JSON. `lists/` filters and pages, and `summaries/` aggregates for the web
+//!   UI. `task_access.rs` serves exec and port-forward over `websocket.rs`.
+//! - Security: `access_control.rs` authenticates callers and maps routes to roles, and
+//!   `revocation.rs` closes streams that lose authorization. `grants.rs`, `tokens.rs`,
+//!   `enrollment.rs`, `ca.rs` and `audit.rs` serve the administrative routes.
 //!
-//! `access.rs` says which route wants which role, `grants.rs` is about who was given one,
-//! `audit.rs` about what was changed and refused,
-//! `tokens.rs` and `enrolment.rs` about who is let in, `authorities.rs` about whom to believe,
-//! `lasting.rs` ends what lasts longer than its right.
+//! The other modules each serve the routes that they are named after.
 
-mod access;
-mod archive;
+mod access_control;
+mod agent_service;
 mod attach;
 mod audit;
-mod authorities;
-mod clients;
-mod cluster;
+mod backup;
+mod ca;
+mod connections;
 mod dependencies;
-mod doors;
 mod endpoints;
-mod enrolment;
+mod enrollment;
 mod forward;
 mod frameworks;
 mod git;
 mod git_port;
 mod grants;
-mod guard;
+mod grpc_service;
 mod history;
 mod http;
 mod images;
-mod lasting;
 mod lists;
 mod logs;
 mod members;
 mod monitoring;
+mod multiplexing;
 #[cfg(feature = "faults")]
-mod next;
+mod next_version;
 mod openapi;
+mod origin_check;
 mod package_port;
 mod packages;
 mod previews;
 mod queries;
-mod racks;
 mod read_audit;
-mod reads;
-mod recorder;
+mod read_consistency;
+mod revocation;
 mod routes;
 mod secrets;
 mod serve;
-mod sessions;
 mod sources;
+mod status_updates;
 mod streaming;
 mod summaries;
 mod task_access;
+mod task_messages;
 mod tokens;
+mod upgrade;
 mod usage;
 mod views;
 mod watch;
 mod websocket;
 mod why;
-mod words;
 mod writes;
 
-pub(crate) use authorities::hand_secretly;
-pub use doors::let_members_in;
+#[cfg(test)]
+pub(crate) use agent_service::AgentService;
+pub use agent_service::run_dispatch;
+pub(crate) use ca::push_keys;
+pub use connections::spawn_acceptor;
 pub use git_port::{GitCall, GitError, GitFuture, GitPort};
 #[cfg(feature = "faults")]
-pub(crate) use next::asked_at;
+pub(crate) use next_version::receiving_member;
 pub use package_port::{
     InstallDelivery, InstallError, InstallReport, InstallRequest, InstalledPackages,
     PackageConnection, PackageInstance, PackageOption, PackagePort, PackageView,
 };
 pub(crate) use secrets::secret_recipient;
 pub use serve::{run_api, serve_api, serve_with_ui};
-#[cfg(test)]
-pub(crate) use sessions::AgentService;
-pub use sessions::run_dispatch;

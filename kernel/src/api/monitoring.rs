@@ -5,16 +5,16 @@ use axum::http::{HeaderMap, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use kelson_model::view::{MemberInfo, Readiness};
 
-use crate::api::http::{Answered, reply};
+use crate::api::http::{HttpResult, reply};
 use crate::kernel::Kernel;
 use crate::metrics::{MEDIA_TYPE, PLAIN_TYPE, as_plain_text};
 
-/// That this process answers, and nothing else.
+/// Liveness: checks only that the process responds.
 pub(super) async fn healthz() -> &'static str {
     "ok\n"
 }
 
-/// What is measured of this process, in the OpenMetrics form for whoever asks for that.
+/// Serves the metrics, as OpenMetrics if the client accepts it.
 pub(super) async fn metrics(
     Shared(kernel): Shared<Kernel>,
     uri: Uri,
@@ -29,9 +29,9 @@ pub(super) async fn metrics(
     ([(header::CONTENT_TYPE, PLAIN_TYPE)], as_plain_text(&page)).into_response()
 }
 
-/// Whether every loop of this member goes on: 200, or 503 with those that are late.
+/// Readiness: 200 if every loop makes progress, otherwise 503 with the stalled loops.
 pub(super) async fn readyz(Shared(kernel): Shared<Kernel>) -> Response {
-    let readiness = Readiness::of(kernel.hearts().report());
+    let readiness = Readiness::from_loops(kernel.watchdog().report());
     let status = if readiness.ready {
         StatusCode::OK
     } else {
@@ -40,7 +40,7 @@ pub(super) async fn readyz(Shared(kernel): Shared<Kernel>) -> Response {
     (status, axum::Json(readiness)).into_response()
 }
 
-pub(super) async fn info(Shared(kernel): Shared<Kernel>) -> Answered {
+pub(super) async fn info(Shared(kernel): Shared<Kernel>) -> HttpResult {
     let state = kernel.state();
     let hash = kernel.checkpoints().hash_of(state.clone()).await;
     reply(MemberInfo {

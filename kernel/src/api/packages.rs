@@ -7,10 +7,10 @@ use axum::body::Bytes;
 use axum::extract::State as Shared;
 use axum::http::{StatusCode, Uri};
 use axum::response::IntoResponse;
-use kelson_state::access::Who;
+use kelson_state::authz::Requester;
 
 use super::git::{self, LISTINGS, RENDERINGS};
-use super::http::{Answered, Failure, list, offload, reply};
+use super::http::{HttpError, HttpResult, list, offload, reply};
 use super::package_port::{InstallReport, InstallRequest};
 use super::sources::SourceQuery;
 use super::{frameworks, tokens};
@@ -20,10 +20,10 @@ use crate::kernel::Kernel;
 pub(super) const MAX_BODY: usize = 256 << 10;
 const MAX_OPTIONS: usize = 100;
 
-pub(super) async fn catalog(Shared(kernel): Shared<Kernel>) -> Answered {
+pub(super) async fn catalog(Shared(kernel): Shared<Kernel>) -> HttpResult {
     offload(move || {
         let port = kernel.git_port();
-        let port = port.ok_or_else(|| Failure::unavailable("this member has no catalog"))?;
+        let port = port.ok_or_else(|| HttpError::unavailable("this member has no catalog"))?;
         list("PackageList", port.catalog())
     })
     .await
@@ -31,9 +31,9 @@ pub(super) async fn catalog(Shared(kernel): Shared<Kernel>) -> Answered {
 
 pub(super) async fn instances(
     Shared(kernel): Shared<Kernel>,
-    Extension(who): Extension<Who>,
+    Extension(who): Extension<Requester>,
     uri: Uri,
-) -> Answered {
+) -> HttpResult {
     let SourceQuery { source } = git::parse(&uri)?;
     let installed = git::run(&kernel, who, source, &LISTINGS, |port, call| {
         port.instances(call)
@@ -43,17 +43,17 @@ pub(super) async fn instances(
 
 pub(super) async fn plan(
     Shared(kernel): Shared<Kernel>,
-    Extension(who): Extension<Who>,
+    Extension(who): Extension<Requester>,
     body: Bytes,
-) -> Answered {
+) -> HttpResult {
     reply(run(&kernel, who, &body, true).await?)
 }
 
 pub(super) async fn install(
     Shared(kernel): Shared<Kernel>,
-    Extension(who): Extension<Who>,
+    Extension(who): Extension<Requester>,
     body: Bytes,
-) -> Answered {
+) -> HttpResult {
     let report = run(&kernel, who, &body, false).await?;
     if report.commit.is_none() && report.patch.is_none() {
         return Ok((StatusCode::UNPROCESSABLE_ENTITY, axum::Json(report)).into_response());
@@ -63,14 +63,14 @@ pub(super) async fn install(
 
 async fn run(
     kernel: &Kernel,
-    who: Who,
+    who: Requester,
     body: &[u8],
     is_dry_run: bool,
-) -> Result<InstallReport, Failure> {
+) -> Result<InstallReport, HttpError> {
     let request: InstallRequest = tokens::parse(body)?;
     if request.set.len() > MAX_OPTIONS {
         let message = format!("`set` has more than {MAX_OPTIONS} options");
-        return Err(Failure::bad(message));
+        return Err(HttpError::bad_request(message));
     }
     frameworks::wait_for_built_ins(kernel).await?;
     let source = request.source.clone();

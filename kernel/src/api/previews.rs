@@ -1,4 +1,5 @@
-//! `POST /v1/plan`: previews take turns, and give way to the rest of the leader's work.
+//! Serves `POST /v1/plan`. Previews are queued and run at a lower priority than the leader's other
+//! work.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock};
@@ -14,85 +15,90 @@ use kelson_model::framework::FrameworkSpec;
 use kelson_model::object::Namespace;
 use kelson_model::preview::{PlanRequest, Preview};
 use kelson_scheduling::preview::{Candidates, preview};
-use kelson_state::access::{Place, Who};
+use kelson_state::authz::{AccessScope, Requester};
 use serde::Deserialize as _;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit, oneshot};
 use tokio::time::timeout;
 
-use super::http::{Answered, Asked, Failure, reply};
-use super::reads::{self, Freshness};
+use super::http::{HttpError, HttpResult, QueryParams, reply};
+use super::read_consistency::{self, ReadConsistency};
 use crate::kernel::Kernel;
 use crate::tenant_limit::TenantLimit;
 
-/// New components that one preview tries.
-const MOST_CANDIDATES: usize = 8;
-/// Previews that are under way or wait; each holds its request.
-const MOST_ASKED: usize = 32;
+/// Maximum new components per preview.
+const MAX_CANDIDATES: usize = 8;
+/// Maximum running and queued previews. Each holds its request in memory.
+const MAX_ADMITTED: usize = 32;
 /// How many of those one tenant may have.
 const MAX_PER_TENANT: usize = 8;
-/// What the thread of a preview adds to its nice value: a tenth of the share of any other.
+/// The nice increment of a preview thread, which gives it a tenth of the normal CPU share.
 const NICENESS: i32 = 10;
-/// How long one turn may last; the command line waits two minutes.
-const LONGEST: Duration = Duration::from_secs(90);
+/// Time limit of a running preview. The CLI waits two minutes.
+const PREVIEW_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// Why something waits, in words that are of its own namespace alone. Those of other reasons name
-/// who gives way, who stays, and whose the room is.
-const OWN_REASONS: [&str; 4] = ["NoAgents", "NoFramework", "NoTemplate", "SchedulerPaused"];
+/// Pending reasons whose messages reveal nothing about other namespaces. The others name preemption
+/// candidates and the holders of capacity.
+const TENANT_SAFE_REASONS: [&str; 4] = ["NoAgents", "NoFramework", "NoTemplate", "SchedulerPaused"];
 
-static ASKED: Semaphore = Semaphore::const_new(MOST_ASKED);
+static ADMITTED: Semaphore = Semaphore::const_new(MAX_ADMITTED);
 static TENANT_ADMITTED: TenantLimit = TenantLimit::new(MAX_PER_TENANT);
 static TENANT_RUNNING: TenantLimit = TenantLimit::new(1);
-/// Each turn has a fork and its schedulers' instances. Two at least: one may take long.
-static TURNS: LazyLock<Semaphore> = LazyLock::new(|| {
+/// Limits running previews, each of which holds a fork and scheduler instances. At least two, since
+/// one may be slow.
+static RUNNING: LazyLock<Semaphore> = LazyLock::new(|| {
     let processors = std::thread::available_parallelism().map_or(1, usize::from);
     Semaphore::new((processors / 2).max(2))
 });
 
 pub(super) async fn plan(
     Shared(kernel): Shared<Kernel>,
-    Extension(who): Extension<Who>,
-    query: Asked,
+    Extension(who): Extension<Requester>,
+    query: QueryParams,
     body: Bytes,
-) -> Answered {
+) -> HttpResult {
     let namespace = query.namespace()?;
     let is_tenant = kernel
-        .allow(&who, &[Role::Reader], &Place::Everywhere)
+        .allow(&who, &[Role::Reader], &AccessScope::ClusterWide)
         .is_err();
     let tenant = namespace.as_ref().filter(|_| is_tenant);
-    let asked = (tenant.map(admit_tenant).transpose()?, admit()?);
+    let admission = (tenant.map(admit_tenant).transpose()?, admit()?);
     let request: PlanRequest =
-        serde_json::from_slice(&body).map_err(|error| Failure::bad(error.to_string()))?;
+        serde_json::from_slice(&body).map_err(|error| HttpError::bad_request(error.to_string()))?;
     drop(body);
     if let Some(namespace) = &namespace {
         ensure_within(&kernel, &request, namespace)?;
     }
-    let mut preview = simulate(kernel, &who, tenant, request, asked).await?;
+    let mut preview = simulate(kernel, &who, tenant, request, admission).await?;
     if let Some(namespace) = &namespace {
-        narrow(&mut preview, namespace);
+        redact(&mut preview, namespace);
     }
     reply(preview)
 }
 
-/// Waits for a turn and runs the schedulers. `admission` is held until they have finished.
+/// Waits for a permit and runs the schedulers. `admission` is held until they have finished.
 pub(super) async fn simulate(
     kernel: Kernel,
-    who: &Who,
+    who: &Requester,
     tenant: Option<&Namespace>,
     request: PlanRequest,
     admission: impl Send + 'static,
-) -> Result<Preview, Failure> {
+) -> Result<Preview, HttpError> {
     super::frameworks::wait_for_built_ins(&kernel).await?;
     let (candidates, compiling) = candidates(&kernel, who, &request).await;
-    let tenant_turn = match tenant {
-        Some(tenant) => TENANT_RUNNING.of(tenant).acquire_owned().await.ok(),
+    let tenant_permit = match tenant {
+        Some(tenant) => TENANT_RUNNING
+            .for_namespace(tenant)
+            .acquire_owned()
+            .await
+            .ok(),
         None => None,
     };
-    let turn = (tenant_turn, TURNS.acquire().await);
-    reads::state(&kernel, Freshness::Linearizable).await?;
-    // A compiler would inherit the priority, and has a limit in time.
-    let gives_way = compiling.is_none();
-    let shown = aside(gives_way, move |is_given_up| {
-        let _held = (admission, compiling, turn);
+    let permits = (tenant_permit, RUNNING.acquire().await);
+    read_consistency::state(&kernel, ReadConsistency::Linearizable).await?;
+    // A compiler would inherit the low priority and could miss its deadline.
+    let low_priority = compiling.is_none();
+    let result = run_on_thread(low_priority, move |is_cancelled| {
+        let _held = (admission, compiling, permits);
         let (state, host) = (kernel.state(), kernel.host());
         let (now, wall) = (kernel.now(), kernel.wall());
         preview(
@@ -102,32 +108,32 @@ pub(super) async fn simulate(
             host.as_ref(),
             &request,
             &candidates,
-            is_given_up,
+            is_cancelled,
         )
     });
-    shown
+    result
         .await?
-        .map_err(|refusal| Failure::of(StatusCode::CONFLICT, refusal))
+        .map_err(|refusal| HttpError::from_refusal(StatusCode::CONFLICT, refusal))
 }
 
-/// A refusal of the fork would tell of what is named, so nothing of other namespaces may be. This
-/// one is the same whether that is there or not.
+/// Rejects references to other namespaces, which the fork's errors could reveal. The error is the
+/// same whether or not the target exists.
 fn ensure_within(
     kernel: &Kernel,
     request: &PlanRequest,
     namespace: &Namespace,
-) -> Result<(), Failure> {
+) -> Result<(), HttpError> {
     let set = request.objects.iter().map(|it| &it.key);
     let mut named = set.chain(&request.prune);
     if named.all(|key| key.namespace == *namespace)
-        && kernel.state().is_told_of(&request.source, namespace)
+        && kernel.state().is_source_visible(&request.source, namespace)
     {
         return Ok(());
     }
     let message =
         format!("the preview refers to an object or a source outside namespace \"{namespace}\"");
     let hint = "remove it, or use the cluster-wide reader role";
-    Err(Failure::new(
+    Err(HttpError::new(
         StatusCode::FORBIDDEN,
         Code::Denied,
         message,
@@ -135,8 +141,8 @@ fn ensure_within(
     ))
 }
 
-/// Leaves out what is of other namespaces, and counts their tasks that end.
-fn narrow(preview: &mut Preview, namespace: &Namespace) {
+/// Removes other namespaces from a preview, keeping only the number of their stopped tasks.
+fn redact(preview: &mut Preview, namespace: &Namespace) {
     for step in &mut preview.steps {
         let before = step.stops.len();
         step.stops.retain(|it| it.workload.namespace == *namespace);
@@ -153,79 +159,80 @@ fn narrow(preview: &mut Preview, namespace: &Namespace) {
         .waiting
         .retain(|it| it.workload.namespace == *namespace);
     for waiting in &mut preview.waiting {
-        if !OWN_REASONS.contains(&waiting.reason.as_str()) {
+        if !TENANT_SAFE_REASONS.contains(&waiting.reason.as_str()) {
             waiting.message =
                 "its tasks are pending; the details need the cluster-wide reader role".to_owned();
         }
     }
 }
 
-fn admit_tenant(namespace: &Namespace) -> Result<OwnedSemaphorePermit, Failure> {
+fn admit_tenant(namespace: &Namespace) -> Result<OwnedSemaphorePermit, HttpError> {
     TENANT_ADMITTED
-        .of(namespace)
+        .for_namespace(namespace)
         .try_acquire_owned()
         .map_err(|_| {
             let message = format!("this tenant has {MAX_PER_TENANT} previews running or queued");
             let status = StatusCode::SERVICE_UNAVAILABLE;
-            Failure::new(status, Code::Unavailable, message, "retry in a moment")
+            HttpError::new(status, Code::Unavailable, message, "retry in a moment")
         })
 }
 
-fn admit() -> Result<SemaphorePermit<'static>, Failure> {
-    ASKED.try_acquire().map_err(|_| {
-        let message = format!("{MOST_ASKED} previews are running or queued");
+fn admit() -> Result<SemaphorePermit<'static>, HttpError> {
+    ADMITTED.try_acquire().map_err(|_| {
+        let message = format!("{MAX_ADMITTED} previews are running or queued");
         let status = StatusCode::SERVICE_UNAVAILABLE;
-        Failure::new(status, Code::Unavailable, message, "retry in a moment")
+        HttpError::new(status, Code::Unavailable, message, "retry in a moment")
     })
 }
 
-/// Says that nobody waits for something any more, when it is dropped.
+/// Sets a cancellation flag when dropped.
 #[derive(Default)]
-struct Waiting(Arc<AtomicBool>);
+struct CancelOnDrop(Arc<AtomicBool>);
 
-impl Drop for Waiting {
+impl Drop for CancelOnDrop {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
     }
 }
 
-/// Does work on a thread of its own: one that has given way cannot take that back. The work is
-/// told when it is given up, since its client has left or it takes too long.
-pub(super) async fn aside<T: Send + 'static>(
-    gives_way: bool,
+/// Runs work on a dedicated thread, because a lowered priority cannot be raised again. The flag is
+/// set when the client disconnects or the work times out.
+pub(super) async fn run_on_thread<T: Send + 'static>(
+    low_priority: bool,
     work: impl FnOnce(Arc<AtomicBool>) -> T + Send + 'static,
-) -> Result<T, Failure> {
+) -> Result<T, HttpError> {
     let (answer, answered) = oneshot::channel();
-    let waiting = Waiting::default();
-    let is_given_up = Arc::clone(&waiting.0);
+    let waiting = CancelOnDrop::default();
+    let is_cancelled = Arc::clone(&waiting.0);
     let thread = std::thread::Builder::new().name("preview".to_owned());
     let spawned = thread.spawn(move || {
-        // Elsewhere it would count for the whole process.
-        if gives_way && cfg!(target_os = "linux") {
+        // On other systems, the nice value applies to the whole process.
+        if low_priority && cfg!(target_os = "linux") {
             let _ = rustix::process::nice(NICENESS);
         }
-        let _ = answer.send(work(is_given_up));
+        let _ = answer.send(work(is_cancelled));
     });
     spawned.map_err(|error| {
-        Failure::unavailable(format!("cannot start a thread for the preview: {error}"))
+        HttpError::unavailable(format!("cannot start a thread for the preview: {error}"))
     })?;
-    let late = |_| Failure::unavailable(format!("the preview timed out after {LONGEST:?}"));
-    let answer = timeout(LONGEST, answered).await.map_err(late)?;
-    answer.map_err(|_| Failure::unavailable("the preview has failed"))
+    let late =
+        |_| HttpError::unavailable(format!("the preview timed out after {PREVIEW_TIMEOUT:?}"));
+    let answer = timeout(PREVIEW_TIMEOUT, answered).await.map_err(late)?;
+    answer.map_err(|_| HttpError::unavailable("the preview has failed"))
 }
 
-/// The components that a preview's Frameworks name, as far as somebody has stored them; for
-/// operators, and one preview at a time, which holds the permit: they may have to be compiled.
+/// Reads the stored components of a preview's Frameworks. They may need compiling, so this is
+/// limited to operators and, through the permit, to one preview at a time.
 async fn candidates(
     kernel: &Kernel,
-    who: &Who,
+    who: &Requester,
     request: &PlanRequest,
 ) -> (Candidates, Option<SemaphorePermit<'static>>) {
-    static PLACE: Semaphore = Semaphore::const_new(1);
+    static COMPILING: Semaphore = Semaphore::const_new(1);
     let state = kernel.state();
     let allowed = kernel
         .rules(&state)
-        .allow(who, &[Role::Operator], &Place::Everywhere);
+        .authorize(who, &[Role::Operator], &AccessScope::ClusterWide);
     if allowed.is_err() {
         return (Candidates::default(), None);
     }
@@ -242,10 +249,10 @@ async fn candidates(
             .contains_key(&digest)
             .then(|| (object.key.clone(), digest))
     });
-    let named: Vec<_> = named.take(MOST_CANDIDATES).collect();
+    let named: Vec<_> = named.take(MAX_CANDIDATES).collect();
     let permit = match named.is_empty() {
         true => None,
-        false => PLACE.acquire().await.ok(),
+        false => COMPILING.acquire().await.ok(),
     };
     let mut candidates = Candidates {
         ceiling: kernel.config().ceiling.clone(),
@@ -270,7 +277,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_preview_of_a_namespace_names_no_other_and_counts_who_gives_way() {
+    fn a_namespaced_preview_hides_other_namespaces_and_counts_their_preemptions() {
         let web = json!({"kind": "Service", "namespace": "shop", "name": "web"});
         let vault = json!({"kind": "Service", "namespace": "bank", "name": "vault"});
         let stop =
@@ -285,7 +292,7 @@ mod tests {
         let preview = json!({"index": 1, "truncated": false, "steps": [first, second],
             "waiting": [waits(&web), waits(&vault)]});
         let mut preview: Preview = serde_json::from_value(preview).unwrap();
-        narrow(&mut preview, &"shop".parse().unwrap());
+        redact(&mut preview, &"shop".parse().unwrap());
         let told = json!(preview).to_string();
         assert!(!told.contains("bank") && !told.contains("vault"), "{told}");
         let launches: Vec<usize> = preview.steps.iter().map(|it| it.launches.len()).collect();
@@ -294,10 +301,10 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_preview_without_end_is_given_up_after_a_minute_and_a_half() {
+    async fn a_preview_is_cancelled_after_90_seconds() {
         let (began, (end, ended)) = (tokio::time::Instant::now(), std::sync::mpsc::channel());
-        let endless = aside(false, move |is_given_up| {
-            while !is_given_up.load(Ordering::Relaxed) {
+        let endless = run_on_thread(false, move |is_cancelled| {
+            while !is_cancelled.load(Ordering::Relaxed) {
                 std::thread::yield_now();
             }
             end.send(())
@@ -309,19 +316,22 @@ mod tests {
 
     #[cfg(target_os = "linux")]
     #[tokio::test]
-    async fn a_preview_gives_way_and_nobody_else_does() {
+    async fn only_the_preview_thread_has_low_priority() {
         let own = || getpriority_process(None).unwrap();
         let before = own();
         let lower = (before + NICENESS).min(19);
-        assert_eq!(aside(true, move |_| own()).await.ok(), Some(lower));
-        assert_eq!(aside(false, move |_| own()).await.ok(), Some(before));
+        assert_eq!(run_on_thread(true, move |_| own()).await.ok(), Some(lower));
+        assert_eq!(
+            run_on_thread(false, move |_| own()).await.ok(),
+            Some(before)
+        );
         assert_eq!(own(), before);
     }
 
     #[test]
     fn a_tenant_shares_one_limit_with_its_child_namespaces_only() {
         let admit = |namespace: &str| admit_tenant(&namespace.parse().unwrap()).ok();
-        let mut permits: Vec<_> = (0..MOST_ASKED)
+        let mut permits: Vec<_> = (0..MAX_ADMITTED)
             .filter_map(|it| admit(&format!("busy/n{it}")))
             .collect();
         assert_eq!(permits.len(), MAX_PER_TENANT);

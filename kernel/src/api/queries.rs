@@ -3,33 +3,36 @@
 use axum::extract::State as Shared;
 use kelson_model::declared;
 use kelson_model::view::KindView;
-use kelson_scheduling::rebalance::{Wish, plan_moves};
+use kelson_scheduling::rebalance::{RebalanceOptions, plan_moves};
 use kelson_state::report;
 
-use crate::api::http::{Answered, Asked, Failure, list, offload, reply};
+use crate::api::http::{HttpError, HttpResult, QueryParams, list, offload, reply};
 use crate::api::views;
 use crate::kernel::Kernel;
 
-pub(super) async fn namespaces(Shared(kernel): Shared<Kernel>, asked: Asked) -> Answered {
-    let (state, within) = (asked.state(&kernel).await?, asked.namespace()?);
+pub(super) async fn namespaces(Shared(kernel): Shared<Kernel>, params: QueryParams) -> HttpResult {
+    let (state, within) = (params.state(&kernel).await?, params.namespace()?);
     let views = views::namespace_views(&state, within.as_ref());
     list("NamespaceList", views)
 }
 
-pub(super) async fn rebalance(Shared(kernel): Shared<Kernel>, asked: Asked) -> Answered {
-    let state = asked.state(&kernel).await?;
-    let usual = Wish::default();
-    let wish = Wish {
-        most: asked.most.unwrap_or(usual.most),
-        empties: asked.empty.unwrap_or(usual.empties),
+pub(super) async fn rebalance(Shared(kernel): Shared<Kernel>, params: QueryParams) -> HttpResult {
+    let state = params.state(&kernel).await?;
+    let defaults = RebalanceOptions::default();
+    let options = RebalanceOptions {
+        max_moves: params.most.unwrap_or(defaults.max_moves),
+        consolidates: params.empty.unwrap_or(defaults.consolidates),
     };
-    let planned = tokio::task::spawn_blocking(move || plan_moves(&state, wish)).await;
-    let moves = planned.map_err(|error| Failure::unavailable(error.to_string()))?;
+    let planned = tokio::task::spawn_blocking(move || plan_moves(&state, options)).await;
+    let moves = planned.map_err(|error| HttpError::unavailable(error.to_string()))?;
     list("MoveList", moves)
 }
 
-pub(super) async fn list_frameworks(Shared(kernel): Shared<Kernel>, asked: Asked) -> Answered {
-    let (state, now) = (asked.state(&kernel).await?, kernel.now());
+pub(super) async fn list_frameworks(
+    Shared(kernel): Shared<Kernel>,
+    params: QueryParams,
+) -> HttpResult {
+    let (state, now) = (params.state(&kernel).await?, kernel.now());
     let memory = kernel.memory();
     list(
         "FrameworkList",
@@ -41,28 +44,28 @@ pub(super) async fn list_frameworks(Shared(kernel): Shared<Kernel>, asked: Asked
     )
 }
 
-pub(super) async fn drift(Shared(kernel): Shared<Kernel>, asked: Asked) -> Answered {
-    let namespace = asked.namespace()?;
+pub(super) async fn drift(Shared(kernel): Shared<Kernel>, params: QueryParams) -> HttpResult {
+    let namespace = params.namespace()?;
     reply(report::drift_report(
-        &asked.state(&kernel).await?,
+        &params.state(&kernel).await?,
         namespace.as_ref(),
     ))
 }
 
-pub(super) async fn object(Shared(kernel): Shared<Kernel>, asked: Asked) -> Answered {
-    let state = asked.state(&kernel).await?;
-    reply(views::object_view(&state, asked.object(&state)?))
+pub(super) async fn object(Shared(kernel): Shared<Kernel>, params: QueryParams) -> HttpResult {
+    let state = params.state(&kernel).await?;
+    reply(views::object_view(&state, params.object(&state)?))
 }
 
 /// The last fetch for a Source or an Environment.
-pub(super) async fn last_fetch(Shared(kernel): Shared<Kernel>, asked: Asked) -> Answered {
-    let state = asked.state(&kernel).await?;
-    let source = declared::name_of(&asked.object(&state)?.key);
+pub(super) async fn last_fetch(Shared(kernel): Shared<Kernel>, params: QueryParams) -> HttpResult {
+    let state = params.state(&kernel).await?;
+    let source = declared::source_name(&params.object(&state)?.key);
     reply(kernel.metrics().fetches().last(&state, &source))
 }
 
-pub(super) async fn kinds(Shared(kernel): Shared<Kernel>, asked: Asked) -> Answered {
-    let state = asked.state(&kernel).await?;
+pub(super) async fn kinds(Shared(kernel): Shared<Kernel>, params: QueryParams) -> HttpResult {
+    let state = params.state(&kernel).await?;
     let described = state
         .frameworks
         .values()
@@ -80,6 +83,6 @@ pub(super) async fn kinds(Shared(kernel): Shared<Kernel>, asked: Asked) -> Answe
     list("KindList", items.collect())
 }
 
-pub(super) async fn openapi() -> Answered {
+pub(super) async fn openapi() -> HttpResult {
     offload(|| reply(super::openapi::document())).await
 }

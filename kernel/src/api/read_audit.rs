@@ -11,8 +11,8 @@ use std::time::Duration;
 use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::principal::Principal;
 use kelson_state::Reply;
-use kelson_state::access::Who;
-use kelson_state::command::{Command, RecordDeed};
+use kelson_state::authz::Requester;
+use kelson_state::command::{Command, RecordAudit};
 use tokio::time::{Instant, timeout};
 
 use crate::kernel::Kernel;
@@ -43,8 +43,8 @@ impl ReadAudit {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) async fn record(&self, kernel: &Kernel, who: &Who, read: Read) {
-        if kernel.state().cluster_version < RecordDeed::READS_SINCE {
+    pub(super) async fn record(&self, kernel: &Kernel, who: &Requester, read: Read) {
+        if kernel.state().cluster_version < RecordAudit::READS_SINCE {
             return;
         }
         let (principal, now) = (Principal::new("anonymous", "api"), Instant::now());
@@ -58,8 +58,8 @@ impl ReadAudit {
             expiries.insert(key.clone(), now + RETRY);
         }
         let row = match read {
-            Read::Logs(object) => RecordDeed::ReadLogs(object),
-            Read::Usage(namespace) => RecordDeed::ReadUsage(namespace),
+            Read::Logs(object) => RecordAudit::ReadLogs(object),
+            Read::Usage(namespace) => RecordAudit::ReadUsage(namespace),
         };
         let (audit, kernel, who) = (self.clone(), kernel.clone(), who.clone());
         // Spawned, so that a client cannot cancel the row that covers its next reads.

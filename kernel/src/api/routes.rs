@@ -1,15 +1,16 @@
-//! The table of HTTP routes. Each also needs a row in `access.rs` and in `openapi/operations.rs`.
+//! The table of HTTP routes. Each also needs a row in `access_control.rs` and in
+//! `openapi/operations.rs`.
 
 use axum::extract::DefaultBodyLimit;
 use axum::routing::{get, post};
 use axum::{Extension, Router};
 
 use crate::api::forward::to_leader;
-use crate::api::guard::refuse_foreign;
+use crate::api::origin_check::reject_cross_origin;
 use crate::api::read_audit::ReadAudit;
 use crate::api::{
-    archive, audit, authorities, cluster, endpoints, enrolment, frameworks, grants, lists, members,
-    monitoring, packages, queries, secrets, streaming, summaries, tokens, why, writes,
+    audit, backup, ca, endpoints, enrollment, frameworks, grants, lists, members, monitoring,
+    packages, queries, secrets, streaming, summaries, tokens, upgrade, why, writes,
 };
 use crate::kernel::Kernel;
 
@@ -18,11 +19,11 @@ const MAX_BODY: usize = 64 << 20;
 
 /// All routes.
 pub(crate) fn routes(kernel: Kernel) -> Router {
-    // Whoever asks is not known yet, and has little to say.
-    let joining = DefaultBodyLimit::max(enrolment::MAX_BODY);
+    // Enrollment is unauthenticated, so its body limit is small.
+    let joining = DefaultBodyLimit::max(enrollment::MAX_BODY);
     let installing = DefaultBodyLimit::max(packages::MAX_BODY);
     let audited = Extension(super::task_access::AuditedForwards::default());
-    let of_leader = Router::new()
+    let leader_routes = Router::new()
         .route("/v1/frameworks", get(queries::list_frameworks))
         .route("/v1/frameworks/reset", post(frameworks::reset))
         .route("/v1/frameworks/logs", get(frameworks::logs))
@@ -54,7 +55,7 @@ pub(crate) fn routes(kernel: Kernel) -> Router {
             to_leader,
         ));
     let routes = Router::new()
-        .merge(of_leader)
+        .merge(leader_routes)
         .route("/healthz", get(monitoring::healthz))
         .route("/readyz", get(monitoring::readyz))
         .route("/metrics", get(monitoring::metrics))
@@ -96,38 +97,35 @@ pub(crate) fn routes(kernel: Kernel) -> Router {
         .route("/v1/usage/total", get(super::usage::total_usage))
         .route("/v1/watch", get(streaming::watch_rows))
         .route("/v1/info", get(monitoring::info))
-        .route("/v1/snapshot", get(archive::snapshot))
-        .route("/v1/authorities", get(authorities::authorities))
-        .route("/v1/authorities/followed", post(authorities::followed))
-        .route("/v1/authorities/key", post(authorities::take_key))
-        .route(
-            "/v1/ca",
-            get(authorities::report).post(authorities::replace),
-        )
+        .route("/v1/snapshot", get(backup::snapshot))
+        .route("/v1/authorities", get(ca::get_bundle))
+        .route("/v1/authorities/followed", post(ca::acknowledge))
+        .route("/v1/authorities/key", post(ca::receive_key))
+        .route("/v1/ca", get(ca::report).post(ca::rotate))
         .route("/v1/secrets/show", post(secrets::show))
-        .route("/v1/secrets/ring", post(secrets::take_ring))
+        .route("/v1/secrets/ring", post(secrets::receive_keyring))
         .route("/v1/audit", get(audit::list))
-        .route("/v1/audit/refused", get(audit::refused))
+        .route("/v1/audit/refused", get(audit::list_denials))
         .route("/v1/access", get(grants::list).post(grants::change))
         .route("/v1/access/check", get(grants::check))
         .route("/v1/tokens", get(tokens::list_tokens).post(tokens::create))
         .route("/v1/tokens/revoke", post(tokens::revoke))
-        .route("/v1/cluster", post(cluster::change))
+        .route("/v1/cluster", post(upgrade::change))
         .route("/v1/blobs", post(writes::store_blob))
         .route(
             "/v1/cluster/replacement",
-            get(cluster::order).post(cluster::hear),
+            get(upgrade::get_instruction).post(upgrade::report_progress),
         )
-        .route("/v1/cluster/program", get(cluster::program))
-        .route("/v1/renew", post(enrolment::renew))
-        .route("/v1/enrol", post(enrolment::enrol).layer(joining));
+        .route("/v1/cluster/program", get(upgrade::download_binary))
+        .route("/v1/renew", post(enrollment::renew))
+        .route("/v1/enrol", post(enrollment::enroll).layer(joining));
     #[cfg(feature = "faults")]
-    let routes = crate::api::next::with_notes(routes);
+    let routes = crate::api::next_version::with_notes(routes);
     routes
         .layer(Extension(ReadAudit::default()))
         .layer(Extension(lists::statuses::StatusCache::default()))
         .layer(Extension(frameworks::TenantQueries::default()))
         .layer(DefaultBodyLimit::max(MAX_BODY))
-        .layer(axum::middleware::from_fn(refuse_foreign))
+        .layer(axum::middleware::from_fn(reject_cross_origin))
         .with_state(kernel)
 }

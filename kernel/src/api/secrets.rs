@@ -1,8 +1,9 @@
-//! Secrets over the API: a value for the agent whose task names it, or for whoever administers its
-//! namespace; the keys of the cluster.
+//! Serves secret values to agents and namespace administrators, and manages the cluster's secret
+//! keys.
 //!
-//! *Guarantees:* a value leaves encrypted for a key of whoever gets it. What a person is given, and
-//! each change of the keys that somebody asks for, stands in the audit before it happens.
+//! *Guarantees:* an agent gets only the secrets of its own tasks. A value is always encrypted for
+//! the recipient's key. Disclosures to users and requested key changes are audited before they
+//! happen.
 
 use axum::Extension;
 use axum::body::Bytes;
@@ -17,20 +18,20 @@ use kelson_model::secret::{
     KeysChange, KeysReport, KeysRequest, SecretName, ShowAnswer, ShowRequest, key_id,
 };
 use kelson_proto::v1;
-use kelson_state::access::{Place, Who};
 use kelson_state::assignment::secret_of;
-use kelson_state::command::{Command, RecordDeed};
+use kelson_state::authz::{AccessScope, Requester};
+use kelson_state::command::{Command, RecordAudit};
 use kelson_trust::{AgeKey, Keyring, Secret, SecretError, encrypt};
 use tonic::{Request, Response, Status};
 
-use super::access::deny;
-use super::http::{Answered, Failure, reply};
-use super::reads::{self, Freshness};
-use super::tokens::{done, parse};
+use super::access_control::deny;
+use super::http::{HttpError, HttpResult, reply};
+use super::read_consistency::{self, ReadConsistency};
+use super::tokens::{parse, require_success};
 use crate::kernel::Kernel;
 use kelson_kernel_runtime::blocking::blocking;
 
-/// The gRPC service that agents ask.
+/// The gRPC service from which agents fetch secrets.
 pub(super) struct SecretService(pub(super) Kernel);
 
 #[tonic::async_trait]
@@ -40,79 +41,80 @@ impl v1::secrets_server::Secrets for SecretService {
         request: Request<v1::SecretRequest>,
     ) -> Result<Response<v1::WrappedSecret>, Status> {
         let Self(kernel) = self;
-        let who = request.extensions().get::<Who>().cloned();
-        let who = who.unwrap_or(Who::Stranger(None));
-        let asked = request.into_inner();
-        let task = TaskId(asked.task);
-        // An agent that was given up may be with a member that has not heard of that.
+        let who = request.extensions().get::<Requester>().cloned();
+        let who = who.unwrap_or(Requester::Stranger(None));
+        let params = request.into_inner();
+        let task = TaskId(params.task);
+        // This member may not know yet that the agent was marked gone.
         let caught_up = kernel.member().read_barrier().await;
         caught_up.map_err(|error| Status::unavailable(error.to_string()))?;
-        let of = |agent| secret_of(&kernel.state(), agent, task, &asked.name);
+        let of = |agent| secret_of(&kernel.state(), agent, task, &params.name);
         let named = match &who {
-            Who::Local => of(None),
-            Who::Known(known) => known.agent().and_then(|agent| of(Some(agent))),
-            Who::Stranger(_) => None,
+            Requester::Local => of(None),
+            Requester::Known(known) => known.agent().and_then(|agent| of(Some(agent))),
+            Requester::Stranger(_) => None,
         };
         let Some((secret, digest)) = named else {
-            let told = format!("{task} is not an active task of this agent that uses this secret");
-            return Err(deny(kernel, &who, "/kelson.v1.Secrets/Get", told));
+            let message =
+                format!("{task} is not an active task of this agent that uses this secret");
+            return Err(deny(kernel, &who, "/kelson.v1.Secrets/Get", message));
         };
         let value = kernel.open_secret(&secret, &digest).await.map_err(|why| {
-            let told = format!("at {}, {why}", kernel.config().place.member);
-            match why.may_pass() {
-                true => Status::unavailable(told),
-                false => Status::failed_precondition(told),
+            let message = format!("at {}, {why}", kernel.config().identity.member);
+            match why.is_transient() {
+                true => Status::unavailable(message),
+                false => Status::failed_precondition(message),
             }
         })?;
-        let wrapped = blocking(move || encrypt(&secret, &value, &[asked.recipient])).await;
+        let wrapped = blocking(move || encrypt(&secret, &value, &[params.recipient])).await;
         let wrapped = wrapped.map_err(|error| Status::internal(error.to_string()))?;
         let file = wrapped.map_err(|error| Status::invalid_argument(error.to_string()))?;
         Ok(Response::new(v1::WrappedSecret { file }))
     }
 }
 
-fn refused(message: impl Into<String>, hint: &str) -> Failure {
-    Failure::new(StatusCode::CONFLICT, Code::SecretRefused, message, hint)
+fn refused(message: impl Into<String>, hint: &str) -> HttpError {
+    HttpError::new(StatusCode::CONFLICT, Code::SecretRefused, message, hint)
 }
 
-/// Refuses whoever may not have this done; else it stands in the audit.
-async fn record(
+/// Authorizes an operation and commits its audit record.
+async fn authorize_and_audit(
     kernel: &Kernel,
-    who: &Who,
-    said: Principal,
-    deed: RecordDeed,
-) -> Result<(), Failure> {
-    let deed = Command::RecordDeed(deed);
-    done(kernel.propose_for(who, said, deed).await).map(drop)
+    who: &Requester,
+    principal: Principal,
+    action: RecordAudit,
+) -> Result<(), HttpError> {
+    let action = Command::RecordDeed(action);
+    require_success(kernel.propose_for(who, principal, action).await).map(drop)
 }
 
-/// Encrypts the value in a file anew, for the key of a person.
+/// Re-encrypts a secret file for the user's key.
 pub(super) async fn show(
     Shared(kernel): Shared<Kernel>,
-    Extension(who): Extension<Who>,
+    Extension(who): Extension<Requester>,
     body: Bytes,
-) -> Answered {
-    let asked: ShowRequest = parse(&body)?;
-    let secret = asked.secret;
+) -> HttpResult {
+    let params: ShowRequest = parse(&body)?;
+    let secret = params.secret;
     if !is_valid_name(&secret.name) {
-        return Err(Failure::bad("invalid secret name"));
+        return Err(HttpError::bad_request("invalid secret name"));
     }
-    let deed = RecordDeed::ShowSecret(secret.clone());
-    record(&kernel, &who, asked.principal, deed).await?;
+    let action = RecordAudit::ShowSecret(secret.clone());
+    authorize_and_audit(&kernel, &who, params.principal, action).await?;
     let ring = kernel.keys().ring();
     let wrapped = blocking(move || {
-        let value = ring.open(&secret, asked.file.as_bytes());
-        let file = value.and_then(|value| encrypt(&secret, &value, &[asked.recipient]));
+        let value = ring.open(&secret, params.file.as_bytes());
+        let file = value.and_then(|value| encrypt(&secret, &value, &[params.recipient]));
         file.map_err(|error| format!("cannot decrypt the secret {secret}: {error}"))
     });
     let wrapped = wrapped.await;
-    let file = wrapped.map_err(|error| Failure::unavailable(error.to_string()))?;
+    let file = wrapped.map_err(|error| HttpError::unavailable(error.to_string()))?;
     let file = file.map_err(|message| refused(message, "see docs/gitops/secrets.md"))?;
     reply(ShowAnswer { file })
 }
 
-/// Says which keys there are, once most members hold them. The first one is made for this.
-pub(super) async fn keys(Shared(kernel): Shared<Kernel>) -> Answered {
+/// Lists the keys once a majority holds them. Generates the first key if there is none.
+pub(super) async fn keys(Shared(kernel): Shared<Kernel>) -> HttpResult {
     reply(replicated_keys(&kernel).await?)
 }
 
@@ -124,23 +126,26 @@ pub(crate) async fn secret_recipient(kernel: &Kernel) -> Result<String, &'static
         .map_err(|_| "the cluster's secret keys are unavailable; see `kelson secret keys`")
 }
 
-pub(super) async fn replicated_keys(kernel: &Kernel) -> Result<KeysReport, Failure> {
+pub(super) async fn replicated_keys(kernel: &Kernel) -> Result<KeysReport, HttpError> {
     if kernel.keys().ring().keys().is_empty() {
         let key = AgeKey::generate();
-        let deed = RecordDeed::MakeKey(key_id(&key.public()));
-        done(kernel.propose(Command::RecordDeed(deed)).await)?;
+        let action = RecordAudit::CreateKey(key_id(&key.public()));
+        require_success(kernel.propose(Command::RecordDeed(action)).await)?;
         let first = |ring: &mut Keyring| {
             if ring.keys().is_empty() {
                 ring.add(key);
             }
         };
         let made = kernel.change_keys(first).await;
-        made.map_err(Failure::unavailable)?;
+        made.map_err(HttpError::unavailable)?;
     }
     let ring = kernel.keys().ring();
     let (items, recipient) = (ring.keys(), ring.recipient().unwrap_or_default());
-    let lacking = kernel.ensure_keys_held(None).await;
-    let lacking = lacking.map_err(Failure::unavailable)?.into_iter().collect();
+    let lacking = kernel.ensure_keys_replicated(None).await;
+    let lacking = lacking
+        .map_err(HttpError::unavailable)?
+        .into_iter()
+        .collect();
     Ok(KeysReport {
         items,
         recipient,
@@ -148,46 +153,47 @@ pub(super) async fn replicated_keys(kernel: &Kernel) -> Result<KeysReport, Failu
     })
 }
 
-/// Makes or drops a key, and says which there are then.
+/// Creates or drops a key and lists the resulting keys.
 pub(super) async fn change(
     Shared(kernel): Shared<Kernel>,
-    Extension(who): Extension<Who>,
+    Extension(who): Extension<Requester>,
     body: Bytes,
-) -> Answered {
+) -> HttpResult {
     let KeysRequest { principal, change } = parse(&body)?;
-    // Which secrets are in use is not told to whoever is refused later.
-    if let Err(refusal) = kernel.allow(&who, &[Role::Admin], &Place::Everywhere) {
-        kernel.note_refused(&who, "/v1/secrets/keys", &refusal);
-        return Err(Failure::of(StatusCode::FORBIDDEN, refusal));
+    // Authorize first, so that errors do not reveal which secrets are in use.
+    if let Err(refusal) = kernel.allow(&who, &[Role::Admin], &AccessScope::ClusterWide) {
+        kernel.record_denial(&who, "/v1/secrets/keys", &refusal);
+        return Err(HttpError::from_refusal(StatusCode::FORBIDDEN, refusal));
     }
     let changed = match change {
         KeysChange::New => {
-            if kernel.keys().ring().keys().len() >= Keyring::MOST {
-                let message = format!("a cluster is limited to {} keys", Keyring::MOST);
+            if kernel.keys().ring().keys().len() >= Keyring::MAX_KEYS {
+                let message = format!("a cluster is limited to {} keys", Keyring::MAX_KEYS);
                 return Err(refused(message, "keep using the newest key"));
             }
             let key = AgeKey::generate();
-            record(
+            authorize_and_audit(
                 &kernel,
                 &who,
                 principal,
-                RecordDeed::MakeKey(key_id(&key.public())),
+                RecordAudit::CreateKey(key_id(&key.public())),
             )
             .await?;
             kernel.change_keys(|ring| ring.add(key)).await
         }
         KeysChange::Drop { key, anyway } => {
-            ensure_dispensable(&kernel, &key, anyway).await?;
-            record(&kernel, &who, principal, RecordDeed::DropKey(key.clone())).await?;
+            ensure_key_droppable(&kernel, &key, anyway).await?;
+            authorize_and_audit(&kernel, &who, principal, RecordAudit::DropKey(key.clone()))
+                .await?;
             kernel.change_keys(move |ring| ring.drop_key(&key)).await
         }
     };
-    changed.map_err(Failure::unavailable)?;
+    changed.map_err(HttpError::unavailable)?;
     keys(Shared(kernel)).await
 }
 
-/// Refuses to drop the newest key, and one that alone opens a secret in use.
-async fn ensure_dispensable(kernel: &Kernel, key: &str, anyway: bool) -> Result<(), Failure> {
+/// Refuses to drop the newest key, or the only key that decrypts a secret in use.
+async fn ensure_key_droppable(kernel: &Kernel, key: &str, anyway: bool) -> Result<(), HttpError> {
     let ring = kernel.keys().ring();
     let keys = ring.keys();
     if !keys.iter().any(|known| known.key == key) {
@@ -201,7 +207,7 @@ async fn ensure_dispensable(kernel: &Kernel, key: &str, anyway: bool) -> Result<
     if anyway {
         return Ok(());
     }
-    let state = reads::state(kernel, Freshness::Linearizable).await?;
+    let state = read_consistency::state(kernel, ReadConsistency::Linearizable).await?;
     if let Some((owner, _)) = state.acme.iter().find(|(_, it)| it.key_id == key) {
         let message = format!("the ACME key of {owner} is still encrypted with this key");
         return Err(refused(
@@ -209,7 +215,7 @@ async fn ensure_dispensable(kernel: &Kernel, key: &str, anyway: bool) -> Result<
             "retry in a few seconds, or once its certificate is renewed",
         ));
     }
-    let failed = |error: &dyn ToString| Failure::unavailable(error.to_string());
+    let failed = |error: &dyn ToString| HttpError::unavailable(error.to_string());
     let used = blocking(move || state.secrets_in_use()).await;
     let mut files: Vec<(SecretName, Vec<u8>)> = Vec::new();
     let mut without = Keyring::clone(&ring);
@@ -218,12 +224,12 @@ async fn ensure_dispensable(kernel: &Kernel, key: &str, anyway: bool) -> Result<
         let file = kernel.secret_file(&digest).await;
         files.push((secret, file.map_err(|error| failed(&error))?));
     }
-    let needy = blocking(move || {
+    let dependent = blocking(move || {
         files.into_iter().find(|(secret, file)| {
             without.open(secret, file) == Err(SecretError::NoKey) && ring.open(secret, file).is_ok()
         })
     });
-    match needy.await.map_err(|error| failed(&error))? {
+    match dependent.await.map_err(|error| failed(&error))? {
         Some((secret, _)) => Err(refused(
             format!("the secret {secret} is in use, and no other key decrypts it"),
             "run `kelson secret rotate` in its repository, commit, and wait for the rollouts",
@@ -232,13 +238,16 @@ async fn ensure_dispensable(kernel: &Kernel, key: &str, anyway: bool) -> Result<
     }
 }
 
-/// Takes the keys of another member.
-pub(super) async fn take_ring(Shared(kernel): Shared<Kernel>, body: Bytes) -> Answered {
+/// Receives another member's keyring.
+pub(super) async fn receive_keyring(Shared(kernel): Shared<Kernel>, body: Bytes) -> HttpResult {
     let text = serde_json::from_slice::<String>(&body)
         .ok()
         .map(Secret::new);
     let ring = text.and_then(|text| Keyring::from_text(&text));
-    let ring = ring.ok_or_else(|| Failure::bad("invalid keys"))?;
-    kernel.take_keys(ring).await.map_err(Failure::unavailable)?;
+    let ring = ring.ok_or_else(|| HttpError::bad_request("invalid keys"))?;
+    kernel
+        .merge_keys(ring)
+        .await
+        .map_err(HttpError::unavailable)?;
     reply(true)
 }

@@ -1,4 +1,4 @@
-//! Serving: both faces of the API on one listener.
+//! Serves the gRPC and HTTP APIs on one listener.
 
 use std::future::Future;
 use std::io;
@@ -16,18 +16,18 @@ use kelson_trust::Listener;
 use tokio::net::TcpListener;
 
 use crate::api::secrets::SecretService;
-use crate::api::tokens::Trusted;
-use crate::api::{access, clients, doors, http, sessions};
+use crate::api::tokens::TrustExtension;
+use crate::api::{access_control, agent_service, connections, grpc_service, http};
 use crate::discovery::DiscoveryService;
 use crate::kernel::Kernel;
 use crate::metrics::Metrics;
 use crate::relay::RelayService;
-use crate::trust::Trust;
+use crate::trust_store::MemberTrust;
 
-/// Serves the API in plain on a listener of this machine alone, until `shutdown` is done.
+/// Serves the API in plaintext on a loopback listener until `shutdown` completes.
 ///
 /// # Errors
-/// Other machines can reach the listener, or it failed.
+/// The listener is not loopback-only, or it failed.
 pub async fn run_api(
     kernel: Kernel,
     listener: TcpListener,
@@ -36,15 +36,15 @@ pub async fn run_api(
     serve_api(kernel, Listener::plain(listener)?, None, shutdown).await
 }
 
-/// Serves the API on a listener until `shutdown` is done. Over TLS, further machines join by what
-/// `trust` holds. At the end, agents are told where the other members are.
+/// Serves the API until `shutdown` completes, then redirects agents to the other members. Over TLS,
+/// `trust` is used to enroll nodes.
 ///
 /// # Errors
 /// The listener failed.
 pub async fn serve_api(
     kernel: Kernel,
     listener: Listener,
-    trust: Option<Trust>,
+    trust: Option<MemberTrust>,
     shutdown: impl Future<Output = ()> + Send + 'static,
 ) -> io::Result<()> {
     serve_with_ui(kernel, listener, trust, Router::new(), shutdown).await
@@ -57,14 +57,14 @@ pub async fn serve_api(
 pub async fn serve_with_ui(
     kernel: Kernel,
     listener: Listener,
-    trust: Option<Trust>,
+    trust: Option<MemberTrust>,
     ui: Router,
     shutdown: impl Future<Output = ()> + Send + 'static,
 ) -> io::Result<()> {
-    let agents = AgentsServer::new(sessions::AgentService::new(kernel.clone()))
+    let agents = AgentsServer::new(agent_service::AgentService::new(kernel.clone()))
         .max_decoding_message_size(kelson_proto::MAX_MESSAGE)
         .max_encoding_message_size(kelson_proto::MAX_MESSAGE);
-    let clients = KernelServer::new(clients::ClientService::new(kernel.clone()))
+    let clients = KernelServer::new(grpc_service::ClientService::new(kernel.clone()))
         .max_decoding_message_size(kelson_proto::MAX_MESSAGE)
         .max_encoding_message_size(kelson_proto::MAX_MESSAGE);
     let relay = RelayServer::new(RelayService::new(kernel.clone()))
@@ -77,7 +77,7 @@ pub async fn serve_with_ui(
         .add_service(DiscoveryServer::new(discovery))
         .add_service(SecretsServer::new(SecretService(kernel.clone())))
         .add_service(relay);
-    // Over TLS the log is spoken of at the entrance alone, which sees who speaks.
+    // Over TLS, only the acceptor serves Raft, because it verifies the sending member.
     if trust.is_none() {
         grpc = grpc.add_service(kernel.member().service());
     }
@@ -88,24 +88,27 @@ pub async fn serve_with_ui(
         shutdown.await;
         drop(serving);
         own.sessions()
-            .send_away("this member is shutting down", &own.addresses());
+            .redirect_all("this member is shutting down", &own.addresses());
     };
     let router = super::routes::routes(kernel.clone())
-        .merge(ui.layer(from_fn(super::guard::refuse_foreign)))
+        .merge(ui.layer(from_fn(super::origin_check::reject_cross_origin)))
         .merge(grpc)
         .fallback(http::no_such_route)
-        .layer(Extension(Trusted(trust)))
-        .layer(from_fn_with_state(kernel, access::admit))
-        .layer(from_fn_with_state(metrics, count_answer));
-    doors::serve(listener, router, shutdown).await;
+        .layer(Extension(TrustExtension(trust)))
+        .layer(from_fn_with_state(
+            kernel,
+            access_control::authorize_request,
+        ))
+        .layer(from_fn_with_state(metrics, count_response));
+    connections::serve(listener, router, shutdown).await;
     Ok(())
 }
 
-/// Counts an answer when it begins.
-async fn count_answer(State(metrics): State<Metrics>, request: Request, next: Next) -> Response {
+/// Counts a response when its headers are ready.
+async fn count_response(State(metrics): State<Metrics>, request: Request, next: Next) -> Response {
     let route = request.extensions().get::<MatchedPath>().cloned();
-    let answer = next.run(request).await;
+    let response = next.run(request).await;
     let route = route.as_ref().map_or("none", MatchedPath::as_str);
-    metrics.answered(route, answer.status().as_u16());
-    answer
+    metrics.record_request(route, response.status().as_u16());
+    response
 }

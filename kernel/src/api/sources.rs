@@ -7,17 +7,17 @@ use axum::extract::{Query, State as Shared};
 use axum::http::{StatusCode, Uri};
 use kelson_model::access::Role;
 use kelson_model::code::Code;
-use kelson_model::declared::{self, Approving};
+use kelson_model::declared::{self, ApprovalMode};
 use kelson_model::history::{Happening, last_good};
 use kelson_model::object::Namespace;
 use kelson_model::repository::{RollbackTarget, SourceSettings, SourceView};
 use kelson_model::source::SourceRecord;
-use kelson_state::access::{Place, Who};
+use kelson_state::authz::{AccessScope, Requester};
 use kelson_state::{State, report};
 use serde::Deserialize;
 
-use super::http::{Answered, Asked, Failure, list, offload, reply};
-use super::reads::{self, Freshness};
+use super::http::{HttpError, HttpResult, QueryParams, list, offload, reply};
+use super::read_consistency::{self, ReadConsistency};
 use crate::kernel::Kernel;
 
 #[derive(Deserialize)]
@@ -29,15 +29,20 @@ pub(super) struct SourceQuery {
 
 pub(super) async fn list_sources(
     Shared(kernel): Shared<Kernel>,
-    Extension(who): Extension<Who>,
-    asked: Asked,
-) -> Answered {
-    let (state, namespace) = (asked.state(&kernel).await?, asked.namespace()?);
+    Extension(who): Extension<Requester>,
+    params: QueryParams,
+) -> HttpResult {
+    let (state, namespace) = (params.state(&kernel).await?, params.namespace()?);
     offload(move || sources(&kernel, &who, state, namespace)).await
 }
 
-fn sources(kernel: &Kernel, who: &Who, state: State, namespace: Option<Namespace>) -> Answered {
-    let state = reads::as_seen_by(kernel, who, state, namespace.as_ref());
+fn sources(
+    kernel: &Kernel,
+    who: &Requester,
+    state: State,
+    namespace: Option<Namespace>,
+) -> HttpResult {
+    let state = read_consistency::as_seen_by(kernel, who, state, namespace.as_ref());
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
     for object in state.objects.values() {
         if let Some(source) = object.source.as_deref()
@@ -49,7 +54,7 @@ fn sources(kernel: &Kernel, who: &Who, state: State, namespace: Option<Namespace
         }
     }
     let is_readable = |settings: &SourceSettings| {
-        let place = Place::In(settings.object.namespace.clone());
+        let place = AccessScope::In(settings.object.namespace.clone());
         kernel.allow(who, &[Role::Reader], &place).is_ok()
     };
     let statuses = report::status_report(&state, namespace.as_ref(), kernel.wall()).sources;
@@ -68,20 +73,21 @@ fn sources(kernel: &Kernel, who: &Who, state: State, namespace: Option<Namespace
 fn settings(state: &State, source: &str) -> Option<SourceSettings> {
     let spec = state.declaration(source)?;
     Some(SourceSettings {
-        object: declared::key_of(source)?,
-        after: spec.before(source),
+        object: declared::source_key(source)?,
+        after: spec.preceding_environment(source),
         soak_ms: spec.soak.map(|it| it.0),
-        needs_approval: spec.approve == Approving::Manual,
+        needs_approval: spec.approve == ApprovalMode::Manual,
         url: spec.git.as_ref().map(|it| it.url.clone()),
         path: spec.git.and_then(|it| it.path),
         overlay: spec.overlay,
     })
 }
 
-pub(super) async fn rollback_target(Shared(kernel): Shared<Kernel>, uri: Uri) -> Answered {
-    let query = Query::try_from_uri(&uri).map_err(|error| Failure::bad(error.body_text()))?;
+pub(super) async fn rollback_target(Shared(kernel): Shared<Kernel>, uri: Uri) -> HttpResult {
+    let query =
+        Query::try_from_uri(&uri).map_err(|error| HttpError::bad_request(error.body_text()))?;
     let Query(SourceQuery { source }) = query;
-    let state = reads::state(&kernel, Freshness::Linearizable).await?;
+    let state = read_consistency::state(&kernel, ReadConsistency::Linearizable).await?;
     find(&state, &source)?;
     // The search is quadratic in the worst case.
     let search = tokio::task::spawn_blocking(move || {
@@ -91,18 +97,18 @@ pub(super) async fn rollback_target(Shared(kernel): Shared<Kernel>, uri: Uri) ->
     });
     let revision = search
         .await
-        .map_err(|error| Failure::unavailable(error.to_string()))?;
+        .map_err(|error| HttpError::unavailable(error.to_string()))?;
     reply(RollbackTarget { revision })
 }
 
 /// Looks up a source by its full name.
-pub(super) fn find<'a>(state: &'a State, source: &str) -> Result<&'a SourceRecord, Failure> {
+pub(super) fn find<'a>(state: &'a State, source: &str) -> Result<&'a SourceRecord, HttpError> {
     state
         .sources_in_order()
         .find(|it| it.name == source)
         .ok_or_else(|| {
             let message = format!("source \"{source}\" does not exist");
             let hint = "use a full name from `kelson source`, such as Source/shop";
-            Failure::new(StatusCode::NOT_FOUND, Code::NoSuchObject, message, hint)
+            HttpError::new(StatusCode::NOT_FOUND, Code::NoSuchObject, message, hint)
         })
 }

@@ -17,15 +17,15 @@ use kelson_model::id::TaskId;
 use kelson_model::principal::Principal;
 use kelson_model::text;
 use kelson_proto::v1::{self, stream_request::Request};
-use kelson_state::access::{Place, Who};
+use kelson_state::authz::{AccessScope, Requester};
 use kelson_state::command::{Command, RecordTaskAccess, TaskTool};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-use super::http::{Answered, Failure};
-use super::lasting::Permit;
-use super::reads::{self, Freshness};
-use super::tokens::done;
+use super::http::{HttpError, HttpResult};
+use super::read_consistency::{self, ReadConsistency};
+use super::revocation::AccessPermit;
+use super::tokens::require_success;
 use super::websocket::{Handshake, refusal_of};
 use crate::kernel::Kernel;
 
@@ -83,27 +83,27 @@ struct Access {
     audited: Option<AuditedForwards>,
 }
 
-fn query<T: DeserializeOwned>(uri: &Uri) -> Result<T, Failure> {
+fn query<T: DeserializeOwned>(uri: &Uri) -> Result<T, HttpError> {
     let query = Query::try_from_uri(uri).map(|Query(query)| query);
-    query.map_err(|error| Failure::bad(error.body_text()))
+    query.map_err(|error| HttpError::bad_request(error.body_text()))
 }
 
-fn task_id(text: &str) -> Result<TaskId, Failure> {
+fn task_id(text: &str) -> Result<TaskId, HttpError> {
     text.parse::<TaskId>()
-        .map_err(|error| Failure::bad(error.to_string()))
+        .map_err(|error| HttpError::bad_request(error.to_string()))
 }
 
 pub(super) async fn exec(
     Shared(kernel): Shared<Kernel>,
-    Extension(who): Extension<Who>,
+    Extension(who): Extension<Requester>,
     uri: Uri,
     handshake: Handshake,
-) -> Answered {
+) -> HttpResult {
     let query: ExecQuery = query(&uri)?;
     let task = task_id(&query.task)?;
     let command: Vec<String> = serde_json::from_str(&query.command).unwrap_or_default();
     let Some(program) = command.first().filter(|it| !it.is_empty()) else {
-        return Err(Failure::bad(
+        return Err(HttpError::bad_request(
             r#"`command` must be a JSON array of strings, such as ["ls","-l"]"#,
         ));
     };
@@ -130,10 +130,10 @@ pub(super) async fn exec(
 pub(super) async fn port_forward(
     Shared(kernel): Shared<Kernel>,
     Extension(audited): Extension<AuditedForwards>,
-    Extension(who): Extension<Who>,
+    Extension(who): Extension<Requester>,
     uri: Uri,
     handshake: Handshake,
-) -> Answered {
+) -> HttpResult {
     let ForwardQuery { task, port, actor } = query(&uri)?;
     let task = task_id(&task)?;
     let access = Access {
@@ -147,8 +147,8 @@ pub(super) async fn port_forward(
     open(kernel, who, access, handshake).await
 }
 
-async fn open(kernel: Kernel, who: Who, access: Access, handshake: Handshake) -> Answered {
-    let state = reads::state(&kernel, Freshness::Linearizable).await?;
+async fn open(kernel: Kernel, who: Requester, access: Access, handshake: Handshake) -> HttpResult {
+    let state = read_consistency::state(&kernel, ReadConsistency::Linearizable).await?;
     let task = state
         .tasks
         .get(access.task)
@@ -156,15 +156,15 @@ async fn open(kernel: Kernel, who: Who, access: Access, handshake: Handshake) ->
     let Some((agent, object)) = task.map(|it| (it.agent(), it.object().clone())) else {
         let message = format!("task {} does not exist or has exited", access.task);
         let hint = "see `kelson tasks`";
-        return Err(Failure::new(
+        return Err(HttpError::new(
             StatusCode::NOT_FOUND,
             Code::NoSuchTask,
             message,
             hint,
         ));
     };
-    let place = Place::In(object.namespace.clone());
-    let target = text::cut(&access.target, TARGET_BYTES);
+    let place = AccessScope::In(object.namespace.clone());
+    let target = text::truncate(&access.target, TARGET_BYTES);
     let record = Command::RecordTaskAccess(RecordTaskAccess {
         task: access.task,
         object,
@@ -182,15 +182,15 @@ async fn open(kernel: Kernel, who: Who, access: Access, handshake: Handshake) ->
     if audited.is_some_and(|it| it.recent().contains_key(&forward)) {
         // The rules may have changed while this member caught up.
         let allowed = kernel.allow(&who, &[Role::Operator], &place);
-        allowed.map_err(|refusal| Failure::of(StatusCode::FORBIDDEN, refusal))?;
+        allowed.map_err(|refusal| HttpError::from_refusal(StatusCode::FORBIDDEN, refusal))?;
     } else {
-        done(kernel.propose_for(&who, principal, record).await)?;
+        require_success(kernel.propose_for(&who, principal, record).await)?;
         if let Some(audited) = audited {
             audited.recent().insert(forward, Instant::now());
         }
     }
     let stream = kernel.open_stream(agent, access.request).await;
-    let permit = Permit {
+    let permit = AccessPermit {
         kernel,
         who,
         roles: &[Role::Operator],

@@ -1,4 +1,4 @@
-//! Tokens over HTTP: made, listed, taken away.
+//! HTTP handlers that create, list and revoke tokens.
 
 use axum::Extension;
 use axum::body::Bytes;
@@ -11,46 +11,46 @@ use kelson_model::principal::Principal;
 use kelson_model::request::Refusal;
 use kelson_model::time::WallTime;
 use kelson_model::token::{RevokeAnswer, RevokeRequest, TokenAnswer, TokenRequest, TokenView};
-use kelson_state::access::{Place, Who};
+use kelson_state::authz::{AccessScope, Requester};
 use kelson_state::command::{Command, CreateToken, RevokeToken};
 use kelson_state::record::TokenRecord;
 use kelson_state::{Reply, State};
 use kelson_trust::{Token, hash_of, is_same_hash};
 use serde::de::DeserializeOwned;
 
-use crate::api::http::{Answered, Failure, list, reply};
-use crate::api::reads::{self, Freshness};
+use crate::api::http::{HttpError, HttpResult, list, reply};
+use crate::api::read_consistency::{self, ReadConsistency};
 use crate::kernel::Kernel;
-use crate::proposing::SubmitError;
-use crate::trust::Trust;
+use crate::proposals::SubmitError;
+use crate::trust_store::MemberTrust;
 
-/// What a listener over TLS was opened with; a plain one has none.
+/// The trust store of a TLS listener. A plaintext listener has none.
 #[derive(Debug, Clone)]
-pub(crate) struct Trusted(pub(crate) Option<Trust>);
+pub(crate) struct TrustExtension(pub(crate) Option<MemberTrust>);
 
-/// The token of which somebody shows the line, whether it holds or not.
-pub(super) fn bearer<'a>(state: &'a State, line: &str) -> Option<&'a TokenRecord> {
+/// Finds the record that matches a token string, without checking its expiry.
+pub(super) fn find_token<'a>(state: &'a State, line: &str) -> Option<&'a TokenRecord> {
     let token: Token = line.parse().ok()?;
     let known = state.tokens.get(&token.id)?;
     is_same_hash(&known.hash, &token.hash()).then_some(known)
 }
 
-pub(super) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, Failure> {
-    serde_json::from_slice(body).map_err(|error| Failure::bad(error.to_string()))
+pub(super) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, HttpError> {
+    serde_json::from_slice(body).map_err(|error| HttpError::bad_request(error.to_string()))
 }
 
-fn refuse(message: &str, hint: &str) -> Failure {
+fn refuse(message: &str, hint: &str) -> HttpError {
     let refusal = Refusal {
         code: Code::TokenRefused.into(),
         message: message.to_owned(),
         hint: hint.to_owned(),
     };
-    Failure::of(StatusCode::CONFLICT, refusal)
+    HttpError::from_refusal(StatusCode::CONFLICT, refusal)
 }
 
-/// What a command came to, unless it is no.
-pub(super) fn done(proposed: Result<Reply, SubmitError>) -> Result<Reply, Failure> {
-    match proposed.map_err(|error| Failure::unavailable(error.to_string()))? {
+/// Converts a failed or refused proposal to an HTTP error.
+pub(super) fn require_success(proposed: Result<Reply, SubmitError>) -> Result<Reply, HttpError> {
+    match proposed.map_err(|error| HttpError::unavailable(error.to_string()))? {
         Reply::Refused(refusal) => {
             let is_denied = refusal.code == Code::Denied;
             let status = if is_denied {
@@ -58,70 +58,72 @@ pub(super) fn done(proposed: Result<Reply, SubmitError>) -> Result<Reply, Failur
             } else {
                 StatusCode::CONFLICT
             };
-            Err(Failure::of(status, refusal))
+            Err(HttpError::from_refusal(status, refusal))
         }
         reply => Ok(reply),
     }
 }
 
-/// Has a command carried out in somebody's name.
-async fn propose(kernel: &Kernel, who: &Who, command: Command) -> Result<Reply, Failure> {
-    let said = Principal::new("somebody", "api");
-    done(kernel.propose_for(who, said, command).await)
+/// Proposes a command on behalf of the caller.
+async fn propose(kernel: &Kernel, who: &Requester, command: Command) -> Result<Reply, HttpError> {
+    let principal = Principal::new("somebody", "api");
+    require_success(kernel.propose_for(who, principal, command).await)
 }
 
-/// Makes a token: a secret of which the log gets the hash, and the answer the rest.
+/// Creates a token. The log stores only its hash, and the response carries the secret.
 pub(super) async fn create(
     Shared(kernel): Shared<Kernel>,
-    Extension(who): Extension<Who>,
-    Extension(Trusted(trust)): Extension<Trusted>,
+    Extension(who): Extension<Requester>,
+    Extension(TrustExtension(trust)): Extension<TrustExtension>,
     body: Bytes,
-) -> Answered {
-    let asked: TokenRequest = parse(&body)?;
-    let authority = trust.map(|trust| trust.believed().certifies);
+) -> HttpResult {
+    let request: TokenRequest = parse(&body)?;
+    let authority = trust.map(|trust| trust.trusted_cas().issuer);
     let Some(authority) = authority else {
         return Err(refuse(
             "this kernel serves only loopback, and has no authentication",
             "create a multi-node cluster with `kelson kernel init`",
         ));
     };
-    let secret = Token::new_secret().map_err(|error| Failure::unavailable(error.to_string()))?;
+    let secret = Token::new_secret().map_err(|error| HttpError::unavailable(error.to_string()))?;
     let command = CreateToken {
-        role: asked.role,
-        namespace: asked.namespace,
-        name: asked.name,
+        role: request.role,
+        namespace: request.namespace,
+        name: request.name,
         hash: hash_of(&secret),
-        ttl: asked.ttl,
-        uses: asked.uses,
+        ttl: request.ttl,
+        uses: request.uses,
     };
     match propose(&kernel, &who, Command::CreateToken(command)).await? {
         Reply::TokenCreated { token: id } => {
-            let line = Token::new(id, asked.role, secret, authority).to_line();
+            let line = Token::new(id, request.role, secret, authority).to_line();
             reply(TokenAnswer::new(id, line.expose()))
         }
-        other => Err(Failure::unavailable(format!("unexpected reply {other:?}"))),
+        other => Err(HttpError::unavailable(format!(
+            "unexpected reply {other:?}"
+        ))),
     }
 }
 
-/// Lists the tokens that hold, as far as whoever asks could take them away.
+/// Lists the unexpired tokens that the caller could revoke.
 pub(super) async fn list_tokens(
     Shared(kernel): Shared<Kernel>,
-    Extension(who): Extension<Who>,
-) -> Answered {
-    let state = reads::state(&kernel, Freshness::Linearizable).await?;
+    Extension(who): Extension<Requester>,
+) -> HttpResult {
+    let state = read_consistency::state(&kernel, ReadConsistency::Linearizable).await?;
     let rules = kernel.rules(&state);
-    let is_own = |token: &TokenRecord| {
-        let place = Place::of(token.namespace.as_ref());
-        rules.allow(&who, &[Role::Admin], &place).is_ok()
+    let is_manageable = |token: &TokenRecord| {
+        let place = AccessScope::for_namespace(token.namespace.as_ref());
+        rules.authorize(&who, &[Role::Admin], &place).is_ok()
     };
-    let holding = state.tokens.values();
-    let holding = holding.filter(|token| !token.has_expired(rules.now, rules.wall));
-    let holding = holding.filter(|token| is_own(token));
-    list("TokenList", holding.map(|token| view(token)).collect())
+    let valid = state.tokens.values();
+    let valid = valid.filter(|token| !token.has_expired(rules.now, rules.wall));
+    let valid = valid.filter(|token| is_manageable(token));
+    list("TokenList", valid.map(|token| view(token)).collect())
 }
 
-/// The id of a machine that has joined by a token of this role: `agt_7`, `mbr_2`.
-pub(super) fn machine_id(role: Role, number: u64) -> String {
+/// The ID of a node that joined with a token of this role, such as `agt_7` or `mbr_2`.
+pub(super) fn node_id(role: Role, number: u64) -> String {
     if role == Role::Member {
         MemberId(number).to_string()
     } else {
@@ -131,26 +133,26 @@ pub(super) fn machine_id(role: Role, number: u64) -> String {
 
 fn view(token: &TokenRecord) -> TokenView {
     let joined = token.joined.iter();
-    let joined = joined.map(|joined| machine_id(token.role, joined.id));
+    let joined = joined.map(|joined| node_id(token.role, joined.id));
     TokenView {
         id: token.id.to_string(),
         role: token.role,
         namespace: token.namespace.clone(),
         name: token.name.clone(),
         by: token.by.to_string(),
-        created_at: token.made_wall.to_string(),
-        expires_at: WallTime(token.made_wall.0.saturating_add(token.ttl.0)).to_string(),
+        created_at: token.created_wall.to_string(),
+        expires_at: WallTime(token.created_wall.0.saturating_add(token.ttl.0)).to_string(),
         uses: token.uses,
         joined: joined.collect(),
     }
 }
 
-/// Takes a token away.
+/// Revokes a token.
 pub(super) async fn revoke(
     Shared(kernel): Shared<Kernel>,
-    Extension(who): Extension<Who>,
+    Extension(who): Extension<Requester>,
     body: Bytes,
-) -> Answered {
+) -> HttpResult {
     let RevokeRequest { token } = parse(&body)?;
     let command = Command::RevokeToken(RevokeToken { token });
     propose(&kernel, &who, command).await?;

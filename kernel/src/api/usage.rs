@@ -12,12 +12,12 @@ use kelson_model::task::TaskState;
 use kelson_model::usage::{Usage, UsageRow, UsageTotal};
 use kelson_proto::StreamError;
 use kelson_proto::v1::{self, stream_request::Request};
-use kelson_state::access::Who;
+use kelson_state::authz::Requester;
 use kelson_state::{State, TaskRef};
 use prost::Message as _;
 use tokio::time::{Instant, timeout_at};
 
-use super::http::{Answered, Asked, Failure, list, reply};
+use super::http::{HttpError, HttpResult, QueryParams, list, reply};
 use super::read_audit::{Read, ReadAudit};
 use crate::kernel::Kernel;
 
@@ -34,20 +34,20 @@ type Rows = BTreeMap<u64, UsageRow>;
 
 pub(super) async fn list_usage(
     Shared(kernel): Shared<Kernel>,
-    Extension(who): Extension<Who>,
+    Extension(who): Extension<Requester>,
     Extension(audit): Extension<ReadAudit>,
-    asked: Asked,
-) -> Answered {
-    list("UsageList", selected(&kernel, &who, &audit, &asked).await?)
+    params: QueryParams,
+) -> HttpResult {
+    list("UsageList", selected(&kernel, &who, &audit, &params).await?)
 }
 
 pub(super) async fn total_usage(
     Shared(kernel): Shared<Kernel>,
-    Extension(who): Extension<Who>,
+    Extension(who): Extension<Requester>,
     Extension(audit): Extension<ReadAudit>,
-    asked: Asked,
-) -> Answered {
-    let rows = selected(&kernel, &who, &audit, &asked).await?;
+    params: QueryParams,
+) -> HttpResult {
+    let rows = selected(&kernel, &who, &audit, &params).await?;
     let mut total = UsageTotal {
         tasks: rows.len(),
         ..UsageTotal::default()
@@ -63,15 +63,15 @@ pub(super) async fn total_usage(
 /// Measures the tasks that a query selects, and audits the read.
 async fn selected(
     kernel: &Kernel,
-    who: &Who,
+    who: &Requester,
     audit: &ReadAudit,
-    asked: &Asked,
-) -> Result<Vec<UsageRow>, Failure> {
-    let (state, namespace) = (asked.state(kernel).await?, asked.namespace()?);
-    let object = asked
+    params: &QueryParams,
+) -> Result<Vec<UsageRow>, HttpError> {
+    let (state, namespace) = (params.state(kernel).await?, params.namespace()?);
+    let object = params
         .name
         .as_ref()
-        .map(|_| asked.object(&state))
+        .map(|_| params.object(&state))
         .transpose()?;
     let tasks = running(&state, |task| {
         object.is_none_or(|it| it.key == *task.object())
@@ -138,11 +138,12 @@ async fn measure(
 ) -> Vec<UsageRow> {
     let deadline = Instant::now() + timeout;
     let requests = stream::iter(tasks).map(|(agent, mut rows)| async move {
-        let error = match timeout_at(deadline, ask(kernel, agent, &mut rows, interval_ms)).await {
-            Ok(Ok(())) => format!("the task no longer runs on {agent}"),
-            Ok(Err(error)) => error.message,
-            Err(_) => format!("{agent} did not answer within {timeout:?}"),
-        };
+        let error =
+            match timeout_at(deadline, query_agent(kernel, agent, &mut rows, interval_ms)).await {
+                Ok(Ok(())) => format!("the task no longer runs on {agent}"),
+                Ok(Err(error)) => error.message,
+                Err(_) => format!("{agent} did not answer within {timeout:?}"),
+            };
         for row in rows.values_mut() {
             row.error = row.usage.is_none().then(|| error.clone());
         }
@@ -152,7 +153,7 @@ async fn measure(
     rows.into_values().collect()
 }
 
-async fn ask(
+async fn query_agent(
     kernel: &Kernel,
     agent: AgentId,
     rows: &mut Rows,

@@ -1,4 +1,4 @@
-//! Views: objects, agents, frameworks and events in the shapes of `kelson_model::view`.
+//! Converts state records to the JSON views of `kelson_model::view`.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +23,7 @@ use kelson_state::{State, report};
 /// An object as watchers get it.
 pub(crate) fn object_row(state: &State, object: &Object) -> ObjectRow {
     let status = report::object_status(state, object);
-    let former = object.lifecycle.former(&object.key);
+    let former = object.lifecycle.previous_key(&object.key);
     ObjectRow {
         key: object.key.clone(),
         labels: object.labels.clone(),
@@ -110,11 +110,11 @@ pub(crate) fn agent_view(state: &State, agent: &Agent) -> AgentView {
         incarnation: agent.incarnation,
         proxy: agent.proxy.as_deref().cloned(),
         strangers: state
-            .strangers_on(agent.id)
-            .map(|(task, stranger)| StrangerView {
+            .unknown_tasks_on(agent.id)
+            .map(|(task, unknown)| StrangerView {
                 id: task.to_string(),
-                name: stranger.name.clone(),
-                ending: stranger.is_ending,
+                name: unknown.name.clone(),
+                ending: unknown.is_stopping,
             })
             .collect(),
     }
@@ -169,9 +169,9 @@ fn fault(framework: &Framework) -> Option<String> {
     framework.fault.as_ref().map(|(_, reason)| reason.clone())
 }
 
-/// All namespaces, or those within one, each before those in it.
+/// Lists all namespaces, or one subtree, with parents before their children.
 pub(crate) fn namespace_views(state: &State, within: Option<&Namespace>) -> Vec<NamespaceView> {
-    let all = state.spaces().into_iter();
+    let all = state.namespace_paths().into_iter();
     let all = all.filter_map(|path| path.parse::<Namespace>().ok());
     let mut names: Vec<Namespace> = all
         .filter(|name| within.is_none_or(|within| name.is_within(within)))
@@ -185,9 +185,9 @@ pub(crate) fn namespace_views(state: &State, within: Option<&Namespace>) -> Vec<
             weight: state.weight_of(path),
             guarantee: declared.map_or_else(Amounts::default, |spec| spec.guarantee.clone()),
             limit: declared.map_or_else(Amounts::default, |spec| spec.limit.clone()),
-            max_priority: allowed.most,
+            max_priority: allowed.max_priority,
             preempts: allowed.preempts,
-            used: state.held_in(path),
+            used: state.usage_of(path),
             name,
         }
     };
@@ -206,7 +206,7 @@ pub(crate) fn volume_view(state: &State, volume: &Volume) -> VolumeView {
         agent_name: agent.map(|it| it.description.name.clone()),
         size: volume.size,
         state: volume.state,
-        made_at: volume.made.to_string(),
+        made_at: volume.created.to_string(),
         orphaned_at: crate::volume_owner::orphaned_at(state, volume).map(|at| at.to_string()),
         task: state
             .users_of(volume)
@@ -249,7 +249,7 @@ pub(crate) fn framework_view(
 
 fn seat_view(state: &State, seat: &Seat, memory: &RoundMemory, now: ClusterTime) -> SeatView {
     let pause = memory.pauses().get(&seat.id);
-    let deafness = memory.deafness(state, &seat.id);
+    let deafness = memory.delivery_failure(state, &seat.id);
     let failing = memory.failing(state, &seat.id).or(pause);
     let cause = deafness.map_or("", |_| "a call or a message waits: ");
     let demand: u64 = seat
@@ -273,7 +273,7 @@ fn seat_view(state: &State, seat: &Seat, memory: &RoundMemory, now: ClusterTime)
             .map(|refusal| refusal.reason.clone())
             .collect(),
         fault: failing
-            .map(|it| format!("{cause}{}", it.fault))
+            .map(|it| format!("{cause}{}", it.error))
             .or_else(|| {
                 let (key, error) = state.isolated_in(seat).next()?;
                 Some(format!("{key} is isolated: {error}"))

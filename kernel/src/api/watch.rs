@@ -1,5 +1,4 @@
-//! The watch: rows of the state as JSON, all of them at first, then each change, with a token to go
-//! on from.
+//! Implements watches: streams all matching rows as JSON, then each change, with a resume token.
 
 use std::collections::BTreeSet;
 use std::iter::Peekable;
@@ -19,32 +18,33 @@ use crate::api::views;
 use crate::kernel::Kernel;
 use kelson_kernel_raft::ReadError;
 
-/// Rows of one batch, and their bytes as JSON: well below what one message may have.
-const BATCH: usize = 500;
-const BATCH_BYTES: usize = 1 << 20;
-/// Batches that may wait for a slow watcher; the newest states are skipped meanwhile, never a row.
-const WAITING: usize = 16;
-/// A watch that has told so many rows rests for a millisecond. Where thousands change in a second,
-/// each changes several times on its way, and comes once.
-const ROWS_A_MILLI: usize = 10;
-const LONGEST_REST: Duration = Duration::from_millis(100);
+/// Limits of a batch in rows and JSON bytes, well below the message size limit.
+const MAX_BATCH_ROWS: usize = 500;
+const MAX_BATCH_BYTES: usize = 1 << 20;
+/// Batches buffered for a slow watcher. Beyond that, states are coalesced, but no changed row is
+/// lost.
+const MAX_QUEUED_BATCHES: usize = 16;
+/// A watch sleeps 1 ms for this many rows sent. Under heavy churn, that coalesces a row's
+/// successive changes.
+const ROWS_PER_MILLI: usize = 10;
+const MAX_DELAY: Duration = Duration::from_millis(100);
 
 /// Rows that changed.
 #[derive(Debug, Clone)]
 pub(crate) struct Batch {
-    /// The token.
+    /// The resume token.
     pub(crate) index: u64,
-    /// Whether what is known must be dropped first.
+    /// Whether the watcher must clear its cache first.
     pub(crate) restart: bool,
     /// Whether the watcher now knows the state as of `index`.
     pub(crate) current: bool,
     /// The rows.
-    pub(crate) rows: Vec<Line>,
+    pub(crate) rows: Vec<WatchRow>,
 }
 
 impl Batch {
-    /// All of it as a line of JSON; `cluster` is JSON text. Each row is copied once: there may be a
-    /// million.
+    /// Encodes the batch as a JSON line. `cluster` is already JSON. Each row is copied only once,
+    /// since there may be a million.
     pub(crate) fn into_line(self, cluster: &str) -> String {
         let Self {
             index,
@@ -57,7 +57,7 @@ impl Batch {
         );
         for (place, row) in rows.into_iter().enumerate() {
             let comma = if place == 0 { "" } else { "," };
-            let (kind, key) = (row.kind, text(&row.key));
+            let (kind, key) = (row.kind, to_json(&row.key));
             let json = row.json.as_deref().unwrap_or("null");
             for part in [
                 comma,
@@ -77,14 +77,14 @@ impl Batch {
     }
 }
 
-/// One row as it is sent. Many wait at a time, and text takes a tenth of what its values take.
+/// An encoded row. Many are queued, and a string needs a tenth of the memory of a JSON tree.
 #[derive(Debug, Clone)]
-pub(crate) struct Line {
+pub(crate) struct WatchRow {
     /// `object`, `task`, …
     pub(crate) kind: &'static str,
     /// Names it within its kind.
     pub(crate) key: String,
-    /// JSON text; absent: it is gone.
+    /// The row as JSON, or `None` if it was deleted.
     pub(crate) json: Option<String>,
 }
 
@@ -99,30 +99,30 @@ pub(crate) const KINDS: [&str; 7] = [
     "event",
 ];
 
-/// Which rows a watch tells.
+/// Selects the rows of a watch.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Wanted {
-    /// Some of [`KINDS`]; none: all.
+pub(crate) struct WatchFilter {
+    /// A subset of [`KINDS`], or empty for all.
     pub(crate) kinds: Vec<String>,
-    /// Only what is of this namespace, and the sources and frameworks that serve it.
+    /// Restricts the watch to this namespace and the sources and frameworks that serve it.
     pub(crate) namespace: Option<Namespace>,
-    /// Whether only what drift looks at is told: of tasks those of slots in which somebody has
-    /// ended one, and of an object that is known nothing where only counts and words have changed.
+    /// Sends only what drift detection needs: tasks in slots with a manually stopped task, and
+    /// object changes beyond status counts and messages.
     pub(crate) is_brief: bool,
 }
 
-impl Wanted {
+impl WatchFilter {
     fn has(&self, kind: &str) -> bool {
         self.kinds.is_empty() || self.kinds.iter().any(|wanted| wanted == kind)
     }
 
-    /// Whether a row is told. Whose a task was that is gone nobody knows any more, and its id alone
-    /// says nothing.
-    fn holds(&self, state: &State, key: &RowKey) -> bool {
+    /// Whether a row is sent. A deleted task's namespace is unknown, but its ID alone reveals
+    /// nothing.
+    fn matches(&self, state: &State, key: &RowKey) -> bool {
         let Some(wanted) = &self.namespace else {
             return self.has(kind_of(key));
         };
-        let is_of_it = match key {
+        let in_namespace = match key {
             RowKey::Object(key) => key.namespace == *wanted,
             RowKey::Framework(key) => {
                 let framework = state.frameworks.get(&**key);
@@ -142,32 +142,32 @@ impl Wanted {
             }
             RowKey::Agent(_) => false,
             RowKey::Source(name) => {
-                !state.sources.contains_key(&**name) || state.is_told_of(name, wanted)
+                !state.sources.contains_key(&**name) || state.is_source_visible(name, wanted)
             }
             RowKey::Drift => true,
         };
-        is_of_it && self.has(kind_of(key))
+        in_namespace && self.has(kind_of(key))
     }
 }
 
-/// What a watch goes on from.
+/// Where a watch resumes.
 #[derive(Debug, Clone)]
-pub(crate) struct Token {
+pub(crate) struct ResumeToken {
     /// The index of the last batch; 0: from the beginning.
     pub(crate) index: u64,
     /// The cluster of that batch; empty: not known.
     pub(crate) cluster: String,
 }
 
-/// Streams batches of rows from a token on, whichever member has given it. The sending task ends
-/// when the receiver is dropped or the log has stopped.
+/// Streams batches from a resume token issued by any member. The sender exits when the receiver is
+/// dropped or the log stops.
 ///
 /// # Errors
-/// This member has not applied the token's index, and cannot find out whether it will.
+/// This member has not applied the token's index, and the read barrier failed.
 pub(crate) async fn open_watch(
     kernel: &Kernel,
-    wanted: Wanted,
-    token: Token,
+    wanted: WatchFilter,
+    token: ResumeToken,
 ) -> Result<mpsc::Receiver<Batch>, ReadError> {
     let view = kernel.watch();
     let (known, cluster) = {
@@ -178,18 +178,18 @@ pub(crate) async fn open_watch(
     let is_own = token.cluster.is_empty() || token.cluster == cluster;
     let resume = if is_own { token.index } else { 0 };
     if resume > known {
-        // Another member was ahead, or it is a token of another life: what was committed is
-        // applied here first, and then it is clear which.
+        // Either another member was ahead, or the token belongs to a different history. Catching up
+        // tells them apart.
         kernel.member().read_barrier().await?;
     }
-    let (sender, receiver) = mpsc::channel(WAITING);
+    let (sender, receiver) = mpsc::channel(MAX_QUEUED_BATCHES);
     tokio::spawn(run_watch(view, wanted, resume, sender));
     Ok(receiver)
 }
 
 async fn run_watch(
     mut view: watch::Receiver<State>,
-    wanted: Wanted,
+    wanted: WatchFilter,
     resume: u64,
     sender: mpsc::Sender<Batch>,
 ) {
@@ -201,7 +201,7 @@ async fn run_watch(
         let state = view.borrow_and_update().clone();
         let is_unknown = is_first && resume == 0
             || seen > state.index
-            || wanted.has("event") && !state.knows_events_since(seen);
+            || wanted.has("event") && !state.retains_events_since(seen);
         let known = if is_unknown {
             None
         } else {
@@ -212,17 +212,17 @@ async fn run_watch(
             None => (true, all_keys(&state)),
         };
         add_frameworks(&state, &mut untried, &mut keys);
-        keys.retain(|key| wanted.holds(&state, key));
-        let has_news = !keys.is_empty();
+        keys.retain(|key| wanted.matches(&state, key));
+        let has_changes = !keys.is_empty();
         if let Some(before) = before.as_ref().filter(|_| !restart) {
-            keys.retain(|key| !says_the_same(before, &state, key));
+            keys.retain(|key| !is_unchanged(before, &state, key));
         }
         if wanted.is_brief {
-            leave_out_untouched(&state, &mut keys, restart);
+            retain_manually_stopped_slots(&state, &mut keys, restart);
         }
-        let mut rows = Lines {
+        let mut rows = WatchRows {
             state: match &wanted.namespace {
-                Some(namespace) => state.read_by(namespace),
+                Some(namespace) => state.with_reader(namespace),
                 None => state.clone(),
             },
             keys: keys.into_iter(),
@@ -230,19 +230,19 @@ async fn run_watch(
         }
         .peekable();
         let mut next = next_batch(&mut rows);
-        // Whoever has changed something waits until it is told up to there.
-        if next.is_none() && (is_first || restart || has_news) {
+        // Send an empty batch, because a writer may be waiting for the watch to reach its index.
+        if next.is_none() && (is_first || restart || has_changes) {
             next = Some(Vec::new());
         }
-        // Whoever drops what they know cannot go on from their token any more, at any member.
+        // After clearing its cache, the watcher must not resume from its old token on any member.
         let token = if restart { 0 } else { seen.0 };
-        let mut told = 0;
+        let mut sent = 0;
         while let Some(batch) = next {
-            told += batch.len();
+            sent += batch.len();
             next = next_batch(&mut rows);
             let current = next.is_none();
             let batch = Batch {
-                // A token counts only once everything before it was sent.
+                // The token advances only after all earlier rows have been sent.
                 index: if current { state.index.0 } else { token },
                 restart: std::mem::take(&mut restart),
                 current,
@@ -255,12 +255,12 @@ async fn run_watch(
         is_first = false;
         seen = state.index;
         before = wanted.is_brief.then_some(state);
-        let rest = u64::try_from(told / ROWS_A_MILLI).unwrap_or(u64::MAX);
-        let rest = Duration::from_millis(rest).min(LONGEST_REST);
+        let delay = u64::try_from(sent / ROWS_PER_MILLI).unwrap_or(u64::MAX);
+        let delay = Duration::from_millis(delay).min(MAX_DELAY);
         let changed = async {
-            // To sleep for no time takes some.
-            if !rest.is_zero() {
-                tokio::time::sleep(rest).await;
+            // Even a zero sleep adds latency.
+            if !delay.is_zero() {
+                tokio::time::sleep(delay).await;
             }
             view.changed().await
         };
@@ -271,8 +271,8 @@ async fn run_watch(
     }
 }
 
-/// Adds the Frameworks whose health a first turn has changed, which touches no row of theirs.
-/// `untried`: those that waited for one at the last look; absent: any may have.
+/// Adds Frameworks whose health changed through a first turn, which does not touch their row.
+/// `untried` holds those that awaited one in the previous pass; `None` means any.
 fn add_frameworks(
     state: &State,
     untried: &mut Option<BTreeSet<ObjectKey>>,
@@ -297,37 +297,37 @@ fn add_frameworks(
     }
 }
 
-/// Leaves out the tasks of slots in which nobody has ended one by hand: nearly all. Where somebody
-/// has, all tasks of the slot are told, since nobody may have been told of the others before.
-/// `is_whole`: the keys are those of all tasks.
-fn leave_out_untouched(state: &State, keys: &mut Vec<RowKey>, is_whole: bool) {
+/// Keeps only the tasks of slots with a manually stopped task, which are rare. All tasks of such a
+/// slot are sent, since the watcher may not have seen them. `is_full_list` means that `keys` covers
+/// every task.
+fn retain_manually_stopped_slots(state: &State, keys: &mut Vec<RowKey>, is_full_list: bool) {
     let mut touched: BTreeSet<TaskId> = BTreeSet::new();
     keys.retain(|key| {
         let RowKey::Task(id) = key else {
             return true;
         };
-        // One that is gone is told, whosesoever it was.
+        // Deletions are always sent.
         let Some(task) = state.tasks.get(*id) else {
             return true;
         };
-        // Of a million tasks it is quicker to look at each than at its slot, and whoever was ended
-        // leads to the others.
-        if !is_whole || task.is_ended_by_hand() {
-            touched.extend(state.tasks_of_touched_slot(task.workload(), task.slot()));
+        // With a million tasks, checking each task is faster than checking its slot, and the
+        // stopped task leads to the others.
+        if !is_full_list || task.is_stopped_manually() {
+            touched.extend(state.tasks_of_manually_stopped_slot(task.workload(), task.slot()));
         }
         false
     });
     keys.extend(touched.into_iter().map(RowKey::Task));
 }
 
-/// Whether a row says what it said before, but for counts and words.
-fn says_the_same(before: &State, state: &State, key: &RowKey) -> bool {
+/// Whether a row is unchanged apart from status counts and messages.
+fn is_unchanged(before: &State, state: &State, key: &RowKey) -> bool {
     match key {
         RowKey::Object(name) => {
             let known = before.objects.get(&**name).zip(state.objects.get(&**name));
-            // How one does that has no scheduler is read from other rows.
+            // The health of an object without a scheduler derives from other rows.
             let known = known.filter(|(_, object)| object.workload.is_some());
-            known.is_some_and(|(known, object)| is_same_but_words(known, object))
+            known.is_some_and(|(known, object)| differs_only_in_status_detail(known, object))
         }
         RowKey::Task(_)
         | RowKey::Agent(_)
@@ -338,44 +338,43 @@ fn says_the_same(before: &State, state: &State, key: &RowKey) -> bool {
     }
 }
 
-fn is_same_but_words(known: &Arc<Object>, object: &Arc<Object>) -> bool {
+fn differs_only_in_status_detail(known: &Arc<Object>, object: &Arc<Object>) -> bool {
     if Arc::ptr_eq(known, object) {
         return true;
     }
-    let with_words = || Object {
+    let with_status = || Object {
         status: object.status.clone(),
         ..Object::clone(known)
     };
     let health = |object: &Object| (object.status.generation, object.status.health);
-    health(known) == health(object) && with_words() == **object
+    health(known) == health(object) && with_status() == **object
 }
 
-/// The rows of these keys. They are made as they are taken: all of them at once would be several
-/// times as large as the state.
-struct Lines {
+/// Encodes rows lazily, because all of them together would be several times the size of the state.
+struct WatchRows {
     state: State,
     keys: std::vec::IntoIter<RowKey>,
-    /// That of which drift is told; absent: all.
+    /// Restricts drift to this namespace, if set.
     namespace: Option<Namespace>,
 }
 
-impl Iterator for Lines {
-    type Item = Line;
+impl Iterator for WatchRows {
+    type Item = WatchRow;
 
-    fn next(&mut self) -> Option<Line> {
+    fn next(&mut self) -> Option<WatchRow> {
         let key = self.keys.next()?;
         Some(row(&self.state, &key, self.namespace.as_ref()))
     }
 }
 
 /// The next rows that fit a message; a single larger row stands alone.
-fn next_batch(rows: &mut Peekable<impl Iterator<Item = Line>>) -> Option<Vec<Line>> {
-    let size = |row: &Line| row.json.as_ref().map_or(0, String::len);
+fn next_batch(rows: &mut Peekable<impl Iterator<Item = WatchRow>>) -> Option<Vec<WatchRow>> {
+    let size = |row: &WatchRow| row.json.as_ref().map_or(0, String::len);
     let first = rows.next()?;
     let mut bytes = size(&first);
     let mut batch = vec![first];
     while let Some(row) =
-        rows.next_if(|row| batch.len() < BATCH && bytes + size(row) <= BATCH_BYTES)
+        rows.next_if(|row| batch.len() < MAX_BATCH_ROWS && bytes + size(row) <= MAX_BATCH_BYTES)
     {
         bytes += size(&row);
         batch.push(row);
@@ -414,21 +413,21 @@ fn kind_of(key: &RowKey) -> &'static str {
     }
 }
 
-fn row(state: &State, key: &RowKey, namespace: Option<&Namespace>) -> Line {
+fn row(state: &State, key: &RowKey, namespace: Option<&Namespace>) -> WatchRow {
     let (name, json) = match key {
         RowKey::Object(name) => {
             let object = state.objects.get(&**name);
-            let json = object.map(|object| text(&views::object_row(state, object)));
+            let json = object.map(|object| to_json(&views::object_row(state, object)));
             (name.to_string(), json)
         }
         RowKey::Task(id) => {
             let task = state.tasks.get(*id);
-            let json = task.map(|task| text(&report::task_row(state, task)));
+            let json = task.map(|task| to_json(&report::task_row(state, task)));
             (id.to_string(), json)
         }
         RowKey::Agent(id) => {
             let agent = state.agents.get(id);
-            let json = agent.map(|agent| text(&views::agent_view(state, agent)));
+            let json = agent.map(|agent| to_json(&views::agent_view(state, agent)));
             (id.to_string(), json)
         }
         RowKey::Framework(name) => {
@@ -439,14 +438,14 @@ fn row(state: &State, key: &RowKey, namespace: Option<&Namespace>) -> Line {
                     row.namespaces = vec![served.clone()];
                     (row.fault, row.fault_of) = (None, None);
                 }
-                text(&row)
+                to_json(&row)
             });
             (format!("{}/{}", name.namespace, name.name), json)
         }
         RowKey::Source(name) => {
             let source = state.sources.get(&**name).map(|source| match namespace {
-                Some(namespace) => text(&state.source_for(source, namespace)),
-                None => text(&**source),
+                Some(namespace) => to_json(&state.redacted_source(source, namespace)),
+                None => to_json(&**source),
             });
             (name.to_string(), source)
         }
@@ -455,23 +454,23 @@ fn row(state: &State, key: &RowKey, namespace: Option<&Namespace>) -> Line {
             let items = items
                 .filter(|item| namespace.is_none_or(|wanted| item.object.namespace == *wanted));
             let items: Vec<&DriftItem> = items.collect();
-            (String::new(), Some(text(&items)))
+            (String::new(), Some(to_json(&items)))
         }
         RowKey::Event(index, place) => {
             let event = state.event(Index(*index), *place);
-            let json = event.map(|event| text(&views::event_view(event)));
+            let json = event.map(|event| to_json(&views::event_view(event)));
             (format!("{index}.{place}"), json)
         }
     };
-    Line {
+    WatchRow {
         kind: kind_of(key),
         key: name,
         json,
     }
 }
 
-/// A row as JSON text, without the values in between: tasks change by the thousand.
-fn text(row: &impl Serialize) -> String {
+/// Serializes a row without an intermediate JSON tree, since tasks change by the thousand.
+fn to_json(row: &impl Serialize) -> String {
     serde_json::to_string(row).unwrap_or_else(|_| "null".to_owned())
 }
 
@@ -486,7 +485,7 @@ mod tests {
 
     use super::*;
 
-    /// Applies so many entries, of each of which an event tells.
+    /// Applies `entries` entries that each emit an event.
     fn write(state: &mut State, entries: u32) {
         for weight in 1..=entries {
             let namespace = Namespace::default_namespace();
@@ -506,14 +505,14 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_changes_right_after_much_was_told_comes_as_one() {
+    async fn changes_after_a_large_batch_are_coalesced() {
         let mut state = State::default();
         write(&mut state, 400);
         let (shown, view) = watch::channel(state.clone());
-        let (sender, mut batches) = mpsc::channel(WAITING);
-        let wanted = Wanted {
+        let (sender, mut batches) = mpsc::channel(MAX_QUEUED_BATCHES);
+        let wanted = WatchFilter {
             kinds: vec!["event".to_owned()],
-            ..Wanted::default()
+            ..WatchFilter::default()
         };
         tokio::spawn(run_watch(view, wanted, 0, sender));
         assert_eq!(batches.recv().await.unwrap().rows.len(), 400);
@@ -526,15 +525,15 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_token_that_is_too_old_begins_again_and_there_is_none_until_all_is_told() {
+    async fn an_expired_token_relists_and_gets_no_new_token_until_the_end() {
         let mut state = State::default();
         let old = Index(3);
-        while state.index <= old || state.knows_events_since(old) {
+        while state.index <= old || state.retains_events_since(old) {
             write(&mut state, 100);
         }
         let (_shown, view) = watch::channel(state.clone());
-        let (sender, mut batches) = mpsc::channel(WAITING);
-        tokio::spawn(run_watch(view, Wanted::default(), old.0, sender));
+        let (sender, mut batches) = mpsc::channel(MAX_QUEUED_BATCHES);
+        tokio::spawn(run_watch(view, WatchFilter::default(), old.0, sender));
         let mut batch = batches.recv().await.unwrap();
         assert!(batch.restart && !batch.current);
         while !batch.current {
@@ -548,7 +547,7 @@ mod tests {
     #[test]
     fn a_batch_is_a_line_of_json() {
         let name = r#"a "source""#;
-        let row = |json: Option<&str>| Line {
+        let row = |json: Option<&str>| WatchRow {
             kind: "source",
             key: name.to_owned(),
             json: json.map(str::to_owned),
@@ -574,12 +573,12 @@ mod tests {
 
     #[test]
     fn batches_are_cut_by_rows_and_by_bytes_and_lose_nothing() {
-        let row = |size: usize| Line {
+        let row = |size: usize| WatchRow {
             kind: "object",
             key: String::new(),
             json: Some("x".repeat(size)),
         };
-        let counts = |rows: Vec<Line>| {
+        let counts = |rows: Vec<WatchRow>| {
             let mut rows = rows.into_iter().peekable();
             std::iter::from_fn(|| next_batch(&mut rows))
                 .map(|batch| batch.len())

@@ -25,8 +25,8 @@ use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
 use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
 
-use super::http::Failure;
-use super::lasting::Permit;
+use super::http::HttpError;
+use super::revocation::AccessPermit;
 
 /// An idle socket is pinged, which keeps proxies open and lets TCP detect a lost client.
 const PING_INTERVAL: Duration = Duration::from_secs(15);
@@ -74,9 +74,9 @@ pub(super) struct Handshake {
 }
 
 impl<S: Send + Sync> FromRequestParts<S> for Handshake {
-    type Rejection = Failure;
+    type Rejection = HttpError;
 
-    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Failure> {
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, HttpError> {
         let upgrade = parts.extensions.remove::<OnUpgrade>();
         let has = |name, value: &str| {
             items(&parts.headers, name).any(|it| it.eq_ignore_ascii_case(value))
@@ -85,7 +85,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Handshake {
             has(header::UPGRADE, "websocket") && has(header::SEC_WEBSOCKET_VERSION, "13");
         let key = parts.headers.get(header::SEC_WEBSOCKET_KEY);
         let Some((upgrade, key)) = upgrade.zip(key).filter(|_| is_websocket) else {
-            return Err(Failure::bad(
+            return Err(HttpError::bad_request(
                 "this route needs a WebSocket (version 13) over HTTP/1.1",
             ));
         };
@@ -100,7 +100,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Handshake {
 impl Handshake {
     /// Accepts the WebSocket and serves it in the background. A stream that failed to open is
     /// reported inside the socket, because a browser cannot read a failed handshake.
-    pub(super) fn serve(self, stream: Result<Stream, Refusal>, permit: Permit) -> Response {
+    pub(super) fn serve(self, stream: Result<Stream, Refusal>, permit: AccessPermit) -> Response {
         let Self {
             upgrade,
             accept,
@@ -126,7 +126,7 @@ impl Handshake {
     }
 }
 
-async fn run(upgraded: Upgraded, stream: Result<Stream, Refusal>, permit: Permit) {
+async fn run(upgraded: Upgraded, stream: Result<Stream, Refusal>, permit: AccessPermit) {
     let config = WebSocketConfig::default()
         .read_buffer_size(STREAM_MESSAGE)
         .max_message_size(Some(STREAM_MESSAGE))
@@ -137,7 +137,7 @@ async fn run(upgraded: Upgraded, stream: Result<Stream, Refusal>, permit: Permit
         Ok(stream) => tokio::select! {
             outcome = to_agent(&mut source, &stream) => outcome,
             outcome = to_client(&stream, &mut sink) => outcome.map_err(refusal_of),
-            refusal = permit.lost() => Err(refusal),
+            refusal = permit.revoked() => Err(refusal),
         },
         Err(refusal) => Err(refusal),
     };

@@ -7,42 +7,42 @@ use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use kelson_model::code::Code;
 use kelson_model::request::Answer;
-use kelson_state::access::Who;
+use kelson_state::authz::Requester;
 
-use crate::api::clients;
-use crate::api::http::{Answered, Failure, reply};
+use crate::api::grpc_service;
+use crate::api::http::{HttpError, HttpResult, reply};
 use crate::kernel::Kernel;
 
-/// Answers the digest of a content once a quorum holds it.
-pub(super) async fn store_blob(Shared(kernel): Shared<Kernel>, body: Bytes) -> Answered {
+/// Stores a blob and returns its digest once a quorum holds it.
+pub(super) async fn store_blob(Shared(kernel): Shared<Kernel>, body: Bytes) -> HttpResult {
     let stored = kernel.put_blob(body.into()).await;
-    reply(stored.map_err(|error| Failure::unavailable(error.to_string()))?)
+    reply(stored.map_err(|error| HttpError::unavailable(error.to_string()))?)
 }
 
-/// What a client has to know before its first request.
-pub(super) async fn client(Shared(kernel): Shared<Kernel>) -> Answered {
-    reply(clients::beginning(&kernel))
+/// Returns the cluster ID and time that a client needs before its first request.
+pub(super) async fn client(Shared(kernel): Shared<Kernel>) -> HttpResult {
+    reply(grpc_service::client_handshake(&kernel))
 }
 
 pub(super) async fn requests(
     Shared(kernel): Shared<Kernel>,
-    Extension(who): Extension<Who>,
+    Extension(who): Extension<Requester>,
     body: Bytes,
-) -> Answered {
-    match clients::submit(&kernel, &who, &body).await {
+) -> HttpResult {
+    match grpc_service::submit(&kernel, &who, &body).await {
         Ok(Answer::Refused(refusal)) if refusal.code == Code::Denied => {
-            Err(Failure::of(StatusCode::FORBIDDEN, refusal))
+            Err(HttpError::from_refusal(StatusCode::FORBIDDEN, refusal))
         }
         Ok(answer @ Answer::Done { .. }) => reply(answer),
         Ok(answer @ Answer::Refused(_)) => {
             Ok((StatusCode::CONFLICT, axum::Json(answer)).into_response())
         }
         Err(status) if status.code() == tonic::Code::InvalidArgument => {
-            Err(Failure::bad(status.message()))
+            Err(HttpError::bad_request(status.message()))
         }
         Err(status) if status.code() == tonic::Code::Aborted => {
-            Err(Failure::leaderless(status.message()))
+            Err(HttpError::no_leader(status.message()))
         }
-        Err(status) => Err(Failure::unavailable(status.message())),
+        Err(status) => Err(HttpError::unavailable(status.message())),
     }
 }

@@ -1,4 +1,4 @@
-//! Getting a blob from whichever member has it.
+//! Opens blobs, fetching them from other members if needed.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -16,63 +16,63 @@ use tokio::time::timeout;
 
 use super::store::BlobError;
 use crate::kernel::Kernel;
-use crate::relay::Links;
+use crate::relay::PeerChannels;
 use kelson_kernel_raft::{Dialer, MemberView};
 
-/// Most blobs that are fetched at the same time.
-const AT_ONCE: usize = 4;
-/// A member that sends nothing for this long is left for the next one.
-const STALL: Duration = Duration::from_secs(5);
+/// Maximum concurrent fetches.
+const MAX_CONCURRENT: usize = 4;
+/// Try the next member after this long without data.
+const STALL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What fetching shares.
-pub(crate) struct Fetching {
-    /// Connections of their own, so that nothing urgent waits behind a large blob.
-    links: Links,
-    /// Whose turn it is to fetch a digest.
-    turns: Mutex<BTreeMap<Digest, Weak<Turn<()>>>>,
+/// State shared by all fetches.
+pub(crate) struct BlobFetcher {
+    /// Dedicated connections, so that urgent traffic does not queue behind a large blob.
+    links: PeerChannels,
+    /// One lock per digest, which deduplicates concurrent fetches.
+    locks: Mutex<BTreeMap<Digest, Weak<Turn<()>>>>,
     permits: Semaphore,
 }
 
-impl Fetching {
+impl BlobFetcher {
     pub(crate) fn new(dialer: Arc<dyn Dialer>) -> Self {
         Self {
-            links: Links::new(dialer),
-            turns: Mutex::default(),
-            permits: Semaphore::new(AT_ONCE),
+            links: PeerChannels::new(dialer),
+            locks: Mutex::default(),
+            permits: Semaphore::new(MAX_CONCURRENT),
         }
     }
 
-    fn turn(&self, digest: &Digest) -> Arc<Turn<()>> {
-        let mut turns = self.turns.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(turn) = turns.get(digest).and_then(Weak::upgrade) {
-            return turn;
+    fn lock_for(&self, digest: &Digest) -> Arc<Turn<()>> {
+        let mut locks = self.locks.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(lock) = locks.get(digest).and_then(Weak::upgrade) {
+            return lock;
         }
-        turns.retain(|_, turn| turn.strong_count() > 0);
-        let turn = Arc::default();
-        turns.insert(digest.clone(), Arc::downgrade(&turn));
-        turn
+        locks.retain(|_, lock| lock.strong_count() > 0);
+        let lock = Arc::default();
+        locks.insert(digest.clone(), Arc::downgrade(&lock));
+        lock
     }
 }
 
 impl Kernel {
-    /// Opens a blob that this member has, or that the state names: it is fetched first where it is
-    /// not here yet, and long contents of files are taken from their specifications.
+    /// Opens a blob. A recorded blob is fetched if needed, and a large inline file is taken from
+    /// its specification.
     ///
     /// # Errors
-    /// Nothing names it, or nobody gives it now.
+    /// The blob is unknown or currently unavailable.
     pub async fn open_blob(&self, digest: &Digest) -> Result<File, BlobError> {
-        let error = match self.open_own_blob(digest).await {
+        let error = match self.open_local_blob(digest).await {
             Err(error @ (BlobError::Missing(_) | BlobError::Damaged(_))) => error,
             other => return other,
         };
         let state = self.state();
         if state.blobs.contains_key(digest) {
             self.fetch_blob(digest, None).await?;
-            return self.open_own_blob(digest).await;
+            return self.open_local_blob(digest).await;
         }
         let (blobs, wanted) = (self.blobs().clone(), digest.clone());
         let written = spawn_blocking(move || {
-            let content = written_out(&state, &wanted)?;
+            let content = inline_content(&state, &wanted)?;
             Some(
                 blobs
                     .put(content.as_bytes())
@@ -82,10 +82,10 @@ impl Kernel {
         written.await.ok().flatten().unwrap_or(Err(error))
     }
 
-    /// The whole content of a blob, as [`Kernel::open_blob`] finds it.
+    /// Reads a whole blob through [`Kernel::open_blob`].
     ///
     /// # Errors
-    /// Nothing names it, or nobody gives it now.
+    /// The blob is unknown or currently unavailable.
     pub(crate) async fn read_blob(&self, digest: &Digest) -> Result<Vec<u8>, BlobError> {
         let mut file = self.open_blob(digest).await?;
         let read = spawn_blocking(move || {
@@ -93,59 +93,59 @@ impl Kernel {
             file.read_to_end(&mut content).map(|_| content)
         });
         let read = read.await.unwrap_or_else(|error| Err(error.into()));
-        read.map_err(|error| away(digest, error.to_string()))
+        read.map_err(|error| unavailable(digest, error.to_string()))
     }
 
-    /// Opens a blob that this member has itself.
+    /// Opens a blob from the local store only.
     ///
     /// # Errors
-    /// It has not, or it is damaged.
-    pub(crate) async fn open_own_blob(&self, digest: &Digest) -> Result<File, BlobError> {
+    /// The blob is missing or corrupt.
+    pub(crate) async fn open_local_blob(&self, digest: &Digest) -> Result<File, BlobError> {
         let (blobs, wanted) = (self.blobs().clone(), digest.clone());
         let read = spawn_blocking(move || blobs.read(&wanted)).await;
-        read.unwrap_or_else(|error| Err(away(digest, error.to_string())))
+        read.unwrap_or_else(|error| Err(unavailable(digest, error.to_string())))
     }
 
-    /// Gets a blob from another member, one that is said to have it first, unless it is here.
+    /// Fetches a blob unless it is stored locally, trying `holder` first.
     ///
     /// # Errors
-    /// Nobody gives it now, or the disk refused.
+    /// No member provides it, or it cannot be written.
     pub(crate) async fn fetch_blob(
         &self,
         digest: &Digest,
         holder: Option<u64>,
     ) -> Result<(), BlobError> {
-        let turn = self.fetching().turn(digest);
-        // Whoever has waited for its turn finds it here.
-        let turn = Arc::new(turn.lock_owned().await);
-        match self.open_own_blob(digest).await {
+        let lock = self.blob_fetcher().lock_for(digest);
+        // The previous holder of the lock may have fetched it.
+        let lock = Arc::new(lock.lock_owned().await);
+        match self.open_local_blob(digest).await {
             Err(BlobError::Missing(_) | BlobError::Damaged(_)) => {}
             other => return other.map(drop),
         }
-        let _permit = self.fetching().permits.acquire().await;
+        let _permit = self.blob_fetcher().permits.acquire().await;
         let mut others = self.member().members();
         others.retain(|other| other.id != self.member().id());
         others.sort_by_key(|other| (Some(other.id) != holder, !other.is_leader, other.id));
         let mut last = "there is no other member".to_owned();
         for other in others {
-            match self.fetch_from(&other, digest, Arc::clone(&turn)).await {
+            match self.fetch_from(&other, digest, Arc::clone(&lock)).await {
                 Ok(()) => return Ok(()),
                 Err(error @ (BlobError::Io { .. } | BlobError::TooLarge)) => return Err(error),
                 Err(error) => last = format!("member {}: {error}", other.id),
             }
         }
-        Err(away(digest, last))
+        Err(unavailable(digest, last))
     }
 
     async fn fetch_from(
         &self,
         other: &MemberView,
         digest: &Digest,
-        turn: Arc<OwnedMutexGuard<()>>,
+        lock: Arc<OwnedMutexGuard<()>>,
     ) -> Result<(), BlobError> {
-        let failed = |reason: &dyn std::fmt::Display| away(digest, reason.to_string());
-        let silent = || failed(&"it sent no data");
-        let channel = self.fetching().links.channel(other.id, &other.address);
+        let failed = |reason: &dyn std::fmt::Display| unavailable(digest, reason.to_string());
+        let stalled = || failed(&"it sent no data");
+        let channel = self.blob_fetcher().links.channel(other.id, &other.address);
         let mut client = KernelClient::new(channel.map_err(|error| failed(&error))?)
             .max_decoding_message_size(kelson_proto::MAX_MESSAGE);
         let mut partial = self.blobs().resume(digest)?;
@@ -154,22 +154,22 @@ impl Kernel {
             offset: partial.length(),
             own: true,
         };
-        let answer = timeout(STALL, client.get_blob(request)).await;
-        let answer = answer.map_err(|_| silent())?;
-        let mut pieces = answer
+        let answer = timeout(STALL_TIMEOUT, client.get_blob(request)).await;
+        let answer = answer.map_err(|_| stalled())?;
+        let mut chunks = answer
             .map_err(|status| failed(&status.message()))?
             .into_inner();
         loop {
-            let piece = timeout(STALL, pieces.message()).await;
-            let piece = piece.map_err(|_| silent())?;
-            match piece.map_err(|status| failed(&status.message()))? {
-                Some(piece) => partial.add(&piece.data)?,
+            let chunk = timeout(STALL_TIMEOUT, chunks.message()).await;
+            let chunk = chunk.map_err(|_| stalled())?;
+            match chunk.map_err(|status| failed(&status.message()))? {
+                Some(chunk) => partial.add(&chunk.data)?,
                 None => break,
             }
         }
-        // This goes on when whoever asked has given up, so the turn lasts as long.
+        // This continues if the caller is cancelled, so it must hold the lock.
         let finish = move || {
-            let _turn = turn;
+            let _lock = lock;
             partial.finish()
         };
         let finished = spawn_blocking(finish).await;
@@ -177,22 +177,22 @@ impl Kernel {
     }
 }
 
-fn away(digest: &Digest, last: String) -> BlobError {
-    BlobError::Away {
+fn unavailable(digest: &Digest, last: String) -> BlobError {
+    BlobError::Unavailable {
         digest: digest.clone(),
         last,
     }
 }
 
-/// A content that stands in a specification itself, and that agents ask for like a blob.
-fn written_out(state: &State, digest: &Digest) -> Option<String> {
+/// Finds an inline file that is large enough for agents to fetch as a blob.
+fn inline_content(state: &State, digest: &Digest) -> Option<String> {
     let generations = state.objects.values().flat_map(|object| &object.history);
     let templates = generations.flat_map(|generation| &generation.templates);
     let contents = templates
         .flat_map(|template| template.files())
         .filter_map(|file| file.content.as_ref());
     contents
-        .filter(|content| content.len() > crate::sessions::INLINE)
+        .filter(|content| content.len() > crate::sessions::MAX_INLINE_BYTES)
         .find(|content| Digest::of(content.as_bytes()) == *digest)
         .cloned()
 }

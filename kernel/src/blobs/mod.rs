@@ -1,21 +1,21 @@
-//! Blobs: components and files by sha256, beside the log, on every member.
+//! Replicated, content-addressed storage for components and files, outside the log.
 //!
-//! *Flow:* whoever is given a blob keeps it, lets the other members fetch it, and records it in the
-//! state once a quorum has it (`put.rs`); from then on commands may name it. Each member fetches
-//! what the state records and it lacks, and drops what is recorded no more (`keep.rs`). `fetch.rs`
-//! gets one from whoever has it, `store.rs` is the folder on disk, and `hand.rs` gives all of them
-//! to members before the voters change. *Guarantees:* what a command names survives the loss of a
-//! minority; nothing is given out that is not what its digest says.
+//! *Flow:* the receiving member stores a blob, has the others fetch it, and records it in the state
+//! once a quorum holds it (`put.rs`). Commands may then reference it. Each member fetches recorded
+//! blobs that it lacks and deletes unrecorded ones (`sync.rs`). `fetch.rs` downloads from a peer,
+//! `store.rs` is the on-disk store, and `handoff.rs` replicates all blobs before the voters change.
+//! *Guarantees:* a referenced blob survives the loss of a minority, and content is verified against
+//! its digest before it is served.
 
 mod fetch;
-mod hand;
-mod keep;
+mod handoff;
 mod put;
 mod store;
+mod sync;
 
-pub(crate) use fetch::Fetching;
-pub(crate) use hand::Handed;
-pub use keep::run_blobs;
-pub(crate) use keep::run_records;
+pub(crate) use fetch::BlobFetcher;
+pub(crate) use handoff::BlobHandoff;
 pub use put::PutError;
-pub use store::{BlobError, Blobs, MAX_BLOB};
+pub use store::{BlobError, BlobStore, MAX_BLOB};
+pub(crate) use sync::run_blob_records;
+pub use sync::run_blob_sync;

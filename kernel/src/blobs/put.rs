@@ -1,4 +1,4 @@
-//! Storing a blob in the cluster: here, on a quorum, and then in the state.
+//! Stores a blob locally, replicates it to a quorum and records it in the state.
 
 use std::time::Duration;
 
@@ -15,31 +15,31 @@ use tonic::{Code, Status};
 
 use super::store::BlobError;
 use crate::kernel::Kernel;
-use crate::proposing::SubmitError;
+use crate::proposals::SubmitError;
 use kelson_kernel_raft::{MemberView, Role};
 
 /// How long another member may take to fetch a blob.
-const FETCHING: Duration = Duration::from_secs(60);
+const FETCH_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Why a blob is not stored.
 #[derive(Debug, thiserror::Error)]
 pub enum PutError {
-    /// This member cannot keep it.
+    /// The local store failed.
     #[error(transparent)]
-    Here(#[from] BlobError),
-    /// Too few others have taken it.
+    Local(#[from] BlobError),
+    /// Too few voters have stored it.
     #[error("{held} of {voters} voters hold blob {digest}: {last}")]
     NoQuorum {
-        /// Which.
+        /// The blob's digest.
         digest: Digest,
         /// How many have it.
         held: usize,
-        /// How many there are.
+        /// The number of voters.
         voters: usize,
-        /// What went wrong last.
+        /// The last error.
         last: String,
     },
-    /// The kernel does not take it.
+    /// The state machine refused the record.
     #[error("{0}")]
     Refused(Refusal),
     /// It could not be recorded.
@@ -47,23 +47,22 @@ pub enum PutError {
     Submit(#[from] SubmitError),
 }
 
-/// What members have answered that were asked to hold a blob.
+/// The results of asking members to store a blob.
 #[derive(Debug)]
-pub(crate) struct Holding {
+pub(crate) struct ReplicaCount {
     /// How many have it.
     pub(crate) held: usize,
-    /// How many have not, and were given it by nobody.
-    pub(crate) without: usize,
-    /// What went wrong last.
+    /// How many lack it and could not fetch it.
+    pub(crate) missing: usize,
+    /// The last error.
     pub(crate) last: String,
 }
 
 impl Kernel {
-    /// Stores a blob: once this answers, a quorum of the voters holds it durably, and commands may
-    /// name it.
+    /// Stores a blob. On return, a quorum of voters holds it durably and commands may reference it.
     ///
     /// # Errors
-    /// See [`PutError`]. Storing it again is cheap.
+    /// See [`PutError`]. A retry is cheap.
     pub async fn put_blob(&self, content: Vec<u8>) -> Result<Digest, PutError> {
         let size = u64::try_from(content.len()).unwrap_or(u64::MAX);
         let blobs = self.blobs().clone();
@@ -72,12 +71,12 @@ impl Kernel {
             path: self.config().data_dir.clone(),
             source: std::io::Error::other(error),
         })??;
-        self.spread_blob(&digest).await?;
+        self.replicate_blob(&digest).await?;
         self.record_blobs(vec![(digest.clone(), size)]).await?;
         Ok(digest)
     }
 
-    /// Writes down which blobs a quorum holds.
+    /// Records blobs that a quorum holds.
     pub(super) async fn record_blobs(&self, blobs: Vec<(Digest, u64)>) -> Result<(), PutError> {
         let record = Command::RecordBlobs(RecordBlobs { blobs });
         match self.propose(record).await? {
@@ -86,14 +85,14 @@ impl Kernel {
         }
     }
 
-    /// Lets the other voters fetch a blob that is here, until a quorum has it. The rest fetch it
-    /// once it is recorded.
-    pub(super) async fn spread_blob(&self, digest: &Digest) -> Result<(), PutError> {
+    /// Has voters fetch a local blob until a quorum holds it. The rest fetch it once it is
+    /// recorded.
+    pub(super) async fn replicate_blob(&self, digest: &Digest) -> Result<(), PutError> {
         let members = self.member().members();
         let voters = members.iter().filter(|member| member.role == Role::Voter);
         let voters: Vec<&MemberView> = voters.collect();
         let quorum = voters.len() / 2 + 1;
-        let Holding { held, last, .. } = self.ask_to_hold(digest, &voters, quorum).await;
+        let ReplicaCount { held, last, .. } = self.request_replicas(digest, &voters, quorum).await;
         if held >= quorum {
             return Ok(());
         }
@@ -106,35 +105,35 @@ impl Kernel {
     }
 
     /// Asks members to hold a blob, until `enough` of them do or all have answered.
-    pub(crate) async fn ask_to_hold(
+    pub(crate) async fn request_replicas(
         &self,
         digest: &Digest,
         members: &[&MemberView],
         enough: usize,
-    ) -> Holding {
-        let mut asked = FuturesUnordered::new();
+    ) -> ReplicaCount {
+        let mut requests = FuturesUnordered::new();
         for member in members {
-            asked.push(self.ask_one_to_hold(digest, member));
+            requests.push(self.request_replica(digest, member));
         }
-        let mut holding = Holding {
+        let mut count = ReplicaCount {
             held: 0,
-            without: 0,
+            missing: 0,
             last: "no member responded".to_owned(),
         };
-        while holding.held < enough {
-            match asked.next().await {
-                Some(Ok(())) => holding.held += 1,
+        while count.held < enough {
+            match requests.next().await {
+                Some(Ok(())) => count.held += 1,
                 Some(Err((member, status))) => {
-                    holding.without += usize::from(status.code() == Code::NotFound);
-                    holding.last = format!("member {member}: {}", status.message());
+                    count.missing += usize::from(status.code() == Code::NotFound);
+                    count.last = format!("member {member}: {}", status.message());
                 }
                 None => break,
             }
         }
-        holding
+        count
     }
 
-    async fn ask_one_to_hold(
+    async fn request_replica(
         &self,
         digest: &Digest,
         member: &MemberView,
@@ -150,14 +149,14 @@ impl Kernel {
             relays.hold_blob(member.id, &member.address, hold).await
         };
         let late = |_| Err(Status::deadline_exceeded("it has not fetched it in time"));
-        let held = timeout(FETCHING, held).await.unwrap_or_else(late);
+        let held = timeout(FETCH_TIMEOUT, held).await.unwrap_or_else(late);
         held.map_err(|status| (member.id, status))
     }
 
-    /// Holds a blob, as a member asks.
+    /// Fetches and stores a blob at a member's request.
     ///
     /// # Errors
-    /// `NotFound` where it is not here and nobody gives it; or the disk refused.
+    /// `NotFound` if no member provides it, or `Unavailable` if it cannot be stored.
     pub(crate) async fn hold_blob(
         &self,
         digest: &Digest,
@@ -165,7 +164,7 @@ impl Kernel {
     ) -> Result<(), Status> {
         let fetched = self.fetch_blob(digest, holder).await;
         fetched.map_err(|error| match error {
-            BlobError::Away { .. } | BlobError::Missing(_) | BlobError::Damaged(_) => {
+            BlobError::Unavailable { .. } | BlobError::Missing(_) | BlobError::Damaged(_) => {
                 Status::not_found(error.to_string())
             }
             BlobError::Io { .. } | BlobError::TooLarge => Status::unavailable(error.to_string()),

@@ -1,4 +1,4 @@
-//! The folder of blobs on disk. A blob is durable before its digest is given.
+//! The on-disk blob store. A blob is durable before its digest is returned.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -14,27 +14,27 @@ use kelson_model::id::{Digest, Digester};
 pub const MAX_BLOB: u64 = 64 << 20;
 
 /// How much is read at a time.
-const PIECE: usize = 64 << 10;
+const READ_BUFFER_BYTES: usize = 64 << 10;
 
-/// Makes the names of temporary files differ.
+/// Makes temporary file names unique.
 static NEXT: AtomicU64 = AtomicU64::new(0);
 
-/// A folder of blobs; clones are the same one.
+/// A shared handle to a directory of blobs.
 #[derive(Debug, Clone)]
-pub struct Blobs {
-    folder: PathBuf,
-    uses: Arc<Mutex<Uses>>,
+pub struct BlobStore {
+    directory: PathBuf,
+    access_times: Arc<Mutex<AccessTimes>>,
 }
 
-/// When blobs were stored or asked for last; held while a file comes or goes.
+/// When each blob was last stored or read. The lock is held while a file is added or removed.
 #[derive(Debug)]
-struct Uses {
-    /// Whatever was used before counts as used then.
+struct AccessTimes {
+    /// The assumed access time of blobs without an entry.
     since: Instant,
     last: BTreeMap<Digest, Instant>,
 }
 
-/// A blob could not be kept or found.
+/// A blob could not be stored or found.
 #[derive(Debug, thiserror::Error)]
 pub enum BlobError {
     /// There is none with this digest.
@@ -43,40 +43,40 @@ pub enum BlobError {
     /// It is too large.
     #[error("a blob is limited to {MAX_BLOB} bytes")]
     TooLarge,
-    /// The disk refused.
+    /// An I/O operation failed.
     #[error("the blob store at {path} failed: {source}")]
     Io {
         /// The file.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying error.
         source: io::Error,
     },
-    /// What is on disk is not what was stored.
+    /// The file does not match its digest.
     #[error("blob {0} is damaged on disk")]
     Damaged(Digest),
-    /// The cluster has it, and no other member gives it at the moment.
+    /// The blob is recorded, but no other member currently provides it.
     #[error("blob {digest} is missing here, and no other member provided it: {last}")]
-    Away {
-        /// Which.
+    Unavailable {
+        /// The blob's digest.
         digest: Digest,
-        /// What went wrong last.
+        /// The last error.
         last: String,
     },
 }
 
-impl Blobs {
-    /// Opens a folder of blobs; it is made if it is missing.
+impl BlobStore {
+    /// Opens the store, creating its directory if needed.
     ///
     /// # Errors
-    /// The folder cannot be made.
-    pub fn open(folder: &Path) -> Result<Self, BlobError> {
-        fs::create_dir_all(folder).map_err(|source| BlobError::Io {
-            path: folder.to_owned(),
+    /// The directory cannot be created.
+    pub fn open(directory: &Path) -> Result<Self, BlobError> {
+        fs::create_dir_all(directory).map_err(|source| BlobError::Io {
+            path: directory.to_owned(),
             source,
         })?;
         Ok(Self {
-            folder: folder.to_owned(),
-            uses: Arc::new(Mutex::new(Uses {
+            directory: directory.to_owned(),
+            access_times: Arc::new(Mutex::new(AccessTimes {
                 since: Instant::now(),
                 last: BTreeMap::new(),
             })),
@@ -84,16 +84,18 @@ impl Blobs {
     }
 
     fn path(&self, digest: &Digest) -> PathBuf {
-        self.folder.join(digest.hex())
+        self.directory.join(digest.hex())
     }
 
-    /// Where a blob grows that comes from another member.
+    /// The path of a partial download.
     fn partial_path(&self, digest: &Digest) -> PathBuf {
-        self.folder.join(format!(".{}.part", digest.hex()))
+        self.directory.join(format!(".{}.part", digest.hex()))
     }
 
-    fn uses(&self) -> MutexGuard<'_, Uses> {
-        self.uses.lock().unwrap_or_else(PoisonError::into_inner)
+    fn access_times(&self) -> MutexGuard<'_, AccessTimes> {
+        self.access_times
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     fn failed(path: &Path) -> impl FnOnce(io::Error) -> BlobError + use<> {
@@ -106,18 +108,18 @@ impl Blobs {
         self.path(digest).is_file()
     }
 
-    /// Where it is stored it counts as used now, so that it does not go for a while.
+    /// Marks a stored blob as used, which defers its garbage collection.
     fn touch(&self, digest: &Digest) {
-        let mut uses = self.uses();
+        let mut access_times = self.access_times();
         if self.has(digest) {
-            uses.last.insert(digest.clone(), Instant::now());
+            access_times.last.insert(digest.clone(), Instant::now());
         }
     }
 
-    /// Stores a blob, durably; storing it again is cheap, and mends one that is damaged.
+    /// Stores a blob durably. Storing it again is cheap and repairs a corrupt copy.
     ///
     /// # Errors
-    /// It is too large, or the disk refused.
+    /// The blob is too large or cannot be written.
     pub fn put(&self, content: &[u8]) -> Result<Digest, BlobError> {
         if u64::try_from(content.len()).is_ok_and(|size| size > MAX_BLOB) {
             return Err(BlobError::TooLarge);
@@ -126,40 +128,40 @@ impl Blobs {
         if self.read(&digest).is_ok() {
             return Ok(digest);
         }
-        // Two that store the same content at once don't meet.
+        // Concurrent writers of the same content need separate files.
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
         let name = format!(".{}.{}.{number}", digest.hex(), std::process::id());
-        let temporary = self.folder.join(name);
+        let temporary = self.directory.join(name);
         let write = || -> io::Result<File> {
             let mut file = File::create(&temporary)?;
             file.write_all(content)?;
             Ok(file)
         };
         let written = write().map_err(Self::failed(&temporary));
-        let kept = written.and_then(|file| self.keep(&file, &temporary, &digest));
-        kept.inspect_err(|_| drop(fs::remove_file(&temporary)))?;
+        let committed = written.and_then(|file| self.commit(&file, &temporary, &digest));
+        committed.inspect_err(|_| drop(fs::remove_file(&temporary)))?;
         Ok(digest)
     }
 
-    /// Makes a file durable and gives it its name.
-    fn keep(&self, file: &File, temporary: &Path, digest: &Digest) -> Result<(), BlobError> {
+    /// Syncs a temporary file and renames it into place.
+    fn commit(&self, file: &File, temporary: &Path, digest: &Digest) -> Result<(), BlobError> {
         let path = self.path(digest);
-        let keep = || -> io::Result<()> {
+        let commit = || -> io::Result<()> {
             file.sync_all()?;
-            let mut uses = self.uses();
+            let mut access_times = self.access_times();
             fs::rename(temporary, &path)?;
-            uses.last.insert(digest.clone(), Instant::now());
-            drop(uses);
-            File::open(&self.folder)?.sync_all()
+            access_times.last.insert(digest.clone(), Instant::now());
+            drop(access_times);
+            File::open(&self.directory)?.sync_all()
         };
-        keep().map_err(Self::failed(&path))
+        commit().map_err(Self::failed(&path))
     }
 
-    /// Goes on with a blob that comes from another member.
+    /// Starts or resumes a download.
     ///
     /// # Errors
-    /// The disk refused.
-    pub(super) fn resume(&self, digest: &Digest) -> Result<Partial, BlobError> {
+    /// The partial file cannot be opened.
+    pub(super) fn resume(&self, digest: &Digest) -> Result<PartialBlob, BlobError> {
         let path = self.partial_path(digest);
         let open = || -> io::Result<(File, u64)> {
             let mut options = File::options();
@@ -173,7 +175,7 @@ impl Blobs {
             Ok((file, length))
         };
         let (file, length) = open().map_err(Self::failed(&path))?;
-        Ok(Partial {
+        Ok(PartialBlob {
             blobs: self.clone(),
             digest: digest.clone(),
             path,
@@ -182,62 +184,66 @@ impl Blobs {
         })
     }
 
-    /// The digests of all blobs that are stored.
+    /// The digests of all stored blobs.
     ///
     /// # Errors
-    /// The folder cannot be read.
+    /// The directory cannot be read.
     pub fn list(&self) -> Result<Vec<Digest>, BlobError> {
         let mut digests = Vec::new();
-        for entry in fs::read_dir(&self.folder).map_err(Self::failed(&self.folder))? {
-            let name = entry.map_err(Self::failed(&self.folder))?.file_name();
-            // What is being written has a name of another form.
+        for entry in fs::read_dir(&self.directory).map_err(Self::failed(&self.directory))? {
+            let name = entry.map_err(Self::failed(&self.directory))?.file_name();
+            // The names of temporary files do not parse as digests.
             let digest = name.to_str().map(|hex| format!("sha256:{hex}").parse());
             digests.extend(digest.into_iter().filter_map(Result::ok));
         }
         Ok(digests)
     }
 
-    /// Removes what nobody wants and nobody has used for `settled`, and what is left of blobs that
-    /// never came whole. Returns how many blobs went.
+    /// Deletes unwanted blobs and partial files that have been idle for `grace`. Returns the number
+    /// of deleted blobs.
     ///
     /// # Errors
-    /// The folder cannot be read.
+    /// The directory cannot be read.
     pub(super) fn sweep(
         &self,
-        settled: Duration,
+        grace: Duration,
         is_wanted: impl Fn(&Digest) -> bool,
     ) -> Result<usize, BlobError> {
         let now = Instant::now();
         let mut removed = 0;
         for digest in self.list()? {
-            let uses = self.uses();
-            let used = uses.last.get(&digest).copied().unwrap_or(uses.since);
-            if now.saturating_duration_since(used) >= settled && !is_wanted(&digest) {
+            let access_times = self.access_times();
+            let used = access_times
+                .last
+                .get(&digest)
+                .copied()
+                .unwrap_or(access_times.since);
+            if now.saturating_duration_since(used) >= grace && !is_wanted(&digest) {
                 let path = self.path(&digest);
                 fs::remove_file(&path).map_err(Self::failed(&path))?;
                 removed += 1;
             }
         }
-        self.uses()
+        self.access_times()
             .last
-            .retain(|_, used| now.saturating_duration_since(*used) < settled);
-        for entry in fs::read_dir(&self.folder).map_err(Self::failed(&self.folder))? {
-            let entry = entry.map_err(Self::failed(&self.folder))?;
+            .retain(|_, used| now.saturating_duration_since(*used) < grace);
+        for entry in fs::read_dir(&self.directory).map_err(Self::failed(&self.directory))? {
+            let entry = entry.map_err(Self::failed(&self.directory))?;
             let age = entry.metadata().and_then(|data| data.modified());
             let age = age.ok().and_then(|written| written.elapsed().ok());
             let is_temporary = entry.file_name().to_string_lossy().starts_with('.');
-            if is_temporary && age.is_some_and(|age| age >= settled) {
-                // Whoever still writes it begins anew.
+            if is_temporary && age.is_some_and(|age| age >= grace) {
+                // A writer that is still active starts over.
                 let _ = fs::remove_file(entry.path());
             }
         }
         Ok(removed)
     }
 
-    /// Opens a blob and checks that it is what was stored.
+    /// Opens a blob and verifies its digest.
     ///
     /// # Errors
-    /// It is not there, cannot be read, or is damaged.
+    /// The blob is missing, unreadable or corrupt.
     pub fn read(&self, digest: &Digest) -> Result<File, BlobError> {
         self.touch(digest);
         let path = self.path(digest);
@@ -258,7 +264,7 @@ impl Blobs {
     /// The whole content of a blob, checked.
     ///
     /// # Errors
-    /// See [`Blobs::read`].
+    /// See [`BlobStore::read`].
     pub fn get(&self, digest: &Digest) -> Result<Vec<u8>, BlobError> {
         let mut content = Vec::new();
         let mut file = self.read(digest)?;
@@ -268,62 +274,62 @@ impl Blobs {
     }
 }
 
-/// Hashes a file from its beginning, and goes back there.
+/// Hashes a whole file and rewinds it.
 fn digest_of(file: &mut File) -> io::Result<Digest> {
     file.rewind()?;
-    let (mut digester, mut piece) = (Digester::default(), vec![0; PIECE]);
+    let (mut digester, mut chunk) = (Digester::default(), vec![0; READ_BUFFER_BYTES]);
     loop {
-        let count = file.read(&mut piece)?;
+        let count = file.read(&mut chunk)?;
         if count == 0 {
             file.rewind()?;
             return Ok(digester.finish());
         }
-        digester.update(piece.get(..count).unwrap_or_default());
+        digester.update(chunk.get(..count).unwrap_or_default());
     }
 }
 
-/// A blob that has not come whole; what has come stays for the next attempt.
-pub(super) struct Partial {
-    blobs: Blobs,
+/// An incomplete download, which the next attempt resumes.
+pub(super) struct PartialBlob {
+    blobs: BlobStore,
     digest: Digest,
     path: PathBuf,
     file: File,
     length: u64,
 }
 
-impl Partial {
-    /// How much has come.
+impl PartialBlob {
+    /// The bytes received so far.
     pub(super) fn length(&self) -> u64 {
         self.length
     }
 
-    /// Adds a piece.
+    /// Appends a chunk.
     ///
     /// # Errors
-    /// It would be too large, or the disk refused.
-    pub(super) fn add(&mut self, piece: &[u8]) -> Result<(), BlobError> {
-        self.length += u64::try_from(piece.len()).unwrap_or(MAX_BLOB);
+    /// The blob is too large or cannot be written.
+    pub(super) fn add(&mut self, chunk: &[u8]) -> Result<(), BlobError> {
+        self.length += u64::try_from(chunk.len()).unwrap_or(MAX_BLOB);
         if self.length > MAX_BLOB {
             let _ = fs::remove_file(&self.path);
             return Err(BlobError::TooLarge);
         }
-        let written = self.file.write_all(piece);
-        // On a full disk it would keep the room that the log needs.
+        let written = self.file.write_all(chunk);
+        // On a full disk, the partial file would hold space that the log needs.
         let written = written.inspect_err(|_| drop(fs::remove_file(&self.path)));
-        written.map_err(Blobs::failed(&self.path))
+        written.map_err(BlobStore::failed(&self.path))
     }
 
-    /// Takes it over, where it is what its digest says; else it is begun anew the next time.
+    /// Verifies and commits the download. A mismatch discards it.
     ///
     /// # Errors
-    /// It is something else, or the disk refused.
+    /// The digest does not match, or an I/O operation failed.
     pub(super) fn finish(mut self) -> Result<(), BlobError> {
-        let found = digest_of(&mut self.file).map_err(Blobs::failed(&self.path))?;
+        let found = digest_of(&mut self.file).map_err(BlobStore::failed(&self.path))?;
         if found != self.digest {
             let _ = fs::remove_file(&self.path);
             return Err(BlobError::Damaged(self.digest));
         }
-        self.blobs.keep(&self.file, &self.path, &self.digest)
+        self.blobs.commit(&self.file, &self.path, &self.digest)
     }
 }
 
@@ -333,9 +339,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_same_content_is_stored_by_many_at_once() {
-        let folder = tempfile::tempdir().unwrap();
-        let blobs = Blobs::open(folder.path()).unwrap();
+    fn the_same_content_can_be_stored_concurrently() {
+        let directory = tempfile::tempdir().unwrap();
+        let blobs = BlobStore::open(directory.path()).unwrap();
         let content = vec![7; 1 << 20];
         std::thread::scope(|scope| {
             let storing: Vec<_> = (0..8)
@@ -345,16 +351,16 @@ mod tests {
                 assert_eq!(one.join().unwrap().unwrap(), Digest::of(&content));
             }
         });
-        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
+        assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 1);
     }
 
     #[test]
-    fn a_damaged_blob_is_named_and_never_given_out() {
-        let folder = tempfile::tempdir().unwrap();
-        let blobs = Blobs::open(folder.path()).unwrap();
+    fn a_corrupt_blob_is_reported_and_never_served() {
+        let directory = tempfile::tempdir().unwrap();
+        let blobs = BlobStore::open(directory.path()).unwrap();
         let digest = blobs.put(b"hello").unwrap();
         assert_eq!(blobs.get(&digest).unwrap(), b"hello");
-        fs::write(folder.path().join(digest.hex()), b"jello").unwrap();
+        fs::write(directory.path().join(digest.hex()), b"jello").unwrap();
         assert!(matches!(blobs.get(&digest), Err(BlobError::Damaged(_))));
         assert!(matches!(
             blobs.get(&Digest::of(b"other")),
@@ -363,9 +369,9 @@ mod tests {
     }
 
     #[test]
-    fn a_blob_comes_in_pieces_across_attempts_and_only_whole_ones_are_kept() {
-        let folder = tempfile::tempdir().unwrap();
-        let blobs = Blobs::open(folder.path()).unwrap();
+    fn downloads_resume_and_only_complete_ones_are_stored() {
+        let directory = tempfile::tempdir().unwrap();
+        let blobs = BlobStore::open(directory.path()).unwrap();
         let digest = Digest::of(b"hello");
         blobs.resume(&digest).unwrap().add(b"hel").unwrap();
         let mut again = blobs.resume(&digest).unwrap();
@@ -381,9 +387,9 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_wants_goes_once_nobody_has_used_it_for_a_while() {
-        let folder = tempfile::tempdir().unwrap();
-        let blobs = Blobs::open(folder.path()).unwrap();
+    fn unwanted_blobs_are_deleted_after_the_grace_period() {
+        let directory = tempfile::tempdir().unwrap();
+        let blobs = BlobStore::open(directory.path()).unwrap();
         let (wanted, unwanted) = (blobs.put(b"a").unwrap(), blobs.put(b"b").unwrap());
         let is_wanted = |digest: &Digest| *digest == wanted;
         let hour = Duration::from_secs(3600);
@@ -391,6 +397,6 @@ mod tests {
         blobs.resume(&Digest::of(b"never whole")).unwrap();
         assert_eq!(blobs.sweep(Duration::ZERO, is_wanted).unwrap(), 1);
         assert_eq!((blobs.has(&wanted), blobs.has(&unwanted)), (true, false));
-        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
+        assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 1);
     }
 }

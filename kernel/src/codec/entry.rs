@@ -1,17 +1,17 @@
-//! Entries and replies.
+//! Encodes and decodes log entries and replies.
 
-use kelson_state::codec::Decoded;
+use kelson_state::codec::DecodedEntry;
 use kelson_state::{Entry, Reply, codec};
 
-use super::{CodecError, first};
+use super::{CodecError, format_v1};
 
 // The simulator applies this limit without depending on the Raft crate.
 const _: () = assert!(codec::MAX_ENTRY_BYTES == kelson_kernel_raft::MAX_PAYLOAD_BYTES);
 
-/// Writes an entry, as a cluster of this version knows it.
+/// Encodes an entry for a cluster version.
 ///
 /// # Errors
-/// Such a cluster does not know it.
+/// That version does not support the entry.
 pub fn encode_entry(entry: &Entry, cluster_version: u32) -> Result<Vec<u8>, CodecError> {
     Ok(codec::encode_entry(entry, cluster_version)?)
 }
@@ -20,14 +20,14 @@ pub fn encode_entry(entry: &Entry, cluster_version: u32) -> Result<Vec<u8>, Code
 ///
 /// # Errors
 /// See [`CodecError`].
-pub fn decode_entry(bytes: &[u8]) -> Result<Decoded, CodecError> {
+pub fn decode_entry(bytes: &[u8]) -> Result<DecodedEntry, CodecError> {
     match bytes.first() {
-        Some(&first::FIRST_BYTE) => first::decode_entry(bytes),
+        Some(&format_v1::FIRST_BYTE) => format_v1::decode_entry(bytes),
         _ => Ok(codec::decode_entry(bytes)?),
     }
 }
 
-/// Writes a reply, as a cluster of this version knows it.
+/// Encodes a reply for a cluster version.
 ///
 /// # Errors
 /// As [`encode_entry`].

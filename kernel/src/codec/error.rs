@@ -1,28 +1,28 @@
-//! Why bytes of the log or of a snapshot cannot be read, or not be written.
+//! Errors from encoding and decoding the log and snapshots.
 
 use std::io;
 
-use kelson_state::codec::FormError;
+use kelson_state::codec::CodecError as EncodingError;
 
-/// Bytes that are no entry, reply or snapshot that this program knows.
+/// An entry, reply or snapshot that this binary cannot encode or decode.
 #[derive(Debug, thiserror::Error)]
 pub enum CodecError {
-    /// The form is not one that this program knows.
+    /// The encoding is invalid or unknown.
     #[error(transparent)]
-    Form(#[from] FormError),
-    /// The envelope of the first version cannot be read.
+    Encoding(#[from] EncodingError),
+    /// A format 1 envelope is invalid.
     #[error("the envelope cannot be read: {0}")]
     Envelope(#[from] prost::DecodeError),
-    /// A newer program wrote it.
+    /// A newer binary wrote the data.
     #[error("this binary does not support version {0}")]
     Version(u32),
-    /// What the first version wrote has something that this program does not know.
+    /// A format 1 body is invalid or has unknown content.
     #[error("the body cannot be read: {0}")]
     Body(#[from] rmp_serde::decode::Error),
-    /// It is no snapshot at all.
+    /// The magic number does not match.
     #[error("this is not a snapshot of a kernel")]
     NotASnapshot,
-    /// A chunk of it is not what was written.
+    /// A chunk is corrupt.
     #[error("the snapshot is damaged: {0}")]
     Damaged(&'static str),
     /// It could not be read or written.
@@ -31,11 +31,12 @@ pub enum CodecError {
 }
 
 impl CodecError {
-    /// Whether a newer program has written it: checksums say that it is whole.
+    /// Whether a newer binary wrote the data. Checksums have already ruled out corruption.
     pub(crate) fn is_newer(&self) -> bool {
         matches!(
             self,
-            Self::Version(_) | Self::Form(FormError::Version { .. } | FormError::Unknown { .. })
+            Self::Version(_)
+                | Self::Encoding(EncodingError::Version { .. } | EncodingError::Unknown { .. })
         )
     }
 }

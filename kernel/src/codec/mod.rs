@@ -1,13 +1,12 @@
-//! Bytes: entries and snapshots as they stand on disk.
+//! The on-disk encoding of log entries and snapshots.
 //!
-//! `kelson_state::codec` defines the encodings; this module puts snapshots into a stream of
-//! chunks with checksums, and reads what the first version wrote (`first.rs`). Whatever a program
-//! does not know, a form, command, table, version or byte, is an error, and the member stops. Old
-//! golden files keep decoding.
+//! `kelson_state::codec` defines the encodings. This module frames snapshots as checksummed chunks
+//! and reads storage format 1 (`format_v1.rs`). An unknown encoding, command, table, version or
+//! byte is an error that stops the member. Old golden files must keep decoding.
 
 mod entry;
 mod error;
-mod first;
+mod format_v1;
 mod snapshot;
 
 #[cfg(test)]

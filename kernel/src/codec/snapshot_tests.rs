@@ -7,7 +7,7 @@ use kelson_model::object::{DesiredObject, Lifecycle, ObjectKey, Origin};
 use kelson_model::principal::Principal;
 use kelson_model::request::Stage;
 use kelson_model::time::{ClusterTime, WallTime};
-use kelson_state::codec::{Chunk, Rebuild, TABLES};
+use kelson_state::codec::{Chunk, SnapshotDecoder, TABLES};
 use kelson_state::command::Command;
 use kelson_state::{Entry, Reply, State, apply};
 use serde_json::json;
@@ -29,7 +29,7 @@ fn written(state: &State) -> Vec<u8> {
     bytes
 }
 
-/// A state beside which this many objects of about a KiB lie.
+/// A state with this many extra objects of about 1 KiB.
 fn large(objects: u64) -> State {
     let mut state = State::default();
     for part in 0..objects / 100 {
@@ -67,10 +67,10 @@ fn large(objects: u64) -> State {
     state
 }
 
-/// The state of the core's golden tables, in which every table has rows.
-fn of_golden_tables() -> State {
+/// The state crate's golden state, in which every table has rows.
+fn golden_state() -> State {
     let tables = include_str!("../../state/tests/state/codec/golden/tables.hex");
-    let mut state = Rebuild::default();
+    let mut state = SnapshotDecoder::default();
     for table in TABLES {
         let name = table.form().name.replace(' ', "-") + " ";
         let newest = tables.lines().rfind(|line| line.starts_with(&name));
@@ -89,9 +89,9 @@ fn of_golden_tables() -> State {
 }
 
 #[test]
-fn a_snapshot_has_the_bytes_of_its_golden() {
+fn a_snapshot_matches_its_golden_file() {
     if std::env::var_os("KELSON_BLESS").is_some() {
-        let bytes = written(&of_golden_tables());
+        let bytes = written(&golden_state());
         let hex: String = hex::encode(bytes);
         let file = "/src/codec/golden/snapshot-v2.hex";
         std::fs::write(env!("CARGO_MANIFEST_DIR").to_owned() + file, hex + "\n").unwrap();
@@ -102,7 +102,7 @@ fn a_snapshot_has_the_bytes_of_its_golden() {
 }
 
 #[test]
-fn a_snapshot_that_is_cut_or_changed_anywhere_is_refused() {
+fn any_truncation_or_corruption_is_rejected() {
     let good = golden();
     for cut in 0..good.len() {
         assert!(read(&good[..cut]).is_err(), "cut at {cut}");
@@ -119,7 +119,7 @@ fn a_snapshot_that_is_cut_or_changed_anywhere_is_refused() {
 }
 
 #[test]
-fn a_chunk_that_is_left_out_or_there_twice_is_noticed() {
+fn a_missing_or_duplicate_chunk_is_detected() {
     let good = golden();
     let mut starts = vec![12];
     while let Some(start) = starts.last().filter(|start| **start < good.len()) {
@@ -135,7 +135,7 @@ fn a_chunk_that_is_left_out_or_there_twice_is_noticed() {
 }
 
 #[test]
-fn what_is_no_snapshot_or_of_another_version_is_told_from_damage() {
+fn a_wrong_magic_or_version_is_distinguished_from_corruption() {
     assert!(matches!(
         read(b"something else"),
         Err(CodecError::NotASnapshot)
@@ -145,14 +145,14 @@ fn what_is_no_snapshot_or_of_another_version_is_told_from_damage() {
     assert!(matches!(read(&newer), Err(CodecError::Version(3))));
 }
 
-/// Remembers the largest piece that it was given.
+/// Records the size of the largest write.
 #[derive(Default)]
-struct Pieces {
+struct RecordingWriter {
     bytes: Vec<u8>,
     largest: usize,
 }
 
-impl Write for Pieces {
+impl Write for RecordingWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.largest = self.largest.max(bytes.len());
         self.bytes.write(bytes)
@@ -163,9 +163,9 @@ impl Write for Pieces {
 }
 
 /// Gives a few bytes at a time.
-struct Slow<'a>(&'a [u8]);
+struct SlowReader<'a>(&'a [u8]);
 
-impl Read for Slow<'_> {
+impl Read for SlowReader<'_> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         let most = into.len().min(7);
         self.0.read(&mut into[..most])
@@ -175,7 +175,7 @@ impl Read for Slow<'_> {
 #[test]
 fn a_large_state_is_written_and_read_in_chunks_of_a_mebibyte_at_most() {
     let state = large(4000);
-    let mut pieces = Pieces::default();
+    let mut pieces = RecordingWriter::default();
     write_snapshot(&state, &mut pieces).unwrap();
     assert!(pieces.bytes.len() > 3 << 20);
     assert!(
@@ -184,6 +184,6 @@ fn a_large_state_is_written_and_read_in_chunks_of_a_mebibyte_at_most() {
         pieces.largest
     );
     assert!(read(&pieces.bytes).unwrap() == state);
-    let slow = read_snapshot(&mut Slow(&pieces.bytes)).unwrap();
+    let slow = read_snapshot(&mut SlowReader(&pieces.bytes)).unwrap();
     assert_eq!(slow.hash(), state.hash());
 }

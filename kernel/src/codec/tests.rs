@@ -4,13 +4,13 @@ use kelson_model::id::Index;
 use kelson_model::principal::Principal;
 use kelson_model::request::SetNamespace;
 use kelson_model::time::{ClusterTime, WallTime};
-use kelson_state::codec::Decoded;
-use kelson_state::command::{Command, FoundCluster};
+use kelson_state::codec::DecodedEntry;
+use kelson_state::command::{BootstrapCluster, Command};
 use kelson_state::version::CLUSTER_VERSION;
 use kelson_state::{Entry, Reply};
 use prost::Message;
 
-use super::first::Envelope;
+use super::format_v1::Envelope;
 use super::*;
 
 fn entry(command: Command) -> Entry {
@@ -28,7 +28,7 @@ fn entry(command: Command) -> Entry {
 
 fn sample() -> Vec<Entry> {
     vec![
-        entry(Command::FoundCluster(FoundCluster {
+        entry(Command::FoundCluster(BootstrapCluster {
             cluster: "c1".to_owned(),
         })),
         Entry {
@@ -46,18 +46,20 @@ pub(super) fn unhex(hex: &str) -> Vec<u8> {
 }
 
 #[test]
-fn entries_of_the_first_version_are_read_as_they_were() {
+fn format_1_entries_still_decode() {
     let lines = include_str!("golden/entries-v1.hex").lines();
-    let read: Vec<Decoded> = lines
+    let read: Vec<DecodedEntry> = lines
         .map(|line| decode_entry(&unhex(line)).unwrap())
         .collect();
     let sample = sample().into_iter();
-    let wanted: Vec<Decoded> = sample.map(|entry| Decoded { entry, since: 0 }).collect();
+    let wanted: Vec<DecodedEntry> = sample
+        .map(|entry| DecodedEntry { entry, since: 0 })
+        .collect();
     assert_eq!(read, wanted);
 }
 
 #[test]
-fn entries_and_replies_are_read_back_as_they_were_written() {
+fn entries_and_replies_round_trip() {
     for entry in sample() {
         let bytes = encode_entry(&entry, CLUSTER_VERSION).unwrap();
         assert_eq!(decode_entry(&bytes).unwrap().entry, entry);
@@ -71,7 +73,7 @@ fn entries_and_replies_are_read_back_as_they_were_written() {
 }
 
 #[test]
-fn an_unknown_form_is_an_error() {
+fn an_unknown_encoding_is_an_error() {
     let newer = Envelope {
         version: 2,
         body: Vec::new(),
@@ -96,7 +98,7 @@ fn an_unknown_form_is_an_error() {
 }
 
 #[test]
-fn a_program_of_the_first_version_refuses_what_this_one_writes() {
+fn a_format_1_binary_rejects_the_current_encoding() {
     for entry in sample() {
         let bytes = encode_entry(&entry, 0).unwrap();
         assert!(Envelope::decode(bytes.as_slice()).is_err());

@@ -55,7 +55,7 @@ impl Indexer {
             .filter(|old| old.cluster_version == state.cluster_version);
         match old
             .as_ref()
-            .and_then(|old| Some((old, state.noted_since(old.index)?)))
+            .and_then(|old| Some((old, state.touched_since(old.index)?)))
         {
             Some((old, rows)) => self.follow(old, state, rows, &hosts),
             None => self.rebuild(state),
@@ -77,14 +77,14 @@ impl Indexer {
     fn rebuild(&mut self, state: &State) {
         let objects = state.objects.values().filter(|it| it.has_ports());
         let names = objects
-            .map(|it| ScopedName::of(&it.key))
+            .map(|it| ScopedName::from_key(&it.key))
             .chain(self.catalog.services.keys().cloned());
         for name in names.collect::<BTreeSet<_>>() {
             self.index_service(state, &name, true);
         }
         let routes = state
             .objects_of_kind(ROUTE)
-            .map(|(key, _)| ScopedName::of(key));
+            .map(|(key, _)| ScopedName::from_key(key));
         for name in routes
             .chain(self.catalog.routes.keys().cloned())
             .collect::<BTreeSet<_>>()
@@ -118,10 +118,10 @@ impl Indexer {
         }
         for key in objects {
             if key.kind == ROUTE {
-                self.index_route(state, ScopedName::of(key));
+                self.index_route(state, ScopedName::from_key(key));
             }
             if has_service_changed(old, state, key) {
-                self.index_service(state, &ScopedName::of(key), true);
+                self.index_service(state, &ScopedName::from_key(key), true);
             }
         }
         for name in changed_keys(&old.services, &state.services) {
@@ -197,7 +197,7 @@ impl Indexer {
             return;
         }
         let (name, new) = (
-            ScopedName::of(task.object()),
+            ScopedName::from_key(task.object()),
             candidate(state, &mut self.hosts, task.id()),
         );
         let services = &mut self.catalog.services;
@@ -268,7 +268,7 @@ fn has_agent_changed(old: &State, new: &State, id: AgentId) -> bool {
 
 fn candidate(state: &State, hosts: &mut Hosts, id: TaskId) -> Option<Candidate> {
     let task = state.tasks.get(id)?;
-    let readiness = Readiness::of(state, task)?;
+    let readiness = Readiness::for_task(state, task)?;
     let agent = state.agents.get(&task.agent())?;
     let address = ip_of(agent).or_else(|| hosts.address(&agent.description.address))?;
     let endpoint = Endpoint {

@@ -9,7 +9,7 @@ use kelson_model::discovery::{Change, Interest};
 use kelson_proto::PAGE;
 use kelson_proto::v1::discovery_server::Discovery;
 use kelson_proto::v1::{DiscoveryBatch, DiscoveryRequest};
-use kelson_state::access::Who;
+use kelson_state::authz::Requester;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{interval, timeout};
 use tokio_stream::wrappers::ReceiverStream;
@@ -63,9 +63,9 @@ impl Discovery for DiscoveryService {
     ) -> Result<Response<Self::WatchStream>, Status> {
         let who = request
             .extensions()
-            .get::<Who>()
+            .get::<Requester>()
             .cloned()
-            .unwrap_or(Who::Stranger(None));
+            .unwrap_or(Requester::Stranger(None));
         let mut requests = request.into_inner();
         let first = timeout(TIMEOUT, requests.message())
             .await

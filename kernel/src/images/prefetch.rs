@@ -78,7 +78,7 @@ impl Kernel {
             .state()
             .agents
             .get(&agent)
-            .is_some_and(|it| it.takes_tasks())
+            .is_some_and(|it| it.is_schedulable())
         {
             if let Ok(result) = tokio::time::timeout(AGENT_CHECK, &mut download).await {
                 return result;
@@ -213,7 +213,7 @@ fn targets(
     let known = object.history.last().map_or(0, |it| it.templates.len());
     let with_agents = |(index, template): (usize, Result<TaskTemplate, _>)| {
         let template = template.ok()?;
-        let rules = Matchers::of(state, Some(&key.namespace), &template.placement);
+        let rules = Matchers::new(state, Some(&key.namespace), &template.placement);
         // An added template, such as a sidecar, may go to any agent of the workload.
         let ids = running
             .iter()
@@ -222,7 +222,7 @@ fn targets(
             let agent = state
                 .agents
                 .get(id)
-                .filter(|it| it.takes_tasks() && rules.suits(it))?;
+                .filter(|it| it.is_schedulable() && rules.matches(it))?;
             Some((*id, agent.description.name.clone()))
         });
         let agents = agents.collect();

@@ -92,7 +92,7 @@ impl Kernel {
         };
         opened.map(Some).map_err(|error| Delay {
             message: format!("cannot decrypt the pull secret \"{name}\": {error}"),
-            is_failure: !error.may_pass(),
+            is_failure: !error.is_transient(),
         })
     }
 }

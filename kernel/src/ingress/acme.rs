@@ -19,8 +19,8 @@ use tracing::warn;
 
 use crate::api::secret_recipient;
 use crate::kernel::Kernel;
-use crate::leader::Tenure;
-use crate::secrets::Unopened;
+use crate::leader::LeaderTerm;
+use crate::secrets::OpenSecretError;
 
 /// Lets a new Route or account reach the ingress nodes before the CA validates.
 const PROPAGATION: Duration = Duration::from_secs(1);
@@ -37,7 +37,7 @@ pub(super) fn issuer(state: &State) -> Option<(ObjectKey, AcmeIssuer)> {
 }
 
 pub(super) async fn register(
-    kernel: &Tenure,
+    kernel: &LeaderTerm,
     pool: &ObjectKey,
     issuer: &AcmeIssuer,
 ) -> Result<(), String> {
@@ -62,7 +62,7 @@ pub(super) struct Order {
 }
 
 impl Order {
-    pub(super) async fn place(&self, kernel: &Tenure, route: &ObjectKey) -> Result<(), String> {
+    pub(super) async fn place(&self, kernel: &LeaderTerm, route: &ObjectKey) -> Result<(), String> {
         sleep(PROPAGATION).await;
         let recipient = secret_recipient(kernel).await?;
         let account = kernel.state().acme.get(&self.pool).cloned();
@@ -100,7 +100,7 @@ impl Order {
 
 /// Encrypts a record for the newest key. One that no key decrypts is deleted, and so replaced.
 pub(super) async fn reencrypt(
-    kernel: &Tenure,
+    kernel: &LeaderTerm,
     owner: &ObjectKey,
     record: &AcmeRecord,
 ) -> Result<(), String> {
@@ -112,7 +112,7 @@ pub(super) async fn reencrypt(
         sleep(KEY_ARRIVAL).await;
     }
     let value = match decrypt(kernel, owner, record).await {
-        Err(Unopened::File(error)) => {
+        Err(OpenSecretError::File(error)) => {
             warn!(object = %owner, %error, "cannot decrypt an ACME record; replacing it");
             return store(kernel, owner, None).await;
         }
@@ -128,7 +128,7 @@ pub(super) async fn reencrypt(
 }
 
 pub(super) async fn store(
-    kernel: &Tenure,
+    kernel: &LeaderTerm,
     owner: &ObjectKey,
     record: Option<AcmeRecord>,
 ) -> Result<(), String> {
@@ -150,7 +150,7 @@ pub(super) async fn decrypt(
     kernel: &Kernel,
     owner: &ObjectKey,
     record: &AcmeRecord,
-) -> Result<Plaintext, Unopened> {
+) -> Result<Plaintext, OpenSecretError> {
     let file = record.encrypted.clone().into_bytes();
     kernel.open_secret_file(&secret_name(owner), file).await
 }

@@ -29,7 +29,7 @@ pub(super) fn check(
         let mut waiting = source
             .into_iter()
             .flat_map(|it| &it.kept)
-            .filter(|it| it.reason.waits());
+            .filter(|it| it.reason.is_waiting());
         let is_expected = now < route.generation_since.after(GRACE)
             || waiting.any(|it| it.object.namespace == *namespace && it.object.name == *service);
         let health = if is_expected {
@@ -61,7 +61,8 @@ pub(super) fn check(
         .workload
         .into_iter()
         .flat_map(|it| state.live_tasks_of(it));
-    let mut ready = tasks.filter(|task| Readiness::of(state, *task) == Some(Readiness::Ready));
+    let mut ready =
+        tasks.filter(|task| Readiness::for_task(state, *task) == Some(Readiness::Ready));
     if ready.any(|task| ports_of(workload, task).iter().any(|it| it.name == *port)) {
         return None;
     }

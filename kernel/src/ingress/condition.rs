@@ -15,7 +15,7 @@ pub(super) struct Condition(
 
 /// The status that the worst of the conditions gives a generation.
 pub(super) fn status(generation: u64, conditions: impl Iterator<Item = Condition>) -> Status {
-    let worst = conditions.max_by_key(|it| it.0.badness());
+    let worst = conditions.max_by_key(|it| it.0.severity());
     let Condition(health, reason, message) =
         worst.unwrap_or(Condition(Health::Healthy, "", String::new()));
     let printable = message.chars().filter(|it| !it.is_control());

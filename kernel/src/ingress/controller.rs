@@ -19,7 +19,7 @@ use super::backends;
 use super::certificates::{Certificates, Unchecked};
 use super::condition::{Condition, status};
 use super::jobs::Jobs;
-use crate::leader::Tenure;
+use crate::leader::LeaderTerm;
 
 /// Coalesces state changes.
 const MIN_INTERVAL: Duration = Duration::from_millis(200);
@@ -29,7 +29,7 @@ const MAX_INTERVAL: Duration = Duration::from_secs(1);
 const STATUSES_PER_ENTRY: usize = 50;
 
 /// Runs while this member leads; returns when the log has stopped.
-pub(crate) async fn run_routes(kernel: Tenure) {
+pub(crate) async fn run_routes(kernel: LeaderTerm) {
     let (mut states, mut jobs) = (kernel.watch(), Jobs::new(kernel.clone()));
     loop {
         let state = states.borrow_and_update().clone();
@@ -54,7 +54,7 @@ pub(crate) async fn run_routes(kernel: Tenure) {
     }
 }
 
-fn pass(kernel: &Tenure, state: &State, jobs: &mut Jobs) -> Vec<(ObjectKey, Status)> {
+fn pass(kernel: &LeaderTerm, state: &State, jobs: &mut Jobs) -> Vec<(ObjectKey, Status)> {
     let mut changed = Vec::new();
     if state.cluster_version < ROUTES_SINCE {
         return changed;

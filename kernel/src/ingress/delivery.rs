@@ -12,11 +12,11 @@ use kelson_model::agent::AgentState;
 use kelson_model::discovery::{Change, ScopedName};
 use kelson_model::id::Digest;
 use kelson_model::object::ObjectKey;
-use kelson_model::placement::is_like;
+use kelson_model::placement::matches_pattern;
 use kelson_model::route::{PrivatePem, RouteSpec, TlsUpdate};
 use kelson_model::secret::SecretName;
 use kelson_state::State;
-use kelson_state::access::Who;
+use kelson_state::authz::Requester;
 use kelson_state::placement::attribute;
 use kelson_state::record::AcmeRecord;
 use kelson_trust::Plaintext;
@@ -26,7 +26,7 @@ use tracing::warn;
 
 use super::acme;
 use crate::kernel::Kernel;
-use crate::secrets::Unopened;
+use crate::secrets::OpenSecretError;
 
 /// Coalesces state changes.
 const MIN_INTERVAL: Duration = Duration::from_millis(200);
@@ -72,7 +72,7 @@ impl Origin {
         Some(Self::Secret(name, tls.digest?))
     }
 
-    pub(super) async fn open(&self, kernel: &Kernel) -> Result<Plaintext, Unopened> {
+    pub(super) async fn open(&self, kernel: &Kernel) -> Result<Plaintext, OpenSecretError> {
         match self {
             Self::Secret(name, digest) => kernel.open_secret(name, digest).await,
             Self::Acme(route, record) => acme::decrypt(kernel, route, record).await,
@@ -81,7 +81,7 @@ impl Origin {
 }
 
 /// The TLS changes for one discovery stream. It ends only with the member.
-pub(crate) fn tls_changes(kernel: Kernel, who: Who) -> BoxStream<'static, Vec<Change>> {
+pub(crate) fn tls_changes(kernel: Kernel, who: Requester) -> BoxStream<'static, Vec<Change>> {
     let feed = Feed {
         states: kernel.watch(),
         kernel,
@@ -99,7 +99,7 @@ pub(crate) fn tls_changes(kernel: Kernel, who: Who) -> BoxStream<'static, Vec<Ch
 
 struct Feed {
     kernel: Kernel,
-    who: Who,
+    who: Requester,
     states: watch::Receiver<State>,
     thumbprint: Option<String>,
     retained: Option<TlsUpdate>,
@@ -202,22 +202,22 @@ impl Feed {
     }
 }
 
-fn may_hold_keys(state: &State, who: &Who) -> bool {
+fn may_hold_keys(state: &State, who: &Requester) -> bool {
     let agent = match who {
-        Who::Local => return true,
-        Who::Stranger(_) => None,
-        Who::Known(known) => known.agent().and_then(|id| state.agents.get(&id)),
+        Requester::Local => return true,
+        Requester::Stranger(_) => None,
+        Requester::Known(known) => known.agent().and_then(|id| state.agents.get(&id)),
     };
     let Some(agent) = agent.filter(|it| it.state != AgentState::Gone) else {
         return false;
     };
     state.ingress_pools().any(|(_, pool)| {
         let mut patterns = pool.select.iter();
-        patterns
-            .all(|(name, pattern)| attribute(agent, name).is_some_and(|it| is_like(it, pattern)))
-            && pool
-                .ingress
-                .and_then(|it| it.agents)
-                .is_none_or(|ids| ids.contains(&agent.id.to_string()))
+        patterns.all(|(name, pattern)| {
+            attribute(agent, name).is_some_and(|it| matches_pattern(it, pattern))
+        }) && pool
+            .ingress
+            .and_then(|it| it.agents)
+            .is_none_or(|ids| ids.contains(&agent.id.to_string()))
     })
 }

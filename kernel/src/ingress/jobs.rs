@@ -15,7 +15,7 @@ use tracing::warn;
 
 use super::acme;
 use super::delivery::Origin;
-use crate::leader::Tenure;
+use crate::leader::LeaderTerm;
 
 const FIRST_RETRY: Duration = Duration::from_secs(10);
 /// Public CAs allow only a few failed validations per host and hour.
@@ -48,13 +48,13 @@ struct Job {
 
 /// The jobs of one term.
 pub(super) struct Jobs {
-    kernel: Tenure,
+    kernel: LeaderTerm,
     orders: Arc<Semaphore>,
     jobs: BTreeMap<ObjectKey, Job>,
 }
 
 impl Jobs {
-    pub(super) fn new(kernel: Tenure) -> Self {
+    pub(super) fn new(kernel: LeaderTerm) -> Self {
         Self {
             kernel,
             orders: Arc::new(Semaphore::new(CONCURRENT_ORDERS)),
@@ -102,7 +102,7 @@ impl Jobs {
 }
 
 async fn run(
-    kernel: Tenure,
+    kernel: LeaderTerm,
     orders: Arc<Semaphore>,
     owner: ObjectKey,
     work: Work,
@@ -126,7 +126,12 @@ async fn run(
     }
 }
 
-async fn attempt(kernel: &Tenure, orders: &Semaphore, owner: &ObjectKey, work: &Work) -> Outcome {
+async fn attempt(
+    kernel: &LeaderTerm,
+    orders: &Semaphore,
+    owner: &ObjectKey,
+    work: &Work,
+) -> Outcome {
     match work {
         Work::Inspect(origin) => {
             let pem = origin.open(kernel).await.map_err(|it| it.to_string())?;

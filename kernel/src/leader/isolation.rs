@@ -8,13 +8,13 @@ use kelson_scheduling::isolation::{Retries, outdated};
 use kelson_state::command::Command;
 use tracing::warn;
 
-use crate::leader::Tenure;
+use crate::leader::LeaderTerm;
 
 /// How often the isolated workloads are checked.
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs while this member leads; returns when the log has stopped.
-pub(super) async fn run_isolation(kernel: Tenure) {
+pub(super) async fn run_isolation(kernel: LeaderTerm) {
     let mut retries = Retries::default();
     loop {
         tokio::time::sleep(INTERVAL).await;

@@ -1,12 +1,10 @@
-//! Leadership: what thinks begins with each term that this member leads, and ends with it.
+//! Starts the leader's loops when this member is elected, and stops them when its term ends.
 //!
-//! *Flow:* an election is won; what was committed before is applied here (the read barrier);
-//! cluster time goes on from the newest entry; what was remembered of an earlier term is dropped,
-//! the instances of schedulers with it; then the duties begin. When another term begins they are
-//! ended. *Guarantees:* no duty sees a state that lacks what was committed before its term; what a
-//! duty proposes is fenced by its term; the duties of one term have ended before those of the next
-//! begin here. *Caveats:* a duty ends where it waits next, and a turn that runs in the sandbox
-//! then runs on without any effect.
+//! *Flow:* after an election, a read barrier applies all earlier commits and cluster time resumes.
+//! The loops then start with no round state or scheduler instances from earlier terms.
+//! *Guarantees:* a loop sees everything committed before its term, and its proposals are fenced by
+//! that term. One term's loops stop before the next term's start. *Caveats:* a loop is cancelled at
+//! its next await, and a turn in the sandbox runs to completion without effect.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -22,122 +20,128 @@ use tracing::{info, warn};
 
 use super::isolation::run_isolation;
 use super::{
-    HandOver, Tenure, run_clock, run_fleet, run_frameworks, run_leases, run_rounds, run_upgrade,
+    LeaderTerm, TransferAttempts, run_clock, run_evictions, run_frameworks, run_leases, run_rounds,
+    run_upgrade,
 };
-use crate::blobs::run_records;
+use crate::blobs::run_blob_records;
 use crate::ingress::run_routes;
 use crate::kernel::{Inner, Kernel};
-use crate::members::run_membership;
+use crate::member_changes::run_membership;
 use kelson_kernel_raft::{Leadership, ReadError};
-use kelson_kernel_runtime::executor::OwnRuntime;
+use kelson_kernel_runtime::executor::DedicatedRuntime;
 
-/// Pause after a barrier that failed, and after a duty that has ended by itself.
-const PAUSE: Duration = Duration::from_millis(50);
+/// Delay after a failed barrier or an unexpected loop exit.
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// How a duty has ended by itself: why, where it must not be begun again.
-pub type DutyEnd = Result<(), String>;
+/// The result of a loop that exits by itself. An error is fatal and prevents a restart.
+pub type LeaderLoopResult = Result<(), String>;
 
-type Running = Pin<Box<dyn Future<Output = DutyEnd> + Send>>;
+type Running = Pin<Box<dyn Future<Output = LeaderLoopResult> + Send>>;
 
-/// Something that is done for as long as this member leads.
+/// A task that runs while this member is the leader.
 #[derive(Clone)]
-pub struct Duty {
+pub struct LeaderLoop {
     name: &'static str,
     /// Whether it has threads of its own.
-    is_apart: bool,
-    begin: Arc<dyn Fn(Tenure) -> Running + Send + Sync>,
+    has_own_runtime: bool,
+    start: Arc<dyn Fn(LeaderTerm) -> Running + Send + Sync>,
 }
 
-impl Duty {
-    /// Names a duty, and says how it begins. It is dropped when the term is over. The name is that
-    /// of its heart, where it has one.
-    pub fn new<F: Future<Output = DutyEnd> + Send + 'static>(
+impl LeaderLoop {
+    /// Defines a loop, whose future is dropped when the term ends. `name` must match its watchdog
+    /// name, if it has one.
+    pub fn new<F: Future<Output = LeaderLoopResult> + Send + 'static>(
         name: &'static str,
-        begin: impl Fn(Tenure) -> F + Send + Sync + 'static,
+        start: impl Fn(LeaderTerm) -> F + Send + Sync + 'static,
     ) -> Self {
         Self {
             name,
-            is_apart: false,
-            begin: Arc::new(move |tenure| Box::pin(begin(tenure))),
+            has_own_runtime: false,
+            start: Arc::new(move |leader| Box::pin(start(leader))),
         }
     }
 
-    /// The duties of every leader: frameworks, rounds, leases, agents that are away or drained,
-    /// members, clocks, blobs, Routes, and the upgrade of the cluster.
-    pub fn common() -> Vec<Self> {
-        let hand_over = HandOver::default();
+    /// The loops that every leader runs: frameworks, rounds, isolation, leases, evictions, Routes,
+    /// membership, clocks, blobs and upgrades.
+    pub fn defaults() -> Vec<Self> {
+        let transfer = TransferAttempts::default();
         vec![
-            Self::new("frameworks", |tenure| async {
-                run_frameworks(tenure).await;
+            Self::new("frameworks", |leader| async {
+                run_frameworks(leader).await;
                 Ok(())
             }),
             Self {
-                is_apart: true,
-                ..Self::new("rounds", |tenure| async {
-                    run_rounds(tenure).await;
+                has_own_runtime: true,
+                ..Self::new("rounds", |leader| async {
+                    run_rounds(leader).await;
                     Ok(())
                 })
             },
-            Self::new("isolation", |tenure| async {
-                run_isolation(tenure).await;
+            Self::new("isolation", |leader| async {
+                run_isolation(leader).await;
                 Ok(())
             }),
-            Self::new("leases", |tenure| async {
+            Self::new("leases", |leader| async {
                 // The log has stopped, which ends the member.
-                drop(run_leases(tenure).await);
+                drop(run_leases(leader).await);
                 Ok(())
             }),
-            Self::new("fleet", |tenure| async {
+            Self::new("fleet", |leader| async {
                 // As above.
-                drop(run_fleet(tenure).await);
+                drop(run_evictions(leader).await);
                 Ok(())
             }),
-            Self::new("routes", |tenure| async {
-                run_routes(tenure).await;
+            Self::new("routes", |leader| async {
+                run_routes(leader).await;
                 Ok(())
             }),
             Self::new("members", run_membership),
             Self::new("clock", run_clock),
-            Self::new("blob records", run_records),
-            Self::new("upgrade", move |tenure| {
-                run_upgrade(tenure, hand_over.clone())
+            Self::new("blob records", run_blob_records),
+            Self::new("upgrade", move |leader| {
+                run_upgrade(leader, transfer.clone())
             }),
         ]
     }
 }
 
-/// Does these duties in each term that this member leads, until the log has stopped or one of them
-/// must not be begun again.
+/// Runs the loops in each term in which this member is the leader, until the log stops or a loop
+/// fails.
 ///
 /// # Errors
-/// What that duty says, or that no thread can be started.
-pub async fn run_leader(kernel: Kernel, duties: Vec<Duty>) -> Result<(), String> {
-    let apart = OwnRuntime::start("kelson-rounds");
-    let apart = apart.map_err(|error| format!("cannot start scheduling threads: {error}"))?;
+/// The loop's error, or a failure to start threads.
+pub async fn run_leader(kernel: Kernel, loops: Vec<LeaderLoop>) -> Result<(), String> {
+    let dedicated = DedicatedRuntime::start("kelson-rounds");
+    let dedicated =
+        dedicated.map_err(|error| format!("cannot start scheduling threads: {error}"))?;
     let here = Handle::current();
-    let mut tenures = kernel.watch_tenure();
+    let mut terms = kernel.watch_leader_term();
     loop {
-        let Some(term) = *tenures.borrow_and_update() else {
-            if tenures.changed().await.is_err() {
+        let Some(term) = *terms.borrow_and_update() else {
+            if terms.changed().await.is_err() {
                 return Ok(());
             }
             continue;
         };
-        let tenure = Tenure::new(kernel.clone(), term);
-        let mut work: JoinSet<(&'static str, DutyEnd)> = JoinSet::new();
-        for duty in &duties {
-            let (name, running) = (duty.name, (duty.begin)(tenure.clone()));
-            let runtime = if duty.is_apart { apart.handle() } else { &here };
+        let leader = LeaderTerm::new(kernel.clone(), term);
+        let mut work: JoinSet<(&'static str, LeaderLoopResult)> = JoinSet::new();
+        for duty in &loops {
+            let (name, running) = (duty.name, (duty.start)(leader.clone()));
+            let runtime = if duty.has_own_runtime {
+                dedicated.handle()
+            } else {
+                &here
+            };
             work.spawn_on(async move { (name, running.await) }, runtime);
         }
         info!(term, "this member leads; starting the leader's loops");
         let verdict = tokio::select! {
-            over = tenures.wait_for(|now| *now != Some(term)) => over.map(drop).map_err(|_| None),
+            over = terms.wait_for(|now| *now != Some(term)) => over.map(drop).map_err(|_| None),
             ended = work.join_next() => Err(Some(ended)),
         };
         work.shutdown().await;
-        for duty in &duties {
-            kernel.hearts().forget(duty.name);
+        for duty in &loops {
+            kernel.watchdog().unregister(duty.name);
         }
         drop_instances(&kernel);
         *kernel.memory() = RoundMemory::default();
@@ -153,7 +157,7 @@ pub async fn run_leader(kernel: Kernel, duties: Vec<Duty>) -> Result<(), String>
                     duty = name,
                     "a leader loop stopped unexpectedly; restarting all of them"
                 );
-                sleep(PAUSE).await;
+                sleep(RETRY_DELAY).await;
             }
         }
     }
@@ -165,20 +169,23 @@ fn drop_instances(kernel: &Kernel) {
     }
 }
 
-/// Takes up the leadership of each term and lays it down, for as long as the member lives and
-/// somebody holds the kernel.
-pub(crate) async fn run_tenures(kernel: Weak<Inner>, mut leadership: watch::Receiver<Leadership>) {
+/// Begins and ends leader terms as Raft leadership changes, until the member stops or the kernel is
+/// dropped.
+pub(crate) async fn track_leadership(
+    kernel: Weak<Inner>,
+    mut leadership: watch::Receiver<Leadership>,
+) {
     loop {
         let now = *leadership.borrow_and_update();
-        let mine = |new: &Leadership| new.is_mine && new.term == now.term;
-        if now.is_mine {
+        let mine = |new: &Leadership| new.is_leader && new.term == now.term;
+        if now.is_leader {
             while mine(&leadership.borrow()) {
-                let Some(own) = kernel.upgrade().map(Kernel::of) else {
+                let Some(own) = kernel.upgrade().map(Kernel::from_inner) else {
                     return;
                 };
                 match own.member().read_barrier().await {
                     Ok(()) => {
-                        own.begin_tenure(now.term);
+                        own.begin_leader_term(now.term);
                         break;
                     }
                     Err(ReadError::Stopped { .. }) => return,
@@ -187,13 +194,13 @@ pub(crate) async fn run_tenures(kernel: Weak<Inner>, mut leadership: watch::Rece
                     }
                 }
                 drop(own);
-                sleep(PAUSE).await;
+                sleep(RETRY_DELAY).await;
             }
             let is_known = leadership.wait_for(|new| !mine(new)).await.is_ok();
-            let Some(own) = kernel.upgrade().map(Kernel::of) else {
+            let Some(own) = kernel.upgrade().map(Kernel::from_inner) else {
                 return;
             };
-            own.end_tenure();
+            own.end_leader_term();
             if !is_known {
                 return;
             }

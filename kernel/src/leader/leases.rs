@@ -1,63 +1,63 @@
-//! Leases: an agent of which nobody tells for longer than its lease is unreachable.
+//! Marks agents as unreachable when their leases expire.
 
 use std::time::Duration;
 
 use kelson_model::agent::AgentState;
 use kelson_model::id::{AgentId, Index};
-use kelson_state::command::{Command, OfAgent, SetAgentState, Together};
+use kelson_state::command::{AgentBatch, AgentCommand, Command, SetAgentState};
 use kelson_state::{RowKey, State};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::attendance::Roll;
-use crate::leader::Tenure;
-use crate::proposing::SubmitError;
+use crate::heartbeats::LivenessTable;
+use crate::leader::LeaderTerm;
+use crate::proposals::SubmitError;
 use crate::sessions::SessionId;
 
-/// The part of a lease by which this side waits longer: clocks of machines differ by less.
-const MARGIN: u32 = 10;
-/// How often in a lease new agents are looked for, at most.
-const LOOKS: u32 = 4;
+/// The leader waits an extra lease divided by this, which exceeds the clock drift between nodes.
+const MARGIN_DIVISOR: u32 = 10;
+/// Maximum scans for new agents per lease period.
+const SCANS_PER_LEASE: u32 = 4;
 /// Agents that one entry marks.
-const AT_ONCE: usize = 1_000;
-/// One look takes less than this.
-const BEAT: Duration = Duration::from_secs(30);
+const AGENTS_PER_ENTRY: usize = 1_000;
+/// Watchdog deadline for one pass.
+const WATCHDOG_DEADLINE: Duration = Duration::from_secs(30);
 
-/// Marks the agents that are missed, while this member leads.
+/// The leader loop that marks overdue agents.
 ///
-/// *Flow:* the roll says who is overdue; whoever is ready by the log and attached to nobody is
-/// missed from the moment when that is seen. *Guarantees:* an agent's own lease is over before it
-/// is marked, also where it was given under another leader; one that attaches before the mark is
-/// committed is not marked, whichever process of it. *Caveats:* while all is well it wakes about
-/// once in a lease, however many agents there are.
+/// *Flow:* the liveness table reports overdue agents. An agent that is ready in the log but has no
+/// session times out from when that is noticed. *Guarantees:* an agent's own lease expires before
+/// it is marked, even if an earlier leader granted it. An agent that attaches before the mark
+/// commits is not marked, even from a new process. *Cost:* in a healthy cluster it wakes about once
+/// per lease, regardless of the number of agents.
 ///
 /// # Errors
 /// The log has stopped.
-pub async fn run_leases(kernel: Tenure) -> Result<(), SubmitError> {
+pub async fn run_leases(kernel: LeaderTerm) -> Result<(), SubmitError> {
     let lease = kernel.config().lease;
-    let patience = lease + lease / MARGIN;
-    let heart = kernel.hearts().start("leases");
+    let timeout = lease + lease / MARGIN_DIVISOR;
+    let watchdog = kernel.watchdog().register("leases");
     let mut view = kernel.watch();
     let mut seen = None;
     loop {
-        heart.works("looks who is missed", BEAT);
+        watchdog.working("looks who is missed", WATCHDOG_DEADLINE);
         let state = view.borrow_and_update().clone();
         let now = Instant::now();
         let (overdue, next) = {
-            let mut roll = kernel.roll();
-            let Some(roll) = roll.as_mut().filter(|roll| roll.term == kernel.term()) else {
+            let mut table = kernel.liveness();
+            let Some(table) = table.as_mut().filter(|table| table.term == kernel.term()) else {
                 // The term is over, and this loop with it.
                 return Ok(());
             };
-            expect_ready(roll, &state, seen, now);
-            (roll.overdue(now, patience), roll.next(patience))
+            expect_ready(table, &state, seen, now);
+            (table.overdue(now, timeout), table.next_deadline(timeout))
         };
         seen = Some(state.index);
-        for some in overdue.chunks(AT_ONCE) {
-            mark(&kernel, some).await?;
+        for some in overdue.chunks(AGENTS_PER_ENTRY) {
+            mark_unreachable(&kernel, some).await?;
         }
-        heart.waits("for a lease to end", None);
+        watchdog.waiting("for a lease to end", None);
         let changed = async {
-            sleep(lease / LOOKS).await;
+            sleep(lease / SCANS_PER_LEASE).await;
             view.changed().await
         };
         let over = async {
@@ -76,15 +76,15 @@ pub async fn run_leases(kernel: Tenure) -> Result<(), SubmitError> {
     }
 }
 
-/// Notes the agents that are ready by the log, as far as that is news.
-fn expect_ready(roll: &mut Roll, state: &State, seen: Option<Index>, now: Instant) {
+/// Adds the ready agents that changed since `seen` to the table.
+fn expect_ready(table: &mut LivenessTable, state: &State, seen: Option<Index>, now: Instant) {
     let mut expect = |id: AgentId| {
         let agent = state.agents.get(&id);
         if let Some(agent) = agent.filter(|agent| agent.state == AgentState::Ready) {
-            roll.expect(id, agent.session, now);
+            table.expect_agent(id, agent.session, now);
         }
     };
-    match seen.and_then(|seen| state.noted_since(seen)) {
+    match seen.and_then(|seen| state.touched_since(seen)) {
         Some(noted) => {
             for key in noted {
                 if let RowKey::Agent(id) = key {
@@ -96,13 +96,16 @@ fn expect_ready(roll: &mut Roll, state: &State, seen: Option<Index>, now: Instan
     }
 }
 
-/// Marks agents, many in one entry.
-async fn mark(kernel: &Tenure, overdue: &[(AgentId, SessionId)]) -> Result<(), SubmitError> {
+/// Marks a batch of agents in one entry.
+async fn mark_unreachable(
+    kernel: &LeaderTerm,
+    overdue: &[(AgentId, SessionId)],
+) -> Result<(), SubmitError> {
     let state = kernel.state();
     let missed = overdue.iter().filter_map(|(agent, session)| {
         let known = state.agents.get(agent)?;
-        // One that has said itself that it ends is none that is missed.
-        (known.state == AgentState::Ready).then_some(OfAgent::State(SetAgentState {
+        // Skip agents that have already announced their shutdown.
+        (known.state == AgentState::Ready).then_some(AgentCommand::State(SetAgentState {
             agent: *agent,
             incarnation: known.incarnation,
             session: Some(session.since),
@@ -110,22 +113,22 @@ async fn mark(kernel: &Tenure, overdue: &[(AgentId, SessionId)]) -> Result<(), S
             is_leaving: false,
         }))
     });
-    let commands: Vec<OfAgent> = missed.collect();
+    let commands: Vec<AgentCommand> = missed.collect();
     let outcome = if commands.is_empty() {
         Ok(())
     } else {
-        let together = Command::Together(Together { commands });
-        kernel.propose(together).await.map(drop)
+        let batch = Command::Together(AgentBatch { commands });
+        kernel.propose(batch).await.map(drop)
     };
     if let Err(error) = &outcome {
         let agents = overdue.len();
         tracing::warn!(agents, %error, "agents could not be marked as unreachable");
     }
-    if let Some(roll) = kernel.roll().as_mut() {
+    if let Some(table) = kernel.liveness().as_mut() {
         for (agent, session) in overdue {
             match &outcome {
-                Ok(()) => roll.settle(*agent, *session),
-                Err(_) => roll.spare(*agent, *session, Instant::now()),
+                Ok(()) => table.settle(*agent, *session),
+                Err(_) => table.restart_timeout(*agent, *session, Instant::now()),
             }
         }
     }

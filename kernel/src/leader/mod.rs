@@ -1,23 +1,22 @@
-//! What only the leader does: rounds of turns, putting frameworks in force, watching leases, clocks
-//! and what time makes due on agents, previews.
-//! `leadership.rs` begins and ends them with each term.
+//! The loops that run only on the leader: scheduling rounds, framework installation, lease expiry,
+//! clock checks, evictions and upgrades. `leadership.rs` starts and stops them with each term.
 
-mod clock;
-mod fleet;
+mod clock_skew;
+mod evictions;
 mod frameworks;
 mod isolation;
 mod leadership;
 mod leases;
 mod rounds;
-mod tenure;
+mod term;
 mod upgrade;
 
-pub(crate) use clock::{follow_clock, run_clock};
-pub use fleet::run_fleet;
+pub(crate) use clock_skew::{run_clock, sync_epoch};
+pub use evictions::run_evictions;
 pub use frameworks::run_frameworks;
-pub(crate) use leadership::run_tenures;
-pub use leadership::{Duty, DutyEnd, run_leader};
+pub(crate) use leadership::track_leadership;
+pub use leadership::{LeaderLoop, LeaderLoopResult, run_leader};
 pub use leases::run_leases;
 pub use rounds::run_rounds;
-pub use tenure::Tenure;
-pub(crate) use upgrade::{HandOver, run_upgrade};
+pub use term::LeaderTerm;
+pub(crate) use upgrade::{TransferAttempts, run_upgrade};

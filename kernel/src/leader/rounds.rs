@@ -1,14 +1,13 @@
-//! Rounds: plans turns, runs them in the sandbox, proposes what they want.
+//! The scheduling loop: plans rounds, runs turns in the sandbox and proposes their outcomes.
 //!
-//! *Flow:* plan whenever something has changed, a turn has ended, a wake-up is due or somebody
-//! pokes; run the planned turns on a pool of the machine's size; propose what each wants when it
-//! ends. *Guarantees:* no seat waits for another one's turn; a turn that is void, lost or not
-//! accepted has changed nothing, its instance is dropped, and its changes are shown again; an
-//! outcome that says nothing new writes no entry; nothing but the end of the log ends the loop.
-//! *Assumes:* this member leads; what it proposes is fenced by its term. *Caveats:* large turns are
-//! proposed one after the other, so that nobody stands behind many of them in the log; a turn that
-//! waits for a place in the pool sees the state as of when it was planned; a seat whose component
-//! is still being loaded gets its first turn when that is there.
+//! *Flow:* a round is planned on a state change, a finished turn, a wake-up or an explicit request.
+//! Turns run in a pool sized to the CPU count, and each is proposed when it finishes. *Guarantees:*
+//! no seat waits for another seat's turn. An aborted, lost or rejected turn has no effect: its
+//! instance is dropped and its changes are delivered again. A no-op outcome writes no entry. The
+//! loop exits only when the log stops. *Assumes:* this member is the leader, and proposals are
+//! fenced by its term. *Caveats:* large turns are proposed serially, to bound head-of-line blocking
+//! in the log. A queued turn sees the state from when it was planned. A seat's first turn waits for
+//! its component to load.
 
 use std::collections::BTreeSet;
 use std::future::Future;
@@ -18,12 +17,12 @@ use std::time::Duration;
 use kelson_model::framework::LogLevel;
 use kelson_model::id::Digest;
 use kelson_model::time::ClusterTime;
-use kelson_scheduler_api::{SchedulerHost, SeatId, TurnFault, TurnOutcome};
+use kelson_scheduler_api::{SchedulerHost, SeatId, TurnError, TurnOutcome};
 use kelson_scheduling::isolation::{Symptom, diagnose};
-use kelson_scheduling::probation::news_of_probation;
-use kelson_scheduling::round::{Pause, PlannedTurn, RoundMemory, plan_round, says_nothing};
+use kelson_scheduling::probation::failure_update;
+use kelson_scheduling::round::{PlannedTurn, RoundMemory, SeatBackoff, is_no_op, plan_round};
 use kelson_state::command::{Command, EndProbation};
-use kelson_state::record::MOST_STRIKES;
+use kelson_state::record::MAX_STRIKES;
 use kelson_state::{Reply, State};
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
 use tokio::task::JoinSet;
@@ -31,42 +30,42 @@ use tokio::time::{Instant, sleep};
 use tracing::{Instrument, info_span, warn};
 
 use crate::kernel::Kernel;
-use crate::leader::Tenure;
-use crate::metrics::{Metrics, Since};
-use crate::proposing::SubmitError;
+use crate::leader::LeaderTerm;
+use crate::metrics::{Metrics, Stopwatch};
+use crate::proposals::SubmitError;
 use kelson_kernel_raft::ProposeError;
 use kelson_kernel_runtime::blocking::blocking;
-use kelson_kernel_runtime::watchdog::Heart;
+use kelson_kernel_runtime::watchdog::WatchdogHandle;
 
 /// Longest sleep without a wake-up; a round that finds nothing costs microseconds.
-const IDLE: Duration = Duration::from_secs(30);
-/// How long the loop may be busy, or late for its own wake-up, before somebody should look.
-const LATE: Duration = Duration::from_secs(10);
-/// First and longest pause after a proposal that the log did not take; it doubles in between.
-const FIRST_PAUSE: Duration = Duration::from_millis(100);
-const LONGEST_PAUSE: Duration = Duration::from_secs(5);
+const MAX_IDLE: Duration = Duration::from_secs(30);
+/// Watchdog deadline for planning a round or missing a wake-up.
+const WATCHDOG_DEADLINE: Duration = Duration::from_secs(10);
+/// Bounds of the exponential backoff after a failed proposal.
+const MIN_BACKOFF: Duration = Duration::from_millis(100);
+const MAX_BACKOFF: Duration = Duration::from_secs(5);
 
-/// Operations that are proposed and not applied, at most; a turn that has more goes alone. Leases,
-/// attaches and people's requests stand behind them in the log.
-const PROPOSED: u32 = 2000;
+/// Maximum proposed but unapplied operations, since leases, attaches and user requests queue behind
+/// them. A larger turn is proposed alone.
+const MAX_IN_FLIGHT_OPERATIONS: u32 = 2000;
 /// A turn with no more operations than this waits for no other.
-const FEW: u32 = 16;
+const SMALL_TURN_OPERATIONS: u32 = 16;
 
-/// What the turns under way share.
-struct Pool {
-    /// One for each that runs.
-    places: Arc<Semaphore>,
-    /// See [`PROPOSED`].
+/// Concurrency limits shared by all turns.
+struct TurnPool {
+    /// One permit per running turn.
+    permits: Arc<Semaphore>,
+    /// See [`MAX_IN_FLIGHT_OPERATIONS`].
     operations: Semaphore,
-    /// One diagnosis runs at a time, outside `places`, so that no other seat's turn waits for it.
+    /// One diagnosis runs at a time, outside `permits`, so that no other seat's turn waits for it.
     diagnoses: Semaphore,
 }
 
-impl Pool {
-    fn new(places: usize) -> Self {
+impl TurnPool {
+    fn new(permits: usize) -> Self {
         Self {
-            places: Arc::new(Semaphore::new(places)),
-            operations: Semaphore::new(PROPOSED as usize),
+            permits: Arc::new(Semaphore::new(permits)),
+            operations: Semaphore::new(MAX_IN_FLIGHT_OPERATIONS as usize),
             diagnoses: Semaphore::new(1),
         }
     }
@@ -74,39 +73,42 @@ impl Pool {
     /// Waits until so many operations may be proposed.
     async fn admit(&self, operations: usize) -> Option<SemaphorePermit<'_>> {
         let count = u32::try_from(operations).unwrap_or(u32::MAX);
-        if count <= FEW {
+        if count <= SMALL_TURN_OPERATIONS {
             return None;
         }
-        self.operations.acquire_many(count.min(PROPOSED)).await.ok()
+        self.operations
+            .acquire_many(count.min(MAX_IN_FLIGHT_OPERATIONS))
+            .await
+            .ok()
     }
 }
 
 /// What the loop needs of a kernel.
-pub(crate) trait Ground: Clone + Send + Sync + 'static {
+pub(crate) trait RoundContext: Clone + Send + Sync + 'static {
     /// Sees every published state, the newest only where it is slow.
     fn watch(&self) -> watch::Receiver<State>;
-    /// Hears of every poke.
-    fn watch_pokes(&self) -> watch::Receiver<u64>;
+    /// Watches explicit requests for a round.
+    fn watch_round_requests(&self) -> watch::Receiver<u64>;
     /// Cluster time.
     fn now(&self) -> ClusterTime;
-    /// What is remembered from round to round; held for a moment only.
+    /// Locks the state kept between rounds. Hold the lock only briefly.
     fn memory(&self) -> MutexGuard<'_, RoundMemory>;
     /// The sandbox of the schedulers.
     fn host(&self) -> &Arc<dyn SchedulerHost>;
-    /// The components whose schedulers can be asked. It pokes when there are more.
+    /// The components that have finished loading. Each addition requests a round.
     fn components(&self) -> Arc<BTreeSet<Digest>>;
-    /// Where it is measured.
+    /// The metrics to record to.
     fn metrics(&self) -> &Metrics;
     /// Proposes a command and waits until it is applied and published.
     fn propose(&self, command: Command) -> impl Future<Output = Result<Reply, SubmitError>> + Send;
 }
 
-impl Ground for Tenure {
+impl RoundContext for LeaderTerm {
     fn watch(&self) -> watch::Receiver<State> {
         Kernel::watch(self)
     }
-    fn watch_pokes(&self) -> watch::Receiver<u64> {
-        Kernel::watch_pokes(self)
+    fn watch_round_requests(&self) -> watch::Receiver<u64> {
+        Kernel::watch_round_requests(self)
     }
     fn now(&self) -> ClusterTime {
         Kernel::now(self)
@@ -124,42 +126,46 @@ impl Ground for Tenure {
         Kernel::metrics(self)
     }
     async fn propose(&self, command: Command) -> Result<Reply, SubmitError> {
-        Tenure::propose(self, command).await
+        LeaderTerm::propose(self, command).await
     }
 }
 
 /// Runs rounds while this member leads; returns when the log has stopped.
-pub async fn run_rounds(kernel: Tenure) {
-    let heart = kernel.hearts().start("rounds");
-    let places = std::thread::available_parallelism().map_or(2, usize::from);
-    run_rounds_on(kernel, heart, places).await;
+pub async fn run_rounds(kernel: LeaderTerm) {
+    let watchdog = kernel.watchdog().register("rounds");
+    let permits = std::thread::available_parallelism().map_or(2, usize::from);
+    run_rounds_on(kernel, watchdog, permits).await;
 }
 
 /// Runs rounds with at most this many turns at a time.
-pub(crate) async fn run_rounds_on(ground: impl Ground, heart: Heart, places: usize) {
-    let mut view = ground.watch();
-    let mut pokes = ground.watch_pokes();
-    let pool = Arc::new(Pool::new(places));
+pub(crate) async fn run_rounds_on(
+    context: impl RoundContext,
+    watchdog: WatchdogHandle,
+    permits: usize,
+) {
+    let mut view = context.watch();
+    let mut requests = context.watch_round_requests();
+    let pool = Arc::new(TurnPool::new(permits));
     let mut turns: JoinSet<Result<(), SubmitError>> = JoinSet::new();
-    let mut trouble = Trouble::default();
+    let mut backoff = Backoff::default();
     loop {
-        heart.works("plans a round", LATE);
-        let sleep_for = match trouble.until() {
+        watchdog.working("plans a round", WATCHDOG_DEADLINE);
+        let sleep_for = match backoff.until() {
             Some(until) => until.saturating_duration_since(Instant::now()),
-            None => begin_round(&ground, &mut view, &pool, &mut turns),
+            None => begin_round(&context, &mut view, &pool, &mut turns),
         };
         let waits = match turns.len() {
             0 => "for a change or a wake-up".to_owned(),
             count => format!("for {count} turns in progress, a change or a wake-up"),
         };
-        heart.waits(waits, Some(sleep_for + LATE));
+        watchdog.waiting(waits, Some(sleep_for + WATCHDOG_DEADLINE));
         tokio::select! {
             changed = view.changed() => if changed.is_err() { return },
-            _ = pokes.changed() => {}
+            _ = requests.changed() => {}
             Some(ended) = turns.join_next(), if !turns.is_empty() => {
                 let mut ended = Some(ended);
                 while let Some(result) = ended {
-                    if trouble.note(result.unwrap_or(Ok(()))).is_err() {
+                    if backoff.note(result.unwrap_or(Ok(()))).is_err() {
                         return;
                     }
                     ended = turns.try_join_next();
@@ -170,43 +176,44 @@ pub(crate) async fn run_rounds_on(ground: impl Ground, heart: Heart, places: usi
     }
 }
 
-/// Plans a round and begins its turns; returns for how long nothing is due.
+/// Plans a round and starts its turns. Returns the time until the next wake-up.
 fn begin_round(
-    ground: &impl Ground,
+    context: &impl RoundContext,
     view: &mut watch::Receiver<State>,
-    pool: &Arc<Pool>,
+    pool: &Arc<TurnPool>,
     turns: &mut JoinSet<Result<(), SubmitError>>,
 ) -> Duration {
-    let since = Since::now();
+    let since = Stopwatch::start();
     let (round, now) = {
-        // The state is read under the lock: what the memory knows of ended turns is never newer.
-        let mut memory = ground.memory();
+        // Read the state under the lock, so that it is at least as new as the memory's finished
+        // turns.
+        let mut memory = context.memory();
         let state = view.borrow_and_update().clone();
-        memory.note_components(ground.components());
-        let now = ground.now();
+        memory.set_loaded_components(context.components());
+        let now = context.now();
         (plan_round(&state, &mut memory, now), now)
     };
-    ground.metrics().planned(since);
-    for seat in &round.unsure {
-        ground.host().drop_instance(seat);
+    context.metrics().record_round(since);
+    for seat in &round.stale_instances {
+        context.host().drop_instance(seat);
     }
     for turn in round.turns {
         let span = info_span!("turn", seat = %turn.request.seat, turn = turn.request.turn_no);
-        turns.spawn(take(ground.clone(), Arc::clone(pool), turn).instrument(span));
+        turns.spawn(run_turn(context.clone(), Arc::clone(pool), turn).instrument(span));
     }
     let until = |at: ClusterTime| Duration::from_millis(at.since(now).0);
-    round.wake_at.map_or(IDLE, until).min(IDLE)
+    round.wake_at.map_or(MAX_IDLE, until).min(MAX_IDLE)
 }
 
-/// What the log did not take lately.
+/// Exponential backoff after failed proposals.
 #[derive(Default)]
-struct Trouble {
+struct Backoff {
     pause: Duration,
     until: Option<Instant>,
 }
 
-impl Trouble {
-    /// Until when nothing is proposed, where that is not over.
+impl Backoff {
+    /// The end of the current backoff, if any.
     fn until(&mut self) -> Option<Instant> {
         self.until = self.until.filter(|until| *until > Instant::now());
         self.until
@@ -227,7 +234,7 @@ impl Trouble {
                 Err(())
             }
             Err(error) => {
-                self.pause = (self.pause * 2).clamp(FIRST_PAUSE, LONGEST_PAUSE);
+                self.pause = (self.pause * 2).clamp(MIN_BACKOFF, MAX_BACKOFF);
                 self.until = Some(Instant::now() + self.pause);
                 warn!(%error, pause = ?self.pause, "cannot commit a turn; retrying");
                 Ok(())
@@ -236,40 +243,44 @@ impl Trouble {
     }
 }
 
-/// Runs one turn in the sandbox and sees to what became of it.
-async fn take<G: Ground>(ground: G, pool: Arc<Pool>, turn: PlannedTurn) -> Result<(), SubmitError> {
+/// Runs one turn in the sandbox and handles its outcome.
+async fn run_turn<G: RoundContext>(
+    context: G,
+    pool: Arc<TurnPool>,
+    turn: PlannedTurn,
+) -> Result<(), SubmitError> {
     let turn = Arc::new(turn);
-    let place = Arc::clone(&pool.places).acquire_owned().await;
-    let (running, host) = (Arc::clone(&turn), Arc::clone(ground.host()));
+    let permit = Arc::clone(&pool.permits).acquire_owned().await;
+    let (running, host) = (Arc::clone(&turn), Arc::clone(context.host()));
     let span = tracing::Span::current();
-    let metrics = ground.metrics().clone();
+    let metrics = context.metrics().clone();
     let result = blocking(move || {
         let _entered = span.enter();
-        let since = Since::now();
+        let since = Stopwatch::start();
         let result = host.turn(&running.request);
-        metrics.turned(since);
-        drop(place);
+        metrics.record_turn(since);
+        drop(permit);
         result
     });
     let result = result.await.unwrap_or_else(|error| {
-        Err(TurnFault::Trapped {
+        Err(TurnError::Trapped {
             call: "turn",
             message: format!("the sandbox itself failed: {error}"),
         })
     });
-    let symptom = Symptom::of(&turn, &result, &ground.memory());
+    let symptom = Symptom::detect(&turn, &result, &context.memory());
     if let Some(symptom) = symptom
-        && isolate(&ground, &pool, &turn, symptom).await?
+        && isolate(&context, &pool, &turn, symptom).await?
     {
         return Ok(());
     }
     let operations = result.as_ref().map_or(0, |it| it.operations.len());
     let _admitted = pool.admit(operations).await;
-    settle(&ground, &turn, result).await?;
-    let state = ground.watch().borrow().clone();
-    let news = news_of_probation(&state, &ground.memory(), &turn.request.seat);
-    if let Some(news) = news {
-        ground.propose(Command::FailFramework(news)).await?;
+    commit_turn(&context, &turn, result).await?;
+    let state = context.watch().borrow().clone();
+    let update = failure_update(&state, &context.memory(), &turn.request.seat);
+    if let Some(update) = update {
+        context.propose(Command::FailFramework(update)).await?;
     }
     Ok(())
 }
@@ -277,12 +288,12 @@ async fn take<G: Ground>(ground: G, pool: Arc<Pool>, turn: PlannedTurn) -> Resul
 /// Isolates the workload that causes a symptom, if there is one, and has the turn repeated without
 /// it. Returns whether it did.
 async fn isolate(
-    ground: &impl Ground,
-    pool: &Pool,
+    context: &impl RoundContext,
+    pool: &TurnPool,
     turn: &Arc<PlannedTurn>,
     symptom: Symptom,
 ) -> Result<bool, SubmitError> {
-    let (probed, host) = (Arc::clone(turn), Arc::clone(ground.host()));
+    let (probed, host) = (Arc::clone(turn), Arc::clone(context.host()));
     let found = {
         let _permit = pool.diagnoses.acquire().await;
         blocking(move || diagnose(host.as_ref(), &probed, symptom)).await
@@ -293,40 +304,40 @@ async fn isolate(
     };
     let error = command.failure.as_ref().map(|it| it.error.as_str());
     warn!(workload = %command.workload, error, "isolating a workload that its scheduler fails on");
-    let reply = ground.propose(Command::IsolateWorkload(command)).await;
+    let reply = context.propose(Command::IsolateWorkload(command)).await;
     if matches!(reply, Ok(Reply::Refused(_)) | Err(_)) {
         warn!(?reply, "the workload was not isolated");
     }
     // Even then the turn must not commit: the entry may be applied later and hold its messages.
-    ground.metrics().turn_ended("void");
-    ground.host().drop_instance(&turn.request.seat);
-    ground.memory().turn_was_lost(turn);
+    context.metrics().record_turn_outcome("void");
+    context.host().drop_instance(&turn.request.seat);
+    context.memory().turn_lost(turn);
     reply.map(|_| true)
 }
 
-/// Makes one turn true, or sees to it that it has changed nothing.
-async fn settle(
-    ground: &impl Ground,
+/// Commits a turn, or ensures that it has no effect.
+async fn commit_turn(
+    context: &impl RoundContext,
     turn: &PlannedTurn,
-    result: Result<TurnOutcome, TurnFault>,
+    result: Result<TurnOutcome, TurnError>,
 ) -> Result<(), SubmitError> {
     let seat = &turn.request.seat;
     let result = result.and_then(|outcome| {
-        let state = ground.watch().borrow().clone();
-        // What the component before says behind the switch is lost, and no fault of anybody's.
-        if is_in_force(&state, turn) {
-            state.check_foretold(seat, &outcome.operations)?;
+        let state = context.watch().borrow().clone();
+        // A turn of a replaced component is discarded, which does not count as a failure.
+        if is_active(&state, turn) {
+            state.check_against_dry_run(seat, &outcome.operations)?;
         }
         Ok(outcome)
     });
     let outcome = match result {
         Ok(outcome) => outcome,
-        Err(fault) if ground.components().contains(&turn.request.component) => {
-            return void(ground, turn, &fault).await;
+        Err(fault) if context.components().contains(&turn.request.component) => {
+            return abort_turn(context, turn, &fault).await;
         }
         Err(_) => {
-            // Its framework has another one by now, and this one was let go of.
-            lost(ground, turn);
+            // The component was replaced and unloaded.
+            discard_turn(context, turn);
             return Ok(());
         }
     };
@@ -340,75 +351,83 @@ async fn settle(
     }
     let is_full = outcome.is_full;
     let command = {
-        let mut memory = ground.memory();
-        memory.turn_wishes(turn, &outcome);
-        let state = ground.watch().borrow().clone();
-        if says_nothing(&state, seat, &outcome, turn.request.now) {
-            memory.turn_counted(turn, &state);
-            ground.metrics().turn_ended("quiet");
+        let mut memory = context.memory();
+        memory.record_outcome(turn, &outcome);
+        let state = context.watch().borrow().clone();
+        if is_no_op(&state, seat, &outcome, turn.request.now) {
+            memory.turn_succeeded(turn, &state);
+            context.metrics().record_turn_outcome("quiet");
             return Ok(());
         }
         turn.commit(outcome, &memory)
     };
-    match ground.propose(command).await {
+    match context.propose(command).await {
         Ok(reply @ Reply::Counted { .. }) => {
-            ground.metrics().turn_ended("counted");
+            context.metrics().record_turn_outcome("counted");
             {
-                let mut memory = ground.memory();
-                let state = ground.watch().borrow().clone();
-                memory.turn_committed(turn, &state, is_full, &reply, ground.now());
+                let mut memory = context.memory();
+                let state = context.watch().borrow().clone();
+                memory.turn_committed(turn, &state, is_full, &reply, context.now());
             }
             match is_full {
-                true => send_back(ground, seat).await,
+                true => roll_back_if_failing(context, seat).await,
                 false => Ok(()),
             }
         }
         Ok(reply) => {
             warn!(?reply, "the turn was discarded");
-            lost(ground, turn);
+            discard_turn(context, turn);
             Ok(())
         }
-        // What no entry can hold, or not every member knows, is no better the next time.
+        // An oversized or unsupported entry would fail again on retry.
         Err(
             error @ (SubmitError::Propose(ProposeError::TooLarge { .. }) | SubmitError::Codec(_)),
         ) => {
             let message = error.to_string();
-            void(ground, turn, &TurnFault::Malformed { message }).await
+            abort_turn(context, turn, &TurnError::Malformed { message }).await
         }
         Err(error) => {
-            lost(ground, turn);
+            discard_turn(context, turn);
             Err(error)
         }
     }
 }
 
-fn is_in_force(state: &State, turn: &PlannedTurn) -> bool {
+fn is_active(state: &State, turn: &PlannedTurn) -> bool {
     let framework = state.frameworks.get(&turn.request.seat.framework);
     framework.is_some_and(|it| it.component.as_ref() == Some(&turn.request.component))
 }
 
-async fn void(
-    ground: &impl Ground,
+async fn abort_turn(
+    context: &impl RoundContext,
     turn: &PlannedTurn,
-    fault: &TurnFault,
+    fault: &TurnError,
 ) -> Result<(), SubmitError> {
     warn!(%fault, "the turn was aborted");
-    ground.metrics().turn_ended("void");
-    ground.host().drop_instance(&turn.request.seat);
-    let now = ground.now();
-    ground.memory().turn_was_void(turn, fault, now);
-    send_back(ground, &turn.request.seat).await
+    context.metrics().record_turn_outcome("void");
+    context.host().drop_instance(&turn.request.seat);
+    let now = context.now();
+    context.memory().turn_aborted(turn, fault, now);
+    roll_back_if_failing(context, &turn.request.seat).await
 }
 
-/// Has a component go back that is on probation and fails too often in this seat.
-async fn send_back(ground: &impl Ground, seat: &SeatId) -> Result<(), SubmitError> {
-    let state = ground.watch().borrow().clone();
+/// Rolls back a component on probation that has failed too often in this seat.
+async fn roll_back_if_failing(
+    context: &impl RoundContext,
+    seat: &SeatId,
+) -> Result<(), SubmitError> {
+    let state = context.watch().borrow().clone();
     let probation = state.probations.get(&seat.framework);
-    let Some(probation) = probation.filter(|it| it.counts(&seat.namespace)) else {
+    let Some(probation) = probation.filter(|it| it.counts_failures_in(&seat.namespace)) else {
         return Ok(());
     };
-    let failing = ground.memory().failing(&state, seat).cloned();
-    let Some(Pause { strikes, fault, .. }) = failing.filter(|it| it.strikes >= MOST_STRIKES) else {
+    let failing = context.memory().failing(&state, seat).cloned();
+    let Some(SeatBackoff {
+        strikes,
+        error: fault,
+        ..
+    }) = failing.filter(|it| it.strikes >= MAX_STRIKES)
+    else {
         return Ok(());
     };
     let failure =
@@ -418,13 +437,13 @@ async fn send_back(ground: &impl Ground, seat: &SeatId) -> Result<(), SubmitErro
         since: probation.since,
         failure: Some(kelson_model::text::message(&failure)),
     };
-    ground.propose(Command::EndProbation(end)).await.map(drop)
+    context.propose(Command::EndProbation(end)).await.map(drop)
 }
 
-fn lost(ground: &impl Ground, turn: &PlannedTurn) {
-    ground.metrics().turn_ended("lost");
-    ground.host().drop_instance(&turn.request.seat);
-    ground.memory().turn_was_lost(turn);
+fn discard_turn(context: &impl RoundContext, turn: &PlannedTurn) {
+    context.metrics().record_turn_outcome("lost");
+    context.host().drop_instance(&turn.request.seat);
+    context.memory().turn_lost(turn);
 }
 
 #[cfg(test)]

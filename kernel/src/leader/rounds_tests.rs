@@ -1,4 +1,4 @@
-//! The loop of rounds on paused time: a state in memory, and schedulers that are closures.
+//! Tests of the scheduling loop on paused time, with an in-memory state and closures as schedulers.
 
 #![expect(clippy::unwrap_used, reason = "tests")]
 
@@ -15,18 +15,19 @@ use kelson_model::principal::Principal;
 use kelson_model::quantity::Millis;
 use kelson_model::request::{Accept, Stage};
 use kelson_model::time::WallTime;
-use kelson_scheduler_api::{ForkTurns, LoadFault, Op, Operation, Problem, SeatId, TurnRequest};
+use kelson_scheduler_api::{
+    ComponentLoadError, ForkTurns, Op, Operation, Problem, SeatId, TurnRequest,
+};
 use kelson_scheduling::round::overlooked_seats;
-use kelson_state::codec::FormError;
-use kelson_state::command::{FoundCluster, InstallFramework};
+use kelson_state::codec::CodecError;
+use kelson_state::command::{BootstrapCluster, InstallFramework};
 use kelson_state::{Entry, apply};
 use serde_json::json;
 
 use super::*;
-use crate::codec::CodecError;
-use kelson_kernel_runtime::watchdog::Hearts;
+use kelson_kernel_runtime::watchdog::Watchdog;
 
-type Scheduler = dyn Fn(&TurnRequest, usize) -> Result<TurnOutcome, TurnFault> + Send + Sync;
+type Scheduler = dyn Fn(&TurnRequest, usize) -> Result<TurnOutcome, TurnError> + Send + Sync;
 
 /// Calls a closure with each request and how many turns its seat has had before.
 struct Host {
@@ -35,14 +36,16 @@ struct Host {
 }
 
 impl SchedulerHost for Host {
-    fn load(&self, _: &Digest, _: &[u8], _: &Limits) -> Result<Description, LoadFault> {
-        Err(LoadFault::NotAComponent("there is none".to_owned()))
+    fn load(&self, _: &Digest, _: &[u8], _: &Limits) -> Result<Description, ComponentLoadError> {
+        Err(ComponentLoadError::NotAComponent(
+            "there is none".to_owned(),
+        ))
     }
     fn unload(&self, _: &Digest) {}
-    fn validate(&self, _: &Digest, _: &str, _: &str) -> Result<Vec<Problem>, TurnFault> {
+    fn validate(&self, _: &Digest, _: &str, _: &str) -> Result<Vec<Problem>, TurnError> {
         Ok(Vec::new())
     }
-    fn turn(&self, request: &TurnRequest) -> Result<TurnOutcome, TurnFault> {
+    fn turn(&self, request: &TurnRequest) -> Result<TurnOutcome, TurnError> {
         let before = {
             let mut turns = self.turns.lock().unwrap_or_else(PoisonError::into_inner);
             let count = turns.entry(request.seat.clone()).or_default();
@@ -51,7 +54,7 @@ impl SchedulerHost for Host {
         };
         (self.scheduler)(request, before)
     }
-    fn query(&self, _: &TurnRequest, _: &str, _: &str) -> Result<String, TurnFault> {
+    fn query(&self, _: &TurnRequest, _: &str, _: &str) -> Result<String, TurnError> {
         Ok(String::new())
     }
     fn drop_instance(&self, _: &SeatId) {}
@@ -63,7 +66,7 @@ impl SchedulerHost for Host {
 struct OnFork<'a>(&'a Host);
 
 impl ForkTurns for OnFork<'_> {
-    fn turn(&self, request: &TurnRequest) -> Result<TurnOutcome, TurnFault> {
+    fn turn(&self, request: &TurnRequest) -> Result<TurnOutcome, TurnError> {
         self.0.turn(request)
     }
 }
@@ -83,15 +86,15 @@ struct Inner {
     began: Instant,
     refusals: Mutex<VecDeque<SubmitError>>,
     revisions: Mutex<u32>,
-    hearts: Hearts,
+    hearts: Watchdog,
     metrics: Metrics,
 }
 
-impl Ground for World {
+impl RoundContext for World {
     fn watch(&self) -> watch::Receiver<State> {
         self.inner.view.subscribe()
     }
-    fn watch_pokes(&self) -> watch::Receiver<u64> {
+    fn watch_round_requests(&self) -> watch::Receiver<u64> {
         self.inner.pokes.subscribe()
     }
     fn now(&self) -> ClusterTime {
@@ -122,7 +125,7 @@ impl Ground for World {
 impl World {
     /// A cluster with a framework for `Flock`, and the loop on it.
     fn begin(
-        scheduler: impl Fn(&TurnRequest, usize) -> Result<TurnOutcome, TurnFault>
+        scheduler: impl Fn(&TurnRequest, usize) -> Result<TurnOutcome, TurnError>
         + Send
         + Sync
         + 'static,
@@ -141,13 +144,13 @@ impl World {
             began: Instant::now(),
             refusals: Mutex::default(),
             revisions: Mutex::default(),
-            hearts: Hearts::default(),
+            hearts: Watchdog::default(),
             metrics: Metrics::default(),
         };
         let world = Self {
             inner: Arc::new(inner),
         };
-        world.apply(Command::FoundCluster(FoundCluster {
+        world.apply(Command::FoundCluster(BootstrapCluster {
             cluster: "test".to_owned(),
         }));
         let flock = KindDescription {
@@ -172,7 +175,7 @@ impl World {
             ceiling: None,
             generation: None,
         })));
-        let heart = world.inner.hearts.start("rounds");
+        let heart = world.inner.hearts.register("rounds");
         tokio::spawn(run_rounds_on(world.clone(), heart, 2));
         world
     }
@@ -267,12 +270,11 @@ impl World {
         assert!(in_time.is_ok(), "never: {what}");
     }
 
-    /// Waits until no turn is under way and none is due for a while, and checks that nobody was
-    /// overlooked.
-    async fn rest(&self) {
+    /// Waits until no turn is running or due soon, and checks that no seat was missed.
+    async fn wait_until_idle(&self) {
         sleep(Duration::from_secs(2)).await;
         self.until("a rest", |world| {
-            world.memory().under_way().next().is_none()
+            world.memory().in_flight().next().is_none()
         })
         .await;
         let mut memory = self.memory();
@@ -299,7 +301,7 @@ fn wake(at: ClusterTime) -> TurnOutcome {
 }
 
 /// A status with something new in it in every turn.
-fn chatter(request: &TurnRequest, number: usize) -> TurnOutcome {
+fn changing_status(request: &TurnRequest, number: usize) -> TurnOutcome {
     let rows = request.view.all_rows().workloads;
     let says = rows.iter().map(|row| Operation {
         group: 0,
@@ -319,7 +321,7 @@ fn chatter(request: &TurnRequest, number: usize) -> TurnOutcome {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_pass_that_asks_to_be_woken_at_once_is_carried_through() {
+async fn immediate_wake_ups_run_to_completion() {
     // Each turn asks for the next one at the very time at which it begins.
     let world = World::begin(|request, before| match before {
         0..50 => Ok(wake(request.now)),
@@ -329,7 +331,7 @@ async fn a_pass_that_asks_to_be_woken_at_once_is_carried_through() {
     world
         .until("51 turns", |world| world.turns("default") == 51)
         .await;
-    world.rest().await;
+    world.wait_until_idle().await;
     assert_eq!(world.turns("default"), 51);
     world.serve("default");
     world
@@ -340,7 +342,7 @@ async fn a_pass_that_asks_to_be_woken_at_once_is_carried_through() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_wake_up_comes_at_its_time() {
+async fn a_wake_up_fires_on_time() {
     let world = World::begin(|request, before| match before {
         0 => Ok(wake(request.now.after(Millis(50_000)))),
         1 => Ok(wake(request.now.after(Millis(1)))),
@@ -354,11 +356,11 @@ async fn a_wake_up_comes_at_its_time() {
     assert_eq!(world.turns("default"), 1);
     sleep(Duration::from_secs(2)).await;
     assert_eq!(world.turns("default"), 3);
-    world.rest().await;
+    world.wait_until_idle().await;
 }
 
-/// Holds the turns of one seat until it is told to let go.
-fn held(namespace: &str) -> (Sender<()>, impl Fn(&TurnRequest) + Send + Sync + use<>) {
+/// Blocks one seat's turns until it is released.
+fn gate(namespace: &str) -> (Sender<()>, impl Fn(&TurnRequest) + Send + Sync + use<>) {
     let (let_go, held): (Sender<()>, Receiver<()>) = channel();
     let (held, slow) = (Mutex::new(held), seat(namespace));
     let hold = move |request: &TurnRequest| {
@@ -370,8 +372,8 @@ fn held(namespace: &str) -> (Sender<()>, impl Fn(&TurnRequest) + Send + Sync + u
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_long_turn_of_one_seat_keeps_no_other_from_its_turns() {
-    let (let_go, hold) = held("slow");
+async fn a_long_turn_does_not_block_other_seats() {
+    let (let_go, hold) = gate("slow");
     let world = World::begin(move |request, _| {
         hold(request);
         Ok(TurnOutcome::default())
@@ -382,7 +384,7 @@ async fn a_long_turn_of_one_seat_keeps_no_other_from_its_turns() {
     }
     for number in 1..=20 {
         world.serve("quick");
-        // Time stands still while the slow turn is under way.
+        // Time is paused while the slow turn runs.
         while world.turns("quick") < number {
             tokio::task::yield_now().await;
         }
@@ -394,12 +396,12 @@ async fn a_long_turn_of_one_seat_keeps_no_other_from_its_turns() {
     world
         .until("its next turn", |world| world.turns("slow") == 2)
         .await;
-    world.rest().await;
+    world.wait_until_idle().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_error_but_the_end_of_the_log_ends_the_rounds() {
-    let world = World::begin(|request, before| Ok(chatter(request, before)));
+async fn only_a_stopped_log_ends_the_loop() {
+    let world = World::begin(|request, before| Ok(changing_status(request, before)));
     let errors = [
         ProposeError::DiskFull,
         ProposeError::NoLeaderInTime,
@@ -420,24 +422,24 @@ async fn no_error_but_the_end_of_the_log_ends_the_rounds() {
     let counted = |world: &World| world.state().seats.values().any(|seat| seat.turn_no == 1);
     world.until("a turn that counts", counted).await;
     assert_eq!(world.turns("default"), count + 1, "each was tried again");
-    world.rest().await;
-    assert!(world.inner.hearts.late().is_empty());
+    world.wait_until_idle().await;
+    assert!(world.inner.hearts.unhealthy().is_empty());
     let stopped = ProposeError::Stopped {
         reason: "the disk is gone".to_owned(),
     };
     let refusals = &world.inner.refusals;
     refusals.lock().unwrap().push_back(stopped.into());
     world.serve("default");
-    let has_ended = |world: &World| !world.inner.hearts.late().is_empty();
+    let has_ended = |world: &World| !world.inner.hearts.unhealthy().is_empty();
     world
         .until("the end of the loop, told by its heart", has_ended)
         .await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_turn_that_not_every_member_knows_pauses_its_seat_and_nobody_else() {
-    let world = World::begin(|request, before| Ok(chatter(request, before)));
-    let unknown = CodecError::from(FormError::NotYet {
+async fn a_turn_that_the_cluster_version_cannot_encode_pauses_only_its_seat() {
+    let world = World::begin(|request, before| Ok(changing_status(request, before)));
+    let unknown = CodecError::from(CodecError::NotYet {
         what: "a new wish",
         since: 9,
         version: 1,
@@ -448,7 +450,7 @@ async fn a_turn_that_not_every_member_knows_pauses_its_seat_and_nobody_else() {
     let fault = |world: &World| {
         let memory = world.memory();
         let pause = memory.pauses().get(&seat("new"));
-        pause.map(|pause| pause.fault.clone())
+        pause.map(|pause| pause.error.clone())
     };
     world.until("a pause", |world| fault(world).is_some()).await;
     let fault = fault(&world).unwrap();
@@ -457,12 +459,12 @@ async fn a_turn_that_not_every_member_knows_pauses_its_seat_and_nobody_else() {
     while world.turns("old") < 1 {
         tokio::task::yield_now().await;
     }
-    world.rest().await;
+    world.wait_until_idle().await;
     assert!(world.memory().pauses().is_empty());
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_sandbox_that_fails_itself_pauses_the_seat_and_nobody_else() {
+async fn a_sandbox_failure_pauses_only_its_seat() {
     let world = World::begin(|request, before| {
         assert!(
             request.seat != seat("bad") || before > 2,
@@ -483,17 +485,17 @@ async fn a_sandbox_that_fails_itself_pauses_the_seat_and_nobody_else() {
     world
         .until("its recovery", |world| world.turns("bad") == 4)
         .await;
-    world.rest().await;
+    world.wait_until_idle().await;
     assert!(world.memory().pauses().is_empty());
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_turn_whose_component_was_let_go_of_pauses_nobody() {
-    let (let_go, hold) = held("default");
+async fn a_turn_of_an_unloaded_component_pauses_no_seat() {
+    let (let_go, hold) = gate("default");
     let world = World::begin(move |request, before| {
         hold(request);
         match before {
-            0 => Err(TurnFault::Failed {
+            0 => Err(TurnError::Failed {
                 call: "turn",
                 message: "the component is not loaded".to_owned(),
             }),
@@ -508,7 +510,7 @@ async fn a_turn_whose_component_was_let_go_of_pauses_nobody() {
     let_go.send(()).unwrap();
     world
         .until("its end", |world| {
-            world.memory().under_way().next().is_none()
+            world.memory().in_flight().next().is_none()
         })
         .await;
     assert!(world.memory().pauses().is_empty());
@@ -519,28 +521,28 @@ async fn a_turn_whose_component_was_let_go_of_pauses_nobody() {
     world
         .until("its next turn", |world| world.turns("default") == 2)
         .await;
-    world.rest().await;
+    world.wait_until_idle().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn its_own_status_is_no_news_to_a_seat() {
-    let world = World::begin(|request, before| Ok(chatter(request, before)));
+async fn a_seat_is_not_woken_by_its_own_status() {
+    let world = World::begin(|request, before| Ok(changing_status(request, before)));
     world.serve("default");
     world
         .until("a turn", |world| world.turns("default") == 1)
         .await;
     sleep(Duration::from_secs(60)).await;
     assert_eq!(world.turns("default"), 1);
-    world.rest().await;
+    world.wait_until_idle().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_seat_that_chatters_is_paced() {
+async fn a_seat_that_keeps_changing_its_status_is_throttled() {
     let world = World::begin(|request, before| {
         let wake_at = Some(request.now);
         Ok(TurnOutcome {
             wake_at,
-            ..chatter(request, before)
+            ..changing_status(request, before)
         })
     });
     world.serve("default");
@@ -549,7 +551,7 @@ async fn a_seat_that_chatters_is_paced() {
     assert!((1000..=2300).contains(&turns), "{turns} turns in 100 s");
     let entries = world.state().index.0;
     assert!(entries < 2400, "{entries} entries");
-    // It is paced, and is told at once what comes from elsewhere.
+    // A throttled seat still receives external changes immediately.
     let before = world.turns("default");
     world.serve("default");
     while world.turns("default") == before {
@@ -558,14 +560,14 @@ async fn a_seat_that_chatters_is_paced() {
 }
 
 #[test]
-fn large_turns_are_proposed_one_after_the_other_and_small_ones_pass_them() {
+fn large_turns_are_serialized_and_small_ones_overtake_them() {
     use futures_util::FutureExt;
-    let pool = Pool::new(1);
+    let pool = TurnPool::new(1);
     let admit = |operations: u32| pool.admit(operations as usize).now_or_never();
-    let large = admit(2 * PROPOSED).unwrap();
-    assert!(admit(FEW + 1).is_none());
-    assert!(admit(FEW).is_some());
+    let large = admit(2 * MAX_IN_FLIGHT_OPERATIONS).unwrap();
+    assert!(admit(SMALL_TURN_OPERATIONS + 1).is_none());
+    assert!(admit(SMALL_TURN_OPERATIONS).is_some());
     drop(large);
-    let halves = [PROPOSED / 2; 2].map(|operations| admit(operations).unwrap());
-    assert!(admit(FEW + 1).is_none(), "{halves:?}");
+    let halves = [MAX_IN_FLIGHT_OPERATIONS / 2; 2].map(|operations| admit(operations).unwrap());
+    assert!(admit(SMALL_TURN_OPERATIONS + 1).is_none(), "{halves:?}");
 }

@@ -1,7 +1,7 @@
-//! What `/metrics` says of sources and of drift.
+//! Metrics for sources and drift.
 //!
-//! *Guarantees:* it is made anew for each scrape, so a source or a hold that has gone leaves no
-//! line. *Assumes:* whoever scrapes may read all namespaces, as the names of sources tell of them.
+//! *Guarantees:* they are rebuilt for each scrape, so a removed source or hold leaves no series.
+//! *Assumes:* the scraper may read all namespaces, since source names reveal them.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -18,26 +18,26 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::registry::Registry;
 
-use super::{Label, Number, count, named};
+use super::{Label, Number, count, register};
 use crate::kernel::Kernel;
 
 type Numbers = Family<Vec<(&'static str, String)>, Number>;
 
-/// What has come of the fetches of this member, by source.
+/// This member's fetch results, by source.
 #[derive(Default)]
-pub(crate) struct Fetches(Mutex<BTreeMap<String, Tally>>);
+pub(crate) struct Fetches(Mutex<BTreeMap<String, FetchStats>>);
 
 #[derive(Clone, Default)]
-struct Tally {
-    /// After which entry the last one began, and what it has found.
+struct FetchStats {
+    /// The index after which the last fetch began, and its result.
     last: Option<(Index, Result<Revision, String>)>,
     last_good: Option<WallTime>,
     failed: u64,
 }
 
 impl Fetches {
-    /// A fetch has ended; sources that have gone are forgotten.
-    pub(crate) fn note(
+    /// Records a fetch and forgets removed sources.
+    pub(crate) fn record(
         &self,
         kernel: &Kernel,
         source: &str,
@@ -49,19 +49,19 @@ impl Fetches {
         if !all.contains_key(source) {
             all.retain(|name, _| is_fetched(&state, name));
         }
-        let tally = all.entry(source.to_owned()).or_default();
+        let stats = all.entry(source.to_owned()).or_default();
         if found.is_ok() {
-            tally.last_good = Some(now);
+            stats.last_good = Some(now);
         } else {
-            tally.failed = tally.failed.saturating_add(1);
+            stats.failed = stats.failed.saturating_add(1);
         }
-        tally.last = Some((after, found));
+        stats.last = Some((after, found));
     }
 
     /// The last fetch of the repository that a source reads.
     pub(crate) fn last(&self, state: &State, source: &str) -> FetchReport {
         let (at, spec) = declared::repository_of(source, |name| {
-            let object = state.objects.get(&declared::key_of(name)?)?;
+            let object = state.objects.get(&declared::source_key(name)?)?;
             Some((
                 state.declaration(name)?,
                 object.source.clone().unwrap_or_default(),
@@ -82,18 +82,18 @@ impl Fetches {
         let good = numbers(to, "source_fetched_timestamp_seconds", help);
         let help = "Failed fetches, by source";
         let failed = Family::<Label, Counter>::default();
-        let failed = named(to, "source_failed_fetches", help, failed);
+        let failed = register(to, "source_failed_fetches", help, failed);
         let all = self
             .0
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .clone();
-        for (source, tally) in all.into_iter().filter(|(it, _)| is_fetched(state, it)) {
-            if let Some(at) = tally.last_good {
+        for (source, stats) in all.into_iter().filter(|(it, _)| is_fetched(state, it)) {
+            if let Some(at) = stats.last_good {
                 set(&good, &[("source", source.as_str())], at.0 / 1000);
             }
             let label = [("source", source)];
-            failed.get_or_create(&label).inc_by(tally.failed);
+            failed.get_or_create(&label).inc_by(stats.failed);
         }
     }
 }
@@ -103,12 +103,12 @@ fn is_fetched(state: &State, source: &str) -> bool {
     state.declaration(source).is_some_and(|it| it.git.is_some())
 }
 
-/// All that is said now.
+/// Collects the current metrics.
 pub(super) fn read(kernel: &Kernel, fetches: &Fetches) -> Registry {
     let (state, mut registry) = (kernel.state(), Registry::with_prefix("kelson"));
     read_sources(&state, kernel.wall(), &mut registry);
     read_drift(&state, &mut registry);
-    // Only the leader fetches: what a former one knows would look like fetches that have stopped.
+    // Only the leader fetches. A former leader's values would look like stalled fetches.
     if kernel.member().is_leader() {
         fetches.read(&state, &mut registry);
     }
@@ -135,14 +135,14 @@ fn read_sources(state: &State, now: WallTime, to: &mut Registry) {
         set(&syncs, &[source, ("sync", sync.as_str())], 1);
         set(&healths, &[source, ("health", health.as_str())], 1);
         for held in record.holds.iter().chain(&record.held) {
-            let planned = held.reason.is_planned().to_string();
+            let planned = held.reason.is_intentional().to_string();
             let reason = ("reason", held.reason.word());
             set(&holds, &[source, reason, ("planned", planned.as_str())], 1);
         }
-        let keeping_back = record.errors.iter().filter(|it| it.keeps_back());
-        set(&faults, &[source], count(keeping_back.count()));
+        let blocking = record.errors.iter().filter(|it| it.is_blocking());
+        set(&faults, &[source], count(blocking.count()));
         let mut kinds: BTreeMap<&str, u64> = BTreeMap::new();
-        for one in record.in_force(now) {
+        for one in record.active_overrides(now) {
             *kinds.entry(kind_of(&one.order)).or_default() += 1;
         }
         for (kind, number) in kinds {
@@ -165,8 +165,8 @@ fn kind_of(order: &Order) -> &'static str {
     }
 }
 
-/// The revision that each source has applied last, and when the first part of it was, as far as
-/// the history goes back.
+/// Each source's last applied revision and when its first part was applied, within the retained
+/// history.
 fn applied_since(state: &State) -> BTreeMap<&str, (&Revision, WallTime)> {
     let mut since: BTreeMap<&str, (&Revision, WallTime)> = BTreeMap::new();
     for row in &state.history {
@@ -197,7 +197,7 @@ fn read_drift(state: &State, to: &mut Registry) {
 }
 
 fn numbers(to: &mut Registry, name: &str, help: &str) -> Numbers {
-    named(to, name, help, Numbers::default())
+    register(to, name, help, Numbers::default())
 }
 
 fn set(numbers: &Numbers, labels: &[(&'static str, &str)], number: u64) {

@@ -8,26 +8,26 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-use super::{Number, named};
+use super::{Number, register};
 
 type PerTask<M> = Family<[(&'static str, String); 6], M>;
 
 pub(super) fn read(rows: &[UsageRow]) -> Registry {
     let mut registry = Registry::with_prefix("kelson");
     let to = &mut registry;
-    let cpu: PerTask<Counter<f64, AtomicU64>> = named(
+    let cpu: PerTask<Counter<f64, AtomicU64>> = register(
         to,
         "task_cpu_seconds",
         "CPU time used by a task",
         Family::default(),
     );
-    let cpu_request: PerTask<Gauge<f64, AtomicU64>> = named(
+    let cpu_request: PerTask<Gauge<f64, AtomicU64>> = register(
         to,
         "task_cpu_request_cores",
         "CPU request of a task",
         Family::default(),
     );
-    let mut gauge = |name: &str, help: &str| named(to, name, help, PerTask::<Number>::default());
+    let mut gauge = |name: &str, help: &str| register(to, name, help, PerTask::<Number>::default());
     let memory = gauge("task_memory_bytes", "Working set of a task");
     let memory_request = gauge("task_memory_request_bytes", "Memory request of a task");
     let processes = gauge("task_processes", "Processes of a task");

@@ -1,19 +1,19 @@
-//! The relay: what a member that does not lead hands to the one that does, one hop and no further.
+//! RPCs between members outside Raft, chiefly the forwarding of proposals to the leader in one hop.
 //!
-//! `outgoing.rs` is the side of the follower, `incoming.rs` that of the leader, `links.rs` the
-//! connections to other members. `tunnel.rs` carries request streams to an agent's member.
+//! `client.rs` makes the calls, `server.rs` serves them, and `peer_channels.rs` pools the
+//! connections. `tunnel.rs` carries request streams to an agent's member.
 
-mod incoming;
-mod links;
-mod outgoing;
+mod client;
+mod peer_channels;
+mod server;
 mod tunnel;
 
-pub(crate) use incoming::RelayService;
-pub(crate) use links::Links;
-pub(crate) use outgoing::Relays;
+pub(crate) use client::Relays;
+pub(crate) use peer_channels::PeerChannels;
+pub(crate) use server::RelayService;
 pub(crate) use tunnel::too_old;
 
-/// The metadata that names the cluster which a call means.
-const CLUSTER: &str = "kelson-cluster";
-/// Entries of one stream that are under way at once.
-const UNDER_WAY: usize = 256;
+/// The metadata key for the ID of the target cluster.
+const CLUSTER_HEADER: &str = "kelson-cluster";
+/// Maximum entries in flight on one stream.
+const MAX_IN_FLIGHT: usize = 256;

@@ -13,7 +13,7 @@ use kelson_proto::v1::{StreamFrame, StreamRequest, stream_request};
 use kelson_proto::{Stream, StreamError, Streams};
 use tonic::{Request, Status, Streaming};
 
-use super::outgoing::{client, meant_for};
+use super::client::{client, cluster_request};
 use crate::kernel::Kernel;
 
 const AGENT: &str = "kelson-agent";
@@ -61,9 +61,12 @@ impl Kernel {
         if self.sessions().find(agent).is_some() {
             return None;
         }
-        let known = self.roll().as_ref().and_then(|roll| roll.via(agent));
+        let known = self
+            .liveness()
+            .as_ref()
+            .and_then(|table| table.member_of(agent));
         let Some(member) = known else {
-            return self.leader_elsewhere();
+            return self.remote_leader();
         };
         let mut members = self.member().members().into_iter();
         let found = members.find(|known| known.id == member)?;
@@ -93,7 +96,7 @@ async fn route(
     let call = async {
         let channel = kernel.links().channel(member, &address);
         let channel = channel.map_err(|error| Status::unavailable(error.to_string()))?;
-        let mut call = meant_for(&kernel.member().cluster().to_string(), frames)?;
+        let mut call = cluster_request(&kernel.member().cluster().to_string(), frames)?;
         call.metadata_mut().insert(AGENT, agent.0.into());
         call.metadata_mut().insert(HOPS, (hops + 1).into());
         client(channel).tunnel(call).await

@@ -1,12 +1,14 @@
-//! Secrets: the keys that every member holds (`keys.rs`), the values that an operator has given it
-//! (`held.rs`), and the opening of either (`open.rs`). Who is given a value is decided in
-//! `api/secrets.rs`. Nothing here is in the log or in a snapshot.
+//! Secret keys and values on a member.
+//!
+//! `keyring.rs` replicates the keys, `local_store.rs` reads values that an operator provides, and
+//! `decrypt.rs` resolves a secret from either. `api/secrets.rs` authorizes access. None of this is
+//! in the log or a snapshot.
 
-mod held;
-mod keys;
-mod open;
+mod decrypt;
+mod keyring;
+mod local_store;
 
-pub(crate) use held::Held;
-pub(crate) use keys::Keys;
-pub use keys::run_keys;
-pub use open::Unopened;
+pub use decrypt::OpenSecretError;
+pub(crate) use keyring::SecretKeys;
+pub use keyring::run_key_sync;
+pub(crate) use local_store::LocalSecrets;

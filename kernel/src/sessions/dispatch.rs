@@ -1,4 +1,4 @@
-//! What is news for whom.
+//! Routes state changes to the sessions of the affected agents.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,54 +10,52 @@ use kelson_state::{RowKey, State, TaskRef};
 use tokio::sync::watch;
 use tokio::task::coop::consume_budget;
 
-use crate::sessions::pages::ending_strangers;
+use crate::sessions::pages::unknown_tasks_to_stop;
 use crate::sessions::registry::Sessions;
-use crate::sessions::writer::given_up;
-use kelson_kernel_runtime::watchdog::Heart;
+use crate::sessions::writer::volumes_to_delete;
+use kelson_kernel_runtime::watchdog::WatchdogHandle;
 
-/// One look takes less than this.
-const BEAT: Duration = Duration::from_secs(10);
+/// Watchdog deadline for one pass.
+const WATCHDOG_DEADLINE: Duration = Duration::from_secs(10);
 
 type TasksByAgent = BTreeMap<AgentId, BTreeSet<TaskId>>;
 
-/// Says what has changed to the sessions of the agents that it concerns, for ever; returns when
-/// the log has stopped.
+/// Dispatches changes until the log stops.
 ///
-/// *Flow:* on every new state, the tasks with newer assignments than in the last one are grouped by
-/// agent, and the sessions of changed agents are ended where they count no more. So are those of
-/// agents that have what the cluster knows only now. *Guarantees:* what an agent has said itself is
-/// not told back to it; where the changes are not known any more, every session is told everything.
-/// Sessions are woken about a hundred at a time, so that no heartbeat stands behind thousands of
-/// them; what changes meanwhile is told together. *Caveats:* cost follows change, not the number of
-/// agents.
+/// *Flow:* for each new state, changed assignments are grouped by agent. Superseded sessions are
+/// closed, as are those whose agent can register more under a new cluster version. *Guarantees:* an
+/// agent's own updates are not echoed. If the change journal was truncated, every session gets a
+/// full list. About 100 sessions are woken at a time, so that heartbeats do not queue behind
+/// thousands, and changes in between are coalesced. *Cost:* proportional to changes, not to the
+/// number of agents.
 pub(crate) async fn run_dispatch(
     sessions: &Sessions,
     mut view: watch::Receiver<State>,
-    heart: &Heart,
+    watchdog: &WatchdogHandle,
 ) {
     let mut before = view.borrow_and_update().clone();
     loop {
-        heart.waits("for a change", None);
+        watchdog.waiting("for a change", None);
         if view.changed().await.is_err() {
             return;
         }
-        heart.works("finds out what is news for whom", BEAT);
+        watchdog.working("finds out what is news for whom", WATCHDOG_DEADLINE);
         let state = view.borrow_and_update().clone();
         if state.cluster_version > before.cluster_version {
             for session in sessions.all() {
-                session.outgrow(state.cluster_version);
+                session.close_if_version_raised(state.cluster_version);
             }
         }
         match changes(&state, &before) {
             Some((agents, by_agent)) => {
                 for agent in agents {
                     if let Some(session) = sessions.find(agent.id) {
-                        session.judge(&agent);
+                        session.close_if_superseded(&agent);
                     }
                 }
                 for (agent, tasks) in by_agent {
                     if let Some(session) = sessions.find(agent) {
-                        session.unsaid.add(tasks, state.index);
+                        session.pending.add(tasks, state.index);
                         consume_budget().await;
                     }
                 }
@@ -65,9 +63,9 @@ pub(crate) async fn run_dispatch(
             None => {
                 for session in sessions.all() {
                     if let Some(agent) = state.agents.get(&session.agent) {
-                        session.judge(agent);
+                        session.close_if_superseded(agent);
                     }
-                    session.unsaid.add_everything();
+                    session.pending.request_full_list();
                     consume_budget().await;
                 }
             }
@@ -76,25 +74,25 @@ pub(crate) async fn run_dispatch(
     }
 }
 
-/// The agents that have changed since `before`, and the tasks of each agent whose assignments have
-/// or to which something was said, dropped ones included; `None` where that is not known any more.
+/// Returns the agents that changed since `before`, and each agent's tasks that were reassigned,
+/// messaged or dropped. `None` if the journal no longer reaches back that far.
 fn changes(state: &State, before: &State) -> Option<(Vec<Arc<Agent>>, TasksByAgent)> {
     let since = before.index;
     let is_known = |task: TaskRef<'_>| {
-        // A newer one was not there.
+        // Skip the lookup for a task that is newer than `before`.
         let known = Some(task.id()).filter(|id| *id <= before.last_task);
         let known = known.and_then(|id| before.tasks.get(id));
         known.is_some_and(|known| known.assignment() == task.assignment())
     };
     let mut agents = Vec::new();
     let mut by_agent = TasksByAgent::new();
-    for key in state.noted_since(since)? {
+    for key in state.touched_since(since)? {
         match key {
             RowKey::Agent(id) => {
                 agents.extend(state.agents.get(id).cloned());
-                let ending: BTreeSet<TaskId> = ending_strangers(state, *id).collect();
-                if !ending.is_empty() || given_up(state, *id).next().is_some() {
-                    by_agent.entry(*id).or_default().extend(ending);
+                let stopping: BTreeSet<TaskId> = unknown_tasks_to_stop(state, *id).collect();
+                if !stopping.is_empty() || volumes_to_delete(state, *id).next().is_some() {
+                    by_agent.entry(*id).or_default().extend(stopping);
                 }
             }
             RowKey::Task(id) => {
@@ -105,10 +103,10 @@ fn changes(state: &State, before: &State) -> Option<(Vec<Arc<Agent>>, TasksByAge
             _ => {}
         }
     }
-    for (agent, task) in state.told_since(since)? {
+    for (agent, task) in state.messaged_tasks_since(since)? {
         by_agent.entry(agent).or_default().insert(task);
     }
-    // The last tasks of a removed workload go together with it: nothing but their names is left.
+    // A removed workload's last tasks are deleted with it, and only their IDs remain.
     for (agent, task) in state.dropped_tasks_since(since)? {
         by_agent.entry(agent).or_default().insert(task);
     }
@@ -127,17 +125,17 @@ mod tests {
 
     use super::*;
     use crate::sessions::registry::{Session, SessionId};
-    use kelson_kernel_runtime::watchdog::Hearts;
+    use kelson_kernel_runtime::watchdog::Watchdog;
 
     #[tokio::test]
-    async fn an_agent_attaches_again_when_the_cluster_knows_what_else_it_has() {
+    async fn an_agent_reattaches_when_the_cluster_version_supports_its_full_description() {
         let sessions = Sessions::default();
         let begin = |agent: u64, short: Option<u32>| {
             let (control, _) = mpsc::channel(1);
             let since = Index(1);
             let id = SessionId { since, number: 1 };
             let session = Arc::new(Session::new(AgentId(agent), 1, id, short, control));
-            sessions.begin(&session);
+            sessions.register(&session);
             session
         };
         let (with_gpus, other) = (begin(1, Some(1)), begin(2, None));
@@ -154,14 +152,14 @@ mod tests {
             command: Command::SetClusterVersion(SetClusterVersion { version: 2 }),
         };
         apply(&mut state, Index(1), &raise);
-        let heart = Hearts::default().start("dispatch");
+        let watchdog = Watchdog::default().register("dispatch");
         let tell = async {
             told.send_replace(state);
             drop(told);
         };
-        tokio::join!(biased; run_dispatch(&sessions, view, &heart), tell);
-        let end = with_gpus.ending().map(|ending| ending.end);
+        tokio::join!(biased; run_dispatch(&sessions, view, &watchdog), tell);
+        let end = with_gpus.close_reason().map(|stopping| stopping.end);
         assert_eq!(end, Some(SessionEnd::Unavailable));
-        assert_eq!(other.ending(), None);
+        assert_eq!(other.close_reason(), None);
     }
 }

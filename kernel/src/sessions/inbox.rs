@@ -1,4 +1,4 @@
-//! What an agent has said that needs an entry of the log, and waits for it.
+//! Queues an agent's messages until they are committed to the log.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -9,14 +9,14 @@ use kelson_proto::v1::agent_message::Message as Up;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
-/// With so many bytes waiting, nothing more is read.
-const MOST_BYTES: usize = 2 << 20;
+/// Reading from the agent pauses at this queue size.
+const MAX_BYTES: usize = 2 << 20;
 
-/// The messages of one session, between one that reads them and one that records them.
+/// The queue between a session's reader and its recorder.
 ///
-/// *Guarantees:* they keep their order. Status updates that follow each other become one message,
-/// so that a slow log makes entries larger, and no heartbeat stands behind them in the stream.
-/// At most [`MOST_BYTES`] and one message wait.
+/// *Guarantees:* order is preserved. Consecutive status updates are merged, so a slow log produces
+/// larger entries and heartbeats do not queue behind them in the stream. It holds at most
+/// [`MAX_BYTES`] plus one message.
 #[derive(Debug)]
 pub(crate) struct Inbox {
     inner: Mutex<Inner>,
@@ -26,11 +26,11 @@ pub(crate) struct Inbox {
 
 #[derive(Debug)]
 struct Inner {
-    /// Each with its bytes.
+    /// Messages with their sizes.
     waiting: VecDeque<(Up, usize)>,
     bytes: usize,
-    /// Since when the agent could have been heard, and was not.
-    quiet: Instant,
+    /// Since when the agent has been silent while the queue had capacity.
+    idle_since: Instant,
 }
 
 impl Inbox {
@@ -38,7 +38,7 @@ impl Inbox {
         let inner = Inner {
             waiting: VecDeque::new(),
             bytes: 0,
-            quiet: Instant::now(),
+            idle_since: Instant::now(),
         };
         Self {
             inner: Mutex::new(inner),
@@ -51,9 +51,9 @@ impl Inbox {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The agent has said something, whatever it is.
+    /// Records activity from the agent.
     pub(crate) fn touch(&self) {
-        self.lock().quiet = Instant::now();
+        self.lock().idle_since = Instant::now();
     }
 
     /// Adds a message.
@@ -72,18 +72,18 @@ impl Inbox {
         self.filled.notify_one();
     }
 
-    /// Whether the word waits that the agent leaves.
+    /// Whether a Leaving message is queued.
     pub(crate) fn has_leaving(&self) -> bool {
         let is_it = |(up, _): &(Up, usize)| matches!(up, Up::Leaving(_));
         self.lock().waiting.iter().any(is_it)
     }
 
     fn is_full(&self) -> bool {
-        self.lock().bytes >= MOST_BYTES
+        self.lock().bytes >= MAX_BYTES
     }
 
     /// Waits until another message may be read.
-    pub(crate) async fn room(&self) {
+    pub(crate) async fn wait_for_capacity(&self) {
         while self.is_full() {
             self.emptied.notified().await;
         }
@@ -102,21 +102,21 @@ impl Inbox {
     fn pop(&self) -> Option<Up> {
         let mut inner = self.lock();
         let (up, bytes) = inner.waiting.pop_front()?;
-        if inner.bytes >= MOST_BYTES {
-            inner.quiet = Instant::now();
+        if inner.bytes >= MAX_BYTES {
+            inner.idle_since = Instant::now();
             self.emptied.notify_one();
         }
         inner.bytes -= bytes;
         Some(up)
     }
 
-    /// Waits until the agent has said nothing for so long, although there was room.
-    pub(crate) async fn silence(&self, span: Duration) {
+    /// Waits until the agent has been silent for `span`. Time under backpressure does not count.
+    pub(crate) async fn idle_timeout(&self, span: Duration) {
         loop {
             if self.is_full() {
                 self.touch();
             }
-            let until = self.lock().quiet + span;
+            let until = self.lock().idle_since + span;
             if until <= Instant::now() {
                 return;
             }
@@ -125,7 +125,7 @@ impl Inbox {
     }
 }
 
-/// About what a message takes in memory, where a row takes more than on the wire.
+/// Estimates a message's size in memory, where rows are larger than on the wire.
 fn bytes_of(up: &Up) -> usize {
     let of_task = |it: &v1::TaskWords| size_of_val(it) + size_of_val(it.said.as_slice());
     let rows = match up {
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn updates_become_one_message_and_overtake_no_words() {
+    async fn status_updates_are_merged_but_do_not_overtake_task_messages() {
         let (inbox, words) = (Inbox::new(), Up::Words(v1::Words::default()));
         for up in [statuses([1]), statuses([2]), words.clone(), statuses([3])] {
             inbox.put(up);
@@ -173,15 +173,19 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn of_an_agent_that_says_too_much_nothing_is_read_and_that_is_no_silence() {
+    async fn a_full_inbox_applies_backpressure_without_an_idle_timeout() {
         let (inbox, lease) = (Inbox::new(), Duration::from_secs(10));
-        let twice = 2 * MOST_BYTES / size_of::<v1::TaskStatus>();
+        let twice = 2 * MAX_BYTES / size_of::<v1::TaskStatus>();
         inbox.put(statuses(std::iter::repeat_n(0, twice)));
-        assert!(inbox.room().now_or_never().is_none());
-        assert!(timeout(lease * 5 / 2, inbox.silence(lease)).await.is_err());
-        tokio::join!(inbox.room(), inbox.take());
+        assert!(inbox.wait_for_capacity().now_or_never().is_none());
+        assert!(
+            timeout(lease * 5 / 2, inbox.idle_timeout(lease))
+                .await
+                .is_err()
+        );
+        tokio::join!(inbox.wait_for_capacity(), inbox.take());
         let begun = Instant::now();
-        inbox.silence(lease).await;
+        inbox.idle_timeout(lease).await;
         assert_eq!(begun.elapsed(), lease);
     }
 }

@@ -1,28 +1,30 @@
-//! Sessions of agents: who is attached, what each has not been told yet, and which outputs are
-//! read over them.
+//! The state of the agent sessions on this member.
 //!
-//! `attaching.rs` paces those that come, `registry.rs` holds the sessions, `news.rs` what one of
-//! them has not been told, `writer.rs` tells it, in messages that `pages.rs` cuts, with templates
-//! that `templates.rs` writes, `dispatch.rs` finds out what is news for whom, `outputs.rs` takes
-//! the output of tasks to those who read it, `unheard.rs` keeps what the leader is to hear of them,
-//! `inbox.rs` what waits for the log, and `allowance.rs` bounds what tasks say. Nothing here knows
-//! the API above it; `api/sessions.rs` is the service that agents attach to.
+//! - `registry.rs` holds the sessions, and `attach_limit.rs` throttles new ones.
+//! - Outbound: `dispatch.rs` finds each agent's changes, `pending_assignments.rs` queues them, and
+//!   `writer.rs` sends them, using `pages.rs` and `templates.rs`.
+//! - Inbound: `inbox.rs` queues updates for the log, `heartbeat_queue.rs` queues heartbeats for the
+//!   leader, `log_streams.rs` routes task logs to clients, and `rate_limit.rs` limits task
+//!   messages.
+//!
+//! These modules do not depend on the API. `api/agent_service.rs` is the service that agents attach
+//! to.
 
-mod allowance;
-mod attaching;
+mod attach_limit;
 mod dispatch;
+mod heartbeat_queue;
 mod inbox;
-mod news;
-mod outputs;
+mod log_streams;
 mod pages;
+mod pending_assignments;
+mod rate_limit;
 mod registry;
 mod templates;
-mod unheard;
 mod writer;
 
 pub(crate) use dispatch::run_dispatch;
-pub(crate) use outputs::{Fault, Piece, WINDOW};
-pub(crate) use registry::{Ending, News, Outbox, Session, SessionId, Sessions};
-pub(crate) use templates::INLINE;
-pub(crate) use unheard::Change;
-pub(crate) use writer::{run_writer, say};
+pub(crate) use heartbeat_queue::SessionChange;
+pub(crate) use log_streams::{LogEvent, LogFailure, WINDOW};
+pub(crate) use registry::{CloseReason, LeaseNotices, Outbox, Session, SessionId, Sessions};
+pub(crate) use templates::MAX_INLINE_BYTES;
+pub(crate) use writer::{kernel_message, run_writer};

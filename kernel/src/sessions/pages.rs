@@ -1,4 +1,4 @@
-//! Assignments as messages: cut by bytes, and with what schedulers have said to their tasks.
+//! Encodes assignments and scheduler messages into pages of bounded size.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,50 +7,49 @@ use kelson_model::id::{AgentId, Index, TaskId, WorkloadId};
 use kelson_model::task::StopReason;
 use kelson_proto::v1::assignment::Order as Wire;
 use kelson_proto::{PAGE, v1};
-use kelson_state::assignment::{Order, RunOrder, assignment};
+use kelson_state::assignment::{AssignedAction, RunOrder, assignment};
 use kelson_state::{State, TaskRef};
 use prost::Message as _;
 
-use crate::sessions::templates::Templates;
+use crate::sessions::templates::TemplateEncoder;
 
-/// Most bytes of the number of a task in a message.
+/// Maximum encoded size of a task ID.
 const ID_BYTES: usize = 10;
-/// Most tasks that may be written without a thread of their own: it takes microseconds for each.
-const FEW: usize = 100;
+/// Maximum tasks encoded without a blocking thread. Each takes microseconds.
+const MAX_INLINE_TASKS: usize = 100;
 
-/// The tasks of one template of one generation of a workload.
-type Kin = (WorkloadId, u64, u32);
+/// Identifies one template of one generation of a workload.
+type TemplateKey = (WorkloadId, u64, u32);
 
-/// Assignments that are to be told, page by page.
+/// Produces the pages for a set of assignments.
 ///
-/// *Guarantees:* a page has at most [`PAGE`] bytes, or one assignment, whose size the log bounds.
-/// *Caveats:* blocks on the disk where the content of a file is stored for the first time.
-pub(crate) struct Pages {
+/// *Guarantees:* a page holds at most [`PAGE`] bytes, or a single assignment, whose size the log
+/// bounds. *Caveats:* blocks on the disk when a file's content is first stored.
+pub(crate) struct AssignmentPages {
     state: State,
     agent: AgentId,
-    templates: Templates,
+    templates: TemplateEncoder,
     tasks: std::vec::IntoIter<TaskId>,
     unchanged: Vec<u64>,
-    /// Up to where the agent was told its assignments before.
+    /// The index up to which the agent already has its assignments.
     since: Index,
-    /// Up to where everything is told with the last page.
+    /// The index that the last page brings the agent up to.
     complete: Index,
-    /// The texts of templates that were needed so far, by what they run.
+    /// The encoded templates used so far, by template ID.
     texts: BTreeMap<u64, Arc<str>>,
-    /// Whether what tasks have in common is said once.
-    is_of_kin: bool,
+    /// Whether consecutive tasks of one template omit their shared fields.
+    shares_templates: bool,
 }
 
-impl Pages {
-    /// The assignments of these tasks; of an agent that one of them is not on, or of a task that
-    /// there is not, it may go. Everything was told up to `since`, and is with them up to
-    /// `complete`.
+impl AssignmentPages {
+    /// Pages for these tasks, which advance the agent from `since` to `complete`. It may forget a
+    /// task that no longer exists or is on another agent.
     pub(crate) fn new(
         state: State,
         agent: AgentId,
         tasks: impl IntoIterator<Item = TaskId>,
         (since, complete): (Index, Index),
-        templates: Templates,
+        templates: TemplateEncoder,
     ) -> Self {
         let tasks: Vec<TaskId> = tasks.into_iter().collect();
         Self {
@@ -62,31 +61,37 @@ impl Pages {
             since,
             complete,
             texts: BTreeMap::new(),
-            is_of_kin: false,
+            shares_templates: false,
         }
     }
 
-    /// The same, where what tasks have in common is said once for all that follow each other.
-    pub(crate) fn of_kin(mut self, is_of_kin: bool) -> Self {
-        self.is_of_kin = is_of_kin;
+    /// Sets whether shared fields are sent only once for consecutive tasks.
+    pub(crate) fn with_shared_templates(mut self, shares_templates: bool) -> Self {
+        self.shares_templates = shares_templates;
         self
     }
 
-    /// Everything that an agent must run; of what it was told up to an index, or has spoken of, the
-    /// names, unless a message waits for it.
-    pub(crate) fn all(state: State, agent: AgentId, since: Index, templates: Templates) -> Self {
+    /// Pages for all of an agent's live tasks. Tasks that it received by `since` or has reported on
+    /// are listed by ID only, unless they have a pending message.
+    pub(crate) fn all(
+        state: State,
+        agent: AgentId,
+        since: Index,
+        templates: TemplateEncoder,
+    ) -> Self {
         let live = state
             .tasks_on(agent)
             .filter(|task| !task.state().is_terminal());
-        let is_news = |task: &TaskRef<'_>| {
-            let talk = state.talk_of(task.id());
-            // An agent that has said something of a task has its first order, and this is that.
+        let is_changed = |task: &TaskRef<'_>| {
+            let mailbox = state.mailbox_of(task.id());
+            // An agent that has reported on a task already has its first assignment.
             let is_known = since > Index(0) && task.sequence() > 0 && task.assignment() == 1;
-            task.changed() > since && !is_known || talk.is_some_and(|talk| !talk.waiting.is_empty())
+            task.changed() > since && !is_known
+                || mailbox.is_some_and(|mailbox| !mailbox.waiting.is_empty())
         };
-        let (changed, unchanged): (Vec<_>, Vec<_>) = live.partition(is_news);
+        let (changed, unchanged): (Vec<_>, Vec<_>) = live.partition(is_changed);
         let mut tasks: Vec<TaskId> = changed.iter().map(|task| task.id()).collect();
-        tasks.extend(ending_strangers(&state, agent));
+        tasks.extend(unknown_tasks_to_stop(&state, agent));
         let unchanged = unchanged.iter().map(|task| task.id().0).collect();
         Self {
             unchanged,
@@ -94,12 +99,12 @@ impl Pages {
         }
     }
 
-    /// Whether nothing of it can take long: few tasks are left, and no content of a file is stored.
-    pub(crate) fn is_light(&self) -> bool {
+    /// Whether encoding is fast: few tasks remain and no file content must be stored.
+    pub(crate) fn is_cheap(&self) -> bool {
         let left = self.tasks.as_slice();
         let known = left.iter().filter_map(|id| self.state.tasks.get(*id));
         let ids = known.map(|task| task.template_id());
-        left.len() <= FEW && self.templates.are_light(ids)
+        left.len() <= MAX_INLINE_TASKS && self.templates.are_cached(ids)
     }
 
     /// The next page; `None` at the end.
@@ -110,19 +115,19 @@ impl Pages {
         let more = self.unchanged.split_off(more);
         let unchanged = std::mem::replace(&mut self.unchanged, more);
         let mut bytes = ID_BYTES * unchanged.len();
-        let mut said = None;
+        let mut last_key = None;
         while let Some(id) = self.tasks.as_slice().first().copied() {
-            let (next, told) = self.assign(id, &mut said);
+            let (next, pending) = self.assign(id, &mut last_key);
             // The fields' tags and lengths come on top.
-            let size = next.encoded_len() + told.as_ref().map_or(0, v1::Told::encoded_len) + 16;
+            let size = next.encoded_len() + pending.as_ref().map_or(0, v1::Told::encoded_len) + 16;
             if !tasks.is_empty() && bytes + size > PAGE {
-                // The next page begins with it, and with all that is said here.
+                // This task starts the next page, with its shared fields.
                 break;
             }
             self.tasks.next();
             bytes += size;
             tasks.push(next);
-            messages.extend(told);
+            messages.extend(pending);
         }
         let is_last = self.tasks.len() == 0;
         (!tasks.is_empty() || !unchanged.is_empty()).then_some(v1::Assignments {
@@ -133,37 +138,42 @@ impl Pages {
         })
     }
 
-    /// The assignment of a task, with what its scheduler has said to it. Where the run order before
-    /// it in the message was of its kin, as `said` notes, what they have in common is left out.
-    fn assign(&mut self, id: TaskId, said: &mut Option<Kin>) -> (v1::Assignment, Option<v1::Told>) {
+    /// Encodes a task's assignment and pending messages. Shared fields are omitted if `last_key`,
+    /// the template of the previous run order, is the same.
+    fn assign(
+        &mut self,
+        id: TaskId,
+        last_key: &mut Option<TemplateKey>,
+    ) -> (v1::Assignment, Option<v1::Told>) {
         let task = self.state.tasks.get(id);
         let Some(task) = task.filter(|task| task.agent() == self.agent) else {
-            return (self.end(id), None);
+            return (self.removal(id), None);
         };
-        let told = told(&self.state, task);
+        let pending = pending_messages(&self.state, task);
         let order = assignment(&self.state, task).order;
-        let is_held = matches!(order, Order::Run(_)) && self.state.start_hold(task).is_some();
-        let order = if told.is_some() && task.changed() <= self.since {
-            // It is as it was.
+        let is_held =
+            matches!(order, AssignedAction::Run(_)) && self.state.start_hold(task).is_some();
+        let order = if pending.is_some() && task.changed() <= self.since {
+            // The assignment is unchanged.
             None
         } else if is_held {
             // A task that has never reported is only listed, until its hold ends.
             (task.sequence() > 0).then_some(Wire::Keep(v1::Keep {}))
         } else {
             Some(match order {
-                Order::Run(run) => {
-                    let kin = (task.workload(), task.generation(), task.template());
-                    let common = if said.replace(kin) == Some(kin) && self.is_of_kin {
+                AssignedAction::Run(run) => {
+                    let key = (task.workload(), task.generation(), task.template());
+                    let common = if last_key.replace(key) == Some(key) && self.shares_templates {
                         v1::TaskSpec::default()
                     } else {
                         let id = task.template_id();
-                        let text = || self.templates.text(id, &run.template);
-                        common(task, self.texts.entry(id).or_insert_with(text))
+                        let text = || self.templates.encode(id, &run.template);
+                        shared_spec(task, self.texts.entry(id).or_insert_with(text))
                     };
                     Wire::Run(spec(task, run, common))
                 }
-                Order::Stop(reason) => Wire::Stop(stop(reason)),
-                Order::Forget => Wire::Forget(v1::Forget {}),
+                AssignedAction::Stop(reason) => Wire::Stop(stop(reason)),
+                AssignedAction::Forget => Wire::Forget(v1::Forget {}),
             })
         };
         let assignment = v1::Assignment {
@@ -171,14 +181,14 @@ impl Pages {
             generation: task.assignment(),
             order,
         };
-        (assignment, told)
+        (assignment, pending)
     }
 
-    /// The end of a task that is not on the agent by the state.
-    fn end(&self, id: TaskId) -> v1::Assignment {
-        let mut ending = ending_strangers(&self.state, self.agent);
+    /// The stop or forget order for a task that the state does not place on this agent.
+    fn removal(&self, id: TaskId) -> v1::Assignment {
+        let mut ending = unknown_tasks_to_stop(&self.state, self.agent);
         let (generation, order) = if ending.any(|it| it == id) {
-            // It is ordered once, and is all that the task is ever told.
+            // This is the only order that an unknown task ever gets.
             (u64::MAX - 1, Wire::Stop(stop(StopReason::ByHand)))
         } else {
             (u64::MAX, Wire::Forget(v1::Forget {}))
@@ -193,12 +203,12 @@ impl Pages {
 
 fn stop(reason: StopReason) -> v1::StopOrder {
     v1::StopOrder {
-        reason: StopReason::word(reason).to_owned(),
+        reason: StopReason::as_str(reason).to_owned(),
     }
 }
 
-/// What a run order says for all of its kin.
-fn common(task: TaskRef<'_>, template_json: &str) -> v1::TaskSpec {
+/// The fields of a run order that all tasks of a template share.
+fn shared_spec(task: TaskRef<'_>, template_json: &str) -> v1::TaskSpec {
     let object = task.object();
     v1::TaskSpec {
         namespace: object.namespace.as_str().to_owned(),
@@ -210,8 +220,8 @@ fn common(task: TaskRef<'_>, template_json: &str) -> v1::TaskSpec {
     }
 }
 
-/// Adds what it says of one task.
-fn spec(task: TaskRef<'_>, run: RunOrder, common: v1::TaskSpec) -> v1::TaskSpec {
+/// Adds the task's own fields.
+fn spec(task: TaskRef<'_>, run: RunOrder, shared_spec: v1::TaskSpec) -> v1::TaskSpec {
     let ports = task.named_ports();
     let ports = ports.map(|(name, port)| (name.clone(), u32::from(port)));
     let devices = run.devices.into_iter();
@@ -230,22 +240,25 @@ fn spec(task: TaskRef<'_>, run: RunOrder, common: v1::TaskSpec) -> v1::TaskSpec 
         resources: run.resources.into_iter().collect(),
         devices: devices.collect(),
         volumes: volumes.collect(),
-        ..common
+        ..shared_spec
     }
 }
 
-/// What its scheduler has said to a task that has not taken it.
-fn told(state: &State, task: TaskRef<'_>) -> Option<v1::Told> {
-    let talk = state.talk_of(task.id())?;
+/// The scheduler's messages that a task has not consumed.
+fn pending_messages(state: &State, task: TaskRef<'_>) -> Option<v1::Told> {
+    let mailbox = state.mailbox_of(task.id())?;
     Some(v1::Told {
         task: task.id().0,
-        first: talk.first_waiting()?,
-        messages: talk.waiting.iter().map(ToString::to_string).collect(),
+        first: mailbox.first_waiting()?,
+        messages: mailbox.waiting.iter().map(ToString::to_string).collect(),
     })
 }
 
-/// The tasks of another cluster on an agent whose end somebody has asked for.
-pub(super) fn ending_strangers(state: &State, agent: AgentId) -> impl Iterator<Item = TaskId> + '_ {
-    let strangers = state.strangers_on(agent);
-    strangers.filter_map(|(task, stranger)| stranger.is_ending.then_some(task))
+/// An agent's tasks from another cluster that a user has asked to stop.
+pub(super) fn unknown_tasks_to_stop(
+    state: &State,
+    agent: AgentId,
+) -> impl Iterator<Item = TaskId> + '_ {
+    let unknown = state.unknown_tasks_on(agent);
+    unknown.filter_map(|(task, record)| record.is_stopping.then_some(task))
 }

@@ -1,4 +1,4 @@
-//! Who is attached: one session for each agent, the newest.
+//! The registry of agent sessions, which keeps each agent's newest session.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use kelson_model::agent::AgentState;
-use kelson_model::cluster::Machine;
+use kelson_model::cluster::UpgradeNode;
 use kelson_model::id::{AgentId, Index};
 use kelson_model::session::SessionEnd;
 use kelson_proto::v1::agent_message::Message as Up;
@@ -17,32 +17,32 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tonic::Status;
 
-use crate::blobs::Blobs;
-use crate::sessions::allowance::Allowance;
-use crate::sessions::attaching::Attaching;
+use crate::blobs::BlobStore;
+use crate::sessions::attach_limit::AttachLimiter;
+use crate::sessions::heartbeat_queue::{HeartbeatQueue, SessionChange};
 use crate::sessions::inbox::Inbox;
-use crate::sessions::news::Unsaid;
-use crate::sessions::outputs::Outputs;
-use crate::sessions::templates::{Templates, Written};
-use crate::sessions::unheard::{Change, Unheard};
-use crate::sessions::writer::say;
+use crate::sessions::log_streams::LogStreams;
+use crate::sessions::pending_assignments::PendingAssignments;
+use crate::sessions::rate_limit::MessageRateLimiter;
+use crate::sessions::templates::{TemplateCache, TemplateEncoder};
+use crate::sessions::writer::kernel_message;
 
-/// What goes down a session.
+/// The sender of messages to an agent.
 pub(crate) type Outbox = mpsc::Sender<Result<v1::KernelMessage, Status>>;
 
-/// Why a session has ended.
+/// Why a session was closed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Ending {
-    /// What the agent decides by.
+pub(crate) struct CloseReason {
+    /// The code that the agent acts on.
     pub(crate) end: SessionEnd,
-    /// The same for people.
+    /// A human-readable explanation.
     pub(crate) message: String,
-    /// Where members are; empty where the agent may come back to this one.
+    /// Member addresses to try. Empty if the agent may reconnect to this member.
     members: Vec<String>,
 }
 
-impl Ending {
-    /// Says why.
+impl CloseReason {
+    /// Creates a reason.
     pub(crate) fn new(end: SessionEnd, message: impl Into<String>) -> Self {
         Self {
             end,
@@ -51,13 +51,13 @@ impl Ending {
         }
     }
 
-    /// Says why nothing is heard of the agent any more.
+    /// The agent has timed out or disconnected.
     pub(crate) fn silent(message: impl Into<String>) -> Self {
         Self::new(SessionEnd::Silent, message)
     }
 
-    /// Says that the agent has attached anew, by this process of it or by another one.
-    pub(crate) fn newer(incarnation: u64, newest: u64) -> Self {
+    /// The agent has reattached, from the same process or a newer one.
+    pub(crate) fn superseded(incarnation: u64, newest: u64) -> Self {
         if incarnation == newest {
             Self::new(SessionEnd::Replaced, "the agent has reattached")
         } else {
@@ -76,34 +76,34 @@ impl Ending {
     }
 }
 
-/// Which session of an agent: of two the greater one counts, at whichever member they are.
+/// Orders an agent's sessions across all members. The greatest is the valid one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct SessionId {
-    /// The entry since which sessions of the agent count.
+    /// The index of the entry from which the agent's sessions are valid.
     pub(crate) since: Index,
-    /// Its number, which the agent raises.
+    /// A counter that the agent increments.
     pub(crate) number: u64,
 }
 
-/// What all agents hear with their leases.
+/// Cluster information that accompanies lease renewals.
 #[derive(Debug, Default)]
-pub(crate) struct News {
-    /// The entry that has changed the CAs last.
+pub(crate) struct LeaseNotices {
+    /// The index of the last CA change.
     pub(crate) authorities: Index,
-    /// Whose turn it is to run another program.
-    pub(crate) replaced: Vec<Machine>,
-    /// Where members are.
+    /// The nodes that are due for an upgrade.
+    pub(crate) upgrading: Vec<UpgradeNode>,
+    /// The member addresses.
     members: Vec<String>,
-    /// Counts up with each change of these.
-    roll: u64,
+    /// Incremented when the addresses change.
+    members_version: u64,
 }
 
-impl News {
-    /// Takes up where members are now.
-    pub(crate) fn follow(&mut self, members: Vec<String>) {
+impl LeaseNotices {
+    /// Updates the member addresses.
+    pub(crate) fn set_members(&mut self, members: Vec<String>) {
         if self.members != members {
             self.members = members;
-            self.roll += 1;
+            self.members_version += 1;
         }
     }
 }
@@ -111,144 +111,167 @@ impl News {
 /// One session.
 #[derive(Debug)]
 pub(crate) struct Session {
-    /// Whose.
+    /// The attached agent.
     pub(crate) agent: AgentId,
-    /// Of which process of the agent.
+    /// Identifies the agent's process.
     pub(crate) incarnation: u64,
-    /// Which of its sessions.
+    /// The session's ID.
     pub(crate) id: SessionId,
-    /// What it has not been told.
-    pub(crate) unsaid: Unsaid,
-    /// What it has said and is not recorded.
+    /// Assignments that have not been sent.
+    pub(crate) pending: PendingAssignments,
+    /// Received messages that have not been committed.
     pub(crate) inbox: Inbox,
     /// Its request streams; unset if the agent serves none.
     pub(crate) streams: OnceLock<Streams>,
-    /// The cluster's version when it began, where that does not know all that the agent has.
-    short: Option<u32>,
+    /// The cluster version at attach time, if it was too old to record the agent's full
+    /// description.
+    limiting_version: Option<u32>,
     control: Outbox,
-    ending: watch::Sender<Option<Ending>>,
-    /// Which of the lists of members it was told.
-    roll: AtomicU64,
-    /// When its last heartbeat came; at first, when it began.
-    heard: Mutex<Instant>,
-    /// When it was last asked to go to another member; at first, when it began.
-    asked: Mutex<Instant>,
+    close_reason: watch::Sender<Option<CloseReason>>,
+    /// The version of the member list that was last sent.
+    members_version: AtomicU64,
+    /// When the last heartbeat arrived, or the session began.
+    last_heartbeat: Mutex<Instant>,
+    /// When the agent was last asked to move to another member, or the session began.
+    last_move_request: Mutex<Instant>,
 }
 
 impl Session {
-    /// Makes a session that has been told nothing.
+    /// Creates a session with a full assignment list pending.
     pub(crate) fn new(
         agent: AgentId,
         incarnation: u64,
         id: SessionId,
-        short: Option<u32>,
+        limiting_version: Option<u32>,
         control: Outbox,
     ) -> Self {
-        let unsaid = Unsaid::default();
-        unsaid.add_everything();
+        let pending = PendingAssignments::default();
+        pending.request_full_list();
         Self {
             agent,
             incarnation,
             id,
-            unsaid,
+            pending,
             inbox: Inbox::new(),
             streams: OnceLock::new(),
-            short,
+            limiting_version,
             control,
-            ending: watch::Sender::new(None),
-            roll: AtomicU64::new(0),
-            heard: Mutex::new(Instant::now()),
-            asked: Mutex::new(Instant::now()),
+            close_reason: watch::Sender::new(None),
+            members_version: AtomicU64::new(0),
+            last_heartbeat: Mutex::new(Instant::now()),
+            last_move_request: Mutex::new(Instant::now()),
         }
     }
 
-    /// Ends it; the first reason stays.
-    pub(crate) fn cut(&self, ending: Ending) {
-        self.ending.send_if_modified(|known| {
+    /// Closes the session. The first reason wins.
+    pub(crate) fn close(&self, close_reason: CloseReason) {
+        self.close_reason.send_if_modified(|known| {
             let is_first = known.is_none();
-            known.get_or_insert(ending);
+            known.get_or_insert(close_reason);
             is_first
         });
     }
 
-    /// Why it has ended, where it has.
-    pub(crate) fn ending(&self) -> Option<Ending> {
-        self.ending.borrow().clone()
+    /// The close reason, if the session is closed.
+    pub(crate) fn close_reason(&self) -> Option<CloseReason> {
+        self.close_reason.borrow().clone()
     }
 
-    /// Where its end is told, also to those who do not keep it alive.
-    pub(crate) fn endings(&self) -> watch::Receiver<Option<Ending>> {
-        self.ending.subscribe()
+    /// Watches the close reason without keeping the session alive.
+    pub(crate) fn watch_close_reason(&self) -> watch::Receiver<Option<CloseReason>> {
+        self.close_reason.subscribe()
     }
 
-    /// Waits for its end.
-    pub(crate) async fn ended(&self) {
+    /// Waits until the session is closed.
+    pub(crate) async fn closed(&self) {
         // The sender lives as long as this session does.
-        let _ = self.ending.subscribe().wait_for(Option::is_some).await;
+        let _ = self
+            .close_reason
+            .subscribe()
+            .wait_for(Option::is_some)
+            .await;
     }
 
-    /// Ends it where the log has moved on: a newer session has begun, or the agent was taken for
-    /// unreachable.
-    pub(crate) fn judge(&self, agent: &Agent) {
+    /// Closes the session if the log has a newer one or has marked the agent unreachable.
+    pub(crate) fn close_if_superseded(&self, agent: &Agent) {
         if agent.session <= self.id.since {
             return;
         }
-        self.cut(if agent.state == AgentState::Ready {
-            Ending::newer(self.incarnation, agent.incarnation)
+        self.close(if agent.state == AgentState::Ready {
+            CloseReason::superseded(self.incarnation, agent.incarnation)
         } else {
             let message = "the agent was marked unreachable: attach again";
-            Ending::new(SessionEnd::Silent, message)
+            CloseReason::new(SessionEnd::Silent, message)
         });
     }
 
-    /// Ends it where the cluster has come to know more of what the agent has.
-    pub(crate) fn outgrow(&self, cluster_version: u32) {
-        if self.short.is_some_and(|short| short < cluster_version) {
+    /// Closes the session if a newer cluster version can record more of the agent's description.
+    pub(crate) fn close_if_version_raised(&self, cluster_version: u32) {
+        if self
+            .limiting_version
+            .is_some_and(|limiting_version| limiting_version < cluster_version)
+        {
             let message = "the cluster's record of this agent has changed: attach again";
-            self.cut(Ending::new(SessionEnd::Unavailable, message));
+            self.close(CloseReason::new(SessionEnd::Unavailable, message));
         }
     }
 
-    /// Notes that it is asked to go to another member, unless it came or was asked within a lease:
-    /// those that cannot go leave the turn to others.
-    pub(crate) fn ask_to_go(&self, lease: Duration) -> bool {
-        let mut asked = self.asked.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_due = asked.elapsed() >= lease;
+    /// Records a request to move, unless the agent attached or was asked within the last lease.
+    /// That way, agents that cannot move do not use up the moves.
+    pub(crate) fn try_request_move(&self, lease: Duration) -> bool {
+        let mut last_move_request = self
+            .last_move_request
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        let is_due = last_move_request.elapsed() >= lease;
         if is_due {
-            *asked = Instant::now();
+            *last_move_request = Instant::now();
         }
         is_due
     }
 
-    /// Answers a heartbeat. Where the agent takes nothing more for now, the next one is answered.
-    pub(crate) fn renew(&self, number: u64, news: &News, elsewhere: Option<v1::Elsewhere>) {
-        // The leader may have refused it, or never have heard of it: its word is for the others.
-        if self.ending.borrow().is_some() {
+    /// Answers a heartbeat. If the outbox is full, the renewal waits for the next heartbeat.
+    pub(crate) fn renew(
+        &self,
+        number: u64,
+        notices: &LeaseNotices,
+        elsewhere: Option<v1::Elsewhere>,
+    ) {
+        // The leader's reply does not cover a closed session, which it may have rejected or never
+        // seen.
+        if self.close_reason.borrow().is_some() {
             return;
         }
-        let is_told = self.roll.load(Ordering::Relaxed) == news.roll;
+        let is_current = self.members_version.load(Ordering::Relaxed) == notices.members_version;
         let renewed = Down::Renewed(v1::Renewed {
             number,
-            authorities: news.authorities.0,
-            replace: news.replaced.contains(&Machine::Agent(self.agent)),
-            members: if is_told {
+            authorities: notices.authorities.0,
+            replace: notices.upgrading.contains(&UpgradeNode::Agent(self.agent)),
+            members: if is_current {
                 Vec::new()
             } else {
-                news.members.clone()
+                notices.members.clone()
             },
             elsewhere,
         });
-        if self.control.try_send(Ok(say(renewed))).is_ok() {
-            self.roll.store(news.roll, Ordering::Relaxed);
+        if self.control.try_send(Ok(kernel_message(renewed))).is_ok() {
+            self.members_version
+                .store(notices.members_version, Ordering::Relaxed);
         }
     }
 
-    fn set_heard(&self) {
-        *self.heard.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
+    fn touch(&self) {
+        *self
+            .last_heartbeat
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner) = Instant::now();
     }
 
-    fn heard(&self) -> Instant {
-        *self.heard.lock().unwrap_or_else(PoisonError::into_inner)
+    fn last_heartbeat(&self) -> Instant {
+        *self
+            .last_heartbeat
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -256,17 +279,17 @@ impl Session {
 #[derive(Default)]
 pub(crate) struct Sessions {
     by_agent: Mutex<BTreeMap<AgentId, Arc<Session>>>,
-    /// Those that are about to begin.
-    pub(crate) attaching: Attaching,
-    /// The outputs that are read over them.
-    pub(crate) outputs: Outputs,
-    /// What the leader has not heard of them.
-    pub(crate) unheard: Unheard,
-    /// What tasks may say over them.
-    pub(crate) allowance: Allowance,
-    /// The texts of templates that they were told.
-    written: Written,
-    sent_away: watch::Sender<()>,
+    /// Throttles new sessions.
+    pub(crate) attach_limiter: AttachLimiter,
+    /// The open task log streams.
+    pub(crate) log_streams: LogStreams,
+    /// Heartbeats and changes that have not been reported to the leader.
+    pub(crate) heartbeats: HeartbeatQueue,
+    /// The rate limit of task messages.
+    pub(crate) message_limiter: MessageRateLimiter,
+    /// Encoded task templates.
+    template_cache: TemplateCache,
+    redirected: watch::Sender<()>,
 }
 
 impl Sessions {
@@ -274,34 +297,37 @@ impl Sessions {
         self.by_agent.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Begins a session. The older one of the two of an agent is ended, whichever of them comes
-    /// first.
-    pub(crate) fn begin(&self, session: &Arc<Session>) {
+    /// Registers a session. Of an agent's two sessions the older is closed, regardless of arrival
+    /// order.
+    pub(crate) fn register(&self, session: &Arc<Session>) {
         let mut by_agent = self.lock();
         let older = match by_agent.get(&session.agent) {
             Some(other) if other.id > session.id => Some(Arc::clone(session)),
             Some(_) | None => {
-                let came = Change::Came(session.id);
-                self.unheard.change(session.agent, came);
+                let opened = SessionChange::Opened(session.id);
+                self.heartbeats.push_change(session.agent, opened);
                 by_agent.insert(session.agent, Arc::clone(session))
             }
         };
         drop(by_agent);
         if let Some(older) = older {
-            older.cut(Ending::newer(older.incarnation, session.incarnation));
+            older.close(CloseReason::superseded(
+                older.incarnation,
+                session.incarnation,
+            ));
         }
     }
 
-    /// Forgets a session that has ended; whoever reads outputs over it is told.
-    pub(crate) fn end(&self, session: &Session) {
+    /// Removes a closed session and fails its log streams.
+    pub(crate) fn unregister(&self, session: &Session) {
         let mut by_agent = self.lock();
         let known = by_agent.get(&session.agent);
         if known.is_some_and(|known| std::ptr::eq(Arc::as_ptr(known), session)) {
             by_agent.remove(&session.agent);
-            let went = Change::Went(session.id, session.heard());
-            self.unheard.change(session.agent, went);
+            let closed = SessionChange::Closed(session.id, session.last_heartbeat());
+            self.heartbeats.push_change(session.agent, closed);
             drop(by_agent);
-            self.outputs.lose(session.agent);
+            self.log_streams.fail_agent(session.agent);
         }
     }
 
@@ -315,22 +341,22 @@ impl Sessions {
         self.lock().values().cloned().collect()
     }
 
-    /// Sends all agents to these members: one may have joined since their last heartbeat, and be
-    /// the only one that is of use to them.
-    pub(crate) fn send_away(&self, message: &str, members: &[String]) {
-        let ending = Ending {
+    /// Redirects all agents to `members`. The list is included because the only usable member may
+    /// have joined since their last heartbeat.
+    pub(crate) fn redirect_all(&self, message: &str, members: &[String]) {
+        let close_reason = CloseReason {
             members: members.to_vec(),
-            ..Ending::new(SessionEnd::Unavailable, message)
+            ..CloseReason::new(SessionEnd::Unavailable, message)
         };
         for session in self.all() {
-            session.cut(ending.clone());
+            session.close(close_reason.clone());
         }
-        self.sent_away.send_replace(());
+        self.redirected.send_replace(());
     }
 
-    /// Hears when all agents were sent away.
-    pub(crate) fn watch_sent_away(&self) -> watch::Receiver<()> {
-        self.sent_away.subscribe()
+    /// Notifies when all agents are redirected.
+    pub(crate) fn watch_redirects(&self) -> watch::Receiver<()> {
+        self.redirected.subscribe()
     }
 
     /// How many there are.
@@ -338,22 +364,22 @@ impl Sessions {
         self.lock().len()
     }
 
-    /// What writes the templates for a session.
-    pub(crate) fn templates(&self, blobs: &Blobs) -> Templates {
-        Templates::new(self.written.clone(), blobs.clone())
+    /// Creates a template encoder for a session.
+    pub(crate) fn templates(&self, blobs: &BlobStore) -> TemplateEncoder {
+        TemplateEncoder::new(self.template_cache.clone(), blobs.clone())
     }
 
-    /// Takes what an agent says, which a newer one may do in words that are not known here, and
-    /// waits until more may be read. Heartbeats and outputs wait for nothing that needs an entry.
-    pub(crate) async fn take(&self, session: &Arc<Session>, up: Option<Up>) {
-        if session.ending.borrow().is_some() {
+    /// Handles an agent's message and waits until more may be read. `None` is an unknown message
+    /// from a newer agent. Heartbeats and logs bypass the inbox.
+    pub(crate) async fn handle(&self, session: &Arc<Session>, up: Option<Up>) {
+        if session.close_reason.borrow().is_some() {
             return;
         }
         session.inbox.touch();
         match up {
             None => {}
-            Some(Up::Heartbeat(beat)) => self.hear(session, beat.number),
-            Some(Up::Log(chunk)) => self.outputs.take(session.agent, chunk),
+            Some(Up::Heartbeat(beat)) => self.on_heartbeat(session, beat.number),
+            Some(Up::Log(chunk)) => self.log_streams.deliver(session.agent, chunk),
             Some(Up::Stream(frame)) => {
                 // Only the kernel opens streams.
                 let is_open = matches!(frame.frame, Some(v1::stream_frame::Frame::Open(_)));
@@ -365,23 +391,23 @@ impl Sessions {
                 session.inbox.put(other);
                 tokio::select! {
                     biased;
-                    () = session.inbox.room() => {}
-                    () = session.ended() => {}
+                    () = session.inbox.wait_for_capacity() => {}
+                    () = session.closed() => {}
                 }
             }
         }
     }
 
-    /// A heartbeat has come.
-    fn hear(&self, session: &Arc<Session>, number: u64) {
-        session.set_heard();
-        self.unheard.beat(session, number);
+    /// Queues a heartbeat for the leader.
+    fn on_heartbeat(&self, session: &Arc<Session>, number: u64) {
+        session.touch();
+        self.heartbeats.push_heartbeat(session, number);
     }
 
-    /// Asks something of an agent; false where it has no session or takes nothing more for now.
-    pub(crate) fn ask(&self, agent: AgentId, down: Down) -> bool {
+    /// Sends a message to an agent. Returns false if it has no session or its outbox is full.
+    pub(crate) fn try_send(&self, agent: AgentId, down: Down) -> bool {
         let session = self.find(agent);
-        session.is_some_and(|session| session.control.try_send(Ok(say(down))).is_ok())
+        session.is_some_and(|session| session.control.try_send(Ok(kernel_message(down))).is_ok())
     }
 }
 
@@ -399,29 +425,29 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_newest_session_stays_and_the_other_learns_of_its_end() {
+    async fn the_newest_session_wins_and_the_other_is_closed() {
         let sessions = Sessions::default();
         let (first, second) = (session(1, 10, 7), session(1, 10, 8));
-        sessions.begin(&second);
-        sessions.begin(&first);
-        first.ended().await;
-        assert_eq!(first.ending().unwrap().end, SessionEnd::Replaced);
-        assert_eq!(second.ending(), None);
+        sessions.register(&second);
+        sessions.register(&first);
+        first.closed().await;
+        assert_eq!(first.close_reason().unwrap().end, SessionEnd::Replaced);
+        assert_eq!(second.close_reason(), None);
         let newer = session(2, 20, 1);
-        sessions.begin(&newer);
-        assert_eq!(second.ending().unwrap().end, SessionEnd::Superseded);
-        sessions.end(&second);
+        sessions.register(&newer);
+        assert_eq!(second.close_reason().unwrap().end, SessionEnd::Superseded);
+        sessions.unregister(&second);
         assert_eq!(sessions.find(AgentId(1)).unwrap().id, newer.id);
-        sessions.end(&newer);
+        sessions.unregister(&newer);
         assert!(sessions.find(AgentId(1)).is_none());
-        let (changes, beats) = sessions.unheard.take();
-        let went = Change::Went(newer.id, newer.heard());
-        assert_eq!(changes, [(AgentId(1), went)]);
+        let (changes, beats) = sessions.heartbeats.take();
+        let closed = SessionChange::Closed(newer.id, newer.last_heartbeat());
+        assert_eq!(changes, [(AgentId(1), closed)]);
         assert!(beats.is_empty());
     }
 
     #[tokio::test]
-    async fn the_newest_heartbeat_of_each_agent_is_answered_in_the_order_in_which_they_came() {
+    async fn the_latest_heartbeat_of_each_agent_is_answered_in_arrival_order() {
         let sessions = Sessions::default();
         let id = session(1, 10, 7).id;
         let of = |agent| {
@@ -434,34 +460,34 @@ mod tests {
             ))
         };
         for (agent, number) in [(7, 1), (3, 1), (5, 1), (3, 2)] {
-            sessions.hear(&of(agent), number);
+            sessions.on_heartbeat(&of(agent), number);
         }
-        let (_, unanswered) = sessions.unheard.take();
-        sessions.hear(&of(7), 2);
-        sessions.unheard.put_back(unanswered);
-        let beats = sessions.unheard.take().1.into_iter();
+        let (_, unanswered) = sessions.heartbeats.take();
+        sessions.on_heartbeat(&of(7), 2);
+        sessions.heartbeats.requeue(unanswered);
+        let beats = sessions.heartbeats.take().1.into_iter();
         let beats: Vec<_> = beats.map(|(of, number)| (of.agent.0, number)).collect();
         assert_eq!(beats, [(7, 2), (3, 2), (5, 1)]);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_agent_is_asked_to_go_once_in_a_lease_and_not_in_its_first() {
+    async fn an_agent_is_asked_to_move_once_per_lease_after_the_first() {
         let (session, lease) = (session(1, 10, 7), Duration::from_secs(10));
-        assert!(!session.ask_to_go(lease));
+        assert!(!session.try_request_move(lease));
         tokio::time::advance(lease).await;
-        assert!(session.ask_to_go(lease));
-        assert!(!session.ask_to_go(lease));
+        assert!(session.try_request_move(lease));
+        assert!(!session.try_request_move(lease));
     }
 
     #[tokio::test]
-    async fn a_heartbeat_that_has_waited_is_not_answered_once_its_session_has_ended() {
+    async fn a_queued_heartbeat_is_not_answered_after_its_session_closes() {
         let (control, mut down) = mpsc::channel(4);
         let id = session(1, 10, 7).id;
         let session = Session::new(AgentId(1), 1, id, None, control);
-        session.renew(1, &News::default(), None);
+        session.renew(1, &LeaseNotices::default(), None);
         down.try_recv().unwrap().unwrap();
-        session.cut(Ending::new(SessionEnd::Silent, "it counts no more"));
-        session.renew(2, &News::default(), None);
+        session.close(CloseReason::new(SessionEnd::Silent, "it counts no more"));
+        session.renew(2, &LeaseNotices::default(), None);
         down.try_recv().unwrap_err();
     }
 }

@@ -1,59 +1,57 @@
-//! Task templates as agents are told them: many tasks on many agents run the same, which is written
-//! once.
+//! Encodes task templates for agents and caches them, since many tasks share one.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use kelson_model::template::{File, TaskTemplate};
 
-use crate::blobs::Blobs;
+use crate::blobs::BlobStore;
 
-/// Longest content of a file that stands in its assignment, in bytes.
-pub(crate) const INLINE: usize = 4 << 10;
-/// Texts that are kept at most, and how long one of them may be, in bytes.
-const KEPT: usize = 1000;
-const KEPT_BYTES: usize = 8 << 10;
+/// Maximum size of a file that is sent inline with its assignment.
+pub(crate) const MAX_INLINE_BYTES: usize = 4 << 10;
+/// The cache's limits on the number of templates and the size of each.
+const MAX_CACHED: usize = 1000;
+const MAX_CACHED_BYTES: usize = 8 << 10;
 
-/// Texts by what their templates run. Two templates of one number may differ in what is nothing to
-/// a running task, so each text stands with its own.
-type Texts = BTreeMap<u64, (Arc<TaskTemplate>, Arc<str>)>;
+/// Encoded templates by ID. Each is stored with its source, because templates with one ID may
+/// differ in fields that do not affect a running task.
+type EncodedTemplates = BTreeMap<u64, (Arc<TaskTemplate>, Arc<str>)>;
 
-/// Texts that all sessions share; clones are the same.
+/// The cache that all sessions share.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Written(Arc<Mutex<Texts>>);
+pub(crate) struct TemplateCache(Arc<Mutex<EncodedTemplates>>);
 
-impl Written {
-    fn lock(&self) -> MutexGuard<'_, Texts> {
+impl TemplateCache {
+    fn lock(&self) -> MutexGuard<'_, EncodedTemplates> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Writes templates.
+/// Encodes templates as JSON.
 ///
-/// *Guarantees:* a text is that of the template as it is now. *Caveats:* one with long contents of
-/// files is written anew for whoever asks, so that its blobs count as used.
+/// *Guarantees:* the result is never stale. *Caveats:* a template with large files is not cached,
+/// so that each use refreshes the access time of its blobs.
 #[derive(Debug, Clone)]
-pub(crate) struct Templates {
-    written: Written,
-    blobs: Blobs,
+pub(crate) struct TemplateEncoder {
+    cache: TemplateCache,
+    blobs: BlobStore,
 }
 
-impl Templates {
-    /// Writes with these texts at hand, and long contents to these blobs.
-    pub(crate) fn new(written: Written, blobs: Blobs) -> Self {
-        Self { written, blobs }
+impl TemplateEncoder {
+    /// Creates an encoder that stores large files in `blobs`.
+    pub(crate) fn new(cache: TemplateCache, blobs: BlobStore) -> Self {
+        Self { cache, blobs }
     }
 
-    /// Whether nothing has to be stored to write these templates, as far as that is known.
-    pub(super) fn are_light(&self, mut ids: impl Iterator<Item = u64>) -> bool {
-        let written = self.written.lock();
-        ids.all(|id| written.contains_key(&id))
+    /// Whether all these templates are cached, which suggests that no blob must be stored.
+    pub(super) fn are_cached(&self, mut ids: impl Iterator<Item = u64>) -> bool {
+        let cache = self.cache.lock();
+        ids.all(|id| cache.contains_key(&id))
     }
 
-    /// The text of a template, whose number is `id`. Blocks on the disk where the content of a file
-    /// is stored for the first time.
-    pub(super) fn text(&self, id: u64, template: &Arc<TaskTemplate>) -> Arc<str> {
-        if let Some((known, text)) = self.written.lock().get(&id)
+    /// Encodes the template `id`. Blocks on the disk when a file's content is first stored.
+    pub(super) fn encode(&self, id: u64, template: &Arc<TaskTemplate>) -> Arc<str> {
+        if let Some((known, text)) = self.cache.lock().get(&id)
             && (Arc::ptr_eq(known, template) || known == template)
         {
             return Arc::clone(text);
@@ -66,12 +64,12 @@ impl Templates {
             return text(&with_blobs(template, &self.blobs));
         }
         let text = text(template);
-        if text.len() <= KEPT_BYTES {
-            let mut written = self.written.lock();
-            if written.len() >= KEPT {
-                written.clear();
+        if text.len() <= MAX_CACHED_BYTES {
+            let mut cache = self.cache.lock();
+            if cache.len() >= MAX_CACHED {
+                cache.clear();
             }
-            written.insert(id, (Arc::clone(template), Arc::clone(&text)));
+            cache.insert(id, (Arc::clone(template), Arc::clone(&text)));
         }
         text
     }
@@ -79,12 +77,11 @@ impl Templates {
 
 fn is_long(file: &File) -> bool {
     let content = file.content.as_ref();
-    content.is_some_and(|content| content.len() > INLINE)
+    content.is_some_and(|content| content.len() > MAX_INLINE_BYTES)
 }
 
-/// The template with the longer contents of its files stored as blobs. What cannot be stored
-/// stays where it is.
-fn with_blobs(template: &TaskTemplate, blobs: &Blobs) -> TaskTemplate {
+/// Moves a template's large files into blobs. A file that cannot be stored stays inline.
+fn with_blobs(template: &TaskTemplate, blobs: &BlobStore) -> TaskTemplate {
     let mut template = template.clone();
     let of_steps = template
         .init
@@ -116,33 +113,33 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_text_is_shared_unless_it_names_blobs_and_never_of_an_older_template() {
+    fn templates_without_blobs_are_cached_and_never_stale() {
         let folder = tempfile::tempdir().unwrap();
-        let blobs = Blobs::open(folder.path()).unwrap();
-        let templates = Templates::new(Written::default(), blobs);
+        let blobs = BlobStore::open(folder.path()).unwrap();
+        let templates = TemplateEncoder::new(TemplateCache::default(), blobs);
         let of = |spec: serde_json::Value| Arc::new(TaskTemplate::from_spec(&spec, "").unwrap());
         let id = |template: &TaskTemplate| template.content_id();
 
         let plain = of(json!({"run": {"command": "true"}}));
-        assert!(!templates.are_light([id(&plain)].into_iter()));
-        let text = templates.text(id(&plain), &plain);
-        assert!(templates.are_light([id(&plain)].into_iter()));
+        assert!(!templates.are_cached([id(&plain)].into_iter()));
+        let text = templates.encode(id(&plain), &plain);
+        assert!(templates.are_cached([id(&plain)].into_iter()));
         let twin = Arc::new(TaskTemplate::clone(&plain));
-        assert!(Arc::ptr_eq(&text, &templates.text(id(&twin), &twin)));
+        assert!(Arc::ptr_eq(&text, &templates.encode(id(&twin), &twin)));
 
         let patient = json!({"run": {"command": "true"}, "unreachable": {"replaceAfter": "never"}});
         let patient = of(patient);
         assert_eq!(id(&patient), id(&plain));
-        let text = templates.text(id(&patient), &patient);
+        let text = templates.encode(id(&patient), &patient);
         assert_eq!(
             serde_json::from_str::<TaskTemplate>(&text).unwrap(),
             *patient
         );
 
-        let files = json!([{"path": "long", "content": "x".repeat(INLINE + 1)}]);
+        let files = json!([{"path": "long", "content": "x".repeat(MAX_INLINE_BYTES + 1)}]);
         let long = of(json!({"run": {"command": "true", "files": files}}));
-        let text = templates.text(id(&long), &long);
+        let text = templates.encode(id(&long), &long);
         assert!(text.contains("sha256:") && !text.contains("xxx"), "{text}");
-        assert!(!templates.are_light([id(&long)].into_iter()));
+        assert!(!templates.are_cached([id(&long)].into_iter()));
     }
 }

@@ -1,4 +1,4 @@
-//! Telling one session its news.
+//! Sends pending assignments on one session.
 
 use std::sync::Arc;
 
@@ -10,71 +10,73 @@ use kelson_proto::v1::kernel_message::Message as Down;
 use kelson_state::State;
 use tokio::sync::watch;
 
-use crate::sessions::news::News;
-use crate::sessions::pages::Pages;
-use crate::sessions::registry::{Ending, Outbox, Session};
-use crate::sessions::templates::Templates;
+use crate::sessions::pages::AssignmentPages;
+use crate::sessions::pending_assignments::AssignmentChanges;
+use crate::sessions::registry::{CloseReason, Outbox, Session};
+use crate::sessions::templates::TemplateEncoder;
 use kelson_kernel_runtime::blocking::blocking;
-use kelson_kernel_runtime::faults::{Point, reach};
+use kelson_kernel_runtime::faults::{FailPoint, fail_point};
 
 /// A message to an agent.
-pub(crate) fn say(message: Down) -> v1::KernelMessage {
+pub(crate) fn kernel_message(message: Down) -> v1::KernelMessage {
     v1::KernelMessage {
         message: Some(message),
     }
 }
 
-/// Tells a session its news until it ends or nobody reads any more; what the agent was told up to
-/// `told`, by whichever member, is not told again. `reads_kin` is what the agent says of itself.
+/// Sends assignments until the session closes or its stream is dropped. Those up to `sent_index`,
+/// from any member, are not repeated. `supports_templates` is the agent's declared capability.
 ///
-/// *Flow:* whatever has become news since the last time is told as the newest state has it; the
-/// list of everything, between a begin and an end. *Guarantees:* what was news is told, or the
-/// session is over; an agent that is slow holds up nobody and is told less often. *Caveats:*
-/// assignments of one task may be skipped, never the newest.
+/// *Flow:* pending changes are encoded from the latest state. A full list is framed by begin and
+/// end messages. *Guarantees:* every change is sent, or the session closes. A slow agent blocks no
+/// other and gets fewer updates. *Caveats:* a task's intermediate assignments may be skipped, but
+/// never its latest.
 pub(crate) async fn run_writer(
     session: Arc<Session>,
     view: watch::Receiver<State>,
-    templates: Templates,
+    templates: TemplateEncoder,
     outbox: Outbox,
-    (told, reads_kin): (Index, bool),
+    (sent_index, supports_templates): (Index, bool),
 ) {
     tokio::select! {
-        () = session.ended() => {}
-        () = write(&session, &view, &templates, &outbox, (told, reads_kin)) => {}
+        () = session.closed() => {}
+        () = write(&session, &view, &templates, &outbox, (sent_index, supports_templates)) => {}
     }
 }
 
 async fn write(
     session: &Session,
     view: &watch::Receiver<State>,
-    templates: &Templates,
+    templates: &TemplateEncoder,
     outbox: &Outbox,
-    (mut told, reads_kin): (Index, bool),
+    (mut sent_index, supports_templates): (Index, bool),
 ) {
-    let send = async |down: Down| outbox.send(Ok(say(down))).await.is_ok();
+    let send = async |down: Down| outbox.send(Ok(kernel_message(down))).await.is_ok();
     loop {
-        let news = session.unsaid.take().await;
+        let changes = session.pending.take().await;
         let state = view.borrow().clone();
         let (index, agent, templates) = (state.index, session.agent, templates.clone());
-        let volumes: Vec<v1::Volume> = given_up(&state, agent).collect();
-        match news {
-            News::Tasks(tasks, complete) => {
-                let pages = Pages::new(state, agent, tasks, (told, complete), templates);
-                let pages = pages.of_kin(reads_kin);
+        let volumes: Vec<v1::Volume> = volumes_to_delete(&state, agent).collect();
+        match changes {
+            AssignmentChanges::Tasks(tasks, complete) => {
+                let pages =
+                    AssignmentPages::new(state, agent, tasks, (sent_index, complete), templates);
+                let pages = pages.with_shared_templates(supports_templates);
                 if !write_pages(session, pages, outbox).await {
                     return;
                 }
-                told = told.max(complete);
+                sent_index = sent_index.max(complete);
             }
-            News::Everything => {
-                let pages = Pages::all(state, agent, told, templates).of_kin(reads_kin);
-                let is_told = send(Down::ListBegin(v1::ListBegin { index: index.0 })).await
+            AssignmentChanges::FullList => {
+                let pages = AssignmentPages::all(state, agent, sent_index, templates)
+                    .with_shared_templates(supports_templates);
+                let is_sent = send(Down::ListBegin(v1::ListBegin { index: index.0 })).await
                     && write_pages(session, pages, outbox).await
                     && send(Down::ListEnd(v1::ListEnd {})).await;
-                if !is_told {
+                if !is_sent {
                     return;
                 }
-                told = index;
+                sent_index = index;
             }
         }
         if !volumes.is_empty() && !send(Down::DeleteVolumes(v1::DeleteVolumes { volumes })).await {
@@ -84,35 +86,42 @@ async fn write(
 }
 
 /// The volumes that an agent has to delete.
-pub(super) fn given_up(state: &State, agent: AgentId) -> impl Iterator<Item = v1::Volume> + '_ {
-    let there = state.volumes_on(agent);
-    let going = there.filter(|volume| volume.state == VolumeState::Going);
-    going.map(|volume| v1::Volume::from(&volume.label()))
+pub(super) fn volumes_to_delete(
+    state: &State,
+    agent: AgentId,
+) -> impl Iterator<Item = v1::Volume> + '_ {
+    let volumes = state.volumes_on(agent);
+    let deleted = volumes.filter(|volume| volume.state == VolumeState::Going);
+    deleted.map(|volume| v1::Volume::from(&volume.label()))
 }
 
-/// Writes all pages; `false`: nobody reads any more, or the session had to be ended.
-async fn write_pages(session: &Session, mut pages: Pages, outbox: &Outbox) -> bool {
+/// Sends all pages. Returns false if the stream was dropped or the session had to be closed.
+async fn write_pages(session: &Session, mut pages: AssignmentPages, outbox: &Outbox) -> bool {
     loop {
-        let page = if pages.is_light() {
+        let page = if pages.is_cheap() {
             pages.next_page()
         } else {
-            let cut = blocking(move || {
+            let encoding = blocking(move || {
                 let page = pages.next_page();
                 (pages, page)
             });
-            let Ok((back, page)) = cut.await else {
+            let Ok((back, page)) = encoding.await else {
                 let message = "the assignments could not be written";
-                session.cut(Ending::new(SessionEnd::Unavailable, message));
+                session.close(CloseReason::new(SessionEnd::Unavailable, message));
                 return false;
             };
             pages = back;
             page
         };
         let Some(page) = page else { return true };
-        reach(Point::BeforeAssignment);
-        if outbox.send(Ok(say(Down::Assignments(page)))).await.is_err() {
+        fail_point(FailPoint::BeforeAssignment);
+        if outbox
+            .send(Ok(kernel_message(Down::Assignments(page))))
+            .await
+            .is_err()
+        {
             return false;
         }
-        reach(Point::AfterAssignment);
+        fail_point(FailPoint::AfterAssignment);
     }
 }

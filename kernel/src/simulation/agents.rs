@@ -1,8 +1,8 @@
-//! Agents that only pretend: they hold a session with whichever member, and count their leases as
-//! `agent/src/lease.rs` does. They reach every member that lives, also one that is cut off.
+//! Simulated agents that attach to any member and track leases like `agent/src/lease.rs`. They can
+//! reach every running member, even a partitioned one.
 //!
-//! *What must hold:* the kernel never calls an agent unreachable while that believes that its lease
-//! holds.
+//! *Invariant:* the kernel never marks an agent unreachable while the agent considers its lease
+//! valid.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -20,34 +20,34 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::Streaming;
 
-use super::clients::Market;
+use super::clients::World;
+use super::network::{address, random_delay};
 use super::tasks::Tasks;
-use super::wires::{address, moment};
-use crate::leader::{DutyEnd, Tenure};
+use crate::leader::{LeaderLoopResult, LeaderTerm};
 use crate::support::session::attach;
 use kelson_kernel_raft::{Dialer, Lane};
 use kelson_kernel_runtime::simulation::context::{self, below, one_of};
 
-/// Short, so that it ends within a fault.
+/// Short enough to expire during a fault.
 pub(super) const LEASE: Duration = Duration::from_millis(800);
 /// Heartbeats in a lease.
-const BEATS: u32 = 4;
-/// With one heartbeat of so many a task ends by itself.
-const FINISHING: u64 = 2;
-/// After one heartbeat of so many an agent falls silent.
-const SILENT: u64 = 25;
-/// For how many milliseconds, at most: about a lease, or more.
-const SILENCE: u64 = 1_500;
+const HEARTBEATS_PER_LEASE: u32 = 4;
+/// A task exits on one in this many heartbeats.
+const FINISH_ODDS: u64 = 2;
+/// An agent goes silent after one in this many heartbeats.
+const SILENCE_ODDS: u64 = 25;
+/// The longest silence, which can exceed a lease.
+const MAX_SILENCE_MS: u64 = 1_500;
 
-/// What agents believe, and what the kernel says of them.
+/// The agents' and the kernel's views of the leases.
 #[derive(Default)]
-pub(super) struct Leases(Mutex<Known>);
+pub(super) struct Leases(Mutex<LeaseState>);
 
 #[derive(Default)]
-struct Known {
-    /// Until when each believes that its lease holds.
-    ends: BTreeMap<AgentId, Instant>,
-    /// The newest entry that a leader has applied, and who is unreachable by it.
+struct LeaseState {
+    /// Each agent's own lease expiry.
+    expiries: BTreeMap<AgentId, Instant>,
+    /// The latest index that a leader has applied, and the agents that are unreachable there.
     index: Index,
     unreachable: BTreeSet<AgentId>,
 }
@@ -56,11 +56,11 @@ impl Leases {
     fn renew(&self, agent: AgentId, end: Instant) {
         context::count("renewed");
         let mut known = self.0.lock().unwrap();
-        known.ends.insert(agent, end);
+        known.expiries.insert(agent, end);
         known.check();
     }
 
-    fn see(&self, state: &State) {
+    fn observe(&self, state: &State) {
         let mut known = self.0.lock().unwrap();
         if state.index <= known.index {
             return;
@@ -76,10 +76,10 @@ impl Leases {
     }
 }
 
-impl Known {
+impl LeaseState {
     fn check(&self) {
         for agent in &self.unreachable {
-            let end = self.ends.get(agent);
+            let end = self.expiries.get(agent);
             let left = end.map_or(Duration::ZERO, |end| *end - Instant::now());
             assert!(
                 left.is_zero(),
@@ -89,53 +89,53 @@ impl Known {
     }
 }
 
-/// Holds each state of a leader against what agents believe.
-pub(super) async fn run_witness(tenure: Tenure, market: Arc<Market>) -> DutyEnd {
-    let mut view = tenure.watch();
+/// Checks each leader state against the agents' leases.
+pub(super) async fn run_lease_checker(leader: LeaderTerm, world: Arc<World>) -> LeaderLoopResult {
+    let mut view = leader.watch();
     loop {
-        market.leases.see(&view.borrow_and_update());
+        world.leases.observe(&view.borrow_and_update());
         if view.changed().await.is_err() {
             return Ok(());
         }
     }
 }
 
-/// One agent, on a machine of this number. Most of what is worth seeing happens to leaders: one
-/// that `follows` stays with a member for as long as that believes that it leads.
-pub(super) async fn run_agent(market: Arc<Market>, machine: u8, follows: bool) {
-    let (life, _nobody_calls) = market.wires.plug(machine);
-    let dialer = market.wires.dialer(life);
+/// Runs one agent. Most interesting faults hit leaders, so with `tracks_leader` it stays on a
+/// member while that considers itself the leader.
+pub(super) async fn run_agent(world: Arc<World>, node: u8, tracks_leader: bool) {
+    let (life, _incoming) = world.network.plug(node);
+    let dialer = world.network.dialer(life);
     let (mut agent, mut tasks) = (AgentId(0), Tasks::default());
     for number in 1.. {
-        let asked = v1::Attach {
-            token: format!("directory-{machine}"),
+        let request = v1::Attach {
+            token: format!("directory-{node}"),
             session: number,
             index: tasks.complete,
             reads_kin: false,
             ..attach(agent.0)
         };
-        let leader = leaders(&market).pop().filter(|_| follows);
+        let leader = leaders(&world).pop().filter(|_| tracks_leader);
         let member = leader.or_else(|| one_of(&[1, 2, 3])).unwrap();
         let stays = || {
-            let leaders = leaders(&market);
-            !follows || leaders.is_empty() || leaders.contains(&member)
+            let leaders = leaders(&world);
+            !tracks_leader || leaders.is_empty() || leaders.contains(&member)
         };
-        let begun = timeout(LEASE, Session::begin(&*dialer, member, asked)).await;
-        if let Ok(Some(session)) = begun {
+        let opened = timeout(LEASE, Session::begin(&*dialer, member, request)).await;
+        if let Ok(Some(session)) = opened {
             agent = session.agent;
-            tasks.repeat();
-            session.hold(&market, &mut tasks, stays).await;
+            tasks.reset_session();
+            session.run(&world, &mut tasks, stays).await;
         }
-        sleep(moment(100)).await;
+        sleep(random_delay(100)).await;
     }
 }
 
-/// The machines that lead, or believe so.
-fn leaders(market: &Market) -> Vec<u8> {
-    let open = market.open.lock().unwrap();
+/// The nodes that consider themselves the leader.
+fn leaders(world: &World) -> Vec<u8> {
+    let open = world.live.lock().unwrap();
     let living = open.iter();
     let leading = living.filter(|(_, (kernel, _))| kernel.member().is_leader());
-    leading.map(|(machine, _)| *machine).collect()
+    leading.map(|(node, _)| *node).collect()
 }
 
 struct Session {
@@ -144,18 +144,18 @@ struct Session {
     down: Streaming<v1::KernelMessage>,
 }
 
-fn say(message: Up) -> v1::AgentMessage {
+fn agent_message(message: Up) -> v1::AgentMessage {
     let message = Some(message);
     v1::AgentMessage { message }
 }
 
 impl Session {
-    async fn begin(dialer: &dyn Dialer, machine: u8, asked: v1::Attach) -> Option<Self> {
-        let channel = dialer.dial(0, &address(machine), Lane::Api).unwrap();
-        let (up, said) = mpsc::unbounded_channel();
-        up.send(say(Up::Attach(asked))).unwrap();
+    async fn begin(dialer: &dyn Dialer, node: u8, request: v1::Attach) -> Option<Self> {
+        let channel = dialer.dial(0, &address(node), Lane::Api).unwrap();
+        let (up, outbound) = mpsc::unbounded_channel();
+        up.send(agent_message(Up::Attach(request))).unwrap();
         let mut client = AgentsClient::new(channel);
-        let answer = client.session(UnboundedReceiverStream::new(said)).await;
+        let answer = client.session(UnboundedReceiverStream::new(outbound)).await;
         let mut down = answer.ok()?.into_inner();
         let Down::Attached(attached) = down.message().await.ok()??.message? else {
             return None;
@@ -164,18 +164,19 @@ impl Session {
         Some(Self { agent, up, down })
     }
 
-    /// Beats while it `stays`, until the session ends or nothing was answered for half a lease.
-    async fn hold(
+    /// Sends heartbeats while `stays` holds, until the session closes or half a lease passes
+    /// without a renewal.
+    async fn run(
         mut self,
-        market: &Market,
+        world: &World,
         tasks: &mut Tasks,
         stays: impl Fn() -> bool,
     ) -> Option<()> {
         let mut sent = BTreeMap::new();
         let (mut confirmed, mut next) = (Instant::now(), Instant::now());
         loop {
-            if let Some(statuses) = tasks.unsaid() {
-                self.up.send(say(Up::Statuses(statuses))).ok()?;
+            if let Some(statuses) = tasks.take_unsent() {
+                self.up.send(agent_message(Up::Statuses(statuses))).ok()?;
             }
             let down = tokio::select! {
                 biased;
@@ -186,26 +187,26 @@ impl Session {
             match down {
                 Some(Down::Renewed(renewed)) => {
                     confirmed = sent[&renewed.number];
-                    market.wires.note(("renewed", self.agent.0));
-                    market.leases.renew(self.agent, confirmed + LEASE);
-                    if below(SILENT) == 0 && !*market.is_over.borrow() {
-                        // It hangs, or dies, with the longest lease that it can have.
+                    world.network.note(("renewed", self.agent.0));
+                    world.leases.renew(self.agent, confirmed + LEASE);
+                    if below(SILENCE_ODDS) == 0 && !*world.is_over.borrow() {
+                        // Hang or crash with the longest possible lease.
                         let _connection = (below(2) == 0).then_some(self);
-                        sleep(moment(SILENCE)).await;
+                        sleep(random_delay(MAX_SILENCE_MS)).await;
                         return None;
                     }
                 }
                 Some(Down::Goodbye(_)) => return None,
-                Some(down) => tasks.take(down, &market.ledger)?,
+                Some(down) => tasks.handle(down, &world.ledger)?,
                 None if now - confirmed > LEASE / 2 || !stays() => return None,
                 None => {
                     let number = sent.len() as u64 + 1;
                     sent.insert(number, now);
                     let beat = Up::Heartbeat(v1::Heartbeat { number });
-                    self.up.send(say(beat)).ok()?;
-                    next = now + LEASE / BEATS;
-                    if below(FINISHING) == 0 && !*market.is_over.borrow() {
-                        tasks.finish_one(&market.ledger);
+                    self.up.send(agent_message(beat)).ok()?;
+                    next = now + LEASE / HEARTBEATS_PER_LEASE;
+                    if below(FINISH_ODDS) == 0 && !*world.is_over.borrow() {
+                        tasks.finish_one(&world.ledger);
                     }
                 }
             }

@@ -1,5 +1,5 @@
-//! Clients: they write and read registers, which are the weights of namespaces, at whichever
-//! machine lives.
+//! Simulated clients that read and write registers, stored as namespace weights, on random running
+//! nodes.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -15,27 +15,27 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::agents::Leases;
+use super::network::{SimNetwork, random_delay};
 use super::tasks::Ledger;
-use super::wires::{Wires, moment};
 use crate::kernel::Kernel;
 use kelson_kernel_runtime::simulation::context::{below, one_of};
 
 /// How many registers there are.
 const REGISTERS: u64 = 2;
-/// How long a client waits for one machine.
-const PATIENCE: Duration = Duration::from_millis(500);
+/// How long a client waits for one node.
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// A kernel that can be asked, and whether it has died meanwhile.
-pub(super) type Open = (Kernel, watch::Receiver<bool>);
+/// A running kernel and its crash signal.
+pub(super) type LiveNode = (Kernel, watch::Receiver<bool>);
 
 /// What clients and agents share.
-pub(super) struct Market {
-    pub(super) wires: Wires,
+pub(super) struct World {
+    pub(super) network: SimNetwork,
     pub(super) registers: Registers,
     pub(super) leases: Leases,
     pub(super) ledger: Ledger,
-    /// Who lives.
-    pub(super) open: Mutex<BTreeMap<u8, Open>>,
+    /// The running nodes.
+    pub(super) live: Mutex<BTreeMap<u8, LiveNode>>,
     pub(super) is_over: watch::Sender<bool>,
     /// The numbers that were written, by entry.
     pub(super) written: Mutex<BTreeMap<u64, u32>>,
@@ -49,14 +49,14 @@ pub(super) fn register(number: u64) -> Namespace {
     format!("register-{number}").parse().unwrap()
 }
 
-impl Market {
-    pub(super) fn new(wires: Wires) -> Self {
+impl World {
+    pub(super) fn new(network: SimNetwork) -> Self {
         Self {
-            wires,
+            network,
             registers: Registers::default(),
             leases: Leases::default(),
             ledger: Ledger::default(),
-            open: Mutex::default(),
+            live: Mutex::default(),
             is_over: watch::Sender::new(false),
             written: Mutex::default(),
             next: Mutex::new(1),
@@ -64,19 +64,19 @@ impl Market {
         }
     }
 
-    fn open(&self) -> Option<Open> {
-        let open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
-        let machines: Vec<u8> = open.keys().copied().collect();
-        open.get(&one_of(&machines)?).cloned()
+    fn live(&self) -> Option<LiveNode> {
+        let live = self.live.lock().unwrap_or_else(PoisonError::into_inner);
+        let nodes: Vec<u8> = live.keys().copied().collect();
+        live.get(&one_of(&nodes)?).cloned()
     }
 
-    /// Asks one machine; `None` where it dies meanwhile, or takes too long.
+    /// Sends a request to a random node. Returns `None` if it crashes or times out.
     async fn ask<T>(&self, ask: impl AsyncFnOnce(Kernel) -> Option<T>) -> Option<T> {
-        let (kernel, mut is_dead) = self.open()?;
+        let (kernel, mut is_dead) = self.live()?;
         tokio::select! {
             biased;
             _ = is_dead.wait_for(|is_dead| *is_dead) => None,
-            answer = timeout(PATIENCE, ask(kernel)) => answer.ok()?,
+            answer = timeout(REQUEST_TIMEOUT, ask(kernel)) => answer.ok()?,
         }
     }
 
@@ -87,27 +87,27 @@ impl Market {
     }
 }
 
-/// One client, until the market is over.
-pub(super) async fn run_client(market: Arc<Market>, number: u64) {
+/// Runs one client until the simulation ends.
+pub(super) async fn run_client(world: Arc<World>, number: u64) {
     let client = format!("client-{number}");
     for sequence in 1.. {
-        if *market.is_over.borrow() {
+        if *world.is_over.borrow() {
             return;
         }
         let register = below(REGISTERS);
         if below(2) == 0 {
             let is_leased = below(2) == 0;
-            let ask = market.ask(async |kernel| held(&kernel, register, is_leased).await);
-            read(&market, register, ask).await;
-        } else if !write(&market, register, &client, sequence).await {
+            let ask = world.ask(async |kernel| read_register(&kernel, register, is_leased).await);
+            read(&world, register, ask).await;
+        } else if !write(&world, register, &client, sequence).await {
             return;
         }
-        sleep(moment(60)).await;
+        sleep(random_delay(60)).await;
     }
 }
 
-/// What a register holds at a machine, once that knows that it shows nothing old.
-async fn held(kernel: &Kernel, number: u64, is_leased: bool) -> Option<u32> {
+/// Reads a register after a read or lease barrier.
+async fn read_register(kernel: &Kernel, number: u64, is_leased: bool) -> Option<u32> {
     let barrier = if is_leased {
         kernel.member().lease_barrier().await
     } else {
@@ -119,31 +119,32 @@ async fn held(kernel: &Kernel, number: u64, is_leased: bool) -> Option<u32> {
     Some(found.map_or(0, |record| record.weight))
 }
 
-/// Reads all registers by the lease of this machine, which leads as far as it knows.
-pub(super) async fn read_by_lease(market: &Market, kernel: &Kernel) {
+/// Reads all registers under the lease of a node that considers itself the leader.
+pub(super) async fn read_by_lease(world: &World, kernel: &Kernel) {
     for number in 0..REGISTERS {
         let ask = async {
-            let held = timeout(PATIENCE, held(kernel, number, true)).await;
-            held.ok().flatten()
+            let value = timeout(REQUEST_TIMEOUT, read_register(kernel, number, true)).await;
+            value.ok().flatten()
         };
-        read(market, number, ask).await;
+        read(world, number, ask).await;
     }
 }
 
-async fn read(market: &Market, number: u64, ask: impl Future<Output = Option<u32>>) {
-    let asked = market.registers.read(&number.to_string());
-    let held = ask.await;
-    market.wires.note(("read", number, held));
-    match held {
-        Some(held) => asked.holds(held.into()),
-        None => asked.refused(),
+async fn read(world: &World, number: u64, ask: impl Future<Output = Option<u32>>) {
+    let operation = world.registers.read(&number.to_string());
+    let value = ask.await;
+    world.network.note(("read", number, value));
+    match value {
+        Some(value) => operation.holds(value.into()),
+        None => operation.refused(),
     }
 }
 
-/// Writes until there is an answer; says whether there was one.
-async fn write(market: &Market, number: u64, client: &str, sequence: u64) -> bool {
-    let weight = market.next();
-    let asked = market.registers.write(&number.to_string(), weight.into());
+/// Retries a write until it is acknowledged or the simulation ends. Returns whether it was
+/// acknowledged.
+async fn write(world: &World, number: u64, client: &str, sequence: u64) -> bool {
+    let weight = world.next();
+    let operation = world.registers.write(&number.to_string(), weight.into());
     let submission = Submission {
         client: client.to_owned(),
         sequence,
@@ -156,12 +157,12 @@ async fn write(market: &Market, number: u64, client: &str, sequence: u64) -> boo
     };
     loop {
         let submission = submission.clone();
-        let answer = market
+        let answer = world
             .ask(async |kernel| {
                 let reply = kernel.submit(submission).await.ok()?;
                 if let Reply::Done { index, .. } = reply {
                     let known = kernel.state().index;
-                    // A member that was removed meanwhile shows nothing any more.
+                    // A removed member no longer publishes states.
                     let has_ended = kernel.member().watch_applied().has_changed().is_err();
                     assert!(
                         known >= index || has_ended,
@@ -171,22 +172,19 @@ async fn write(market: &Market, number: u64, client: &str, sequence: u64) -> boo
                 Some(reply)
             })
             .await;
-        market.wires.note(("write", weight, answer.is_some()));
+        world.network.note(("write", weight, answer.is_some()));
         match answer {
             Some(Reply::Done { index, .. }) => {
-                let mut written = market
-                    .written
-                    .lock()
-                    .unwrap_or_else(PoisonError::into_inner);
+                let mut written = world.written.lock().unwrap_or_else(PoisonError::into_inner);
                 let before = written.insert(index.0, weight);
                 assert_eq!(before, None, "entry {index} was given for two requests");
-                asked.done();
-                market.answered.send_modify(|answered| *answered += 1);
+                operation.done();
+                world.answered.send_modify(|answered| *answered += 1);
                 return true;
             }
             Some(other) => panic!("{client} was refused: {other:?}"),
-            None if *market.is_over.borrow() => return false,
-            None => sleep(moment(50)).await,
+            None if *world.is_over.borrow() => return false,
+            None => sleep(random_delay(50)).await,
         }
     }
 }

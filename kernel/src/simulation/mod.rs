@@ -1,15 +1,13 @@
-//! A cluster of whole kernels in one thread, on virtual time: network, disks, faults and the order
-//! in which things happen all come from a seed, so a run can be repeated step by step.
+//! Deterministic simulation of a whole cluster on one thread and virtual time. A seed controls the
+//! network, disks, faults and ordering, so any run can be replayed.
 //!
-//! Everything is the real thing (openraft, the log and its files, the machine, the leader's duties,
-//! the relay, gRPC) but for what a machine gives: threads are tasks here, a connection is a pair of
-//! buffers with a wire between, and a sync takes as long as the dice say; what is not synced when a
-//! process dies is lost, or torn.
+//! openraft, the log files, the state machine, the leader's loops, the relay and gRPC are real. The
+//! platform is simulated: threads are tasks, a connection is a pair of buffers, and an fsync takes
+//! a random time. Unsynced data is lost or torn in a crash.
 //!
-//! Read `run.rs` first (what happens and must hold), then `machine.rs` (a process that can die),
-//! `wires.rs`, `clients.rs`, `agents.rs` with `tasks.rs`, and `keeper.rs` (a scheduler). The hooks
-//! that the kernel and its log call are in `kernel/runtime`.rs`, `keeper.rs` (a scheduler), and
-//! `here.rs`, which is what the rest of this crate asks.
+//! Read `run.rs` first (the scenario and its invariants), then `node.rs`, `network.rs`,
+//! `clients.rs`, `agents.rs` with `tasks.rs`, and `scheduler.rs`. The hooks that the kernel and its
+//! log call are in `kernel/runtime`.
 
 #![expect(
     clippy::unwrap_used,
@@ -21,9 +19,9 @@
 
 mod agents;
 mod clients;
-mod keeper;
-mod machine;
+mod network;
+mod node;
 mod run;
+mod scheduler;
 mod tasks;
 mod tests;
-mod wires;

@@ -1,5 +1,5 @@
-//! One run of one seed: three kernels, clients, agents, and whatever the dice say goes wrong; then
-//! all is mended, and everything must be there, once, and the same everywhere.
+//! Runs one seed: injects random faults into three kernels with clients and agents, then recovers.
+//! Every acknowledged write must be applied exactly once, and all states must be equal.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, PoisonError};
@@ -10,92 +10,91 @@ use kelson_model::member::MemberDescription;
 use kelson_model::object::Namespace;
 use kelson_model::request::SetNamespace;
 use kelson_model::task::TaskState;
-use kelson_state::command::{AdmitMember, Command, DismissMember};
+use kelson_state::command::{AdmitMember, Command, RemoveMember};
 use kelson_state::{Reply, State};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::agents::{LEASE, run_agent, run_witness};
-use super::clients::{Market, read_by_lease, run_client};
-use super::keeper::{TASKS, workloads};
-use super::machine::Machine;
-use super::wires::{Wire, Wires, address, moment};
+use super::agents::{LEASE, run_agent, run_lease_checker};
+use super::clients::{World, read_by_lease, run_client};
+use super::network::{LinkState, SimNetwork, address, random_delay};
+use super::node::SimNode;
+use super::scheduler::{TASKS, workloads};
 use crate::kernel::Kernel;
-use crate::leader::{Duty, DutyEnd, Tenure};
-use crate::members::SUPPORTS;
+use crate::leader::{LeaderLoop, LeaderLoopResult, LeaderTerm};
+use crate::member_changes::SUPPORTED_VERSIONS;
 use crate::support::talker::accept;
 use kelson_kernel_runtime::simulation::context::{self, below, one_of};
-use kelson_kernel_runtime::simulation::disk::Room;
+use kelson_kernel_runtime::simulation::disk::DiskSpace;
 
-/// How long things go wrong.
-const STORM: Duration = Duration::from_secs(3);
-/// How long two machines may take at most to go on without the third, which some clients still ask.
-const PATIENCE: Duration = Duration::from_secs(10);
-/// How many writes they answer before it is back.
-const WITHOUT: u64 = 12;
-/// After how many of them a leader of the past hears late answers.
-const LATE: u64 = 4;
-/// How long it takes until nothing is on its way any more.
-const ARRIVAL: Duration = Duration::from_millis(300);
-/// How long everything may take to be well again.
-const CALM: Duration = Duration::from_secs(15);
-/// How long all of it may take.
-const WHOLE: Duration = Duration::from_secs(180);
-/// How long a change of members may hold up the storm.
-const STEP: Duration = Duration::from_secs(1);
-/// In how many ways a leader is lost.
-pub(super) const WAYS: u64 = 8;
+/// How long faults are injected.
+const FAULT_PHASE: Duration = Duration::from_secs(3);
+/// How long two nodes may take to make progress without the third, which some clients still call.
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(10);
+/// Writes that they must acknowledge before it returns.
+const WRITES_WHILE_DEGRADED: u64 = 12;
+/// Writes after which a deposed leader receives its delayed replies.
+const WRITES_BEFORE_LATE_REPLIES: u64 = 4;
+/// How long in-flight messages take to arrive.
+const DRAIN_TIME: Duration = Duration::from_millis(300);
+/// Timeout for recovery.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(15);
+/// Timeout for the whole run.
+const RUN_TIMEOUT: Duration = Duration::from_secs(180);
+/// How long a membership change may delay fault injection.
+const STEP_TIMEOUT: Duration = Duration::from_secs(1);
+/// The number of ways to lose a leader.
+pub(super) const FAILURE_MODES: u64 = 8;
 const CLIENTS: u64 = 3;
-/// The machines of agents, and whether each follows the leader.
+/// The agents' nodes, and whether each tracks the leader.
 const AGENTS: [(u8, bool); 2] = [(11, true), (12, false)];
 
-/// What came of a seed.
+/// The result of a run.
 #[derive(Debug)]
 pub(super) struct Outcome {
-    /// What tells this run from others.
+    /// A hash of the run's events.
     pub(super) trace: u64,
-    /// How often each thing has happened since the cluster was there.
+    /// Event counts since bootstrap.
     pub(super) counts: BTreeMap<String, u64>,
 }
 
 /// Runs a seed.
 ///
 /// # Panics
-/// When something is not as it must be.
+/// If an invariant is violated.
 pub(super) fn run(seed: u64) -> Outcome {
     context::watch_panics();
     let runtime = begin(seed);
     let outcome = runtime.block_on(async {
         let whole = async {
-            let mut cluster = Cluster::found().await;
+            let mut cluster = Cluster::bootstrap().await;
             context::take_counts();
-            cluster.storm().await;
-            cluster.mend().await;
-            cluster.hand_over().await;
+            cluster.inject_faults().await;
+            cluster.recover().await;
+            cluster.transfer_leadership().await;
             cluster.lose_one(seed).await;
-            cluster.mend().await;
-            cluster.judge().await
+            cluster.recover().await;
+            cluster.verify().await
         };
         tokio::select! {
-            outcome = timeout(WHOLE, whole) => outcome.expect("the run comes to an end"),
+            outcome = timeout(RUN_TIMEOUT, whole) => outcome.expect("the run comes to an end"),
             () = context::panicked() => panic!("something has panicked, see above"),
         }
     });
-    // Tasks of machines that are gone need not end in order.
+    // Tasks of crashed nodes need no clean shutdown.
     runtime.shutdown_background();
     outcome
 }
 
-/// Lets nobody ask for anything for a while, and says how many entries were written and how many
-/// leases renewed in that time.
+/// Leaves the cluster idle for `time`. Returns the numbers of written entries and lease renewals.
 pub(super) fn idle(time: Duration) -> (u64, u64) {
     let runtime = begin(1);
     let outcome = runtime.block_on(async {
-        let cluster = Cluster::found().await;
-        cluster.market.is_over.send_replace(true);
-        // Agents come, and what was under way is done.
-        sleep(STORM).await;
+        let cluster = Cluster::bootstrap().await;
+        cluster.world.is_over.send_replace(true);
+        // Let agents attach and in-flight requests finish.
+        sleep(FAULT_PHASE).await;
         let applied = || {
             let kernels = cluster.kernels().into_iter();
             kernels.map(|kernel| kernel.member().applied().index).max()
@@ -112,58 +111,62 @@ pub(super) fn idle(time: Duration) -> (u64, u64) {
 
 /// Simulates on this thread from now on.
 fn begin(seed: u64) -> Runtime {
-    let mut dice = kelson_testkit::chaos::Dice::new(seed);
-    context::begin(move |limit| dice.below(limit));
+    let mut rng = kelson_testkit::chaos::Dice::new(seed);
+    context::begin(move |limit| rng.below(limit));
     let mut builder = Builder::new_current_thread();
     builder.enable_time().start_paused(true).build().unwrap()
 }
 
 struct Cluster {
-    wires: Wires,
-    machines: Vec<Machine>,
-    market: Arc<Market>,
-    /// The machine whose member is to go, for a new one.
+    network: SimNetwork,
+    nodes: Vec<SimNode>,
+    world: Arc<World>,
+    /// The node whose member is being replaced.
     leaving: Option<usize>,
 }
 
-/// Counts up by what the state says, as a leader that decides by what it knows: the number grows by
-/// one with each entry, whoever leads. As in a sandbox, a turn goes on to its end when the term is
-/// over, and the next term waits for it.
-async fn run_counting(tenure: Tenure, turns: Arc<Mutex<()>>, market: Arc<Market>) -> DutyEnd {
-    while !*market.is_over.borrow() {
+/// A leader loop that increments a counter by read-modify-write, so a stale leader would break the
+/// sequence. Like a sandboxed turn, an increment runs to completion after its term ends, and the
+/// next term waits for it.
+async fn run_counting(
+    leader: LeaderTerm,
+    turns: Arc<Mutex<()>>,
+    world: Arc<World>,
+) -> LeaderLoopResult {
+    while !*world.is_over.borrow() {
         let turn = Arc::clone(&turns).lock_owned().await;
-        let own = tenure.clone();
+        let own = leader.clone();
         let counting = tokio::spawn(async move {
             let _turn = turn;
             count(&own).await;
         });
         counting.await.map_err(|error| error.to_string())?;
-        sleep(moment(50)).await;
+        sleep(random_delay(50)).await;
     }
     std::future::pending().await
 }
 
-/// How far it has counted.
+/// The counter's value.
 fn counted(state: &State) -> u32 {
     let counter: Namespace = "counter".parse().unwrap();
     let record = state.namespaces.get(&counter);
     record.map_or(1, |record| record.weight)
 }
 
-async fn count(tenure: &Tenure) {
+async fn count(leader: &LeaderTerm) {
     let set = SetNamespace {
         namespace: "counter".parse().unwrap(),
-        weight: counted(&tenure.state()) + 1,
+        weight: counted(&leader.state()) + 1,
     };
-    let thinking = one_of(&[20, 20, 1000]).unwrap();
-    sleep(moment(thinking)).await;
-    let outcome = tenure.propose(Command::SetNamespace(set)).await;
+    let delay = one_of(&[20, 20, 1000]).unwrap();
+    sleep(random_delay(delay)).await;
+    let outcome = leader.propose(Command::SetNamespace(set)).await;
     if let Ok(Reply::Refused(refusal)) = &outcome {
         panic!("{refusal}");
     }
 }
 
-/// Gives the entries that have set the weight of such a namespace, as far as they are remembered.
+/// The retained events that set the weight of namespaces with this prefix.
 fn weights(state: &State, namespace: &str) -> impl Iterator<Item = (u64, u32)> {
     state.events.iter().filter_map(move |event| {
         let (name, weight) = event.message.split_once(" weighs ")?;
@@ -173,14 +176,14 @@ fn weights(state: &State, namespace: &str) -> impl Iterator<Item = (u64, u32)> {
     })
 }
 
-/// Checks that nobody has counted by what was known in an earlier term.
+/// Checks that no increment was based on an earlier term's state.
 fn check_counter(state: &State) {
     let counts: Vec<u32> = weights(state, "counter").map(|(_, count)| count).collect();
     let is_next = |pair: &[u32]| pair[1] == pair[0] + 1;
     assert!(counts.windows(2).all(is_next), "miscounted: {counts:?}");
 }
 
-/// Checks that what was answered is there, where it was said to be, and nothing twice.
+/// Checks that each acknowledged write is at its reported index, and that none was applied twice.
 fn check_writes(state: &State, answered: &BTreeMap<u64, u32>) {
     let there: BTreeMap<u64, u32> = weights(state, "register").collect();
     let numbers: BTreeSet<u32> = there.values().copied().collect();
@@ -192,53 +195,53 @@ fn check_writes(state: &State, answered: &BTreeMap<u64, u32>) {
     }
 }
 
-fn admit(machine: u8) -> Command {
+fn admit(node: u8) -> Command {
     let description = MemberDescription {
-        name: format!("m{machine}"),
-        address: address(machine),
+        name: format!("m{node}"),
+        address: address(node),
         version: "simulated".to_owned(),
-        supports: SUPPORTS,
+        supports: SUPPORTED_VERSIONS,
     };
     Command::AdmitMember(AdmitMember { description })
 }
 
-fn duties(market: &Arc<Market>) -> Vec<Duty> {
-    let mut duties = Duty::common();
-    let (turns, own) = (Arc::new(Mutex::new(())), Arc::clone(market));
-    duties.push(Duty::new("counting", move |tenure| {
-        run_counting(tenure, Arc::clone(&turns), Arc::clone(&own))
+fn leader_loops(world: &Arc<World>) -> Vec<LeaderLoop> {
+    let mut leader_loops = LeaderLoop::defaults();
+    let (turns, own) = (Arc::new(Mutex::new(())), Arc::clone(world));
+    leader_loops.push(LeaderLoop::new("counting", move |leader| {
+        run_counting(leader, Arc::clone(&turns), Arc::clone(&own))
     }));
-    let own = Arc::clone(market);
-    duties.push(Duty::new("witness", move |tenure| {
-        run_witness(tenure, Arc::clone(&own))
+    let own = Arc::clone(world);
+    leader_loops.push(LeaderLoop::new("witness", move |leader| {
+        run_lease_checker(leader, Arc::clone(&own))
     }));
-    duties
+    leader_loops
 }
 
 impl Cluster {
-    async fn found() -> Self {
-        let wires = Wires::new();
-        let market = Arc::new(Market::new(wires.clone()));
-        let mut first = Machine::new(1, MemberId(1), &wires);
-        first.start(duties(&market)).await;
+    async fn bootstrap() -> Self {
+        let network = SimNetwork::new();
+        let world = Arc::new(World::new(network.clone()));
+        let mut first = SimNode::new(1, MemberId(1), &network);
+        first.start(leader_loops(&world)).await;
         let kernel = first.running.as_ref().unwrap().kernel.clone();
         let mut states = kernel.watch();
-        let has_keeper = states.wait_for(|state| !state.frameworks.is_empty());
-        drop(has_keeper.await.unwrap());
+        let has_scheduler = states.wait_for(|state| !state.frameworks.is_empty());
+        drop(has_scheduler.await.unwrap());
         accept(&kernel, workloads()).await;
-        let mut machines = vec![first];
+        let mut nodes = vec![first];
         for number in 2..=3 {
             let Reply::Admitted { member } = kernel.propose(admit(number)).await.unwrap() else {
                 panic!("member {number} is not admitted");
             };
-            let mut machine = Machine::new(number, member, &wires);
-            machine.start(duties(&market)).await;
-            machines.push(machine);
+            let mut node = SimNode::new(number, member, &network);
+            node.start(leader_loops(&world)).await;
+            nodes.push(node);
         }
         let mut cluster = Self {
-            wires,
-            machines,
-            market,
+            network,
+            nodes,
+            world,
             leaving: None,
         };
         let voters = async {
@@ -246,210 +249,211 @@ impl Cluster {
                 sleep(Duration::from_millis(20)).await;
             }
         };
-        timeout(CALM, voters).await.expect("three voters");
-        cluster.open();
+        timeout(RECOVERY_TIMEOUT, voters)
+            .await
+            .expect("three voters");
+        cluster.publish_live_nodes();
         for client in 1..=CLIENTS {
-            tokio::spawn(run_client(Arc::clone(&cluster.market), client));
+            tokio::spawn(run_client(Arc::clone(&cluster.world), client));
         }
-        for (machine, follows) in AGENTS {
-            tokio::spawn(run_agent(Arc::clone(&cluster.market), machine, follows));
+        for (node, tracks_leader) in AGENTS {
+            tokio::spawn(run_agent(Arc::clone(&cluster.world), node, tracks_leader));
         }
         cluster
     }
 
-    /// Tells clients who lives.
-    fn open(&mut self) {
+    /// Publishes the running nodes to clients.
+    fn publish_live_nodes(&mut self) {
         let mut open = self
-            .market
-            .open
+            .world
+            .live
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
         open.clear();
-        for machine in &self.machines {
-            if let Some(running) = &machine.running {
+        for node in &self.nodes {
+            if let Some(running) = &node.running {
                 let known = (running.kernel.clone(), running.is_dead.subscribe());
-                open.insert(machine.number, known);
+                open.insert(node.number, known);
             }
         }
     }
 
-    /// Whether these machines are known to be all that vote, and no change is under way.
+    /// Whether these nodes are exactly the voters and no change is in progress.
     fn is_settled(&self) -> bool {
-        let own: BTreeSet<u64> = self.machines.iter().map(|one| one.member.0).collect();
-        let living = self.machines.iter().filter_map(|one| one.running.as_ref());
+        let own: BTreeSet<u64> = self.nodes.iter().map(|one| one.member.0).collect();
+        let living = self.nodes.iter().filter_map(|one| one.running.as_ref());
         let mut voters = living.map(|running| running.kernel.member().voters());
         self.leaving.is_none() && voters.any(|voters| voters.as_ref() == Some(&own))
     }
 
-    /// Goes on with bringing a new member in the place of one that is to go, as far as the others
-    /// can do that now.
+    /// Takes the next step in replacing a member, if the cluster can.
     async fn replace(&mut self) {
         let Some(place) = self.leaving else {
             return;
         };
-        let lives = |other: &usize| *other != place && self.machines[*other].running.is_some();
-        let others: Vec<usize> = (0..self.machines.len()).filter(lives).collect();
-        let asked = one_of(&others).and_then(|other| self.machines[other].running.as_ref());
+        let lives = |other: &usize| *other != place && self.nodes[*other].running.is_some();
+        let others: Vec<usize> = (0..self.nodes.len()).filter(lives).collect();
+        let asked = one_of(&others).and_then(|other| self.nodes[other].running.as_ref());
         let Some(kernel) = asked.map(|running| running.kernel.clone()) else {
             return;
         };
-        let Machine { number, member, .. } = self.machines[place];
+        let SimNode { number, member, .. } = self.nodes[place];
         let state = kernel.state();
         let known = state.members.get(&member);
-        let next = if !known.is_some_and(|known| known.is_dismissed()) {
-            Command::DismissMember(DismissMember { member })
+        let next = if !known.is_some_and(|known| known.is_removed()) {
+            Command::DismissMember(RemoveMember { member })
         } else if kernel
             .member()
             .members()
             .iter()
             .any(|one| one.id == member.0)
         {
-            // The leader takes it out.
+            // Wait for the leader to remove it.
             return;
         } else {
-            let mut living = state.living_members();
+            let mut living = state.active_members();
             let new = living.find(|one| one.description.address == address(number));
             if let Some(new) = new.map(|new| new.id) {
-                self.machines[place].kill();
-                self.machines[place] = Machine::new(number, new, &self.wires);
-                self.machines[place].start(duties(&self.market)).await;
+                self.nodes[place].kill();
+                self.nodes[place] = SimNode::new(number, new, &self.network);
+                self.nodes[place].start(leader_loops(&self.world)).await;
                 self.leaving = None;
-                self.open();
+                self.publish_live_nodes();
                 context::count("replaced");
                 return;
             }
             admit(number)
         };
-        // What has come of it is seen the next time.
-        let _ = timeout(STEP, kernel.propose(next)).await;
+        // The next call sees the outcome.
+        let _ = timeout(STEP_TIMEOUT, kernel.propose(next)).await;
     }
 
-    /// The machine that leads, or believes so.
+    /// A node that considers itself the leader.
     fn leader(&self) -> Option<usize> {
-        let leads = |machine: &Machine| {
-            let running = machine.running.as_ref();
+        let leads = |node: &SimNode| {
+            let running = node.running.as_ref();
             running.is_some_and(|running| running.kernel.member().is_leader())
         };
-        self.machines.iter().position(leads)
+        self.nodes.iter().position(leads)
     }
 
-    async fn storm(&mut self) {
-        // While all is well, most is on its way.
+    async fn inject_faults(&mut self) {
+        // A healthy cluster has the most writes in flight.
         self.cut_power().await;
-        let until = Instant::now() + STORM;
+        let until = Instant::now() + FAULT_PHASE;
         while Instant::now() < until {
-            sleep(moment(400)).await;
+            sleep(random_delay(400)).await;
             self.replace().await;
-            // Most of what is worth seeing happens to leaders.
+            // Most interesting faults hit leaders.
             let leader = self.leader().filter(|_| below(2) == 0);
             let Some(victim) = leader.or_else(|| one_of(&[0, 1, 2])) else {
                 return;
             };
             let what = below(18);
-            self.wires.note((victim, what));
+            self.network.note((victim, what));
             match what {
                 0..=1 => self.kill(victim),
                 2..=4 => self.cut_power().await,
-                5..=6 => self.revive().await,
-                7 => self.spoil(victim, [Wire::Held; 2]),
-                8 => self.spoil(victim, [Wire::Held, Wire::Good]),
-                9 => self.spoil(victim, [Wire::Good, Wire::Held]),
-                10 => self.spoil(victim, [Wire::Slow; 2]),
-                11 => self.spoil(victim, [Wire::Lossy; 2]),
-                12 => self.hand_over().await,
+                5..=6 => self.restart_all().await,
+                7 => self.set_links(victim, [LinkState::Blocked; 2]),
+                8 => self.set_links(victim, [LinkState::Blocked, LinkState::Good]),
+                9 => self.set_links(victim, [LinkState::Good, LinkState::Blocked]),
+                10 => self.set_links(victim, [LinkState::Slow; 2]),
+                11 => self.set_links(victim, [LinkState::Lossy; 2]),
+                12 => self.transfer_leadership().await,
                 13 if self.is_settled() => self.leaving = Some(victim),
-                14 => self.machines[victim].set_room(Room::Full),
-                15 => self.machines[victim].set_room(Room::Stuffed),
+                14 => self.nodes[victim].set_disk_space(DiskSpace::Full),
+                15 => self.nodes[victim].set_disk_space(DiskSpace::Exhausted),
                 _ => self.heal(),
             }
         }
     }
 
-    /// Mends wires and disks.
+    /// Repairs the network and the disks.
     fn heal(&self) {
-        self.wires.heal();
-        for machine in &self.machines {
-            machine.set_room(Room::Enough);
+        self.network.heal();
+        for node in &self.nodes {
+            node.set_disk_space(DiskSpace::Enough);
         }
     }
 
     fn kill(&mut self, victim: usize) {
-        self.machines[victim].kill();
-        self.open();
+        self.nodes[victim].kill();
+        self.publish_live_nodes();
         context::count("killed");
     }
 
-    /// All machines lose their power, at the moment when somebody is told that something is done.
+    /// Cuts power to all nodes just as a write is acknowledged.
     async fn cut_power(&mut self) {
-        let mut answered = self.market.answered.subscribe();
-        // Perhaps nothing can be done now.
-        let _ = timeout(STEP, answered.changed()).await;
-        for victim in 0..self.machines.len() {
+        let mut answered = self.world.answered.subscribe();
+        // The cluster may currently be unavailable.
+        let _ = timeout(STEP_TIMEOUT, answered.changed()).await;
+        for victim in 0..self.nodes.len() {
             self.kill(victim);
         }
-        self.revive().await;
+        self.restart_all().await;
     }
 
-    /// Has another member lead until it has decided something, and then the first one again, as it
-    /// is done for a machine that is updated.
-    async fn hand_over(&self) {
+    /// Transfers leadership until the new leader has committed something, then back, as during an
+    /// upgrade.
+    async fn transfer_leadership(&self) {
         let Some(first) = self.leader() else {
             return;
         };
-        let others = (0..self.machines.len()).filter(|one| *one != first);
+        let others = (0..self.nodes.len()).filter(|one| *one != first);
         let other = one_of(&others.collect::<Vec<_>>()).unwrap();
         for [from, to] in [[first, other], [other, first]] {
-            let [Some(old), Some(new)] = [from, to].map(|one| self.machines[one].running.as_ref())
+            let [Some(old), Some(new)] = [from, to].map(|one| self.nodes[one].running.as_ref())
             else {
                 return;
             };
-            let to = self.machines[to].member.0;
-            // They need not hear each other now.
-            let _ = timeout(STEP, old.kernel.member().transfer(to)).await;
+            let to = self.nodes[to].member.0;
+            // They may be partitioned.
+            let _ = timeout(STEP_TIMEOUT, old.kernel.member().transfer(to)).await;
             let mut states = new.kernel.watch();
             let known = counted(&states.borrow_and_update());
             let decides = states.wait_for(|state| counted(state) != known);
-            let _ = timeout(STEP, decides).await;
+            let _ = timeout(STEP_TIMEOUT, decides).await;
         }
     }
 
-    /// Takes one away from a cluster that is well, the leader if it can be: the two others must be
-    /// enough. Each way to lose it has its turn among seeds that follow one another.
+    /// Fails one node of a healthy cluster, preferably the leader. The other two must make
+    /// progress. Consecutive seeds cycle through the failure modes.
     async fn lose_one(&mut self, seed: u64) {
         let victim = self.leader().unwrap_or_default();
-        let what = seed % WAYS;
-        self.wires.note((victim, what));
+        let what = seed % FAILURE_MODES;
+        self.network.note((victim, what));
         match what {
             0 => self.kill(victim),
             1 => self.outlast_leases(victim).await,
-            2 => self.spoil(victim, [Wire::Held, Wire::Good]),
-            3 => self.spoil(victim, [Wire::Good, Wire::Held]),
-            // It is heard and answered, and nothing that it decides arrives.
-            4 => self.spoil(victim, [Wire::Narrow, Wire::Good]),
+            2 => self.set_links(victim, [LinkState::Blocked, LinkState::Good]),
+            3 => self.set_links(victim, [LinkState::Good, LinkState::Blocked]),
+            // Its heartbeats get through, but its entries do not.
+            4 => self.set_links(victim, [LinkState::NoEntries, LinkState::Good]),
             5 => self.answer_late(victim).await,
-            6 => self.machines[victim].set_room(Room::Full),
-            _ => self.machines[victim].set_room(Room::Stuffed),
+            6 => self.nodes[victim].set_disk_space(DiskSpace::Full),
+            _ => self.nodes[victim].set_disk_space(DiskSpace::Exhausted),
         }
-        sleep(ARRIVAL).await;
-        self.go_on(WITHOUT).await;
+        sleep(DRAIN_TIME).await;
+        self.wait_for_writes(WRITES_WHILE_DEGRADED).await;
     }
 
-    /// Cuts a leader off, with the agents that it has, until the next one has missed them.
+    /// Partitions a leader and its agents until the next leader has timed them out.
     async fn outlast_leases(&self, victim: usize) {
-        // They come to it.
+        // Let the agents attach to it.
         sleep(LEASE / 2).await;
-        self.spoil(victim, [Wire::Held; 2]);
+        self.set_links(victim, [LinkState::Blocked; 2]);
         sleep(LEASE).await;
     }
 
-    /// Lets a leader hear nothing until another one has led for a while, and then the answers that
-    /// it had been given before, and nothing else: they say nothing of who leads now.
+    /// Delays a leader's inbound traffic until a successor has made progress, then delivers only
+    /// the old replies. They must not confirm its leadership.
     async fn answer_late(&self, victim: usize) {
-        let Some(running) = &self.machines[victim].running else {
+        let Some(running) = &self.nodes[victim].running else {
             return;
         };
         let kernel = &running.kernel;
-        self.spoil(victim, [Wire::Good, Wire::Held]);
+        self.set_links(victim, [LinkState::Good, LinkState::Blocked]);
         for weight in 1..=3 {
             let set = SetNamespace {
                 namespace: "late".parse().unwrap(),
@@ -459,74 +463,76 @@ impl Cluster {
             tokio::spawn(async move { drop(own.propose(Command::SetNamespace(set)).await) });
             sleep(Duration::from_millis(5)).await;
         }
-        sleep(ARRIVAL).await;
-        self.go_on(LATE).await;
-        // What it hears counts while it speaks: only then does it ask anything.
-        while !kernel.member().may_speak() {
+        sleep(DRAIN_TIME).await;
+        self.wait_for_writes(WRITES_BEFORE_LATE_REPLIES).await;
+        // Replies count only while it may send, since only then does it make requests.
+        while !kernel.member().may_replicate() {
             sleep(Duration::from_millis(1)).await;
         }
-        self.spoil(victim, [Wire::Held, Wire::Answers]);
-        read_by_lease(&self.market, kernel).await;
+        self.set_links(victim, [LinkState::Blocked, LinkState::RepliesOnly]);
+        read_by_lease(&self.world, kernel).await;
     }
 
-    /// Waits until so many more writes are answered.
-    async fn go_on(&self, writes: u64) {
-        let mut answered = self.market.answered.subscribe();
+    /// Waits until `writes` more writes are acknowledged.
+    async fn wait_for_writes(&self, writes: u64) {
+        let mut answered = self.world.answered.subscribe();
         let enough = *answered.borrow_and_update() + writes;
-        let goes_on = answered.wait_for(|answered| *answered >= enough);
-        let goes_on = timeout(PATIENCE, goes_on).await;
-        drop(goes_on.expect("two machines that live and hear each other are enough"));
+        let progress = answered.wait_for(|answered| *answered >= enough);
+        let progress = timeout(FAILOVER_TIMEOUT, progress).await;
+        drop(progress.expect("two machines that live and hear each other are enough"));
     }
 
-    fn spoil(&self, victim: usize, [out, back]: [Wire; 2]) {
-        let victim = self.machines[victim].number;
-        for other in self.machines.iter().map(|machine| machine.number) {
+    fn set_links(&self, victim: usize, [out, back]: [LinkState; 2]) {
+        let victim = self.nodes[victim].number;
+        for other in self.nodes.iter().map(|node| node.number) {
             if other != victim {
-                self.wires.set(victim, other, out);
-                self.wires.set(other, victim, back);
+                self.network.set(victim, other, out);
+                self.network.set(other, victim, back);
             }
         }
     }
 
-    async fn revive(&mut self) {
-        for (place, machine) in self.machines.iter_mut().enumerate() {
-            if machine.running.is_none() && self.leaving != Some(place) {
-                machine.start(duties(&self.market)).await;
+    async fn restart_all(&mut self) {
+        for (place, node) in self.nodes.iter_mut().enumerate() {
+            if node.running.is_none() && self.leaving != Some(place) {
+                node.start(leader_loops(&self.world)).await;
             }
         }
-        self.open();
+        self.publish_live_nodes();
     }
 
     fn kernels(&self) -> Vec<Kernel> {
-        let living = self.machines.iter().filter_map(|one| one.running.as_ref());
+        let living = self.nodes.iter().filter_map(|one| one.running.as_ref());
         living.map(|running| running.kernel.clone()).collect()
     }
 
-    /// Makes everything well again.
-    async fn mend(&mut self) {
+    /// Repairs all faults and waits for the cluster to recover.
+    async fn recover(&mut self) {
         self.heal();
-        self.revive().await;
+        self.restart_all().await;
         let settled = async {
             while !self.is_settled() {
                 self.replace().await;
                 sleep(Duration::from_millis(20)).await;
             }
         };
-        timeout(CALM, settled).await.expect("three voters again");
+        timeout(RECOVERY_TIMEOUT, settled)
+            .await
+            .expect("three voters again");
         for kernel in self.kernels() {
             let barrier = async {
                 while kernel.member().read_barrier().await.is_err() {
                     sleep(Duration::from_millis(10)).await;
                 }
             };
-            let answers = timeout(CALM, barrier).await;
+            let answers = timeout(RECOVERY_TIMEOUT, barrier).await;
             answers.expect("everybody answers again");
         }
     }
 
-    /// Whether agents run all tasks, and every member says just that.
+    /// Whether the agents run all tasks and every member agrees.
     fn are_all_running(&self) -> bool {
-        let running = self.market.ledger.running().into_iter();
+        let running = self.world.ledger.running().into_iter();
         let running: Vec<_> = running.map(|task| (task, TaskState::Running)).collect();
         let agrees = |kernel: &Kernel| {
             let state = kernel.state();
@@ -537,16 +543,16 @@ impl Cluster {
         running.len() == TASKS && self.kernels().iter().all(agrees)
     }
 
-    /// Waits until everybody has the same, and looks whether it is what it must be.
-    async fn judge(&self) -> Outcome {
+    /// Waits for convergence and checks the invariants.
+    async fn verify(&self) -> Outcome {
         let kernels = self.kernels();
-        self.market.is_over.send_replace(true);
+        self.world.is_over.send_replace(true);
         let all_run = async {
             while !self.are_all_running() {
                 sleep(Duration::from_millis(20)).await;
             }
         };
-        let all_run = timeout(CALM, all_run).await;
+        let all_run = timeout(RECOVERY_TIMEOUT, all_run).await;
         all_run.expect("all slots have a task that runs, and the kernel knows of no other");
         let equal = async {
             loop {
@@ -558,7 +564,7 @@ impl Cluster {
                 sleep(Duration::from_millis(5)).await;
             }
         };
-        let states = timeout(CALM, equal)
+        let states = timeout(RECOVERY_TIMEOUT, equal)
             .await
             .expect("all members apply the same");
         let hashes: Vec<_> = states.iter().map(|state| state.hash()).collect();
@@ -567,17 +573,17 @@ impl Cluster {
             "{hashes:?}"
         );
         let judged = self
-            .market
+            .world
             .registers
             .judge()
             .unwrap_or_else(|fault| panic!("{fault}"));
-        self.wires.note(hashes[0].to_string());
+        self.network.note(hashes[0].to_string());
         check_counter(&states[0]);
-        check_writes(&states[0], &self.market.written.lock().unwrap());
+        check_writes(&states[0], &self.world.written.lock().unwrap());
         let mut counts = context::take_counts();
         counts.insert("answered".to_owned(), judged.answered as u64);
         Outcome {
-            trace: self.wires.trace(),
+            trace: self.network.trace(),
             counts,
         }
     }

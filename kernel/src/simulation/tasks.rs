@@ -1,7 +1,7 @@
-//! The tasks of an agent that pretends: they run at once, and end when asked or by the dice.
+//! The tasks of a simulated agent. They start immediately, and exit on request or at random.
 //!
-//! *What must hold:* no task is started twice, none beside another one of its slot, and none where
-//! it has no room; none that runs is forgotten or left out of a list.
+//! *Invariants:* no task starts twice, in an occupied slot or without capacity. No running task is
+//! forgotten or missing from a list.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
@@ -11,10 +11,10 @@ use kelson_proto::v1::TaskState;
 use kelson_proto::v1::assignment::Order;
 use kelson_proto::v1::kernel_message::Message as Down;
 
-use super::keeper::FITTING;
+use super::scheduler::TASKS_PER_AGENT;
 use kelson_kernel_runtime::simulation::context::{self, one_of};
 
-/// What all agents have done.
+/// The tasks started by all agents.
 #[derive(Default)]
 pub(super) struct Ledger {
     started: Mutex<BTreeSet<u64>>,
@@ -34,21 +34,21 @@ impl Ledger {
         running.insert(task, slot);
     }
 
-    /// Those that run.
+    /// The running tasks.
     pub(super) fn running(&self) -> Vec<u64> {
         self.running.lock().unwrap().keys().copied().collect()
     }
 }
 
-/// What one agent knows, whichever session it has.
+/// One agent's task state, which outlives sessions.
 #[derive(Default)]
 pub(super) struct Tasks {
     states: BTreeMap<u64, TaskState>,
-    /// Those whose newest state the kernel has not recorded, and whether this session has heard it.
-    open: BTreeMap<u64, bool>,
-    /// The list that is being told: from which index, and what was in it.
+    /// Tasks with an unacknowledged status, and whether it was sent in this session.
+    unacked: BTreeMap<u64, bool>,
+    /// The index and tasks of the list being received.
     list: Option<(u64, BTreeSet<u64>)>,
-    /// Up to where it was told everything.
+    /// The index up to which all assignments were received.
     pub(super) complete: u64,
 }
 
@@ -58,13 +58,15 @@ fn sequence_of(state: TaskState) -> u64 {
 
 impl Tasks {
     /// A new session begins.
-    pub(super) fn repeat(&mut self) {
+    pub(super) fn reset_session(&mut self) {
         self.list = None;
-        self.open.values_mut().for_each(|is_said| *is_said = false);
+        self.unacked
+            .values_mut()
+            .for_each(|is_sent| *is_sent = false);
     }
 
-    /// Takes what the kernel says; `None`: this member knows less than an earlier one.
-    pub(super) fn take(&mut self, down: Down, ledger: &Ledger) -> Option<()> {
+    /// Handles a kernel message. Returns `None` if this member is behind an earlier one.
+    pub(super) fn handle(&mut self, down: Down, ledger: &Ledger) -> Option<()> {
         match down {
             Down::ListBegin(begin) if begin.index < self.complete => return None,
             Down::ListBegin(begin) => self.list = Some((begin.index, BTreeSet::new())),
@@ -79,7 +81,7 @@ impl Tasks {
                 for ack in acks.acks {
                     let state = self.states.get(&ack.task);
                     if state.is_some_and(|state| sequence_of(*state) == ack.sequence) {
-                        self.open.remove(&ack.task);
+                        self.unacked.remove(&ack.task);
                     }
                 }
             }
@@ -100,7 +102,7 @@ impl Tasks {
                     ledger.start(task, &spec);
                     self.set(task, TaskState::Running, ledger);
                     let running = self.running();
-                    assert!(running.len() <= FITTING, "no room for {running:?}");
+                    assert!(running.len() <= TASKS_PER_AGENT, "no room for {running:?}");
                 }
                 (Some(Order::Stop(_)), None | Some(TaskState::Running)) => {
                     self.set(task, TaskState::Killed, ledger);
@@ -122,28 +124,28 @@ impl Tasks {
             ledger.running.lock().unwrap().remove(&task);
         }
         self.states.insert(task, state);
-        self.open.insert(task, false);
+        self.unacked.insert(task, false);
     }
 
     fn forget(&mut self, task: u64) {
         let state = self.states.remove(&task);
         assert_ne!(state, Some(TaskState::Running), "task {task} is lost");
-        self.open.remove(&task);
+        self.unacked.remove(&task);
     }
 
-    /// Lets one end by itself.
+    /// Lets a random task finish.
     pub(super) fn finish_one(&mut self, ledger: &Ledger) {
         if let Some(task) = one_of(&self.running()) {
             self.set(task, TaskState::Finished, ledger);
         }
     }
 
-    /// What this session has not heard.
-    pub(super) fn unsaid(&mut self) -> Option<v1::StatusUpdates> {
+    /// The statuses that have not been sent in this session.
+    pub(super) fn take_unsent(&mut self) -> Option<v1::StatusUpdates> {
         let mut statuses = Vec::new();
-        for (task, is_said) in &mut self.open {
+        for (task, is_sent) in &mut self.unacked {
             let state = self.states[task];
-            if !std::mem::replace(is_said, true) {
+            if !std::mem::replace(is_sent, true) {
                 statuses.push(v1::TaskStatus {
                     task: *task,
                     sequence: sequence_of(state),

@@ -1,8 +1,7 @@
-//! A few seeds, each in a process of its own; more by `KELSON_SEEDS=1000-20000`.
+//! Runs a few seeds, each in its own process. Set `KELSON_SEEDS=1000-20000` for more.
 //!
-//! Tokio and the collections of the standard library draw a number from the system when a process
-//! begins, and by it decide who is woken first. So that a seed decides that as well, such a process
-//! is started with a `getrandom` that always says the same.
+//! Tokio and the standard collections take a random seed from the OS, which affects wake-up order.
+//! Each process therefore runs with a `getrandom` that returns constant bytes.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -14,10 +13,10 @@ use std::time::Duration;
 
 use kelson_testkit::programs::build_preload;
 
-use super::run::{WAYS, idle, run};
+use super::run::{FAILURE_MODES, idle, run};
 
-/// What always gives the same numbers. C, since a process has it before any of our code runs.
-const ALWAYS: &str = "#include <string.h>\n#include <sys/types.h>\n\
+/// The constant `getrandom`. It is in C because it must be loaded before any Rust code runs.
+const FIXED_RANDOM_C: &str = "#include <string.h>\n#include <sys/types.h>\n\
     ssize_t getrandom(void *to, size_t length, unsigned flags) { memset(to, 42, length); return length; }\n";
 
 /// The seeds to run, `FIRST-LAST`.
@@ -29,29 +28,29 @@ fn seeds() -> RangeInclusive<u64> {
     first.parse().unwrap()..=last.parse().unwrap()
 }
 
-fn build_always(folder: &Path) -> PathBuf {
-    build_preload(folder, "always", ALWAYS).unwrap()
+fn build_fixed_random(directory: &Path) -> PathBuf {
+    build_preload(directory, "always", FIXED_RANDOM_C).unwrap()
 }
 
 /// Runs a seed in a process of its own.
-fn run_apart(seed: u64, always: &Path, has_steps: bool) -> Output {
-    let mut command = command(seed, always);
+fn run_in_subprocess(seed: u64, fixed_random: &Path, has_steps: bool) -> Output {
+    let mut command = command(seed, fixed_random);
     if has_steps {
         command.env("KELSON_STEPS", "1");
     }
     command.output().unwrap()
 }
 
-fn command(seed: u64, always: &Path) -> Command {
+fn command(seed: u64, fixed_random: &Path) -> Command {
     let mut command = Command::new(std::env::current_exe().unwrap());
     command.args(["--exact", "simulation::tests::one_seed", "--nocapture"]);
     command.env("KELSON_SEED", seed.to_string());
-    command.env("LD_PRELOAD", always);
+    command.env("LD_PRELOAD", fixed_random);
     command
 }
 
-/// What a process said of its run.
-fn said(output: &Output) -> String {
+/// The result that a subprocess printed.
+fn summary(output: &Output) -> String {
     let text = String::from_utf8_lossy(&output.stdout);
     let lines = text.lines().filter(|line| line.starts_with('|'));
     lines.fold(String::new(), |mut all, line| {
@@ -60,7 +59,7 @@ fn said(output: &Output) -> String {
     })
 }
 
-/// What the processes below are started for.
+/// The entry point of the subprocesses.
 #[test]
 fn one_seed() {
     let Ok(seed) = std::env::var("KELSON_SEED") else {
@@ -75,7 +74,7 @@ fn one_seed() {
     println!("| {}", serde_json::to_string(&outcome.counts).unwrap());
 }
 
-/// What some of the seeds have to see, or nothing is known of it.
+/// Events that some seed must exercise, or the test proves nothing about them.
 const EXERCISED: [&str; 11] = [
     "answered",
     "full",
@@ -91,9 +90,9 @@ const EXERCISED: [&str; 11] = [
 ];
 
 #[test]
-fn whatever_the_dice_say_nothing_answered_is_lost_or_done_twice_and_all_come_to_one_state() {
-    let folder = tempfile::tempdir().unwrap();
-    let always = build_always(folder.path());
+fn random_faults_lose_and_duplicate_no_acknowledged_write_and_states_converge() {
+    let directory = tempfile::tempdir().unwrap();
+    let fixed_random = build_fixed_random(directory.path());
     let next = Mutex::new(seeds());
     let seen = Mutex::new(BTreeMap::<String, u64>::new());
     let work = || {
@@ -101,14 +100,14 @@ fn whatever_the_dice_say_nothing_answered_is_lost_or_done_twice_and_all_come_to_
             let Some(seed) = next.lock().unwrap().next() else {
                 return;
             };
-            let output = run_apart(seed, &always, false);
+            let output = run_in_subprocess(seed, &fixed_random, false);
             assert!(
                 output.status.success(),
-                "again: KELSON_SEEDS={seed}-{seed} cargo test -p kelson-kernel --lib whatever_the_dice\n{}{}",
-                said(&output),
+                "again: KELSON_SEEDS={seed}-{seed} cargo test -p kelson-kernel --lib random_faults_lose\n{}{}",
+                summary(&output),
                 String::from_utf8_lossy(&output.stderr)
             );
-            let said = said(&output);
+            let said = summary(&output);
             let counts = said.lines().last().unwrap().trim_start_matches("| ");
             println!("seed {seed}: {counts}");
             let counts: BTreeMap<String, u64> = serde_json::from_str(counts).unwrap();
@@ -124,7 +123,7 @@ fn whatever_the_dice_say_nothing_answered_is_lost_or_done_twice_and_all_come_to_
     let seen = seen.into_inner().unwrap();
     let is_missing = |what: &&str| seen.get(*what).is_none_or(|count| *count == 0);
     let missing: Vec<&str> = EXERCISED.into_iter().filter(is_missing).collect();
-    // Whoever asks for a few seeds wants to see those.
+    // A short, explicit seed range need not cover every event.
     assert!(
         missing.is_empty() || std::env::var_os("KELSON_SEEDS").is_some(),
         "{missing:?} never happened: {seen:?}"
@@ -132,10 +131,10 @@ fn whatever_the_dice_say_nothing_answered_is_lost_or_done_twice_and_all_come_to_
 }
 
 #[test]
-fn a_seed_gives_the_same_run_again_step_by_step() {
-    let folder = tempfile::tempdir().unwrap();
-    let always = build_always(folder.path());
-    let [one, other] = [(); 2].map(|()| said(&run_apart(7, &always, true)));
+fn a_seed_reproduces_its_run_exactly() {
+    let directory = tempfile::tempdir().unwrap();
+    let fixed_random = build_fixed_random(directory.path());
+    let [one, other] = [(); 2].map(|()| summary(&run_in_subprocess(7, &fixed_random, true)));
     assert!(one.lines().count() > 100, "{one}");
     let mut steps = one.lines().zip(other.lines()).enumerate();
     if let Some((step, (one, other))) = steps.find(|(_, (one, other))| one != other) {
@@ -145,36 +144,38 @@ fn a_seed_gives_the_same_run_again_step_by_step() {
 }
 
 #[test]
-fn a_cluster_of_which_nobody_asks_anything_writes_no_entry_while_its_agents_beat() {
+fn an_idle_cluster_writes_no_entries_for_heartbeats() {
     let (entries, renewed) = idle(Duration::from_secs(6));
     assert_eq!(entries, 0);
     assert!(renewed > 50, "{renewed}");
 }
 
 /// How many seeds may be needed to find a bug.
-const ENOUGH: u64 = 60;
+const MAX_SEEDS: u64 = 60;
 
-/// Plants a bug and tries seeds from `first` on until one finds it: those that lose a leader in
-/// the same way, since some bugs show in one way alone.
+/// Injects a bug and tries seeds from `first` until one detects it. Only seeds with the same leader
+/// failure mode are tried, since some bugs appear in just one.
 fn is_found(bug: &str, first: u64) {
-    let folder = tempfile::tempdir().unwrap();
-    let always = build_always(folder.path());
-    let found = (0..ENOUGH).map(|nth| first + nth * WAYS).find_map(|seed| {
-        let output = command(seed, &always)
-            .env("KELSON_BUG", bug)
-            .env("RUST_BACKTRACE", "0")
-            .output()
-            .unwrap();
-        let why = String::from_utf8_lossy(&output.stderr).into_owned();
-        (!output.status.success()).then_some((seed, why))
-    });
+    let directory = tempfile::tempdir().unwrap();
+    let fixed_random = build_fixed_random(directory.path());
+    let found = (0..MAX_SEEDS)
+        .map(|nth| first + nth * FAILURE_MODES)
+        .find_map(|seed| {
+            let output = command(seed, &fixed_random)
+                .env("KELSON_BUG", bug)
+                .env("RUST_BACKTRACE", "0")
+                .output()
+                .unwrap();
+            let why = String::from_utf8_lossy(&output.stderr).into_owned();
+            (!output.status.success()).then_some((seed, why))
+        });
     let (seed, why) = found.expect("one of the seeds finds it");
     let mut why = why.lines().skip_while(|line| !line.contains("panicked at"));
     println!("found by seed {seed}: {}", why.nth(1).unwrap_or_default());
 }
 
-/// A test for each bug, with the seed that found it last. Any change of the kernel may make that
-/// another one: the test is slower then, and says which.
+/// Defines a test per bug, with the seed that last detected it. After a kernel change, the test may
+/// take longer and print a new seed.
 macro_rules! bugs {
     ($($bug:ident: $first:literal,)*) => {
         mod a_bug_that_a_kernel_has_on_purpose_is_found {

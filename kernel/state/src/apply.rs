@@ -1,43 +1,46 @@
-//! Apply: the deterministic function of an entry on the state.
+//! Applies one log entry to the state, deterministically.
 //!
-//! *Flow:* an entry is a command with who asks and when; `apply` finds out whether it was asked
-//! before, carries it out in the command's own file, and remembers the reply for its client.
-//! *Guarantees:* the same entries give the same state everywhere; a refused command has changed
-//! nothing but the index and the time, and so has one that was allowed by rules that are not in
-//! force any more. *Assumes:* the shell hands entries over once, in log order.
+//! *Flow:* `apply` checks whether the request is a duplicate, executes the command, which has its
+//! own file, and caches the reply for the client. *Guarantees:* the same entries produce the same
+//! state on every member. A command that is rejected, or was authorized under outdated rules, has
+//! no effect, although the index and time advance. *Assumes:* the caller passes each entry once, in
+//! log order.
 
 use kelson_model::code::Code;
 use kelson_model::id::Index;
 use kelson_model::request::Submission;
 
-use crate::codec::{command_form, first_since};
+use crate::codec::{command_form, min_cluster_version};
 use crate::context::Context;
 use crate::entry::Entry;
 use crate::lifecycle::after_entry;
-use crate::record::Deed;
+use crate::record::AuditRecord;
 use crate::reply::{Reply, refusal};
-use crate::state::{Standing, State};
+use crate::state::{DedupStatus, State};
 
-/// Carries out one entry in the first form of its command.
+/// Applies an entry as if its command had its oldest encoding.
 pub fn apply(state: &mut State, index: Index, entry: &Entry) -> Reply {
-    let since = first_since(&command_form(&entry.command));
-    apply_form(state, index, entry, since)
+    let since = min_cluster_version(&command_form(&entry.command));
+    apply_versioned(state, index, entry, since)
 }
 
-/// Carries out one entry in a form that members know `since` a version of their cluster; where the
-/// cluster has an older one, it is refused.
-pub fn apply_form(state: &mut State, index: Index, entry: &Entry, since: u32) -> Reply {
+/// Applies an entry whose encoding was introduced in cluster version `since`. The command is
+/// rejected if the cluster version is older.
+pub fn apply_versioned(state: &mut State, index: Index, entry: &Entry, since: u32) -> Reply {
     state.begin_entry(index, entry.at);
     if let Some((client, sequence)) = &entry.client {
-        match state.standing(client, *sequence, entry.since) {
-            Standing::New => {}
-            Standing::Answered(reply) => return reply,
-            Standing::TooLate(newest) => return too_late(*sequence, newest),
-            Standing::Forgotten => return forgotten(),
+        match state.dedup_status(client, *sequence, entry.since) {
+            DedupStatus::New => {}
+            DedupStatus::Answered(reply) => return reply,
+            DedupStatus::TooLate(newest) => return too_late(*sequence, newest),
+            DedupStatus::SessionExpired => return session_expired(),
         }
     }
-    if entry.asked.is_some_and(|asked| asked.rules != state.rules) {
-        // Not remembered for the client: whoever has proposed it tries again by the new rules.
+    if entry
+        .asked
+        .is_some_and(|asked| asked.rules_revision != state.rules)
+    {
+        // This reply is not cached: the proposer retries under the new rules.
         return Reply::RulesChanged;
     }
     let context = Context {
@@ -52,15 +55,15 @@ pub fn apply_form(state: &mut State, index: Index, entry: &Entry, since: u32) ->
         .asked
         .map(|asked| (asked, entry.command.tenant(state)));
     let before = state.clone();
-    let allowed = command_form(&entry.command).allow(since, state.cluster_version);
+    let allowed = command_form(&entry.command).check_cluster_version(since, state.cluster_version);
     let reply = match allowed.and_then(|()| entry.command.apply(state, &context)) {
         Ok(reply) => {
             after_entry(state, &context);
             state.settle_services();
             state.track_unaccounted(&before);
             state.release_start_holds(&before);
-            tell_of_losses(&before, state, &context);
-            // While it is there, whatever is written is copied first.
+            emit_loss_events(&before, state, &context);
+            // While the clone exists, every write copies the data first.
             drop(before);
             reply
         }
@@ -70,15 +73,15 @@ pub fn apply_form(state: &mut State, index: Index, entry: &Entry, since: u32) ->
         }
     };
     if let Some((asked, tenant)) = asked
-        && let Some(about) = entry.command.subject()
+        && let Some(about) = entry.command.audit_subject()
     {
-        state.push_deed(Deed {
+        state.push_audit_record(AuditRecord {
             index,
             at: entry.wall,
             by: entry.principal.clone(),
             from: asked.from,
-            what: entry.command.deed().to_owned(),
-            about,
+            action: entry.command.audit_action().to_owned(),
+            target: about,
             refused: reply.refused().map(|refusal| refusal.code.clone()),
             tenant,
             #[cfg(feature = "next")]
@@ -86,7 +89,7 @@ pub fn apply_form(state: &mut State, index: Index, entry: &Entry, since: u32) ->
         });
     }
     if let Some((client, sequence)) = &entry.client {
-        state.remember(client, *sequence, entry.since, &reply);
+        state.cache_reply(client, *sequence, entry.since, &reply);
     }
     reply
 }
@@ -94,7 +97,7 @@ pub fn apply_form(state: &mut State, index: Index, entry: &Entry, since: u32) ->
 fn too_late(sequence: u64, newest: u64) -> Reply {
     let window = Submission::WINDOW;
     Reply::Refused(refusal(
-        Code::TooLate,
+        Code::SequenceTooOld,
         format!(
             "request {sequence} of this client arrived after request {newest}, and its reply is no longer retained"
         ),
@@ -102,17 +105,21 @@ fn too_late(sequence: u64, newest: u64) -> Reply {
     ))
 }
 
-fn forgotten() -> Reply {
+fn session_expired() -> Reply {
     Reply::Refused(refusal(
-        Code::ClientForgotten,
+        Code::ClientExpired,
         "this client's session has expired, so the outcome of the request is unknown",
         "check whether the request was applied; if not, retry with a new client ID",
     ))
 }
 
-/// Says that so many agents went at once that nothing counts as lost, or that this is over.
-fn tell_of_losses(before: &State, state: &mut State, context: &Context) {
-    let event = match (before.losses().held(), state.losses().held()) {
+/// Emits an event when a mass agent failure suspends the handling of lost tasks, and when it
+/// resumes.
+fn emit_loss_events(before: &State, state: &mut State, context: &Context) {
+    let event = match (
+        before.losses().limit_message(),
+        state.losses().limit_message(),
+    ) {
         (None, Some(why)) => context.event("LossesHeld", None, why),
         (Some(_), None) => {
             state.release_losses(context.now);

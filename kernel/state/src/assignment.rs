@@ -1,4 +1,4 @@
-//! Assignments: what an agent must run now.
+//! Derives assignments, the desired state of each agent's tasks.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,69 +13,72 @@ use kelson_model::volume::{VolumeLabel, VolumeState};
 
 use crate::object::Object;
 use crate::placement::{devices_of, missing_capability};
-use crate::state::{State, template_among};
+use crate::state::{State, find_template};
 use crate::tasks::TaskRef;
 
-/// What an agent must do about one task.
+/// The desired state of one task on its agent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Assignment {
-    /// Which.
+    /// The task's ID.
     pub task: TaskId,
-    /// Grows with each change; an older one is ignored.
+    /// Increases with each change. The agent ignores older generations.
     pub generation: u64,
-    /// What to do.
-    pub order: Order,
+    /// The action to take.
+    pub order: AssignedAction,
 }
 
-/// What to do about a task.
+/// An instruction to an agent about a task.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Order {
+pub enum AssignedAction {
     /// Run it.
     Run(RunOrder),
-    /// End it.
+    /// Stop it.
     Stop(StopReason),
-    /// Its end is recorded: what is left of it may go.
+    /// Its exit is recorded, so the agent may clean up.
     Forget,
 }
 
-/// What an agent needs to run a task, beside what the task itself says.
+/// The data needed to run a task, in addition to the task record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RunOrder {
-    /// What to run.
+    /// The task's template.
     pub template: Arc<TaskTemplate>,
-    /// How much it takes of these resources, where that is less than the template asks for.
+    /// The resources of which the task gets less than the template requests.
     pub resources: BTreeMap<String, u64>,
-    /// The volumes of its slot that the template asks for.
+    /// The volumes of its slot that the template requests.
     pub volumes: Vec<VolumeOrder>,
-    /// The devices it was given, by the names of their resources.
+    /// The allocated devices, by resource name.
     pub devices: Devices,
-    /// Whether limits that were changed by hand are put back.
+    /// Whether manual changes to its limits are reverted.
     pub is_drift_enforced: bool,
     /// Whether its namespace forbids running as root.
     pub forbids_root: bool,
 }
 
-/// A volume that a task is given.
+/// A volume assigned to a task.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VolumeOrder {
-    /// Which, and whose.
+    /// The volume's identity and owner.
     pub label: VolumeLabel,
-    /// Whether the agent may have to make it; else it must be there.
+    /// Whether the agent may need to create it. Otherwise it must already exist.
     pub is_new: bool,
 }
 
-/// The assignment of one task. A task whose template is not kept any more can only be ended,
-/// as can one whose agent has lost a capability that it needs, for example in a downgrade.
+/// The assignment of one task. A task whose template is no longer retained can only be stopped, as
+/// can one whose agent has lost a capability that it needs, for example in a downgrade.
 pub fn assignment(state: &State, task: TaskRef<'_>) -> Assignment {
     let order = if task.state().is_terminal() {
-        Order::Forget
+        AssignedAction::Forget
     } else if let Some(stop) = task.stop() {
-        Order::Stop(stop.reason)
+        AssignedAction::Stop(stop.reason)
     } else {
         let run = state
             .object_of(task.workload())
             .and_then(|object| run_order(state, task, object));
-        run.map_or(Order::Stop(StopReason::Removed), Order::Run)
+        run.map_or(
+            AssignedAction::Stop(StopReason::Removed),
+            AssignedAction::Run,
+        )
     };
     Assignment {
         task: task.id(),
@@ -85,19 +88,19 @@ pub fn assignment(state: &State, task: TaskRef<'_>) -> Assignment {
 }
 
 fn run_order(state: &State, task: TaskRef<'_>, object: &Object) -> Option<RunOrder> {
-    let template = template_among(object, task)?;
+    let template = find_template(object, task)?;
     if template.capabilities().next().is_some()
         && missing_capability(state.agents.get(&task.agent())?, template).is_some()
     {
         return None;
     }
-    // Devices make up nothing that every agent has.
-    let may_have_devices = !task.resources().others.is_empty();
+    // Devices only back custom resources.
+    let may_have_devices = !task.resources().custom.is_empty();
     let host = may_have_devices.then(|| state.agents.get(&task.agent()));
     let devices = host.flatten().map(|host| devices_of(host, task.id()));
     Some(RunOrder {
         template: Arc::clone(template),
-        resources: task.resources().less_than(&template.resources),
+        resources: task.resources().reductions_from(&template.resources),
         volumes: volumes_of(state, task, template),
         devices: devices.unwrap_or_default(),
         is_drift_enforced: object.lifecycle.drift == DriftPolicy::Enforce,
@@ -105,41 +108,45 @@ fn run_order(state: &State, task: TaskRef<'_>, object: &Object) -> Option<RunOrd
     })
 }
 
-/// The volumes on a task's agent that its template asks for.
+/// The volumes on a task's agent that its template requests.
 fn volumes_of(state: &State, task: TaskRef<'_>, template: &TaskTemplate) -> Vec<VolumeOrder> {
-    let wishes = template.volumes.iter();
-    let known = wishes.filter_map(|wish| state.volume_of(task.object(), task.slot(), &wish.name));
-    let there = known.filter(|volume| volume.agent == task.agent());
-    let orders = there.map(|volume| VolumeOrder {
+    let requests = template.volumes.iter();
+    let known =
+        requests.filter_map(|request| state.volume_of(task.object(), task.slot(), &request.name));
+    let local = known.filter(|volume| volume.agent == task.agent());
+    let orders = local.map(|volume| VolumeOrder {
         label: volume.label(),
         is_new: volume.state == VolumeState::Creating,
     });
     orders.collect()
 }
 
-/// Whether this is the content of a file of a task that an agent has to run, or one for which it
-/// speaks.
+/// Whether `digest` is the content of a file of a task assigned to this agent, or to one that
+/// shares its connection.
 pub fn needs_file(state: &State, agent: AgentId, digest: &Digest) -> bool {
     let all = state.agents.values();
     let mut templates: Vec<Arc<TaskTemplate>> = all
         .filter(|other| other.id == agent || other.speaker == Some(agent))
         .flat_map(|agent| full_assignment(state, agent.id))
         .filter_map(|assignment| match assignment.order {
-            Order::Run(run) => Some(run.template),
-            Order::Stop(_) | Order::Forget => None,
+            AssignedAction::Run(run) => Some(run.template),
+            AssignedAction::Stop(_) | AssignedAction::Forget => None,
         })
         .collect();
-    // Many tasks run the same, and what stands in place has to be hashed.
+    // Many tasks share a template, and inline content has to be hashed.
     templates.sort_unstable_by_key(Arc::as_ptr);
     templates.dedup_by(|one, other| Arc::ptr_eq(one, other));
     let files = || templates.iter().flat_map(|template| template.files());
-    let is_it = |content: &String| Digest::of(content.as_bytes()) == *digest;
+    let has_digest = |content: &String| Digest::of(content.as_bytes()) == *digest;
     files().any(|file| file.digest.as_ref() == Some(digest))
-        || files().filter_map(|file| file.content.as_ref()).any(is_it)
+        || files()
+            .filter_map(|file| file.content.as_ref())
+            .any(has_digest)
 }
 
-/// The secret of this name and the blob of its file, where a task has to run that names it; on
-/// this agent, where one is given. Whoever speaks for an agent gets nothing of this.
+/// The full name and blob digest of a secret, if a task that should be running references it. If
+/// `agent` is given, the task must be on that agent: one that only multiplexes its session gets
+/// nothing.
 pub fn secret_of(
     state: &State,
     agent: Option<AgentId>,
@@ -147,8 +154,8 @@ pub fn secret_of(
     name: &str,
 ) -> Option<(SecretName, Digest)> {
     let task = state.tasks.get(task)?;
-    let is_its = agent.is_none_or(|agent| agent == task.agent());
-    let (true, Order::Run(run)) = (is_its, assignment(state, task).order) else {
+    let is_on_agent = agent.is_none_or(|agent| agent == task.agent());
+    let (true, AssignedAction::Run(run)) = (is_on_agent, assignment(state, task).order) else {
         return None;
     };
     let mut secrets = run.template.secrets();
@@ -157,7 +164,7 @@ pub fn secret_of(
     Some((SecretName { namespace, name }, digest))
 }
 
-/// All that an agent must run: what is not in it must not run there.
+/// The complete assignment of an agent. Any other task must not run there.
 pub fn full_assignment(state: &State, agent: AgentId) -> Vec<Assignment> {
     state
         .tasks_on(agent)

@@ -1,17 +1,17 @@
-//! The audit: who has changed what, from where, and what came of it.
+//! Derives audit records: who changed what, from which address, and with what result.
 //!
-//! Each row is derived from its entry when that is applied, so that nothing more has to travel.
-//! *What is in it:* what people and git have asked for, and machines that joined; not what the
-//! kernel, agents and schedulers do by themselves, nor what the reconciler notes on its way. Values
-//! are left out: what somebody sets by hand may be a secret.
+//! A record is derived from its entry during apply, so nothing extra is replicated. Requests from
+//! users and git are audited, as are node joins. Actions of the kernel, agents and schedulers, and
+//! the reconciler's progress reports, are not. Values are omitted, because a manual edit may
+//! contain a secret.
 
 use kelson_model::cluster::ClusterChange;
-use kelson_model::declared::key_of;
+use kelson_model::declared::source_key;
 use kelson_model::object::Namespace;
 use kelson_model::text;
 
-use crate::access::Place;
-use crate::command::{ChangeUpgrade, Command, RecordDeed, ReplaceAuthority};
+use crate::authz::AccessScope;
+use crate::command::{ChangeUpgrade, Command, RecordAudit, RotateCa};
 use crate::state::State;
 
 /// The cluster version from which rows have a tenant.
@@ -30,28 +30,28 @@ impl Command {
         };
         if let Self::Accept(accept) = self {
             // Pushing needs no role, so commits have shares of their own.
-            let source = key_of(&accept.source);
+            let source = source_key(&accept.source);
             return format!("git:{}", top(source.as_ref().map(|it| &it.namespace)));
         }
         if let Self::UseToken(joining) = self {
             let token = state.tokens.get(&joining.token);
             return format!("join:{}", top(token.and_then(|it| it.namespace.as_ref())));
         }
-        let tenant = match self.wants(state) {
-            Some((_, Place::In(namespace))) => top(Some(&namespace)),
-            Some((_, Place::Nowhere | Place::Everywhere)) | None => String::new(),
+        let tenant = match self.required_role(state) {
+            Some((_, AccessScope::In(namespace))) => top(Some(&namespace)),
+            Some((_, AccessScope::Unscoped | AccessScope::ClusterWide)) | None => String::new(),
         };
         // Otherwise a reader could evict the changes of their own tenant.
-        if matches!(self, Self::RecordDeed(deed) if deed.is_read()) {
+        if matches!(self, Self::RecordDeed(action) if action.is_read()) {
             return format!("read:{tenant}");
         }
         tenant
     }
 
-    /// What it is called in the audit.
-    pub(crate) fn deed(&self) -> &'static str {
-        if let Self::RecordDeed(deed) = self {
-            return deed.name();
+    /// The action's name in the audit log.
+    pub(crate) fn audit_action(&self) -> &'static str {
+        if let Self::RecordDeed(action) = self {
+            return action.name();
         }
         if let Self::RecordTaskAccess(access) = self {
             return access.tool.name();
@@ -59,9 +59,9 @@ impl Command {
         self.name()
     }
 
-    /// What it is about, for the audit; `None`: it is not audited.
-    pub(crate) fn subject(&self) -> Option<String> {
-        let there = |namespace: &Option<Namespace>| {
+    /// The target shown in the audit log; `None` if the command is not audited.
+    pub(crate) fn audit_subject(&self) -> Option<String> {
+        let in_namespace = |namespace: &Option<Namespace>| {
             let place = namespace.as_ref().map(|place| format!(" in {place}"));
             place.unwrap_or_default()
         };
@@ -104,29 +104,31 @@ impl Command {
             }
             Self::DismissMember(dismiss) => dismiss.member.to_string(),
             Self::CreateToken(create) => {
-                let place = there(&create.namespace);
+                let place = in_namespace(&create.namespace);
                 format!("{} {}{place}", create.role, create.name)
             }
             Self::UseToken(joining) => joining.token.to_string(),
             Self::RevokeToken(revoke) => revoke.token.to_string(),
             Self::GrantRole(grant) => {
-                let place = there(&grant.namespace);
+                let place = in_namespace(&grant.namespace);
                 format!("{} {}{place}", grant.who, grant.role)
             }
-            Self::RevokeRole(revoke) => format!("{}{}", revoke.who, there(&revoke.namespace)),
+            Self::RevokeRole(revoke) => {
+                format!("{}{}", revoke.who, in_namespace(&revoke.namespace))
+            }
             Self::LockOut(lock) => lock.who.to_string(),
             Self::LetIn(unlock) => unlock.who.to_string(),
-            Self::RecordDeed(deed) => match deed {
-                RecordDeed::Promote(member) | RecordDeed::Transfer(member) => member.to_string(),
-                RecordDeed::Reset {
+            Self::RecordDeed(action) => match action {
+                RecordAudit::Promote(member) | RecordAudit::Transfer(member) => member.to_string(),
+                RecordAudit::Reset {
                     framework,
                     namespace,
-                } => format!("{framework}{}", there(namespace)),
-                RecordDeed::Save => "the whole cluster".to_owned(),
-                RecordDeed::ShowSecret(secret) => secret.to_string(),
-                RecordDeed::MakeKey(key) | RecordDeed::DropKey(key) => key.clone(),
-                RecordDeed::ReadLogs(object) => object.to_string(),
-                RecordDeed::ReadUsage(namespace) => format!("tasks{}", there(namespace)),
+                } => format!("{framework}{}", in_namespace(namespace)),
+                RecordAudit::SaveSnapshot => "the whole cluster".to_owned(),
+                RecordAudit::ShowSecret(secret) => secret.to_string(),
+                RecordAudit::CreateKey(key) | RecordAudit::DropKey(key) => key.clone(),
+                RecordAudit::ReadLogs(object) => object.to_string(),
+                RecordAudit::ReadUsage(namespace) => format!("tasks{}", in_namespace(namespace)),
             },
             #[cfg(feature = "next")]
             Self::Note(note) => note.text.clone(),
@@ -138,17 +140,19 @@ impl Command {
                 issuer.unwrap_or("none").to_owned()
             }
             Self::ReplaceAuthority(step) => match **step {
-                ReplaceAuthority::Begin { .. } => "a new CA is believed",
-                ReplaceAuthority::Certify { .. } => "the new CA certifies",
-                ReplaceAuthority::Drop { .. } => "the old CA is dropped",
+                RotateCa::Begin { .. } => "a new CA is believed",
+                RotateCa::Switch { .. } => "the new CA certifies",
+                RotateCa::Drop { .. } => "the old CA is dropped",
             }
             .to_owned(),
             Self::ChangeUpgrade(change) => match &**change {
-                ChangeUpgrade::Asked(ClusterChange::Upload(program)) => {
+                ChangeUpgrade::Requested(ClusterChange::Upload(program)) => {
                     format!("upload {}", program.signed.name)
                 }
-                ChangeUpgrade::Asked(ClusterChange::Retry) => "retry".to_owned(),
-                ChangeUpgrade::Told(..) | ChangeUpgrade::Halt(_) | ChangeUpgrade::Glance(_) => {
+                ChangeUpgrade::Requested(ClusterChange::Retry) => "retry".to_owned(),
+                ChangeUpgrade::Reported(..)
+                | ChangeUpgrade::Halt(_)
+                | ChangeUpgrade::AdvanceWithoutRestart(_) => {
                     return None;
                 }
             },

@@ -1,4 +1,4 @@
-//! Context: what a command knows of its entry.
+//! The metadata of a log entry that its command can read.
 
 use kelson_model::event::Event;
 use kelson_model::id::Index;
@@ -9,18 +9,18 @@ use kelson_model::time::{ClusterTime, WallTime};
 
 use crate::reply::Reply;
 
-/// What a command knows of its entry.
+/// The metadata of the entry being applied.
 #[derive(Debug, Clone)]
 pub struct Context {
     /// The entry's index.
     pub index: Index,
     /// Cluster time, already made monotonic.
     pub now: ClusterTime,
-    /// Wall time, for people.
+    /// Wall time, for display.
     pub wall: WallTime,
     /// The proposer's term.
     pub term: u64,
-    /// Who asks.
+    /// The caller.
     pub principal: Principal,
 }
 

@@ -8,12 +8,12 @@ use kelson_model::discovery::{EndpointPort, GROUP_SLOT, HOST_ID, HOST_IP, Scoped
 use kelson_model::endpoints::{EndpointView, ServiceView};
 use kelson_model::id::TaskId;
 use kelson_model::task::TaskState;
-use kelson_model::template::MOST_TEMPLATES;
+use kelson_model::template::MAX_TEMPLATES;
 use kelson_model::view::Explanation;
 
 use crate::object::Object;
 use crate::record::{Agent, ServiceRecord};
-use crate::state::{SERVICES_SINCE, State, template_among};
+use crate::state::{SERVICES_SINCE, State, find_template};
 use crate::tasks::TaskRef;
 
 /// Whether an endpoint can take traffic.
@@ -23,7 +23,7 @@ pub enum Readiness {
     Ready,
     /// It was ready when its agent became unreachable. Tasks and the proxy outlive their agent.
     Presumed,
-    /// Its program has not started.
+    /// Its process has not started.
     Starting,
     /// It does not pass its readiness check.
     Unready,
@@ -36,17 +36,17 @@ pub enum Readiness {
 impl Readiness {
     /// The readiness of a task; `None` if it has no ports or has terminated. A sidecar is ready
     /// only while its main task is, because it may forward to it.
-    pub fn of(state: &State, task: TaskRef<'_>) -> Option<Self> {
+    pub fn for_task(state: &State, task: TaskRef<'_>) -> Option<Self> {
         if task.port_numbers().is_empty() || task.state().is_terminal() {
             return None;
         }
-        match (Self::alone(state, task)?, main_of(state, task)) {
-            (Self::Ready | Self::Presumed, Some(main)) => Self::alone(state, main),
+        match (Self::ignoring_group(state, task)?, main_of(state, task)) {
+            (Self::Ready | Self::Presumed, Some(main)) => Self::ignoring_group(state, main),
             (own, _) => Some(own),
         }
     }
 
-    fn alone(state: &State, task: TaskRef<'_>) -> Option<Self> {
+    fn ignoring_group(state: &State, task: TaskRef<'_>) -> Option<Self> {
         let agent = state.agents.get(&task.agent())?;
         Some(
             if task.stop().is_some() || task.state() >= TaskState::Stopping {
@@ -94,7 +94,7 @@ pub fn slot_of(task: TaskRef<'_>) -> u32 {
 /// The main task of a sidecar. The tasks of a group have consecutive IDs.
 fn main_of<'a>(state: &'a State, task: TaskRef<'_>) -> Option<TaskRef<'a>> {
     let slot = group_slot(task).filter(|it| *it != task.slot())?;
-    let earlier = (0..task.id().0).rev().take(MOST_TEMPLATES);
+    let earlier = (0..task.id().0).rev().take(MAX_TEMPLATES);
     earlier
         .filter_map(|id| state.tasks.get(TaskId(id)))
         .find(|it| it.workload() == task.workload() && it.slot() == slot)
@@ -103,7 +103,7 @@ fn main_of<'a>(state: &'a State, task: TaskRef<'_>) -> Option<TaskRef<'a>> {
 /// The live sidecars of a live main task, whose readiness depends on it.
 pub fn sidecars_of<'a>(state: &'a State, main: TaskRef<'a>) -> impl Iterator<Item = TaskRef<'a>> {
     let count = if group_slot(main) == Some(main.slot()) {
-        MOST_TEMPLATES
+        MAX_TEMPLATES
     } else {
         0
     };
@@ -131,7 +131,7 @@ pub fn host_of(agent: &Agent) -> Option<&String> {
 
 /// The ports of one of an object's tasks, by name.
 pub fn ports_of(object: &Object, task: TaskRef<'_>) -> Vec<EndpointPort> {
-    let own = template_among(object, task);
+    let own = find_template(object, task);
     let port = |(name, host_port): (&String, u16)| {
         // A task can outlive its generation. The oldest retained one is then the closest.
         let retained = object.history.iter().flat_map(|it| &it.templates);
@@ -158,7 +158,7 @@ fn candidates<'a>(
         .workload
         .into_iter()
         .flat_map(move |it| state.live_tasks_of(it));
-    tasks.filter_map(move |task| Some((task, Readiness::of(state, task)?)))
+    tasks.filter_map(move |task| Some((task, Readiness::for_task(state, task)?)))
 }
 
 /// The endpoints of an object, by slot.
@@ -196,7 +196,7 @@ pub fn subsets_of(record: &ServiceRecord) -> impl Iterator<Item = Subset> + '_ {
 
 /// An object as `kelson endpoints` shows it.
 pub fn service_view(state: &State, object: &Object) -> ServiceView {
-    let name = ScopedName::of(&object.key);
+    let name = ScopedName::from_key(&object.key);
     let is_owner = state.service(&name).is_some_and(|it| it.key == object.key);
     let record = state.services.get(&name).filter(|_| is_owner);
     let mut problems = explain_endpoints(state, object);
@@ -235,7 +235,7 @@ pub fn explain_endpoints(state: &State, object: &Object) -> Vec<Explanation> {
 }
 
 fn explain_name(state: &State, object: &Object) -> Option<Explanation> {
-    let name = ScopedName::of(&object.key);
+    let name = ScopedName::from_key(&object.key);
     let owner = &state.service(&name)?.key;
     if *owner != object.key {
         let message = format!(

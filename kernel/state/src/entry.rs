@@ -10,38 +10,40 @@ use serde::Deserialize;
 
 use crate::command::Command;
 
-/// One entry of the log: a command, who asks, when, and how often it may be carried out.
+/// One log entry: a command with its caller, time and deduplication key.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Entry {
-    /// Who asks.
+    /// The caller.
     pub principal: Principal,
     /// Cluster time at the proposer.
     pub at: ClusterTime,
-    /// Wall time at the proposer, for people.
+    /// Wall time at the proposer, for display.
     pub wall: WallTime,
     /// The proposer's term.
     pub term: u64,
-    /// The client's name and the sequence of this request; absent: the kernel itself asks.
+    /// The client ID and the request's sequence number; `None` for the kernel's own entries.
     pub client: Option<(String, u64)>,
-    /// When that client began, as it was told then; entries of the version before do not say it.
+    /// The start of the client's session, as reported to it then. Older entries lack it.
     #[serde(skip)]
     pub since: Option<ClusterTime>,
-    /// How somebody came to ask; absent: the kernel, an agent or a member does by itself.
+    /// The origin of an external request; `None` if the kernel, an agent or a member acts on its
+    /// own.
     #[serde(skip)]
-    pub asked: Option<Asked>,
-    /// What is asked.
+    pub asked: Option<RequestOrigin>,
+    /// The command to apply.
     pub command: Command,
 }
 
-/// How somebody came to ask for an entry; the kernel's own have none.
+/// Where an external request came from and how it was authorized. The kernel's own entries have
+/// none.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Asked {
-    /// The revision of the rules by which it was allowed.
-    pub rules: u64,
-    /// From where; absent: from the machine of a member.
+pub struct RequestOrigin {
+    /// The revision of the access rules that authorized it.
+    pub rules_revision: u64,
+    /// The caller's address; `None` for a caller on a member's node.
     pub from: Option<IpAddr>,
-    /// Which member.
+    /// The member that received it.
     #[cfg(feature = "next")]
     pub member: MemberId,
 }

@@ -9,10 +9,10 @@ use kelson_model::object::Namespace;
 use kelson_model::resources::Resources;
 use kelson_scheduler_api::SeatId;
 
-use crate::placement::overfull_devices;
+use crate::placement::oversubscribed_devices;
 use crate::state::State;
 
-/// Says which invariants do not hold; nothing where all do.
+/// Describes each violated invariant.
 pub fn broken_invariants(state: &State) -> Vec<String> {
     let mut broken = state.broken_indexes();
     let mut by_agent: BTreeMap<AgentId, Resources> = BTreeMap::new();
@@ -47,7 +47,7 @@ pub fn broken_invariants(state: &State) -> Vec<String> {
         }
     }
     for volume in state.volumes.values() {
-        let add = |sum: &mut Resources| *sum = sum.plus(&volume.takes());
+        let add = |sum: &mut Resources| *sum = sum.plus(&volume.resources());
         add(by_agent.entry(volume.agent).or_default());
         let namespace = volume.object.namespace.clone();
         add(by_namespace.entry(namespace).or_default());
@@ -61,7 +61,7 @@ pub fn broken_invariants(state: &State) -> Vec<String> {
             ));
         }
         for one in &agent.reservations {
-            let used = state.held_on(agent.id, &one.namespace);
+            let used = state.usage_on(agent.id, &one.namespace);
             if one.used != used {
                 broken.push(format!(
                     "{} accounts {} to namespace {}, which holds {used}",
@@ -81,7 +81,7 @@ pub fn broken_invariants(state: &State) -> Vec<String> {
                 ));
             }
         }
-        broken.extend(overfull_devices(agent));
+        broken.extend(oversubscribed_devices(agent));
         for task in agent.used_devices.keys() {
             let holder = state.tasks.get(*task);
             if holder.is_none_or(|task| task.state().is_terminal() || task.agent() != agent.id) {
@@ -112,20 +112,21 @@ pub fn broken_invariants(state: &State) -> Vec<String> {
                 seat.pairs_size
             ));
         }
-        let waiting: u64 = seat.talks.values().map(|talk| talk.size()).sum();
+        let waiting: u64 = seat.talks.values().map(|mailbox| mailbox.size()).sum();
         if waiting != seat.waiting_size {
             broken.push(format!(
                 "seat {id} says that {} bytes wait for its tasks, and {waiting} do",
                 seat.waiting_size
             ));
         }
-        let told = seat
+        let pending = seat
             .talks
             .iter()
-            .filter(|(_, talk)| !talk.waiting.is_empty());
-        let told: OrdSet<(Index, TaskId)> =
-            told.map(|(task, talk)| (talk.told_at, *task)).collect();
-        if told != seat.told {
+            .filter(|(_, mailbox)| !mailbox.waiting.is_empty());
+        let pending: OrdSet<(Index, TaskId)> = pending
+            .map(|(task, mailbox)| (mailbox.sent_at, *task))
+            .collect();
+        if pending != seat.told {
             broken.push(format!(
                 "seat {id} does not know for which tasks something waits"
             ));
@@ -133,12 +134,12 @@ pub fn broken_invariants(state: &State) -> Vec<String> {
     }
     for object in state.objects.values() {
         let accepted = object.accepted_spec().digest();
-        let is_word = object.desired.as_ref().is_none_or(|word| *word == accepted);
-        let is_news = object
+        let matches_desired = object.desired.as_ref().is_none_or(|word| *word == accepted);
+        let edit_differs = object
             .by_hand
             .as_ref()
-            .is_none_or(|by_hand| by_hand.accepted != object.spec);
-        if !is_word || !is_news {
+            .is_none_or(|edits| edits.accepted != object.spec);
+        if !matches_desired || !edit_differs {
             broken.push(format!(
                 "{} does not know what git asked and what was changed by hand",
                 object.key

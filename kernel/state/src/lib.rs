@@ -18,22 +18,22 @@
 //!
 //! | Modules | Contents |
 //! |---|---|
-//! | `reply`, `context`, [`object`], [`record`], `ports`, `tasks` | stored values |
+//! | `reply`, `context`, [`object`], [`record`], `port_allocation`, `tasks` | stored values |
 //! | `state`, [`version`] | tables, derived indexes, the change journal |
 //! | [`placement`] | capacity, constraints, preemption victims, quotas |
 //! | [`lifecycle`], [`upgrade`] | transitions that commands share |
 //! | [`command`], `entry` | one file per command, grouped by topic |
 //! | [`codec`] | entries, snapshots, state hashes, recordings |
-//! | [`access`], `audit`, `apply` | authorization, the audit log, deduplication of requests |
+//! | [`authz`], `audit`, `apply` | authorization, the audit log, deduplication of requests |
 //! | [`assignment`], [`endpoints`], [`report`], `invariant` | read-only views and checks |
 //!
 //! Decisions that only the leader makes, such as offers, are in `kelson-scheduling`. Read
 //! `state.rs` first, then `apply.rs`.
 
-pub mod access;
 mod apply;
 pub mod assignment;
 mod audit;
+pub mod authz;
 pub mod codec;
 pub mod command;
 mod context;
@@ -43,7 +43,7 @@ mod invariant;
 pub mod lifecycle;
 pub mod object;
 pub mod placement;
-mod ports;
+mod port_allocation;
 pub mod record;
 mod reply;
 pub mod report;
@@ -54,13 +54,13 @@ mod tasks;
 pub mod upgrade;
 pub mod version;
 
-pub use self::apply::{apply, apply_form};
+pub use self::apply::{apply, apply_versioned};
 pub use self::context::Context;
-pub use self::entry::{Asked, Entry};
+pub use self::entry::{Entry, RequestOrigin};
 pub use self::invariant::broken_invariants;
 pub use self::reply::Reply;
 pub use self::state::{
-    AuditLog, BudgetUsage, Counts, Farewell, LEASE, LimitReached, Losses, NOTICE, Records, RowKey,
-    StartHold, State, desired_count,
+    AuditLog, BudgetUsage, Counts, EVICTION_NOTICE, LEASE, Losses, QuotaExceeded, Records, RowKey,
+    SeatTombstone, StartHold, State, desired_count,
 };
 pub use self::tasks::{TaskRef, Tasks};

@@ -1,11 +1,11 @@
-//! The kernel's record of one object: what git asks, what is accepted, and what its scheduler says
-//! of it.
+//! The stored record of an object: its desired and active specification, generations and scheduler
+//! status.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use imbl::Vector;
-use kelson_model::drift::{ByHand, HandField, is_within};
+use kelson_model::drift::{ManualChanges, ManualField, is_within};
 use kelson_model::id::{Digest, Index, Revision, WorkloadId};
 use kelson_model::object::{Health, Lifecycle, ObjectKey, Origin, RolloutState, Sync};
 use kelson_model::principal::Principal;
@@ -13,7 +13,7 @@ use kelson_model::spec::Spec;
 use kelson_model::template::TaskTemplate;
 use kelson_model::template_reader::TemplateReader;
 use kelson_model::time::{ClusterTime, WallTime};
-use kelson_scheduler_api::{KEPT_GENERATIONS, WorkloadRow};
+use kelson_scheduler_api::{RETAINED_GENERATIONS, WorkloadRow};
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
@@ -21,28 +21,28 @@ use serde_json::{Map, Value};
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Object {
-    /// What names it.
+    /// Its kind, namespace and name.
     pub key: ObjectKey,
     /// `metadata.labels`.
     pub labels: BTreeMap<String, String>,
     /// `metadata.lifecycle`.
     pub lifecycle: Lifecycle,
-    /// Where git has it.
+    /// The location of its manifest in git.
     pub origin: Option<Origin>,
-    /// The normalised specification that is in force.
+    /// The active, normalised specification.
     pub spec: Spec,
-    /// The digest of the specification that git last asked for; differs from that of `spec` after a
-    /// change by hand. Absent while nothing is asked, or nobody here knows what.
+    /// The digest of the last specification accepted from git. It differs from that of `spec` after
+    /// a manual edit. `None` if there is no desired state, or it is unknown.
     pub desired: Option<Digest>,
     /// The source that owns it.
     pub source: Option<String>,
     /// The revision that it was last accepted from.
     pub revision: Option<Revision>,
-    /// Grows with each change of `spec`; begins at 1.
+    /// Starts at 1 and increases with each change of `spec`.
     pub generation: u64,
-    /// When `generation` came to be; of a Cluster, or when it was last tried again.
+    /// When `generation` was created or, for a Cluster, last retried.
     pub generation_since: ClusterTime,
-    /// Its number, where a framework handles its kind.
+    /// Its workload ID, if a framework handles its kind.
     pub workload: Option<WorkloadId>,
     /// The newest generations, oldest first.
     pub history: Vector<Arc<Generation>>,
@@ -50,21 +50,22 @@ pub struct Object {
     pub good_generation: u64,
     /// A specification that is not tried again until git changes it.
     pub quarantine: Option<Quarantine>,
-    /// What its scheduler last said.
+    /// The status that its scheduler last reported.
     pub status: Status,
     /// Who changed `spec` last.
     pub changed_by: Principal,
-    /// When, for people.
+    /// When `spec` last changed, for display.
     pub changed_at: WallTime,
-    /// No manifest wants it any more; it goes once its tasks have ended.
+    /// No manifest declares it any more. It is deleted once its tasks have terminated.
     pub is_removed: bool,
-    /// What was changed by hand since git's word was accepted; absent: nothing.
+    /// Manual edits since the last specification was accepted from git.
     #[serde(default)]
-    pub by_hand: Option<Arc<ByHand>>,
-    /// Names the specification as git had it written, where that is known.
+    pub by_hand: Option<Arc<ManualChanges>>,
+    /// The digest of the specification as written in git, before normalisation, if known.
     #[serde(default)]
     pub written: Option<Digest>,
-    /// The entry that changed last what its scheduler sees of it; 0: all of it is new to that one.
+    /// The entry that last changed the row that its scheduler sees; 0 if the whole row is new to
+    /// the scheduler.
     #[serde(default)]
     pub row_changed: Index,
 }
@@ -106,7 +107,7 @@ pub struct Restart {
 impl Restart {
     fn new(count: u64, spec: &Spec, reader: TemplateReader<'_>) -> Self {
         let mut spec = spec.value();
-        for place in reader.places(&spec) {
+        for place in reader.pointers(&spec) {
             if let Some(Value::Object(run)) = spec.pointer_mut(&format!("{place}/run"))
                 && let Value::Object(env) = run.entry("env").or_insert(Value::Object(Map::new()))
             {
@@ -120,7 +121,7 @@ impl Restart {
     }
 }
 
-/// A specification that was given up.
+/// A specification that was marked failed.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Quarantine {
@@ -128,31 +129,31 @@ pub struct Quarantine {
     pub generation: u64,
     /// Its digest: the same specification under a new number stays quarantined.
     pub spec: Digest,
-    /// What names it as git had it written: the same under other defaults stays quarantined.
+    /// Its digest as written in git, so that a change of defaults does not lift the quarantine.
     #[serde(default)]
     pub written: Option<Digest>,
-    /// Why.
+    /// Why it failed.
     pub reason: String,
 }
 
-/// What a scheduler said about a workload.
+/// The status that a scheduler reported for a workload.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Status {
-    /// The generation that it is about.
+    /// The observed generation.
     pub generation: u64,
-    /// How well it does.
+    /// The workload's health.
     pub health: Health,
-    /// Where its rollout stands.
+    /// The state of its rollout.
     pub rollout: RolloutState,
-    /// One word, or nothing.
+    /// A one-word reason; may be empty.
     pub reason: String,
-    /// One sentence, or nothing.
+    /// A one-sentence explanation; may be empty.
     pub message: String,
 }
 
 impl Object {
-    /// The generation with this number, where it is still kept.
+    /// The generation with this number, if it is still retained.
     pub fn generation_of(&self, number: u64) -> Option<&Arc<Generation>> {
         self.history
             .iter()
@@ -171,7 +172,7 @@ impl Object {
         self.workload.is_some() && templates.any(|it| !it.ports.is_empty())
     }
 
-    /// Whether the specification in force is the one that git asks for, and is being carried out.
+    /// Whether the active specification matches git and is not quarantined.
     pub fn sync(&self) -> Sync {
         match &self.desired {
             _ if self.is_removed => Sync::OutOfSync,
@@ -181,17 +182,17 @@ impl Object {
         }
     }
 
-    /// The specification that was accepted from git, whatever was changed by hand since.
+    /// The specification accepted from git, without later manual edits.
     pub fn accepted_spec(&self) -> &Spec {
         match &self.by_hand {
-            Some(by_hand) => &by_hand.accepted,
+            Some(edits) => &edits.accepted,
             None => &self.spec,
         }
     }
 
-    /// Takes git's word: what was changed by hand is over, and a quarantine ends unless git asks
-    /// for what is quarantined, in these words or in others that mean the same.
-    pub(crate) fn take_word(&mut self, digest: Digest, written: Option<Digest>) {
+    /// Records the desired state from git and clears manual edits. A quarantine is lifted unless
+    /// the specification equals the quarantined one, as written or after normalisation.
+    pub(crate) fn accept_desired(&mut self, digest: Digest, written: Option<Digest>) {
         self.by_hand = None;
         self.quarantine = self.quarantine.take().filter(|quarantine| {
             quarantine.spec == digest || written.is_some() && quarantine.written == written
@@ -203,49 +204,50 @@ impl Object {
         self.written = written;
     }
 
-    /// Keeps who set a field by hand, after [`Object::put_spec`] has put it in force in place of
-    /// `before`. Where nobody knows what git asked, nobody knows what differs from it.
-    pub(crate) fn note_hand(&mut self, before: &Spec, field: HandField) {
+    /// Records who edited a field, after [`Object::put_spec`] has replaced `before`. If the desired
+    /// state is unknown, there is no baseline and nothing is recorded.
+    pub(crate) fn record_manual_edit(&mut self, before: &Spec, field: ManualField) {
         if self.desired.is_none() {
             return;
         }
         let known = self.by_hand.take().map(Arc::unwrap_or_clone);
-        let mut by_hand = known.unwrap_or_else(|| ByHand {
+        let mut edits = known.unwrap_or_else(|| ManualChanges {
             accepted: before.clone(),
             fields: Vec::new(),
         });
-        if by_hand.accepted == self.spec {
+        if edits.accepted == self.spec {
             return;
         }
         let at = |spec: &Spec, path: &str| spec.pointer(path.strip_prefix("/spec")?);
         let differs =
-            |field: &HandField| at(&by_hand.accepted, &field.path) != at(&self.spec, &field.path);
-        let mut fields: Vec<HandField> = std::mem::take(&mut by_hand.fields);
+            |field: &ManualField| at(&edits.accepted, &field.path) != at(&self.spec, &field.path);
+        let mut fields: Vec<ManualField> = std::mem::take(&mut edits.fields);
         fields.retain(|known| !is_within(&known.path, &field.path));
         fields.push(field);
         fields.retain(differs);
-        let surplus = fields.len().saturating_sub(ByHand::KEPT_FIELDS);
-        by_hand.fields = fields.split_off(surplus);
-        self.by_hand = Some(Arc::new(by_hand));
+        let surplus = fields.len().saturating_sub(ManualChanges::MAX_FIELDS);
+        edits.fields = fields.split_off(surplus);
+        self.by_hand = Some(Arc::new(edits));
     }
 
-    /// Takes what the owner of an ignored field has set there as if git had said it.
-    pub(crate) fn take_owners_word(&mut self, accepted: Spec, path: &str) {
-        let Some(by_hand) = self.by_hand.take() else {
+    /// Treats the value that the owner of an ignored field has set as if it came from git.
+    pub(crate) fn accept_ignored_field(&mut self, accepted: Spec, path: &str) {
+        let Some(edits) = self.by_hand.take() else {
             return;
         };
         self.desired = Some(accepted.digest());
         if accepted != self.spec {
-            let mut fields = by_hand.fields.clone();
+            let mut fields = edits.fields.clone();
             fields.retain(|field| !is_within(&field.path, path));
-            self.by_hand = Some(Arc::new(ByHand { accepted, fields }));
+            self.by_hand = Some(Arc::new(ManualChanges { accepted, fields }));
         }
     }
 
-    /// The record with what was changed by hand, where it is from before that was kept: the
-    /// accepted specification is among the generations. Where it is not, nobody here knows what git
-    /// asked, until it is accepted anew, nor what was changed since. `None`: the record is whole.
-    pub(crate) fn completed(&self) -> Option<Self> {
+    /// Backfills the manual edits of a record stored before they were tracked, by finding the
+    /// accepted specification among its generations. If it is not there, the desired state and
+    /// later edits are unknown until the object is accepted again. `None` if the record is
+    /// complete.
+    pub(crate) fn backfilled(&self) -> Option<Self> {
         if self.desired.is_none() && self.by_hand.is_some() && !self.is_removed {
             return Some(Self {
                 by_hand: None,
@@ -263,16 +265,16 @@ impl Object {
                 ..self.clone()
             });
         };
-        let by_hand = ByHand {
+        let edits = ManualChanges {
             accepted: accepted.spec.clone(),
-            fields: vec![HandField {
+            fields: vec![ManualField {
                 path: "/spec".to_owned(),
                 by: self.changed_by.clone(),
                 at: self.changed_at,
             }],
         };
         Some(Self {
-            by_hand: Some(Arc::new(by_hand)),
+            by_hand: Some(Arc::new(edits)),
             ..self.clone()
         })
     }
@@ -284,23 +286,23 @@ impl Object {
             .map_or(0, |quarantine| quarantine.generation)
     }
 
-    /// Whether the specification in force is held once more for its generation, as after a snapshot
-    /// was read.
-    pub(crate) fn holds_twice(&self) -> bool {
+    /// Whether the newest generation has a separate copy of the active specification, as after
+    /// reading a snapshot.
+    pub(crate) fn has_duplicate_spec(&self) -> bool {
         self.history
             .last()
-            .is_some_and(|newest| newest.spec == self.spec && !newest.spec.shares_with(&self.spec))
+            .is_some_and(|newest| newest.spec == self.spec && !newest.spec.ptr_eq(&self.spec))
     }
 
-    /// Lets the newest generation hold the specification in force itself.
-    pub(crate) fn share(&mut self) {
+    /// Makes the newest generation share the allocation of the active specification.
+    pub(crate) fn share_spec(&mut self) {
         if let Some(newest) = self.history.back_mut() {
             Arc::make_mut(newest).spec = self.spec.clone();
         }
     }
 
-    /// Puts a new specification in force and gives it the next generation; the same specification
-    /// changes nothing. Returns whether anything changed.
+    /// Activates a specification as the next generation, unless it equals the current one. Returns
+    /// whether anything changed.
     pub(crate) fn put_spec(
         &mut self,
         spec: &Spec,
@@ -327,8 +329,8 @@ impl Object {
         true
     }
 
-    /// Reads the templates of the newest generation anew; called when the generation or the kind's
-    /// description changes.
+    /// Parses the templates of the newest generation again. Called when the generation or the
+    /// kind's description changes.
     pub(crate) fn bind_templates(&mut self, reader: TemplateReader<'_>) {
         self.bind_restarted(reader, self.restarts());
     }
@@ -347,7 +349,7 @@ impl Object {
 
     fn bind_restarted(&mut self, reader: TemplateReader<'_>, restarts: u64) {
         let restart = (restarts > 0).then(|| Restart::new(restarts, &self.spec, reader));
-        // A template is named by its place: where one cannot be read, none is known.
+        // Templates are identified by index, so if one cannot be parsed, none is used.
         let spec = restart.as_ref().map_or(&self.spec, |it| &it.spec).value();
         let templates: Vec<Arc<TaskTemplate>> = reader
             .read(&spec)
@@ -370,7 +372,7 @@ impl Object {
             restart,
         }));
         let good = self.good_generation;
-        let mut surplus = self.history.len().saturating_sub(KEPT_GENERATIONS);
+        let mut surplus = self.history.len().saturating_sub(RETAINED_GENERATIONS);
         self.history.retain(|generation| {
             let is_old = surplus > 0;
             surplus = surplus.saturating_sub(1);
@@ -379,7 +381,8 @@ impl Object {
     }
 }
 
-/// The row of an object whose kind has this place in its framework's description.
+/// The scheduler's row for an object. `kind` is the index of its kind in the framework's
+/// description.
 pub fn row_of(object: &Object, kind: u32) -> Option<WorkloadRow> {
     let template_id = |number: u64| {
         object
@@ -399,8 +402,8 @@ pub fn row_of(object: &Object, kind: u32) -> Option<WorkloadRow> {
     })
 }
 
-/// Whether a Framework names this component.
-pub(crate) fn names(object: &Object, component: &Digest) -> bool {
+/// Whether a Framework references this component.
+pub(crate) fn references_component(object: &Object, component: &Digest) -> bool {
     let named = object.spec.pointer("/digest");
     named.is_some_and(|named| named.as_str() == Some(component.to_string().as_str()))
 }
@@ -449,33 +452,37 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_record_from_before_changes_by_hand_were_kept_is_completed_from_its_generations() {
+    fn manual_edits_of_a_legacy_record_are_backfilled_from_its_generations() {
         let mut object = object(json!({"instances": 1}).into());
-        assert!(object.completed().is_none(), "nothing was changed");
+        assert!(object.backfilled().is_none(), "nothing was changed");
         let alice = Principal::new("alice", "cli");
-        let by_hand = json!({"instances": 2}).into();
+        let edits = json!({"instances": 2}).into();
         object.put_spec(
-            &by_hand,
+            &edits,
             TemplateReader::newest(None),
             ClusterTime(1),
             &alice,
             WallTime(1),
         );
-        let completed = object.completed().unwrap();
+        let completed = object.backfilled().unwrap();
         assert_eq!(completed.accepted_spec().value(), json!({"instances": 1}));
-        let who = completed.by_hand.as_ref().unwrap().who("/spec/instances");
+        let who = completed
+            .by_hand
+            .as_ref()
+            .unwrap()
+            .author_of("/spec/instances");
         assert_eq!(who, Some(&alice));
-        assert!(completed.completed().is_none());
+        assert!(completed.backfilled().is_none());
     }
 
     #[test]
-    fn where_no_generation_says_what_git_asked_nobody_says_that_it_is_so() {
+    fn desired_state_is_unknown_if_no_generation_matches_it() {
         let mut object = object(json!({"instances": 1}).into());
         let alice = Principal::new("alice", "cli");
-        for n in 2..=2 + u64::try_from(KEPT_GENERATIONS).unwrap() {
-            let by_hand = json!({"instances": n}).into();
+        for n in 2..=2 + u64::try_from(RETAINED_GENERATIONS).unwrap() {
+            let edits = json!({"instances": n}).into();
             object.put_spec(
-                &by_hand,
+                &edits,
                 TemplateReader::newest(None),
                 ClusterTime(n),
                 &alice,
@@ -483,37 +490,37 @@ pub(crate) mod tests {
             );
         }
         assert!(object.generation_of(1).is_none());
-        let completed = object.completed().unwrap();
+        let completed = object.backfilled().unwrap();
         assert_eq!(completed.sync(), Sync::Unknown);
-        assert!(completed.completed().is_none());
-        // What was noted by hand since is taken back: it was laid over what is unknown.
+        assert!(completed.backfilled().is_none());
+        // Later manual edits are dropped from the record, because their baseline is unknown.
         let mut noted = completed.clone();
-        noted.by_hand = Some(Arc::new(ByHand {
+        noted.by_hand = Some(Arc::new(ManualChanges {
             accepted: json!({"instances": 3}).into(),
             fields: Vec::new(),
         }));
-        assert_eq!(noted.completed().unwrap().by_hand, None);
-        // Nor does a change by hand make anything git's word.
+        assert_eq!(noted.backfilled().unwrap().by_hand, None);
+        // A manual edit does not establish a desired state either.
         let mut changed = completed.clone();
-        let by_hand = json!({"instances": 99}).into();
+        let edits = json!({"instances": 99}).into();
         changed.put_spec(
-            &by_hand,
+            &edits,
             TemplateReader::newest(None),
             ClusterTime(99),
             &alice,
             WallTime(99),
         );
-        let field = HandField {
+        let field = ManualField {
             path: "/spec/instances".to_owned(),
             by: alice,
             at: WallTime(99),
         };
-        changed.note_hand(&completed.spec, field);
+        changed.record_manual_edit(&completed.spec, field);
         assert_eq!((&changed.by_hand, changed.sync()), (&None, Sync::Unknown));
-        // Git's word ends that.
+        // Accepting a specification from git does.
         let mut accepted = completed.clone();
         let digest = accepted.spec.digest();
-        accepted.take_word(digest, None);
+        accepted.accept_desired(digest, None);
         assert_eq!(accepted.sync(), Sync::Synced);
     }
 }

@@ -1,4 +1,4 @@
-//! Replies: what an entry came to.
+//! The result of applying a log entry.
 
 use kelson_model::code::Code;
 use kelson_model::id::{AgentId, Index, MemberId, TokenId};
@@ -8,22 +8,22 @@ use kelson_model::text;
 use kelson_scheduler_api::RefusalRow;
 use serde::Deserialize;
 
-/// What an entry came to.
+/// The result of an entry.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub enum Reply {
-    /// It is done.
+    /// The command was applied.
     Done {
-        /// The entry that did it.
+        /// The entry's index.
         index: Index,
-        /// The generation that came of it, where an object changed.
+        /// The resulting generation, if an object changed.
         generation: Option<u64>,
     },
     /// An agent is attached under this id.
     Attached {
         /// The id.
         agent: AgentId,
-        /// The entry that began this session of it.
+        /// The entry that started this session.
         #[serde(default)]
         session: Index,
     },
@@ -33,50 +33,50 @@ pub enum Reply {
         /// The id.
         member: MemberId,
     },
-    /// The session of an agent has ended, or may not begin; nothing was done.
+    /// The agent's session has ended or may not start. Nothing changed.
     SessionOver {
-        /// Why.
+        /// The cause.
         end: SessionEnd,
-        /// The same for people, and what to do about it.
+        /// The cause as a message for users, with a hint.
         refusal: Refusal,
     },
-    /// A turn counts; these of its operations were refused.
+    /// A turn was committed, except for the listed operations.
     Counted {
-        /// The refused ones.
+        /// The rejected operations.
         refusals: Vec<RefusalRow>,
-        /// Whether anything of it was not refused, beside what people are told.
+        /// Whether any operation was accepted, other than reports to users.
         #[serde(default)]
         has_changed: bool,
     },
-    /// A turn was void and has changed nothing.
+    /// A turn was aborted and changed nothing.
     Void {
-        /// Why.
+        /// The cause.
         reason: String,
     },
-    /// Nothing was done.
+    /// The command was rejected and changed nothing.
     Refused(Refusal),
-    /// A token was made.
+    /// A token was created.
     #[serde(skip)]
     TokenCreated {
         /// Its id.
         token: TokenId,
     },
-    /// A machine has joined, or had joined before.
+    /// A node has joined, now or earlier.
     #[serde(skip)]
     Joined {
-        /// The number of its id.
+        /// Its numeric ID.
         id: u64,
     },
-    /// Commands that came together: one reply for each, in their order.
+    /// The replies to a batch of commands, in order.
     #[serde(skip)]
     Together(Vec<Reply>),
-    /// Nothing was done: it was allowed by rules that are not in force any more.
+    /// Nothing changed, because the request was authorized under outdated rules.
     #[serde(skip)]
     RulesChanged,
 }
 
 impl Reply {
-    /// Why nothing was done, where it was refused.
+    /// The refusal, if the command was rejected.
     pub fn refused(&self) -> Option<&Refusal> {
         match self {
             Self::Refused(refusal) => Some(refusal),
@@ -94,7 +94,7 @@ impl Reply {
     }
 }
 
-/// Makes a refusal; what it says is cut to what is kept of a reason.
+/// Creates a refusal, truncating its message and hint to the stored length.
 pub(crate) fn refusal(code: Code, message: impl Into<String>, hint: impl Into<String>) -> Refusal {
     Refusal {
         code: code.into(),

@@ -1,4 +1,4 @@
-//! Reports: the contract's JSON, made from a state.
+//! Builds the API's JSON reports from the state.
 
 mod agent_pools;
 mod conditions;
@@ -10,11 +10,11 @@ use std::collections::BTreeSet;
 use kelson_model::agent::AgentState;
 use kelson_model::cluster::CLUSTER;
 use kelson_model::declared;
-use kelson_model::declared::{declares, is_for_reconciler};
+use kelson_model::declared::{declares_source, is_for_reconciler};
 use kelson_model::drift::{DriftItem, DriftState, Severity};
-use kelson_model::framework::FaultCause;
+use kelson_model::framework::FrameworkFailureCause;
 use kelson_model::id::Digest;
-use kelson_model::namespace::{NAMESPACE, declared};
+use kelson_model::namespace::{NAMESPACE, declared_namespace};
 use kelson_model::object::{Health, Namespace, ObjectKey, RolloutState, Sync};
 use kelson_model::overrides::{Order, Override};
 use kelson_model::reason::HoldReason;
@@ -29,22 +29,22 @@ use kelson_model::task::{CheckState, TaskState};
 use kelson_model::time::WallTime;
 use kelson_model::view::Explanation;
 
-use self::conditions::{explain_reservations, explain_small};
-use crate::command::place_objection;
-use crate::lifecycle::{holding_up, why_it_stays};
-use crate::object::{Object, names};
+use self::conditions::{explain_reservations, explain_undersized_volumes};
+use crate::command::built_in_conflict;
+use crate::lifecycle::{deletion_blocker, task_blocking_removal};
+use crate::object::{Object, references_component};
 use crate::state::{Losses, State, counts_first_only, desired_count};
 use crate::tasks::TaskRef;
 
-pub use self::agent_pools::of_pool;
-pub use self::conditions::{explain_hands, explain_limits};
+pub use self::agent_pools::pool_drift;
+pub use self::conditions::{explain_overrides, explain_quota};
 pub use self::promotion::explain_promotion;
-pub use self::wording::{few, few_objects, line, named};
+pub use self::wording::{describe_volume, line, short_list, short_object_list};
 
 /// `GET /v1/status` for a namespace or all of them. The caller fills `objects` with a page of rows.
 pub fn status_report(state: &State, namespace: Option<&Namespace>, now: WallTime) -> StatusReport {
     let sources: Vec<SourceStatus> = sources_with_sync(state, now)
-        .filter(|(it, _)| namespace.is_none_or(|wanted| state.is_told_of(&it.name, wanted)))
+        .filter(|(it, _)| namespace.is_none_or(|wanted| state.is_source_visible(&it.name, wanted)))
         .map(|(it, sync)| source_status(state, it, sync, now))
         .collect();
     StatusReport {
@@ -73,7 +73,7 @@ pub fn network_problems(state: &State) -> impl Iterator<Item = String> {
 
 fn loss_report(state: &State) -> Option<LossReport> {
     let losses = state.losses();
-    let message = losses.held()?;
+    let message = losses.limit_message()?;
     let Losses { ready, away, most } = losses;
     Some(LossReport {
         ready,
@@ -94,9 +94,10 @@ pub fn sources_with_sync(
         .filter(|it| it.sync() != Sync::Synced);
     let differing: BTreeSet<&str> = differing.filter_map(|it| it.source.as_deref()).collect();
     state.sources_in_order().map(move |record| {
-        // What a person has suspended or pinned is a difference for as long as it lasts.
-        let is_hand = |it: &Override| matches!(it.order, Order::Suspend(_) | Order::Pin(_));
-        let differs = differing.contains(&*record.name) || record.in_force(now).any(is_hand);
+        // A source counts as out of sync for as long as it is suspended or pinned.
+        let is_manual = |it: &Override| matches!(it.order, Order::Suspend(_) | Order::Pin(_));
+        let differs =
+            differing.contains(&*record.name) || record.active_overrides(now).any(is_manual);
         match record.sync {
             Sync::Synced if differs => (record, Sync::OutOfSync),
             sync => (record, sync),
@@ -119,32 +120,33 @@ fn source_status(state: &State, record: &SourceRecord, sync: Sync, now: WallTime
         holds: record.holds.clone(),
         errors: record.errors.clone(),
         health: record.health(),
-        is_off_trial: record.is_off_trial(),
-        overrides: record.in_force(now).cloned().collect(),
+        is_off_trial: record.deviates_from_branch(),
+        overrides: record.active_overrides(now).cloned().collect(),
         next_promotion: explain_promotion(state, &record.name).map(|it| it.message),
     }
 }
 
-/// A Source or an Environment does as its objects do, unless it cannot go on; a Policy is in force.
+/// A Source or Environment has the health of its objects unless it is blocked. A Policy is always
+/// healthy.
 fn declared_health(
     state: &State,
     object: &Object,
 ) -> (Health, Option<String>, Option<String>, Option<RolloutState>) {
-    let said =
+    let reported =
         |health, reason: &str, message| (health, Some(reason.to_owned()), Some(message), None);
-    if !declares(&object.key.kind) {
+    if !declares_source(&object.key.kind) {
         return (Health::Healthy, None, None, None);
     }
-    let Some(record) = state.sources.get(&declared::name_of(&object.key)) else {
-        return said(
+    let Some(record) = state.sources.get(&declared::source_name(&object.key)) else {
+        return reported(
             Health::Progressing,
             "Fetching",
             "nothing has been fetched yet".to_owned(),
         );
     };
-    if let Some(fault) = record.errors.iter().find(|it| it.keeps_back()) {
+    if let Some(fault) = record.errors.iter().find(|it| it.is_blocking()) {
         let message = format!("{} {} {}", fault.file, fault.code, fault.message);
-        return said(Health::Degraded, "Invalid", message.trim_start().to_owned());
+        return reported(Health::Degraded, "Invalid", message.trim_start().to_owned());
     }
     let health = record.health();
     let waiting = match record.applied {
@@ -154,14 +156,14 @@ fn declared_health(
     let next = explain_promotion(state, &record.name);
     match (&record.held, next) {
         (Some(held), Some(next)) if held.reason == HoldReason::Promotion => {
-            said(waiting, &next.reason, next.message)
+            reported(waiting, &next.reason, next.message)
         }
-        (Some(held), _) if held.reason.is_planned() => {
-            said(waiting, held.reason.word(), held.message.clone())
+        (Some(held), _) if held.reason.is_intentional() => {
+            reported(waiting, held.reason.word(), held.message.clone())
         }
-        (Some(held), _) => said(Health::Degraded, held.reason.word(), held.message.clone()),
-        (None, next) => match explain_hands(record).next().or(next) {
-            Some(first) => said(health, &first.reason, first.message),
+        (Some(held), _) => reported(Health::Degraded, held.reason.word(), held.message.clone()),
+        (None, next) => match explain_overrides(record).next().or(next) {
+            Some(first) => reported(health, &first.reason, first.message),
             None => (health, None, None, None),
         },
     }
@@ -189,12 +191,12 @@ fn route_health(
     (health, present(reason), present(message), None)
 }
 
-/// Also where git asks for a change whose turn has not come.
+/// The sync status. An object with a change from git that is still waiting is out of sync too.
 fn sync_of(state: &State, object: &Object) -> Sync {
     let source = object.source.as_ref().and_then(|it| state.sources.get(it));
     let mut kept = source.into_iter().flat_map(|it| &it.kept);
     match object.sync() {
-        Sync::Synced if kept.any(|it| it.object == object.key && it.reason.waits()) => {
+        Sync::Synced if kept.any(|it| it.object == object.key && it.reason.is_waiting()) => {
             Sync::OutOfSync
         }
         sync => sync,
@@ -203,7 +205,7 @@ fn sync_of(state: &State, object: &Object) -> Sync {
 
 /// One row of the status report.
 pub fn object_status(state: &State, object: &Object) -> ObjectStatus {
-    let said = |text: &String| (!text.is_empty()).then(|| text.clone());
+    let reported = |text: &String| (!text.is_empty()).then(|| text.clone());
     let (health, reason, message, rollout) = if object.key.kind == "Framework" {
         framework_health(state, object)
     } else if object.key.kind == NAMESPACE {
@@ -215,7 +217,7 @@ pub fn object_status(state: &State, object: &Object) -> ObjectStatus {
     } else if state.is_route(&object.key) {
         route_health(state, object)
     } else if object.is_removed {
-        let (health, message) = match holding_up(state, &object.key) {
+        let (health, message) = match task_blocking_removal(state, &object.key) {
             Some(task) => (
                 Health::Degraded,
                 format!(
@@ -237,8 +239,8 @@ pub fn object_status(state: &State, object: &Object) -> ObjectStatus {
             None,
         )
     } else if is_skipped(state, object) {
-        let said = (Some(SKIPPED.to_owned()), Some(WHY_SKIPPED.to_owned()));
-        (Health::Suspended, said.0, said.1, None)
+        let reported = (Some(SKIPPED.to_owned()), Some(WHY_SKIPPED.to_owned()));
+        (Health::Suspended, reported.0, reported.1, None)
     } else if let Some(it) = state.explain_violation(object, object.generation) {
         (Health::Degraded, Some(it.reason), Some(it.message), None)
     } else if let Some(it) = state.explain_start_hold(object) {
@@ -263,16 +265,16 @@ pub fn object_status(state: &State, object: &Object) -> ObjectStatus {
         )
     } else if object.status.health == Health::Healthy
         && object.status.reason.is_empty()
-        && let Some(Explanation { reason, message }) = explain_small(state, object)
+        && let Some(Explanation { reason, message }) = explain_undersized_volumes(state, object)
     {
-        // Its tasks do their work, so nothing that waits for its health is held up.
+        // Its tasks work, so it must not block anything that waits for it to be healthy.
         let rollout = Some(object.status.rollout);
         (Health::Healthy, Some(reason), Some(message), rollout)
     } else {
         (
             object.status.health,
-            said(&object.status.reason),
-            said(&object.status.message),
+            reported(&object.status.reason),
+            reported(&object.status.message),
             Some(object.status.rollout),
         )
     };
@@ -292,11 +294,11 @@ pub fn object_status(state: &State, object: &Object) -> ObjectStatus {
         origin: object.origin.clone(),
         tasks: task_counts(state, object),
         rollout: rollout.map(|state| Rollout { state }),
-        standing: standing(state, object),
+        standing: kernel_condition(state, object),
     }
 }
 
-/// The reason of a workload that its scheduler is to skip.
+/// The reason shown for a skipped workload.
 pub const SKIPPED: &str = "Skipped";
 /// The message that accompanies [`SKIPPED`].
 pub const WHY_SKIPPED: &str = "it is skipped: its tasks are not replaced until it changes or you \
@@ -312,19 +314,19 @@ fn is_skipped(state: &State, object: &Object) -> bool {
     seat.is_some_and(|seat| state.is_skipped(&seat, object))
 }
 
-/// What the kernel says of an object without its scheduler.
-fn standing(state: &State, object: &Object) -> Option<Standing> {
+/// The condition of an object that the kernel determines without its scheduler.
+fn kernel_condition(state: &State, object: &Object) -> Option<Standing> {
     if object.is_removed {
         return Some(Standing::Removed);
     }
     if object.key.kind == "Framework" {
-        let (cause, _) = own_fault(state, object)?;
-        return (!cause.goes_by()).then_some(Standing::Refused);
+        let (cause, _) = current_failure(state, object)?;
+        return (!cause.is_transient()).then_some(Standing::Refused);
     }
     is_unhandled(state, object).then_some(Standing::Unhandled)
 }
 
-/// Whether no framework in force handles the kind of an object, whatever it has from before.
+/// Whether no active framework handles the object's kind, even if one did earlier.
 fn is_unhandled(state: &State, object: &Object) -> bool {
     let (kind, namespace) = (&object.key.kind, &object.key.namespace);
     kind != NAMESPACE
@@ -333,18 +335,18 @@ fn is_unhandled(state: &State, object: &Object) -> bool {
         && (object.workload.is_none() || state.framework_for(kind, namespace).is_none())
 }
 
-/// A namespace is as it should be unless it, or one around it, holds more than it may, or less is
-/// kept for it than is reserved.
+/// A namespace is healthy unless it or an ancestor exceeds its quota, or its reservations are not
+/// met.
 fn namespace_health(
     state: &State,
     object: &Object,
 ) -> (Health, Option<String>, Option<String>, Option<RolloutState>) {
-    let namespace = declared(&object.key);
+    let namespace = declared_namespace(&object.key);
     let Some(namespace) = namespace.filter(|it| state.declared(it.as_str()).is_some()) else {
         let message = "it takes effect once every member runs a version that supports its kind";
         return (Health::Progressing, None, Some(message.to_owned()), None);
     };
-    let limit = explain_limits(state, &namespace, &Resources::default());
+    let limit = explain_quota(state, &namespace, &Resources::default());
     let limit = limit.map(|limit| (Health::Degraded, limit));
     match limit.or_else(|| explain_reservations(state, &namespace)) {
         Some((health, Explanation { reason, message })) => {
@@ -358,11 +360,11 @@ fn framework_health(
     state: &State,
     object: &Object,
 ) -> (Health, Option<String>, Option<String>, Option<RolloutState>) {
-    if let Some(reason) = why_it_stays(state, &object.key) {
-        let held = FaultCause::Held.reason().to_owned();
+    if let Some(reason) = deletion_blocker(state, &object.key) {
+        let held = FrameworkFailureCause::Held.reason().to_owned();
         return (Health::Progressing, Some(held), Some(reason), None);
     }
-    if let Some((cause, reason)) = own_fault(state, object) {
+    if let Some((cause, reason)) = current_failure(state, object) {
         return (
             Health::Degraded,
             Some(cause.reason().to_owned()),
@@ -372,7 +374,7 @@ fn framework_health(
     }
     let framework = state.frameworks.get(&object.key);
     let component = framework.and_then(|framework| framework.component.as_ref());
-    if component.is_some_and(|digest| names(object, digest)) {
+    if component.is_some_and(|digest| references_component(object, digest)) {
         if let Some(seat) = state.untried_seat(&object.key) {
             let message = format!(
                 "its component is on probation, and no turn of {seat} has been committed yet"
@@ -403,29 +405,30 @@ fn framework_health(
     )
 }
 
-/// Why the component that a Framework names, as it is now, is not in force.
-fn own_fault(state: &State, object: &Object) -> Option<(FaultCause, String)> {
+/// Why the component that a Framework currently references is not active.
+fn current_failure(state: &State, object: &Object) -> Option<(FrameworkFailureCause, String)> {
     let generation = Some(object.generation);
-    framework_fault(state, &object.key, |digest, of| match of {
+    framework_failure(state, &object.key, |digest, of| match of {
         Some(_) => of == generation,
-        // An object that names no component that could be loaded has the fault of no bytes.
-        None => names(object, digest) || *digest == Digest::of(b""),
+        // If the object references no loadable component, the failure has the digest of empty
+        // content.
+        None => references_component(object, digest) || *digest == Digest::of(b""),
     })
 }
 
-/// Why the framework of an object from git is not in force, where its fault is one that is meant:
-/// of this component, and of this generation of the object where that is known.
-pub fn framework_fault(
+/// Why the framework of an object from git is not active. A recorded failure counts only if
+/// `is_relevant` accepts its component and, where known, its generation.
+pub fn framework_failure(
     state: &State,
     key: &ObjectKey,
-    is_meant: impl Fn(&Digest, Option<u64>) -> bool,
-) -> Option<(FaultCause, String)> {
-    if let Some(reason) = place_objection(state, key) {
-        return Some((FaultCause::NotAllowed, reason));
+    is_relevant: impl Fn(&Digest, Option<u64>) -> bool,
+) -> Option<(FrameworkFailureCause, String)> {
+    if let Some(reason) = built_in_conflict(state, key) {
+        return Some((FrameworkFailureCause::NotAllowed, reason));
     }
     let framework = state.frameworks.get(key)?;
     let (digest, reason) = framework.fault.as_ref()?;
-    is_meant(digest, framework.fault_generation).then(|| (framework.cause, reason.clone()))
+    is_relevant(digest, framework.fault_generation).then(|| (framework.cause, reason.clone()))
 }
 
 fn task_counts(state: &State, object: &Object) -> TaskCounts {
@@ -455,7 +458,7 @@ pub fn shown_state(task: TaskRef<'_>) -> TaskState {
 
 /// One row of the task list.
 pub fn task_row(state: &State, task: TaskRef<'_>) -> TaskRow {
-    let said = |text: &str| (!text.is_empty()).then(|| text.to_owned());
+    let reported = |text: &str| (!text.is_empty()).then(|| text.to_owned());
     let is_ended = task.state().is_terminal();
     let agent = state.agents.get(&task.agent());
     TaskRow {
@@ -481,7 +484,7 @@ pub fn task_row(state: &State, task: TaskRef<'_>) -> TaskRow {
             code: exit.code,
             signal: exit.signal,
             oom: exit.oom,
-            reason: said(&exit.reason),
+            reason: reported(&exit.reason),
         }),
         restarts: task.attempts().saturating_sub(1),
         exit_by_agent: task.exit().is_some_and(|exit| exit.by_agent),
@@ -490,15 +493,15 @@ pub fn task_row(state: &State, task: TaskRef<'_>) -> TaskRow {
             reason: stop.reason,
             by: stop.by.clone(),
         }),
-        isolation: said(task.isolation()),
-        message: unheard(state, task)
-            .or_else(|| said(task.message()))
-            .or_else(|| leaving(state, task)),
+        isolation: reported(task.isolation()),
+        message: unreachable_message(state, task)
+            .or_else(|| reported(task.message()))
+            .or_else(|| eviction_message(state, task)),
     }
 }
 
-/// That nobody knows how a task does, where its agent cannot be reached.
-fn unheard(state: &State, task: TaskRef<'_>) -> Option<String> {
+/// Explains that a task's status is stale because its agent is unreachable.
+fn unreachable_message(state: &State, task: TaskRef<'_>) -> Option<String> {
     let agent = state.agents.get(&task.agent())?;
     (agent.state == AgentState::Unreachable && !task.state().is_terminal()).then(|| {
         format!(
@@ -508,18 +511,18 @@ fn unheard(state: &State, task: TaskRef<'_>) -> Option<String> {
     })
 }
 
-/// To whom a task gives way, where it does, or for which limit it ends, or that it moves.
-fn leaving(state: &State, task: TaskRef<'_>) -> Option<String> {
+/// Explains why a task is being evicted: preemption, a quota or rebalancing.
+fn eviction_message(state: &State, task: TaskRef<'_>) -> Option<String> {
     let claim = state.claim_on(task)?;
-    if claim.is_for_limit() {
-        let namespace = state.overfull_around(task)?;
+    if claim.is_for_quota() {
+        let namespace = state.namespace_over_quota(task)?;
         return Some(format!("is evicted for the quota of namespace {namespace}"));
     }
     let Some(workload) = claim.workload else {
         return Some("moves for rebalancing".to_owned());
     };
     let key = state.workloads.get(&workload)?;
-    Some(format!("is preempted by {}", state.told_name(key)))
+    Some(format!("is preempted by {}", state.display_name(key)))
 }
 
 /// `GET /v1/drift`; `namespace` absent: all.

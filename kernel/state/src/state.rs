@@ -1,41 +1,38 @@
-//! The state: everything that the kernel owns, in persistent maps. Anyone may read them; only the
-//! files below this one write.
+//! The kernel's replicated state, held in persistent maps. Any code may read it; only the child
+//! modules write.
 //!
-//! A clone costs nothing. What is stored are the [`Records`]; a [`State`] is these and what is
-//! derived from them: who changed when (`state/journal.rs`), which tasks belong to whom
-//! (`state/task_index.rs`), who is meant by a kind or a token (`state/directory.rs`), what holds
-//! for namespaces (`state/namespaces.rs`) and who comes first (`state/priorities.rs`). Rows are
-//! written in `state/write.rs`, what they take is accounted in `state/ledger.rs`, and what tasks
-//! and schedulers say to each other waits by the rules of `state/task_messages.rs`, which keep the
-//! derived parts in step. Commands call these, or what several of them share (`lifecycle/`), and
-//! touch no map themselves.
+//! Cloning is O(1). The [`Records`] are stored. A [`State`] adds what is derived from them: the
+//! change journal, the task index, lookups by kind and token, namespace settings and priorities.
+//! Rows are written in `state/write.rs`, resource usage is tracked in `state/accounting.rs`, and
+//! task messages are queued in `state/task_messages.rs`; these keep the derived data consistent.
+//! Commands call them, directly or through `lifecycle/`, and never modify a map themselves.
 
 mod access_rules;
+mod accounting;
 mod agent_loss;
 mod audit_log;
-mod authorities;
+mod backup_restore;
 mod blob_references;
 mod blobs;
 mod budgets;
+mod ca_rotation;
 mod claims;
 mod clients;
 mod clock;
-mod directory;
 mod drift;
 mod isolation;
 mod journal;
-mod ledger;
+mod lookup_index;
 mod members;
 mod namespaces;
-mod new_cluster;
 mod priorities;
 mod probation;
 mod redaction;
 mod reservations;
-mod restore;
 mod routes;
 mod services;
 mod shared;
+mod snapshot_builder;
 mod sources;
 mod start_holds;
 mod task_index;
@@ -65,14 +62,14 @@ use kelson_model::source::SourceRecord;
 use kelson_model::template_reader::TemplateReader;
 use kelson_model::time::{ClusterTime, WallTime};
 use kelson_scheduler_api::SeatId;
-use kelson_scheduler_api::refusal::{Objection, RefusalCode};
+use kelson_scheduler_api::refusal::{OpRejection, RefusalCode};
 use serde::Deserialize;
 
 use self::clients::ClientIndex;
-use self::directory::Directory;
 use self::journal::Journal;
-use self::namespaces::Spaces;
-use self::priorities::Ranks;
+use self::lookup_index::LookupIndex;
+use self::namespaces::NamespaceIndex;
+use self::priorities::PriorityIndex;
 use self::services::ServiceIndex;
 use self::shared::Shared;
 pub use self::start_holds::StartHold;
@@ -81,33 +78,33 @@ use self::volumes::VolumeIndex;
 use crate::object::Object;
 use crate::record::upgrade::Upgrade;
 use crate::record::{
-    AcmeRecord, AddressPool, Agent, Authorities, BlobRecord, Client, Framework, Grant, GrantKey,
-    Lockout, MemberRecord, NamespaceRecord, Probation, Provider, Seat, ServiceRecord, Staged,
-    Stranger, TokenRecord, Volume,
+    AcmeRecord, AddressPool, Agent, BlobRecord, Client, Framework, Grant, GrantKey, Lockout,
+    MemberRecord, NamespaceRecord, Probation, Provider, Seat, ServiceRecord, Staged, TokenRecord,
+    TrustedCas, UnknownTask, Volume,
 };
 use crate::tasks::{Shape, TaskRef, Tasks};
 
 pub use self::agent_loss::{LEASE, Losses};
 pub use self::audit_log::AuditLog;
 pub use self::budgets::BudgetUsage;
-pub use self::claims::NOTICE;
-pub(crate) use self::claims::{KEPT, MOVING};
-pub(crate) use self::clients::Standing;
-pub(crate) use self::drift::{brief_healed, open_bytes};
-pub use self::journal::Farewell;
-pub use self::namespaces::LimitReached;
-pub(crate) use self::redaction::name_before;
-pub(crate) use self::reservations::{kept_from, note_use};
-pub(crate) use self::restore::{HeadRow, Restoring};
+pub use self::claims::EVICTION_NOTICE;
+pub(crate) use self::claims::{CLAIM_TTL, REBALANCE_TIMEOUT};
+pub(crate) use self::clients::DedupStatus;
+pub(crate) use self::drift::{open_bytes, truncate_healed};
+pub use self::journal::SeatTombstone;
+pub use self::namespaces::QuotaExceeded;
+pub(crate) use self::redaction::redact_name;
+pub(crate) use self::reservations::{reserved_from, update_usage};
 pub(crate) use self::services::SERVICES_SINCE;
+pub(crate) use self::snapshot_builder::{HeadRow, StateBuilder};
 pub use self::task_index::Counts;
-pub(crate) use self::tokens::token_of_no_use;
+pub(crate) use self::tokens::invalid_token;
 pub(crate) use self::volumes::VOLUMES_SINCE;
 pub use self::workloads::desired_count;
-pub(crate) use self::workloads::{counts_first_only, next_try, template_among, template_of};
+pub(crate) use self::workloads::{counts_first_only, find_template, next_attempt, template_of};
 pub(crate) use budgets::ISOLATION_SINCE;
 
-/// Names one row of the state.
+/// Identifies one row of the state.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum RowKey {
     /// An object.
@@ -122,70 +119,71 @@ pub enum RowKey {
     Source(Arc<String>),
     /// The drift ledger.
     Drift,
-    /// The event made by an entry, with its place among the events of that entry.
+    /// An event, by its entry and its position among that entry's events.
     Event(u64, u32),
 }
 
-/// Everything that the kernel owns, as it is stored.
+/// The stored part of the state.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Records {
-    /// Names the cluster; made by its first entry.
+    /// The cluster ID, set by the first entry.
     pub cluster: String,
-    /// The log entry that this state is after.
+    /// The index of the last applied entry.
     pub index: Index,
-    /// The time of the newest entry; never goes back.
+    /// The time of the newest entry; monotonic.
     pub time: ClusterTime,
-    /// The wall time at which cluster time was 0; 0: nobody has said yet what time it is.
+    /// The wall time at which cluster time was 0; 0 until the clock is set.
     #[serde(skip)]
     pub epoch: WallTime,
     /// The newest term that was seen.
     pub term: u64,
-    /// Up to which entry every seat has seen changes, whatever its own cursor says.
+    /// The entry up to which every seat has seen all changes, regardless of its own cursor.
     #[serde(skip)]
     pub common_cursor: Index,
-    /// What all members know: commands and forms since this version are taken; 0 at first.
+    /// The version that all members support, initially 0. Commands and encodings up to it are
+    /// accepted.
     #[serde(skip)]
     pub cluster_version: u32,
     /// All objects.
     pub objects: OrdMap<ObjectKey, Arc<Object>>,
     /// The object of each workload.
     pub workloads: OrdMap<WorkloadId, ObjectKey>,
-    /// All tasks, ended ones included.
+    /// All tasks, including terminated ones.
     pub tasks: Tasks,
     /// All agents.
     pub agents: OrdMap<AgentId, Arc<Agent>>,
     /// All frameworks.
     pub frameworks: OrdMap<ObjectKey, Arc<Framework>>,
-    /// Those of them whose component is new.
+    /// The frameworks whose component is on probation.
     #[serde(skip)]
     pub probations: OrdMap<ObjectKey, Arc<Probation>>,
     /// All seats.
     pub seats: OrdMap<SeatId, Arc<Seat>>,
     /// All sources.
     pub sources: OrdMap<String, Arc<SourceRecord>>,
-    /// What lies beside the state, by source.
+    /// Staged revisions, by source.
     pub staged: OrdMap<String, Arc<Staged>>,
-    /// Weights and use of namespaces.
+    /// The weight and resource usage of each namespace.
     pub namespaces: OrdMap<Namespace, NamespaceRecord>,
     /// The drift ledger: open items, and the newest healed ones.
     pub drift: Vector<Arc<DriftItem>>,
     /// The newest events.
     pub events: Vector<Arc<Event>>,
-    /// Who has asked what last.
+    /// Client sessions, for deduplicating requests.
     pub clients: OrdMap<String, Client>,
-    /// Until when a client that is not known any more may have asked; absent: none was dropped.
+    /// The latest activity of any evicted client session; `None` if none was evicted.
     #[serde(skip)]
     pub forgotten: Option<ClusterTime>,
-    /// The tokens that hold, and some that have expired.
+    /// Valid tokens, and expired ones that are not yet deleted.
     #[serde(skip)]
     pub tokens: OrdMap<TokenId, Arc<TokenRecord>>,
-    /// Contents beside the state that a quorum of the members holds.
+    /// Blobs, stored outside the state, that a quorum of members has.
     #[serde(skip)]
     pub blobs: OrdMap<Digest, BlobRecord>,
-    /// Tasks that agents run and nobody here has launched.
+    /// Unknown tasks: those that agents run but this cluster did not launch.
     #[serde(skip)]
-    pub strangers: OrdMap<AgentId, OrdMap<TaskId, Stranger>>,
+    pub strangers: OrdMap<AgentId, OrdMap<TaskId, UnknownTask>>,
     /// The index at which a strict restore began, until `kelson snapshot finish`.
     #[serde(skip)]
     pub unfinished_restore: Option<Index>,
@@ -196,7 +194,7 @@ pub struct Records {
     /// ACME accounts by AgentPool, and certificates by Route.
     #[serde(skip)]
     pub acme: OrdMap<ObjectKey, Arc<AcmeRecord>>,
-    /// Disk that outlives tasks.
+    /// Persistent volumes.
     #[serde(skip)]
     pub volumes: OrdMap<VolumeId, Arc<Volume>>,
     /// Service names and their virtual IPs.
@@ -205,90 +203,89 @@ pub struct Records {
     /// The virtual IP allocator; absent until it is first used.
     #[serde(skip)]
     pub address_pool: Option<AddressPool>,
-    /// The volume id that was given last.
+    /// The last volume ID assigned.
     #[serde(skip)]
     pub last_volume: VolumeId,
-    /// The task id that was given last.
+    /// The last task ID assigned.
     pub last_task: TaskId,
-    /// The agent id that was given last.
+    /// The last agent ID assigned.
     pub last_agent: AgentId,
-    /// The workload id that was given last.
+    /// The last workload ID assigned.
     pub last_workload: WorkloadId,
-    /// Grows whenever room is made anywhere.
+    /// Increases whenever capacity is freed anywhere.
     pub room_version: u64,
-    /// How many hundredths of all agents may be lost at once; absent: as many as is usual.
+    /// The percentage of agents that may be lost at once; `None` for the default.
     #[serde(skip)]
     pub loss_limit: Option<u32>,
-    /// When enough agents were back last after too many had gone at once.
+    /// When the cluster last recovered from exceeding the loss limit.
     #[serde(skip)]
     pub losses_released: ClusterTime,
     /// The members of the kernel, and those that were removed.
     #[serde(skip)]
     pub members: OrdMap<MemberId, Arc<MemberRecord>>,
-    /// The member id that was given last.
+    /// The last member ID assigned.
     #[serde(skip)]
     pub last_member: MemberId,
-    /// Roles that were granted, beside what certificates and tokens say.
+    /// Role grants, in addition to the roles in certificates and tokens.
     #[serde(skip)]
     pub grants: OrdMap<GrantKey, Arc<Grant>>,
-    /// Who is let in no more, whatever they show.
+    /// Subjects that are denied access regardless of their credentials.
     #[serde(skip)]
     pub lockouts: OrdMap<Subject, Arc<Lockout>>,
-    /// Whose tokens let people in, beside the cluster's own.
+    /// The external identity provider, whose tokens are accepted alongside the cluster's own.
     #[serde(skip)]
     pub provider: Option<Arc<Provider>>,
-    /// The CAs that machines believe; absent: the one that the cluster was founded with, which
-    /// stands in their data directories.
+    /// The trusted CAs; `None` means only the bootstrap CA, which is in each node's data directory.
     #[serde(skip)]
-    pub authorities: Option<Arc<Authorities>>,
-    /// Machines that believe these CAs and are certified as they say: since which entry that says
-    /// so.
+    pub authorities: Option<Arc<TrustedCas>>,
+    /// CA rotation progress: for each node, the index of the last rotation step that it has
+    /// completed.
     #[serde(skip)]
     pub followers: OrdMap<Subject, Index>,
-    /// The programs of members and agents; absent: nobody has said anything of them.
+    /// The binaries of members and agents, and their upgrade; `None` if nothing was recorded yet.
     #[serde(skip)]
     pub upgrade: Option<Arc<Upgrade>>,
-    /// What has become of the revisions of sources.
+    /// The deployment history of all sources.
     #[serde(skip)]
     pub history: Vector<Arc<Happening>>,
-    /// The number of the row of the history behind which a new leader goes on with notifications.
+    /// The history row after which a new leader resumes sending notifications.
     #[serde(skip)]
     pub told: u64,
-    /// The newest changes that somebody has asked for.
+    /// The most recent audit records.
     #[serde(skip)]
     pub audit: AuditLog,
-    /// The newest of them that is not kept any more.
+    /// The index of the newest evicted audit record.
     #[serde(skip)]
     pub audit_floor: Index,
-    /// The revision of the rules of who may do what: grows with each change of them.
+    /// The revision of the access rules, which increases with each change.
     #[serde(skip)]
     pub rules: u64,
 }
 
-/// The records and what is derived from them. It reads as its [`Records`], and nothing outside this
-/// room writes it.
+/// The records and their derived indexes. It dereferences to [`Records`], and only this crate can
+/// modify it.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct State {
     records: Shared<Records>,
-    /// Derived: which tasks belong to whom.
+    /// Derived: tasks by workload and agent.
     task_index: Shared<TaskIndex>,
-    /// Derived: which client is silent for longest.
+    /// Derived: clients by last activity.
     client_index: ClientIndex,
-    /// Derived: who is meant by a kind or a token.
-    directory: Shared<Directory>,
-    /// Derived: what holds for namespaces.
-    spaces: Spaces,
-    /// Derived: which tasks come before others.
-    ranks: Ranks,
-    /// Derived: whose volumes are, and where.
+    /// Derived: frameworks by kind and agents by token.
+    directory: Shared<LookupIndex>,
+    /// Derived: the settings of namespaces.
+    namespace_index: NamespaceIndex,
+    /// Derived: task priorities.
+    priority_index: PriorityIndex,
+    /// Derived: volumes by owner and agent.
     volume_index: VolumeIndex,
     /// Derived: the virtual IPs in use.
     service_index: ServiceIndex,
-    /// Derived: what the audit takes.
+    /// Derived: the size of the audit log.
     audit_usage: audit_log::Usage,
     /// Derived: which row changed when.
     journal: Shared<Journal>,
-    /// The namespace of whoever this copy is told to; absent in the state itself.
+    /// The namespace of the reader for whom this copy is redacted; `None` in the state itself.
     reader: Option<Namespace>,
 }
 
@@ -307,28 +304,28 @@ impl From<State> for Records {
 }
 
 impl From<Records> for State {
-    /// Makes the derived parts anew, as of a snapshot that does not hold them: every row counts as
-    /// changed by the entry that it was made after.
+    /// Rebuilds the derived data for a snapshot that lacks it. Every row counts as changed by the
+    /// snapshot's last entry.
     fn from(mut records: Records) -> Self {
         number_events(&mut records.events);
-        complete_objects(&mut records.objects);
+        backfill_objects(&mut records.objects);
         share_specifications(&mut records.objects);
         records.tasks.set_changed(records.index);
         let journal = Journal::beginning_at(&records);
-        Self::put_together(records, journal)
+        Self::from_parts(records, journal)
     }
 }
 
 impl Records {
-    /// Whether a framework is only there until the last of its objects has gone.
-    pub(crate) fn is_leaving(&self, framework: &ObjectKey) -> bool {
+    /// Whether a framework was removed and remains only until its last object is deleted.
+    pub(crate) fn is_terminating(&self, framework: &ObjectKey) -> bool {
         let known = self.frameworks.get(framework);
         let object = self.objects.get(framework);
         known.is_some_and(|known| !known.is_built_in)
             && object.is_some_and(|object| object.is_removed)
     }
 
-    /// The event of an entry at this place among those that it made.
+    /// The event at position `place` among those of an entry.
     pub fn event(&self, index: Index, place: u32) -> Option<&Arc<Event>> {
         let found = self
             .events
@@ -341,7 +338,7 @@ impl Records {
         &'a self,
         kind: &'a str,
     ) -> impl Iterator<Item = (&'a ObjectKey, &'a Arc<Object>)> + 'a {
-        let first = ObjectKey::new(kind, Namespace::first(), "");
+        let first = ObjectKey::new(kind, Namespace::lower_bound(), "");
         let from = self.objects.range(first..);
         from.take_while(move |(key, _)| key.kind == kind)
     }
@@ -351,8 +348,8 @@ impl Records {
         let mut next = self.objects.keys().next();
         std::iter::from_fn(move || {
             let kind = next?.kind.as_str();
-            // No kind comes between this one and itself with the smallest character behind it.
-            let beyond = ObjectKey::new(&format!("{kind}\0"), Namespace::first(), "");
+            // Appending NUL gives the smallest string that sorts after this kind.
+            let beyond = ObjectKey::new(&format!("{kind}\0"), Namespace::lower_bound(), "");
             next = self.objects.get_next(&beyond).map(|(key, _)| key);
             Some(kind)
         })
@@ -363,7 +360,7 @@ impl Records {
         let mut next = self.objects.keys().next();
         std::iter::from_fn(move || {
             let first = next?;
-            // No name begins with this.
+            // `~` sorts after every valid name.
             let beyond = ObjectKey::new(&first.kind, first.namespace.clone(), "~");
             next = self.objects.get_next(&beyond).map(|(key, _)| key);
             Some(first)
@@ -372,22 +369,22 @@ impl Records {
 }
 
 impl State {
-    /// Derives everything else from the records and when they changed.
-    fn put_together(records: Records, journal: Journal) -> Self {
+    /// Derives the indexes from the records and the journal.
+    fn from_parts(records: Records, journal: Journal) -> Self {
         let mut state = Self {
-            task_index: Shared::new(TaskIndex::of(&records.tasks)),
-            client_index: ClientIndex::of(&records.clients),
-            directory: Shared::new(Directory::of(&records)),
-            spaces: Spaces::of(&records),
-            ranks: Ranks::of(&records),
-            volume_index: VolumeIndex::of(&records),
-            service_index: ServiceIndex::of(&records),
-            audit_usage: audit_log::Usage::of(&records),
+            task_index: Shared::new(TaskIndex::from_tasks(&records.tasks)),
+            client_index: ClientIndex::from_clients(&records.clients),
+            directory: Shared::new(LookupIndex::from_records(&records)),
+            namespace_index: NamespaceIndex::from_records(&records),
+            priority_index: PriorityIndex::from_records(&records),
+            volume_index: VolumeIndex::from_records(&records),
+            service_index: ServiceIndex::from_records(&records),
+            audit_usage: audit_log::Usage::from_records(&records),
             journal: Shared::new(journal),
             records: Shared::new(records),
             reader: None,
         };
-        state.lay_out_changes();
+        state.rebuild_changes();
         state
     }
 
@@ -396,102 +393,101 @@ impl State {
         self.directory.object_of(workload)
     }
 
-    /// The tasks of a workload: those that live, then those that have ended; by slot and then by
-    /// age.
+    /// The tasks of a workload, live ones before terminated ones, each by slot and then by age.
     pub fn tasks_of(&self, workload: WorkloadId) -> impl Iterator<Item = TaskRef<'_>> + '_ {
-        self.known(self.task_index.of_workload(workload))
+        self.resolve_tasks(self.task_index.of_workload(workload))
     }
 
-    /// The tasks of a workload that have not ended, by slot and then by age.
+    /// The live tasks of a workload, by slot and then by age.
     pub fn live_tasks_of(&self, workload: WorkloadId) -> impl Iterator<Item = TaskRef<'_>> + '_ {
-        self.known(self.task_index.live_of_workload(workload))
+        self.resolve_tasks(self.task_index.live_of_workload(workload))
     }
 
-    /// How many tasks of a workload there are, those that have ended included.
+    /// The number of a workload's tasks, including terminated ones.
     pub fn count_tasks_of(&self, workload: WorkloadId) -> usize {
-        self.task_index.shown(workload)
+        self.task_index.visible_count(workload)
     }
 
-    /// How many tasks of a workload live, run and are healthy.
+    /// The numbers of a workload's live, running and healthy tasks.
     pub fn counts_of(&self, workload: WorkloadId) -> Counts {
         self.task_index.counts(workload)
     }
 
-    /// The agents that have tasks of a workload which have not ended.
+    /// The agents that have live tasks of a workload.
     pub fn agents_of(&self, workload: WorkloadId) -> impl Iterator<Item = AgentId> + '_ {
         self.task_index.agents_of(workload)
     }
 
-    /// How many tasks of a workload on an agent have not ended.
+    /// The number of a workload's live tasks on an agent.
     pub fn live_at(&self, workload: WorkloadId, agent: AgentId) -> u32 {
         self.task_index.live_at(workload, agent)
     }
 
-    /// How many tasks on an agent have not ended.
+    /// The number of live tasks on an agent.
     pub fn live_on(&self, agent: AgentId) -> u64 {
         self.task_index.live_on(agent)
     }
 
-    /// Whether a task that lives has its scheduler in a framework.
+    /// Whether a framework has any live task.
     pub fn has_live_tasks_of(&self, framework: &ObjectKey) -> bool {
         self.task_index.has_live_of(framework)
     }
 
-    /// The shape of a workload that is as it is asked for, where tasks have it.
+    /// Finds a matching shape among those that a workload's tasks use.
     pub(crate) fn find_shape(
         &self,
         workload: WorkloadId,
-        is_meant: impl Fn(&Shape) -> bool,
+        predicate: impl Fn(&Shape) -> bool,
     ) -> Option<Arc<Shape>> {
-        self.task_index.find_shape(workload, is_meant)
+        self.task_index.find_shape(workload, predicate)
     }
 
     /// The agent that was registered under a token.
-    pub fn agent_of(&self, token: &str) -> Option<&Arc<Agent>> {
-        self.agents.get(&self.directory.agent_of(token)?)
+    pub fn agent_by_token(&self, token: &str) -> Option<&Arc<Agent>> {
+        self.agents.get(&self.directory.agent_by_token(token)?)
     }
 
-    /// The frameworks that are only there until the last of their objects has gone.
-    pub(crate) fn leaving(&self) -> impl Iterator<Item = &ObjectKey> + '_ {
-        self.directory.leaving().iter()
+    /// The removed frameworks that remain until their last object is deleted.
+    pub(crate) fn terminating_frameworks(&self) -> impl Iterator<Item = &ObjectKey> + '_ {
+        self.directory.terminating().iter()
     }
 
-    /// Whether an agent sees something differ of a task.
+    /// Whether an agent has reported drift for a task.
     pub(crate) fn is_drifting(&self, task: TaskId) -> bool {
         self.directory.is_drifting(task)
     }
 
-    /// The ended tasks of a slot, in no order that means anything.
+    /// The terminated tasks of a slot, in no particular order.
     pub(crate) fn ended_tasks_of_slot(
         &self,
         workload: WorkloadId,
         slot: u32,
     ) -> impl Iterator<Item = TaskRef<'_>> + '_ {
-        self.known(self.task_index.ended_of_slot(workload, slot))
+        self.resolve_tasks(self.task_index.ended_of_slot(workload, slot))
     }
 
-    /// The tasks of a slot in which somebody has ended one by hand; none of any other slot. That is
-    /// all that drift has to know of tasks: who was ended, and whether another runs there now.
-    pub fn tasks_of_touched_slot(
+    /// The tasks of a slot if one of them was stopped manually, otherwise none. Drift detection
+    /// needs no more: which task was stopped, and whether it has a replacement.
+    pub fn tasks_of_manually_stopped_slot(
         &self,
         workload: WorkloadId,
         slot: u32,
     ) -> impl Iterator<Item = TaskId> + '_ {
         let mut ended = self.ended_tasks_of_slot(workload, slot);
-        let is_touched = ended.any(TaskRef::is_ended_by_hand);
+        let is_touched = ended.any(TaskRef::is_stopped_manually);
         let tasks = is_touched.then(|| self.task_index.in_slot(workload, slot));
         tasks.into_iter().flatten()
     }
 
-    /// The tasks of a workload that its scheduler has done with.
+    /// The tasks of a workload that its scheduler has forgotten.
     pub(crate) fn forgotten_tasks_of(
         &self,
         workload: WorkloadId,
     ) -> impl Iterator<Item = TaskRef<'_>> + '_ {
-        self.known(self.task_index.forgotten_of_workload(workload))
+        self.resolve_tasks(self.task_index.forgotten_of_workload(workload))
     }
 
-    /// The youngest task of a slot.
+    /// The newest task of a slot.
     pub fn newest_of_slot(&self, workload: WorkloadId, slot: u32) -> Option<TaskRef<'_>> {
         self.tasks
             .get(self.task_index.newest_of_slot(workload, slot)?)
@@ -499,18 +495,18 @@ impl State {
 
     /// The tasks on an agent, by id.
     pub fn tasks_on(&self, agent: AgentId) -> impl Iterator<Item = TaskRef<'_>> + '_ {
-        self.known(self.task_index.on_agent(agent))
+        self.resolve_tasks(self.task_index.on_agent(agent))
     }
 
-    fn known<'a>(
+    fn resolve_tasks<'a>(
         &'a self,
         ids: impl Iterator<Item = TaskId> + 'a,
     ) -> impl Iterator<Item = TaskRef<'a>> + 'a {
         ids.filter_map(|id| self.tasks.get(id))
     }
 
-    /// The framework that handles a kind in a namespace: the first by key, those from git before
-    /// those in the box.
+    /// The framework that handles a kind in a namespace: the first by key, preferring those from
+    /// git to built-in ones.
     pub fn framework_for(&self, kind: &str, namespace: &Namespace) -> Option<&Arc<Framework>> {
         self.frameworks
             .get(self.directory.handler(kind, namespace)?)
@@ -532,21 +528,21 @@ impl State {
             && framework().is_some_and(|framework| framework.key == seat.framework)
     }
 
-    /// The object of a workload, where this seat handles it.
+    /// The object of a workload in this seat.
     ///
     /// # Errors
-    /// It does not.
+    /// The seat has no such workload.
     pub(crate) fn own_object(
         &self,
         seat: &SeatId,
         workload: WorkloadId,
-    ) -> Result<&Arc<Object>, Objection> {
+    ) -> Result<&Arc<Object>, OpRejection> {
         self.object_of(workload)
             .filter(|object| self.is_of_seat(&object.key, seat))
             .ok_or_else(|| RefusalCode::Unknown.because("no workload of this seat"))
     }
 
-    /// Whether the specification of an object is kept from its scheduler.
+    /// Whether the specification of an object is withheld from its scheduler.
     pub fn is_skipped(&self, seat: &SeatId, object: &Object) -> bool {
         let both = self.seats.get(seat).zip(object.workload);
         let skipped = both.and_then(|(seat, workload)| seat.skipped.get(&workload));
@@ -563,27 +559,27 @@ impl State {
         }
     }
 
-    /// What all agents that are ready have, used or not.
+    /// The total resources of all ready agents, used or not.
     pub fn capacity(&self) -> Resources {
         self.directory.capacity()
     }
 
-    /// What does not agree with what is derived anew from the records.
+    /// Describes each derived index that differs from one rebuilt from the records.
     pub(crate) fn broken_indexes(&self) -> Vec<String> {
         let mut broken = Vec::new();
-        if *self.task_index != TaskIndex::of(&self.tasks) {
+        if *self.task_index != TaskIndex::from_tasks(&self.tasks) {
             broken.push("the index of tasks is not that of the tasks".to_owned());
         }
-        if *self.directory != Directory::of(&self.records) {
+        if *self.directory != LookupIndex::from_records(&self.records) {
             broken.push("the directory is not that of the records".to_owned());
         }
-        if self.spaces != Spaces::of(&self.records) {
+        if self.namespace_index != NamespaceIndex::from_records(&self.records) {
             broken.push("the namespaces are not those of the records".to_owned());
         }
-        if self.ranks != Ranks::of(&self.records) {
+        if self.priority_index != PriorityIndex::from_records(&self.records) {
             broken.push("the priorities are not those of the objects".to_owned());
         }
-        if self.volume_index != VolumeIndex::of(&self.records) {
+        if self.volume_index != VolumeIndex::from_records(&self.records) {
             broken.push("the index of volumes is not that of the volumes".to_owned());
         }
         broken.extend(self.broken_services());
@@ -592,22 +588,24 @@ impl State {
     }
 }
 
-/// Lets each object and its newest generation hold one specification, of which a snapshot has two.
+/// Makes each object share one specification with its newest generation. A snapshot has two copies.
 fn share_specifications(objects: &mut OrdMap<ObjectKey, Arc<Object>>) {
-    let held_twice = objects.values().filter(|object| object.holds_twice());
-    let held_twice: Vec<ObjectKey> = held_twice.map(|object| object.key.clone()).collect();
-    for key in held_twice {
+    let duplicated = objects
+        .values()
+        .filter(|object| object.has_duplicate_spec());
+    let duplicated: Vec<ObjectKey> = duplicated.map(|object| object.key.clone()).collect();
+    for key in duplicated {
         if let Some(object) = objects.get_mut(&key) {
-            Arc::make_mut(object).share();
+            Arc::make_mut(object).share_spec();
         }
     }
 }
 
-/// Adds what records from before it was kept do not say.
-fn complete_objects(objects: &mut OrdMap<ObjectKey, Arc<Object>>) {
+/// Fills in the fields that records from older versions lack.
+fn backfill_objects(objects: &mut OrdMap<ObjectKey, Arc<Object>>) {
     let completed: Vec<Arc<Object>> = objects
         .values()
-        .filter_map(|object| object.completed())
+        .filter_map(|object| object.backfilled())
         .map(Arc::new)
         .collect();
     for object in completed {
@@ -615,8 +613,7 @@ fn complete_objects(objects: &mut OrdMap<ObjectKey, Arc<Object>>) {
     }
 }
 
-/// Numbers the events of each entry, of which a snapshot of an earlier version does not know the
-/// places.
+/// Numbers the events of each entry, because older snapshots do not store their positions.
 fn number_events(events: &mut Vector<Arc<Event>>) {
     let mut before: Option<(Index, u32)> = None;
     for event in events.iter_mut() {

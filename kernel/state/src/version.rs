@@ -3,41 +3,41 @@
 use kelson_model::code::Code;
 use kelson_model::framework::Description;
 use kelson_model::request::Refusal;
-use kelson_model::template::list_of;
+use kelson_model::template::list_pointer;
 
 use crate::reply::refusal;
 use crate::state::State;
 
-/// The newest cluster version that this program knows. A cluster has it once all its members know
-/// it; a member of a cluster with a newer one stops.
+/// The newest cluster version that this binary supports. A cluster adopts it once all members
+/// support it. A member stops if its cluster has a newer one.
 pub const CLUSTER_VERSION: u32 = if cfg!(feature = "next") { 4 } else { 3 };
 
-/// Refuses a program that knows versions up to `newest`, where the cluster has one above that.
+/// Checks that a binary which supports versions up to `newest` can run in the cluster.
 ///
 /// # Errors
-/// It has.
-pub fn keep_up(newest: u32, cluster_version: u32) -> Result<(), Refusal> {
+/// The cluster version is higher.
+pub fn ensure_supported(newest: u32, cluster_version: u32) -> Result<(), Refusal> {
     if cluster_version <= newest {
         return Ok(());
     }
-    Err(too_old(format!(
+    Err(binary_too_old(format!(
         "the cluster has version {cluster_version}, but this binary supports versions up to {newest}"
     )))
 }
 
-/// Refuses a program that was given what only a newer one knows.
-pub fn too_old(message: impl Into<String>) -> Refusal {
+/// The error for data that only a newer binary supports.
+pub fn binary_too_old(message: impl Into<String>) -> Refusal {
     let hint = "start the version that the other members run";
-    refusal(Code::ProgramTooOld, message, hint)
+    refusal(Code::BinaryTooOld, message, hint)
 }
 
 /// The cluster version that added template lists, declared sources, secrets and `drift revert`.
 pub(crate) const SINCE: u32 = 2;
 
-/// Why a framework has to wait: a member that does not know lists would find no template at all in
-/// the workloads of such a kind.
-pub fn waits_for_lists(state: &State, description: &Description) -> Option<String> {
+/// Why a framework with template lists must wait for an upgrade: a member without list support
+/// would find no templates in its workloads.
+pub fn template_lists_unsupported(state: &State, description: &Description) -> Option<String> {
     let mut pointers = description.kinds.iter().flat_map(|kind| &kind.templates);
-    let waits = state.cluster_version < SINCE && pointers.any(|it| list_of(it).is_some());
+    let waits = state.cluster_version < SINCE && pointers.any(|it| list_pointer(it).is_some());
     waits.then(|| format!("it has lists of templates, which require cluster version {SINCE}"))
 }

@@ -5,7 +5,7 @@
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use kelson_state::codec::{Chunk, Rebuild, TABLES, decode_entry, decode_reply};
+use kelson_state::codec::{Chunk, SnapshotDecoder, TABLES, decode_entry, decode_reply};
 
 /// Counts what is taken at once.
 struct Counting;
@@ -117,7 +117,7 @@ fn damaged_goldens_are_refused_or_read_without_panic_and_within_bounds() {
         let before = [7, 10].into_iter().filter(|table| *table < whole.table);
         let needed: Vec<&Chunk> = before.filter_map(newest).collect();
         let read = |bytes: &[u8]| {
-            let mut state = Rebuild::default();
+            let mut state = SnapshotDecoder::default();
             for chunk in &needed {
                 state.add(chunk).unwrap();
             }

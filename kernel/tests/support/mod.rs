@@ -16,14 +16,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kelson_kernel::api::run_api;
-use kelson_kernel::{Kernel, KernelConfig, KernelError, Place};
+use kelson_kernel::{Kernel, KernelConfig, KernelError, MemberIdentity};
 use kelson_model::framework::{Ceiling, Description, Limits};
 use kelson_model::id::Digest;
 use kelson_model::principal::Principal;
 use kelson_model::request::{Request, SetNamespace, Submission};
 use kelson_model::time::ClusterTime;
 use kelson_scheduler_api::{
-    ForkTurns, LoadFault, Problem, SchedulerHost, SeatId, TurnFault, TurnOutcome, TurnRequest,
+    ComponentLoadError, ForkTurns, Problem, SchedulerHost, SeatId, TurnError, TurnOutcome,
+    TurnRequest,
 };
 use kelson_state::Reply;
 use serde_json::Value;
@@ -34,17 +35,19 @@ use tokio::net::{TcpListener, TcpStream};
 pub(crate) struct NoHost;
 
 impl SchedulerHost for NoHost {
-    fn load(&self, _: &Digest, _: &[u8], _: &Limits) -> Result<Description, LoadFault> {
-        Err(LoadFault::NotAComponent("there is none".to_owned()))
+    fn load(&self, _: &Digest, _: &[u8], _: &Limits) -> Result<Description, ComponentLoadError> {
+        Err(ComponentLoadError::NotAComponent(
+            "there is none".to_owned(),
+        ))
     }
     fn unload(&self, _: &Digest) {}
-    fn validate(&self, _: &Digest, _: &str, _: &str) -> Result<Vec<Problem>, TurnFault> {
+    fn validate(&self, _: &Digest, _: &str, _: &str) -> Result<Vec<Problem>, TurnError> {
         Ok(Vec::new())
     }
-    fn turn(&self, _: &TurnRequest) -> Result<TurnOutcome, TurnFault> {
+    fn turn(&self, _: &TurnRequest) -> Result<TurnOutcome, TurnError> {
         Ok(TurnOutcome::default())
     }
-    fn query(&self, _: &TurnRequest, _: &str, _: &str) -> Result<String, TurnFault> {
+    fn query(&self, _: &TurnRequest, _: &str, _: &str) -> Result<String, TurnError> {
         Ok(String::new())
     }
     fn drop_instance(&self, _: &SeatId) {}
@@ -57,7 +60,7 @@ impl SchedulerHost for NoHost {
 pub(crate) struct NoFork;
 
 impl ForkTurns for NoFork {
-    fn turn(&self, _: &TurnRequest) -> Result<TurnOutcome, TurnFault> {
+    fn turn(&self, _: &TurnRequest) -> Result<TurnOutcome, TurnError> {
         Ok(TurnOutcome::default())
     }
 }
@@ -93,7 +96,7 @@ pub(crate) fn config(data_dir: &Path, lease: Duration) -> KernelConfig {
         own_seal: None,
         registries: Default::default(),
         timers: kelson_kernel::raft::Timers::LAN,
-        place: Place::default(),
+        identity: MemberIdentity::default(),
     }
 }
 

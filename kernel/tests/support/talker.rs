@@ -13,8 +13,8 @@ use kelson_model::principal::Principal;
 use kelson_model::request::{Accept, Request, Stage, Submission};
 use kelson_model::time::ClusterTime;
 use kelson_scheduler_api::{
-    Demand, ForkTurns, LoadFault, Offer, Op, Operation, Placement, Problem, SchedulerHost, SeatId,
-    TurnFault, TurnOutcome, TurnRequest,
+    ComponentLoadError, Demand, ForkTurns, Offer, Op, Operation, Placement, Problem, SchedulerHost,
+    SeatId, TurnError, TurnOutcome, TurnRequest,
 };
 use kelson_state::Reply;
 use serde_json::{Value, json};
@@ -39,7 +39,12 @@ pub(crate) struct Talker {
 }
 
 impl SchedulerHost for Talker {
-    fn load(&self, digest: &Digest, content: &[u8], _: &Limits) -> Result<Description, LoadFault> {
+    fn load(
+        &self,
+        digest: &Digest,
+        content: &[u8],
+        _: &Limits,
+    ) -> Result<Description, ComponentLoadError> {
         let words = String::from_utf8(content.to_vec()).unwrap();
         let mut words = words.split(' ');
         let (verb, name) = (words.next().unwrap(), words.next().unwrap());
@@ -49,7 +54,7 @@ impl SchedulerHost for Talker {
             let _ = hanging.map(|hanging| hanging.recv());
         }
         if verb == "fail" {
-            return Err(LoadFault::BadDescription(text));
+            return Err(ComponentLoadError::BadDescription(text));
         }
         self.loaded.lock().unwrap().insert(digest.clone());
         Ok(Description {
@@ -67,13 +72,13 @@ impl SchedulerHost for Talker {
     fn unload(&self, component: &Digest) {
         self.loaded.lock().unwrap().remove(component);
     }
-    fn validate(&self, _: &Digest, _: &str, _: &str) -> Result<Vec<Problem>, TurnFault> {
+    fn validate(&self, _: &Digest, _: &str, _: &str) -> Result<Vec<Problem>, TurnError> {
         Ok(Vec::new())
     }
-    fn turn(&self, request: &TurnRequest) -> Result<TurnOutcome, TurnFault> {
+    fn turn(&self, request: &TurnRequest) -> Result<TurnOutcome, TurnError> {
         if self.is_broken.load(Ordering::Relaxed) {
             let message = "it is broken".to_owned();
-            return Err(TurnFault::Failed {
+            return Err(TurnError::Failed {
                 call: "turn",
                 message,
             });
@@ -120,7 +125,7 @@ impl SchedulerHost for Talker {
             ..TurnOutcome::default()
         })
     }
-    fn query(&self, _: &TurnRequest, _: &str, _: &str) -> Result<String, TurnFault> {
+    fn query(&self, _: &TurnRequest, _: &str, _: &str) -> Result<String, TurnError> {
         Ok(String::new())
     }
     fn drop_instance(&self, _: &SeatId) {}
@@ -135,7 +140,7 @@ impl SchedulerHost for Talker {
 struct Fork<'a>(&'a Talker);
 
 impl ForkTurns for Fork<'_> {
-    fn turn(&self, request: &TurnRequest) -> Result<TurnOutcome, TurnFault> {
+    fn turn(&self, request: &TurnRequest) -> Result<TurnOutcome, TurnError> {
         self.0.turn(request)
     }
 }

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use kelson_kernel::leader::{Duty, run_leader};
-use kelson_kernel::raft::{Beginning, ClusterId};
+use kelson_kernel::leader::{LeaderLoop, run_leader};
+use kelson_kernel::raft::{BootstrapMode, ClusterId};
 use kelson_kernel::{
-    Kernel, KernelConfig, Place, SUPPORTS, api, run_attendance, run_blobs, run_comparison,
-    run_components, run_record,
+    Kernel, KernelConfig, MemberIdentity, SUPPORTED_VERSIONS, api, run_blob_sync,
+    run_component_loader, run_divergence_check, run_heartbeats, run_self_registration,
 };
 use kelson_model::access::Role;
 use kelson_model::enrol::Joining;
@@ -86,10 +86,10 @@ impl Start {
     pub(crate) async fn found(&self, name: &str) -> Peer {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let place = Place {
+        let place = MemberIdentity {
             name: name.to_owned(),
             address,
-            ..Place::default()
+            ..MemberIdentity::default()
         };
         self.raise(place, listener, tempfile::tempdir().unwrap())
             .await
@@ -108,16 +108,16 @@ impl Start {
             name: name.to_owned(),
             address: address.clone(),
             version: "test".to_owned(),
-            supports: SUPPORTS,
+            supports: SUPPORTED_VERSIONS,
         };
         let member = admit(&known.kernel, description).await;
-        let place = Place {
+        let place = MemberIdentity {
             member,
             name: name.to_owned(),
             address,
             cluster: Some(known.cluster),
-            beginning: Beginning::Join,
-            ..Place::default()
+            bootstrap_mode: BootstrapMode::Join,
+            ..MemberIdentity::default()
         };
         self.raise(place, listener, folder).await
     }
@@ -125,17 +125,17 @@ impl Start {
     /// Starts a member that was stopped on its data directory again, at the same address.
     pub(crate) async fn again(&self, stopped: Stopped) -> Peer {
         let listener = TcpListener::bind(&stopped.address).await.unwrap();
-        let place = Place {
+        let place = MemberIdentity {
             member: stopped.member,
             name: stopped.name,
             address: stopped.address,
             cluster: Some(stopped.cluster),
-            ..Place::default()
+            ..MemberIdentity::default()
         };
         self.raise(place, listener, stopped.folder).await
     }
 
-    async fn raise(&self, place: Place, listener: TcpListener, folder: TempDir) -> Peer {
+    async fn raise(&self, place: MemberIdentity, listener: TcpListener, folder: TempDir) -> Peer {
         let (name, address) = (place.name.clone(), place.address.clone());
         let config = KernelConfig {
             data_dir: folder.path().to_owned(),
@@ -147,7 +147,7 @@ impl Start {
             own_seal: None,
             registries: Default::default(),
             timers: kelson_kernel::raft::Timers::LAN,
-            place,
+            identity: place,
         };
         // Of its own, so that nothing of a member that was stopped answers any more.
         let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -160,13 +160,13 @@ impl Start {
             let kernel = Kernel::start(config, host).await.unwrap();
             let own = kernel.clone();
             tokio::spawn(api::run_api(own, listener, std::future::pending()));
-            tokio::spawn(run_leader(kernel.clone(), Duty::common()));
+            tokio::spawn(run_leader(kernel.clone(), LeaderLoop::defaults()));
             tokio::spawn(api::run_dispatch(kernel.clone()));
-            tokio::spawn(run_attendance(kernel.clone()));
-            tokio::spawn(run_components(kernel.clone()));
-            tokio::spawn(run_blobs(kernel.clone()));
-            tokio::spawn(run_comparison(kernel.clone()));
-            tokio::spawn(run_record(kernel.clone()));
+            tokio::spawn(run_heartbeats(kernel.clone()));
+            tokio::spawn(run_component_loader(kernel.clone()));
+            tokio::spawn(run_blob_sync(kernel.clone()));
+            tokio::spawn(run_divergence_check(kernel.clone()));
+            tokio::spawn(run_self_registration(kernel.clone()));
             kernel
         });
         let kernel = kernel.await.unwrap();
@@ -234,7 +234,7 @@ pub(crate) async fn leader(peers: &[Peer]) -> usize {
     let place = || {
         peers
             .iter()
-            .position(|peer| peer.kernel.watch_tenure().borrow().is_some())
+            .position(|peer| peer.kernel.watch_leader_term().borrow().is_some())
     };
     until("a leader", async || place().is_some()).await;
     place().unwrap()

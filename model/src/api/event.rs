@@ -1,4 +1,4 @@
-//! Events: what apply says happened, for people.
+//! Events: human-readable records of what applying a log entry did.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,24 +7,24 @@ use crate::object::ObjectKey;
 use crate::principal::Principal;
 use crate::time::WallTime;
 
-/// One thing that happened.
+/// One event.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Event {
-    /// The log entry that made it so.
+    /// The log entry that caused it.
     pub index: Index,
-    /// Its place among the events of that entry, from 0.
+    /// Its ordinal among the events of that entry, from 0.
     #[serde(default, skip_serializing_if = "is_first")]
     pub place: u32,
-    /// When, for people.
+    /// The wall-clock time, for display.
     pub at: WallTime,
     /// A short, stable name: `TaskStarted`, `RevisionAccepted`.
     pub reason: String,
     /// The object it is about.
     pub object: Option<ObjectKey>,
-    /// A sentence.
+    /// A human-readable message.
     pub message: String,
-    /// Who asked for it.
+    /// The principal that caused it.
     pub by: Principal,
 }
 
@@ -37,6 +37,6 @@ fn is_first(place: &u32) -> bool {
 }
 
 impl Event {
-    /// How many events the kernel keeps.
-    pub const KEPT: usize = 1000;
+    /// The number of events that the kernel retains.
+    pub const MAX_RETAINED: usize = 1000;
 }

@@ -1,4 +1,4 @@
-//! Previews: what a change would lead to, as the real schedulers decide it on a fork of the state.
+//! Previews: the effects of a change, as the real schedulers decide them on a fork of the state.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use crate::object::{DesiredObject, Health, ObjectKey, RolloutState};
 use crate::task::StopReason;
 
-/// What a preview is asked for, POST /v1/plan.
+/// A preview request, POST /v1/plan.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct PlanRequest {
@@ -14,27 +14,27 @@ pub struct PlanRequest {
     pub source: String,
     /// The objects that would be new or changed.
     pub objects: Vec<DesiredObject>,
-    /// The objects that would go.
+    /// The objects that would be pruned.
     #[serde(default)]
     pub prune: Vec<ObjectKey>,
 }
 
-/// What would happen that would not happen anyway: the moves of this change alone.
+/// The effects of a change, without those that would occur anyway.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Preview {
-    /// The state that this was forked from.
+    /// The log index of the forked state.
     pub index: u64,
-    /// What happens, in order.
+    /// The steps, in order.
     pub steps: Vec<Step>,
-    /// What waits at the end, and why.
+    /// The workloads still pending at the end.
     pub waiting: Vec<Waiting>,
     /// Whether there would be more steps than are shown.
     pub truncated: bool,
-    /// The frameworks whose new components have decided this.
+    /// The frameworks whose new components ran in the preview.
     #[serde(default)]
     pub tried: Vec<ObjectKey>,
-    /// In the preview of one namespace: how many tasks of others are asked to end.
+    /// In a namespace-scoped preview, the number of tasks stopped in other namespaces.
     #[serde(default)]
     pub other_stops: u64,
 }
@@ -45,13 +45,13 @@ pub struct Preview {
 pub struct Step {
     /// Begins at 1.
     pub step: usize,
-    /// What is taken for granted; nothing in the first step.
+    /// What the step assumes; absent for the first.
     pub assumes: Option<String>,
     /// Tasks that start.
     pub launches: Vec<Launch>,
-    /// Tasks that are asked to end.
+    /// Tasks that are stopped.
     pub stops: Vec<StopOf>,
-    /// What schedulers say.
+    /// Statuses that schedulers report.
     #[serde(default)]
     pub statuses: Vec<StatusOf>,
 }
@@ -60,64 +60,64 @@ pub struct Step {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Launch {
-    /// Whose.
+    /// Its workload.
     pub workload: ObjectKey,
     /// `web.2`.
     pub task: String,
-    /// `agt_1`: where.
+    /// Its agent, such as `agt_1`.
     pub agent: String,
-    /// Of which generation.
+    /// Its generation.
     pub generation: u64,
 }
 
-/// A task that is asked to end.
+/// A task that is stopped.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct StopOf {
-    /// Whose.
+    /// Its workload.
     pub workload: ObjectKey,
     /// `web.2`.
     pub task: String,
     /// `tsk_3`; tasks that start in the preview itself have none yet.
     pub id: Option<String>,
-    /// Why.
+    /// The stop reason.
     pub reason: StopReason,
 }
 
-/// What a scheduler says.
+/// A workload status that a scheduler reports.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct StatusOf {
-    /// About which workload.
+    /// The workload.
     pub workload: ObjectKey,
-    /// How well it does.
+    /// Its health.
     pub health: Health,
-    /// Where its rollout stands.
+    /// Its rollout state.
     pub rollout: RolloutState,
-    /// A sentence.
+    /// A human-readable message.
     pub message: String,
 }
 
-/// What waits at the end.
+/// A workload that is still pending at the end.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Waiting {
-    /// Whose.
+    /// The workload.
     pub workload: ObjectKey,
-    /// One word.
+    /// A machine-readable reason.
     pub reason: String,
-    /// A sentence.
+    /// A human-readable message.
     pub message: String,
 }
 
 impl Preview {
-    /// Takes away what happens and waits without the change as well; where a task starts makes no
-    /// difference.
+    /// Removes the effects that also occur without the change. Launches are compared regardless of
+    /// their agent.
     pub fn subtract(&mut self, without: &Preview) {
         let mut launches: Vec<(&ObjectKey, &str, u64)> = Vec::new();
         let mut stops: Vec<&StopOf> = Vec::new();
         for step in &without.steps {
-            launches.extend(step.launches.iter().map(Launch::name));
+            launches.extend(step.launches.iter().map(Launch::identity));
             stops.extend(&step.stops);
         }
         launches.sort_unstable();
@@ -130,7 +130,7 @@ impl Preview {
         statuses.sort_unstable();
         for step in &mut self.steps {
             step.launches
-                .retain(|launch| launches.binary_search(&launch.name()).is_err());
+                .retain(|launch| launches.binary_search(&launch.identity()).is_err());
             step.stops
                 .retain(|stop| stops.binary_search(&stop).is_err());
             step.statuses
@@ -147,8 +147,8 @@ impl Preview {
 }
 
 impl Launch {
-    /// Which task of which version it is, wherever it starts.
-    fn name(&self) -> (&ObjectKey, &str, u64) {
+    /// Identifies the launch by workload, task name and generation, ignoring the agent.
+    fn identity(&self) -> (&ObjectKey, &str, u64) {
         (&self.workload, &self.task, self.generation)
     }
 }
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn what_happens_anyway_is_no_part_of_a_change() {
+    fn effects_that_occur_anyway_are_subtracted() {
         let mut with = preview(vec![launch("web", "agt_1"), launch("old", "agt_2")]);
         with.subtract(&preview(vec![launch("old", "agt_1")]));
         assert_eq!(with, preview(vec![launch("web", "agt_1")]));

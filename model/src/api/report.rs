@@ -34,23 +34,22 @@ pub struct StatusReport {
     pub api_version: String,
     /// Always `Status`.
     pub kind: String,
-    /// The state that this is about.
+    /// The log index that the report reflects.
     pub index: u64,
     /// The first of `sources`; absent before one has reported.
     pub source: Option<SourceStatus>,
-    /// All sources: the one that members are started with first, then by name.
+    /// All sources: the `--repo` source first, then by name.
     #[serde(default)]
     pub sources: Vec<SourceStatus>,
-    /// One row an object.
+    /// One row per object.
     pub objects: Vec<ObjectStatus>,
-    /// Loops of the kernel that are late or have ended; none while all is well.
+    /// Kernel loops that are stalled or have exited; normally empty.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub late: Vec<LoopReport>,
-    /// The members of the kernel, where there are several.
+    /// The kernel's members, if there are several.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub members: Vec<MemberRow>,
-    /// That so many agents went at once that nothing there is replaced by itself; absent: they did
-    /// not.
+    /// Present if so many agents were lost at once that their tasks are not replaced automatically.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub losses: Option<LossReport>,
     /// The first problems that the proxies of ready agents report.
@@ -58,33 +57,33 @@ pub struct StatusReport {
     pub network_problems: Vec<String>,
 }
 
-/// So many agents went at once that nothing there is replaced by itself.
+/// A loss of so many agents at once that their tasks are not replaced automatically.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct LossReport {
-    /// Agents that can be reached.
+    /// The number of reachable agents.
     pub ready: u64,
-    /// Agents that went.
+    /// The number of lost agents.
     pub away: u64,
-    /// How many may be away before this.
+    /// The number that may be lost before replacement stops.
     pub most: u64,
-    /// All of it in a sentence.
+    /// A human-readable summary.
     pub message: String,
 }
 
-/// How a loop of the kernel does.
+/// The watchdog status of a kernel loop.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct LoopReport {
     /// `rounds`, `leases`, `reconciler`, …
     pub name: String,
-    /// Whether it goes on.
+    /// Its state.
     pub state: LoopState,
     /// What it does or waits for.
     pub doing: String,
-    /// For how long it has not been heard of.
+    /// The time since its last heartbeat.
     pub silent_ms: u64,
-    /// How long it may be silent; absent: as long as what it waits for takes.
+    /// The allowed time between heartbeats; absent during an unbounded wait.
     pub limit_ms: Option<u64>,
 }
 
@@ -105,17 +104,17 @@ impl std::fmt::Display for LoopReport {
     }
 }
 
-/// Whether a loop goes on.
+/// The liveness of a loop.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum LoopState {
-    /// It was heard of in time.
+    /// Its heartbeat is on time.
     Alive,
-    /// It should have been heard of by now.
+    /// Its heartbeat is overdue.
     Late,
-    /// It goes on and cannot do its work; what it does says why.
+    /// It runs but cannot do its work; `doing` gives the reason.
     Blocked,
-    /// It has ended, which it never should.
+    /// It has exited unexpectedly.
     Ended,
 }
 
@@ -125,43 +124,45 @@ pub enum LoopState {
 pub struct SourceStatus {
     /// `dev`.
     pub name: String,
-    /// The branch that is followed.
+    /// The tracked branch.
     pub branch: String,
-    /// 40 hex digits.
+    /// The hash of the newest observed commit.
     pub observed: Option<String>,
-    /// Who made the commit, as git says.
+    /// That commit's author.
     #[serde(default)]
     pub observed_by: Option<String>,
-    /// 40 hex digits.
+    /// The hash of the applied commit.
     pub applied: Option<String>,
-    /// Who made the commit, as git says.
+    /// That commit's author.
     #[serde(default)]
     pub applied_by: Option<String>,
     /// Whether the two agree.
     pub sync: Sync,
-    /// The first reason why they do not.
+    /// The first hold.
     pub held: Option<Held>,
-    /// All of them; each is released by itself.
+    /// All holds; each is released separately.
     #[serde(default)]
     pub holds: Vec<Held>,
     /// What is wrong with `observed`.
     pub errors: Vec<Fault>,
-    /// Objects that are left as they are although `observed` asks for something else, or that wait.
+    /// Objects whose change in `observed` is skipped or deferred.
     #[serde(default)]
     pub kept: Vec<Kept>,
-    /// How many objects wait for a framework beside those in `kept`.
+    /// The number of objects that wait for a framework and are omitted from `kept`.
     #[serde(default, skip_serializing_if = "crate::source::is_zero")]
     pub waiting_more: u32,
-    /// The worst of its objects.
+    /// The worst health of its objects.
     #[serde(default)]
     pub health: Health,
-    /// Whether it is an environment that does well, but not as its branch asks: nothing soaks.
+    /// Whether this environment is healthy but deviates from its branch, so that no soak time
+    /// accrues.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_off_trial: bool,
-    /// Where something else is said than the branch does.
+    /// Its active overrides.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub overrides: Vec<Override>,
-    /// A sentence: which revision of the environment before comes next and when, or why not.
+    /// Describes which revision of the preceding environment is promoted next and when, or why none
+    /// is.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next_promotion: Option<String>,
 }
@@ -170,13 +171,13 @@ pub struct SourceStatus {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct FetchReport {
-    /// The Source that names the repository; absent where none is fetched.
+    /// The Source that names the repository; absent if there is nothing to fetch.
     pub repository: Option<String>,
-    /// It began after this entry of the log; 0 where none has ended yet.
+    /// The log index at which the fetch began; 0 if none has completed.
     pub after: u64,
-    /// The commit that it has found: 40 hex digits.
+    /// The hash of the fetched commit.
     pub revision: Option<String>,
-    /// Why it has found none.
+    /// The error, if the fetch failed.
     pub error: Option<String>,
 }
 
@@ -190,34 +191,34 @@ pub struct ObjectStatus {
     pub namespace: String,
     /// `web`.
     pub name: String,
-    /// Grows with each change of the object's wish.
+    /// Increases with each change of the object's specification.
     pub generation: u64,
     /// The revision that it was last accepted from.
     pub revision: Option<String>,
-    /// The source that has it, or had it.
+    /// The source that owns or owned it.
     #[serde(default)]
     pub source: Option<String>,
-    /// Whether that source is declared no more.
+    /// Whether that source was removed.
     #[serde(default, skip_serializing_if = "crate::source::is_zero")]
     pub is_orphan: bool,
     /// `metadata.labels`.
     #[serde(default, skip_serializing_if = "std::collections::BTreeMap::is_empty")]
     pub labels: std::collections::BTreeMap<String, String>,
-    /// Whether what is accepted is what git asks for and what runs is what is accepted.
+    /// Whether the accepted specification matches git, and the running tasks match it.
     pub sync: Sync,
-    /// How well it does.
+    /// Its health.
     pub health: Health,
-    /// One word: `RolledBack`, `NoOffers`.
+    /// A machine-readable reason: `RolledBack`, `NoOffers`.
     pub reason: Option<String>,
-    /// A sentence.
+    /// A human-readable message.
     pub message: Option<String>,
-    /// Where it stands in git.
+    /// Its location in git.
     pub origin: Option<Origin>,
-    /// How many tasks there should be and are.
+    /// Its desired and actual task counts.
     pub tasks: TaskCounts,
-    /// Where its rollout stands; absent for objects that have none.
+    /// Its rollout state, if it has one.
     pub rollout: Option<Rollout>,
-    /// What the kernel itself says of it, where it does not leave that to its scheduler.
+    /// A condition set by the kernel instead of the scheduler.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub standing: Option<Standing>,
 }
@@ -228,10 +229,10 @@ impl ObjectStatus {
         gating_health(&self.kind, self.health, self.reason.as_deref())
     }
 
-    /// Whether it has done its work: its scheduler is content, and the tasks that it asks for
-    /// have finished. Where it asks for no number, its scheduler says so by the reason `Complete`.
+    /// Whether it has completed: it is healthy, its rollout is complete and its tasks have
+    /// finished. Without a desired count, the scheduler signals this with the reason `Complete`.
     pub fn is_done(&self) -> bool {
-        let is_over = match self.tasks.desired {
+        let has_finished = match self.tasks.desired {
             0 => self.reason.as_deref() == Some("Complete"),
             _ => self.tasks.finished > 0,
         };
@@ -239,40 +240,39 @@ impl ObjectStatus {
         self.health == Health::Healthy
             && rollout == Some(RolloutState::Complete)
             && self.tasks.running == 0
-            && is_over
+            && has_finished
     }
 }
 
-/// What the kernel itself says of an object. Whoever decides, decides by this: `reason` may be any
-/// word that a scheduler has chosen.
+/// An object condition that the kernel sets. Clients must branch on this, because a scheduler can
+/// set any `reason`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum Standing {
-    /// No manifest wants it any more; its tasks have to end.
+    /// Its manifest was removed, and its tasks are terminating.
     Removed,
-    /// No framework in force handles its kind.
+    /// No active framework handles its kind.
     Unhandled,
-    /// It is a framework whose newest specification does not come into force without somebody doing
-    /// something.
+    /// A framework whose newest specification cannot become active without user intervention.
     Refused,
 }
 
-/// How many tasks there should be and are.
+/// Desired and actual task counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TaskCounts {
-    /// Wished.
+    /// Desired.
     pub desired: u64,
     /// Running.
     pub running: u64,
     /// Running and healthy.
     pub healthy: u64,
-    /// Ended by themselves with status 0, of those that are kept.
+    /// Retained tasks that exited by themselves with status 0.
     #[serde(default, skip_serializing_if = "crate::source::is_zero")]
     pub finished: u64,
 }
 
-/// Where a rollout stands.
+/// The state of a rollout.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Rollout {
@@ -288,9 +288,9 @@ pub struct TaskList {
     pub api_version: String,
     /// Always `TaskList`.
     pub kind: String,
-    /// The state that this is about.
+    /// The log index that the list reflects.
     pub index: u64,
-    /// One row a task.
+    /// One row per task.
     pub items: Vec<TaskRow>,
 }
 
@@ -302,7 +302,7 @@ pub struct TaskRow {
     pub id: String,
     /// `web.2`: the workload's name and the slot.
     pub name: String,
-    /// Whose task it is.
+    /// Its workload.
     pub workload: ObjectKey,
     /// The generation that it runs.
     #[serde(default)]
@@ -330,7 +330,7 @@ pub struct TaskRow {
     /// Port numbers by name.
     #[serde(default)]
     pub ports: BTreeMap<String, u16>,
-    /// What it takes from its agent until it has ended; an older kernel does not say.
+    /// The resources that it holds until it terminates; older kernels omit this.
     #[serde(default)]
     pub resources: Option<Resources>,
     /// RFC 3339.
@@ -345,31 +345,31 @@ pub struct TaskRow {
     /// Whether its agent sent the signal that ended it.
     #[serde(default)]
     pub exit_by_agent: bool,
-    /// Whether it has ended for good.
+    /// Whether it is in a terminal state.
     #[serde(default)]
     pub is_ended: bool,
-    /// Whether, why and by whom it is asked to end.
+    /// The stop request, if any.
     #[serde(default)]
     pub stop: Option<StopRow>,
     /// What is not enforced for it.
     #[serde(default)]
     pub isolation: Option<String>,
-    /// A sentence about what it does or waits for.
+    /// A human-readable status message.
     #[serde(default)]
     pub message: Option<String>,
 }
 
-/// Why and by whom a task is asked to end.
+/// A request to stop a task.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct StopRow {
-    /// Why.
+    /// The stop reason.
     pub reason: crate::task::StopReason,
-    /// Who asked.
+    /// The requester.
     pub by: crate::principal::Principal,
 }
 
-/// How a task ended; all null while it runs.
+/// How a task exited; all null while it runs.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ExitRow {
@@ -379,7 +379,7 @@ pub struct ExitRow {
     pub signal: Option<i32>,
     /// Whether the memory limit killed it.
     pub oom: bool,
-    /// A sentence.
+    /// A human-readable reason.
     pub reason: Option<String>,
 }
 
@@ -403,9 +403,9 @@ pub struct DriftReport {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DriftSummary {
-    /// Still there.
+    /// Unresolved items.
     pub open: u64,
-    /// Not any more.
+    /// Resolved items.
     pub healed: u64,
 }
 
@@ -417,26 +417,26 @@ pub struct DriftRow {
     pub object: ObjectKey,
     /// `tsk_1`.
     pub task: Option<String>,
-    /// Where it was seen.
+    /// The layer in which it was detected.
     pub plane: crate::drift::Plane,
-    /// How much it matters.
+    /// Its severity.
     #[serde(default)]
     pub severity: crate::drift::Severity,
-    /// Whether it is still there.
+    /// Whether it is open or healed.
     pub state: crate::drift::DriftState,
-    /// What happens about it.
+    /// Whether it is reverted or only reported.
     pub policy: crate::object::DriftPolicy,
-    /// Where git says otherwise.
+    /// The location of the desired value in git.
     pub origin: Option<Origin>,
     /// What differs.
     pub fields: Vec<crate::drift::FieldDrift>,
-    /// Who did it.
+    /// The author of the change.
     pub changed_by: crate::principal::Principal,
     /// RFC 3339.
     pub first_seen: String,
     /// RFC 3339.
     pub healed_at: Option<String>,
-    /// How often it was seen anew.
+    /// How often it has occurred.
     pub count: u32,
 }
 
@@ -454,9 +454,9 @@ pub struct Validation {
     pub files: u64,
     /// How many objects they hold.
     pub objects: u64,
-    /// All errors at once.
+    /// All errors.
     pub errors: Vec<Fault>,
-    /// What is allowed, and hardly ever meant.
+    /// Valid input that is probably a mistake.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<Fault>,
 }

@@ -1,6 +1,6 @@
-//! Requests: what a client may ask of the kernel, and what it answers.
+//! The requests that clients submit to the kernel, and its responses.
 //!
-//! They travel as JSON, over gRPC and over HTTP alike; the kernel turns each into one command.
+//! They are JSON over both gRPC and HTTP, and the kernel turns each into one command.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -16,66 +16,65 @@ use crate::quantity::Millis;
 use crate::source::{Fault, Held, Kept};
 use crate::time::ClusterTime;
 
-/// A request with who asks, and the (client, sequence) by which a repeated one is carried out once.
+/// A request with its principal, and the (client, sequence) pair that deduplicates retries.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Submission {
-    /// A random name of the client's own, at most 64 bytes.
+    /// A random ID chosen by the client, at most 64 bytes.
     pub client: String,
     /// Counts up with each request of the client, from 1.
     pub sequence: u64,
-    /// When the client began, as a member told it before its first request.
+    /// The client's start time, which a member issued before its first request.
     pub since: ClusterTime,
-    /// Who asks.
+    /// The caller.
     pub principal: Principal,
-    /// What is asked.
+    /// The request.
     pub request: Request,
 }
 
 impl Submission {
-    /// How many requests of one client may be under way at once: answers of as many are kept, and
-    /// they may come in any order.
+    /// Maximum number of in-flight requests per client. That many responses are cached, and the
+    /// requests may arrive in any order.
     pub const WINDOW: u64 = 64;
 }
 
-/// What a client is told before its first request.
+/// The handshake that a client receives before its first request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Beginning {
     /// The cluster.
     pub cluster: String,
-    /// Goes into each submission of the client; by it a client that was forgotten is told apart
-    /// from one that never asked.
+    /// Sent with each submission, to distinguish an expired client from a new one.
     pub since: ClusterTime,
 }
 
-/// What may be asked.
+/// A request that changes the cluster's state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub enum Request {
-    /// Lays one part of a revision's objects beside the state; changes nothing that runs.
+    /// Stages one part of a revision's objects, without affecting running workloads.
     Stage(Stage),
-    /// Flips to the staged objects of a revision: objects, inventory and revision in one step.
+    /// Switches to a staged revision: objects, inventory and revision change atomically.
     Accept(Accept),
-    /// Says what the reconciler sees of its source.
+    /// Reports the reconciler's view of its source.
     ReportSource(SourceReport),
     /// Replaces the open drift items of a source and adds healed ones.
     RecordDrift(DriftReportUpdate),
-    /// Changes one field of an object by hand.
+    /// Changes one field of an object manually.
     SetField(SetField),
-    /// Ends one task by hand.
+    /// Stops one task manually.
     StopTask(StopTask),
     /// Releases one hold of a revision.
     Confirm(Confirm),
     /// Sets the weight of a namespace.
     SetNamespace(SetNamespace),
-    /// Lets the tasks of an agent move off.
+    /// Drains an agent.
     DrainAgent(DrainAgent),
     /// Stops scheduling on an agent without moving its tasks.
     CordonAgent(CordonAgent),
-    /// Lets tasks go to an agent again.
+    /// Allows scheduling on an agent again.
     ResumeAgent(ResumeAgent),
-    /// Says that an agent will not come back.
+    /// Marks an agent as permanently lost.
     DeclareGone(DeclareGone),
     /// Sets how many agents may be lost at once.
     SetLossLimit(SetLossLimit),
@@ -83,43 +82,43 @@ pub enum Request {
     FinishRestore(FinishRestore),
     /// Sets the range of virtual IPs.
     SetVirtualIpRange(SetVirtualIpRange),
-    /// Lets tasks go elsewhere that might stay.
+    /// Asks schedulers to move tasks voluntarily.
     MoveTasks(MoveTasks),
-    /// Gives a volume up, with all that is in it.
+    /// Deletes a volume and its data.
     DeleteVolume(DeleteVolume),
-    /// Asks a framework's scheduler for something.
+    /// Sends a command to a framework's scheduler.
     CallFramework(CallFramework),
-    /// Keeps a workload's specification from its scheduler, or shows it again.
+    /// Hides a workload's specification from its scheduler, or reveals it again.
     SkipWorkload(SkipWorkload),
     /// Replaces the tasks of a workload without changing its specification.
     RestartWorkload(RestartWorkload),
-    /// Suspends, pins, promotes or approves; or ends that.
+    /// Sets or lifts a suspension, pin, promotion or approval.
     SetOverride(SetOverride),
-    /// Says how a revision has turned out.
+    /// Records the health of a revision.
     RecordFate(RecordFate),
-    /// Has the repository of a source looked at now.
+    /// Requests an immediate fetch of a source.
     AskFetch(AskFetch),
-    /// Declares a source by hand.
+    /// Declares a source manually.
     DeclareSource(DeclareSource),
-    /// Removes an object that no source has.
+    /// Removes an object that no source owns.
     RemoveObject(RemoveObject),
 }
 
-/// Says how the applied revision of a source has turned out.
+/// Records the health of a source's applied revision.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct RecordFate {
     /// The source's name.
     pub source: String,
-    /// The revision; where another one is applied, nothing is recorded.
+    /// The revision. If another one is applied, nothing is recorded.
     pub revision: Revision,
-    /// The worst of its objects.
+    /// The worst health of its objects.
     pub health: Health,
-    /// Which object that is, in a sentence.
+    /// A message that names that object.
     pub message: String,
 }
 
-/// Has the repository of a source looked at now, by whichever member leads.
+/// Asks the leader to fetch a source's repository now.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct AskFetch {
@@ -127,7 +126,7 @@ pub struct AskFetch {
     pub source: String,
 }
 
-/// Declares a source by hand, or changes one that was.
+/// Creates or updates a manually declared source.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct DeclareSource {
@@ -143,19 +142,19 @@ pub struct RestartWorkload {
     pub object: ObjectKey,
 }
 
-/// Removes an orphan, or a source that was declared by hand.
+/// Removes an orphan, or a manually declared source.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct RemoveObject {
-    /// Which.
+    /// The object.
     pub object: ObjectKey,
 }
 
-/// Keeps the specification of a workload from its scheduler, which fails over it, until it changes.
+/// Hides a specification that crashes its scheduler from it, until the specification changes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct SkipWorkload {
-    /// Which.
+    /// The workload.
     pub object: ObjectKey,
     /// Whether it is skipped from now on.
     pub skips: bool,
@@ -173,17 +172,17 @@ pub struct Stage {
     pub part: u32,
     /// The objects that are new or changed; unchanged ones need not be staged.
     pub objects: Vec<DesiredObject>,
-    /// Objects that no manifest wants any more.
+    /// Objects whose manifests were removed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub prune: Vec<ObjectKey>,
 }
 
 impl Stage {
-    /// Most objects that one revision may set, and most that it may take away.
+    /// Maximum number of objects that one revision may set, and separately may prune.
     pub const MAX_OBJECTS: usize = 200_000;
 }
 
-/// Flips to a staged revision.
+/// Switches to a staged revision.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Accept {
@@ -191,49 +190,48 @@ pub struct Accept {
     pub source: String,
     /// The revision.
     pub revision: Revision,
-    /// The revision that the plan was made against; another one in the state refuses the flip.
+    /// The revision that the plan was made against. The switch is rejected if another is applied.
     pub previous: Option<Revision>,
     /// How many parts were staged.
     pub parts: u32,
-    /// Objects that no manifest wants any more, beside those that were staged.
+    /// Objects to prune, in addition to the staged ones.
     pub prune: Vec<ObjectKey>,
     /// How many staged objects there are in all, to detect a lost part.
     pub objects: u32,
-    /// How many objects were staged to go.
+    /// The number of objects staged for pruning.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub going: u32,
-    /// The holds that a person has released and that the plan relies on, by their digests; one that
-    /// has expired refuses the flip.
+    /// The digests of the released holds that the plan relies on. The switch is rejected if one has
+    /// expired.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub released: Vec<Digest>,
-    /// Names what the plan saw changed by hand of what it sets and takes away, see
-    /// [`crate::drift::hands`];
-    /// where the state has another, the flip is refused, so that nothing is overwritten that
-    /// nobody has told of. Absent: nobody looks.
+    /// A digest of the manual changes that the plan saw in the objects that it sets or prunes; see
+    /// [`crate::drift::manual_changes_digest`]. The switch is rejected if it differs, so that no
+    /// unreported change is overwritten. Absent: not checked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hands: Option<Digest>,
     /// What [`crate::source::SourceRecord::consent`] is afterwards.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub consent: Option<Digest>,
-    /// How many of the objects that go are meant to go over to other sources; where fewer are
-    /// wanted there by now, the flip is refused.
+    /// The number of pruned objects that other sources are expected to adopt. The switch is
+    /// rejected if they now declare fewer.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub transfers: u32,
 }
 
-/// What the reconciler sees of its source.
+/// The reconciler's view of its source.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct SourceReport {
     /// The source's name.
     pub source: String,
-    /// The branch that is followed.
+    /// The tracked branch.
     pub branch: String,
     /// The newest revision.
     pub observed: Option<Revision>,
     /// The reconciler's verdict; the kernel adds what it knows (rolled back objects).
     pub sync: Sync,
-    /// The only hold, from clients that know of one.
+    /// The hold, from clients that support only one.
     #[serde(default)]
     pub held: Option<Held>,
     /// Why `observed`, or a part of it, is not applied.
@@ -241,19 +239,19 @@ pub struct SourceReport {
     pub holds: Vec<Held>,
     /// What is wrong with `observed`.
     pub errors: Vec<Fault>,
-    /// Over which time the prune guard counts.
+    /// The time window in which the prune guard counts deletions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub prune_window: Option<Millis>,
-    /// What the plan for `observed` leaves as it is; of very many, the first.
+    /// The changes in `observed` that the plan skips or defers; may be truncated.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub kept: Vec<Kept>,
-    /// How many objects wait for a framework beside those in `kept`.
+    /// The number of objects that wait for a framework and are omitted from `kept`.
     #[serde(default, skip_serializing_if = "crate::source::is_zero")]
     pub waiting_more: u32,
-    /// Who made `observed`, as git says.
+    /// The author of `observed`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_by: Option<String>,
-    /// Who made the revision that is applied, as git says.
+    /// The author of the applied revision.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub applied_by: Option<String>,
 }
@@ -266,12 +264,12 @@ pub struct DriftReportUpdate {
     pub source: String,
     /// All open items, and those that have just healed.
     pub items: Vec<DriftItem>,
-    /// Whether these are only the items that are news: what is known of others stays.
+    /// Whether `items` has only the changed items, so that others are retained.
     #[serde(default, skip_serializing_if = "is_false")]
     pub is_delta: bool,
 }
 
-/// Changes one field of an object by hand.
+/// Changes one field of an object manually.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct SetField {
@@ -279,18 +277,18 @@ pub struct SetField {
     pub object: ObjectKey,
     /// A JSON pointer, `/spec/instances`.
     pub path: String,
-    /// The new value; null removes. At `/spec` itself it removes all that was set by hand.
+    /// The new value; null removes the field. Null at `/spec` reverts all manual changes.
     pub value: Value,
 }
 
 impl SetField {
-    /// Whether it puts the object back to what was accepted from git.
+    /// Whether it reverts the object to the specification accepted from git.
     pub fn is_revert(&self) -> bool {
         self.path == "/spec" && self.value.is_null()
     }
 }
 
-/// Ends one task by hand.
+/// Stops one task manually.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct StopTask {
@@ -307,8 +305,8 @@ pub struct Confirm {
     pub source: String,
     /// The revision, or at least seven of its first digits.
     pub revision: String,
-    /// Which hold: its reason, or its digest, which no longer fits once the hold is about something
-    /// else. Empty: the only one.
+    /// The hold's reason, or its digest, which stops matching if the hold's subject changes. Empty:
+    /// the only hold.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub hold: String,
 }
@@ -323,17 +321,16 @@ pub struct SetNamespace {
     pub weight: u32,
 }
 
-/// Lets the tasks of an agent move off, at the pace that their schedulers keep; it is offered no
-/// more.
+/// Stops offering an agent, and has schedulers move its tasks at their own pace.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct DrainAgent {
     /// The agent.
     pub agent: AgentId,
-    /// Why, for people.
+    /// The reason to record.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub reason: String,
-    /// After which what is left there is ended; absent: it is waited for.
+    /// The time after which remaining tasks are stopped; absent to wait indefinitely.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deadline: Option<Millis>,
 }
@@ -349,7 +346,7 @@ pub struct CordonAgent {
     pub reason: String,
 }
 
-/// Lets tasks go to an agent again.
+/// Allows scheduling on an agent again.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ResumeAgent {
@@ -357,7 +354,7 @@ pub struct ResumeAgent {
     pub agent: AgentId,
 }
 
-/// Says that an agent will not come back: its tasks are lost at once.
+/// Marks an agent as permanently lost. Its tasks are lost immediately.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct DeclareGone {
@@ -382,8 +379,7 @@ pub struct FinishRestore {
     pub object: Option<ObjectKey>,
 }
 
-/// Sets how large a share of all agents may be lost at once before nothing there is replaced by
-/// itself.
+/// Sets the share of agents that may be lost at once before automatic replacement stops.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct SetLossLimit {
@@ -391,34 +387,34 @@ pub struct SetLossLimit {
     pub percent: u32,
 }
 
-/// Lets tasks go elsewhere that might stay, at the pace that their schedulers keep. Those that
-/// cannot move, as what has a volume, are left out.
+/// Asks schedulers to move tasks at their own pace. Tasks that cannot move, such as those with
+/// volumes, are skipped.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct MoveTasks {
-    /// Which; of more than [`MoveTasks::MOST`] the first.
+    /// The tasks. Only the first [`MoveTasks::MAX_TASKS`] count.
     pub tasks: Vec<TaskId>,
 }
 
 impl MoveTasks {
-    /// Tasks of one request, at most.
-    pub const MOST: usize = 200;
+    /// Maximum number of tasks per request.
+    pub const MAX_TASKS: usize = 200;
 }
 
-/// Gives a volume up: what is in it is deleted, and its slot begins anew. A task that has it ends
+/// Deletes a volume and its data, so that its slot restarts empty. A task that uses it is stopped
 /// first.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct DeleteVolume {
     /// The volume.
     pub volume: VolumeId,
-    /// Also where an object has it; otherwise it is refused then.
+    /// Whether to delete it even if an object owns it.
     #[serde(default)]
     pub owned: bool,
 }
 
-/// Asks a framework's scheduler for something that may change something. The request is done once
-/// the call is recorded; its answer is read under the index that is told then.
+/// Sends a possibly mutating command to a framework's scheduler. The request completes once the
+/// call is recorded, and the returned log index identifies its response.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct CallFramework {
@@ -426,14 +422,14 @@ pub struct CallFramework {
     pub framework: String,
     /// The seat's namespace.
     pub namespace: Namespace,
-    /// One of the framework's own verbs.
+    /// A command that the framework defines.
     pub verb: String,
     /// Any JSON.
     #[serde(default)]
     pub arguments: Value,
 }
 
-/// What became of a call of a framework, GET /v1/frameworks/call.
+/// The result of a framework call, GET /v1/frameworks/call.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct CallReport {
@@ -443,18 +439,18 @@ pub struct CallReport {
     pub answer: Value,
 }
 
-/// What became of a request.
+/// The result of a request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub enum Answer {
-    /// It is done, as of this state.
+    /// The request was applied.
     Done {
-        /// The log entry that did it.
+        /// The log entry that applied it.
         index: Index,
-        /// The generation that came of it, where an object changed.
+        /// The resulting generation, if an object changed.
         generation: Option<u64>,
     },
-    /// It is not, and nothing has changed.
+    /// The request was rejected, and nothing has changed.
     Refused(Refusal),
 }
 
@@ -463,7 +459,7 @@ pub enum Answer {
 #[serde(rename_all = "camelCase")]
 #[error("{code}: {message}")]
 pub struct Refusal {
-    /// What kind of thing is wrong; has a page under docs/errors.
+    /// The error code, which has a page under docs/errors.
     pub code: ToldCode,
     /// What is wrong.
     pub message: String,

@@ -1,9 +1,9 @@
-//! Views: objects, agents, frameworks and events, as the kernel shows them to people, scripts and
-//! watchers; one shape each for whoever writes it and whoever reads it.
+//! The API's views of objects, agents, frameworks and events. The kernel and its clients share one
+//! type for each.
 //!
-//! Readers leave aside what they do not know: a newer kernel may say more.
+//! Readers ignore unknown fields, since a newer kernel may add some.
 
-mod answers;
+mod command_results;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -13,12 +13,12 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-pub use self::answers::{
-    ConfirmAnswer, InitAnswer, SetAnswer, SetChange, StopAnswer, VersionAnswer, WaitAnswer,
+pub use self::command_results::{
+    ConfirmResult, InitResult, SetChange, SetResult, StopResult, VersionInfo, WaitResult,
 };
 use crate::agent::{AgentState, PortRange};
-use crate::drift::ByHand;
-use crate::framework::{Description, FaultCause, KindDescription, Limits, LogLevel};
+use crate::drift::ManualChanges;
+use crate::framework::{Description, FrameworkFailureCause, KindDescription, Limits, LogLevel};
 use crate::id::{Digest, Index, Revision};
 use crate::namespace::{Amounts, Reservation};
 use crate::object::{Health, Lifecycle, Namespace, ObjectKey, Origin, Sync};
@@ -41,12 +41,12 @@ pub struct List<T> {
     pub api_version: String,
     /// `AgentList`, `EventList`, …
     pub kind: String,
-    /// What it lists.
+    /// The items.
     pub items: Vec<T>,
 }
 
 impl<T> List<T> {
-    /// Makes a list of this kind.
+    /// Creates a list of this kind.
     pub fn new(kind: &str, items: Vec<T>) -> Self {
         Self {
             api_version: API_VERSION.to_owned(),
@@ -56,21 +56,21 @@ impl<T> List<T> {
     }
 }
 
-/// Why an object's newest version is not tried again.
+/// Why an object's newest generation is not retried.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct QuarantineView {
-    /// The version.
+    /// The generation.
     pub generation: u64,
-    /// A sentence.
+    /// A human-readable reason.
     pub reason: String,
 }
 
-/// An object as watchers get it.
+/// An object in a watch stream.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ObjectRow {
-    /// What names it.
+    /// Its key.
     pub key: ObjectKey,
     /// `metadata.labels`.
     #[serde(default)]
@@ -78,12 +78,12 @@ pub struct ObjectRow {
     /// `metadata.lifecycle`.
     #[serde(default)]
     pub lifecycle: Lifecycle,
-    /// Where it stands in git.
+    /// Its location in git.
     #[serde(default)]
     pub origin: Option<Origin>,
-    /// The specification as it is now, changes by hand included.
+    /// The current specification, including manual changes.
     pub spec: Spec,
-    /// Grows with each change of the wish.
+    /// Increases with each change of the specification.
     #[serde(default)]
     pub generation: u64,
     /// The revision that it was last accepted from.
@@ -92,46 +92,46 @@ pub struct ObjectRow {
     /// The source that owns it.
     #[serde(default)]
     pub source: Option<String>,
-    /// Why its newest version is not tried again.
+    /// Why its newest generation is not retried.
     #[serde(default)]
     pub quarantine: Option<QuarantineView>,
-    /// Whether what is accepted is what git asks for.
+    /// Whether the accepted specification matches git.
     #[serde(default)]
     pub sync: Sync,
-    /// How well it does.
+    /// Its health.
     #[serde(default)]
     pub health: Health,
-    /// One word.
+    /// A machine-readable reason.
     #[serde(default)]
     pub reason: Option<String>,
-    /// A sentence.
+    /// A human-readable message.
     #[serde(default)]
     pub message: Option<String>,
-    /// Where its rollout stands.
+    /// Its rollout state.
     #[serde(default)]
     pub rollout: Option<Rollout>,
-    /// How many tasks there should be and are.
+    /// Its desired and actual task counts.
     #[serde(default)]
     pub tasks: TaskCounts,
     /// Who changed it last.
     #[serde(default)]
     pub changed_by: Option<Principal>,
-    /// When.
+    /// The time of that change.
     #[serde(default)]
     pub changed_at: WallTime,
-    /// Whether no manifest wants it any more, and only its tasks have to end.
+    /// Whether its manifest was removed, and it only waits for its tasks to terminate.
     #[serde(default)]
     pub is_removed: bool,
-    /// The newest version that was good.
+    /// The last known good generation.
     #[serde(default)]
     pub good_generation: u64,
-    /// What was changed by hand, and what was accepted from git then.
+    /// Its manual changes, with the specification accepted from git before them.
     #[serde(default)]
-    pub by_hand: Option<Arc<ByHand>>,
-    /// Names the specification as git had it written, where that is known.
+    pub by_hand: Option<Arc<ManualChanges>>,
+    /// The digest of the specification as written in git, if known.
     #[serde(default)]
     pub written: Option<Digest>,
-    /// Whether volumes are left under the name of its `movedFrom`: it was not renamed, then.
+    /// Whether volumes remain under its `movedFrom` name, which means that it was not renamed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_left_volumes: bool,
     /// The image digests of its retained generations, by the fingerprints of their uses.
@@ -151,17 +151,17 @@ pub struct ObjectView {
     pub metadata: Metadata,
     /// The specification as it is now, with all defaults.
     pub spec: Spec,
-    /// How it does.
+    /// Its status.
     pub status: ObjectStatus,
     /// Who changed it last.
     pub changed_by: Principal,
     /// RFC 3339.
     pub changed_at: String,
-    /// The versions that are kept.
+    /// The retained generations.
     pub history: Vec<GenerationView>,
-    /// The newest version that was good.
+    /// The last known good generation.
     pub good_generation: u64,
-    /// Why its newest version is not tried again.
+    /// Why its newest generation is not retried.
     pub quarantine: Option<QuarantineView>,
 }
 
@@ -175,11 +175,11 @@ pub struct Metadata {
     pub namespace: Namespace,
     /// Labels.
     pub labels: BTreeMap<String, String>,
-    /// What happens when it is removed, or changed by hand.
+    /// What happens when it is removed or changed manually.
     pub lifecycle: Lifecycle,
 }
 
-/// One version that is kept.
+/// One retained generation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct GenerationView {
@@ -193,14 +193,14 @@ pub struct GenerationView {
 pub struct AgentView {
     /// `agt_1`.
     pub id: String,
-    /// The machine's name.
+    /// The node's name.
     pub name: String,
     /// Whether it can be reached.
     pub state: AgentState,
     /// Since when (RFC 3339).
     #[serde(default)]
     pub since: String,
-    /// Who wants its tasks to move off, and why; absent: nobody.
+    /// Present while it is being drained.
     #[serde(default)]
     pub drain: Option<DrainView>,
     /// Present while it is cordoned.
@@ -212,17 +212,17 @@ pub struct AgentView {
     pub pid: u32,
     /// Its version.
     pub version: String,
-    /// What it has to give.
+    /// Its allocatable resources.
     pub resources: Resources,
-    /// What its tasks take.
+    /// The resources allocated to its tasks.
     pub used: Resources,
-    /// Room that it keeps for namespaces.
+    /// The capacity reserved for namespaces.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub reservations: Vec<Reservation>,
-    /// The devices that make up some of that, by the names of these resources.
+    /// Its devices, by resource name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub devices: BTreeMap<String, Vec<DeviceView>>,
-    /// The ports it has to give.
+    /// Its port range for tasks.
     pub ports: PortRange,
     /// Its labels.
     pub attributes: BTreeMap<String, String>,
@@ -230,7 +230,7 @@ pub struct AgentView {
     pub tasks: u64,
     /// Grows with each start of the agent.
     pub incarnation: u64,
-    /// Tasks that it runs and that this cluster has not launched: it was taken over from another.
+    /// Tasks that it still runs for its previous cluster after a takeover.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub strangers: Vec<StrangerView>,
     /// The last report of its network proxy.
@@ -242,9 +242,9 @@ pub struct AgentView {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DeviceView {
-    /// What its agent calls it.
+    /// Its ID on the agent.
     pub id: String,
-    /// How much of it is taken.
+    /// The allocated share.
     pub used: Amount,
     /// The tasks that use it.
     pub tasks: Vec<String>,
@@ -254,25 +254,25 @@ pub struct DeviceView {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct StrangerView {
-    /// `tsk_7`; `kelson stop` ends it.
+    /// Its ID, such as `tsk_7`, which `kelson stop` accepts.
     pub id: String,
-    /// What it was called: `web.2 of Service default/web`.
+    /// Its former name: `web.2 of Service default/web`.
     pub name: String,
-    /// Whether somebody has asked for its end.
+    /// Whether a stop was requested.
     pub ending: bool,
 }
 
-/// That the tasks of an agent are to move off.
+/// The drain of an agent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DrainView {
-    /// Whose wish that is.
+    /// The requester.
     pub by: Principal,
-    /// Why.
+    /// The recorded reason.
     pub reason: Option<String>,
     /// Since when (RFC 3339).
     pub at: String,
-    /// When what is left there is ended (RFC 3339); absent: it is waited for.
+    /// When remaining tasks are stopped (RFC 3339); absent to wait indefinitely.
     pub deadline: Option<String>,
 }
 
@@ -287,19 +287,19 @@ pub struct CordonView {
     pub at: String,
 }
 
-/// What `kelson agents drain`, `resume` and `gone` answer.
+/// The JSON output of `kelson agents drain`, `resume` and `gone`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct AgentAnswer {
+pub struct AgentResult {
     /// `agt_2`.
     pub agent: String,
     /// Whether it was done.
     pub done: bool,
-    /// The tasks that were there.
+    /// The agent's tasks at that time.
     pub tasks: Vec<String>,
 }
 
-/// A framework as watchers get it.
+/// A framework in a watch stream.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct FrameworkRow {
@@ -307,31 +307,31 @@ pub struct FrameworkRow {
     pub name: String,
     /// The namespace of its object.
     pub namespace: Namespace,
-    /// Whether it came in the box.
+    /// Whether it is built in.
     #[serde(default)]
     pub built_in: bool,
-    /// The component that is in force.
+    /// The active component.
     #[serde(default)]
     pub component: Option<Digest>,
-    /// Why the newest component could not be put in force.
+    /// Why the newest component could not be activated.
     #[serde(default)]
     pub fault: Option<String>,
-    /// The component that the fault is about.
+    /// The component that failed.
     #[serde(default)]
     pub fault_of: Option<Digest>,
-    /// What kind of fault it is.
-    #[serde(default, skip_serializing_if = "FaultCause::is_default")]
-    pub fault_cause: FaultCause,
+    /// The kind of failure.
+    #[serde(default, skip_serializing_if = "FrameworkFailureCause::is_default")]
+    pub fault_cause: FrameworkFailureCause,
     /// Where its kinds may be used.
     #[serde(default)]
     pub namespaces: Vec<Namespace>,
-    /// What it says about itself, once it is in force.
+    /// Its self-description, once it is active.
     #[serde(default)]
     pub description: Option<Description>,
 }
 
 impl FrameworkRow {
-    /// A framework of which nothing is known but its object.
+    /// A row for a framework that has no component yet.
     pub fn new(key: &ObjectKey) -> Self {
         Self {
             name: key.name.clone(),
@@ -340,7 +340,7 @@ impl FrameworkRow {
             component: None,
             fault: None,
             fault_of: None,
-            fault_cause: FaultCause::default(),
+            fault_cause: FrameworkFailureCause::default(),
             namespaces: Vec::new(),
             description: None,
         }
@@ -353,19 +353,19 @@ impl FrameworkRow {
 pub struct NamespaceView {
     /// Its path.
     pub name: Namespace,
-    /// Its weight among its neighbours.
+    /// Its weight among its siblings.
     pub weight: u32,
-    /// What its manifest says that it is guaranteed.
+    /// Its guaranteed resources.
     pub guarantee: Amounts,
-    /// What its manifest says that it may hold.
+    /// Its quota.
     pub limit: Amounts,
-    /// The highest priority that counts there.
+    /// The maximum effective priority.
     #[serde(default)]
     pub max_priority: Priority,
-    /// Whether tasks of a lower priority that are not revocable give way to those in it.
+    /// Whether its tasks may preempt lower-priority tasks that are not revocable.
     #[serde(default)]
     pub preempts: bool,
-    /// What the tasks in it and in all below it hold.
+    /// The resources allocated in it and its descendants.
     pub used: Resources,
 }
 
@@ -375,33 +375,33 @@ pub struct NamespaceView {
 pub struct VolumeView {
     /// `vol_3`.
     pub id: String,
-    /// What the template of its object calls it.
+    /// Its name in the task template.
     pub name: String,
-    /// The object whose slot has it, or had it.
+    /// The object that owns or owned it.
     pub object: ObjectKey,
-    /// Which slot.
+    /// Its slot.
     pub slot: u32,
     /// `agt_2`.
     pub agent: String,
     /// The agent's name, if the agent is still registered.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub agent_name: Option<String>,
-    /// The disk that is kept for it.
+    /// The disk space reserved for it.
     pub size: Bytes,
-    /// Where it stands.
+    /// Its state.
     pub state: VolumeState,
-    /// When it was made, as RFC 3339.
+    /// Its creation time, as RFC 3339.
     pub made_at: String,
-    /// Since when no object has it, as RFC 3339; absent: one has.
+    /// When it lost its owner, as RFC 3339; absent while it has one.
     pub orphaned_at: Option<String>,
-    /// The task that has it now.
+    /// The task that uses it now.
     pub task: Option<String>,
 }
 
-/// What `kelson volumes delete` answers.
+/// The JSON output of `kelson volumes delete`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct VolumeAnswer {
+pub struct VolumeResult {
     /// `vol_3`.
     pub volume: String,
     /// Whether it was done.
@@ -416,19 +416,19 @@ pub struct FrameworkView {
     pub name: String,
     /// The namespace of its object.
     pub namespace: Namespace,
-    /// Whether it came in the box.
+    /// Whether it is built in.
     pub built_in: bool,
-    /// The component that is in force.
+    /// The active component.
     pub component: Option<Digest>,
-    /// Its version, as it says itself.
+    /// Its self-reported version.
     pub version: Option<String>,
-    /// The kinds that it brings.
+    /// The kinds that it provides.
     pub kinds: Vec<String>,
     /// Where its kinds may be used.
     pub namespaces: Vec<Namespace>,
-    /// Why the newest component could not be put in force.
+    /// Why the newest component could not be activated.
     pub fault: Option<String>,
-    /// What it may take.
+    /// Its sandbox limits.
     pub limits: Limits,
     /// One for each namespace that has objects of its kinds.
     pub seats: Vec<SeatView>,
@@ -440,29 +440,29 @@ pub struct FrameworkView {
 pub struct SeatView {
     /// The namespace.
     pub namespace: Namespace,
-    /// How many turns have counted.
+    /// The number of committed turns.
     pub turn_no: u64,
-    /// What it does now.
+    /// Its state.
     pub state: SeatState,
     /// How many tasks it wants offers for.
     pub demand: u64,
-    /// What its tasks take.
+    /// The resources allocated to its tasks.
     pub used: Resources,
-    /// What was refused of its last turn.
+    /// The rejected operations of its last turn.
     pub refusals: Vec<String>,
     /// Why it is paused, or why a call or a message waits.
     pub fault: Option<String>,
-    /// How often in a row its turns were void.
+    /// The number of consecutive aborted turns.
     pub failures: u32,
-    /// When it is tried again, in milliseconds from now.
+    /// The time until the next retry, in milliseconds.
     pub retry_in_ms: Option<u64>,
 }
 
-/// What a seat does now.
+/// The state of a seat.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum SeatState {
-    /// It waits after void turns.
+    /// It is backing off after aborted turns.
     Paused,
     /// It wants offers.
     Waiting,
@@ -471,8 +471,8 @@ pub enum SeatState {
 }
 
 impl SeatState {
-    /// As scripts see it.
-    pub fn word(self) -> &'static str {
+    /// Its name in JSON.
+    pub fn as_str(self) -> &'static str {
         match self {
             Self::Paused => "paused",
             Self::Waiting => "waiting",
@@ -481,11 +481,11 @@ impl SeatState {
     }
 }
 
-/// One thing that has happened, GET /v1/events.
+/// One event, GET /v1/events.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct EventView {
-    /// The log entry that made it so.
+    /// The log entry that caused it.
     pub index: u64,
     /// RFC 3339.
     pub at: String,
@@ -493,23 +493,23 @@ pub struct EventView {
     pub reason: String,
     /// The object it is about.
     pub object: Option<ObjectKey>,
-    /// A sentence.
+    /// A human-readable message.
     pub message: String,
-    /// Who asked for it.
+    /// The principal that caused it.
     pub by: Principal,
 }
 
-/// One kind and whose it is, GET /v1/kinds.
+/// A kind and its framework, GET /v1/kinds.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct KindView {
     /// The framework's name.
     pub framework: String,
-    /// What it says about the kind.
+    /// The framework's description of the kind.
     pub kind: KindDescription,
 }
 
-/// Why an object is as it is, GET /v1/why.
+/// The explanation of an object's status, GET /v1/why.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct WhyReport {
@@ -523,31 +523,31 @@ pub struct WhyReport {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Explanation {
-    /// One word: `NoRoom`, `Paused`, `RolledBack`.
+    /// A machine-readable reason: `NoRoom`, `Paused`, `RolledBack`.
     pub reason: String,
-    /// A sentence.
+    /// A human-readable message.
     pub message: String,
 }
 
-/// One line that a scheduler wrote for its author, GET /v1/frameworks/logs.
+/// One line of a scheduler's log, GET /v1/frameworks/logs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct LogLineView {
     /// The namespace of the seat that wrote it.
     pub namespace: Namespace,
-    /// In which turn; a void turn's number comes again.
+    /// The turn's number. An aborted turn's number is reused.
     pub turn_no: u64,
     /// When that turn began; RFC 3339.
     pub at: String,
-    /// How grave it is.
+    /// The log level.
     pub level: LogLevel,
     /// The line.
     pub text: String,
-    /// Whether that turn was void.
+    /// Whether that turn was aborted.
     pub is_void: bool,
 }
 
-/// Which seats are to be tried again at once, POST /v1/frameworks/reset.
+/// Selects the seats to retry immediately, POST /v1/frameworks/reset.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ResetRequest {
@@ -558,7 +558,7 @@ pub struct ResetRequest {
     pub namespace: Option<Namespace>,
 }
 
-/// The seats that are tried again, its answer.
+/// The response: the seats that are retried.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ResetReport {
@@ -566,7 +566,7 @@ pub struct ResetReport {
     pub seats: Vec<String>,
 }
 
-/// What a framework's scheduler is asked, POST /v1/frameworks/query.
+/// A read-only query for a scheduler, POST /v1/frameworks/query.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct QueryRequest {
@@ -574,14 +574,14 @@ pub struct QueryRequest {
     pub framework: String,
     /// The seat's namespace.
     pub namespace: Namespace,
-    /// One of the framework's own verbs.
+    /// A command that the framework defines.
     pub verb: String,
     /// Any JSON.
     #[serde(default)]
     pub arguments: Value,
 }
 
-/// What it says, its answer.
+/// The scheduler's response to a query.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct QueryReport {
@@ -601,18 +601,18 @@ pub struct MemberInfo {
     pub index: Index,
     /// The term that it is in.
     pub term: u64,
-    /// Names what the state says; members that agree have the same one.
+    /// A hash of the state, equal on members that agree.
     pub state_hash: String,
-    /// Its number.
+    /// Its ID.
     pub member: u64,
-    /// Where it keeps what it knows.
+    /// Its data directory.
     pub data_dir: PathBuf,
-    /// The repository that the reconciler beside it follows; absent: none, or it does not say.
+    /// Its `--repo` repository; absent if it has none or does not disclose it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub repository: Option<PathBuf>,
 }
 
-/// Whether every loop of a member goes on, GET /readyz.
+/// The liveness of a member's loops, GET /readyz.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Readiness {
@@ -627,8 +627,8 @@ pub struct Readiness {
 }
 
 impl Readiness {
-    /// A member with these loops.
-    pub fn of(loops: Vec<LoopReport>) -> Self {
+    /// Derives a member's readiness from its loops.
+    pub fn from_loops(loops: Vec<LoopReport>) -> Self {
         Self {
             api_version: API_VERSION.to_owned(),
             kind: "Readiness".to_owned(),
@@ -638,11 +638,11 @@ impl Readiness {
     }
 }
 
-/// An answer that is no: every one over HTTP but those of POST /v1/requests.
+/// The body of an HTTP error response, except for POST /v1/requests.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ErrorReport {
-    /// Why.
+    /// The error.
     pub error: Refusal,
 }
 

@@ -3,7 +3,7 @@ use crate::reason::HoldReason;
 use serde_json::json;
 
 #[test]
-fn the_answers_of_a_member_and_of_frameworks_keep_their_form() {
+fn member_and_framework_responses_keep_their_json_shape() {
     let info = MemberInfo {
         cluster: "cls".to_owned(),
         version: "0.1.0".to_owned(),
@@ -27,7 +27,7 @@ fn the_answers_of_a_member_and_of_frameworks_keep_their_form() {
         limit_ms: None,
     };
     assert_eq!(
-        json!(Readiness::of(vec![late])),
+        json!(Readiness::from_loops(vec![late])),
         json!({"apiVersion": "kelson/v1", "kind": "Readiness", "ready": false, "loops": [
             {"name": "rounds", "state": "late", "doing": "waits", "silentMs": 5, "limitMs": null}]})
     );
@@ -35,7 +35,7 @@ fn the_answers_of_a_member_and_of_frameworks_keep_their_form() {
         namespace: Namespace::default_namespace(),
         turn_no: 3,
         at: "2026-01-01T00:00:00Z".to_owned(),
-        level: LogLevel::of(2),
+        level: LogLevel::from_number(2),
         text: "no birds".to_owned(),
         is_void: true,
     };
@@ -47,8 +47,8 @@ fn the_answers_of_a_member_and_of_frameworks_keep_their_form() {
 }
 
 #[test]
-fn the_answers_of_verbs_keep_their_form() {
-    let wait = WaitAnswer {
+fn command_results_keep_their_json_shape() {
+    let wait = WaitResult {
         wanted: "healthy".to_owned(),
         revision: None,
         index: 88,
@@ -57,7 +57,7 @@ fn the_answers_of_verbs_keep_their_form() {
         json!(wait),
         json!({"for": "healthy", "revision": null, "index": 88})
     );
-    let confirm = ConfirmAnswer {
+    let confirm = ConfirmResult {
         revision: "abcdef0".to_owned(),
         hold: None,
         left: vec![HoldReason::PruneGuard],
@@ -66,7 +66,7 @@ fn the_answers_of_verbs_keep_their_form() {
         json!(confirm),
         json!({"revision": "abcdef0", "hold": null, "left": ["PruneGuard"]})
     );
-    let set = SetAnswer {
+    let set = SetResult {
         object: ObjectKey::new("Service", Namespace::default_namespace(), "web"),
         generation: Some(2),
         changes: vec![SetChange {
@@ -83,7 +83,7 @@ fn the_answers_of_verbs_keep_their_form() {
 }
 
 #[test]
-fn a_newer_kernel_may_say_more_of_a_refusal() {
+fn unknown_fields_in_a_refusal_are_ignored() {
     let said =
         json!({"error": {"code": format!("K{}", 9901), "message": "no", "hint": "", "more": 1}});
     let read: Option<ErrorReport> = serde_json::from_value(said).ok();

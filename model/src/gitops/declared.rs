@@ -1,8 +1,8 @@
-//! Declared sources: what `kind: Source` and `kind: Environment` say, and what they are called.
+//! The specifications, names and permissions of sources declared by `kind: Source` and `kind:
+//! Environment`.
 //!
-//! The source that a member is started with is called by a plain word, `dev`, and may touch
-//! everything. One that an object declares is called after that object: `Source/shop`,
-//! `Environment/shop/prod`.
+//! The `--repo` source has a plain name, `dev`, and full permissions. A declared source is named
+//! after its object: `Source/shop`, `Environment/shop/prod`.
 
 use serde::{Deserialize, Serialize};
 
@@ -16,18 +16,18 @@ use crate::route::ROUTE;
 use crate::secret::SecretRef;
 use crate::spec::Spec;
 
-/// The kind that declares a repository to follow.
+/// The kind that declares a repository to track.
 pub const SOURCE: &str = "Source";
-/// The kind that declares one overlay of a source to follow.
+/// The kind that deploys one overlay of a source.
 pub const ENVIRONMENT: &str = "Environment";
-/// The kind of rules that other objects are held to.
+/// The kind that defines admission rules for other objects.
 pub const POLICY: &str = "Policy";
-/// The owner of what `kelson source add` has declared.
-pub const BY_HAND: &str = "hand";
-/// Most sources that are declared at a time.
+/// The owner of sources created by `kelson source add`.
+pub const MANUAL_OWNER: &str = "hand";
+/// Maximum number of declared sources.
 pub const MAX_SOURCES: usize = 64;
 
-/// Kinds that count only from a source that was given them by name.
+/// Kinds that a source may manage only if they are granted by name.
 pub const RESERVED_KINDS: [&str; 7] = [
     SOURCE,
     ENVIRONMENT,
@@ -39,54 +39,53 @@ pub const RESERVED_KINDS: [&str; 7] = [
 ];
 
 /// Whether objects of a kind declare a source.
-pub fn declares(kind: &str) -> bool {
+pub fn declares_source(kind: &str) -> bool {
     kind == SOURCE || kind == ENVIRONMENT
 }
 
 /// Whether objects of a kind are for the reconciler or the kernel: no framework handles them.
 pub fn is_for_reconciler(kind: &str) -> bool {
-    declares(kind) || [POLICY, CLUSTER, AGENT_POOL].contains(&kind)
+    declares_source(kind) || [POLICY, CLUSTER, AGENT_POOL].contains(&kind)
 }
 
 /// The name of the source that an object declares.
-pub fn name_of(key: &ObjectKey) -> String {
+pub fn source_name(key: &ObjectKey) -> String {
     match key.namespace == Namespace::default_namespace() {
         true => format!("{}/{}", key.kind, key.name),
         false => format!("{}/{}/{}", key.kind, key.namespace, key.name),
     }
 }
 
-/// The object that declares a source; `None`: no object does.
-pub fn key_of(source: &str) -> Option<ObjectKey> {
+/// The key of the object that declares a source; `None` for an undeclared source.
+pub fn source_key(source: &str) -> Option<ObjectKey> {
     let (kind, rest) = source.split_once('/')?;
     let (namespace, name) = rest.rsplit_once('/').unwrap_or(("default", rest));
     let namespace = namespace.parse().ok()?;
-    declares(kind).then(|| ObjectKey::new(kind, namespace, name))
+    declares_source(kind).then(|| ObjectKey::new(kind, namespace, name))
 }
 
-/// The source whose repository one reads, with what declares it where that is a Source that is
-/// there. `find` gives the declaration of a source, and the source that has it.
+/// Finds the source whose repository `source` reads, with its specification if that is an existing
+/// Source. `find` returns a source's declaration and owner.
 pub fn repository_of(
     source: &str,
     find: impl Fn(&str) -> Option<(SourceSpec, String)>,
 ) -> (String, Option<SourceSpec>) {
     let mut at = source.to_owned();
     for _ in 0..=MAX_SOURCES {
-        let Some((key, (spec, owner))) = key_of(&at).zip(find(&at)) else {
+        let Some((key, (spec, owner))) = source_key(&at).zip(find(&at)) else {
             break;
         };
         at = match &spec.source {
             _ if spec.git.is_some() => return (at, Some(spec)),
-            Some(source) => name_of(&ObjectKey::new(SOURCE, key.namespace, source)),
+            Some(source) => source_name(&ObjectKey::new(SOURCE, key.namespace, source)),
             None => owner,
         };
     }
     (at, None)
 }
 
-/// Whether a name is a prefix or lies below it: `host/shop` covers `host/shop.git` and
-/// `host/shop/web`, and neither `host/shopping` nor `host.evil`. A URL with `..` in it is
-/// for whoever reads URLs to refuse.
+/// Whether a name equals a prefix or is below it: `host/shop` covers `host/shop.git` and
+/// `host/shop/web`, but neither `host/shopping` nor `host.evil`. The URL parser must reject `..`.
 pub fn has_prefix(name: &str, prefix: &str) -> bool {
     let Some(rest) = name.strip_prefix(prefix) else {
         return false;
@@ -103,53 +102,57 @@ pub fn has_prefix(name: &str, prefix: &str) -> bool {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct SourceSpec {
-    /// Of a Source: the repository.
+    /// For a Source: the repository.
     pub git: Option<Git>,
-    /// Of a Source: whose signatures count.
+    /// For a Source: signature verification.
     pub verify: Verify,
-    /// Of a Source: what becomes of a revision that does not come after the applied one.
+    /// For a Source: how to handle a revision that does not descend from the applied one.
     pub force_push: ForcePush,
-    /// Of an Environment: the Source of the same namespace whose repository it reads; absent: that
-    /// of the source which declares it.
+    /// For an Environment: the Source in the same namespace whose repository it reads; by default
+    /// the source that declares it.
     pub source: Option<String>,
-    /// The Overlay whose objects it asks for, in place of the manifests.
+    /// The Overlay to apply instead of the base manifests.
     pub overlay: Option<String>,
-    /// Of an Environment: the one of the same namespace in which a revision has to be healthy.
+    /// For an Environment: the one in the same namespace where a revision must first be healthy.
     pub after: Option<String>,
-    /// For how long.
+    /// How long it must be healthy there.
     pub soak: Option<Millis>,
-    /// What it may touch.
+    /// Its permissions.
     pub may: Scope,
-    /// What a fault keeps back.
-    pub apply: Applying,
-    /// Whether a change waits for a person.
-    pub approve: Approving,
-    /// When revisions are applied.
+    /// How much a validation error blocks.
+    pub apply: ApplyMode,
+    /// Whether changes need approval.
+    pub approve: ApprovalMode,
+    /// Its sync windows.
     pub windows: Vec<Window>,
-    /// Who is told what happens.
+    /// The recipients of its notifications.
     pub notify: Vec<Recipient>,
-    /// What becomes of its objects when it goes.
+    /// What happens to its objects when it is removed.
     pub on_remove: OnRemove,
 }
 
 impl SourceSpec {
-    /// Reads a normalised specification.
+    /// Reads a normalized specification.
     ///
     /// # Errors
-    /// What is wrong with it, in words.
+    /// The deserialization error.
     pub fn from_spec(spec: &Spec) -> Result<Self, String> {
         serde_json::from_str(spec.text()).map_err(|error| error.to_string())
     }
 
-    /// The name of the environment that comes before the source which this declares.
-    pub fn before(&self, source: &str) -> Option<String> {
-        let key = ObjectKey::new(ENVIRONMENT, key_of(source)?.namespace, self.after.as_ref()?);
-        Some(name_of(&key))
+    /// The name of the environment that `source` is promoted from.
+    pub fn preceding_environment(&self, source: &str) -> Option<String> {
+        let key = ObjectKey::new(
+            ENVIRONMENT,
+            source_key(source)?.namespace,
+            self.after.as_ref()?,
+        );
+        Some(source_name(&key))
     }
 }
 
-/// A repository, and which of its commits is meant: at most one of `branch`, `tag`, `commit` and
-/// `semver`; with none, the branch that its `HEAD` names.
+/// A repository and the commit to track: at most one of `branch`, `tag`, `commit` and `semver`, by
+/// default the branch that its `HEAD` names.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Git {
@@ -163,23 +166,23 @@ pub struct Git {
     pub commit: Option<String>,
     /// The highest tag in a range, `>=1.2, <2`.
     pub semver: Option<String>,
-    /// The folder of the manifests.
+    /// The manifest directory.
     pub path: Option<String>,
-    /// How often it is asked.
+    /// The polling interval.
     pub interval: Option<Millis>,
-    /// How much the manifests of a commit may have together.
+    /// Maximum total size of a commit's manifests.
     pub max_bytes: Option<Bytes>,
     /// The name of credentials that the members hold.
     pub credentials: Option<String>,
-    /// In their place, a secret.
+    /// A secret to use instead of `credentials`.
     pub auth: Option<Auth>,
     /// The name of the secret, held by the members, with which its webhooks are signed.
     pub webhook: Option<String>,
-    /// In its place, a secret of the Source's namespace.
+    /// A secret in the Source's namespace to use instead of `webhook`.
     pub webhook_secret: Option<SecretRef>,
 }
 
-/// How a repository is logged in to by a secret.
+/// Repository authentication with a secret.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Auth {
@@ -193,11 +196,11 @@ pub struct Auth {
     pub known_hosts: Option<String>,
 }
 
-/// Whose signatures count, and on which commits.
+/// The trusted signers, and the commits to verify.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Verify {
-    /// Which commits are looked at.
+    /// The commits to verify.
     pub mode: VerifyMode,
     /// Public keys: a line of OpenSSH, or an armoured block of OpenPGP.
     pub signers: Vec<String>,
@@ -210,7 +213,7 @@ pub enum VerifyMode {
     /// None.
     #[default]
     Off,
-    /// The newest; one that is not is told of, and applied.
+    /// The newest. If it is unsigned, it is applied with a warning.
     Warn,
     /// The newest.
     Head,
@@ -218,23 +221,23 @@ pub enum VerifyMode {
     Strict,
 }
 
-/// What becomes of rewritten history.
+/// How to handle rewritten history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum ForcePush {
-    /// It waits for a person.
+    /// Hold it until a user confirms.
     #[default]
     Hold,
-    /// It is told of, and applied.
+    /// Apply it with a warning.
     Warn,
-    /// It is applied.
+    /// Apply it.
     Allow,
 }
 
-/// What a fault keeps back.
+/// How much a validation error blocks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub enum Applying {
+pub enum ApplyMode {
     /// Its file.
     #[default]
     Isolated,
@@ -242,35 +245,35 @@ pub enum Applying {
     Atomic,
 }
 
-/// Whether a change waits for a person.
+/// Whether changes need approval.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub enum Approving {
-    /// It does not.
+pub enum ApprovalMode {
+    /// They are applied automatically.
     #[default]
     Auto,
-    /// It does.
+    /// Each plan needs a user's approval.
     Manual,
 }
 
-/// What becomes of the objects of a source that goes.
+/// What happens to the objects of a removed source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum OnRemove {
-    /// They stay, and are nobody's.
+    /// They remain as orphans.
     #[default]
     Orphan,
-    /// Those go that `lifecycle.prune` lets go by themselves.
+    /// Those whose `lifecycle.prune` allows automatic pruning are deleted.
     Delete,
 }
 
-/// A recurring time in which revisions are applied, or are not: exactly one of `allow` and `deny`.
+/// A recurring sync window, with exactly one of `allow` and `deny`.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Window {
-    /// When one that allows begins, as cron says it.
+    /// The cron expression for the start of an allow window.
     pub allow: Option<String>,
-    /// When one that denies begins.
+    /// The cron expression for the start of a deny window.
     pub deny: Option<String>,
     /// How long it lasts.
     pub duration: Option<Millis>,
@@ -278,35 +281,36 @@ pub struct Window {
     pub time_zone: Option<String>,
 }
 
-/// Somebody who is told what happens.
+/// A recipient of notifications.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Recipient {
-    /// The name of a receiver that the members hold: where it is, and its secret, is not in git.
+    /// The name of a receiver configured on the members. Its address and secret are not in git.
     pub to: String,
-    /// Of what; empty: of everything.
+    /// The outcomes to notify of; empty for all.
     pub on: Vec<crate::history::Outcome>,
-    /// The text, with `${revision}` and the like.
+    /// The message template, with variables such as `${revision}`.
     pub template: Option<String>,
 }
 
-/// What a source may touch, as its manifest says.
+/// A source's permissions, as written in its manifest.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Scope {
-    /// These and below; empty: that of its own object, which for `default` means all.
+    /// These namespaces and their descendants. Empty: the source's own, or all if that is
+    /// `default`.
     pub namespaces: Vec<Namespace>,
-    /// `*` stands for all but [`RESERVED_KINDS`]; empty: just that.
+    /// `*`, the default, means all kinds except [`RESERVED_KINDS`].
     pub kinds: Vec<String>,
-    /// Further namespaces, these and below, on whose objects its own may depend.
+    /// Further namespaces, with their descendants, whose objects it may depend on.
     pub depend_on: Vec<Namespace>,
-    /// The prefixes of the URLs that Sources below it may have; empty: any.
+    /// The allowed URL prefixes of the Sources that it declares; empty for any.
     pub urls: Vec<String>,
 }
 
-/// What a source may touch.
+/// A source's permissions, with defaults resolved.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Rights {
+pub struct SourcePermissions {
     /// Absent: all.
     namespaces: Option<Vec<Namespace>>,
     kinds: Vec<String>,
@@ -316,9 +320,10 @@ pub struct Rights {
 
 const ORDINARY: &str = "*";
 
-impl Rights {
-    /// Those of the source that an object declares; of one that cannot be read, none.
-    pub fn of(key: &ObjectKey, spec: &Spec) -> Self {
+impl SourcePermissions {
+    /// The permissions of the source that an object declares. An unreadable specification grants
+    /// none.
+    pub fn from_declaration(key: &ObjectKey, spec: &Spec) -> Self {
         let Ok(SourceSpec { may, .. }) = SourceSpec::from_spec(spec) else {
             return Self {
                 namespaces: Some(Vec::new()),
@@ -344,50 +349,51 @@ impl Rights {
         }
     }
 
-    /// What of an object is beyond them, in words: its kind, its namespace, or what it gives to a
-    /// source or a framework.
-    pub fn lack(&self, key: &ObjectKey, spec: &Spec) -> Option<String> {
-        if let Some(lack) = self.lack_of_key(key) {
-            return Some(lack);
+    /// Describes the permission that is missing for an object: its kind, its namespace, or what it
+    /// would grant to a source or framework.
+    pub fn missing_for_object(&self, key: &ObjectKey, spec: &Spec) -> Option<String> {
+        if let Some(missing) = self.missing_for_key(key) {
+            return Some(missing);
         }
-        if declares(&key.kind) {
-            let given = Self::of(key, spec);
+        if declares_source(&key.kind) {
+            let given = Self::from_declaration(key, spec);
             let mut kinds = given.kinds.iter();
-            let lack = kinds.find_map(|kind| self.lack_of_kind(kind));
-            let lack = lack.or_else(|| self.lack_of_all(given.namespaces.as_deref()));
-            return lack.map(|lack| format!("{lack}, which {key} would be granted"));
+            let missing = kinds.find_map(|kind| self.missing_for_kind(kind));
+            let missing =
+                missing.or_else(|| self.missing_for_namespaces(given.namespaces.as_deref()));
+            return missing.map(|missing| format!("{missing}, which {key} would be granted"));
         }
-        // What is reserved is kept from the whole cluster.
+        // A reservation withholds capacity from the whole cluster.
         if key.kind == NAMESPACE && spec.pointer("/reservations/0").is_some() {
-            let lack = self.lack_of_all(None)?;
+            let missing = self.missing_for_namespaces(None)?;
             return Some(format!(
-                "{lack}, which the reservations of {key} would affect"
+                "{missing}, which the reservations of {key} would affect"
             ));
         }
         let served = (key.kind == "Framework").then(|| spec.pointer("/namespaces"))??;
         let served: Vec<Namespace> = serde_json::from_value(served).ok()?;
-        let lack = self.lack_of_all(Some(&served))?;
-        Some(format!("{lack}, which {key} would serve"))
+        let missing = self.missing_for_namespaces(Some(&served))?;
+        Some(format!("{missing}, which {key} would serve"))
     }
 
-    /// What of the name of an object is beyond them, in words.
-    pub fn lack_of_key(&self, key: &ObjectKey) -> Option<String> {
-        // A policy at the top holds everywhere, and so does what is about machines wherever it
-        // stands.
+    /// Describes the permission that is missing for a key's kind or namespace.
+    pub fn missing_for_key(&self, key: &ObjectKey) -> Option<String> {
+        // A Policy in `default` applies everywhere, as does a Cluster or AgentPool in any
+        // namespace.
         let is_everywhere = [CLUSTER, AGENT_POOL].contains(&&*key.kind)
             || key.kind == POLICY && key.namespace == Namespace::default_namespace();
         let place = std::slice::from_ref(&key.namespace);
-        let lack = self.lack_of_kind(&key.kind);
-        lack.or_else(|| self.lack_of_all((!is_everywhere).then_some(place)))
+        let missing = self.missing_for_kind(&key.kind);
+        missing.or_else(|| self.missing_for_namespaces((!is_everywhere).then_some(place)))
     }
 
-    fn lack_of_kind(&self, kind: &str) -> Option<String> {
+    fn missing_for_kind(&self, kind: &str) -> Option<String> {
         let is_ordinary = !RESERVED_KINDS.contains(&kind);
         let gives = |own: &String| own == kind || is_ordinary && own == ORDINARY;
         (!self.kinds.iter().any(gives)).then(|| format!("the kind {kind}"))
     }
 
-    fn lack_of_all(&self, wanted: Option<&[Namespace]>) -> Option<String> {
+    fn missing_for_namespaces(&self, wanted: Option<&[Namespace]>) -> Option<String> {
         let own = self.namespaces.as_ref()?;
         let Some(wanted) = wanted else {
             return Some("every namespace".to_owned());
@@ -398,125 +404,138 @@ impl Rights {
     }
 }
 
-/// What a source may touch: what it was given, as far as all still have it through which it came.
+/// A source's effective permissions: the intersection along the chain of sources that declared it.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Tenancy {
-    /// Its own declaration first, each with its rights; empty: it may touch everything.
-    chain: Vec<(ObjectKey, Rights)>,
-    /// Whether one through which its rights came is gone, and they with it.
+    /// The declarations and their permissions, its own first; empty for full permissions.
+    chain: Vec<(ObjectKey, SourcePermissions)>,
+    /// Whether a source in the chain was removed, which revokes all permissions.
     is_orphaned: bool,
-    /// The owner of the last of them.
-    top: String,
+    /// The owner of the last declaration in the chain.
+    root_owner: String,
 }
 
 impl Tenancy {
-    /// That of a source. `find` gives the specification and the owner of an object. `None`: it is
-    /// not declared, or not any more.
-    pub fn of<'a>(
+    /// Resolves a source's chain. `find` returns an object's specification and owner. `None` if the
+    /// source's own declaration does not exist.
+    pub fn resolve<'a>(
         source: &str,
         find: impl Fn(&ObjectKey) -> Option<(&'a Spec, Option<&'a str>)>,
     ) -> Option<Self> {
-        let mut chain: Vec<(ObjectKey, Rights)> = Vec::new();
-        let (mut next, mut top) = (key_of(source), String::new());
+        let mut chain: Vec<(ObjectKey, SourcePermissions)> = Vec::new();
+        let (mut next, mut top) = (source_key(source), String::new());
         while let Some(key) = next.filter(|key| chain.iter().all(|(known, _)| known != key)) {
             let Some((spec, owner)) = find(&key) else {
                 let is_orphaned = true;
                 return (!chain.is_empty()).then_some(Self {
                     chain,
                     is_orphaned,
-                    top,
+                    root_owner: top,
                 });
             };
-            let rights = Rights::of(&key, spec);
-            chain.push((key, rights));
-            next = owner.and_then(key_of);
+            let permissions = SourcePermissions::from_declaration(&key, spec);
+            chain.push((key, permissions));
+            next = owner.and_then(source_key);
             owner.unwrap_or_default().clone_into(&mut top);
         }
         Some(Self {
             chain,
             is_orphaned: false,
-            top,
+            root_owner: top,
         })
     }
 
-    /// Why it may not set an object, as a sentence.
-    pub fn objection(&self, key: &ObjectKey, spec: &Spec) -> Option<String> {
-        self.first(key, |rights| rights.lack(key, spec))
+    /// Why it may not set an object, if so.
+    pub fn object_denial(&self, key: &ObjectKey, spec: &Spec) -> Option<String> {
+        self.first_denial(key, |permissions| permissions.missing_for_object(key, spec))
     }
 
-    /// Why it may have no object of this name, as a sentence.
-    pub fn objection_to_key(&self, key: &ObjectKey) -> Option<String> {
-        self.first(key, |rights| rights.lack_of_key(key))
+    /// Why it may not own an object with this key, if so.
+    pub fn key_denial(&self, key: &ObjectKey) -> Option<String> {
+        self.first_denial(key, |permissions| permissions.missing_for_key(key))
     }
 
     /// Why it may not set objects of the built-in kind Route. That kind is not among
     /// [`RESERVED_KINDS`], because `*` covers a framework's kind of the same name.
-    pub fn objection_to_routes(&self) -> Option<String> {
+    pub fn route_denial(&self) -> Option<String> {
         let mut chain = self.chain.iter();
         let (declaring, _) = chain.find(|(_, it)| !it.kinds.iter().any(|kind| kind == ROUTE))?;
-        Some(format!("{} has no grant for Routes", name_of(declaring)))
+        Some(format!(
+            "{} has no grant for Routes",
+            source_name(declaring)
+        ))
     }
 
-    /// Why its objects may not depend on those of a namespace, as a sentence: who waits for an
-    /// object is told how it does.
-    pub fn objection_to_depending(&self, on: &Namespace) -> Option<String> {
-        self.chain.iter().find_map(|(declaring, rights)| {
-            let lack = rights.lack_of_all(Some(std::slice::from_ref(on)))?;
-            let is_shown = rights.depend_on.iter().any(|shown| on.is_within(shown));
-            (!is_shown).then(|| format!("{} may not depend on {lack}", name_of(declaring)))
+    /// Why its objects may not depend on those of a namespace, if so. A dependency reveals the
+    /// other object's health.
+    pub fn dependency_denial(&self, on: &Namespace) -> Option<String> {
+        self.chain.iter().find_map(|(declaring, permissions)| {
+            let missing = permissions.missing_for_namespaces(Some(std::slice::from_ref(on)))?;
+            let is_shown = permissions
+                .depend_on
+                .iter()
+                .any(|shown| on.is_within(shown));
+            (!is_shown).then(|| format!("{} may not depend on {missing}", source_name(declaring)))
         })
     }
 
-    /// Why it may declare no Source with this URL, as a sentence that does not repeat it.
-    pub fn objection_to_url(&self, url: &str) -> Option<String> {
-        let (declaring, _) = self.chain.iter().find(|(_, rights)| {
-            !rights.urls.is_empty() && !rights.urls.iter().any(|it| has_prefix(url, it))
+    /// Why it may not declare a Source with this URL, if so. The message omits the URL.
+    pub fn url_denial(&self, url: &str) -> Option<String> {
+        let (declaring, _) = self.chain.iter().find(|(_, permissions)| {
+            !permissions.urls.is_empty() && !permissions.urls.iter().any(|it| has_prefix(url, it))
         })?;
-        let name = name_of(declaring);
+        let name = source_name(declaring);
         Some(format!("{name} may not fetch a repository from this URL"))
     }
 
-    /// Whether it may touch every namespace.
+    /// Whether it may manage every namespace.
     pub fn has_every_namespace(&self) -> bool {
         let mut chain = self.chain.iter();
-        !self.is_orphaned && chain.all(|(_, rights)| rights.namespaces.is_none())
+        !self.is_orphaned && chain.all(|(_, permissions)| permissions.namespaces.is_none())
     }
 
-    /// Why it may touch nothing at all, as a sentence.
-    pub fn orphaned(&self) -> Option<String> {
+    /// Why it has no permissions at all, if it is orphaned.
+    pub fn orphan_denial(&self) -> Option<String> {
         let (last, _) = self.chain.last().filter(|_| self.is_orphaned)?;
         Some(format!(
             "{last} is an orphan, and has no permissions until a source declares it"
         ))
     }
 
-    /// Whether its rights have come through a source, so that it has no say over that one. Those
-    /// that members are started with stand above all that were not declared by hand.
-    pub fn is_below(&self, source: &str) -> bool {
-        match key_of(source) {
+    /// Whether its permissions derive from `source`, over which it then has no authority. The
+    /// `--repo` source ranks above all that were not declared manually.
+    pub fn is_delegated_from(&self, source: &str) -> bool {
+        match source_key(source) {
             Some(key) => self.chain.iter().any(|(declaring, _)| *declaring == key),
-            None => self.is_orphaned || !self.chain.is_empty() && self.top != BY_HAND,
+            None => self.is_orphaned || !self.chain.is_empty() && self.root_owner != MANUAL_OWNER,
         }
     }
 
-    /// Whether it is declared in a namespace, or may touch it.
+    /// Whether it is declared in a namespace, or may manage it.
     pub fn concerns(&self, namespace: &Namespace) -> bool {
         let place = Some(std::slice::from_ref(namespace));
-        self.chain.first().is_none_or(|(key, rights)| {
-            key.namespace == *namespace || rights.lack_of_all(place).is_none()
+        self.chain.first().is_none_or(|(key, permissions)| {
+            key.namespace == *namespace || permissions.missing_for_namespaces(place).is_none()
         })
     }
 
-    fn first(&self, key: &ObjectKey, lack: impl Fn(&Rights) -> Option<String>) -> Option<String> {
+    fn first_denial(
+        &self,
+        key: &ObjectKey,
+        missing: impl Fn(&SourcePermissions) -> Option<String>,
+    ) -> Option<String> {
         if self.is_orphaned {
-            return self.orphaned();
+            return self.orphan_denial();
         }
-        self.chain.iter().find_map(|(declaring, rights)| {
+        self.chain.iter().find_map(|(declaring, permissions)| {
             if declaring == key {
                 return Some(format!("{key} cannot be changed by its own manifests"));
             }
-            let lack = lack(rights)?;
-            Some(format!("{} may not manage {lack}", name_of(declaring)))
+            let missing = missing(permissions)?;
+            Some(format!(
+                "{} may not manage {missing}",
+                source_name(declaring)
+            ))
         })
     }
 }
@@ -532,25 +551,28 @@ mod tests {
         ObjectKey::new(kind, namespace.parse().unwrap(), name)
     }
 
-    fn lack(may: Value, object: &ObjectKey, spec: Value) -> Option<String> {
-        let rights = Rights::of(&key(SOURCE, "default", "a"), &json!({"may": may}).into());
-        rights.lack(object, &spec.into())
+    fn missing_for_object(may: Value, object: &ObjectKey, spec: Value) -> Option<String> {
+        let permissions = SourcePermissions::from_declaration(
+            &key(SOURCE, "default", "a"),
+            &json!({"may": may}).into(),
+        );
+        permissions.missing_for_object(object, &spec.into())
     }
 
     #[test]
-    fn the_name_of_a_source_leads_back_to_its_object() {
+    fn a_source_name_round_trips_to_its_key() {
         for (name, object) in [
             ("Source/shop", key(SOURCE, "default", "shop")),
             ("Environment/a/b/prod", key(ENVIRONMENT, "a/b", "prod")),
         ] {
-            assert_eq!(name_of(&object), name);
-            assert_eq!(key_of(name), Some(object));
+            assert_eq!(source_name(&object), name);
+            assert_eq!(source_key(name), Some(object));
         }
-        assert_eq!((key_of("dev"), key_of("Service/web")), (None, None));
+        assert_eq!((source_key("dev"), source_key("Service/web")), (None, None));
     }
 
     #[test]
-    fn a_prefix_leads_to_no_other_host() {
+    fn a_prefix_never_matches_another_host() {
         for rest in [".evil/a", "@evil/a", ":8443/a", ".git"] {
             let url = format!("https://forge{rest}");
             assert!(!has_prefix(&url, "https://forge"), "{url}");
@@ -561,46 +583,51 @@ mod tests {
     }
 
     #[test]
-    fn reserved_kinds_are_given_by_name_only() {
+    fn reserved_kinds_must_be_granted_by_name() {
         for kind in RESERVED_KINDS {
             let object = key(kind, "default", "x");
-            assert!(lack(json!({}), &object, json!({})).is_some(), "{kind}");
+            assert!(
+                missing_for_object(json!({}), &object, json!({})).is_some(),
+                "{kind}"
+            );
             let may = json!({"kinds": ["*", kind]});
-            assert_eq!(lack(may, &object, json!({})), None);
+            assert_eq!(missing_for_object(may, &object, json!({})), None);
         }
     }
 
     #[test]
-    fn nobody_gives_more_than_they_have() {
+    fn a_source_cannot_grant_more_than_it_has() {
         let may = || json!({"namespaces": ["shop"], "kinds": ["*", SOURCE, POLICY, "Framework"]});
         let child = key(SOURCE, "shop", "child");
-        assert_eq!(lack(may(), &child, json!({})), None);
+        assert_eq!(missing_for_object(may(), &child, json!({})), None);
         for more in [
             json!({"namespaces": ["bank"]}),
             json!({"kinds": [NAMESPACE]}),
         ] {
-            assert!(lack(may(), &child, json!({"may": more})).is_some());
+            assert!(missing_for_object(may(), &child, json!({"may": more})).is_some());
         }
         let serving = json!({"namespaces": ["shop/a", "bank"]});
-        assert!(lack(may(), &key("Framework", "shop", "f"), serving).is_some());
+        assert!(missing_for_object(may(), &key("Framework", "shop", "f"), serving).is_some());
         let spaces = json!({"namespaces": ["shop"], "kinds": [NAMESPACE]});
         assert!(
-            lack(
+            missing_for_object(
                 spaces,
                 &key(NAMESPACE, "shop", "a"),
                 json!({"reservations": [{}]})
             )
             .is_some()
         );
-        // At the top, both hold everywhere.
+        // In the default namespace, both apply everywhere.
         let top = json!({"namespaces": ["default"], "kinds": ["*", SOURCE, POLICY]});
         for kind in [SOURCE, POLICY] {
-            assert!(lack(top.clone(), &key(kind, "default", "x"), json!({})).is_some());
+            assert!(
+                missing_for_object(top.clone(), &key(kind, "default", "x"), json!({})).is_some()
+            );
         }
     }
 
     #[test]
-    fn what_is_taken_from_a_source_is_taken_from_those_that_it_has_declared() {
+    fn revoking_a_permission_also_revokes_it_from_declared_sources() {
         let narrow: Spec = json!({"may": {"namespaces": ["shop/a"]}}).into();
         let wide: Spec = json!({"may": {"kinds": ["*", SOURCE]}}).into();
         let find = |key: &ObjectKey| match key.name.as_str() {
@@ -608,27 +635,25 @@ mod tests {
             "child" => Some((&wide, Some("Source/parent"))),
             _ => None,
         };
-        let child = Tenancy::of("Source/shop/child", find).unwrap();
-        assert_eq!(child.objection_to_key(&key("Service", "shop/a", "w")), None);
-        assert!(
-            child
-                .objection_to_key(&key("Service", "shop", "w"))
-                .is_some()
-        );
-        let own = child.objection_to_key(&key(SOURCE, "shop", "child"));
+        let child = Tenancy::resolve("Source/shop/child", find).unwrap();
+        assert_eq!(child.key_denial(&key("Service", "shop/a", "w")), None);
+        assert!(child.key_denial(&key("Service", "shop", "w")).is_some());
+        let own = child.key_denial(&key(SOURCE, "shop", "child"));
         assert!(own.unwrap().contains("its own manifests"));
         assert!(
-            child.is_below("Source/parent") && child.is_below("dev") && !child.is_below("Source/x")
+            child.is_delegated_from("Source/parent")
+                && child.is_delegated_from("dev")
+                && !child.is_delegated_from("Source/x")
         );
-        let cut = Tenancy::of("Source/shop/child", |key| {
+        let cut = Tenancy::resolve("Source/shop/child", |key| {
             find(key).filter(|_| key.name == "child")
         });
         assert!(
             cut.unwrap()
-                .objection_to_key(&key("Service", "shop/a", "w"))
+                .key_denial(&key("Service", "shop/a", "w"))
                 .is_some()
         );
-        assert_eq!(Tenancy::of("Source/gone", find), None);
-        assert_eq!(Tenancy::of("dev", find), Some(Tenancy::default()));
+        assert_eq!(Tenancy::resolve("Source/gone", find), None);
+        assert_eq!(Tenancy::resolve("dev", find), Some(Tenancy::default()));
     }
 }

@@ -1,4 +1,4 @@
-//! Drift: what is, where it differs from what git asks without a commit.
+//! Drift: differences between the live state and git that no commit caused.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ use crate::principal::Principal;
 use crate::spec::Spec;
 use crate::time::WallTime;
 
-/// Where the difference was seen.
+/// The layer in which drift was detected.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
 )]
@@ -21,9 +21,9 @@ use crate::time::WallTime;
 pub enum Plane {
     /// A kernel object differs from git.
     Specification,
-    /// Tasks differ from the specification by someone's hand.
+    /// A manual action changed the tasks.
     Placement,
-    /// What really runs differs: limits, processes, attributes.
+    /// The state on the node differs: limits, processes, attributes.
     Agent,
 }
 
@@ -33,17 +33,17 @@ pub enum Plane {
 )]
 #[serde(rename_all = "camelCase")]
 pub enum Severity {
-    /// A task was ended, and its scheduler replaces it.
+    /// A task was stopped, and its scheduler replaces it.
     Low,
-    /// How much runs, or where.
+    /// The scale or placement changed.
     #[default]
     Medium,
-    /// What runs, or what git may do.
+    /// The code that runs, or the permissions of git, changed.
     High,
 }
 
-/// How the names of what an agent reports begin that are about a task's program: `run/args`.
-pub const OF_PROGRAM: &str = "run/";
+/// The prefix of agent-reported paths that concern a task's program, such as `run/args`.
+pub const PROGRAM_PREFIX: &str = "run/";
 
 /// Whether the difference is still there.
 #[derive(
@@ -51,43 +51,44 @@ pub const OF_PROGRAM: &str = "run/";
 )]
 #[serde(rename_all = "camelCase")]
 pub enum DriftState {
-    /// It is.
+    /// Unresolved.
     Open,
-    /// It is not any more; kept for a while.
+    /// Resolved, and retained for a while.
     Healed,
 }
 
-/// What was changed by hand since git's word was accepted.
+/// The manual changes to an object since it was last accepted from git.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct ByHand {
-    /// The specification that was accepted from git; the one in force is another.
+pub struct ManualChanges {
+    /// The specification accepted from git, which differs from the active one.
     pub accepted: Spec,
-    /// What was set and still differs, in the order in which it was set; at most
-    /// [`ByHand::KEPT_FIELDS`], the newest.
-    pub fields: Vec<HandField>,
+    /// The fields that still differ, oldest change first; at most the newest
+    /// [`ManualChanges::MAX_FIELDS`].
+    pub fields: Vec<ManualField>,
 }
 
-/// A field that somebody set by hand.
+/// A manually set field.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct HandField {
+pub struct ManualField {
     /// A JSON pointer, `/spec/instances`.
     pub path: String,
     /// Who set it.
     pub by: Principal,
-    /// When.
+    /// When it was set.
     pub at: WallTime,
 }
 
-impl ByHand {
-    /// For how many fields it is known who set them.
-    pub const KEPT_FIELDS: usize = 100;
+impl ManualChanges {
+    /// Maximum number of fields whose author is recorded.
+    pub const MAX_FIELDS: usize = 100;
 
-    /// Who set the field at a pointer, something in it or what it is in; the last one who did.
-    pub fn who(&self, pointer: &str) -> Option<&Principal> {
-        let is_about =
-            |field: &&HandField| is_within(&field.path, pointer) || is_within(pointer, &field.path);
+    /// The last principal to set the field at a pointer, one of its children or one of its parents.
+    pub fn author_of(&self, pointer: &str) -> Option<&Principal> {
+        let is_about = |field: &&ManualField| {
+            is_within(&field.path, pointer) || is_within(pointer, &field.path)
+        };
         self.fields
             .iter()
             .rev()
@@ -96,9 +97,11 @@ impl ByHand {
     }
 }
 
-/// Names the objects that were changed by hand among those that are given, each at the generation
-/// that the last change came to.
-pub fn hands<'a>(changed: impl IntoIterator<Item = (&'a ObjectKey, u64)>) -> Digest {
+/// An order-independent digest of manually changed objects, each at the generation of its last
+/// change.
+pub fn manual_changes_digest<'a>(
+    changed: impl IntoIterator<Item = (&'a ObjectKey, u64)>,
+) -> Digest {
     let mut digest = Digester::default();
     for (key, generation) in changed.into_iter().collect::<BTreeSet<_>>() {
         digest.update(format!("{key}@{generation}\n").as_bytes());
@@ -106,7 +109,7 @@ pub fn hands<'a>(changed: impl IntoIterator<Item = (&'a ObjectKey, u64)>) -> Dig
     digest.finish()
 }
 
-/// Whether a JSON pointer is `other` or leads to something in it.
+/// Whether a JSON pointer equals `other` or points inside it.
 pub fn is_within(pointer: &str, other: &str) -> bool {
     pointer
         .strip_prefix(other)
@@ -122,17 +125,18 @@ pub struct FieldDrift {
     pub path: String,
     /// `changed`, `added`, `removed`, `killed`.
     pub op: String,
-    /// What git asks.
+    /// The value in git.
     pub desired: Value,
-    /// What is.
+    /// The live value.
     pub live: Value,
-    /// Who set it, where that is somebody else than the item names.
+    /// Who set it, if that differs from the item's author.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub changed_by: Option<Principal>,
 }
 
-/// One item of the drift report. Object, task, plane and paths name it while it is open; on the
-/// specification plane the paths may change as long as one stays: see [`DriftItem::is_same_as`].
+/// One item of the drift report. While open, it is identified by object, task, plane and paths; on
+/// the specification plane the paths may change as long as one remains: see
+/// [`DriftItem::is_same_as`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct DriftItem {
@@ -140,46 +144,46 @@ pub struct DriftItem {
     pub object: ObjectKey,
     /// The task that differs, on the planes placement and agent.
     pub task: Option<TaskId>,
-    /// Where it was seen.
+    /// The layer in which it was detected.
     pub plane: Plane,
-    /// Whether it is still there.
+    /// Whether it is open or healed.
     pub state: DriftState,
-    /// What happens about it.
+    /// Whether it is reverted or only reported.
     pub policy: DriftPolicy,
-    /// Where git says otherwise.
+    /// The location of the desired value in git.
     pub origin: Option<Origin>,
     /// What differs.
     pub fields: Vec<FieldDrift>,
-    /// Who did it, the last one of several; `unknown` where nobody can tell.
+    /// The author of the last change, or `unknown`.
     pub changed_by: Principal,
     /// When it was first seen.
     pub first_seen: WallTime,
-    /// When it was gone.
+    /// When it was resolved.
     pub healed_at: Option<WallTime>,
-    /// How often it was seen anew.
+    /// How often it has occurred.
     pub count: u32,
 }
 
 impl DriftItem {
     /// How many healed items the kernel keeps.
-    pub const KEPT_HEALED: usize = 100;
+    pub const MAX_HEALED: usize = 100;
     /// How many open items the kernel keeps.
-    pub const KEPT_OPEN: usize = 10_000;
-    /// How many bytes those together may have that are not of the agent plane, as JSON: the ledger
-    /// travels as one row.
-    pub const KEPT_OPEN_BYTES: usize = 2 << 20;
+    pub const MAX_OPEN: usize = 10_000;
+    /// Maximum total JSON size of the open items outside the agent plane, since they are sent as
+    /// one row.
+    pub const MAX_OPEN_BYTES: usize = 2 << 20;
 
-    /// Whether `other` is about the same difference. On the specification plane it is while the two
-    /// have a field in common: an object that somebody goes on changing by hand is one difference.
+    /// Whether `other` is the same drift. On the specification plane one common field suffices, so
+    /// repeated manual changes to an object form one item.
     pub fn is_same_as(&self, other: &DriftItem) -> bool {
         let is_about_the_same =
             self.object == other.object && self.task == other.task && self.plane == other.plane;
-        let goes_on =
-            || self.plane == Plane::Specification && self.paths().any(|path| other.names(path));
-        is_about_the_same && (self.paths().eq(other.paths()) || goes_on())
+        let overlaps =
+            || self.plane == Plane::Specification && self.paths().any(|path| other.has_path(path));
+        is_about_the_same && (self.paths().eq(other.paths()) || overlaps())
     }
 
-    /// How much it matters.
+    /// Its severity.
     pub fn severity(&self) -> Severity {
         let is_run = |path: &str| {
             path.split('/')
@@ -187,7 +191,7 @@ impl DriftItem {
         };
         let is_high = match self.plane {
             Plane::Placement => return Severity::Low,
-            Plane::Agent => self.paths().any(|path| path.starts_with(OF_PROGRAM)),
+            Plane::Agent => self.paths().any(|path| path.starts_with(PROGRAM_PREFIX)),
             Plane::Specification => {
                 RESERVED_KINDS.contains(&&*self.object.kind) || self.paths().any(is_run)
             }
@@ -201,10 +205,10 @@ impl DriftItem {
 
     /// Whether each field that differs here does so in `other`.
     pub fn is_covered_by(&self, other: &DriftItem) -> bool {
-        self.paths().all(|path| other.names(path))
+        self.paths().all(|path| other.has_path(path))
     }
 
-    fn names(&self, path: &str) -> bool {
+    fn has_path(&self, path: &str) -> bool {
         self.paths().any(|known| known == path)
     }
 
@@ -219,13 +223,13 @@ mod tests {
     use crate::object::Namespace;
 
     #[test]
-    fn the_last_one_who_set_a_field_or_what_it_is_in_is_named() {
-        let set = |path: &str, by: &str| HandField {
+    fn the_author_is_the_last_to_set_a_field_or_its_parent() {
+        let set = |path: &str, by: &str| ManualField {
             path: path.to_owned(),
             by: Principal::new(by, "cli"),
             at: WallTime(1),
         };
-        let by_hand = ByHand {
+        let by_hand = ManualChanges {
             accepted: Spec::default(),
             fields: vec![
                 set("/spec/instances", "alice"),
@@ -233,7 +237,7 @@ mod tests {
                 set("/spec/update/maxSurge", "carol"),
             ],
         };
-        let who = |path: &str| by_hand.who(path).map(|by| by.actor.as_str());
+        let who = |path: &str| by_hand.author_of(path).map(|by| by.actor.as_str());
         assert_eq!(who("/spec/instances"), Some("alice"));
         assert_eq!(who("/spec/update/maxSurge"), Some("carol"));
         assert_eq!(who("/spec/update/maxUnavailable"), Some("bob"));
@@ -242,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn a_difference_goes_on_while_a_field_of_it_does_on_the_specification_plane_only() {
+    fn overlapping_fields_are_the_same_drift_only_on_the_specification_plane() {
         let item = |plane, paths: &[&str]| DriftItem {
             object: ObjectKey::new("Service", Namespace::default_namespace(), "web"),
             task: None,

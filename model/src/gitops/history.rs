@@ -1,4 +1,4 @@
-//! History: what has become of the revisions of sources, with who and when.
+//! The deployment history: the outcome of each source's revisions, with author and time.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -8,7 +8,7 @@ use crate::object::ObjectKey;
 use crate::principal::Principal;
 use crate::time::{WallTime, rfc3339};
 
-/// What has happened.
+/// The kind of a history row.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
 )]
@@ -16,31 +16,31 @@ use crate::time::{WallTime, rfc3339};
 pub enum Outcome {
     /// A revision, or a part of it, was accepted.
     Applied,
-    /// What was changed by hand was put back.
+    /// A manual change was reverted.
     Restored,
     /// It has errors.
     Refused,
-    /// It waits.
+    /// It is held.
     Held,
-    /// A person has released it.
+    /// A user has released it.
     Confirmed,
-    /// All objects of the source do well with it.
+    /// All of the source's objects are healthy.
     Healthy,
-    /// One does not, and is not on its way.
+    /// An object is unhealthy and not progressing.
     Degraded,
-    /// A person has set a field, declared a source, stopped a task or skipped a workload.
+    /// A user has set a field, declared a source, stopped a task or skipped a workload.
     Edited,
-    /// An override has begun.
+    /// An override was set.
     Overridden,
-    /// An override was ended, or its time is over.
+    /// An override was lifted or has expired.
     Lifted,
-    /// The source is declared no more.
+    /// The source was removed.
     Removed,
 }
 
 impl Outcome {
-    /// As manifests and JSON have it.
-    pub fn word(self) -> &'static str {
+    /// Its name in manifests and JSON.
+    pub fn as_str(self) -> &'static str {
         match self {
             Self::Applied => "applied",
             Self::Restored => "restored",
@@ -61,123 +61,124 @@ impl Outcome {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum Operation {
-    /// It was made.
+    /// It was created.
     Created,
-    /// Its specification is another.
+    /// Its specification changed.
     Changed,
-    /// It has gone.
+    /// It was deleted.
     Removed,
-    /// Another source has it now.
+    /// Another source adopted it.
     Transferred,
-    /// It has this name now.
+    /// It was renamed to this key.
     Renamed,
-    /// It had this name until now; this follows the change that has the new one.
+    /// Its previous key. This directly follows the change with the new one.
     Formerly,
 }
 
 impl Operation {
-    /// Whether a generation has come of it.
-    pub fn sets(self) -> bool {
+    /// Whether it produces a new generation.
+    pub fn creates_generation(self) -> bool {
         matches!(self, Self::Created | Self::Changed)
     }
 }
 
-/// One object that was touched.
+/// A change to one object.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Change {
-    /// Which.
+    /// The object.
     pub object: ObjectKey,
-    /// How.
+    /// The kind of change.
     pub operation: Operation,
     /// Its generation afterwards.
     pub generation: u64,
-    /// Where its specification is another, as JSON pointers; never a value. They cover all that
-    /// differs: in place of too many, or too long ones, stands what they are in.
+    /// JSON pointers to the changed fields, never their values. They cover every difference: if
+    /// they are too many or too long, their parents are listed instead.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub fields: Vec<String>,
 }
 
 impl Change {
-    /// How many fields one names, at most.
+    /// Maximum number of fields per change.
     pub const MAX_FIELDS: usize = 10;
-    /// Most bytes of a field's pointer.
+    /// Maximum length of a field's pointer, in bytes.
     pub const MAX_POINTER: usize = 100;
 }
 
-/// One row of the history; `kelson history -o json` prints one a line.
+/// One row of the history; `kelson history -o json` prints one per line.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Happening {
     /// Counts up from 1, without gaps.
     pub number: u64,
-    /// The entry of the log.
+    /// The log index.
     pub index: Index,
-    /// When.
+    /// The wall-clock time.
     #[serde(with = "rfc3339")]
     #[schemars(with = "String")]
     pub at: WallTime,
-    /// Who: a person, the author of the commit, or the reconciler.
+    /// A user, the commit's author, or the reconciler.
     pub by: Principal,
     /// The source's name.
     pub source: String,
     /// The revision that it is about.
     pub revision: Option<Revision>,
-    /// What.
+    /// What happened.
     pub outcome: Outcome,
-    /// A sentence of at most [`Happening::MAX_MESSAGE`] characters.
+    /// A message of at most [`Happening::MAX_MESSAGE`] characters.
     pub message: String,
     /// The first [`Happening::MAX_CHANGES`] objects that were touched.
     pub changes: Vec<Change>,
-    /// How many more were.
+    /// The number of omitted changes.
     pub more: u64,
-    /// The digest of the plan that waits for approval, is approved, or is carried out by that.
+    /// The digest of the plan that awaits approval, was approved, or is applied under an approval.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub plan: Option<Digest>,
 }
 
 impl Happening {
-    /// How many rows are kept, at most.
-    pub const KEPT: usize = 5000;
-    /// How many changes and fields all rows together name, at most; beyond it the oldest rows go.
-    pub const KEPT_CHANGES: usize = 50_000;
-    /// How many changes one row names, at most.
+    /// Maximum number of retained rows.
+    pub const MAX_ROWS: usize = 5000;
+    /// Maximum total number of changes and fields in all rows. Beyond it, the oldest rows are
+    /// dropped.
+    pub const MAX_TOTAL_CHANGES: usize = 50_000;
+    /// Maximum number of changes per row.
     pub const MAX_CHANGES: usize = 1000;
-    /// Most characters of a message.
+    /// Maximum length of a message, in characters.
     pub const MAX_MESSAGE: usize = 500;
 
-    /// How many changes and fields it names.
-    pub fn named(&self) -> usize {
+    /// The number of its changes plus their fields.
+    pub fn change_count(&self) -> usize {
         self.changes.iter().map(|it| 1 + it.fields.len()).sum()
     }
 }
 
-/// The newest revision that was healthy before the last change, and has not failed since. `rows`:
-/// the newest first. Going back is no change, so that a second rollback goes further.
+/// The newest revision that was healthy before the last change and has not failed since. `rows` are
+/// newest first. A rollback does not count as a change, so a second rollback goes further back.
 pub fn last_good(rows: &[Happening]) -> Option<&Revision> {
     let is_applied = |row: &Happening| row.outcome == Outcome::Applied;
-    let came = |revision: &Option<Revision>| {
+    let first_applied = |revision: &Option<Revision>| {
         rows.iter()
             .rposition(|row| is_applied(row) && row.revision == *revision)
     };
-    let current = came(&rows.iter().find(|row| is_applied(row))?.revision)?;
-    let has_changed = |(place, row): &(usize, &Happening)| {
+    let current = first_applied(&rows.iter().find(|row| is_applied(row))?.revision)?;
+    let has_changed = |(position, row): &(usize, &Happening)| {
         is_applied(row)
             && !row.changes.is_empty()
-            && came(&row.revision) >= Some(current.max(*place))
+            && first_applied(&row.revision) >= Some(current.max(*position))
     };
-    let changed = came(&rows.iter().enumerate().find(has_changed)?.1.revision)?;
-    let is_good = |(place, row): &(usize, &Happening)| {
+    let changed = first_applied(&rows.iter().enumerate().find(has_changed)?.1.revision)?;
+    let is_good = |(position, row): &(usize, &Happening)| {
         row.outcome == Outcome::Healthy
-            && came(&row.revision) > Some(changed)
-            && !has_failed(row, rows.iter().take(*place).rev())
+            && first_applied(&row.revision) > Some(changed)
+            && !has_failed(row, rows.iter().take(*position).rev())
     };
     let (_, good) = rows.iter().enumerate().skip(changed).find(is_good)?;
     good.revision.as_ref()
 }
 
-/// Whether the revision of a row is degraded in the rows after it, the oldest first: itself, or one
-/// that has taken its place and changed nothing.
+/// Whether later rows, oldest first, show a row's revision as degraded, either itself or a
+/// successor that changed nothing.
 fn has_failed<'a>(row: &Happening, mut later: impl Iterator<Item = &'a Happening>) -> bool {
     let mut still_runs = true;
     later.any(|it| {

@@ -2,8 +2,8 @@
 
 pub mod declared;
 pub mod drift;
-pub mod guard;
 pub mod history;
 pub mod overrides;
+pub mod prune_guard;
 pub mod reason;
 pub mod source;

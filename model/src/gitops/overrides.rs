@@ -1,4 +1,5 @@
-//! Overrides: where a person, or a rule of promotion, says something else than the branch does.
+//! Overrides: suspensions, pins, promotions and approvals, which take precedence over a source's
+//! branch.
 
 use std::fmt;
 
@@ -11,22 +12,22 @@ use crate::principal::Principal;
 use crate::quantity::Millis;
 use crate::time::{WallTime, rfc3339};
 
-/// What an override says.
+/// The effect of an override.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub enum Order {
-    /// Nothing is applied and nothing put back: of this object, or of the whole source.
+    /// Pauses syncing and drift correction for this object, or for the whole source.
     Suspend(Option<ObjectKey>),
-    /// This revision is followed in place of the newest.
+    /// Deploys this revision instead of the newest.
     Pin(Revision),
-    /// This revision has come from the environment before; a pin goes before it.
+    /// Deploys this revision from the preceding environment. A pin takes precedence.
     Promote(Revision),
-    /// The plan with this digest may be carried out, once.
+    /// Allows the plan with this digest to be applied once.
     Approve(Digest),
 }
 
 impl Order {
-    /// Whether one takes the place of the other.
+    /// Whether this order supersedes `other`.
     pub fn replaces(&self, other: &Self) -> bool {
         match self {
             Self::Pin(_) => matches!(other, Self::Pin(_)),
@@ -35,8 +36,8 @@ impl Order {
         }
     }
 
-    /// What is so once it has ended.
-    pub fn ended(&self) -> String {
+    /// The message for lifting it.
+    pub fn lifted_message(&self) -> String {
         match self {
             Self::Suspend(Some(object)) => format!("{object} is no longer suspended"),
             Self::Approve(_) => "an approval is taken back".to_owned(),
@@ -57,37 +58,37 @@ impl fmt::Display for Order {
     }
 }
 
-/// An order with its author, reason and end.
+/// An order with its author, reason and expiry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Override {
-    /// What it says.
+    /// Its effect.
     pub order: Order,
-    /// Who has said it.
+    /// Its author.
     pub by: Principal,
-    /// Why; at most [`Override::MAX_REASON`] characters.
+    /// The reason; at most [`Override::MAX_REASON`] characters.
     pub reason: String,
-    /// When.
+    /// When it was set.
     #[serde(with = "rfc3339")]
     #[schemars(with = "String")]
     pub at: WallTime,
-    /// How long it holds from then; absent: until it is lifted.
+    /// Its duration; absent if it lasts until it is lifted.
     pub lasts: Option<Millis>,
 }
 
 impl Override {
-    /// Most overrides of one source.
-    pub const MOST: usize = 100;
-    /// Most characters of a reason.
+    /// Maximum number of overrides per source.
+    pub const MAX_PER_SOURCE: usize = 100;
+    /// Maximum length of a reason, in characters.
     pub const MAX_REASON: usize = 200;
 
-    /// When it ends by itself.
+    /// When it expires.
     pub fn until(&self) -> Option<WallTime> {
         Some(WallTime(self.at.0.saturating_add(self.lasts?.0)))
     }
 
-    /// Whether it has not ended.
-    pub fn holds(&self, now: WallTime) -> bool {
+    /// Whether it has not expired.
+    pub fn is_active(&self, now: WallTime) -> bool {
         self.until().is_none_or(|until| now < until)
     }
 }
@@ -106,24 +107,24 @@ impl fmt::Display for Override {
     }
 }
 
-/// Begins or ends an override.
+/// Sets or lifts an override.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct SetOverride {
     /// The source's name.
     pub source: String,
-    /// What it says.
+    /// Its effect.
     pub order: Order,
-    /// Whether the one that this order would replace ends, and none begins.
+    /// Whether to lift the override that this order would replace, instead of setting one.
     #[serde(default)]
     pub lifts: bool,
-    /// Why.
+    /// The reason to record.
     #[serde(default)]
     pub reason: String,
-    /// How long it holds; absent: until it is lifted.
+    /// Its duration; absent if it lasts until it is lifted.
     #[serde(default)]
     pub lasts: Option<Millis>,
-    /// Of a promotion: for how long the revision must have been healthy in the environment before.
+    /// For a promotion: how long the revision must have been healthy in the preceding environment.
     #[serde(default)]
     pub soak: Option<Millis>,
 }

@@ -1,6 +1,7 @@
-//! Reasons: the words by which programs tell one hold, or one wait, from another.
+//! Machine-readable reasons for holds and for skipped or deferred changes.
 //!
-//! A word that only a newer kernel knows is kept and shown as it came, and decides nothing.
+//! A reason that only a newer kernel knows is preserved and displayed verbatim, and matches no
+//! known one.
 
 use std::fmt;
 
@@ -12,12 +13,12 @@ macro_rules! words {
         #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
         pub enum $name {
             $($(#[$word_doc])* $word,)*
-            /// A word of a newer kernel.
+            /// A reason from a newer kernel.
             Other(String),
         }
 
         impl $name {
-            /// As people and scripts see it.
+            /// Its name in text and JSON.
             pub fn word(&self) -> &str {
                 match self {
                     $(Self::$word => stringify!($word),)*
@@ -64,90 +65,91 @@ macro_rules! words {
 words! {
     /// Why a revision, or a part of it, is held.
     HoldReason {
-        /// Too much would go at once.
+        /// Too many objects would be pruned at once.
         PruneGuard,
-        /// Objects go only with a person's word.
+        /// Pruning these objects requires confirmation.
         PruneConfirm,
         /// History was rewritten.
         ForcePush,
-        /// The branch was there and is not there now.
+        /// The branch no longer exists.
         BranchMissing,
-        /// The repository was there and is not there now.
+        /// The repository no longer exists.
         RepositoryMissing,
         /// The branch has no commit yet.
         Unborn,
-        /// The folder of the manifests is not in the revision.
+        /// The revision lacks the manifest directory.
         EmptyTree,
         /// The repository cannot be fetched.
         Unreachable,
         /// The credentials for the repository are missing, cannot be used, or are not accepted.
         BadCredentials,
-        /// The repository shows a commit before the one that is applied.
+        /// The fetched commit is an ancestor of the applied one.
         Behind,
-        /// A commit is not signed by anybody who may.
+        /// A commit has no trusted signature.
         Unverified,
-        /// A person has suspended the source.
+        /// A user has suspended the source.
         Suspended,
-        /// The plan waits for a person (`approve: manual`).
+        /// The plan awaits approval (`approve: manual`).
         Approval,
         /// No window allows it now, or one denies it.
         Window,
-        /// It has a fault, and the source takes all or nothing (`apply: atomic`).
+        /// It has a validation error, and the source applies all or nothing (`apply: atomic`).
         Atomic,
-        /// No revision has been healthy in the environment before.
+        /// No revision has been healthy in the preceding environment.
         Promotion,
-        /// The release of the applied revision ends first.
+        /// The release of the applied revision must finish first.
         Finishing,
         /// The source that declared it, or one further up, is gone.
         Orphaned,
-        /// The environment that it comes after is not there.
+        /// The preceding environment does not exist.
         EnvironmentMissing,
     }
 }
 
 words! {
-    /// Why an object is left as it is.
+    /// Why a change to an object is skipped or deferred.
     KeptReason {
-        /// Its file has a fault.
+        /// Its file has a validation error.
         BadFile,
-        /// Nothing is taken away while a file of the source has a fault.
+        /// Nothing is pruned while any file of the source has an error.
         FaultsElsewhere,
         /// `lifecycle.prune: never`.
         PruneNever,
-        /// Its kind, or its form, may come with a framework of the same commit.
+        /// Its kind or schema may come from a framework in the same commit.
         WaitsForFramework,
         /// The new version of its framework comes with the same commit, and is held.
         FrameworkHeld,
         /// Its revision is held as a whole.
         RevisionHeld,
-        /// It was changed by hand, and `lifecycle.drift` is `report`.
+        /// It was changed manually, and `lifecycle.drift` is `report`.
         DriftReported,
-        /// It is changed by hand again and again, and put back only after a pause.
+        /// It keeps being changed manually, so the revert is delayed.
         DriftPaused,
         /// Another source has accepted an object of this key.
         OtherSource,
         /// Its newest version was rolled back, and git still asks for it.
         RolledBack,
-        /// A framework that git has no more, while objects of its kinds are there.
+        /// A framework that was removed from git, but still has objects of its kinds.
         InUse,
-        /// Its change is released once others do well or have gone, and the windows are open.
+        /// Its change is released once others are healthy or deleted, and the sync windows are
+        /// open.
         WaitsForOthers,
-        /// It waits, and stands for those of its namespace with the same cause that are not listed.
+        /// It waits, and represents the unlisted objects of its namespace with the same cause.
         WaitsWithOthers,
-        /// A person has suspended it.
+        /// A user has suspended it.
         Suspended,
         /// Another source may be about to take it over.
         Transferring,
-        /// No manifest wants it, and its source may not touch it any more.
+        /// Its manifest was removed, but its source may no longer manage it.
         BeyondRights,
-        /// Another source has it, and this one wanted it before it was pinned.
+        /// Another source owns it, and this one declared it before it was pinned.
         WantedBeforePin,
     }
 }
 
 impl HoldReason {
-    /// Whether somebody wants it so: nothing has gone wrong.
-    pub fn is_planned(&self) -> bool {
+    /// Whether the hold is deliberate, not a failure.
+    pub fn is_intentional(&self) -> bool {
         matches!(
             self,
             Self::Suspended | Self::Approval | Self::Window | Self::Promotion | Self::Finishing
@@ -156,13 +158,13 @@ impl HoldReason {
 }
 
 impl KeptReason {
-    /// Whether the object is another source's, which is not to remove it.
-    pub fn wants(&self) -> bool {
+    /// Whether this source claims an object of another source, which must then not prune it.
+    pub fn is_claim(&self) -> bool {
         matches!(self, Self::OtherSource | Self::WantedBeforePin)
     }
 
     /// Whether the object waits for a framework of its commit, or for other objects.
-    pub fn waits(&self) -> bool {
+    pub fn is_waiting(&self) -> bool {
         matches!(
             self,
             Self::WaitsForFramework
@@ -178,7 +180,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reason_travels_as_its_word_and_one_of_a_newer_kernel_is_kept() {
+    fn a_reason_serializes_as_its_name_and_an_unknown_one_is_preserved() {
         for (json, reason) in [
             ("\"PruneGuard\"", HoldReason::PruneGuard),
             ("\"Eclipse\"", HoldReason::Other("Eclipse".to_owned())),
@@ -187,8 +189,8 @@ mod tests {
             assert_eq!(serde_json::to_string(&reason).ok().as_deref(), Some(json));
         }
         let known = KeptReason::from("WaitsForFramework".to_owned());
-        assert!(known.waits());
+        assert!(known.is_waiting());
         let newer = KeptReason::from("Waits".to_owned());
-        assert!(!newer.waits());
+        assert!(!newer.is_waiting());
     }
 }

@@ -1,4 +1,4 @@
-//! Sources: where manifests come from, and what the reconciler last said about them.
+//! The stored status of a source: its revisions, diagnostics, holds and overrides.
 
 use schemars::JsonSchema;
 use serde::de::IgnoredAny;
@@ -12,18 +12,17 @@ use crate::quantity::Millis;
 use crate::reason::{HoldReason, KeptReason};
 use crate::time::WallTime;
 
-/// One thing that is wrong with a manifest, a commit or a request; every one has a page under
-/// docs/errors.
+/// A diagnostic for a manifest, a commit or a request. Each code has a page under docs/errors.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Fault {
-    /// What kind of thing is wrong.
+    /// The error code.
     pub code: ToldCode,
-    /// Relative to the repository's root; empty where no file is at fault.
+    /// Relative to the repository root; empty if it concerns no file.
     pub file: String,
-    /// Begins at 1; 0 where no place is at fault.
+    /// Begins at 1; 0 without a position.
     pub line: u32,
-    /// Begins at 1, in characters; 0 where no place is at fault.
+    /// Begins at 1, in characters; 0 without a position.
     pub column: u32,
     /// What is wrong.
     pub message: String,
@@ -36,32 +35,31 @@ pub struct Fault {
     /// beginning.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub source_column: u32,
-    /// The line of the first character behind what is wrong; 0 where only its beginning is known.
+    /// The line of the span's exclusive end; 0 if only the start is known.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub end_line: u32,
-    /// The column of the first character behind what is wrong; 0 where only its beginning is known.
+    /// The column of the span's exclusive end; 0 if only the start is known.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub end_column: u32,
-    /// Other places that have to do with it; at most [`Fault::MAX_RELATED`].
+    /// Related locations; at most [`Fault::MAX_RELATED`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub related: Vec<Related>,
-    /// What to write instead, where that is known.
+    /// The suggested fix, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replacement: Option<Replacement>,
 }
 
 impl Fault {
-    /// Whether it keeps something of its revision back, by [`Code::keeps_back`]; one of a newer
-    /// kernel does.
-    pub fn keeps_back(&self) -> bool {
-        self.code.known().is_none_or(Code::keeps_back)
+    /// Whether it blocks part of its revision, by [`Code::is_blocking`]. An unknown code does.
+    pub fn is_blocking(&self) -> bool {
+        self.code.known().is_none_or(Code::is_blocking)
     }
 
-    /// Most places that one fault names besides its own.
+    /// Maximum number of related locations.
     pub const MAX_RELATED: usize = 4;
 
-    /// A fault of a whole file, or of none where `file` is empty.
-    pub fn of_file(
+    /// A diagnostic for a whole file, or for none if `file` is empty.
+    pub fn for_file(
         code: impl Into<ToldCode>,
         file: impl Into<String>,
         message: impl Into<String>,
@@ -84,7 +82,7 @@ impl Fault {
     }
 }
 
-/// Another place that has to do with a fault.
+/// A location related to a diagnostic.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Related {
@@ -94,30 +92,30 @@ pub struct Related {
     pub line: u32,
     /// Begins at 1, in characters.
     pub column: u32,
-    /// What stands there.
+    /// Describes the location.
     pub message: String,
 }
 
-/// What to write in place of a part of the fault's file.
+/// A suggested edit to the diagnostic's file.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Replacement {
-    /// The line of the first character that goes; begins at 1.
+    /// The first line of the replaced span; begins at 1.
     pub line: u32,
-    /// The column of the first character that goes; begins at 1, in characters.
+    /// The first column of the replaced span; begins at 1, in characters.
     pub column: u32,
-    /// The line of the first character that stays.
+    /// The line of the span's exclusive end.
     pub end_line: u32,
-    /// The column of the first character that stays; equal places mean that nothing goes.
+    /// The column of the span's exclusive end. An empty span is an insertion.
     pub end_column: u32,
-    /// What comes in its place; at most [`Replacement::MAX_TEXT`] bytes.
+    /// The new text; at most [`Replacement::MAX_TEXT`] bytes.
     pub text: String,
-    /// Whether this is what was meant beyond doubt, so that `kelson validate --fix` writes it.
+    /// Whether the fix is unambiguous, so that `kelson validate --fix` applies it.
     pub certain: bool,
 }
 
 impl Replacement {
-    /// Most bytes of the text.
+    /// Maximum length of the text, in bytes.
     pub const MAX_TEXT: usize = 2000;
 }
 
@@ -125,24 +123,24 @@ pub(crate) fn is_zero<T: Default + PartialEq>(number: &T) -> bool {
     *number == T::default()
 }
 
-/// Why a revision, or a part of it, is not applied although it could be.
+/// A hold: a condition that blocks a revision or part of it.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Held {
     /// `PruneGuard`, `ForcePush`, …
     pub reason: HoldReason,
-    /// The command that releases it, where one does.
+    /// The command that releases it, if any.
     pub confirm: Option<String>,
-    /// A sentence for people.
+    /// A human-readable message.
     pub message: String,
-    /// The objects that would go; of many, the first.
+    /// The affected objects; may be truncated.
     #[serde(default)]
     pub objects: Vec<ObjectKey>,
-    /// How many more would go than are named.
+    /// The number of omitted objects.
     #[serde(default, skip_serializing_if = "is_none_more")]
     pub more: u64,
-    /// Names what a confirmation releases: see [`Held::digest_of`]. Absent where nothing releases
-    /// it.
+    /// Identifies what a confirmation releases: see [`Held::digest_of`]. Absent if it cannot be
+    /// confirmed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub digest: Option<Digest>,
 }
@@ -152,9 +150,8 @@ fn is_none_more(more: &u64) -> bool {
 }
 
 impl Held {
-    /// Names what a confirmation of a hold releases: the kind of hold, the revision, and the
-    /// objects that would go, in any order. A confirmation that was given for other objects is one
-    /// of another digest.
+    /// The digest of a hold's reason, revision and affected objects, in any order. A confirmation
+    /// for other objects therefore does not match.
     pub fn digest_of<'a>(
         reason: &HoldReason,
         revision: &Revision,
@@ -166,7 +163,7 @@ impl Held {
     }
 }
 
-/// A person's word that one hold is released.
+/// A user's confirmation that releases one hold.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Release {
@@ -176,17 +173,17 @@ pub struct Release {
     pub digest: Digest,
 }
 
-/// How much one revision took away without a person's word.
+/// The objects that one revision pruned automatically.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Pruned {
-    /// When.
+    /// The time of the prune.
     pub at: WallTime,
     /// How many objects.
     pub objects: u32,
 }
 
-/// One object that a plan leaves as it is, and why.
+/// An object whose change a plan skips or defers.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Kept {
@@ -194,33 +191,33 @@ pub struct Kept {
     pub object: ObjectKey,
     /// `WaitsForFramework`, `PruneNever`, `DriftReported`, …
     pub reason: KeptReason,
-    /// A sentence, and what ends the wait.
+    /// A human-readable reason, including what ends the wait.
     pub message: String,
 }
 
-/// A field of earlier versions that says nothing any more: it is read, and not written.
+/// An obsolete field, which is accepted when reading and never written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Forgotten;
+pub struct IgnoredField;
 
-impl<'de> Deserialize<'de> for Forgotten {
+impl<'de> Deserialize<'de> for IgnoredField {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         IgnoredAny::deserialize(from).map(|_| Self)
     }
 }
 
-/// What the kernel keeps of one source.
+/// The kernel's record of one source.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct SourceRecord {
     /// `dev`.
     pub name: String,
-    /// The branch that is followed.
+    /// The tracked branch.
     pub branch: String,
     /// The newest revision that was seen.
     pub observed: Option<Revision>,
     /// The newest revision of which anything was accepted, or that had no error.
     pub applied: Option<Revision>,
-    /// Whether the two agree and nothing is at fault.
+    /// Whether the two agree and there are no errors.
     pub sync: Sync,
     /// The first of `holds`.
     pub held: Option<Held>,
@@ -230,62 +227,62 @@ pub struct SourceRecord {
     /// What is wrong with `observed`; at most 1,000.
     #[serde(default)]
     pub errors: Vec<Fault>,
-    /// What earlier versions stored here says nothing any more.
+    /// Obsolete; only older versions wrote it.
     #[serde(default, skip_serializing)]
-    pub confirmed: Forgotten,
-    /// The holds of `observed` that a person has released.
+    pub confirmed: IgnoredField,
+    /// The holds of `observed` that a user has released.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub released: Vec<Release>,
-    /// What recent revisions took away, oldest first; at most [`SourceRecord::KEPT_PRUNED`].
+    /// Recent prunes, oldest first; at most [`SourceRecord::MAX_PRUNE_RECORDS`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub pruned: Vec<Pruned>,
-    /// Over which time the prune guard counts; absent: its reconciler has not said.
+    /// The prune guard's time window; absent until the reconciler reports it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub prune_window: Option<Millis>,
-    /// What the plan for `observed` leaves as it is; of very many, the first.
+    /// The changes in `observed` that the plan skips or defers; may be truncated.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub kept: Vec<Kept>,
-    /// How many objects wait for a framework beside those in `kept`.
+    /// The number of objects that wait for a framework and are omitted from `kept`.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub waiting_more: u32,
-    /// Who made `observed`, as git says.
+    /// The author of `observed`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub observed_by: Option<String>,
-    /// Who made `applied`, as git says.
+    /// The author of `applied`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub applied_by: Option<String>,
-    /// Where something else is said than the branch does; some may have ended.
+    /// Its overrides, which may include expired ones.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub overrides: Vec<Override>,
-    /// How `applied` has turned out; absent: that is not known yet.
+    /// The health of `applied`, once it is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub fate: Option<Fate>,
-    /// Names all that the source asked for when a plan last passed its approval and its windows:
-    /// what is left of that needs no approval again. Absent where it has neither.
+    pub fate: Option<RevisionHealth>,
+    /// The digest of the desired state when a plan last passed approval and sync windows. Its
+    /// remaining changes need no new approval. Absent if the source uses neither.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub consent: Option<Digest>,
-    /// The entry that last asked for a fetch.
+    /// The log index of the last fetch request.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub asked: Index,
 }
 
-/// How a revision has turned out.
+/// The health of an applied revision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct Fate {
-    /// The worst of the source's objects, once all of the revision is released.
+pub struct RevisionHealth {
+    /// The worst health of the source's objects, once the revision is fully released.
     pub health: Health,
-    /// Since when.
+    /// When it reached that health.
     pub since: WallTime,
-    /// The last of Healthy and Degraded that it was.
+    /// The last settled health: Healthy or Degraded.
     pub settled: Health,
 }
 
 impl SourceRecord {
-    /// Of how many objects it is kept why a plan leaves them as they are.
+    /// Maximum number of entries in `kept`.
     pub const MAX_KEPT: usize = 300;
 
-    /// The objects that it wants and that another source has; of very many, the first.
+    /// The objects that it declares and another source owns; may be truncated.
     pub fn claims(&self) -> impl Iterator<Item = &ObjectKey> {
         let claims = self
             .kept
@@ -294,21 +291,21 @@ impl SourceRecord {
         claims.map(|kept| &kept.object)
     }
 
-    /// The overrides that have not ended.
-    pub fn in_force(&self, now: WallTime) -> impl Iterator<Item = &Override> {
-        self.overrides.iter().filter(move |it| it.holds(now))
+    /// The unexpired overrides.
+    pub fn active_overrides(&self, now: WallTime) -> impl Iterator<Item = &Override> {
+        self.overrides.iter().filter(move |it| it.is_active(now))
     }
 
     /// The override that suspends just this object or, without one, the whole source.
     pub fn suspension(&self, object: Option<&ObjectKey>, now: WallTime) -> Option<&Override> {
-        let is_it =
+        let is_match =
             |it: &&Override| matches!(&it.order, Order::Suspend(of) if of.as_ref() == object);
-        self.in_force(now).find(is_it)
+        self.active_overrides(now).find(is_match)
     }
 
-    /// The revision that is followed in place of the newest, and by what.
+    /// The pinned or promoted revision, with its override.
     pub fn pin(&self, now: WallTime) -> Option<(&Revision, &Override)> {
-        let pins = self.in_force(now).filter_map(|it| match &it.order {
+        let pins = self.active_overrides(now).filter_map(|it| match &it.order {
             Order::Pin(revision) => Some((0, revision, it)),
             Order::Promote(revision) => Some((1, revision, it)),
             Order::Suspend(_) | Order::Approve(_) => None,
@@ -317,30 +314,30 @@ impl SourceRecord {
         first.map(|(_, revision, by)| (revision, by))
     }
 
-    /// Whether a person has approved the plan with this digest.
+    /// Whether a user has approved the plan with this digest.
     pub fn is_approved(&self, plan: &Digest, now: WallTime) -> bool {
-        let is_it = |it: &Override| matches!(&it.order, Order::Approve(of) if of == plan);
-        self.in_force(now).any(is_it)
+        let is_match = |it: &Override| matches!(&it.order, Order::Approve(of) if of == plan);
+        self.active_overrides(now).any(is_match)
     }
 
-    /// Whether a person has approved the plan with this digest, or released it from its hold.
+    /// Whether a user has approved the plan with this digest, or released its hold.
     pub fn has_approval(&self, plan: &Digest, now: WallTime) -> bool {
-        let is_it = |it: &Release| it.reason == HoldReason::Approval && it.digest == *plan;
-        self.released.iter().any(is_it) || self.is_approved(plan, now)
+        let is_match = |it: &Release| it.reason == HoldReason::Approval && it.digest == *plan;
+        self.released.iter().any(is_match) || self.is_approved(plan, now)
     }
 
-    /// The worst of its objects, as far as that is told.
+    /// The worst reported health of its objects.
     pub fn health(&self) -> Health {
         match self.fate {
             None => Health::Progressing,
-            Some(_) if self.is_off_trial() => Health::Healthy,
+            Some(_) if self.deviates_from_branch() => Health::Healthy,
             Some(fate) => fate.health,
         }
     }
 
-    /// What is so of one that is off trial and has these overrides, behind its name. Of other
-    /// causes than a pin or a suspension the kernel does not keep which it is.
-    pub fn off_trial(overrides: &[Override]) -> String {
+    /// Describes how a source with these overrides deviates from its branch, as a phrase to follow
+    /// its name. The kernel records no cause other than a pin or a suspension.
+    pub fn deviation_reason(overrides: &[Override]) -> String {
         let other = "is at a commit that is not known to be on its branch, \
             or has manual changes (see `kelson drift -A`)";
         let mut orders = overrides.iter().map(|it| &it.order);
@@ -348,27 +345,27 @@ impl SourceRecord {
         order.map_or_else(|| other.to_owned(), |order| format!("is {order}"))
     }
 
-    /// Whether it does well, but not as its branch asks, so that nothing soaks in it.
-    pub fn is_off_trial(&self) -> bool {
+    /// Whether it is healthy but deviates from its branch, so that no soak time accrues.
+    pub fn deviates_from_branch(&self) -> bool {
         self.fate.is_some_and(|it| it.health == Health::Suspended)
     }
 
-    /// The applied revision, where it does well, and since when.
+    /// The applied revision, if it is healthy, and since when.
     pub fn healthy(&self) -> Option<(&Revision, WallTime)> {
         let fate = self.fate.filter(|fate| fate.health == Health::Healthy)?;
         Some((self.applied.as_ref()?, fate.since))
     }
 
-    /// The applied revision, where it does well, and when it will have done so for `soak`.
+    /// The applied revision, if it is healthy, and when it completes `soak`.
     pub fn soaked(&self, soak: Millis) -> Option<(&Revision, WallTime)> {
         let (revision, since) = self.healthy()?;
         Some((revision, WallTime(since.0.saturating_add(soak.0))))
     }
 
-    /// How many revisions that took something away are remembered one by one.
-    pub const KEPT_PRUNED: usize = 100;
+    /// Maximum number of individually recorded prunes.
+    pub const MAX_PRUNE_RECORDS: usize = 100;
 
-    /// How many objects were taken away without a person's word in the time before `now`.
+    /// The number of objects pruned automatically within `window` before `now`.
     pub fn pruned_within(&self, window: Millis, now: WallTime) -> usize {
         let since = now.0.saturating_sub(window.0);
         let recent = self.pruned.iter().filter(|pruned| pruned.at.0 > since);
@@ -384,7 +381,7 @@ mod tests {
     use crate::object::Namespace;
 
     #[test]
-    fn what_earlier_versions_stored_of_a_source_is_read_and_not_written_again() {
+    fn obsolete_fields_are_read_but_not_written() {
         let revision = "a".repeat(40);
         for confirmed in [format!("\"{revision}\""), "null".to_owned()] {
             let text = format!(
@@ -398,7 +395,7 @@ mod tests {
     }
 
     #[test]
-    fn a_digest_names_the_kind_of_hold_the_revision_and_the_objects_in_any_order() {
+    fn a_hold_digest_covers_reason_revision_and_objects_in_any_order() {
         let key = |name: &str| ObjectKey::new("Service", Namespace::default_namespace(), name);
         let (a, b) = (key("a"), key("b"));
         let revision = |digit: &str| digit.repeat(40).parse::<Revision>();
@@ -422,7 +419,7 @@ mod tests {
     }
 
     #[test]
-    fn what_went_before_the_window_is_not_counted() {
+    fn prunes_before_the_window_are_not_counted() {
         let pruned = |at, objects| Pruned {
             at: WallTime(at),
             objects,

@@ -21,7 +21,7 @@ pub const GROUP_SLOT: &str = "SERVICE_SLOT";
 pub const HOST_ID: &str = "network.host";
 /// The agent attribute with its IP address, if it advertises a host name.
 pub const HOST_IP: &str = "network.ip";
-/// The most names that one agent can subscribe to.
+/// Maximum number of names that one agent can subscribe to.
 pub const MAX_SUBSCRIPTIONS: usize = 10_000;
 
 /// Identifies a service or a route.
@@ -35,7 +35,7 @@ pub struct ScopedName {
 
 impl ScopedName {
     /// The name of an object, without its kind.
-    pub fn of(key: &ObjectKey) -> Self {
+    pub fn from_key(key: &ObjectKey) -> Self {
         Self {
             namespace: key.namespace.clone(),
             name: key.name.clone(),

@@ -1,4 +1,4 @@
-//! Agents: machines that run tasks.
+//! An agent's description, state, ports and devices.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +23,7 @@ pub struct ProxyReport {
     pub repairs: u64,
 }
 
-/// The ports that an agent may give to tasks, both ends included.
+/// The inclusive range of ports that an agent allocates to tasks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct PortRange {
@@ -49,29 +49,29 @@ pub enum AgentState {
     /// Its session is alive.
     #[default]
     Ready,
-    /// Its session has ended; its tasks are left alone for now, and it is offered no more.
+    /// Its session has ended. It is no longer offered, but its tasks are left alone for now.
     Unreachable,
     /// It will not come back; its tasks are lost.
     Gone,
 }
 
-/// The devices that make up a resource, by its name: each is an individual with an id.
+/// Device IDs by resource name.
 pub type Devices = BTreeMap<String, Vec<String>>;
 
-/// Most devices of one agent.
-pub const MOST_DEVICES: usize = 256;
+/// Maximum number of devices per agent.
+pub const MAX_DEVICES: usize = 256;
 
-/// Says what is wrong with the devices that an agent declares, if anything.
+/// Validates the devices that an agent declares.
 ///
 /// # Errors
-/// There are at most [`MOST_DEVICES`], each of a resource that has a name, with an id that no other
-/// of it has: 1 to 128 visible ASCII characters without a comma, since tasks are told of several
-/// with commas between.
+/// There are more than [`MAX_DEVICES`], a resource name is invalid, or an ID is invalid or repeated
+/// within its resource. An ID has 1 to 128 visible ASCII characters and no comma, since tasks
+/// receive comma-separated lists.
 pub fn check_devices(devices: &Devices) -> Result<(), String> {
     let count: usize = devices.values().map(Vec::len).sum();
-    if count > MOST_DEVICES {
+    if count > MAX_DEVICES {
         return Err(format!(
-            "an agent can have at most {MOST_DEVICES} devices, not {count}"
+            "an agent can have at most {MAX_DEVICES} devices, not {count}"
         ));
     }
     let is_visible = |byte: u8| byte.is_ascii_graphic() && byte != b',';
@@ -92,26 +92,26 @@ pub fn check_devices(devices: &Devices) -> Result<(), String> {
     Ok(())
 }
 
-/// What an agent says about itself when it attaches.
+/// The description that an agent sends when it attaches.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct AgentDescription {
-    /// The machine's name.
+    /// The node's name.
     pub name: String,
     /// The address under which its tasks are reached.
     pub address: String,
-    /// What it has to give.
+    /// Its allocatable resources.
     pub resources: Resources,
     /// The devices that make up some of these.
     #[serde(default)]
     pub devices: Devices,
-    /// The ports it has to give.
+    /// Its port range for tasks.
     pub ports: PortRange,
     /// Labels, among them what isolation is enforced: `isolation.memory: enforced(cgroup-v1)`.
     pub attributes: BTreeMap<String, String>,
-    /// The process id of the agent, for people.
+    /// The agent's PID, for display.
     pub pid: u32,
-    /// Its version, for people.
+    /// Its version, for display.
     pub version: String,
 }
 
@@ -120,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_device_has_an_id_of_its_own_and_there_are_not_too_many() {
+    fn device_ids_are_unique_and_their_number_is_limited() {
         let check = |resource: &str, ids: &[&str]| {
             let ids = ids.iter().map(|id| (*id).to_owned()).collect();
             check_devices(&Devices::from([(resource.to_owned(), ids)]))

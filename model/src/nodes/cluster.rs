@@ -1,5 +1,5 @@
-//! `kind: Cluster`: which program members and agents run; and what a machine and its kernel say to
-//! each other while one program takes the place of another.
+//! `kind: Cluster`, which selects the binaries of members and agents, and the messages of the
+//! self-upgrade protocol.
 
 use std::fmt;
 
@@ -12,46 +12,46 @@ use crate::quantity::Millis;
 use crate::spec::Spec;
 use crate::time::{ClusterTime, WallTime};
 
-/// The kind that names the programs of a cluster.
+/// The kind that selects a cluster's binaries.
 pub const CLUSTER: &str = "Cluster";
-/// The attribute by which an agent that has a signer pinned says the digest of its program.
-pub const PROGRAM: &str = "program.digest";
+/// The attribute with an agent's binary digest, advertised if it has a pinned signer.
+pub const BINARY_DIGEST_ATTRIBUTE: &str = "program.digest";
 
 /// The specification of a Cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ClusterSpec {
-    /// What members run.
+    /// The binary of members.
     pub kernel: ProgramName,
-    /// What agents run; absent: the same.
+    /// The binary of agents; by default the same.
     pub agents: Option<ProgramName>,
-    /// How many agents are replaced at a time.
+    /// The number of agents that are upgraded concurrently.
     pub agents_at_once: usize,
-    /// How long a machine may take to fetch its program, and to come back with it.
+    /// How long a node may take to fetch its binary and restart with it.
     pub deadline: Millis,
-    /// How long it has to stay before its turn is over.
+    /// How long it must then stay healthy before its upgrade is complete.
     pub min_healthy_time: Millis,
-    /// How long the way back stays open once all are replaced.
+    /// How long a rollback remains possible after all nodes are upgraded.
     pub soak: Millis,
 }
 
 impl ClusterSpec {
-    /// Most agents that are replaced at a time.
-    pub const MOST_AT_ONCE: usize = 100;
+    /// Maximum number of agents that are upgraded concurrently.
+    pub const MAX_AGENTS_AT_ONCE: usize = 100;
 
-    /// Reads a normalised specification.
+    /// Reads a normalized specification.
     ///
     /// # Errors
-    /// What is wrong with it, in words.
+    /// The deserialization error.
     pub fn from_spec(spec: &Spec) -> Result<Self, String> {
         serde_json::from_str(spec.text()).map_err(|error| error.to_string())
     }
 }
 
-/// Names a program.
+/// Identifies a Kelson binary.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ProgramName {
-    /// What `kelson version` says.
+    /// The output of `kelson version`.
     pub version: String,
     /// The sha256 of its file.
     pub digest: Digest,
@@ -65,69 +65,69 @@ impl fmt::Display for ProgramName {
     }
 }
 
-/// A signer's word that machines may run a program.
+/// A signature that authorizes nodes to run a binary.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SignedProgram {
-    /// Which.
+    /// The binary.
     pub name: ProgramName,
-    /// Its bytes.
+    /// Its size in bytes.
     pub size: u64,
     /// When it was signed.
     #[serde(with = "crate::time::rfc3339")]
     #[schemars(with = "String")]
     pub signed_at: WallTime,
-    /// Ed25519 of the above, in hex digits.
+    /// The Ed25519 signature of the fields above, in hex.
     pub signature: String,
 }
 
-/// A program that the members hold.
+/// A binary stored on the members.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Program {
-    /// What it is.
+    /// Its identity and signature.
     pub signed: SignedProgram,
-    /// The blobs that are its file, one after the other.
+    /// The blobs that make up its file, in order.
     pub parts: Vec<Digest>,
 }
 
 impl Program {
-    /// The bytes of each part but the last.
+    /// The size of each part but the last.
     pub const PART_BYTES: u64 = 16 << 20;
-    /// Most bytes of a program.
-    pub const MOST_BYTES: u64 = 512 << 20;
+    /// Maximum size of a binary.
+    pub const MAX_BYTES: u64 = 512 << 20;
 }
 
-/// What people may ask of upgrades, POST /v1/cluster.
+/// An upgrade operation, POST /v1/cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub enum ClusterChange {
-    /// Keeps a program whose parts are stored.
+    /// Registers a binary whose parts are already stored.
     Upload(Program),
-    /// Lets an upgrade go on that is halted, or waits for workloads.
+    /// Continues an upgrade that is halted or waiting for workloads.
     Retry,
 }
 
-/// Such a change, with who asks.
+/// An upgrade operation with its caller.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ClusterRequest {
-    /// Who asks.
+    /// The caller.
     pub principal: Principal,
-    /// What is asked.
+    /// The operation.
     pub change: ClusterChange,
 }
 
-/// A process whose program can be replaced.
+/// A node whose binary can be upgraded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Machine {
+pub enum UpgradeNode {
     /// A member of the kernel.
     Member(MemberId),
     /// An agent.
     Agent(AgentId),
 }
 
-impl fmt::Display for Machine {
+impl fmt::Display for UpgradeNode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Member(id) => id.fmt(f),
@@ -136,43 +136,46 @@ impl fmt::Display for Machine {
     }
 }
 
-/// What a machine is to know, GET /v1/cluster/replacement.
+/// A node's upgrade instructions, GET /v1/cluster/replacement.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ReplacementAnswer {
-    /// The program with which the cluster counts on it; absent: it does not, or with none.
+    /// The binary that the cluster has recorded for it; absent if the node is not counted or has
+    /// none.
     pub runs: Option<Digest>,
-    /// What it is to do; absent: nothing.
+    /// Its upgrade order, if any.
     pub order: Option<ReplacementOrder>,
 }
 
-/// Tells a machine to run another program.
+/// Orders a node to run another binary.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ReplacementOrder {
-    /// When it was given, which names it.
+    /// When it was issued, which also identifies it.
     pub given: ClusterTime,
-    /// The program.
+    /// The binary.
     pub program: SignedProgram,
-    /// Which version of the cluster that has to work with; absent for an agent.
+    /// The cluster version that the binary must support; absent for an agent.
     pub cluster_version: Option<u32>,
-    /// Whether it may go over now; else it fetches and tries the program, and says so.
+    /// Whether it may switch now. Otherwise it only fetches and tests the binary, and reports that.
     pub may_go: bool,
-    /// Whether its program is named no more: a machine that has not gone over gives it back.
+    /// Whether the binary is no longer selected. A node that has not switched then abandons the
+    /// order.
     #[serde(default)]
     pub is_withdrawn: bool,
-    /// How long the cluster waits for it, where it may go.
+    /// How long the cluster waits for it once it may switch.
     pub patience: Millis,
 }
 
-/// What a machine says, POST /v1/cluster/replacement.
+/// A node's upgrade report, POST /v1/cluster/replacement.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub enum ProgramNews {
-    /// A member has started with this program, or installed it. An agent says it when it attaches.
+    /// A member has started with this binary, or installed it. An agent reports this when it
+    /// attaches.
     Runs(Digest),
-    /// The program of this order is there, and was tried.
+    /// This order's binary was fetched and tested.
     Prepared(ClusterTime),
-    /// This order cannot be carried out, and why; it runs what it ran before.
+    /// This order failed, with the reason. The node still runs its previous binary.
     Failed(ClusterTime, String),
 }

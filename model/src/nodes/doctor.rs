@@ -1,4 +1,4 @@
-//! What `kelson doctor` finds in a data directory.
+//! The report of `kelson doctor` on a data directory.
 
 use serde::{Deserialize, Serialize};
 
@@ -12,41 +12,41 @@ pub struct DoctorReport {
     pub api_version: String,
     /// Always `DoctorReport`.
     pub kind: String,
-    /// Whether a member can start on it with all that it ever acknowledged.
+    /// Whether a member can start on it with every entry that it acknowledged.
     pub healthy: bool,
     /// The cluster that it belongs to.
     pub cluster: String,
     /// The member's number.
     pub member: u64,
-    /// The term of its last ballot.
+    /// The term of its last vote.
     pub term: u64,
     /// The log.
     pub log: LogFinding,
     /// Snapshots that can be used, the oldest first.
     pub snapshots: Vec<SnapshotFinding>,
-    /// The state, as far as the log is known to be agreed upon.
+    /// The state up to the last entry known to be committed.
     pub state: StateFinding,
     /// Blobs that are stored.
     pub blobs: u64,
-    /// What is as it may be after a crash, a sentence each.
+    /// Harmless findings that are expected after a crash.
     pub notes: Vec<String>,
-    /// What is damaged, missing or contradicts itself, a sentence each.
+    /// Damage, missing data and inconsistencies.
     pub faults: Vec<String>,
 }
 
-/// What was found of the log.
+/// A summary of the log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct LogFinding {
-    /// Files.
+    /// The number of segment files.
     pub segments: u64,
     /// Its first entry.
     pub first: Option<Index>,
     /// The last entry, in log or snapshot.
     pub last: Option<Index>,
-    /// The term of that entry. Of two logs, that with the higher one is newer, however long.
+    /// The term of that entry. The log with the higher term is newer, regardless of length.
     pub last_term: Option<u64>,
-    /// Up to which entry it is known to be agreed upon.
+    /// The last entry known to be committed.
     pub committed: Option<Index>,
 }
 
@@ -60,17 +60,17 @@ pub struct SnapshotFinding {
     pub bytes: u64,
 }
 
-/// What was found of the state.
+/// A summary of the state.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct StateFinding {
-    /// The entry that it is after.
+    /// The last applied entry.
     pub index: Index,
-    /// Names its content; equal on every member at the same entry.
+    /// Its hash, equal on every member at the same index.
     pub hash: String,
     /// Objects.
     pub objects: u64,
-    /// Tasks, ended ones included.
+    /// Tasks, including terminated ones.
     pub tasks: u64,
     /// Agents.
     pub agents: u64,

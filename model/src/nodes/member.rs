@@ -1,4 +1,4 @@
-//! Members of the kernel: what each says about itself, and what people may ask of them.
+//! Kernel members: their descriptions, status and membership changes.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -7,7 +7,7 @@ use crate::id::MemberId;
 use crate::principal::Principal;
 use crate::report::API_VERSION;
 
-/// Which versions of the cluster a program can work with.
+/// The range of cluster versions that a binary supports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Supports {
@@ -17,43 +17,43 @@ pub struct Supports {
     pub newest: u32,
 }
 
-/// What a member says about itself.
+/// A member's self-description.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct MemberDescription {
-    /// A name for people, `[a-z0-9-]`, 1 to 63 characters.
+    /// A display name, `[a-z0-9-]`, 1 to 63 characters.
     pub name: String,
     /// Where it listens, `host:port`.
     pub address: String,
-    /// Of its program; empty: it has not come yet.
+    /// Its binary's version; empty until it has joined.
     pub version: String,
-    /// Which versions of the cluster it can work with.
+    /// The cluster versions that it supports.
     pub supports: Supports,
 }
 
 impl MemberDescription {
-    /// Longest name, in bytes.
-    pub const NAME_BYTES: usize = 63;
-    /// Longest address, in bytes.
-    pub const ADDRESS_BYTES: usize = 261;
-    /// Longest version, in bytes.
-    pub const VERSION_BYTES: usize = 64;
+    /// Maximum length of a name.
+    pub const MAX_NAME_BYTES: usize = 63;
+    /// Maximum length of an address.
+    pub const MAX_ADDRESS_BYTES: usize = 261;
+    /// Maximum length of a version.
+    pub const MAX_VERSION_BYTES: usize = 64;
 
-    /// What is wrong with it, where something is.
-    pub fn objection(&self) -> Option<String> {
+    /// The validation error, if any.
+    pub fn validation_error(&self) -> Option<String> {
         let is_name = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
         if self.name.is_empty()
-            || self.name.len() > Self::NAME_BYTES
+            || self.name.len() > Self::MAX_NAME_BYTES
             || !self.name.chars().all(is_name)
         {
             return Some("a member name must be 1 to 63 characters of a-z, 0-9 and -".to_owned());
         }
         let port = self.address.rsplit_once(':').map(|(_, port)| port);
         let is_port = port.is_some_and(|port| port.parse::<u16>().is_ok_and(|port| port > 0));
-        if !is_port || self.address.len() > Self::ADDRESS_BYTES {
+        if !is_port || self.address.len() > Self::MAX_ADDRESS_BYTES {
             return Some(format!("'{}' is not host:port", short(&self.address)));
         }
-        (self.version.len() > Self::VERSION_BYTES)
+        (self.version.len() > Self::MAX_VERSION_BYTES)
             .then(|| "a version must be at most 64 bytes".to_owned())
     }
 }
@@ -62,45 +62,45 @@ fn short(text: &str) -> String {
     text.chars().take(80).collect()
 }
 
-/// What people may ask of the members.
+/// A membership change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub enum MemberChange {
-    /// Makes room for a further member, which comes by itself once it runs there.
+    /// Registers a new member, which joins once it starts at that address.
     Add {
         /// Its name.
         name: String,
         /// Where it will listen.
         address: String,
     },
-    /// Lets a learner vote, once it has caught up.
+    /// Promotes a learner to voter once it has caught up.
     Promote {
-        /// Which one.
+        /// The learner.
         member: MemberId,
     },
-    /// Takes a member out for good.
+    /// Removes a member permanently.
     Remove {
-        /// Which one.
+        /// The member.
         member: MemberId,
     },
     /// Makes a voter the leader.
     Transfer {
-        /// Which one.
+        /// The new leader.
         member: MemberId,
     },
 }
 
-/// A change of the members, with who asks.
+/// A membership change with its caller.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct MemberRequest {
-    /// Who asks.
+    /// The caller.
     pub principal: Principal,
-    /// What is asked.
+    /// The change.
     pub change: MemberChange,
 }
 
-/// Which member a change was about.
+/// The member that a change affected.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct MemberAnswer {
@@ -108,25 +108,25 @@ pub struct MemberAnswer {
     pub member: String,
 }
 
-/// Whether a member's confirmation counts.
+/// A member's Raft role.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum MemberRole {
-    /// It does.
+    /// It counts towards the quorum.
     Voter,
-    /// It follows, and does not count.
+    /// It replicates the log but does not vote.
     Learner,
 }
 
-/// How a member does.
+/// A member's Raft state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum MemberState {
-    /// It leads.
+    /// It is the leader.
     Leader,
-    /// It follows.
+    /// It is a follower.
     Follower,
-    /// The leader does not reach it.
+    /// The leader cannot reach it.
     Unreachable,
 }
 
@@ -140,15 +140,15 @@ pub struct MemberRow {
     pub name: String,
     /// Where it listens.
     pub address: String,
-    /// Whether its confirmation counts.
+    /// Its Raft role.
     pub role: MemberRole,
-    /// How it does.
+    /// Its Raft state.
     pub state: MemberState,
-    /// Up to where it has the log; absent: not known.
+    /// Its last replicated log index, if known.
     pub index: Option<u64>,
     /// How many entries it is behind the leader; absent: not known.
     pub lag: Option<u64>,
-    /// Of its program; absent: it has not come yet.
+    /// Its binary's version; absent until it has joined.
     pub version: Option<String>,
 }
 
@@ -165,7 +165,7 @@ pub struct MemberList {
 }
 
 impl MemberList {
-    /// Lists these.
+    /// Creates the list.
     pub fn new(items: Vec<MemberRow>) -> Self {
         Self {
             api_version: API_VERSION.to_owned(),
@@ -187,7 +187,7 @@ mod tests {
             ..MemberDescription::default()
         };
         for good in [of("a", "10.0.0.1:7460"), of("rack-1", "[::1]:1")] {
-            assert_eq!(good.objection(), None);
+            assert_eq!(good.validation_error(), None);
         }
         for bad in [
             of("", "h:1"),
@@ -196,7 +196,7 @@ mod tests {
             of("a", "h:0"),
             of("a", "h:70000"),
         ] {
-            assert!(bad.objection().is_some(), "{bad:?}");
+            assert!(bad.validation_error().is_some(), "{bad:?}");
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Agents, kernel members, cluster upgrades, backups and diagnostics.
 
 pub mod agent;
-pub mod archive;
+pub mod backup;
 pub mod cluster;
 pub mod doctor;
 pub mod member;

@@ -11,11 +11,11 @@ pub const AGENT_POOL: &str = "AgentPool";
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct PoolSpec {
-    /// Which agents are meant: those whose attributes are like all of these.
+    /// Selects the agents whose attributes match all of these patterns.
     pub select: BTreeMap<String, String>,
-    /// What their attributes are to be like.
+    /// The patterns that their attributes are expected to match.
     pub attributes: BTreeMap<String, String>,
-    /// How many of them there are to be, at the least.
+    /// The expected minimum number of agents.
     pub at_least: u64,
     /// Present: the agents may receive the private keys of Routes.
     pub ingress: Option<IngressPool>,

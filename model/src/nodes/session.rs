@@ -1,9 +1,9 @@
-//! Sessions of agents: why one has ended.
+//! The reasons why an agent's session ends.
 
 use serde::{Deserialize, Serialize};
 
-/// Why a session has ended, or could not begin. Agents decide by this, never by the sentence beside
-/// it.
+/// Why a session has ended or was rejected. Agents branch on this, never on the accompanying
+/// message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum SessionEnd {
@@ -19,9 +19,9 @@ pub enum SessionEnd {
     Replaced,
     /// No message came within the lease.
     Silent,
-    /// The agent said something that does not belong into a session.
+    /// The agent violated the protocol.
     Misspoken,
-    /// The kernel cannot record what it is told at the moment, or shuts down.
+    /// The kernel temporarily cannot commit updates, or is shutting down.
     Unavailable,
 }
 
@@ -38,7 +38,7 @@ impl SessionEnd {
         Self::Unavailable,
     ];
 
-    /// Whether attaching again is of no use: this process must not speak for the agent any more.
+    /// Whether reconnecting is pointless, because this process may no longer act as the agent.
     pub fn is_final(self) -> bool {
         match self {
             Self::UnknownAgent | Self::OtherDirectory | Self::OtherCluster | Self::Superseded => {

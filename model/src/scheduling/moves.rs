@@ -1,11 +1,11 @@
-//! Moves: tasks that would stand better elsewhere.
+//! Rebalancing proposals: tasks that would be better placed on another agent.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::object::ObjectKey;
 
-/// A task that would stand better elsewhere, GET /v1/rebalance.
+/// A proposed move of one task, GET /v1/rebalance.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Move {
@@ -19,8 +19,8 @@ pub struct Move {
     pub from: String,
     /// Where it would be placed now.
     pub to: String,
-    /// One word: `Constraints`, `Fuller`, `Emptied`.
+    /// A machine-readable reason: `Constraints`, `Fuller`, `Emptied`.
     pub reason: String,
-    /// A sentence.
+    /// A human-readable message.
     pub message: String,
 }

@@ -1,5 +1,4 @@
-//! What a manifest says of a namespace: its weight, what it is sure of, the most that it holds,
-//! what is kept for it, and how far its tasks come before others.
+//! `kind: Namespace`: a namespace's weight, guarantee, quota, reservations and priority limits.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -14,7 +13,7 @@ use crate::object::{Namespace, ObjectKey, is_valid_name};
 use crate::placement::{Constraint, Rule};
 use crate::priority::Priority;
 use crate::quantity::{Bytes, MilliCpus, ParseQuantityError};
-use crate::resources::{Amount, Others, Resources, check_resource_name};
+use crate::resources::{Amount, CustomResources, Resources, check_resource_name};
 use crate::spec::Spec;
 use crate::task_security::TaskSecurity;
 
@@ -25,59 +24,58 @@ pub const NAMESPACE: &str = "Namespace";
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct NamespaceSpec {
-    /// Its weight among its neighbours.
+    /// Its weight among its siblings.
     #[serde(default = "one")]
     pub weight: u32,
-    /// What it gets before anybody gets more than they are sure of.
+    /// The resources that it gets before any namespace exceeds its own guarantee.
     #[serde(default)]
     pub guarantee: Amounts,
-    /// The most that it holds, with all that is below it.
+    /// Its quota, including its descendants.
     #[serde(default)]
     pub limit: Amounts,
-    /// Whether tasks are ended where it holds more than that.
+    /// Whether tasks are evicted while it exceeds the quota.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub enforce_limit: bool,
-    /// The highest priority that counts there; absent: what the namespace around it has, and at the
-    /// top 0.
+    /// The maximum effective priority. By default it is inherited, and 0 at the top level.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_priority: Option<Priority>,
-    /// Whether tasks of a lower priority that are not revocable give way to those in it; absent: as
-    /// around it, and at the top not.
+    /// Whether its tasks may preempt lower-priority tasks that are not revocable. By default this
+    /// is inherited, and false at the top level.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub preempts: Option<bool>,
-    /// Room that is kept for it on some agents, whether it uses that or not.
+    /// Capacity reserved for it on some agents, even while unused.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub reservations: Vec<ReservationWish>,
+    pub reservations: Vec<ReservationSpec>,
     /// Restrictions on its tasks and those of its descendants.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub security: Option<TaskSecurity>,
 }
 
-/// So much on so many agents, for the tasks in a namespace and in all below it.
+/// Reserves resources on a number of agents for a namespace and its descendants.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct ReservationWish {
-    /// Tells it from the others of the namespace.
+pub struct ReservationSpec {
+    /// Its name, unique within the namespace.
     pub name: String,
-    /// On how many agents.
+    /// The number of agents.
     #[serde(default = "one")]
     pub agents: u32,
-    /// What must hold of each of them.
+    /// The constraints that each of them must satisfy.
     #[serde(default)]
     pub constraints: Vec<Constraint>,
-    /// How much on each of them.
+    /// The resources on each of them.
     pub resources: Amounts,
 }
 
-impl ReservationWish {
-    /// Most of one namespace.
-    pub const MOST: usize = 16;
-    /// Most agents of one.
-    pub const MOST_AGENTS: u32 = 1000;
+impl ReservationSpec {
+    /// Maximum number of reservations per namespace.
+    pub const MAX_PER_NAMESPACE: usize = 16;
+    /// Maximum number of agents per reservation.
+    pub const MAX_AGENTS: u32 = 1000;
 
     fn check(&self) -> Result<(), String> {
         let name = &self.name;
-        let is_of_one_agent = |constraint: &Constraint| match constraint.rule() {
+        let is_per_agent = |constraint: &Constraint| match constraint.rule() {
             Some(Rule::Is(_) | Rule::Like(_) | Rule::Unlike(_)) => true,
             Some(
                 Rule::MaxPer(_)
@@ -93,11 +91,11 @@ impl ReservationWish {
                 "a reservation name must be 1 to 63 characters of a-z, 0-9 and -".to_owned(),
             );
         }
-        if !(1..=Self::MOST_AGENTS).contains(&self.agents) {
-            let most = Self::MOST_AGENTS;
-            return Err(format!("reservation {name} must cover 1 to {most} agents"));
+        if !(1..=Self::MAX_AGENTS).contains(&self.agents) {
+            let max = Self::MAX_AGENTS;
+            return Err(format!("reservation {name} must cover 1 to {max} agents"));
         }
-        if !self.constraints.iter().all(is_of_one_agent) {
+        if !self.constraints.iter().all(is_per_agent) {
             return Err(format!(
                 "a constraint of reservation {name} must use `is`, `like` or `unlike`"
             ));
@@ -109,24 +107,24 @@ impl ReservationWish {
     }
 }
 
-/// Room that an agent keeps for a namespace.
+/// Capacity reserved on one agent for a namespace.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Reservation {
-    /// For whose tasks: those in it and in all below it.
+    /// The namespace, including its descendants.
     pub namespace: Namespace,
-    /// What its manifest calls it.
+    /// The reservation's name in the manifest.
     pub name: String,
-    /// How much.
+    /// The reserved resources.
     pub resources: Resources,
-    /// What these tasks and their volumes hold on the agent, which may be more.
+    /// What the namespace's tasks and volumes use on the agent, which may exceed the reservation.
     pub used: Resources,
 }
 
-fn check_reservations(all: &[ReservationWish]) -> Result<(), String> {
-    if all.len() > ReservationWish::MOST {
-        let most = ReservationWish::MOST;
-        return Err(format!("a namespace can have at most {most} reservations"));
+fn check_reservations(all: &[ReservationSpec]) -> Result<(), String> {
+    if all.len() > ReservationSpec::MAX_PER_NAMESPACE {
+        let max = ReservationSpec::MAX_PER_NAMESPACE;
+        return Err(format!("a namespace can have at most {max} reservations"));
     }
     let mut names = BTreeSet::new();
     for one in all {
@@ -143,13 +141,13 @@ fn one() -> u32 {
 }
 
 impl NamespaceSpec {
-    /// The heaviest weight.
+    /// The maximum weight.
     pub const MAX_WEIGHT: u32 = 1_000_000;
 
     /// Reads a specification.
     ///
     /// # Errors
-    /// Says what is wrong with it.
+    /// It is malformed, or its weight or reservations are invalid.
     pub fn from_spec(spec: &Spec) -> Result<Self, String> {
         let read = Self::deserialize(spec.value()).map_err(|error| error.to_string())?;
         if !(1..=Self::MAX_WEIGHT).contains(&read.weight) {
@@ -165,9 +163,9 @@ impl NamespaceSpec {
 }
 
 /// The namespace that an object declares: `checkout` in the namespace `shop` declares
-/// `shop/checkout`, and what stands in `default` declares one at the top. `None` where the object
-/// is of another kind, or the path would be too deep.
-pub fn declared(object: &ObjectKey) -> Option<Namespace> {
+/// `shop/checkout`, and an object in `default` declares a top-level one. `None` for another kind,
+/// or if the path would be too deep.
+pub fn declared_namespace(object: &ObjectKey) -> Option<Namespace> {
     if object.kind != NAMESPACE {
         return None;
     }
@@ -178,30 +176,30 @@ pub fn declared(object: &ObjectKey) -> Option<Namespace> {
     path.parse().ok()
 }
 
-/// Amounts of some resources by name; of the others nothing is said.
+/// Amounts of some resources by name. The others are unspecified, not zero.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Amounts(BTreeMap<String, u64>);
 
 impl Amounts {
-    /// Most names.
-    pub const MOST: usize = Others::MOST + 3;
+    /// Maximum number of resources.
+    pub const MAX_NAMES: usize = CustomResources::MAX_NAMES + 3;
 
-    /// All, by name: thousandths of one, or bytes.
+    /// The amounts by name, in thousandths or bytes.
     pub fn iter(&self) -> impl Iterator<Item = (&str, u64)> + '_ {
         self.0.iter().map(|(name, amount)| (name.as_str(), *amount))
     }
 
-    /// What is said of one.
+    /// The amount of one resource, if specified.
     pub fn get(&self, name: &str) -> Option<u64> {
         self.0.get(name).copied()
     }
 
-    /// Whether nothing is said of any.
+    /// Whether no amount is specified.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// The same, with nothing of what is not named.
+    /// Converts to [`Resources`], with zero for unspecified amounts.
     pub fn to_resources(&self) -> Resources {
         let own = |name: &str| self.get(name).unwrap_or(0);
         let others = self.iter();
@@ -210,33 +208,34 @@ impl Amounts {
             cpus: MilliCpus(own("cpus")),
             memory: Bytes(own("memory")),
             disk: Bytes(own("disk")),
-            others: others
+            custom: others
                 .map(|(name, amount)| (Arc::from(name), Amount(amount)))
                 .collect(),
         }
     }
 
-    /// The first resource of which there is more in `held` than here, and how much is here.
+    /// The first resource for which `held` exceeds this, with the amount here.
     pub fn exceeded_by(&self, held: &Resources) -> Option<(&str, u64)> {
         self.iter()
             .find(|(name, amount)| held.amount_of(name) > *amount)
     }
 
-    /// How many times `shape` can be added to `held` before there is more of something than here;
-    /// at most `most`. Where there is more already: 0.
-    pub fn count_of(&self, held: &Resources, shape: &Resources, most: u64) -> u64 {
-        let room = |(name, amount): (&str, u64)| match amount.checked_sub(held.amount_of(name)) {
-            Some(left) => left.checked_div(shape.amount_of(name)).unwrap_or(most),
+    /// How many times `shape` can be added to `held` without exceeding these amounts, up to `max`;
+    /// 0 if `held` already exceeds one.
+    pub fn fit_count(&self, held: &Resources, shape: &Resources, max: u64) -> u64 {
+        let capacity = |(name, amount): (&str, u64)| match amount.checked_sub(held.amount_of(name))
+        {
+            Some(left) => left.checked_div(shape.amount_of(name)).unwrap_or(max),
             None => 0,
         };
-        self.iter().map(room).fold(most, u64::min)
+        self.iter().map(capacity).fold(max, u64::min)
     }
 }
 
-/// An amount of a resource with its name, for people: `0.5 cpus`, `22.5Gi memory`.
-pub fn amount_of(name: &str, amount: u64) -> String {
+/// Formats an amount with its resource's name: `0.5 cpus`, `22.5Gi memory`.
+pub fn describe_amount(name: &str, amount: u64) -> String {
     match name {
-        "memory" | "disk" => format!("{} {name}", Bytes(amount).for_people()),
+        "memory" | "disk" => format!("{} {name}", Bytes(amount).humanize()),
         _ => format!("{} {name}", Amount(amount)),
     }
 }
@@ -245,20 +244,20 @@ impl fmt::Display for Amounts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let all: Vec<String> = self
             .iter()
-            .map(|(name, amount)| amount_of(name, amount))
+            .map(|(name, amount)| describe_amount(name, amount))
             .collect();
         f.write_str(&all.join(", "))
     }
 }
 
-fn written(name: &str, amount: u64) -> String {
+fn format_amount(name: &str, amount: u64) -> String {
     match name {
         "memory" | "disk" => Bytes(amount).to_string(),
         _ => Amount(amount).to_string(),
     }
 }
 
-fn read(name: &str, text: &str) -> Result<u64, String> {
+fn parse_amount(name: &str, text: &str) -> Result<u64, String> {
     let wrong = |error: ParseQuantityError| format!("{name}: {error}");
     match name {
         "cpus" => text.parse::<MilliCpus>().map(|it| it.0).map_err(wrong),
@@ -274,7 +273,7 @@ impl Serialize for Amounts {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_map(
             self.iter()
-                .map(|(name, amount)| (name, written(name, amount))),
+                .map(|(name, amount)| (name, format_amount(name, amount))),
         )
     }
 }
@@ -282,15 +281,15 @@ impl Serialize for Amounts {
 impl<'de> Deserialize<'de> for Amounts {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let texts = BTreeMap::<String, String>::deserialize(deserializer)?;
-        if texts.len() > Self::MOST {
+        if texts.len() > Self::MAX_NAMES {
             return Err(D::Error::custom(format!(
                 "more than {} resources",
-                Self::MOST
+                Self::MAX_NAMES
             )));
         }
         let mut amounts = BTreeMap::new();
         for (name, text) in texts {
-            let amount = read(&name, &text).map_err(D::Error::custom)?;
+            let amount = parse_amount(&name, &text).map_err(D::Error::custom)?;
             amounts.insert(name, amount);
         }
         Ok(Self(amounts))
@@ -312,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn amounts_are_read_as_they_are_written_and_what_is_none_is_told() {
+    fn amounts_round_trip_and_invalid_ones_are_reported() {
         let text = r#"{"cpus":"0.5","gpus":"2","memory":"20Gi"}"#;
         let found = amounts(text).unwrap();
         assert_eq!(serde_json::to_string(&found).unwrap(), text);
@@ -328,33 +327,33 @@ mod tests {
     }
 
     #[test]
-    fn what_fits_below_an_amount_is_counted_by_what_stands_there_alone() {
-        let most = amounts(r#"{"cpus":"10"}"#).unwrap();
+    fn only_specified_amounts_limit_the_fit_count() {
+        let max = amounts(r#"{"cpus":"10"}"#).unwrap();
         let shape = held(3000, 1 << 30);
-        assert_eq!(most.count_of(&held(0, 0), &shape, 100), 3);
-        assert_eq!(most.count_of(&held(8000, 0), &shape, 100), 0);
-        assert_eq!(most.count_of(&held(10_000, 0), &held(0, 5), 100), 100);
-        // Where there is more already, nothing fits, whatever it takes.
-        assert_eq!(most.count_of(&held(10_001, 0), &held(0, 5), 100), 0);
-        assert_eq!(most.exceeded_by(&held(10_000, 1 << 40)), None);
-        assert_eq!(most.exceeded_by(&held(10_001, 0)), Some(("cpus", 10_000)));
+        assert_eq!(max.fit_count(&held(0, 0), &shape, 100), 3);
+        assert_eq!(max.fit_count(&held(8000, 0), &shape, 100), 0);
+        assert_eq!(max.fit_count(&held(10_000, 0), &held(0, 5), 100), 100);
+        // Once a limit is exceeded, nothing fits, whatever it requests.
+        assert_eq!(max.fit_count(&held(10_001, 0), &held(0, 5), 100), 0);
+        assert_eq!(max.exceeded_by(&held(10_000, 1 << 40)), None);
+        assert_eq!(max.exceeded_by(&held(10_001, 0)), Some(("cpus", 10_000)));
     }
 
     #[test]
     fn an_object_declares_the_namespace_below_its_own() {
         let declares = |namespace: &str, name: &str| {
             let key = ObjectKey::new(NAMESPACE, namespace.parse().unwrap(), name);
-            declared(&key).map(|found| found.to_string())
+            declared_namespace(&key).map(|found| found.to_string())
         };
         assert_eq!(declares("default", "shop").as_deref(), Some("shop"));
         assert_eq!(declares("shop", "web").as_deref(), Some("shop/web"));
         assert_eq!(declares("a/b/c/d/e/f/g/h", "i"), None);
         let other = ObjectKey::new("Service", Namespace::default_namespace(), "shop");
-        assert_eq!(declared(&other), None);
+        assert_eq!(declared_namespace(&other), None);
     }
 
     #[test]
-    fn a_specification_has_a_weight_and_nothing_that_nobody_knows() {
+    fn a_specification_needs_a_valid_weight_and_no_unknown_fields() {
         let read = |spec: serde_json::Value| NamespaceSpec::from_spec(&Spec::from(spec));
         let plain = read(json!({})).unwrap();
         assert_eq!(plain.weight, 1);
@@ -368,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reservation_says_how_much_and_on_which_agents_and_nothing_that_could_not_be_kept() {
+    fn a_reservation_needs_valid_resources_agents_and_constraints() {
         let read = |reservations: serde_json::Value| {
             let spec = Spec::from(json!({"reservations": reservations}));
             NamespaceSpec::from_spec(&spec).map(|spec| spec.reservations)

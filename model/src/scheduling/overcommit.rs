@@ -1,51 +1,51 @@
-//! Overcommit: where more is guaranteed or reserved in a namespace than it has to give. Commits and
-//! changes by hand are held to the same rule.
+//! Detects namespaces whose guarantees or reservations exceed what they can provide. The same rule
+//! applies to commits and manual changes.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
-use crate::namespace::{NamespaceSpec, amount_of};
+use crate::namespace::{NamespaceSpec, describe_amount};
 use crate::object::Namespace;
 
-/// What has to fit in what.
+/// The containment rule that is checked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fit {
     /// Guarantees in a limit.
     GuaranteesInLimit,
-    /// Guarantees in the nearest guarantee around them.
+    /// Guarantees in the nearest enclosing guarantee.
     GuaranteesInGuarantee,
     /// Reservations, on all their agents together, in a limit.
     ReservationsInLimit,
 }
 
-/// What a namespace has to give of one resource.
+/// One bound on one resource of a namespace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Bound<'a> {
     /// Its path.
     pub namespace: &'a str,
     /// The name of the resource.
     pub resource: &'a str,
-    /// What has to fit in what.
+    /// The containment rule.
     pub fit: Fit,
 }
 
-/// More than there is to give.
+/// A violated bound.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Excess<'a> {
-    /// Where, and of what.
+    /// The bound.
     pub bound: Bound<'a>,
-    /// How much there is: thousandths of one, or bytes.
-    pub most: u64,
-    /// How much is promised.
+    /// The available amount, in thousandths or bytes.
+    pub available: u64,
+    /// The promised total.
     pub sum: u64,
-    /// To whom.
+    /// The namespaces that it is promised to.
     pub parts: Vec<&'a Namespace>,
 }
 
 impl Excess<'_> {
-    /// By how much it is too much.
+    /// The amount by which the bound is exceeded.
     pub fn amount(&self) -> u64 {
-        self.sum.saturating_sub(self.most)
+        self.sum.saturating_sub(self.available)
     }
 }
 
@@ -53,8 +53,8 @@ impl fmt::Display for Excess<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (namespace, resource) = (self.bound.namespace, self.bound.resource);
         let (has, sum) = (
-            amount_of(resource, self.most),
-            amount_of(resource, self.sum),
+            describe_amount(resource, self.available),
+            describe_amount(resource, self.sum),
         );
         let is = match self.bound.fit {
             Fit::GuaranteesInGuarantee => "is guaranteed",
@@ -74,53 +74,61 @@ impl fmt::Display for Excess<'_> {
     }
 }
 
-/// Where these namespaces are promised more than there is to give around them.
+/// Finds all overcommitted bounds among these namespaces.
 ///
-/// A guarantee has to fit in the limit of its own namespace, and in what stands around it up to the
-/// first guarantee, which fits the rest itself. Reservations have to fit every limit around them.
+/// A guarantee must fit its own namespace's limit, and the bounds of its ancestors up to the first
+/// one with a guarantee, which is checked against the rest itself. Reservations must fit every
+/// enclosing limit.
 pub fn excesses<'a>(all: &BTreeMap<&'a Namespace, &'a NamespaceSpec>) -> Vec<Excess<'a>> {
     let paths = all.iter().map(|(&own, &spec)| (own.as_str(), spec));
     let by_path: BTreeMap<&'a str, &'a NamespaceSpec> = paths.collect();
     let mut sums: BTreeMap<Bound<'a>, Excess<'a>> = BTreeMap::new();
     for (&own, &spec) in all {
-        let mut count = |namespace: &'a str, resource: &'a str, fit: Fit, most: u64, more: u64| {
-            let bound = Bound {
-                namespace,
-                resource,
-                fit,
+        let mut count =
+            |namespace: &'a str, resource: &'a str, fit: Fit, available: u64, more: u64| {
+                let bound = Bound {
+                    namespace,
+                    resource,
+                    fit,
+                };
+                let known = sums.entry(bound).or_insert_with(|| Excess {
+                    bound,
+                    available,
+                    sum: 0,
+                    parts: Vec::new(),
+                });
+                known.sum = known.sum.saturating_add(more);
+                if known.parts.last() != Some(&own) {
+                    known.parts.push(own);
+                }
             };
-            let known = sums.entry(bound).or_insert_with(|| Excess {
-                bound,
-                most,
-                sum: 0,
-                parts: Vec::new(),
-            });
-            known.sum = known.sum.saturating_add(more);
-            if known.parts.last() != Some(&own) {
-                known.parts.push(own);
-            }
-        };
-        let around = own.around();
-        let around = around.filter_map(|path| Some((path, *by_path.get(path)?)));
-        let around: Vec<(&'a str, &'a NamespaceSpec)> = around.collect();
+        let ancestors = own.ancestors();
+        let ancestors = ancestors.filter_map(|path| Some((path, *by_path.get(path)?)));
+        let ancestors: Vec<(&'a str, &'a NamespaceSpec)> = ancestors.collect();
         for (resource, amount) in spec.guarantee.iter() {
-            for &(path, other) in around.iter().rev() {
+            for &(path, other) in ancestors.iter().rev() {
                 let guaranteed = other.guarantee.get(resource);
-                if let Some(most) = guaranteed.filter(|_| path != own.as_str()) {
-                    count(path, resource, Fit::GuaranteesInGuarantee, most, amount);
+                if let Some(available) = guaranteed.filter(|_| path != own.as_str()) {
+                    count(
+                        path,
+                        resource,
+                        Fit::GuaranteesInGuarantee,
+                        available,
+                        amount,
+                    );
                     break;
                 }
-                if let Some(most) = other.limit.get(resource) {
-                    count(path, resource, Fit::GuaranteesInLimit, most, amount);
+                if let Some(available) = other.limit.get(resource) {
+                    count(path, resource, Fit::GuaranteesInLimit, available, amount);
                 }
             }
         }
-        for wish in &spec.reservations {
-            for (resource, each) in wish.resources.iter().filter(|(_, each)| *each > 0) {
-                let amount = each.saturating_mul(u64::from(wish.agents));
-                for &(path, other) in &around {
-                    if let Some(most) = other.limit.get(resource) {
-                        count(path, resource, Fit::ReservationsInLimit, most, amount);
+        for reservation in &spec.reservations {
+            for (resource, each) in reservation.resources.iter().filter(|(_, each)| *each > 0) {
+                let amount = each.saturating_mul(u64::from(reservation.agents));
+                for &(path, other) in &ancestors {
+                    if let Some(available) = other.limit.get(resource) {
+                        count(path, resource, Fit::ReservationsInLimit, available, amount);
                     }
                 }
             }

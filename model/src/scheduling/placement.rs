@@ -1,32 +1,31 @@
-//! Placement: where the tasks of a template may go, and where they should.
+//! Placement constraints and preferences of a task template.
 //!
-//! Agents have attributes, `zone: eu-1`. A constraint is about one of them, and holds or does not;
-//! a preference is the same and only counts. `machine` is the name of the agent's machine, unless
-//! the agent says something else.
+//! Agents have attributes, such as `zone: eu-1`. A constraint is a hard rule about one attribute,
+//! and a preference is a soft one. The attribute `machine` defaults to the node's name.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// The attribute that every agent has: its machine's name.
-pub const MACHINE: &str = "machine";
+/// The attribute that every agent has: its node's name.
+pub const NODE_ATTRIBUTE: &str = "machine";
 
-/// What stands in `placement` of a template.
+/// A template's `placement` field.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Rules {
-    /// How tasks are laid over the agents that will do.
+    /// How tasks are distributed over eligible agents.
     #[serde(default)]
     pub strategy: Strategy,
-    /// What must hold.
+    /// Hard constraints.
     #[serde(default)]
     pub constraints: Vec<Constraint>,
-    /// What should hold, the most important first.
+    /// Soft constraints, the most important first.
     #[serde(default)]
     pub preferences: Vec<Constraint>,
 }
 
-/// How tasks are laid over agents.
+/// How tasks are distributed over agents.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Strategy {
@@ -37,31 +36,31 @@ pub enum Strategy {
     Pack,
 }
 
-/// One rule about one attribute: exactly one of the others beside it is there.
+/// A rule about one attribute. Exactly one of the operator fields is set.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Constraint {
-    /// Which attribute.
+    /// The attribute's name.
     pub attribute: String,
     /// It has this value.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub is: Option<String>,
-    /// Its value is like this: `*` stands for any characters, `|` stands between alternatives.
+    /// Its value matches this pattern: `*` is any string, and `|` separates alternatives.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub like: Option<String>,
-    /// Its value is not like this; an agent without the attribute will do.
+    /// Its value does not match this pattern, or the agent lacks the attribute.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unlike: Option<String>,
-    /// Each value has one task at the most: `true`.
+    /// If `true`, each value has at most one task.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unique: Option<bool>,
-    /// Each value has so many tasks at the most.
+    /// Each value has at most this many tasks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_per: Option<u32>,
     /// All tasks have the same value: `true`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster: Option<bool>,
-    /// Values differ by so many tasks at the most.
+    /// The task counts of the values differ by at most this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub group_by: Option<u32>,
     /// A task of this workload of the same namespace has the same value: `Service/db`.
@@ -72,20 +71,20 @@ pub struct Constraint {
     pub without: Option<String>,
 }
 
-/// A constraint as it is decided.
+/// A constraint's operator with its operand.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Rule<'a> {
     /// The value is this one.
     Is(&'a str),
-    /// The value is like this.
+    /// The value matches this pattern.
     Like(&'a str),
-    /// There is no value, or it is not like this.
+    /// The value is missing or does not match this pattern.
     Unlike(&'a str),
-    /// A value has so many tasks at the most.
+    /// A value has at most this many tasks.
     MaxPer(u32),
     /// All tasks have one value.
     Cluster,
-    /// Values differ by so many tasks at the most.
+    /// The task counts of the values differ by at most this.
     GroupBy(u32),
     /// The value is that of a task of this workload.
     With(&'a str),
@@ -94,8 +93,8 @@ pub enum Rule<'a> {
 }
 
 impl Constraint {
-    /// Whether it is about all tasks of a version together, and not about one agent alone.
-    pub fn is_about_all(&self) -> bool {
+    /// Whether it constrains all tasks of a generation together, instead of one agent.
+    pub fn is_collective(&self) -> bool {
         match self.rule() {
             Some(Rule::MaxPer(_) | Rule::Cluster | Rule::GroupBy(_)) => true,
             Some(
@@ -105,7 +104,7 @@ impl Constraint {
         }
     }
 
-    /// What it says; nothing where it says nothing.
+    /// Its operator, if one is set.
     pub fn rule(&self) -> Option<Rule<'_>> {
         let on = |flag: Option<bool>| flag.filter(|is_on| *is_on);
         let rules = [
@@ -123,7 +122,7 @@ impl Constraint {
     }
 }
 
-/// For people: `disk is ssd`.
+/// Formats like `disk is ssd`.
 impl fmt::Display for Constraint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let name = &self.attribute;
@@ -132,7 +131,7 @@ impl fmt::Display for Constraint {
             Some(Rule::Like(pattern)) => write!(f, "{name} like {pattern}"),
             Some(Rule::Unlike(pattern)) => write!(f, "{name} unlike {pattern}"),
             Some(Rule::MaxPer(1)) => write!(f, "{name} unique"),
-            Some(Rule::MaxPer(most)) => write!(f, "{name} maxPer {most}"),
+            Some(Rule::MaxPer(max)) => write!(f, "{name} maxPer {max}"),
             Some(Rule::Cluster) => write!(f, "{name} cluster"),
             Some(Rule::GroupBy(skew)) => write!(f, "{name} groupBy {skew}"),
             Some(Rule::With(workload)) => write!(f, "{name} with {workload}"),
@@ -143,18 +142,18 @@ impl fmt::Display for Constraint {
 }
 
 impl Rules {
-    /// Whether nothing is said.
+    /// Whether all fields have their defaults.
     pub fn is_default(&self) -> bool {
         *self == Self::default()
     }
 }
 
-/// Whether a value is like a pattern: `*` stands for any characters, `|` between alternatives.
-pub fn is_like(value: &str, pattern: &str) -> bool {
-    pattern.split('|').any(|one| is_like_one(value, one))
+/// Whether a value matches a pattern: `*` is any string, and `|` separates alternatives.
+pub fn matches_pattern(value: &str, pattern: &str) -> bool {
+    pattern.split('|').any(|one| matches_glob(value, one))
 }
 
-fn is_like_one(value: &str, pattern: &str) -> bool {
+fn matches_glob(value: &str, pattern: &str) -> bool {
     let mut parts = pattern.split('*');
     let first = parts.next().unwrap_or_default();
     let Some(mut rest) = value.strip_prefix(first) else {
@@ -164,7 +163,7 @@ fn is_like_one(value: &str, pattern: &str) -> bool {
         return rest.is_empty();
     };
     for part in parts {
-        // The earliest place leaves the most for what follows.
+        // The leftmost match leaves the most input for the remaining parts.
         match rest.find(part) {
             Some(at) => rest = rest.get(at + part.len()..).unwrap_or_default(),
             None => return false,
@@ -179,7 +178,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_star_stands_for_any_characters_and_a_bar_between_alternatives() {
+    fn a_star_matches_any_string_and_a_bar_separates_alternatives() {
         for (value, pattern, is) in [
             ("ssd", "ssd", true),
             ("ssd", "ss", false),
@@ -192,12 +191,16 @@ mod tests {
             ("", "*", true),
             ("x", "", false),
         ] {
-            assert_eq!(is_like(value, pattern), is, "{value} like {pattern}");
+            assert_eq!(
+                matches_pattern(value, pattern),
+                is,
+                "{value} like {pattern}"
+            );
         }
     }
 
     #[test]
-    fn a_constraint_says_one_thing() {
+    fn a_constraint_has_one_operator() {
         let read = |text: &str| serde_json::from_str::<Constraint>(text).unwrap();
         let unique = read(r#"{"attribute":"rack","unique":true}"#);
         assert_eq!(unique.rule(), Some(Rule::MaxPer(1)));

@@ -1,5 +1,4 @@
-//! Priorities: whose tasks come first where there is not room for all, and what a namespace may use
-//! of that.
+//! Task priorities, and each namespace's limits on priority and preemption.
 
 use std::fmt;
 
@@ -9,11 +8,11 @@ use serde::{Deserialize, Serialize};
 use crate::namespace::NamespaceSpec;
 use crate::quantity::Millis;
 
-/// The longest grace of a task that gives way, whatever its template says: others wait for its end.
-pub const LONGEST_GRACE: Millis = Millis(60_000);
+/// The cap on a preempted task's grace period, since other tasks wait for it to exit.
+pub const MAX_PREEMPTION_GRACE: Millis = Millis(60_000);
 
-/// A number from -1000 to 1000: who has the higher one comes first. Below 0, a task gives way to
-/// whoever has 0 or more.
+/// A priority from -1000 to 1000; higher is scheduled first. A task below 0 can be preempted by any
+/// with 0 or more.
 #[derive(
     Debug,
     Clone,
@@ -32,15 +31,15 @@ pub const LONGEST_GRACE: Millis = Millis(60_000);
 pub struct Priority(i32);
 
 impl Priority {
-    /// The highest; the lowest is as far below 0.
-    pub const MOST: i32 = 1000;
+    /// The highest priority. The lowest is its negation.
+    pub const MAX: i32 = 1000;
 
-    /// Whether whoever has it takes only what nobody else wants.
+    /// Whether it is best-effort, using only otherwise unwanted capacity.
     pub fn is_revocable(self) -> bool {
         self.0 < 0
     }
 
-    /// Whether nothing is said.
+    /// Whether it is 0.
     pub fn is_default(&self) -> bool {
         *self == Self::default()
     }
@@ -50,12 +49,12 @@ impl TryFrom<i32> for Priority {
     type Error = String;
 
     fn try_from(number: i32) -> Result<Self, String> {
-        if (-Self::MOST..=Self::MOST).contains(&number) {
+        if (-Self::MAX..=Self::MAX).contains(&number) {
             return Ok(Self(number));
         }
         Err(format!(
             "{number} is not a priority: expected a number from -{most} to {most}",
-            most = Self::MOST
+            most = Self::MAX
         ))
     }
 }
@@ -72,30 +71,30 @@ impl fmt::Display for Priority {
     }
 }
 
-/// What the tasks in a namespace may do to others.
+/// A namespace's effective limits on priority and preemption.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Allowance {
-    /// The highest priority that counts there.
-    pub most: Priority,
-    /// Whether tasks of a lower priority that are not revocable give way to them.
+pub struct PriorityPolicy {
+    /// The maximum effective priority.
+    pub max_priority: Priority,
+    /// Whether its tasks may preempt lower-priority tasks that are not revocable.
     pub preempts: bool,
 }
 
-impl Allowance {
-    /// What manifests allow in a namespace: its own and those around it, the widest first; nothing
-    /// where one has none. Each may only take away from what the one around it allows.
-    pub fn of<'a>(around: impl Iterator<Item = Option<&'a NamespaceSpec>>) -> Self {
+impl PriorityPolicy {
+    /// Resolves the policy from the specifications of a namespace's ancestors and its own,
+    /// outermost first, with `None` for an undeclared one. Each can only restrict its parent's.
+    pub fn resolve<'a>(ancestors: impl Iterator<Item = Option<&'a NamespaceSpec>>) -> Self {
         let mut allowed: Option<Self> = None;
-        for spec in around {
-            let most = spec.and_then(|spec| spec.max_priority);
+        for spec in ancestors {
+            let max = spec.and_then(|spec| spec.max_priority);
             let preempts = spec.and_then(|spec| spec.preempts);
             allowed = Some(match allowed {
                 None => Self {
-                    most: most.unwrap_or_default(),
+                    max_priority: max.unwrap_or_default(),
                     preempts: preempts.unwrap_or_default(),
                 },
                 Some(outer) => Self {
-                    most: most.map_or(outer.most, |most| most.min(outer.most)),
+                    max_priority: max.map_or(outer.max_priority, |max| max.min(outer.max_priority)),
                     preempts: outer.preempts && preempts.unwrap_or(true),
                 },
             });
@@ -124,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn a_namespace_allows_no_more_than_the_one_around_it() {
+    fn a_namespace_allows_no_more_than_its_parent() {
         let spec = |spec: serde_json::Value| NamespaceSpec::from_spec(&Spec::from(spec)).unwrap();
         let (strong, plain) = (
             spec(json!({"maxPriority": 100, "preempts": true})),
@@ -134,9 +133,9 @@ mod tests {
             spec(json!({"maxPriority": 500})),
             spec(json!({"maxPriority": 7, "preempts": false})),
         );
-        let allowed = |around: &[Option<&NamespaceSpec>]| {
-            let allowed = Allowance::of(around.iter().copied());
-            (i32::from(allowed.most), allowed.preempts)
+        let allowed = |ancestors: &[Option<&NamespaceSpec>]| {
+            let allowed = PriorityPolicy::resolve(ancestors.iter().copied());
+            (i32::from(allowed.max_priority), allowed.preempts)
         };
         assert_eq!(allowed(&[None]), (0, false));
         assert_eq!(allowed(&[Some(&strong)]), (100, true));

@@ -1,4 +1,4 @@
-//! Who may do what: the roles of people and machines.
+//! Roles and subjects for access control.
 
 use std::borrow::Borrow;
 use std::fmt;
@@ -7,11 +7,11 @@ use std::str::FromStr;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The name of the administrator whom a cluster certifies when it is founded.
+/// The name of the administrator whose certificate is issued at bootstrap.
 pub const FIRST_ADMIN: &str = "admin";
 
-/// What somebody is to a cluster. A role of people holds those before it: an administrator may do
-/// what an operator may. The roles of machines hold no other.
+/// A role. Each user role includes the preceding ones, so an administrator may do what an operator
+/// may. Node roles include no other.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
 )]
@@ -21,9 +21,9 @@ pub enum Role {
     Reader,
     /// Changes objects and tasks.
     Operator,
-    /// Changes the cluster itself: its members, its agents, who may do what.
+    /// Changes the cluster itself: members, agents and access control.
     Admin,
-    /// A machine that runs tasks: acts for itself and its own tasks only.
+    /// A node that runs tasks. It acts only for itself and its own tasks.
     Agent,
     /// A member of the kernel.
     Member,
@@ -39,7 +39,7 @@ impl Role {
         Self::Member,
     ];
 
-    /// The name, as it is typed.
+    /// Its name on the command line.
     pub fn name(self) -> &'static str {
         match self {
             Self::Reader => "reader",
@@ -50,17 +50,17 @@ impl Role {
         }
     }
 
-    /// Whether it is a role of people; the others are those of machines.
-    pub fn is_of_people(self) -> bool {
+    /// Whether it is a user role, not a node role.
+    pub fn is_user_role(self) -> bool {
         match self {
             Self::Reader | Self::Operator | Self::Admin => true,
             Self::Agent | Self::Member => false,
         }
     }
 
-    /// Whether somebody of this role may do what `needed` may.
-    pub fn holds(self, needed: Self) -> bool {
-        if self.is_of_people() && needed.is_of_people() {
+    /// Whether this role has the permissions of `needed`.
+    pub fn includes(self, needed: Self) -> bool {
+        if self.is_user_role() && needed.is_user_role() {
             self >= needed
         } else {
             self == needed
@@ -74,9 +74,8 @@ impl fmt::Display for Role {
     }
 }
 
-/// Whom a rule is about: a person or a machine by the name that a certificate or a token gives
-/// them (`alice`, `agt_7`), a person by that of the identity provider
-/// (`oidc:alice@example.com`), or all of one of its groups (`group:shop-team`).
+/// The subject of a rule: a user or node named by a certificate or token (`alice`, `agt_7`), a user
+/// of the identity provider (`oidc:alice@example.com`), or one of its groups (`group:shop-team`).
 #[derive(
     Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
 )]
@@ -84,15 +83,15 @@ impl fmt::Display for Role {
 pub struct Subject(String);
 
 impl Subject {
-    /// Longest one, in bytes.
+    /// Maximum length, in bytes.
     pub const MAX_BYTES: usize = 128;
-    /// What names from the identity provider begin with, so that nobody there can be taken for
-    /// somebody whom the cluster itself has certified.
-    pub const PROVIDED: &'static str = "oidc:";
-    /// What groups begin with.
-    pub const GROUP: &'static str = "group:";
+    /// The prefix of names from the identity provider, which keeps them from impersonating
+    /// identities that the cluster issued.
+    pub const OIDC_PREFIX: &'static str = "oidc:";
+    /// The prefix of groups.
+    pub const GROUP_PREFIX: &'static str = "group:";
 
-    /// As text.
+    /// As a string.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -110,7 +109,7 @@ impl fmt::Display for Subject {
     }
 }
 
-/// A text that names nobody.
+/// A string is not a valid subject.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "'{0}' is not a valid identity: write a name such as alice, oidc:alice@example.com or \
@@ -122,10 +121,10 @@ impl FromStr for Subject {
     type Err = ParseSubjectError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let bare = [Self::PROVIDED, Self::GROUP]
+        let bare = [Self::OIDC_PREFIX, Self::GROUP_PREFIX]
             .iter()
             .find_map(|prefix| text.strip_prefix(prefix));
-        // A colon is for the prefixes: `grup:shop` is a mistake, and nobody's name.
+        // Colons are reserved for prefixes, so the typo `grup:shop` is rejected.
         let name = bare.unwrap_or(text);
         let is_plain = bare.is_some() || !name.contains(':');
         let is_named = !name.is_empty() && name.trim() == name && !name.contains(char::is_control);
@@ -150,7 +149,7 @@ impl From<Subject> for String {
     }
 }
 
-/// A text that is no role.
+/// A string is not a role.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("unknown role '{0}'; expected reader, operator, admin, agent or member")]
 pub struct ParseRoleError(String);
@@ -169,21 +168,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn roles_of_people_hold_each_other_and_those_of_machines_do_not() {
-        assert!(Role::Admin.holds(Role::Reader));
-        assert!(Role::Operator.holds(Role::Operator));
-        assert!(!Role::Reader.holds(Role::Operator));
+    fn user_roles_are_hierarchical_and_node_roles_are_not() {
+        assert!(Role::Admin.includes(Role::Reader));
+        assert!(Role::Operator.includes(Role::Operator));
+        assert!(!Role::Reader.includes(Role::Operator));
         for machine in [Role::Agent, Role::Member] {
             for person in [Role::Reader, Role::Operator, Role::Admin] {
-                assert!(!machine.holds(person) && !person.holds(machine));
+                assert!(!machine.includes(person) && !person.includes(machine));
             }
-            assert!(machine.holds(machine));
+            assert!(machine.includes(machine));
         }
-        assert!(!Role::Agent.holds(Role::Member));
+        assert!(!Role::Agent.includes(Role::Member));
     }
 
     #[test]
-    fn names_groups_and_names_of_a_provider_are_told_apart() {
+    fn names_groups_and_provider_names_are_distinguished() {
         for good in ["alice", "agt_7", "oidc:urn:alice", "group:Shop Team"] {
             assert_eq!(
                 good.parse::<Subject>().map(String::from),
@@ -197,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn a_role_is_read_as_it_is_printed() {
+    fn a_role_round_trips() {
         for role in Role::ALL {
             assert_eq!(role.to_string().parse(), Ok(role));
         }

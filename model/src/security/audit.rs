@@ -1,29 +1,29 @@
-//! The audit, as people see it: what was changed, and what was refused.
+//! The API's view of the audit log: changes and denied requests.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::report::API_VERSION;
 
-/// One change that somebody asked for.
+/// One requested change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct AuditRow {
-    /// The entry of the log.
+    /// The log index.
     pub index: u64,
     /// When, RFC 3339.
     pub at: String,
-    /// Who: a person, a machine, the author of a commit.
+    /// The user, node or commit author.
     pub actor: String,
-    /// By which way: `cli`, `api`, `git`, `token`.
+    /// The channel: `cli`, `api`, `git`, `token`.
     pub via: String,
-    /// From which address; absent: from the machine of a member.
+    /// The client's address; absent if it was on a member's host.
     pub from: Option<String>,
     /// The change, `setField`.
     pub what: String,
-    /// What it was about.
+    /// The target of the change.
     pub about: String,
-    /// The code of the refusal; absent: it was done.
+    /// The error code, if it was rejected.
     pub refused: Option<String>,
 }
 
@@ -35,16 +35,16 @@ pub struct AuditList {
     pub api_version: String,
     /// Always `AuditList`.
     pub kind: String,
-    /// Where to go on: everything up to this entry was told.
+    /// The cursor to resume from: the list is complete up to this index.
     pub index: u64,
-    /// Whether some that were asked for are not kept any more.
+    /// Whether some requested records are no longer retained.
     pub gap: bool,
     /// The changes.
     pub items: Vec<AuditRow>,
 }
 
 impl AuditList {
-    /// Lists these.
+    /// Creates the list.
     pub fn new(index: u64, gap: bool, items: Vec<AuditRow>) -> Self {
         Self {
             api_version: API_VERSION.to_owned(),
@@ -56,7 +56,7 @@ impl AuditList {
     }
 }
 
-/// Something that somebody was refused.
+/// A denied request.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RefusedRow {
@@ -64,19 +64,19 @@ pub struct RefusedRow {
     pub at: String,
     /// The member that refused.
     pub member: String,
-    /// Who, as far as that is known.
+    /// The caller, if known.
     pub actor: Option<String>,
-    /// From which address, as far as that is known.
+    /// The client's address, if known.
     pub from: Option<String>,
-    /// What was asked for: a path of the API, or a command.
+    /// The API path or command.
     pub what: String,
     /// The code.
     pub code: String,
-    /// Why.
+    /// The reason.
     pub message: String,
 }
 
-/// What the members have refused, GET /v1/audit/refused.
+/// The requests that members have denied, GET /v1/audit/refused.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RefusedList {
@@ -84,14 +84,14 @@ pub struct RefusedList {
     pub api_version: String,
     /// Always `RefusedList`.
     pub kind: String,
-    /// What was refused, oldest first.
+    /// The denied requests, oldest first.
     pub items: Vec<RefusedRow>,
-    /// The members that have not answered: theirs are missing.
+    /// The members that did not respond, whose records are missing.
     pub silent: Vec<String>,
 }
 
 impl RefusedList {
-    /// Lists these.
+    /// Creates the list.
     pub fn new(items: Vec<RefusedRow>, silent: Vec<String>) -> Self {
         Self {
             api_version: API_VERSION.to_owned(),

@@ -1,4 +1,4 @@
-//! How a machine that has a token becomes one that the cluster knows.
+//! The API through which a node joins a cluster with a token and renews its certificate.
 
 use std::fmt;
 
@@ -9,23 +9,23 @@ use crate::access::Role;
 use crate::id::{Digest, Index};
 use crate::member::MemberDescription;
 
-/// What a machine joins as.
+/// The role in which a node joins.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub enum Joining {
     /// An agent.
     Agent {
-        /// The machine's name, for people, at most 64 bytes.
+        /// The node's display name, at most 64 bytes.
         name: String,
-        /// Names its data directory, at most 64 bytes.
+        /// The token that identifies its data directory, at most 64 bytes.
         directory: String,
     },
-    /// A member of the kernel, and what it says about itself.
+    /// A kernel member, with its description.
     Member(MemberDescription),
 }
 
 impl Joining {
-    /// The role of a token by which it may join.
+    /// The role that its join token must have.
     pub fn role(&self) -> Role {
         match self {
             Self::Agent { .. } => Role::Agent,
@@ -33,7 +33,7 @@ impl Joining {
         }
     }
 
-    /// The machine's name.
+    /// The node's name.
     pub fn name(&self) -> &str {
         match self {
             Self::Agent { name, .. } => name,
@@ -42,55 +42,53 @@ impl Joining {
     }
 }
 
-/// A machine joins, POST /v1/enrol.
+/// A join request, POST /v1/enrol.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct EnrolRequest {
-    /// The line of a token.
+    /// The encoded join token.
     pub token: String,
-    /// PKCS #10 as PEM: the machine's public key, signed with its private one.
+    /// The node's PKCS #10 certificate signing request, as PEM.
     pub request: String,
     /// What it joins as.
     pub joining: Joining,
 }
 
 impl fmt::Debug for EnrolRequest {
-    /// Shows nothing of the token.
+    /// Omits the token.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "EnrolRequest({:?})", self.joining)
     }
 }
 
-/// What a machine is from now on. Asked again with the same token and key, the answer names the
-/// same id.
+/// The identity issued to a node. A retry with the same token and key gets the same ID.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct EnrolAnswer {
     /// `agt_7`, `mbr_2`.
     pub id: String,
-    /// The certificate and those behind it, as PEM.
+    /// The certificate chain, as PEM.
     pub certificate: String,
     /// The CAs of the cluster, as PEM.
     pub authorities: String,
-    /// Where members are, `host:port`.
+    /// The members' addresses, as `host:port`.
     pub addresses: Vec<String>,
-    /// Whose signature a program needs, `ed25519:…`; a machine takes it when it joins, and only
-    /// then.
+    /// The key that must sign upgrade binaries, `ed25519:…`. A node pins it only when it joins.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub signer: Option<String>,
-    /// Of a member that joins: the certificate and the secret key of the CA, as PEM.
+    /// For a joining member: the CA's certificate and private key, as PEM.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub authority: Option<String>,
 }
 
 impl fmt::Debug for EnrolAnswer {
-    /// Shows nothing of the CA's key.
+    /// Omits the CA's key.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "EnrolAnswer({})", self.id)
     }
 }
 
-/// A machine that is known wants a new certificate, POST /v1/renew.
+/// A joined node's request for a new certificate, POST /v1/renew.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct RenewRequest {
@@ -104,16 +102,16 @@ pub struct RenewRequest {
 pub struct AuthoritiesAnswer {
     /// As PEM.
     pub authorities: String,
-    /// Where members are, `host:port`.
+    /// The members' addresses, as `host:port`.
     pub addresses: Vec<String>,
-    /// The fingerprint of the one that certifies.
+    /// The fingerprint of the issuing CA.
     pub certifies: Digest,
-    /// The entry that says so; 0: it is as the cluster was founded.
+    /// The log index of the last CA change; 0 if there was none since bootstrap.
     pub since: Index,
 }
 
-/// A machine believes the CAs that it was told and is certified as it was told, POST
-/// /v1/authorities/followed.
+/// A node's acknowledgement that it trusts the current CAs and has a certificate from the issuing
+/// one, POST /v1/authorities/followed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct FollowRequest {

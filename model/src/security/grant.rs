@@ -1,4 +1,4 @@
-//! Grants: who has which role where, as people ask for them and see them.
+//! The API for role grants, lockouts and the identity provider.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -8,69 +8,69 @@ use crate::object::Namespace;
 use crate::principal::Principal;
 use crate::report::API_VERSION;
 
-/// Changes who may do what, POST /v1/access.
+/// An access control change with its caller, POST /v1/access.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct AccessRequest {
-    /// Who asks, where the connection does not say it.
+    /// The caller, if the connection does not identify it.
     pub principal: Principal,
-    /// What is to change.
+    /// The change.
     pub change: AccessChange,
 }
 
-/// A change of who may do what.
+/// An access control change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub enum AccessChange {
-    /// Gives somebody a role; one that they were given for the same place before is replaced.
+    /// Grants a role, replacing the subject's earlier grant for the same scope.
     #[serde(rename_all = "camelCase")]
     Grant {
-        /// Who gets it.
+        /// The subject.
         who: Subject,
-        /// One of people.
+        /// A user role.
         role: Role,
-        /// Where it holds: there and below; absent: everywhere.
+        /// The namespace, including its descendants; absent for the whole cluster.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         namespace: Option<Namespace>,
     },
-    /// Takes back what somebody was given.
+    /// Revokes grants.
     #[serde(rename_all = "camelCase")]
     Revoke {
-        /// Who loses it.
+        /// The subject.
         who: Subject,
-        /// For which place it was given; absent: all that they were given.
+        /// The scope of the grant; absent to revoke all of the subject's grants.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         namespace: Option<Namespace>,
     },
-    /// Lets nobody of a name in any more, whatever they show.
+    /// Locks out a subject, whatever credentials it presents.
     Lock {
-        /// A person, a machine or a group.
+        /// A user, a node or a group.
         who: Subject,
     },
-    /// Lets people in by the tokens of an identity provider, instead of the one before.
+    /// Sets or replaces the identity provider.
     Provider(ProviderView),
-    /// Lets nobody in by such tokens.
+    /// Removes the identity provider.
     NoProvider,
-    /// Lets them in again, with what they had.
+    /// Lifts a lockout, restoring the subject's roles.
     Unlock {
-        /// As they were locked out.
+        /// The locked subject.
         who: Subject,
     },
 }
 
-/// An identity provider whose tokens let people in.
+/// An OIDC identity provider that authenticates users.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ProviderView {
-    /// What its tokens say of who has issued them.
+    /// The required issuer of its tokens.
     pub issuer: String,
-    /// For whom they have to be.
+    /// The required audience.
     pub audience: String,
-    /// The claim that holds a person's name.
+    /// The claim with a user's name.
     pub name_claim: String,
     /// The claim that holds their groups.
     pub groups_claim: String,
-    /// The address of its keys; absent: where the issuer says, or in `key_set`.
+    /// The URL of its keys; absent if they are discovered from the issuer or given in `key_set`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keys: Option<String>,
     /// Its keys, a JWK set as JSON text.
@@ -78,35 +78,35 @@ pub struct ProviderView {
     pub key_set: Option<String>,
 }
 
-/// A change that was made.
+/// The result of a change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct AccessAnswer {
-    /// The revision of the rules from now on.
+    /// The new revision of the rules.
     pub revision: u64,
 }
 
-/// A role that somebody was given.
+/// A granted role.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct GrantView {
-    /// Who has it.
+    /// The subject.
     pub who: Subject,
-    /// Which.
+    /// The role.
     pub role: Role,
-    /// Where; absent: everywhere.
+    /// Its namespace; absent if it is cluster-wide.
     pub namespace: Option<Namespace>,
-    /// Who gave it.
+    /// Who granted it.
     pub by: String,
     /// When, RFC 3339.
     pub at: String,
 }
 
-/// Somebody who is locked out.
+/// A lockout.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct LockoutView {
-    /// Who.
+    /// The locked subject.
     pub who: Subject,
     /// Who has locked them out.
     pub by: String,
@@ -114,7 +114,7 @@ pub struct LockoutView {
     pub at: String,
 }
 
-/// Who may do what beside what certificates and tokens say, GET /v1/access.
+/// The access rules beyond the roles in certificates and tokens, GET /v1/access.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct AccessList {
@@ -124,16 +124,16 @@ pub struct AccessList {
     pub kind: String,
     /// Grows with each change.
     pub revision: u64,
-    /// What was given, by whom it was given to.
+    /// The grants, ordered by subject.
     pub items: Vec<GrantView>,
-    /// Who is let in no more.
+    /// The lockouts.
     pub locked_out: Vec<LockoutView>,
-    /// Whose tokens let people in.
+    /// The identity provider, if any.
     pub provider: Option<ProviderView>,
 }
 
 impl AccessList {
-    /// Lists these.
+    /// Creates the list, without a provider.
     pub fn new(revision: u64, items: Vec<GrantView>, locked_out: Vec<LockoutView>) -> Self {
         Self {
             api_version: API_VERSION.to_owned(),
@@ -146,7 +146,7 @@ impl AccessList {
     }
 }
 
-/// Whether somebody has a role somewhere, and why, GET /v1/access/check.
+/// The result of an authorization check, GET /v1/access/check.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct AccessCheck {
@@ -154,27 +154,27 @@ pub struct AccessCheck {
     pub api_version: String,
     /// Always `AccessCheck`.
     pub kind: String,
-    /// Who.
+    /// The subject.
     pub who: String,
     /// The role that was asked for.
     pub role: Role,
-    /// Where; absent: everywhere.
+    /// The namespace; absent for the whole cluster.
     pub namespace: Option<Namespace>,
-    /// Whether they may do what it allows.
+    /// Whether the subject has that role there.
     pub allowed: bool,
-    /// A sentence.
+    /// A human-readable explanation.
     pub reason: String,
-    /// All that they have.
+    /// All of the subject's roles.
     pub rights: Vec<RightView>,
 }
 
-/// A role that somebody has, and by what.
+/// A subject's role, and where it comes from.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RightView {
-    /// Which.
+    /// The role.
     pub role: Role,
-    /// Where; absent: everywhere.
+    /// Its namespace; absent if it is cluster-wide.
     pub namespace: Option<Namespace>,
     /// `a certificate`, `tok_7`, `a grant to group:shop-team`.
     pub by: String,

@@ -2,7 +2,7 @@
 
 pub mod access;
 pub mod audit;
-pub mod authority;
+pub mod ca;
 pub mod enrol;
 pub mod grant;
 pub mod principal;

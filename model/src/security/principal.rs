@@ -1,22 +1,22 @@
-//! Who asks: the principal that every command carries.
+//! The principal that every command carries.
 
 use std::fmt;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Who asked for a change and by which way; shown in drift reports and events.
+/// The author of a change and the channel used; shown in drift reports and events.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Principal {
-    /// A person's or a part's name: `alice`, `reconciler`, `kernel`.
+    /// A user or component: `alice`, `reconciler`, `kernel`.
     pub actor: String,
-    /// The way that was taken: `cli`, `api`, `git`, `kernel`.
+    /// The channel: `cli`, `api`, `git`, `kernel`.
     pub via: String,
 }
 
 impl Principal {
-    /// Longest name of an actor or a way, in bytes.
+    /// Maximum length of either field, in bytes.
     pub const MAX_NAME: usize = 128;
 
     /// Makes a principal. The actor is cut at [`Principal::MAX_NAME`] bytes, which fits every
@@ -34,7 +34,7 @@ impl Principal {
         Self::new("kernel", "kernel")
     }
 
-    /// The reconciler, acting on what git says.
+    /// The reconciler, acting on behalf of git.
     pub fn reconciler() -> Self {
         Self::new("reconciler", "git")
     }

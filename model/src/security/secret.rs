@@ -1,7 +1,7 @@
-//! Secrets: what they are called, where a repository has them, and what is asked about their keys.
+//! Secret names, references and file paths, and the API for the cluster's encryption keys.
 //!
-//! No value stands in anything here. A specification names a secret, and pins the file of its
-//! commit that has the value encrypted, or says that the members hold it.
+//! No type here contains a secret's value. A specification names a secret and pins its file in the
+//! commit, which either has the encrypted value or marks it as stored on the members.
 
 use std::fmt;
 
@@ -14,20 +14,20 @@ use crate::object::Namespace;
 use crate::principal::Principal;
 use crate::spec::find;
 
-/// The folder of secrets, in a repository and in the data folder of a member.
-pub const FOLDER: &str = "secrets";
+/// The directory of secrets, in a repository and in a member's data directory.
+pub const SECRETS_DIRECTORY: &str = "secrets";
 /// The field that names a secret.
 pub const SECRET_REF: &str = "secretRef";
-/// Where a Source has that field.
-pub const OF_SOURCE: [&str; 2] = ["/git/auth", "/git/webhookSecret"];
-/// The longest value, in bytes.
+/// The JSON pointers at which a Source references secrets.
+pub const SOURCE_SECRET_POINTERS: [&str; 2] = ["/git/auth", "/git/webhookSecret"];
+/// Maximum size of a value, in bytes.
 pub const MAX_VALUE: usize = 64 << 10;
-/// The longest file of a secret, in bytes.
+/// Maximum size of a secret's file, in bytes.
 pub const MAX_FILE: usize = 160 << 10;
-/// Most places of one template that name a secret.
-pub const MOST_OF_TASK: usize = 64;
+/// Maximum number of secret references per template.
+pub const MAX_SECRETS_PER_TASK: usize = 64;
 
-/// What a secret is called: it is opened for its own namespace, and for no other.
+/// A secret's name. It is decrypted only for its own namespace.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct SecretName {
@@ -38,9 +38,9 @@ pub struct SecretName {
 }
 
 impl SecretName {
-    /// Its file, from a folder that has [`FOLDER`] in it: `secrets/shop/db-password.age`.
-    pub fn path(&self, kept: Kept) -> String {
-        format!("{FOLDER}/{self}.{}", kept.extension())
+    /// Its file, relative to the parent of [`SECRETS_DIRECTORY`]: `secrets/shop/db-password.age`.
+    pub fn path(&self, storage: SecretStorage) -> String {
+        format!("{SECRETS_DIRECTORY}/{self}.{}", storage.extension())
     }
 }
 
@@ -50,20 +50,20 @@ impl fmt::Display for SecretName {
     }
 }
 
-/// Where the value of a secret is.
+/// Where a secret's value is stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kept {
+pub enum SecretStorage {
     /// In its file, encrypted.
     Encrypted,
-    /// On the members; its file only says so.
+    /// On the members; its file is only a marker.
     OnMembers,
 }
 
-impl Kept {
-    /// Both, in the order in which their files are looked for.
+impl SecretStorage {
+    /// Both, in lookup order.
     pub const ALL: [Self; 2] = [Self::Encrypted, Self::OnMembers];
 
-    /// How the name of such a file ends, behind a dot.
+    /// The file extension, without the dot.
     pub fn extension(self) -> &'static str {
         match self {
             Self::Encrypted => "age",
@@ -72,7 +72,7 @@ impl Kept {
     }
 }
 
-/// What stands in the place of a value.
+/// A reference to a secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct SecretRef {
@@ -83,9 +83,9 @@ pub struct SecretRef {
     pub digest: Option<Digest>,
 }
 
-/// The places of a specification that name a secret, in the template or init step at `template`:
-/// JSON pointers to what has [`SECRET_REF`] and `digest`.
-pub fn places(spec: &Value, template: &str) -> Vec<String> {
+/// The JSON pointers of the secret references in the template or init step at `template`. Each
+/// leads to an object with [`SECRET_REF`] and `digest`.
+pub fn secret_pointers(spec: &Value, template: &str) -> Vec<String> {
     let at = |field: &str| find(spec, &format!("{template}/run/{field}"));
     let names = |holder: &Value| holder.get(SECRET_REF).is_some();
     let variables = at("env").and_then(Value::as_object).into_iter().flatten();
@@ -99,21 +99,21 @@ pub fn places(spec: &Value, template: &str) -> Vec<String> {
     variables.chain(files).chain(registry).collect()
 }
 
-/// What a key is called, whose public half is too long for that: 16 hex digits of its digest.
+/// A key's ID: 16 hex digits of the digest of its public key, which is too long to display.
 pub fn key_id(public: &str) -> String {
     let digest = Digest::of(public.as_bytes());
     digest.hex().chars().take(16).collect()
 }
 
-/// The answer of `/v1/secrets/keys`.
+/// The response of `/v1/secrets/keys`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct KeysReport {
     /// The oldest first.
     pub items: Vec<KeyView>,
-    /// The public half of the last one, for which secrets are encrypted: `age1pq1…`.
+    /// The newest public key, which secrets are encrypted to: `age1pq1…`.
     pub recipient: String,
-    /// The members that have not said that they hold them.
+    /// The members that have not confirmed that they have these keys.
     pub lacking: Vec<MemberId>,
 }
 
@@ -123,17 +123,17 @@ pub struct KeysReport {
 pub struct KeyView {
     /// See [`key_id`].
     pub key: String,
-    /// Whether its private half is gone for good.
+    /// Whether its private key was destroyed.
     pub dropped: bool,
 }
 
-/// What is sent to `/v1/secrets/keys`.
+/// A request to `/v1/secrets/keys`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct KeysRequest {
-    /// Who asks.
+    /// The caller.
     pub principal: Principal,
-    /// For what.
+    /// The change.
     pub change: KeysChange,
 }
 
@@ -141,24 +141,24 @@ pub struct KeysRequest {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub enum KeysChange {
-    /// Makes one more, the newest.
+    /// Generates a new key.
     New,
     /// Destroys one.
     Drop {
         /// See [`key_id`].
         key: String,
-        /// Also where secrets are in use that no other key opens.
+        /// Proceed even if no other key can decrypt a secret in use.
         anyway: bool,
     },
 }
 
-/// What is sent to `/v1/secrets/show`.
+/// A request to `/v1/secrets/show`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ShowRequest {
-    /// Who asks.
+    /// The caller.
     pub principal: Principal,
-    /// Which secret the file is taken to be.
+    /// The secret that the file is expected to contain.
     pub secret: SecretName,
     /// The file.
     pub file: String,
@@ -166,10 +166,10 @@ pub struct ShowRequest {
     pub recipient: String,
 }
 
-/// The answer to it.
+/// The response of `/v1/secrets/show`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ShowAnswer {
-    /// The same secret, for that key.
+    /// The secret, re-encrypted to the requested key.
     pub file: String,
 }

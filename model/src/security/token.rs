@@ -1,4 +1,4 @@
-//! Tokens, as people ask for them and see them.
+//! The API for creating, listing and revoking tokens.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -9,25 +9,25 @@ use crate::object::Namespace;
 use crate::quantity::Millis;
 use crate::report::API_VERSION;
 
-/// Asks for a token, POST /v1/tokens.
+/// Creates a token, POST /v1/tokens.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct TokenRequest {
-    /// What whoever shows it becomes.
+    /// The role of its bearer.
     pub role: Role,
-    /// Where the role of a person holds; absent: everywhere.
+    /// The namespace of a user role; absent if it is cluster-wide.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub namespace: Option<Namespace>,
-    /// Whom it is for; empty: nobody says.
+    /// The user's name; may be empty.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub name: String,
-    /// How long it holds.
+    /// Its lifetime.
     pub ttl: Millis,
-    /// How many machines may join by it; of a person's 0.
+    /// The number of nodes that may join with it; 0 for a user token.
     pub uses: u32,
 }
 
-/// A token that was made. This is the only time that it is told.
+/// A new token. This is the only time that its secret is returned.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TokenAnswer {
@@ -35,14 +35,14 @@ pub struct TokenAnswer {
     pub api_version: String,
     /// Always `Token`.
     pub kind: String,
-    /// Names it.
+    /// Its ID.
     pub id: String,
-    /// The line.
+    /// The encoded token.
     pub token: String,
 }
 
 impl TokenAnswer {
-    /// Tells a token.
+    /// Creates the response.
     pub fn new(id: TokenId, token: &str) -> Self {
         Self {
             api_version: API_VERSION.to_owned(),
@@ -53,39 +53,39 @@ impl TokenAnswer {
     }
 }
 
-/// A token as it is listed, GET /v1/tokens: without its secret, which nobody has any more.
+/// A listed token, GET /v1/tokens. The cluster does not store its secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TokenView {
     /// `tok_7`.
     pub id: String,
-    /// What whoever shows it becomes.
+    /// The role of its bearer.
     pub role: Role,
-    /// Where; absent: everywhere.
+    /// Its namespace; absent if it is cluster-wide.
     pub namespace: Option<Namespace>,
-    /// Whom it is for.
+    /// The user's name.
     pub name: String,
-    /// Who made it.
+    /// Its creator.
     pub by: String,
     /// When, RFC 3339.
     pub created_at: String,
-    /// Until when it holds, RFC 3339.
+    /// Its expiry, RFC 3339.
     pub expires_at: String,
-    /// How many machines may join by it; 0: it is a person's.
+    /// The number of nodes that may join with it; 0 for a user token.
     pub uses: u32,
-    /// Who has joined by it, `agt_7`.
+    /// The nodes that have joined with it, such as `agt_7`.
     pub joined: Vec<String>,
 }
 
-/// Takes a token away, POST /v1/tokens/revoke.
+/// Revokes a token, POST /v1/tokens/revoke.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct RevokeRequest {
-    /// Which one.
+    /// The token's ID.
     pub token: TokenId,
 }
 
-/// A token that was taken away.
+/// A revoked token.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RevokeAnswer {

@@ -1,4 +1,4 @@
-//! Ids: newtypes that print with a short prefix, and the digests and revisions that name content.
+//! IDs, which print with a short prefix, and content digests and git revisions.
 
 use std::fmt;
 use std::str::FromStr;
@@ -6,13 +6,13 @@ use std::str::FromStr;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// A text was not the id, digest or revision that it should be.
+/// A string is not a valid ID, digest or revision.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("'{text}' is not {wanted}")]
 pub struct ParseIdError {
-    /// The text as it was given, cut at 80 characters.
+    /// The input, truncated to 80 characters.
     pub text: String,
-    /// What was asked for, with an example.
+    /// The expected syntax, with an example.
     pub wanted: &'static str,
 }
 
@@ -93,8 +93,8 @@ fn is_lower_hex(text: &str) -> bool {
         .all(|b| b.is_ascii_digit() || (b'a'..=b'f').contains(&b))
 }
 
-/// The bytes of as many hex digits as there are.
-fn of_hex<const N: usize>(hex: &str) -> [u8; N] {
+/// Decodes hex into an array, padded with zeros.
+fn decode_hex<const N: usize>(hex: &str) -> [u8; N] {
     let mut bytes = [0; N];
     for (byte, decoded) in bytes.iter_mut().zip(hex::decode(hex).unwrap_or_default()) {
         *byte = decoded;
@@ -122,7 +122,7 @@ impl Digest {
         &self.0
     }
 
-    /// What it begins with as a number, below 2^53 so that every guest language can hold it.
+    /// Its leading bits as a number below 2^53, which every guest language can represent.
     pub fn number(&self) -> u64 {
         let first = self.0.get(..13);
         first
@@ -130,28 +130,28 @@ impl Digest {
             .unwrap_or(0)
     }
 
-    /// The hash itself.
+    /// The raw hash.
     pub fn to_bytes(&self) -> [u8; 32] {
-        of_hex(&self.0)
+        decode_hex(&self.0)
     }
 
-    /// The digest of this hash.
+    /// Wraps a raw hash.
     pub fn from_bytes(hash: &[u8; 32]) -> Self {
         Self(hex::encode(hash))
     }
 }
 
-/// Hashes content that comes in pieces.
+/// Hashes content incrementally.
 #[derive(Debug, Clone, Default)]
 pub struct Digester(sha2::Sha256);
 
 impl Digester {
-    /// Adds a piece.
-    pub fn update(&mut self, piece: &[u8]) {
-        sha2::Digest::update(&mut self.0, piece);
+    /// Adds a chunk.
+    pub fn update(&mut self, chunk: &[u8]) {
+        sha2::Digest::update(&mut self.0, chunk);
     }
 
-    /// The digest of all pieces, one after the other.
+    /// The digest of the concatenated chunks.
     pub fn finish(self) -> Digest {
         Digest(hex::encode(sha2::Digest::finalize(self.0)))
     }
@@ -197,7 +197,7 @@ impl From<Digest> for String {
 pub struct Revision(String);
 
 impl Revision {
-    /// The first seven digits, as people write them.
+    /// The abbreviated hash: its first seven digits.
     pub fn short(&self) -> &str {
         self.0.get(..7).unwrap_or(&self.0)
     }
@@ -207,12 +207,12 @@ impl Revision {
         &self.0
     }
 
-    /// The id itself.
+    /// The raw commit ID.
     pub fn to_bytes(&self) -> [u8; 20] {
-        of_hex(&self.0)
+        decode_hex(&self.0)
     }
 
-    /// The revision of this id.
+    /// Wraps a raw commit ID.
     pub fn from_bytes(id: &[u8; 20]) -> Self {
         Self(hex::encode(id))
     }
@@ -264,14 +264,14 @@ mod tests {
     }
 
     #[test]
-    fn digest_of_nothing_is_the_known_one() {
+    fn the_empty_input_has_the_known_digest() {
         let known = "sha256:e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
         assert_eq!(Digest::of(b"").to_string(), known);
         assert_eq!(known.parse::<Digest>().unwrap(), Digest::of(b""));
     }
 
     #[test]
-    fn digests_and_revisions_are_the_same_as_bytes() {
+    fn digests_and_revisions_round_trip_through_bytes() {
         let digest = Digest::of(b"");
         let bytes = digest.to_bytes();
         assert_eq!((bytes.first(), bytes.last()), (Some(&0xe3), Some(&0x55)));

@@ -7,55 +7,55 @@ use std::str::FromStr;
 use serde::de::{Deserializer, Error as _};
 use serde::{Deserialize, Serialize, Serializer};
 
-/// A text was not the quantity that it should be; the message says what to write instead.
+/// A string is not a valid quantity. The message says what to write instead.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("'{text}' is not {wanted}")]
 pub struct ParseQuantityError {
-    /// The text as it was given, cut at 80 characters.
+    /// The input, truncated to 80 characters.
     pub text: String,
-    /// What was asked for, with examples.
+    /// The expected syntax, with examples.
     pub wanted: String,
-    /// What was probably meant, spelt as it has to be.
-    pub instead: Option<Instead>,
+    /// A suggested correction.
+    pub suggestion: Option<QuantitySuggestion>,
 }
 
-/// Another spelling of what was probably meant.
+/// A suggested correction for an invalid quantity.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Instead {
-    /// The spelling, which is a quantity.
+pub struct QuantitySuggestion {
+    /// The corrected, valid quantity.
     pub text: String,
-    /// Whether it is the same amount beyond doubt.
+    /// Whether it is unambiguously the same amount.
     pub is_certain: bool,
 }
 
-fn refuse(text: &str, wanted: impl Into<String>) -> ParseQuantityError {
+fn parse_error(text: &str, wanted: impl Into<String>) -> ParseQuantityError {
     ParseQuantityError {
         text: text.chars().take(80).collect(),
         wanted: wanted.into(),
-        instead: None,
+        suggestion: None,
     }
 }
 
 impl ParseQuantityError {
-    fn or(mut self, text: String, is_certain: bool) -> Self {
-        self.instead = Some(Instead { text, is_certain });
+    fn with_suggestion(mut self, text: String, is_certain: bool) -> Self {
+        self.suggestion = Some(QuantitySuggestion { text, is_certain });
         self
     }
 }
 
-/// The longest text that is looked at for what was meant.
-const MAX_GUESSED: usize = 40;
+/// Longer input gets no suggestion.
+const MAX_LOOSE_BYTES: usize = 40;
 
-/// A decimal number and the unit behind it, as somebody may have written them: `1.5` and `Gi`.
-struct Guess<'a> {
+/// A leniently parsed decimal number and unit, such as `1.5` and `Gi`.
+struct LooseQuantity<'a> {
     whole: u64,
-    /// The digits behind the point as a fraction: counter and denominator.
+    /// The fractional part, as numerator and denominator.
     part: (u64, u64),
     unit: &'a str,
 }
 
-fn guess(text: &str) -> Option<Guess<'_>> {
-    if text.len() > MAX_GUESSED {
+fn parse_loosely(text: &str) -> Option<LooseQuantity<'_>> {
+    if text.len() > MAX_LOOSE_BYTES {
         return None;
     }
     let text = text.trim();
@@ -68,7 +68,7 @@ fn guess(text: &str) -> Option<Guess<'_>> {
         return None;
     }
     let size = 10_u64.checked_pow(u32::try_from(decimals.len()).ok()?)?;
-    Some(Guess {
+    Some(LooseQuantity {
         whole: whole.parse().ok()?,
         part: (
             if decimals.is_empty() {
@@ -82,8 +82,8 @@ fn guess(text: &str) -> Option<Guess<'_>> {
     })
 }
 
-impl Guess<'_> {
-    /// The number in units of `factor`, where that is whole.
+impl LooseQuantity<'_> {
+    /// The number multiplied by `factor`, if the result is an integer.
     fn times(&self, factor: u64) -> Option<u64> {
         let part = self.part.0.checked_mul(factor)?;
         if part % self.part.1 != 0 {
@@ -107,9 +107,9 @@ pub struct Bytes(pub u64);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Millis(pub u64);
 
-/// Most cpus of one task or agent: a million cores.
+/// Maximum CPU of a task or agent: a million cores.
 const MAX_MILLI_CPUS: u64 = 1_000_000_000;
-/// Longest duration: a hundred years.
+/// Maximum duration: a hundred years.
 const MAX_MILLIS: u64 = 100 * 365 * 24 * 3_600_000;
 
 impl FromStr for MilliCpus {
@@ -119,10 +119,10 @@ impl FromStr for MilliCpus {
     }
 }
 
-/// Reads a number with at most three decimals; `noun` says in an error what it is to be.
+/// Parses a number with at most three decimals. `noun` describes it in errors.
 pub(crate) fn thousandths(text: &str, noun: &str) -> Result<u64, ParseQuantityError> {
     let wrong = || {
-        refuse(
+        parse_error(
             text,
             format!("{noun} with at most 3 decimals, such as 0.5 or 2"),
         )
@@ -136,7 +136,7 @@ pub(crate) fn thousandths(text: &str, noun: &str) -> Result<u64, ParseQuantityEr
     let milli = format!("{whole}{significant:0<3}").parse::<u64>().ok();
     milli
         .filter(|milli| whole.len() <= 12 && *milli <= MAX_MILLI_CPUS)
-        .ok_or_else(|| refuse(text, format!("{noun} up to {}", MilliCpus(MAX_MILLI_CPUS))))
+        .ok_or_else(|| parse_error(text, format!("{noun} up to {}", MilliCpus(MAX_MILLI_CPUS))))
 }
 
 impl fmt::Display for MilliCpus {
@@ -163,7 +163,7 @@ impl FromStr for Bytes {
             .unwrap_or(text.len());
         let (digits, unit) = text.split_at(end);
         if !digits.is_empty() && unit.is_empty() {
-            return Err(without_unit(text));
+            return Err(missing_unit_error(text));
         }
         if !digits.is_empty()
             && matches!(
@@ -177,14 +177,19 @@ impl FromStr for Bytes {
                 "an amount with a binary unit: write {digits}{letter}i \
                  ({digits}{letter}iB is the same)"
             );
-            return Err(refuse(text, wanted).or(format!("{digits}{letter}i"), false));
+            return Err(
+                parse_error(text, wanted).with_suggestion(format!("{digits}{letter}i"), false)
+            );
         }
-        let wrong = || match meant_bytes(text) {
-            Some(instead) => {
-                let wanted = format!("a whole amount with a binary unit: write {}", instead.text);
-                refuse(text, wanted).or(instead.text, instead.is_certain)
+        let wrong = || match suggest_bytes(text) {
+            Some(suggestion) => {
+                let wanted = format!(
+                    "a whole amount with a binary unit: write {}",
+                    suggestion.text
+                );
+                parse_error(text, wanted).with_suggestion(suggestion.text, suggestion.is_certain)
             }
-            None => refuse(text, "an amount with a binary unit, such as 256Mi or 1Gi"),
+            None => parse_error(text, "an amount with a binary unit, such as 256Mi or 1Gi"),
         };
         let bare = unit.strip_suffix('B').unwrap_or(unit);
         let shift = BYTE_UNITS
@@ -200,7 +205,7 @@ impl FromStr for Bytes {
             .and_then(|number| number.checked_mul(1 << shift))
             .filter(|bytes| *bytes <= i64::MAX as u64)
             .map(Self)
-            .ok_or_else(|| refuse(text, format!("an amount up to {}Ti", i64::MAX >> 40)))
+            .ok_or_else(|| parse_error(text, format!("an amount up to {}Ti", i64::MAX >> 40)))
     }
 }
 
@@ -214,14 +219,14 @@ impl fmt::Display for Bytes {
                 return write!(f, "{}{unit}", self.0 >> shift);
             }
         }
-        // Amounts below a KiB come from machines, never from a manifest.
+        // Amounts that are not whole KiB come from measurements, never from a manifest.
         write!(f, "{}B", self.0)
     }
 }
 
 impl Bytes {
-    /// For people: to one decimal of the largest unit that fits, `22.5Gi`.
-    pub fn for_people(self) -> String {
+    /// Formats with one decimal of the largest unit that fits: `22.5Gi`.
+    pub fn humanize(self) -> String {
         for (unit, shift) in BYTE_UNITS {
             let tenths = u128::from(self.0) * 10 / (1_u128 << shift);
             if tenths >= 10 {
@@ -236,32 +241,32 @@ impl Bytes {
     }
 }
 
-/// Refuses a bare number: one that a unit divides is a number of bytes, as other tools write them;
-/// of any other nobody knows the unit.
-fn without_unit(digits: &str) -> ParseQuantityError {
+/// The error for a bare number. A multiple of 1024 is taken as bytes, as other tools write them;
+/// otherwise the unit is unknown.
+fn missing_unit_error(digits: &str) -> ParseQuantityError {
     let whole = digits
         .parse::<u64>()
         .ok()
         .filter(|bytes| *bytes >= 1024 && bytes.is_multiple_of(1024))
         .map(|bytes| Bytes(bytes).to_string());
-    let (instead, why) = match whole {
-        Some(instead) => (instead, format!("{digits} is read as bytes")),
+    let (suggestion, why) = match whole {
+        Some(suggestion) => (suggestion, format!("{digits} is read as bytes")),
         None => (
             format!("{digits}Mi"),
             "the unit is missing; Mi is suggested".to_owned(),
         ),
     };
-    // What is offered must be a quantity itself.
-    if instead.parse::<Bytes>().is_err() {
-        return refuse(digits, "an amount with a binary unit, such as 256Mi or 1Gi");
+    // The suggestion must be valid itself.
+    if suggestion.parse::<Bytes>().is_err() {
+        return parse_error(digits, "an amount with a binary unit, such as 256Mi or 1Gi");
     }
-    let wanted = format!("an amount with a binary unit: write {instead} ({why})");
-    refuse(digits, wanted).or(instead, false)
+    let wanted = format!("an amount with a binary unit: write {suggestion} ({why})");
+    parse_error(digits, wanted).with_suggestion(suggestion, false)
 }
 
-/// What somebody meant who wrote `1.5Gi`, `512 Mi` or `512mib`.
-fn meant_bytes(text: &str) -> Option<Instead> {
-    let guess = guess(text)?;
+/// Suggests a correction for input such as `1.5Gi`, `512 Mi` or `512mib`.
+fn suggest_bytes(text: &str) -> Option<QuantitySuggestion> {
+    let guess = parse_loosely(text)?;
     let letter = guess.unit.chars().next()?;
     let rest = guess.unit.get(letter.len_utf8()..)?;
     let name = letter.to_ascii_uppercase();
@@ -272,15 +277,15 @@ fn meant_bytes(text: &str) -> Option<Instead> {
         return None;
     }
     let (unit, shift) = BYTE_UNITS.get(at)?;
-    // Smaller units follow; the first in which the amount is whole is the nearest.
+    // Use the largest unit, from the given one down, in which the amount is an integer.
     let text = BYTE_UNITS.iter().skip(at).find_map(|(smaller, less)| {
         let number = guess.times(1_u64.checked_shl(shift.checked_sub(*less)?)?)?;
-        // As much as an amount may be, and no more: the text is one that is read.
+        // Stay within the maximum, so that the suggestion parses.
         let bytes = number.checked_mul(1 << less)?;
         (bytes <= i64::MAX as u64).then(|| format!("{number}{smaller}"))
     })?;
     let is_exact = guess.unit.strip_suffix('B').unwrap_or(guess.unit) == *unit;
-    Some(Instead {
+    Some(QuantitySuggestion {
         text,
         is_certain: is_exact,
     })
@@ -292,18 +297,18 @@ impl FromStr for Millis {
     type Err = ParseQuantityError;
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let wrong = || {
-            let error = refuse(
+            let error = parse_error(
                 text,
                 "a duration with units, such as 100ms, 30s, 1m30s or 2h",
             );
-            match meant_millis(text) {
-                Some(instead) => error.or(instead.text, instead.is_certain),
+            match suggest_millis(text) {
+                Some(suggestion) => error.with_suggestion(suggestion.text, suggestion.is_certain),
                 None => error,
             }
         };
         let mut rest = text;
         let mut total = 0_u64;
-        // Units stand from the largest to the smallest, each at most once.
+        // Units must appear from largest to smallest, each at most once.
         let mut units = TIME_UNITS.iter();
         while !rest.is_empty() {
             let end = rest.find(|c: char| !c.is_ascii_digit()).ok_or_else(wrong)?;
@@ -328,11 +333,11 @@ impl FromStr for Millis {
     }
 }
 
-/// What somebody meant who wrote `1.5h`, `10 s`, `5 minutes` or a bare `10`.
-fn meant_millis(text: &str) -> Option<Instead> {
-    let guess = guess(text)?;
+/// Suggests a correction for input such as `1.5h`, `10 s`, `5 minutes` or a bare `10`.
+fn suggest_millis(text: &str) -> Option<QuantitySuggestion> {
+    let guess = parse_loosely(text)?;
     let (name, is_exact) = match guess.unit.to_ascii_lowercase().as_str() {
-        // Nothing is nothing in every unit.
+        // Zero is the same in every unit.
         "" => ("s", guess.whole == 0 && guess.part.0 == 0),
         "ms" | "msec" | "millis" | "milliseconds" => ("ms", true),
         "s" | "sec" | "secs" | "second" | "seconds" => ("s", true),
@@ -346,16 +351,15 @@ fn meant_millis(text: &str) -> Option<Instead> {
         name => TIME_UNITS.iter().find(|(unit, _)| *unit == name)?.1,
     };
     let millis = guess.times(factor).filter(|ms| *ms <= MAX_MILLIS)?;
-    Some(Instead {
+    Some(QuantitySuggestion {
         text: Millis(millis).to_string(),
         is_certain: is_exact,
     })
 }
 
 impl Millis {
-    /// What people want to know of a span that has gone by or is left: whole seconds, minutes or
-    /// hours, by its length.
-    pub fn for_people(self) -> Self {
+    /// Rounds down for display, to whole seconds, minutes or hours depending on the length.
+    pub fn rounded(self) -> Self {
         let unit = match self.0 {
             0..1000 => 1,
             1000..600_000 => 1000,
@@ -429,8 +433,8 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn a_span_is_told_as_exactly_as_people_want_it() {
-        let told = [45, 61_499, 659_999, 36_059_999].map(|ms| Millis(ms).for_people().to_string());
+    fn a_duration_is_rounded_according_to_its_length() {
+        let told = [45, 61_499, 659_999, 36_059_999].map(|ms| Millis(ms).rounded().to_string());
         assert_eq!(told, ["45ms", "61s", "10m", "10h"]);
     }
 
@@ -444,7 +448,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bare_number_of_bytes_is_refused_with_what_to_write() {
+    fn a_bare_number_of_bytes_is_rejected_with_a_suggestion() {
         let error = "256".parse::<Bytes>().unwrap_err();
         assert!(error.to_string().contains("256Mi"), "{error}");
         let error = "256MB".parse::<Bytes>().unwrap_err();
@@ -455,7 +459,7 @@ mod tests {
 
     #[test]
     fn a_bare_number_that_a_unit_divides_is_taken_for_bytes() {
-        for (text, instead) in [
+        for (text, suggestion) in [
             ("134217728", "128Mi"),
             ("1073741824", "1Gi"),
             ("1610612736", "1536Mi"),
@@ -468,16 +472,16 @@ mod tests {
             let is_guess = error
                 .wanted
                 .contains("the unit is missing; Mi is suggested");
-            assert_eq!(is_guess, instead == format!("{text}Mi"), "{error}");
-            assert!(error.wanted.contains(instead), "{error}");
-            let meant = error.instead.unwrap();
-            assert_eq!((meant.text.as_str(), meant.is_certain), (instead, false));
+            assert_eq!(is_guess, suggestion == format!("{text}Mi"), "{error}");
+            assert!(error.wanted.contains(suggestion), "{error}");
+            let meant = error.suggestion.unwrap();
+            assert_eq!((meant.text.as_str(), meant.is_certain), (suggestion, false));
         }
-        // Nothing is offered that would be refused in its turn.
+        // An invalid suggestion is never made.
         for much in ["99999999999999999", "99999999999999999999999", "00"] {
-            let instead = much.parse::<Bytes>().unwrap_err().instead;
+            let suggestion = much.parse::<Bytes>().unwrap_err().suggestion;
             assert!(
-                instead.is_none_or(|it| it.text.parse::<Bytes>().is_ok()),
+                suggestion.is_none_or(|it| it.text.parse::<Bytes>().is_ok()),
                 "{much}"
             );
         }
@@ -490,7 +494,7 @@ mod tests {
     }
 
     #[test]
-    fn of_what_is_too_large_the_most_is_told() {
+    fn an_overflow_error_states_the_maximum() {
         for text in [
             "1000000.001",
             "18446744073709552",
@@ -522,9 +526,10 @@ mod tests {
     }
 
     #[test]
-    fn what_was_meant_is_spelt_as_it_has_to_be() {
-        let instead = |error: ParseQuantityError| error.instead.map(|it| (it.text, it.is_certain));
-        let bytes = |text: &str| instead(text.parse::<Bytes>().unwrap_err());
+    fn suggestions_are_valid_quantities() {
+        let suggestion =
+            |error: ParseQuantityError| error.suggestion.map(|it| (it.text, it.is_certain));
+        let bytes = |text: &str| suggestion(text.parse::<Bytes>().unwrap_err());
         assert_eq!(bytes("1.5Gi"), Some(("1536Mi".to_owned(), true)));
         assert_eq!(bytes("0.5GiB"), Some(("512Mi".to_owned(), true)));
         assert_eq!(bytes("512 Mi"), Some(("512Mi".to_owned(), true)));
@@ -533,7 +538,7 @@ mod tests {
         assert_eq!(bytes("0.1Ki"), None);
         assert_eq!(bytes("1.5.5Gi"), None);
         assert_eq!(bytes("999999999999Ti"), None);
-        let millis = |text: &str| instead(text.parse::<Millis>().unwrap_err());
+        let millis = |text: &str| suggestion(text.parse::<Millis>().unwrap_err());
         assert_eq!(millis("1.5h"), Some(("90m".to_owned(), true)));
         assert_eq!(millis("5 seconds"), Some(("5s".to_owned(), true)));
         assert_eq!(millis("10"), Some(("10s".to_owned(), false)));

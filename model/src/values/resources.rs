@@ -1,8 +1,8 @@
-//! Resources: what a task takes from its agent and an agent has to give, as amounts by name.
+//! Resource amounts by name, for task requests and agent capacity.
 //!
-//! Every agent has cpus, memory and disk, so these three have a place of their own. Of anything
-//! else an agent says what it has: gpus, licences, slots of a tape robot. Ports are counted apart,
-//! since each is an individual.
+//! Every agent has CPU, memory and disk, so these have their own fields. Agents declare any others,
+//! such as GPUs, licences or tape drive slots. Ports are accounted separately, since each has an
+//! identity.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -26,27 +26,27 @@ pub struct Resources {
     pub memory: Bytes,
     /// Space in the task's directory.
     pub disk: Bytes,
-    /// All others.
-    pub others: Others,
+    /// Custom resources.
+    pub custom: CustomResources,
 }
 
-/// Amounts of what only some agents have, by name; of what there is none nothing stands here.
+/// Amounts of custom resources, by name. Zero amounts are omitted.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Others(Option<Arc<[Named]>>);
+pub struct CustomResources(Option<Arc<[Named]>>);
 
-/// One of them; they stand in the order of their names.
+/// One entry. Entries are sorted by name.
 type Named = (Arc<str>, Amount);
 
-/// Thousandths of one of something; written `1` or `0.5`, at most three decimals.
+/// Thousandths of a unit; written `1` or `0.5`, with at most three decimals.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Amount(pub u64);
 
 impl Amount {
-    /// A whole one.
+    /// One whole unit.
     pub const ONE: Self = Self(1000);
 
-    /// Whether devices can make it up: whole ones, or a share of one, and never parts of two.
-    pub fn is_of_devices(self) -> bool {
+    /// Whether devices can provide it: whole devices or a share of one, never parts of two.
+    pub fn is_device_amount(self) -> bool {
         self < Self::ONE || self.0.is_multiple_of(Self::ONE.0)
     }
 }
@@ -65,18 +65,18 @@ impl fmt::Display for Amount {
     }
 }
 
-/// The resource that gpus are.
+/// The name of the GPU resource.
 pub const GPUS: &str = "gpus";
 
-impl Others {
-    /// Most names of one task or agent; a sum of several may have more.
-    pub const MOST: usize = 16;
+impl CustomResources {
+    /// Maximum number of custom resources per task or agent. A sum of several may have more.
+    pub const MAX_NAMES: usize = 16;
 
-    /// How much there is of one.
-    pub fn of(&self, name: &str) -> Amount {
+    /// The amount of one resource; zero if it is absent.
+    pub fn get(&self, name: &str) -> Amount {
         let known = self.0.as_deref().unwrap_or_default();
-        let place = known.binary_search_by(|(known, _)| (**known).cmp(name));
-        let found = place.ok().and_then(|place| known.get(place));
+        let index = known.binary_search_by(|(known, _)| (**known).cmp(name));
+        let found = index.ok().and_then(|index| known.get(index));
         found.map(|(_, amount)| *amount).unwrap_or_default()
     }
 
@@ -86,25 +86,25 @@ impl Others {
         known.map(|(name, amount)| (name, *amount))
     }
 
-    /// Whether there is nothing but what every agent has.
+    /// Whether there are no custom resources.
     pub fn is_empty(&self) -> bool {
         self.0.is_none()
     }
 
-    /// Both together, name by name.
-    fn joined(&self, other: &Self, join: impl Fn(u64, u64) -> u64) -> Self {
+    /// Combines two sets, name by name.
+    fn combine(&self, other: &Self, join: impl Fn(u64, u64) -> u64) -> Self {
         if self.is_empty() && other.is_empty() {
             return Self(None);
         }
         let names = self.iter().chain(other.iter()).map(|(name, _)| name);
         names
-            .map(|name| (name.clone(), join(self.of(name).0, other.of(name).0)))
+            .map(|name| (name.clone(), join(self.get(name).0, other.get(name).0)))
             .map(|(name, amount)| (name, Amount(amount)))
             .collect()
     }
 }
 
-impl FromIterator<(Arc<str>, Amount)> for Others {
+impl FromIterator<(Arc<str>, Amount)> for CustomResources {
     fn from_iter<I: IntoIterator<Item = (Arc<str>, Amount)>>(items: I) -> Self {
         let some = items.into_iter().filter(|(_, amount)| amount.0 > 0);
         let some: BTreeMap<Arc<str>, Amount> = some.collect();
@@ -112,11 +112,11 @@ impl FromIterator<(Arc<str>, Amount)> for Others {
     }
 }
 
-/// Says what is wrong with the name of a resource that an agent declares, if anything.
+/// Validates the name of a custom resource.
 ///
 /// # Errors
-/// It has 1 to 63 characters of `a-z`, `0-9`, `-`, `.` and begins with a letter. What every agent
-/// has is told by itself.
+/// It is built in, or is not 1 to 63 characters of `a-z`, `0-9`, `-` and `.` beginning with a
+/// letter.
 pub fn check_resource_name(name: &str) -> Result<(), String> {
     if matches!(name, "cpus" | "memory" | "disk") {
         return Err(format!(
@@ -134,31 +134,31 @@ pub fn check_resource_name(name: &str) -> Result<(), String> {
 }
 
 impl Resources {
-    /// Most that an agent has of one, in thousandths or bytes: schedulers hold no larger numbers,
-    /// and some file systems say that they have no end.
-    pub const MOST: u64 = (1 << 53) - 1;
+    /// The maximum amount of a resource on an agent, in thousandths or bytes. Schedulers cannot
+    /// represent larger numbers, and some file systems report an unlimited size.
+    pub const MAX_AMOUNT: u64 = (1 << 53) - 1;
 
-    /// What every agent has, and nothing else.
+    /// Creates resources without custom ones.
     pub fn new(cpus: MilliCpus, memory: Bytes, disk: Bytes) -> Self {
         Self {
             cpus,
             memory,
             disk,
-            others: Others::default(),
+            custom: CustomResources::default(),
         }
     }
 
-    /// How much there is of one by its name: thousandths of one, or bytes.
+    /// The amount of a resource by name, in thousandths or bytes.
     pub fn amount_of(&self, name: &str) -> u64 {
         match name {
             "cpus" => self.cpus.0,
             "memory" => self.memory.0,
             "disk" => self.disk.0,
-            other => self.others.of(other).0,
+            other => self.custom.get(other).0,
         }
     }
 
-    /// The same, with as many whole ones of each resource that is made up of devices as there are.
+    /// Sets the amount of each device-backed resource to its number of devices.
     #[must_use]
     pub fn with_devices(mut self, devices: &Devices) -> Self {
         let counted = |(name, ids): (&String, &Vec<String>)| {
@@ -166,35 +166,36 @@ impl Resources {
             let amount = Amount(count.saturating_mul(Amount::ONE.0));
             (Arc::<str>::from(name.as_str()), amount)
         };
-        let others = self.others.iter();
+        let others = self.custom.iter();
         let others = others.filter(|(name, _)| !devices.contains_key(&***name));
         let others = others.map(|(name, amount)| (name.clone(), amount));
-        self.others = others.chain(devices.iter().map(counted)).collect();
+        self.custom = others.chain(devices.iter().map(counted)).collect();
         self
     }
 
-    /// The same with no more of what is named here than this, in thousandths of one or bytes.
+    /// Caps the named resources at these amounts, in thousandths or bytes.
     #[must_use]
-    pub fn at_most(&self, amounts: &BTreeMap<String, u64>) -> Self {
+    pub fn capped_at(&self, amounts: &BTreeMap<String, u64>) -> Self {
         if amounts.is_empty() {
             return self.clone();
         }
         let of = |name: &str| {
-            let most = amounts.get(name).copied().unwrap_or(u64::MAX);
-            self.amount_of(name).min(most)
+            let cap = amounts.get(name).copied().unwrap_or(u64::MAX);
+            self.amount_of(name).min(cap)
         };
-        let names = self.others.iter().map(|(name, _)| name);
+        let names = self.custom.iter().map(|(name, _)| name);
         Self {
             cpus: MilliCpus(of("cpus")),
             memory: Bytes(of("memory")),
             disk: Bytes(of("disk")),
-            others: names.map(|name| (name.clone(), Amount(of(name)))).collect(),
+            custom: names.map(|name| (name.clone(), Amount(of(name)))).collect(),
         }
     }
 
-    /// How much there is of what `whole` has more of; [`Resources::at_most`] makes `self` of both.
-    pub fn less_than(&self, whole: &Resources) -> BTreeMap<String, u64> {
-        let others = whole.others.iter().map(|(name, _)| &**name);
+    /// The amounts that are lower than in `whole`. [`Resources::capped_at`] rebuilds `self` from
+    /// `whole` and these.
+    pub fn reductions_from(&self, whole: &Resources) -> BTreeMap<String, u64> {
+        let others = whole.custom.iter().map(|(name, _)| &**name);
         let names = ["cpus", "memory", "disk"].into_iter().chain(others);
         let amounts = names.map(|name| (name, self.amount_of(name)));
         let less = amounts.filter(|(name, amount)| *amount < whole.amount_of(name));
@@ -204,53 +205,56 @@ impl Resources {
 
     /// Whether `self` holds at least `wanted` of everything.
     pub fn fits(&self, wanted: &Resources) -> bool {
-        let has = |(name, amount): (&Arc<str>, Amount)| self.others.of(name) >= amount;
+        let has = |(name, amount): (&Arc<str>, Amount)| self.custom.get(name) >= amount;
         self.cpus >= wanted.cpus
             && self.memory >= wanted.memory
             && self.disk >= wanted.disk
-            && wanted.others.iter().all(has)
+            && wanted.custom.iter().all(has)
     }
 
-    /// Adds, stopping at the largest number.
+    /// Saturating addition.
     pub fn plus(&self, other: &Resources) -> Resources {
-        self.joined(other, u64::saturating_add)
+        self.combine(other, u64::saturating_add)
     }
 
-    /// Subtracts, stopping at zero.
+    /// Saturating subtraction.
     pub fn minus(&self, other: &Resources) -> Resources {
-        self.joined(other, u64::saturating_sub)
+        self.combine(other, u64::saturating_sub)
     }
 
-    /// This many times as much, stopping at the largest number.
+    /// Saturating multiplication.
     pub fn times(&self, count: u64) -> Resources {
-        self.joined(self, |amount, _| amount.saturating_mul(count))
+        self.combine(self, |amount, _| amount.saturating_mul(count))
     }
 
-    fn joined(&self, other: &Resources, join: impl Fn(u64, u64) -> u64) -> Resources {
+    fn combine(&self, other: &Resources, join: impl Fn(u64, u64) -> u64) -> Resources {
         Resources {
             cpus: MilliCpus(join(self.cpus.0, other.cpus.0)),
             memory: Bytes(join(self.memory.0, other.memory.0)),
             disk: Bytes(join(self.disk.0, other.disk.0)),
-            others: self.others.joined(&other.others, join),
+            custom: self.custom.combine(&other.custom, join),
         }
     }
 
-    /// How many times `shape` fits into `self`; `limit` where the shape asks for nothing.
-    pub fn count_of(&self, shape: &Resources, limit: u64) -> u64 {
-        self.parts_of(shape)
+    /// How many times `shape` fits into `self`, up to `limit`.
+    pub fn fit_count(&self, shape: &Resources, limit: u64) -> u64 {
+        self.paired_with(shape)
             .filter_map(|(have, want)| have.checked_div(want))
             .fold(limit, u64::min)
     }
 
-    /// For each resource that `whole` has, how much there is here, and there.
-    pub fn parts_of<'a>(&'a self, whole: &'a Resources) -> impl Iterator<Item = (u64, u64)> + 'a {
+    /// For each resource of `whole`, the amount in `self` and the amount in `whole`.
+    pub fn paired_with<'a>(
+        &'a self,
+        whole: &'a Resources,
+    ) -> impl Iterator<Item = (u64, u64)> + 'a {
         let common = [
             (self.cpus.0, whole.cpus.0),
             (self.memory.0, whole.memory.0),
             (self.disk.0, whole.disk.0),
         ];
-        let others = whole.others.iter();
-        let others = others.map(|(name, amount)| (self.others.of(name).0, amount.0));
+        let others = whole.custom.iter();
+        let others = others.map(|(name, amount)| (self.custom.get(name).0, amount.0));
         common.into_iter().chain(others)
     }
 }
@@ -267,10 +271,10 @@ impl fmt::Display for Resources {
             f,
             "{} cpus, {} memory, {} disk",
             self.cpus,
-            self.memory.for_people(),
-            self.disk.for_people()
+            self.memory.humanize(),
+            self.disk.humanize()
         )?;
-        let mut others = self.others.iter();
+        let mut others = self.custom.iter();
         others.try_for_each(|(name, amount)| write!(f, ", {amount} {name}"))
     }
 }
@@ -288,14 +292,14 @@ impl<'de> Deserialize<'de> for Amount {
     }
 }
 
-/// The three that every agent has, then the others by name.
+/// Serializes the three built-in resources, then the custom ones by name.
 impl Serialize for Resources {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut map = serializer.serialize_map(None)?;
         map.serialize_entry("cpus", &self.cpus)?;
         map.serialize_entry("memory", &self.memory)?;
         map.serialize_entry("disk", &self.disk)?;
-        for (name, amount) in self.others.iter() {
+        for (name, amount) in self.custom.iter() {
             map.serialize_entry(name, &amount)?;
         }
         map.end()
@@ -309,13 +313,16 @@ impl<'de> Deserialize<'de> for Resources {
 }
 
 impl Resources {
-    /// Reads amounts by name; of cpus, memory and disk what is not said is as in `self`.
-    pub(crate) fn read_over<'de, D: Deserializer<'de>>(self, from: D) -> Result<Self, D::Error> {
+    /// Deserializes amounts, with `self` as the default for CPU, memory and disk.
+    pub(crate) fn deserialize_with_defaults<'de, D: Deserializer<'de>>(
+        self,
+        from: D,
+    ) -> Result<Self, D::Error> {
         from.deserialize_map(ByName(Some(self)))
     }
 }
 
-/// Reads amounts by name, with those that count where none is said.
+/// Deserializes amounts by name, with optional defaults.
 struct ByName(Option<Resources>);
 
 impl<'de> Visitor<'de> for ByName {
@@ -343,17 +350,17 @@ impl<'de> Visitor<'de> for ByName {
                 return Err(A::Error::custom(format!("'{name}' is listed twice")));
             }
         }
-        if let Some(usual) = self.0 {
-            cpus = cpus.or(Some(usual.cpus));
-            memory = memory.or(Some(usual.memory));
-            disk = disk.or(Some(usual.disk));
+        if let Some(defaults) = self.0 {
+            cpus = cpus.or(Some(defaults.cpus));
+            memory = memory.or(Some(defaults.memory));
+            disk = disk.or(Some(defaults.disk));
         }
         let missing = |name: &'static str| A::Error::missing_field(name);
         Ok(Resources {
             cpus: cpus.ok_or_else(|| missing("cpus"))?,
             memory: memory.ok_or_else(|| missing("memory"))?,
             disk: disk.ok_or_else(|| missing("disk"))?,
-            others: others.into_iter().collect(),
+            custom: others.into_iter().collect(),
         })
     }
 }
@@ -368,23 +375,23 @@ mod tests {
     }
 
     #[test]
-    fn resources_are_amounts_by_name_and_what_only_some_have_comes_last() {
+    fn resources_serialize_by_name_with_custom_ones_last() {
         let text = r#"{"cpus":"0.5","memory":"256Mi","disk":"0","gpus":"1.5","tapes":"2"}"#;
         let found = read(text).unwrap();
-        assert_eq!(found.others.of("gpus"), Amount(1500));
-        assert_eq!(found.others.of("none"), Amount(0));
+        assert_eq!(found.custom.get("gpus"), Amount(1500));
+        assert_eq!(found.custom.get("none"), Amount(0));
         assert_eq!(serde_json::to_string(&found).unwrap(), text);
         assert_eq!(
             found.to_string(),
             "0.5 cpus, 256Mi memory, 0 disk, 1.5 gpus, 2 tapes"
         );
         let plain = r#"{"cpus":"2","memory":"1Gi","disk":"0"}"#;
-        assert!(read(plain).unwrap().others.is_empty());
+        assert!(read(plain).unwrap().custom.is_empty());
         assert_eq!(serde_json::to_string(&read(plain).unwrap()).unwrap(), plain);
     }
 
     #[test]
-    fn what_is_no_resource_is_refused_with_its_name() {
+    fn an_invalid_resource_is_rejected_by_name() {
         let with = |part: &str| {
             let text = format!(r#"{{"cpus":"1","memory":"1Gi","disk":"0",{part}}}"#);
             read(&text).unwrap_err()
@@ -395,13 +402,13 @@ mod tests {
     }
 
     #[test]
-    fn of_what_is_made_up_of_devices_there_are_as_many_as_these() {
+    fn a_device_resource_equals_its_number_of_devices() {
         let told = r#"{"cpus":"1","memory":"1Gi","disk":"0","gpus":"7","tapes":"2"}"#;
         let ids = |ids: &[&str]| ids.iter().map(|id| (*id).to_owned()).collect();
         let devices = Devices::from([("gpus".to_owned(), ids(&["a", "b"]))]);
         let found = read(told).unwrap().with_devices(&devices);
         let all: Vec<(&str, u64)> = found
-            .others
+            .custom
             .iter()
             .map(|(name, it)| (&**name, it.0))
             .collect();
@@ -413,15 +420,15 @@ mod tests {
             (1500, false),
             (3000, true),
         ] {
-            assert_eq!(Amount(thousandths).is_of_devices(), is, "{thousandths}");
+            assert_eq!(Amount(thousandths).is_device_amount(), is, "{thousandths}");
         }
     }
 
     #[test]
-    fn what_many_agents_have_together_is_read_as_it_is_written() {
+    fn a_sum_over_many_agents_round_trips() {
         let each = (0..20).map(|at| (Arc::from(format!("r{at}")), Amount::ONE));
         let sum = Resources {
-            others: each.collect(),
+            custom: each.collect(),
             ..Resources::default()
         };
         let text = serde_json::to_string(&sum).unwrap();
@@ -429,28 +436,28 @@ mod tests {
     }
 
     #[test]
-    fn less_of_some_resources_is_told_by_their_names() {
+    fn reductions_are_listed_by_name() {
         let whole = r#"{"cpus":"2","memory":"1Gi","disk":"0","gpus":"1","tapes":"2"}"#;
         let whole = read(whole).unwrap();
         let less = BTreeMap::from([("cpus".to_owned(), 500), ("gpus".to_owned(), 0)]);
-        let taken = whole.at_most(&less);
+        let taken = whole.capped_at(&less);
         assert_eq!(taken.to_string(), "0.5 cpus, 1Gi memory, 0 disk, 2 tapes");
-        assert_eq!(taken.less_than(&whole), less);
+        assert_eq!(taken.reductions_from(&whole), less);
         let more = BTreeMap::from([("cpus".to_owned(), 9000), ("films".to_owned(), 1)]);
-        assert_eq!(whole.at_most(&more), whole);
-        assert!(whole.less_than(&whole).is_empty());
+        assert_eq!(whole.capped_at(&more), whole);
+        assert!(whole.reductions_from(&whole).is_empty());
     }
 
     #[test]
-    fn what_an_agent_does_not_have_does_not_fit() {
+    fn a_request_for_a_missing_resource_does_not_fit() {
         let shape = read(r#"{"cpus":"1","memory":"1Gi","disk":"0","gpus":"0.5"}"#).unwrap();
         let plain = Resources::new(MilliCpus(8000), Bytes(8 << 30), Bytes(0));
         assert!(!plain.fits(&shape));
-        assert_eq!(plain.count_of(&shape, 100), 0);
+        assert_eq!(plain.fit_count(&shape, 100), 0);
         let with = plain.plus(&shape.times(3));
         assert!(with.fits(&shape));
-        assert_eq!(with.count_of(&shape, 100), 3);
+        assert_eq!(with.fit_count(&shape, 100), 3);
         assert_eq!(with.minus(&shape.times(3)), plain);
-        assert_eq!(plain.count_of(&Resources::default(), 100), 100);
+        assert_eq!(plain.fit_count(&Resources::default(), 100), 100);
     }
 }

@@ -1,4 +1,4 @@
-//! A specification: one JSON value, kept as text.
+//! An object's specification, stored as canonical JSON text.
 
 use std::fmt;
 use std::sync::Arc;
@@ -9,20 +9,19 @@ use serde_json::{Number, Value};
 
 use crate::id::Digest;
 
-/// The specification of an object, as JSON text without spaces whose keys are sorted, so that equal
-/// specifications have one text. A tree of it takes far more memory, and there are as many as there
-/// are objects. A clone costs nothing.
+/// An object's specification as compact JSON with sorted keys, so that equal specifications have
+/// equal text. A tree would take far more memory, and every object has one. Cloning is cheap.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Spec(Arc<str>);
 
 impl Spec {
-    /// How deep a specification may be nested that is set, staged or accepted.
+    /// Maximum nesting depth of a specification that is set, staged or accepted.
     pub const MAX_DEPTH: usize = 64;
 
-    /// How deep a text may be nested that is read as a specification.
+    /// Maximum nesting depth of a stored specification that is read.
     pub const MAX_DEPTH_READ: usize = 256;
 
-    /// Reads what [`Spec::text`] gave; `None` where it is not such a text.
+    /// Reads the output of [`Spec::text`]; `None` if the text is not canonical.
     pub fn read(text: &str) -> Option<Self> {
         let spec = Self(text.into());
         if spec.depth() > Self::MAX_DEPTH_READ {
@@ -40,41 +39,41 @@ impl Spec {
         &self.0
     }
 
-    /// The specification as a tree, read anew with each call.
+    /// Parses the specification into a tree, on every call.
     pub fn value(&self) -> Value {
-        // What is kept was written from a tree, which always can be read.
+        // The text was serialized from a tree, so it always parses.
         Value::deserialize(&mut self.reader()).unwrap_or_default()
     }
 
-    /// A reader that goes as deep as the text does: no deeper than the tree that it was written
-    /// from, and those are bounded where they come in.
+    /// A deserializer without a recursion limit. That is safe because the depth is bounded on
+    /// input.
     fn reader(&self) -> serde_json::Deserializer<serde_json::de::StrRead<'_>> {
         let mut text = serde_json::Deserializer::from_str(&self.0);
         text.disable_recursion_limit();
         text
     }
 
-    /// How many mappings and lists stand in one another at the deepest place.
+    /// The maximum nesting depth of its objects and arrays.
     pub fn depth(&self) -> usize {
         let (mut depth, mut deepest) = (0_usize, 0);
-        let (mut is_text, mut is_escaped) = (false, false);
+        let (mut is_in_string, mut is_escaped) = (false, false);
         for byte in self.0.bytes() {
             match byte {
                 _ if is_escaped => is_escaped = false,
                 b'\\' => is_escaped = true,
-                b'"' => is_text = !is_text,
-                b'{' | b'[' if !is_text => {
+                b'"' => is_in_string = !is_in_string,
+                b'{' | b'[' if !is_in_string => {
                     depth += 1;
                     deepest = deepest.max(depth);
                 }
-                b'}' | b']' if !is_text => depth = depth.saturating_sub(1),
+                b'}' | b']' if !is_in_string => depth = depth.saturating_sub(1),
                 _ => {}
             }
         }
         deepest
     }
 
-    /// What stands at a JSON pointer; the rest is passed over.
+    /// The value at a JSON pointer, skipping the rest of the text.
     pub fn pointer(&self, pointer: &str) -> Option<Value> {
         let steps: Vec<String> = match pointer.strip_prefix('/') {
             Some(path) => path.split('/').map(unescaped).collect(),
@@ -84,12 +83,12 @@ impl Spec {
         Step(&steps).deserialize(&mut self.reader()).ok().flatten()
     }
 
-    /// Whether both hold the very same text, so that it takes memory once.
-    pub fn shares_with(&self, other: &Self) -> bool {
+    /// Whether both share one allocation.
+    pub fn ptr_eq(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
     }
 
-    /// Names the content.
+    /// The digest of the text.
     pub fn digest(&self) -> Digest {
         Digest::of(self.0.as_bytes())
     }
@@ -138,9 +137,8 @@ impl<'de> Deserialize<'de> for Spec {
     }
 }
 
-/// The place in a list that a step of a JSON pointer names: digits, without a sign or a zero before
-/// them.
-pub fn list_place(step: &str) -> Option<usize> {
+/// Parses a JSON pointer segment as an array index: digits without a sign or leading zero.
+pub fn array_index(step: &str) -> Option<usize> {
     let is_plain = step == "0" || !step.starts_with(['0', '+']);
     is_plain.then(|| step.parse().ok()).flatten()
 }
@@ -150,32 +148,31 @@ pub fn find<'a>(root: &'a Value, pointer: &str) -> Option<&'a Value> {
     let mut steps = pointer.split('/');
     steps.next().filter(|before| before.is_empty())?;
     steps.try_fold(root, |value, step| match value {
-        Value::Array(items) => items.get(list_place(step)?),
+        Value::Array(items) => items.get(array_index(step)?),
         value if step.contains('~') => value.get(unescaped(step)),
         value => value.get(step),
     })
 }
 
-/// Gives every number of a value its one form: a float that is whole and within what a float holds
-/// exactly (2^53 on either side of 0) becomes an integer, so that `2.0` is 2 and `-0.0` is 0. Equal
-/// numbers have equal texts then.
+/// Canonicalizes numbers: a whole float within ±2^53 becomes an integer, so `2.0` is 2 and `-0.0`
+/// is 0. Equal numbers then have equal text.
 ///
-/// It is for values that come in, and not for what is kept: that reads as it was written.
-pub fn plain_numbers(value: &mut Value) {
+/// This is for incoming values only. Stored ones must read back as they were written.
+pub fn normalize_numbers(value: &mut Value) {
     match value {
         Value::Number(number) => {
-            if let Some(whole) = whole(number) {
+            if let Some(whole) = exact_integer(number) {
                 *value = Value::from(whole);
             }
         }
-        Value::Array(items) => items.iter_mut().for_each(plain_numbers),
-        Value::Object(fields) => fields.values_mut().for_each(plain_numbers),
+        Value::Array(items) => items.iter_mut().for_each(normalize_numbers),
+        Value::Object(fields) => fields.values_mut().for_each(normalize_numbers),
         Value::Null | Value::Bool(_) | Value::String(_) => {}
     }
 }
 
-/// The integer that a float is, read off its text, in which every such float ends in `.0`.
-fn whole(number: &Number) -> Option<i64> {
+/// The integer value of a whole float, parsed from its text, which always ends in `.0`.
+fn exact_integer(number: &Number) -> Option<i64> {
     const EXACT: u64 = 1 << 53;
     let text = number.is_f64().then(|| number.to_string())?;
     let whole: i64 = text.strip_suffix(".0")?.parse().ok()?;
@@ -186,7 +183,7 @@ fn unescaped(part: &str) -> String {
     part.replace("~1", "/").replace("~0", "~")
 }
 
-/// The steps of a pointer that are still to go.
+/// The remaining segments of a pointer.
 struct Step<'a>(&'a [String]);
 
 impl<'de> DeserializeSeed<'de> for Step<'_> {
@@ -200,7 +197,7 @@ impl<'de> DeserializeSeed<'de> for Step<'_> {
     }
 }
 
-/// The value that a step leads into.
+/// Visits the container that the next segment indexes.
 struct Inside<'a> {
     name: &'a str,
     rest: &'a [String],
@@ -226,11 +223,11 @@ impl<'de> Visitor<'de> for Inside<'_> {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Self::Value, A::Error> {
-        let wanted = list_place(self.name);
+        let wanted = array_index(self.name);
         let mut found = None;
-        let mut place = 0;
+        let mut index = 0;
         loop {
-            let item = if Some(place) == wanted {
+            let item = if Some(index) == wanted {
                 list.next_element_seed(Step(self.rest))?
             } else {
                 list.next_element::<IgnoredAny>()?.map(|_| None)
@@ -239,7 +236,7 @@ impl<'de> Visitor<'de> for Inside<'_> {
                 None => return Ok(found),
                 Some(item) => found = item.or(found),
             }
-            place += 1;
+            index += 1;
         }
     }
 }
@@ -257,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pointer_finds_what_it_finds_in_the_tree_and_nothing_else() {
+    fn a_pointer_lookup_matches_that_of_the_tree() {
         let (tree, text) = (spec(), Spec::from(spec()));
         for pointer in [
             "",
@@ -286,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_written_as_the_tree_is_and_read_back_the_same() {
+    fn it_serializes_like_its_tree_and_round_trips() {
         let (tree, text) = (spec(), Spec::from(spec()));
         assert_eq!(serde_json::to_value(&text).unwrap(), tree);
         assert_eq!(serde_json::from_value::<Spec>(tree).unwrap(), text);
@@ -294,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn equal_specifications_have_one_text_in_whichever_order_their_keys_came() {
+    fn key_order_does_not_affect_the_text() {
         let text = r#"{"b": 1, "a": {"d": 2, "c": [{"f": 3, "e": 4}]}}"#;
         let spec = Spec::from(serde_json::from_str::<Value>(text).unwrap());
         assert_eq!(spec.text(), r#"{"a":{"c":[{"e":4,"f":3}],"d":2},"b":1}"#);
@@ -302,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn however_deep_it_is_it_is_read_as_it_was_written() {
+    fn a_deeply_nested_specification_round_trips() {
         let mut tree = json!("[{\\\"[");
         for n in 0..300 {
             assert_eq!(Spec::from(&tree).depth(), n);
@@ -320,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_that_are_equal_have_one_form() {
+    fn equal_numbers_have_one_encoding() {
         let read = |text: &str| serde_json::from_str::<Value>(text).unwrap();
         for (text, plain) in [
             ("2.0", "2"),
@@ -337,13 +334,13 @@ mod tests {
             (r#"[{"a": 1.0, "b": "1.0"}]"#, r#"[{"a":1,"b":"1.0"}]"#),
         ] {
             let mut value = read(text);
-            plain_numbers(&mut value);
+            normalize_numbers(&mut value);
             assert_eq!(value.to_string(), plain, "{text}");
         }
     }
 
     #[test]
-    fn what_is_kept_reads_as_it_was_written() {
+    fn a_stored_specification_is_not_normalized() {
         let kept = r#"{"instances":2.0}"#;
         let spec: Spec = serde_json::from_str(kept).unwrap();
         assert_eq!(spec.text(), kept);

@@ -1,4 +1,4 @@
-//! The two times: cluster time decides, wall time is for people and their calendars.
+//! Cluster time, which drives decisions, and wall-clock time, which is for display and calendars.
 
 use std::fmt;
 
@@ -32,13 +32,13 @@ impl ClusterTime {
         Self(self.0.saturating_add(span.0))
     }
 
-    /// How much time has gone by since `earlier`; zero where `earlier` is later.
+    /// The time elapsed since `earlier`, saturating at zero.
     pub fn since(self, earlier: Self) -> Millis {
         Millis(self.0.saturating_sub(earlier.0))
     }
 }
 
-/// A wall-clock time, in milliseconds since 1970 (UTC). Clocks are set, so it may go back.
+/// A wall-clock time in Unix milliseconds. It can go backwards when a clock is set.
 #[derive(
     Debug,
     Clone,
@@ -68,7 +68,7 @@ impl fmt::Display for WallTime {
     }
 }
 
-/// Writes and reads a wall-clock time as RFC 3339, for what people and scripts see.
+/// Serializes a wall-clock time as RFC 3339, for the API.
 pub mod rfc3339 {
     use serde::de::Error as _;
     use serde::{Deserialize as _, Deserializer, Serializer};
@@ -80,10 +80,10 @@ pub mod rfc3339 {
         to.collect_str(time)
     }
 
-    /// Reads it back; a time before 1970 is none.
+    /// Parses an RFC 3339 time.
     ///
     /// # Errors
-    /// It is no time.
+    /// It is malformed or before 1970.
     pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<WallTime, D::Error> {
         let text = String::deserialize(from)?;
         let time: jiff::Timestamp = text.parse().map_err(D::Error::custom)?;

@@ -90,7 +90,7 @@ impl Capability {
     ];
 
     /// The capability of a package manager.
-    pub fn of_client(client: DependencyClient) -> Self {
+    pub fn for_client(client: DependencyClient) -> Self {
         match client {
             DependencyClient::Maven => Self::MAVEN,
             DependencyClient::Pip => Self::PIP,
@@ -100,13 +100,13 @@ impl Capability {
     }
 
     /// The package managers that the programs of a template need.
-    pub fn of_dependencies(template: &TaskTemplate) -> impl Iterator<Item = Self> {
+    pub fn for_dependencies(template: &TaskTemplate) -> impl Iterator<Item = Self> {
         let all = template.runs().flat_map(|run| &run.dependencies);
-        all.map(|it| Self::of_client(it.client))
+        all.map(|it| Self::for_client(it.client))
     }
 
     /// What the driver of a template needs from the node.
-    pub fn of_driver(template: &TaskTemplate) -> Option<Self> {
+    pub fn for_driver(template: &TaskTemplate) -> Option<Self> {
         match template.run.image {
             Some(_) => Some(Self::CONTAINERS),
             None => template.is_sandboxed_process().then_some(Self::SANDBOX),
@@ -114,7 +114,7 @@ impl Capability {
     }
 
     /// What the resolver of a template needs from the node, beyond its driver.
-    pub fn of_resolver(template: &TaskTemplate) -> Option<Self> {
+    pub fn for_resolver(template: &TaskTemplate) -> Option<Self> {
         let is_cluster = template.run.dns == Some(DnsMode::Cluster);
         (is_cluster && template.run.image.is_none()).then_some(Self::CLUSTER_DNS)
     }

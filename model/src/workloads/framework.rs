@@ -1,4 +1,4 @@
-//! Frameworks: what a scheduler component says about itself and what it may use.
+//! Framework specifications, component descriptions and resource limits.
 
 use std::fmt;
 use std::str::FromStr;
@@ -7,46 +7,47 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::certified::Certified;
+use crate::certification::CertificationRequirement;
 use crate::id::Digest;
 use crate::object::{Namespace, ObjectKey};
 use crate::quantity::{Bytes, Millis};
 
-/// What `describe` of a scheduler component returns.
+/// The result of a scheduler component's `describe`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Description {
     /// The framework's name, `service`.
     pub name: String,
-    /// The component's version, for people.
+    /// The component's version, for display.
     pub version: String,
     /// The manifest kinds that it handles.
     #[serde(default)]
     pub kinds: Vec<KindDescription>,
-    /// A JSON Schema for `spec.config`; absent: no configuration is taken.
+    /// A JSON Schema for `spec.config`; absent if the component accepts no configuration.
     #[serde(default)]
     pub config_schema: Option<Value>,
 }
 
-/// How grave a line is that a scheduler wrote for its author.
+/// The severity of a scheduler's log line.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
 )]
 #[serde(rename_all = "camelCase")]
 pub enum LogLevel {
-    /// For its author while he looks for something.
+    /// Debugging detail.
     Debug,
-    /// What it did.
+    /// Normal activity.
     Info,
-    /// What is odd.
+    /// An unexpected condition.
     Warn,
-    /// Why it gives up.
+    /// A failure.
     Error,
 }
 
 impl LogLevel {
-    /// The level of the treaty's number: 0 debug, 1 info, 2 warn, all above error.
-    pub fn of(number: u32) -> Self {
+    /// Converts a scheduler API level: 0 is debug, 1 is info, 2 is warn, and anything higher is
+    /// error.
+    pub fn from_number(number: u32) -> Self {
         match number {
             0 => Self::Debug,
             1 => Self::Info,
@@ -55,8 +56,8 @@ impl LogLevel {
         }
     }
 
-    /// As it is shown.
-    pub fn word(self) -> &'static str {
+    /// The display name.
+    pub fn as_str(self) -> &'static str {
         match self {
             Self::Debug => "debug",
             Self::Info => "info",
@@ -66,27 +67,27 @@ impl LogLevel {
     }
 }
 
-/// What the turns of one seat have used under this leader, GET /v1/frameworks/usage.
+/// A seat's resource usage under the current leader, from `GET /v1/frameworks/usage`.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SeatUsage {
     /// `service@shop`.
     pub seat: String,
-    /// Its turns, void ones included.
+    /// The number of turns, including aborted ones.
     pub turns: u64,
-    /// Those that were void.
+    /// The number of aborted turns.
     pub void: u64,
-    /// Those for which an instance was restored.
+    /// The number of turns that required restoring an instance.
     pub restores: u64,
-    /// The refusals that they were told.
+    /// The number of refusals delivered to the scheduler.
     pub refusals: u64,
-    /// Fuel of those that were not void.
+    /// Total fuel used by completed turns.
     pub fuel: u64,
-    /// The most fuel of one of them.
+    /// Maximum fuel used by one completed turn.
     pub most_fuel: u64,
-    /// How long they took, restores included, in microseconds.
+    /// Total duration of the turns, including restores, in microseconds.
     pub micros: u64,
-    /// Bytes that its instance held after the last one.
+    /// The instance's memory after the last turn, in bytes.
     pub memory: u64,
 }
 
@@ -96,41 +97,41 @@ pub struct SeatUsage {
 pub struct KindDescription {
     /// Upper camel case, `Service`.
     pub kind: String,
-    /// A JSON Schema (draft 2020-12) of `spec`, with `default`s, and formats of our own such as
-    /// `cpus`: those that the reconciler knows.
+    /// A JSON Schema (draft 2020-12) of `spec`. It may use `default`s and the custom formats that
+    /// the reconciler supports, such as `cpus`.
     pub schema: Value,
-    /// JSON pointers into the specification where task templates stand; a launch names one by its
-    /// place in this list, as [`crate::template::places`] writes it out.
+    /// JSON pointers to the specification's task templates. A launch selects one by its index in
+    /// this list, as expanded by [`crate::template::places`].
     pub templates: Vec<String>,
-    /// A JSON pointer to the wished number of tasks, for `status`; absent: unknown.
+    /// A JSON pointer to the desired task count, for `status`; absent if unknown.
     #[serde(default)]
     pub count: Option<String>,
 }
 
 impl KindDescription {
-    /// Whether the tasks of its first template alone are what `count` counts: all others are listed
-    /// ones, such as sidecars.
+    /// Whether `count` covers only the tasks of the first template, because all other templates are
+    /// list items such as sidecars.
     pub fn counts_first_only(&self) -> bool {
-        let is_listed = |pointer: &String| crate::template::list_of(pointer).is_some();
+        let is_listed = |pointer: &String| crate::template::list_pointer(pointer).is_some();
         let split = self.templates.split_first();
         self.count.is_some()
             && split.is_some_and(|(first, rest)| !is_listed(first) && rest.iter().all(is_listed))
     }
 
-    /// Whether its workloads want a task on each agent that suits them, as the annotation
-    /// `x-kelson-per-agent` of its schema says.
+    /// Whether workloads run one task on every eligible agent (schema annotation
+    /// `x-kelson-per-agent`).
     pub fn is_per_agent(&self) -> bool {
         self.schema.get("x-kelson-per-agent") == Some(&Value::Bool(true))
     }
 
-    /// Whether its scheduler ends the tasks of a workload that is removed, as the annotation
-    /// `x-kelson-ordered-removal` of its schema says.
+    /// Whether the scheduler itself stops the tasks of a removed workload (schema annotation
+    /// `x-kelson-ordered-removal`).
     pub fn has_ordered_removal(&self) -> bool {
         self.schema.get("x-kelson-ordered-removal") == Some(&Value::Bool(true))
     }
 }
 
-/// What a component may use; each a limit per turn or per seat.
+/// A component's resource limits, each per turn or per seat.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Limits {
@@ -172,18 +173,18 @@ impl Default for Limits {
     }
 }
 
-/// What the operator allows frameworks from git: each at most, and all of them together. A
-/// framework in the box is not counted.
+/// The operator's caps on the limits of frameworks from git, per framework and in total. Built-in
+/// frameworks are not counted.
 ///
-/// Written as `memory=256Mi,operations=100000`; what is not named keeps its default.
+/// The syntax is `memory=256Mi,operations=100000`; omitted limits keep their defaults.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Ceiling {
-    /// The highest limits that one framework may ask for.
+    /// The highest limits that one framework may request.
     pub each: Limits,
-    /// The memory limits of all frameworks together.
+    /// The maximum sum of all frameworks' memory limits.
     pub total_memory: Bytes,
-    /// The limits of state of all frameworks together.
+    /// The maximum sum of all frameworks' state limits.
     pub total_state: Bytes,
 }
 
@@ -203,40 +204,41 @@ impl Default for Ceiling {
 }
 
 impl Ceiling {
-    /// Says what in `asked` is above the ceiling, where `others` are the limits of the other
-    /// frameworks from git.
-    pub fn objection<'a>(
+    /// Describes the first limit in `requested` that exceeds the ceiling. `others` are the limits
+    /// of the other frameworks from git.
+    pub fn violation<'a>(
         &self,
-        asked: &Limits,
+        requested: &Limits,
         others: impl IntoIterator<Item = &'a Limits>,
     ) -> Option<String> {
-        let most = &self.each;
-        let (mut memory, mut state) = (asked.memory.0, asked.state.0);
+        let max = &self.each;
+        let (mut memory, mut state) = (requested.memory.0, requested.state.0);
         for other in others {
             memory = memory.saturating_add(other.memory.0);
             state = state.saturating_add(other.state.0);
         }
-        let bytes = |name: &str, asked: Bytes, most: Bytes| {
-            (asked > most).then(|| format!("limits.{name} is {asked}; the operator allows {most}"))
+        let bytes = |name: &str, requested: Bytes, max: Bytes| {
+            (requested > max)
+                .then(|| format!("limits.{name} is {requested}; the operator allows {max}"))
         };
-        let operations = (asked.operations > most.operations).then(|| {
+        let operations = (requested.operations > max.operations).then(|| {
             format!(
                 "limits.operations is {}; the operator allows {}",
-                asked.operations, most.operations
+                requested.operations, max.operations
             )
         });
-        let total = |name: &str, sum: u64, most: Bytes| {
-            (sum > most.0).then(|| {
+        let total = |name: &str, sum: u64, max: Bytes| {
+            (sum > max.0).then(|| {
                 format!(
-                    "limits.{name} of all frameworks would be {}; the operator allows {most}",
+                    "limits.{name} of all frameworks would be {}; the operator allows {max}",
                     Bytes(sum)
                 )
             })
         };
-        bytes("memory", asked.memory, most.memory)
+        bytes("memory", requested.memory, max.memory)
             .or(operations)
-            .or_else(|| bytes("stateWrites", asked.state_writes, most.state_writes))
-            .or_else(|| bytes("state", asked.state, most.state))
+            .or_else(|| bytes("stateWrites", requested.state_writes, max.state_writes))
+            .or_else(|| bytes("state", requested.state, max.state))
             .or_else(|| total("memory", memory, self.total_memory))
             .or_else(|| total("state", state, self.total_state))
     }
@@ -258,7 +260,7 @@ impl fmt::Display for Ceiling {
     }
 }
 
-/// A ceiling that cannot be read.
+/// An error parsing a [`Ceiling`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct ParseCeilingError(String);
@@ -301,8 +303,9 @@ impl FromStr for Ceiling {
     }
 }
 
-/// Whether a framework of namespace `own` serves `namespace`. It serves those that it names, each
-/// with those below; one that names none serves its own, and one in the box all.
+/// Whether a framework in namespace `own` serves `namespace`. It serves the namespaces it lists and
+/// their descendants. An empty list means its own namespace, or all namespaces for a built-in
+/// framework.
 pub fn serves(
     own: &Namespace,
     named: &[Namespace],
@@ -315,38 +318,38 @@ pub fn serves(
     }
 }
 
-/// What a framework has that no other may have.
+/// The name and kinds that a framework holds exclusively.
 #[derive(Debug, Clone, Copy)]
-pub struct Claim<'a> {
+pub struct FrameworkClaim<'a> {
     /// The namespace of its object.
     pub namespace: &'a Namespace,
     /// The name of its object.
     pub name: &'a str,
-    /// Whether a component of it is in force.
-    pub is_in_force: bool,
-    /// What that component says about itself.
+    /// Whether it has an active component.
+    pub is_active: bool,
+    /// That component's description.
     pub description: Option<&'a Description>,
 }
 
-/// Says which of the other frameworks in force has the name of this one already.
-pub fn name_objection<'a>(
+/// Reports another active framework that already has this name.
+pub fn name_conflict<'a>(
     key: &ObjectKey,
-    others: impl IntoIterator<Item = Claim<'a>>,
+    others: impl IntoIterator<Item = FrameworkClaim<'a>>,
 ) -> Option<String> {
     let mut others = others.into_iter();
-    let other = others.find(|other| other.is_in_force && other.name == key.name)?;
+    let other = others.find(|other| other.is_active && other.name == key.name)?;
     Some(format!(
         "its name conflicts with framework {}/{}; framework names are cluster-wide",
         other.namespace, other.name
     ))
 }
 
-/// Says which of the other frameworks has one of these kinds already.
-pub fn kind_objection<'a>(
+/// Reports another framework that already defines one of these kinds.
+pub fn kind_conflict<'a>(
     kinds: &[KindDescription],
-    others: impl IntoIterator<Item = Claim<'a>>,
+    others: impl IntoIterator<Item = FrameworkClaim<'a>>,
 ) -> Option<String> {
-    let others: Vec<Claim<'_>> = others.into_iter().collect();
+    let others: Vec<FrameworkClaim<'_>> = others.into_iter().collect();
     kinds.iter().find_map(|kind| {
         let owner = others.iter().find(|other| {
             let has = other.description.map(|it| it.kinds.as_slice());
@@ -361,31 +364,31 @@ pub fn kind_objection<'a>(
     })
 }
 
-/// What kind of thing keeps a framework's newest specification from being in force.
+/// Why a framework's latest specification is not active.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub enum FaultCause {
-    /// The component is none, breaks the treaty, or does not describe itself.
+pub enum FrameworkFailureCause {
+    /// The component is invalid, violates the scheduler API, or fails to describe itself.
     #[default]
     BadComponent,
-    /// Its description and configuration are larger than what is kept of a framework.
+    /// Its description and configuration exceed the size stored per framework.
     TooLarge,
-    /// It asks for a kind, a namespace or limits that it cannot have.
+    /// It requests a kind, namespace or limits that are not allowed.
     NotAllowed,
-    /// It waits until what it would take away is not in use any more.
+    /// It would remove something that is still in use, and waits until it no longer is.
     Held,
-    /// Its dry run has failed or ends too many tasks, and its manifest does not confirm that.
+    /// Its dry run failed or stops too many tasks, and the manifest does not confirm the change.
     Unconfirmed,
-    /// It has failed in its probation, and the component before it is in force again.
+    /// It failed during probation and was rolled back to the previous component.
     WentBack,
-    /// It has no certificate of the level and the signers that its manifest wants.
+    /// It lacks a certificate with the level and signers that its manifest requires.
     NotCertified,
-    /// It is in force and on probation, and the turns of a seat are void just now.
+    /// It is active and on probation, and a seat's turns are currently aborting.
     Failing,
 }
 
-impl FaultCause {
-    /// One word, as `status` and `why` print it.
+impl FrameworkFailureCause {
+    /// The machine-readable reason that `status` and `why` print.
     pub fn reason(self) -> &'static str {
         match self {
             Self::BadComponent => "BadComponent",
@@ -399,12 +402,12 @@ impl FaultCause {
         }
     }
 
-    /// Whether it goes by without anybody doing something about the framework.
-    pub fn goes_by(self) -> bool {
+    /// Whether it can clear without a change to the framework.
+    pub fn is_transient(self) -> bool {
         matches!(self, Self::Held | Self::Failing)
     }
 
-    /// Whether it is [`FaultCause::BadComponent`], which is not written down.
+    /// Whether it is [`FrameworkFailureCause::BadComponent`], which is omitted when serializing.
     pub fn is_default(&self) -> bool {
         *self == Self::default()
     }
@@ -419,32 +422,32 @@ pub struct FrameworkSpec {
     /// The sha256 of the component; filled in by the reconciler.
     #[serde(default)]
     pub digest: Option<Digest>,
-    /// The namespaces that it serves, and those below them; empty: its own.
+    /// The namespaces it serves, including their descendants. Empty means its own.
     #[serde(default)]
     pub namespaces: Vec<Namespace>,
-    /// What it may use.
+    /// Its resource limits.
     #[serde(default)]
     pub limits: Limits,
-    /// Handed to the component as JSON.
+    /// Passed to the component as JSON.
     #[serde(default)]
     pub config: Value,
-    /// For how long a new component goes back where it fails; absent: [`Self::PROBATION`].
+    /// The period in which a failing new component is rolled back. Defaults to [`Self::PROBATION`].
     #[serde(default)]
     pub probation: Option<Millis>,
-    /// A component that is put in force whatever its dry run comes to.
+    /// The digest of a component to activate regardless of its dry run's result.
     #[serde(default)]
     pub confirmed: Option<Digest>,
-    /// What the component must be certified for, and by whom.
+    /// The required certification level and signers.
     #[serde(default)]
-    pub certified: Option<Certified>,
+    pub certified: Option<CertificationRequirement>,
 }
 
 impl FrameworkSpec {
-    /// Ten minutes.
+    /// The default probation: ten minutes.
     pub const PROBATION: Millis = Millis(600_000);
 }
 
-/// Begins or ends to record the turns of a seat, POST /v1/frameworks/recording.
+/// The body of `POST /v1/frameworks/recording`, which starts or stops recording a seat's turns.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct RecordRequest {
@@ -452,7 +455,7 @@ pub struct RecordRequest {
     pub framework: String,
     /// The seat's namespace.
     pub namespace: Namespace,
-    /// Whether they are recorded from now on; where not, what was recorded is dropped.
+    /// Whether to record. False also discards the existing recording.
     pub records: bool,
 }
 
@@ -477,7 +480,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_ceiling_is_read_from_pairs_and_says_what_is_wrong() {
+    fn a_ceiling_parses_from_pairs_and_reports_errors() {
         let ceiling: Ceiling = "memory=32Mi,operations=7,totalState=1Gi".parse().unwrap();
         assert_eq!(ceiling.each.memory, Bytes(32 << 20));
         assert_eq!(ceiling.each.operations, 7);
@@ -485,31 +488,31 @@ mod tests {
         assert_eq!(ceiling.total_memory, Ceiling::default().total_memory);
         assert_eq!("".parse::<Ceiling>().unwrap(), Ceiling::default());
         assert_eq!(ceiling.to_string().parse::<Ceiling>().unwrap(), ceiling);
-        for (text, word) in [
+        for (text, as_str) in [
             ("memory", "NAME=VALUE"),
             ("memory=1G", "1Gi"),
             ("operations=many", "not a number"),
             ("birds=1", "unknown limit 'birds'"),
         ] {
             let error = text.parse::<Ceiling>().unwrap_err().to_string();
-            assert!(error.contains(word), "{error}");
+            assert!(error.contains(as_str), "{error}");
         }
     }
 
     #[test]
-    fn a_ceiling_holds_for_each_and_for_all_together() {
+    fn a_ceiling_applies_per_framework_and_in_total() {
         let ceiling = Ceiling::default();
-        let asked = Limits::default();
-        assert_eq!(ceiling.objection(&asked, []), None);
+        let requested = Limits::default();
+        assert_eq!(ceiling.violation(&requested, []), None);
         let large = Limits {
             memory: Bytes(1 << 30),
             ..Limits::default()
         };
-        let objection = ceiling.objection(&large, []).unwrap();
-        assert_eq!(objection, "limits.memory is 1Gi; the operator allows 512Mi");
+        let violation = ceiling.violation(&large, []).unwrap();
+        assert_eq!(violation, "limits.memory is 1Gi; the operator allows 512Mi");
         let others = vec![Limits::default(); 64];
-        let objection = ceiling.objection(&asked, &others).unwrap();
-        assert!(objection.contains("of all frameworks"), "{objection}");
-        assert_eq!(ceiling.objection(&asked, others.iter().take(63)), None);
+        let violation = ceiling.violation(&requested, &others).unwrap();
+        assert!(violation.contains("of all frameworks"), "{violation}");
+        assert_eq!(ceiling.violation(&requested, others.iter().take(63)), None);
     }
 }

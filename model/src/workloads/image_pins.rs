@@ -34,8 +34,8 @@ pub struct ImageQuery {
 }
 
 impl ImageQuery {
-    /// That of a `run` field, if it has an image.
-    pub fn of(run: &Value) -> Option<Self> {
+    /// The query for a `run` field, if it has an image.
+    pub fn from_run(run: &Value) -> Option<Self> {
         let text = |pointer: &str| run.pointer(pointer).and_then(Value::as_str);
         Some(Self {
             image: text("/image")?.to_owned(),
@@ -49,7 +49,7 @@ impl ImageQuery {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ResolveRequest {
-    /// What to resolve.
+    /// The image to resolve.
     pub query: ImageQuery,
     /// The file of its pull secret.
     #[serde(default)]
@@ -60,9 +60,9 @@ pub struct ResolveRequest {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum Resolution {
-    /// What the tag names now.
+    /// The digest that the tag currently points to.
     Digest(Digest),
-    /// Why that is unknown.
+    /// Why the tag could not be resolved.
     Unresolved(Delay),
 }
 
@@ -79,12 +79,12 @@ pub struct PrefetchStatus {
 pub struct Delay {
     /// The progress, or the error.
     pub message: String,
-    /// Whether it needs a person, unlike a running download or an outage.
+    /// Whether it needs user action, unlike a running download or an outage.
     pub is_failure: bool,
 }
 
 impl Delay {
-    /// One that may end by itself.
+    /// A delay that may clear by itself.
     pub fn transient(message: impl ToString) -> Self {
         Self {
             message: message.to_string(),
@@ -92,7 +92,7 @@ impl Delay {
         }
     }
 
-    /// One that needs a person.
+    /// A delay that needs user action.
     pub fn failure(message: impl ToString) -> Self {
         Self {
             message: message.to_string(),
@@ -110,17 +110,18 @@ pub struct TagUse {
     pub runs: Vec<String>,
     /// Identifies the content of those fields. A pin lasts for as long as this is the same.
     pub fingerprint: Digest,
-    /// What the tag is pinned to.
+    /// The digest that the tag is pinned to.
     pub digest: Option<Digest>,
 }
 
 impl TagUse {
-    /// Those of a specification, whose templates and init steps are at the pointers `programs`.
+    /// The tag uses of a specification whose templates and init steps are at the pointers
+    /// `programs`.
     pub fn all(spec: &Value, programs: &[String]) -> Vec<Self> {
         let mut groups: BTreeMap<_, (Vec<String>, Digester)> = BTreeMap::new();
         for pointer in programs.iter().map(|it| format!("{it}/run")) {
             let run = spec.pointer(&pointer).unwrap_or(&Value::Null);
-            let Some(query) = ImageQuery::of(run).filter(|it| !it.image.contains('@')) else {
+            let Some(query) = ImageQuery::from_run(run).filter(|it| !it.image.contains('@')) else {
                 continue;
             };
             let digest = run

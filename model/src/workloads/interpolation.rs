@@ -1,10 +1,10 @@
-//! The dollar in arguments and files of a task: `${NAME}` is a variable, `$$` is a dollar, and no
-//! other dollar may stand there.
+//! Parses variable interpolation in a task's arguments and files. `${NAME}` is a variable, `$$` is
+//! a literal dollar sign, and any other `$` is an error.
 
-/// A piece of a text.
+/// A token of an interpolated string.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Piece<'a> {
-    /// As it stands.
+pub enum InterpolationToken<'a> {
+    /// Literal text.
     Text(&'a str),
     /// `$$`.
     Dollar,
@@ -12,17 +12,17 @@ pub enum Piece<'a> {
     Name(&'a str),
 }
 
-/// A dollar that says nothing.
+/// An invalid use of `$`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Stray {
+pub enum StrayDollar {
     /// `${` without `}`.
     Unclosed,
-    /// A dollar before something else, or at the end.
+    /// A `$` before any other character, or at the end.
     Alone,
 }
 
-/// The pieces of a text, in order; nothing comes behind a stray dollar.
-pub fn pieces(text: &str) -> impl Iterator<Item = Result<Piece<'_>, Stray>> {
+/// Splits a string into tokens, stopping after the first error.
+pub fn tokenize(text: &str) -> impl Iterator<Item = Result<InterpolationToken<'_>, StrayDollar>> {
     let mut rest = text;
     std::iter::from_fn(move || {
         let next = match rest.strip_prefix('$') {
@@ -30,28 +30,28 @@ pub fn pieces(text: &str) -> impl Iterator<Item = Result<Piece<'_>, Stray>> {
             None => {
                 let (before, after) = rest.split_at(rest.find('$').unwrap_or(rest.len()));
                 rest = after;
-                return Some(Ok(Piece::Text(before)));
+                return Some(Ok(InterpolationToken::Text(before)));
             }
             Some(next) => next,
         };
         rest = "";
         if let Some(after) = next.strip_prefix('$') {
             rest = after;
-            Some(Ok(Piece::Dollar))
+            Some(Ok(InterpolationToken::Dollar))
         } else if let Some(body) = next.strip_prefix('{') {
             let Some((name, after)) = body.split_once('}') else {
-                return Some(Err(Stray::Unclosed));
+                return Some(Err(StrayDollar::Unclosed));
             };
             rest = after;
-            Some(Ok(Piece::Name(name)))
+            Some(Ok(InterpolationToken::Name(name)))
         } else {
-            Some(Err(Stray::Alone))
+            Some(Err(StrayDollar::Alone))
         }
     })
 }
 
-/// Writes a text so that it comes out as it is.
-pub fn literal(text: &str) -> String {
+/// Escapes a string so that it expands to itself.
+pub fn escape(text: &str) -> String {
     text.replace('$', "$$")
 }
 
@@ -59,35 +59,35 @@ pub fn literal(text: &str) -> String {
 mod tests {
     use super::*;
 
-    /// What a text comes to where `A` is `1` and nothing else is known, as the table says it.
-    fn verdict(text: &str) -> String {
+    /// Expands a string with only `A=1` defined, in the notation of the test table.
+    fn expand(text: &str) -> String {
         let mut out = String::new();
-        for piece in pieces(text) {
+        for piece in tokenize(text) {
             match piece {
-                Ok(Piece::Text(text)) => out.push_str(text),
-                Ok(Piece::Dollar) => out.push('$'),
-                Ok(Piece::Name("A")) => out.push('1'),
-                Ok(Piece::Name(_)) => return "unknown".to_owned(),
-                Err(Stray::Unclosed) => return "unclosed".to_owned(),
-                Err(Stray::Alone) => return "alone".to_owned(),
+                Ok(InterpolationToken::Text(text)) => out.push_str(text),
+                Ok(InterpolationToken::Dollar) => out.push('$'),
+                Ok(InterpolationToken::Name("A")) => out.push('1'),
+                Ok(InterpolationToken::Name(_)) => return "unknown".to_owned(),
+                Err(StrayDollar::Unclosed) => return "unclosed".to_owned(),
+                Err(StrayDollar::Alone) => return "alone".to_owned(),
             }
         }
         format!("is {out}")
     }
 
-    /// The checks of templates are tested with the same table.
+    /// Template validation is tested against the same table.
     #[test]
-    fn every_text_of_the_table_comes_to_what_it_says() {
+    fn every_table_entry_expands_as_expected() {
         for line in include_str!("../../tests/dollars.txt").lines() {
             let (text, said) = line.split_once(" => ").unwrap_or_default();
-            assert_eq!(verdict(text), said, "{line}");
+            assert_eq!(expand(text), said, "{line}");
         }
     }
 
     #[test]
-    fn a_literal_comes_out_as_it_was() {
+    fn an_escaped_string_expands_to_itself() {
         for text in ["", "$", "$$", "${A}", "a$b${", "5$"] {
-            assert_eq!(verdict(&literal(text)), format!("is {text}"));
+            assert_eq!(expand(&escape(text)), format!("is {text}"));
         }
     }
 }

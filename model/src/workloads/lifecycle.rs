@@ -1,4 +1,4 @@
-//! `metadata.lifecycle`: how an object is treated, alike for every kind.
+//! `metadata.lifecycle`: the prune, drift and ordering policies common to all kinds.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -11,25 +11,25 @@ use crate::spec::Spec;
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Lifecycle {
-    /// What happens when no manifest wants the object any more.
+    /// The policy for when the object is no longer in any manifest.
     #[serde(default)]
     pub prune: PrunePolicy,
-    /// What happens when the object is changed by hand.
+    /// The policy for manual changes.
     #[serde(default)]
     pub drift: DriftPolicy,
-    /// Its changes are released once the objects of lower waves do well.
+    /// Its changes are released once the objects of lower waves are healthy.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub wave: i32,
-    /// Its changes are released once these do well.
+    /// Its changes are released once these dependencies are satisfied.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub depends_on: Vec<Dependency>,
-    /// When it runs, where it is a hook.
+    /// The phase in which it runs, if it is a hook.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hook: Option<Hook>,
-    /// Fields that git sets once, and somebody else from then on.
+    /// Fields that git initializes and another actor manages afterwards.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ignore: Vec<Ignored>,
-    /// What it was called before.
+    /// Its previous name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub moved_from: Option<MovedFrom>,
 }
@@ -38,10 +38,10 @@ pub struct Lifecycle {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct MovedFrom {
-    /// Absent: the same.
+    /// Defaults to the current name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
-    /// Absent: the same.
+    /// Defaults to the current namespace.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub namespace: Option<Namespace>,
 }
@@ -54,30 +54,30 @@ pub struct Dependency {
     pub kind: String,
     /// Its name.
     pub name: String,
-    /// Absent: that of the one which waits.
+    /// Defaults to the dependent object's namespace.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub namespace: Option<Namespace>,
-    /// What is waited for.
+    /// The condition to wait for.
     #[serde(default)]
     pub until: Condition,
 }
 
 impl Dependency {
-    /// The object that `waiting` means by it.
-    pub fn key(&self, waiting: &ObjectKey) -> ObjectKey {
-        let namespace = self.namespace.as_ref().unwrap_or(&waiting.namespace);
+    /// The key of the dependency, resolved relative to `dependent`.
+    pub fn key(&self, dependent: &ObjectKey) -> ObjectKey {
+        let namespace = self.namespace.as_ref().unwrap_or(&dependent.namespace);
         ObjectKey::new(&self.kind, namespace.clone(), &self.name)
     }
 }
 
-/// What is waited for of an object.
+/// The condition that satisfies a dependency.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum Condition {
-    /// That it is healthy with what git asks of it.
+    /// The object is healthy with its desired specification.
     #[default]
     Healthy,
-    /// That the kernel has what git asks of it.
+    /// The kernel has accepted the object's desired specification.
     Accepted,
 }
 
@@ -87,32 +87,32 @@ pub enum Condition {
 pub enum Hook {
     /// Before the changes of a revision.
     Before,
-    /// Once they do well.
+    /// Once the changed objects are healthy.
     After,
     /// Once one of them has failed.
     OnFailure,
 }
 
-/// A field that is somebody else's.
+/// A field that is managed outside git.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Ignored {
     /// A JSON pointer, `/spec/instances`.
     pub path: String,
-    /// Who sets it; a `*` at the end stands for anything. What others set there is drift.
+    /// The actor that manages it; a trailing `*` is a wildcard. Changes by other actors are drift.
     pub owner: String,
 }
 
 impl Lifecycle {
-    /// The object that the one with this key was, where that is another one.
-    pub fn former(&self, key: &ObjectKey) -> Option<ObjectKey> {
+    /// The object's key before it was moved, if that differs from `key`.
+    pub fn previous_key(&self, key: &ObjectKey) -> Option<ObjectKey> {
         let MovedFrom { name, namespace } = self.moved_from.as_ref()?;
         let namespace = namespace.as_ref().unwrap_or(&key.namespace).clone();
         let former = ObjectKey::new(&key.kind, namespace, name.as_ref().unwrap_or(&key.name));
         (former != *key).then_some(former)
     }
 
-    /// Whether `actor` owns what stands at a path.
+    /// Whether `actor` owns the field at `path`.
     pub fn is_owned_by(&self, path: &str, actor: &str) -> bool {
         self.ignore.iter().any(|Ignored { path: own, owner }| {
             let is_owner = match owner.strip_suffix('*') {
@@ -123,13 +123,13 @@ impl Lifecycle {
         })
     }
 
-    /// What is to be in force where git wants one specification and another was accepted: the
-    /// first, with the ignored fields that both have as the second has them.
-    pub fn keeping_ignored(&self, wanted: &Spec, accepted: &Spec) -> Spec {
+    /// Returns the specification to apply: `desired`, with the values from `accepted` for ignored
+    /// fields that exist in both.
+    pub fn preserve_ignored(&self, desired: &Spec, accepted: &Spec) -> Spec {
         if self.ignore.is_empty() {
-            return wanted.clone();
+            return desired.clone();
         }
-        let mut spec = wanted.value();
+        let mut spec = desired.value();
         for ignored in &self.ignore {
             if let Some(pointer) = ignored.path.strip_prefix("/spec")
                 && let Some(kept) = accepted.pointer(pointer)

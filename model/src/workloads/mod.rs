@@ -1,7 +1,7 @@
 //! Objects, frameworks, task templates, tasks and volumes.
 
 pub mod capability;
-pub mod certified;
+pub mod certification;
 pub mod framework;
 pub mod image_pins;
 pub mod interpolation;

@@ -1,4 +1,4 @@
-//! Objects: what git asks for, as the kernel keeps it.
+//! Desired objects as the kernel stores them, with their keys, namespaces and status types.
 
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
@@ -29,33 +29,33 @@ pub fn is_valid_name(name: &str) -> bool {
 }
 
 impl Namespace {
-    /// Deepest path.
+    /// Maximum nesting depth.
     pub const MAX_DEPTH: usize = 8;
 
-    /// The namespace of objects that name none.
+    /// The namespace of objects that do not specify one.
     pub fn default_namespace() -> Self {
         Self("default".into())
     }
 
-    /// What comes before every namespace, and is none.
-    pub fn first() -> Self {
+    /// A sentinel that sorts before every namespace and is not itself valid.
+    pub fn lower_bound() -> Self {
         Self("".into())
     }
 
-    /// The namespaces that this one is within, itself included, the widest first.
-    pub fn around(&self) -> impl Iterator<Item = &str> + '_ {
+    /// This namespace and its ancestors, outermost first.
+    pub fn ancestors(&self) -> impl Iterator<Item = &str> + '_ {
         let ends = self.0.match_indices('/').map(|(end, _)| end);
         let ends = ends.chain([self.0.len()]);
         ends.filter_map(|end| self.0.get(..end))
     }
 
-    /// The namespace right around this one; one at the top has none.
+    /// The parent namespace, or `None` at the top level.
     pub fn parent(&self) -> Option<Self> {
         let (parent, _) = self.0.rsplit_once('/')?;
         Some(Self(parent.into()))
     }
 
-    /// The path as text.
+    /// The path as a string.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -108,13 +108,13 @@ impl fmt::Display for Namespace {
     }
 }
 
-/// What names an object: no two objects of a cluster share one.
+/// An object's identity, unique within the cluster.
 #[derive(
     Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
 )]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ObjectKey {
-    /// `Service`, `Framework`, or a kind that a framework brings; upper camel case.
+    /// `Service`, `Framework`, or a kind that a framework defines; upper camel case.
     pub kind: String,
     /// The namespace.
     pub namespace: Namespace,
@@ -123,7 +123,7 @@ pub struct ObjectKey {
 }
 
 impl ObjectKey {
-    /// Makes a key.
+    /// Creates a key.
     pub fn new(kind: &str, namespace: Namespace, name: &str) -> Self {
         Self {
             kind: kind.to_owned(),
@@ -139,49 +139,49 @@ impl fmt::Display for ObjectKey {
     }
 }
 
-/// Where in the commit an object stands.
+/// An object's source location in the commit.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Origin {
     /// Relative to the repository's root.
     pub file: String,
-    /// Begins at 1.
+    /// One-based.
     pub line: u32,
-    /// Begins at 1; absent in an object's origin, present in a field's.
+    /// One-based; present for a field, absent for an object.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub column: Option<u32>,
 }
 
-/// What happens to an object that no manifest wants.
+/// The policy for an object that is no longer in any manifest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum PrunePolicy {
-    /// It goes.
+    /// Delete it.
     #[default]
     Auto,
-    /// It goes once a person has confirmed.
+    /// Delete it after a user confirms.
     Confirm,
-    /// It stays.
+    /// Keep it.
     Never,
 }
 
-/// What happens to a change that was made by hand.
+/// The policy for manual changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum DriftPolicy {
-    /// It is undone.
+    /// Revert the change.
     #[default]
     Enforce,
-    /// It is reported and left.
+    /// Report the change and keep it.
     Report,
 }
 
-/// One object as a revision asks for it: defaults applied, quantities canonical, files pinned by
-/// digest.
+/// An object as a revision declares it, with defaults applied, canonical quantities and files
+/// pinned by digest.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct DesiredObject {
-    /// What names it.
+    /// Its identity.
     pub key: ObjectKey,
     /// `metadata.labels`.
     #[serde(default)]
@@ -193,66 +193,65 @@ pub struct DesiredObject {
     pub spec: Spec,
     /// Where its document begins.
     pub origin: Origin,
-    /// Names the specification as it was written, before defaults, with the contents of the files
-    /// that it names; absent where nobody knows.
+    /// The digest of the specification as written, before defaults, including the contents of
+    /// referenced files; absent if unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub written: Option<Digest>,
 }
 
 impl DesiredObject {
-    /// The largest object, as JSON: what fits into one entry of the kernel's log with room to
-    /// spare.
+    /// Maximum size of an object as JSON. It fits into one kernel log entry with a margin.
     pub const MAX_BYTES: usize = 160 << 10;
 
-    /// How many bytes it has as JSON. Its specification is JSON, and is not read for that.
+    /// Its size as JSON, in bytes. The specification is already JSON and is not parsed.
     pub fn size(&self) -> usize {
-        let nothing = Spec::default();
-        let around = Self {
-            spec: nothing.clone(),
+        let empty = Spec::default();
+        let envelope = Self {
+            spec: empty.clone(),
             ..self.clone()
         };
-        let around = serde_json::to_vec(&around).map_or(usize::MAX, |json| json.len());
-        around
-            .saturating_sub(nothing.text().len())
+        let envelope = serde_json::to_vec(&envelope).map_or(usize::MAX, |json| json.len());
+        envelope
+            .saturating_sub(empty.text().len())
             .saturating_add(self.spec.text().len())
     }
 }
 
-/// How well an object does what it is for: an axis of its own beside [`Sync`].
+/// An object's health, which is independent of [`Sync`].
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize, JsonSchema,
 )]
 pub enum Health {
-    /// As it should be.
+    /// In the desired state.
     Healthy,
-    /// On its way.
+    /// Converging on the desired state.
     Progressing,
-    /// Not as it should be, and not on its way.
+    /// Not in the desired state, and not converging.
     Degraded,
-    /// Held by a person.
+    /// Suspended by a user.
     Suspended,
-    /// Desired, and not there.
+    /// Desired but absent.
     Missing,
-    /// Nobody has said yet.
+    /// Not reported yet.
     #[default]
     Unknown,
 }
 
-/// Whether what is accepted is what git asks for.
+/// Whether the accepted object matches git.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize, JsonSchema,
 )]
 pub enum Sync {
-    /// It is.
+    /// It matches.
     Synced,
-    /// It is not.
+    /// It differs.
     OutOfSync,
-    /// Nobody has looked yet.
+    /// Not compared yet.
     #[default]
     Unknown,
 }
 
-/// Where a rollout stands.
+/// The state of a rollout.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize, JsonSchema,
 )]
@@ -263,15 +262,15 @@ pub enum RolloutState {
     Progressing,
     /// All tasks run the newest generation.
     Complete,
-    /// The newest generation was given up; the one before runs.
+    /// The newest generation was abandoned, and the previous one is running.
     RolledBack,
-    /// The newest generation failed and waits for a person.
+    /// The newest generation failed and awaits user action.
     Paused,
 }
 
 impl Health {
-    /// How bad it is: what several objects come to is the worst of them.
-    pub fn badness(self) -> u8 {
+    /// The severity rank. The aggregate health of several objects is the most severe one.
+    pub fn severity(self) -> u8 {
         match self {
             Self::Healthy => 0,
             Self::Suspended => 1,
@@ -301,7 +300,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_size_of_an_object_is_that_of_its_json() {
+    fn object_size_equals_its_json_length() {
         let mut object = DesiredObject {
             key: ObjectKey::new("Service", Namespace::default_namespace(), "web"),
             labels: [("team".to_owned(), "\"é\"".to_owned())].into(),

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::id::Digest;
 use crate::secret::SecretRef;
 
-/// A program, never a shell.
+/// A program, executed without a shell.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Run {
@@ -26,7 +26,7 @@ pub struct Run {
     /// Inside the task's directory, or anywhere in a container.
     #[serde(default = "default_workdir")]
     pub workdir: String,
-    /// Files laid into the task's directory before the program starts.
+    /// Files written to the task's directory before the program starts.
     #[serde(default)]
     pub files: Vec<File>,
     /// An OCI image reference, which makes the task a container.
@@ -65,7 +65,7 @@ pub struct Run {
 }
 
 impl Run {
-    /// The secrets that it names, each with the blob of its file where that is pinned.
+    /// The referenced secrets, each with the digest of its file if pinned.
     pub fn secrets(&self) -> impl Iterator<Item = (&str, Option<&Digest>)> {
         let variables = self.env.values().filter_map(|variable| match variable {
             Variable::Text(_) | Variable::Template { .. } => None,
@@ -79,11 +79,11 @@ impl Run {
     }
 }
 
-/// What a variable of a task is set to.
+/// The value of a task's environment variable.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(untagged)]
 pub enum Variable {
-    /// This, as it stands.
+    /// A literal string.
     Text(String),
     /// The value of a secret.
     Secret(SecretRef),
@@ -105,8 +105,8 @@ struct VariableFields {
 
 impl<'de> Deserialize<'de> for Variable {
     fn deserialize<D: serde::Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        struct Either;
-        impl<'de> serde::de::Visitor<'de> for Either {
+        struct VariableVisitor;
+        impl<'de> serde::de::Visitor<'de> for VariableVisitor {
             type Value = Variable;
 
             fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -130,7 +130,7 @@ impl<'de> Deserialize<'de> for Variable {
                 }
             }
         }
-        from.deserialize_any(Either)
+        from.deserialize_any(VariableVisitor)
     }
 }
 
@@ -138,17 +138,17 @@ fn default_workdir() -> String {
     ".".to_owned()
 }
 
-/// One file of a task: `content` in place, a blob of the commit named by `source` and pinned by
+/// A file of a task: inline `content`, a blob of the commit named by `source` and pinned by
 /// `digest`, or the value of a secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct File {
-    /// Where it goes: inside the task's directory, or anywhere in a container.
+    /// The destination: inside the task's directory, or anywhere in a container.
     pub path: String,
-    /// The file of the same commit that it came from, for people.
+    /// The source file in the same commit, for display.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source: Option<String>,
-    /// The content, where the manifest gives it in place.
+    /// The content, if the manifest gives it inline.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub content: Option<String>,
     /// The secret whose value it holds.

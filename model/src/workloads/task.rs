@@ -1,11 +1,11 @@
-//! Tasks: one running unit, what became of it, and what an agent says about it.
+//! Task states, exit information and the status updates that agents report.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::time::WallTime;
 
-/// Where a task stands; the terminal states are never left.
+/// A task's lifecycle state. Terminal states are final.
 #[derive(
     Debug,
     Clone,
@@ -22,27 +22,27 @@ use crate::time::WallTime;
 )]
 #[serde(rename_all = "camelCase")]
 pub enum TaskState {
-    /// Decided by the kernel, not yet taken up by the agent.
+    /// Launched by the kernel, but not yet picked up by the agent.
     #[default]
     Staging,
-    /// The agent lays out files and starts the program.
+    /// The agent is writing files and starting the program.
     Starting,
     /// The program runs.
     Running,
-    /// Asked to end; still there.
+    /// Asked to stop, but still running.
     Stopping,
-    /// Ended by itself with exit status 0. Terminal.
+    /// Exited on its own with status 0. Terminal.
     Finished,
-    /// Ended by itself otherwise, or could not be started. Terminal.
+    /// Exited on its own in any other way, or could not be started. Terminal.
     Failed,
-    /// Ended because the kernel asked for it. Terminal.
+    /// Stopped at the kernel's request. Terminal.
     Killed,
-    /// Nobody knows: its agent or its shim is gone. Terminal.
+    /// The outcome is unknown because its agent or shim is gone. Terminal.
     Lost,
 }
 
 impl TaskState {
-    /// Whether the task has ended for good.
+    /// Whether the state is terminal.
     pub fn is_terminal(self) -> bool {
         match self {
             Self::Staging | Self::Starting | Self::Running | Self::Stopping => false,
@@ -51,7 +51,7 @@ impl TaskState {
     }
 }
 
-/// What a check says.
+/// The result of a health or readiness check.
 #[derive(
     Debug,
     Clone,
@@ -68,7 +68,7 @@ impl TaskState {
 )]
 #[serde(rename_all = "camelCase")]
 pub enum CheckState {
-    /// No probe has succeeded or failed for good yet.
+    /// No probe has succeeded, and the failure threshold has not been reached.
     #[default]
     Unknown,
     /// The last probe succeeded.
@@ -77,7 +77,7 @@ pub enum CheckState {
     Unhealthy,
 }
 
-/// Why a task is asked to end, and by whom.
+/// Why a task is being stopped, and by whom.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
 )]
@@ -85,23 +85,23 @@ pub enum CheckState {
 pub enum StopReason {
     /// Its scheduler replaces it by a newer generation.
     Replaced,
-    /// Its scheduler wants fewer.
+    /// Its scheduler is scaling down.
     ScaledDown,
     /// Its workload was removed.
     Removed,
-    /// Its health check failed too often, or it has taken too long.
+    /// Its health check failed too often, or it timed out.
     Unhealthy,
-    /// A person asked for it (`kelson stop`).
+    /// A user requested it (`kelson stop`).
     ByHand,
-    /// Its agent is drained, and the time to move off it is over.
+    /// Its agent is draining, and the drain deadline has passed.
     Drained,
-    /// Tasks of a higher priority need its room, or a limit is enforced that has none for it.
+    /// Higher-priority tasks need its capacity, or it exceeds an enforced limit.
     Preempted,
 }
 
 impl StopReason {
-    /// As scripts see it: `scaledDown`.
-    pub fn word(self) -> &'static str {
+    /// The machine-readable name, such as `scaledDown`.
+    pub fn as_str(self) -> &'static str {
         match self {
             Self::Replaced => "replaced",
             Self::ScaledDown => "scaledDown",
@@ -125,27 +125,27 @@ impl StopReason {
     ];
 }
 
-/// What lies behind an end that was not the program's own doing.
+/// The external cause of a task's termination.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum ExitCause {
     /// The kernel has declared its agent dead.
     AgentGone,
-    /// The machine was started again while it ran.
+    /// The node rebooted while the task was running.
     MachineRestarted,
-    /// Its shim died or did not answer and was killed: how the program ended is not known.
+    /// Its shim died, or was killed for not responding, so the program's exit status is unknown.
     ShimDied,
-    /// The agent's records of it cannot be read: what ran of it was ended.
+    /// The agent's records of the task are unreadable, so its processes were killed.
     RecordsUnreadable,
-    /// The agent does not have it.
+    /// The agent does not know the task.
     NotThere,
-    /// Another program of the machine listens at a port that it was given.
+    /// Another process on the node is listening on one of its assigned ports.
     PortsTaken,
-    /// Its agent was told to end, and ended it first.
+    /// Its agent stopped it while shutting down.
     AgentEnds,
-    /// The lease of its agent had ended, and its workload asks for a fence.
+    /// Its agent's lease expired, and its workload requires fencing.
     Fenced,
-    /// Its machine could not start it: its disk is full, for instance.
+    /// The node could not start it, for example because the disk is full.
     MachineUnfit,
 }
 
@@ -163,9 +163,9 @@ impl ExitCause {
         Self::MachineUnfit,
     ];
 
-    /// Whether the ground was taken from under the task: a new one elsewhere need not wait, since
-    /// no loop can come of it.
-    pub fn is_death_of_the_agent(self) -> bool {
+    /// Whether the task lost its agent or node. A replacement elsewhere needs no backoff, because
+    /// this cannot cause a crash loop.
+    pub fn is_agent_loss(self) -> bool {
         match self {
             Self::AgentGone | Self::MachineRestarted | Self::AgentEnds | Self::Fenced => true,
             Self::ShimDied
@@ -177,31 +177,31 @@ impl ExitCause {
     }
 }
 
-/// How a task ended.
+/// How a task terminated.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Exit {
-    /// The exit status, where it exited.
+    /// The exit status, if it exited.
     pub code: Option<i32>,
-    /// The signal's number, where it was killed by one.
+    /// The signal number, if a signal killed it.
     pub signal: Option<i32>,
     /// Whether the memory limit killed it.
     pub oom: bool,
     /// Whether the agent sent the signal.
     pub by_agent: bool,
-    /// A sentence for people: `exited with status 1`, `could not be started: no such program`.
+    /// A human-readable message, such as `exited with status 1`.
     pub reason: String,
-    /// What lies behind it, where it was not the program's own doing.
+    /// The external cause, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<ExitCause>,
-    /// Ports of the agent's range at which other programs of its machine listen; told with
+    /// Ports in the agent's range that other processes on the node listen on. Reported with
     /// [`ExitCause::PortsTaken`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub taken_ports: Vec<u16>,
 }
 
 impl Exit {
-    /// Whether the program has ever run; `None`: its agent does not know that either.
+    /// Whether the program ever ran; `None` if the agent does not know.
     pub fn has_run(&self) -> Option<bool> {
         if self.code.is_some() || self.signal.is_some() {
             return Some(true);
@@ -225,39 +225,39 @@ impl Exit {
     }
 }
 
-/// Most ports in [`Exit::taken_ports`].
+/// Maximum number of ports in [`Exit::taken_ports`].
 pub const MAX_TAKEN_PORTS: usize = 512;
 
-/// The signals by which people end programs: HUP, INT, QUIT, KILL, USR1, USR2, TERM. By any other
-/// a program has brought its end upon itself: by a fault, a limit or a timer of its own.
-const SIGNALS_OF_PEOPLE: [i32; 7] = [1, 2, 3, 9, 10, 12, 15];
+/// The signals that users send to stop programs: HUP, INT, QUIT, KILL, USR1, USR2 and TERM. Any
+/// other signal counts as a crash caused by the program's own fault, resource limit or timer.
+const USER_SIGNALS: [i32; 7] = [1, 2, 3, 9, 10, 12, 15];
 
-/// Whether somebody ended a task by hand: by a stop order, or by a signal that neither its agent
-/// nor its memory limit sent. What ends after its scheduler or its removal asked for it is not
-/// among them, whichever signal it died of, and neither is a program that crashes.
-pub fn is_ended_by_hand(stop: Option<StopReason>, exit: Option<&Exit>) -> bool {
+/// Whether a task was stopped manually: by a stop request, or by a signal that came from neither
+/// its agent nor the OOM killer. Crashes do not count, and neither does a task that was already
+/// stopping for its scheduler or a removal, whichever signal killed it.
+pub fn is_manually_stopped(stop: Option<StopReason>, exit: Option<&Exit>) -> bool {
     match stop {
         Some(reason) => reason == StopReason::ByHand,
         None => exit.is_some_and(|exit| {
             let is_sent = exit
                 .signal
-                .is_some_and(|signal| SIGNALS_OF_PEOPLE.contains(&signal));
+                .is_some_and(|signal| USER_SIGNALS.contains(&signal));
             is_sent && !exit.by_agent && !exit.oom && exit.cause.is_none()
         }),
     }
 }
 
-/// What an agent says about one task. The kernel applies each (task, sequence) once.
+/// An agent's status update for one task. The kernel applies each (task, sequence) pair once.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct TaskStatus {
     /// The task.
     pub task: crate::id::TaskId,
-    /// Grows by one with each update of the task, begins at 1.
+    /// Starts at 1 and increments with each update of the task.
     pub sequence: u64,
-    /// Where it stands.
+    /// The lifecycle state.
     pub state: TaskState,
-    /// What its health check says; a running task without one is healthy.
+    /// The health check result. A running task without a check is healthy.
     pub health: CheckState,
     /// Whether it is ready for traffic.
     pub ready: bool,
@@ -265,15 +265,14 @@ pub struct TaskStatus {
     pub pid: Option<u32>,
     /// When the program started.
     pub started_at: Option<WallTime>,
-    /// For how long it has been healthy without a break, in milliseconds, by the agent's monotonic
-    /// clock.
+    /// How long it has been continuously healthy, in milliseconds on the agent's monotonic clock.
     pub healthy_for: u64,
-    /// How it ended; present in terminal states.
+    /// How it terminated; present in terminal states.
     pub exit: Option<Exit>,
-    /// What is not enforced on this agent, `memory: none`; shown with the task.
+    /// The limits that this agent does not enforce, such as `memory: none`. Shown with the task.
     #[serde(default)]
     pub isolation: String,
-    /// A sentence about what it is doing or waiting for.
+    /// A human-readable message about what it is doing or waiting for.
     #[serde(default)]
     pub message: String,
 }
@@ -282,7 +281,7 @@ pub struct TaskStatus {
 mod tests {
     use super::*;
 
-    fn died_of(signal: i32) -> Exit {
+    fn killed_by(signal: i32) -> Exit {
         Exit {
             signal: Some(signal),
             ..Exit::default()
@@ -290,19 +289,23 @@ mod tests {
     }
 
     #[test]
-    fn a_signal_that_people_send_is_somebodys_hand_and_any_other_a_crash() {
+    fn user_signals_are_manual_stops_and_other_signals_are_crashes() {
         for signal in 1..=64 {
             let is_by_hand = [1, 2, 3, 9, 10, 12, 15].contains(&signal);
-            let exit = died_of(signal);
-            assert_eq!(is_ended_by_hand(None, Some(&exit)), is_by_hand, "{signal}");
+            let exit = killed_by(signal);
+            assert_eq!(
+                is_manually_stopped(None, Some(&exit)),
+                is_by_hand,
+                "{signal}"
+            );
         }
     }
 
     #[test]
-    fn only_the_end_of_an_agent_or_a_machine_takes_the_ground_from_under_a_task() {
+    fn only_agent_or_node_termination_counts_as_agent_loss() {
         let deaths: Vec<ExitCause> = ExitCause::ALL
             .into_iter()
-            .filter(|cause| cause.is_death_of_the_agent())
+            .filter(|cause| cause.is_agent_loss())
             .collect();
         let expected = [
             ExitCause::AgentGone,
@@ -314,8 +317,8 @@ mod tests {
     }
 
     #[test]
-    fn what_the_cluster_did_itself_is_nobodys_hand() {
-        let killed = died_of(9);
+    fn cluster_initiated_stops_are_not_manual() {
+        let killed = killed_by(9);
         let by_agent = Exit {
             by_agent: true,
             ..killed.clone()
@@ -324,12 +327,12 @@ mod tests {
             oom: true,
             ..killed.clone()
         };
-        assert!(!is_ended_by_hand(None, Some(&by_agent)));
-        assert!(!is_ended_by_hand(None, Some(&oom)));
-        assert!(!is_ended_by_hand(None, None));
+        assert!(!is_manually_stopped(None, Some(&by_agent)));
+        assert!(!is_manually_stopped(None, Some(&oom)));
+        assert!(!is_manually_stopped(None, None));
         for reason in StopReason::ALL {
             let is_by_hand = reason == StopReason::ByHand;
-            assert_eq!(is_ended_by_hand(Some(reason), Some(&killed)), is_by_hand);
+            assert_eq!(is_manually_stopped(Some(reason), Some(&killed)), is_by_hand);
         }
     }
 }

@@ -1,7 +1,6 @@
-//! What a task runs: the part of a workload's specification that a task is made from.
+//! Task templates: the part of a workload's specification from which tasks are created.
 //!
-//! A template stands in its specification as it was normalised: every default filled in, every
-//! quantity canonical.
+//! Templates are stored normalised, with all defaults filled in and all quantities canonical.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +12,7 @@ use crate::id::Digest;
 use crate::placement::Rules;
 use crate::priority::Priority;
 use crate::quantity::{Bytes, MilliCpus, Millis, ParseQuantityError};
-use crate::resources::{Others, Resources};
+use crate::resources::{CustomResources, Resources};
 use crate::spec::find;
 
 pub use super::run::{
@@ -27,32 +26,35 @@ pub use super::run::{
 pub struct TaskTemplate {
     /// The program, its arguments, environment and files.
     pub run: Run,
-    /// What the task takes from its agent.
-    #[serde(default = "default_resources", deserialize_with = "some_resources")]
+    /// The resources that the task requests.
+    #[serde(
+        default = "default_resources",
+        deserialize_with = "deserialize_partial_resources"
+    )]
     pub resources: Resources,
     /// The ports that the task listens on.
     #[serde(default)]
     pub ports: Vec<Port>,
-    /// Whether the task works; absent: a running task is healthy.
+    /// The health check. Without one, a running task is healthy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub health: Option<Check>,
-    /// Whether the task may take traffic; absent: as health.
+    /// The readiness check. Without one, readiness equals health.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub readiness: Option<Check>,
-    /// How the task is asked to end.
+    /// How the task is stopped.
     #[serde(default)]
     pub stop: Stop,
-    /// What becomes of the task while its agent cannot be reached. Left out where it is what it is
-    /// without a word, so that templates from before there was one stay as they were.
+    /// The policy for an unreachable agent. Omitted when default, so that templates predating the
+    /// field serialize unchanged.
     #[serde(default, skip_serializing_if = "Unreachable::is_default")]
     pub unreachable: Unreachable,
-    /// Where the task may go, and where it should. Left out as above.
+    /// Placement constraints and preferences. Omitted when default, as above.
     #[serde(default, skip_serializing_if = "Rules::is_default")]
     pub placement: Rules,
-    /// What the task's slot keeps when the task ends. Left out as above.
+    /// The persistent volumes of the task's slot. Omitted when empty, as above.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub volumes: Vec<VolumeWish>,
-    /// Who comes first where there is not room for all. Left out as above.
+    pub volumes: Vec<VolumeSpec>,
+    /// The priority when capacity is short. Omitted when default, as above.
     #[serde(default, skip_serializing_if = "Priority::is_default")]
     pub priority: Priority,
     /// Steps that run to completion, in order, before the main program.
@@ -60,14 +62,16 @@ pub struct TaskTemplate {
     pub init: Vec<InitStep>,
 }
 
-/// The resources of a task whose manifest names none.
+/// The resources of a task whose manifest specifies none.
 pub fn default_resources() -> Resources {
     Resources::new(MilliCpus(100), Bytes(128 << 20), Bytes(0))
 }
 
-/// A kind may leave out of its schema what its tasks never say.
-fn some_resources<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Resources, D::Error> {
-    default_resources().read_over(from)
+/// Fills in defaults, because a kind's schema may omit resources that its tasks never set.
+fn deserialize_partial_resources<'de, D: serde::Deserializer<'de>>(
+    from: D,
+) -> Result<Resources, D::Error> {
+    default_resources().deserialize_with_defaults(from)
 }
 
 /// A port that a task listens on.
@@ -76,7 +80,7 @@ fn some_resources<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Resources
 pub struct Port {
     /// `[a-z0-9-]`; the task finds the number in `PORT_<NAME>`.
     pub name: String,
-    /// A number that was asked for; absent: the kernel picks one from the agent's range.
+    /// A fixed port number. If absent, the kernel picks one from the agent's range.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub port: Option<u16>,
     /// Where the program listens in its own network namespace; defaults to the host port.
@@ -110,20 +114,19 @@ pub enum Protocol {
     Udp,
 }
 
-/// A directory that outlives the task: each slot has one of its own, on the agent where it ran
-/// first.
+/// A persistent directory. Each slot has its own, on the agent where it first ran.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct VolumeWish {
-    /// `[a-z0-9-]`; no other of the template has it.
+pub struct VolumeSpec {
+    /// `[a-z0-9-]`; unique within the template.
     pub name: String,
-    /// The disk that is kept for it; it grows with this, and never shrinks.
+    /// The reserved disk space. The volume can grow but never shrinks.
     pub size: Bytes,
-    /// Where the task finds it: inside its directory, or anywhere in a container.
+    /// The mount path: inside the task's directory, or anywhere in a container.
     pub path: String,
 }
 
-impl VolumeWish {
+impl VolumeSpec {
     fn without_size(&self) -> Self {
         Self {
             size: Bytes(0),
@@ -132,7 +135,7 @@ impl VolumeWish {
     }
 }
 
-/// A health or readiness check: exactly one of `http`, `tcp`, `command` and `grpc`, and its pace.
+/// A health or readiness check: exactly one of `http`, `tcp`, `command` and `grpc`, plus timing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Check {
@@ -145,13 +148,13 @@ pub struct Check {
     /// Exit status 0 is healthy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub command: Option<CommandCheck>,
-    /// Between two probes; until the first success it is 100 ms.
+    /// The interval between probes. It is 100 ms until the first success.
     #[serde(default = "ten_seconds")]
     pub interval: Millis,
-    /// After which a probe has failed.
+    /// The timeout of one probe.
     #[serde(default = "two_seconds")]
     pub timeout: Millis,
-    /// From the start of the task: failures do not count until the first success or the end of it.
+    /// The startup grace period. Failures do not count until it ends or a probe succeeds.
     #[serde(default = "thirty_seconds")]
     pub grace: Millis,
     /// After this many failures in a row, the task is unhealthy.
@@ -230,21 +233,21 @@ pub struct TcpCheck {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct CommandCheck {
-    /// A program, never a shell.
+    /// A program, executed without a shell.
     pub command: String,
     /// As in `run.args`.
     #[serde(default)]
     pub args: Vec<String>,
 }
 
-/// How a task is asked to end.
+/// How a task is stopped.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Stop {
     /// The signal's name, `SIGTERM`.
     #[serde(default = "sigterm")]
     pub signal: String,
-    /// After which everything in the task is killed.
+    /// The grace period, after which all of the task's processes are killed.
     #[serde(default = "ten_seconds")]
     pub grace: Millis,
     /// The longest wait for open connections before the signal; see [`TaskTemplate::drain`].
@@ -266,16 +269,17 @@ impl Default for Stop {
     }
 }
 
-/// What becomes of a task while its agent cannot be reached.
+/// The policy for a task whose agent is unreachable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Unreachable {
-    /// When another one takes its place.
+    /// When the task is replaced.
     #[serde(default)]
     pub replace_after: ReplaceAfter,
-    /// What it does itself. Left out where it is what it is without a word, as above.
-    #[serde(default, skip_serializing_if = "LeaseEnd::is_default")]
-    pub tasks: LeaseEnd,
+    /// Whether the task keeps running. Omitted when default, so that older templates serialize
+    /// unchanged.
+    #[serde(default, skip_serializing_if = "LeaseExpiryPolicy::is_default")]
+    pub tasks: LeaseExpiryPolicy,
 }
 
 impl Unreachable {
@@ -284,36 +288,35 @@ impl Unreachable {
     }
 }
 
-/// What a task does once the lease of its agent has ended.
+/// What happens to a task when its agent's lease expires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub enum LeaseEnd {
-    /// It goes on, and is taken up again when its agent is back.
+pub enum LeaseExpiryPolicy {
+    /// It keeps running, and is adopted again when its agent reconnects.
     #[default]
     Keep,
-    /// It is ended on its machine, before another one takes its place.
+    /// It is killed on its node before a replacement starts.
     Fence,
 }
 
-impl LeaseEnd {
+impl LeaseExpiryPolicy {
     fn is_default(&self) -> bool {
         *self == Self::default()
     }
 }
 
-/// How long an agent may be away before its tasks are replaced.
+/// How long an agent may be unreachable before its tasks are replaced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
 pub enum ReplaceAfter {
-    /// This long.
+    /// A fixed duration.
     Span(Millis),
-    /// For ever: a person says that it is gone, or it comes back.
+    /// Indefinitely, until the agent returns or a user declares it gone.
     Never,
 }
 
 impl Default for ReplaceAfter {
-    /// Long enough for the network to come back and for an agent to be started again, and short
-    /// enough for people to wait.
+    /// Long enough for a network recovery or an agent restart, and short enough for users to wait.
     fn default() -> Self {
         Self::Span(Millis(60_000))
     }
@@ -339,28 +342,28 @@ impl TryFrom<String> for ReplaceAfter {
     }
 }
 
-/// Most templates of one specification.
-pub const MOST_TEMPLATES: usize = 64;
+/// Maximum number of templates in one specification.
+pub const MAX_TEMPLATES: usize = 64;
 
-/// Where the list stands that a pointer of a kind names by a last step `*`.
-pub fn list_of(pointer: &str) -> Option<&str> {
+/// The pointer to the list, if a kind's template pointer ends in `/*`.
+pub fn list_pointer(pointer: &str) -> Option<&str> {
     pointer.strip_suffix("/*")
 }
 
-/// Where the templates of one specification stand, in the order by which launches name them: a
-/// pointer to a list is written out to one for each item, and to none where there is no list. One
-/// more than [`MOST_TEMPLATES`] at the most, so that too many can be told.
-pub fn places(pointers: &[String], spec: &serde_json::Value) -> Vec<String> {
-    let written_out = |pointer: &String| match list_of(pointer) {
+/// The JSON pointers of a specification's templates, in the order in which launches index them. A
+/// list pointer expands to one pointer per item, or to none if the list is absent. Returns at most
+/// [`MAX_TEMPLATES`] + 1 pointers, so that callers can detect an excess.
+pub fn template_pointers(pointers: &[String], spec: &serde_json::Value) -> Vec<String> {
+    let expand = |pointer: &String| match list_pointer(pointer) {
         None => vec![pointer.clone()],
         Some(list) => {
             let items = find(spec, list).and_then(serde_json::Value::as_array);
-            let count = items.map_or(0, Vec::len).min(MOST_TEMPLATES + 1);
+            let count = items.map_or(0, Vec::len).min(MAX_TEMPLATES + 1);
             (0..count).map(|item| format!("{list}/{item}")).collect()
         }
     };
-    let all = pointers.iter().flat_map(written_out);
-    all.take(MOST_TEMPLATES + 1).collect()
+    let all = pointers.iter().flat_map(expand);
+    all.take(MAX_TEMPLATES + 1).collect()
 }
 
 impl TaskTemplate {
@@ -413,14 +416,14 @@ impl TaskTemplate {
             .filter_map(Capability::required_by)
     }
 
-    /// Most volumes of one template.
-    pub const MOST_VOLUMES: usize = 16;
+    /// Maximum number of volumes in one template.
+    pub const MAX_VOLUMES: usize = 16;
 
-    /// Reads the template that stands at a JSON pointer of a normalised specification. Read a
-    /// workload with [`crate::template_reader::TemplateReader`], which knows its kind's own fields.
+    /// Parses the template at a JSON pointer of a normalised specification. For workloads, use
+    /// [`crate::template_reader::TemplateReader`], which knows the kind's own fields.
     ///
     /// # Errors
-    /// Says which field is wrong; the other fields of the specification are not looked at.
+    /// Names the invalid field. The rest of the specification is not validated.
     pub fn from_spec(spec: &serde_json::Value, pointer: &str) -> Result<Self, String> {
         let part = find(spec, pointer)
             .ok_or_else(|| format!("the specification has no value at '{pointer}'"))?;
@@ -436,8 +439,8 @@ impl TaskTemplate {
         {
             return Err("a task and its init steps must all have an image, or none".to_owned());
         }
-        if template.resources.others.iter().count() > Others::MOST {
-            let most = Others::MOST;
+        if template.resources.custom.iter().count() > CustomResources::MAX_NAMES {
+            let most = CustomResources::MAX_NAMES;
             return Err(format!(
                 "more than {most} resources besides cpus, memory and disk"
             ));
@@ -445,11 +448,12 @@ impl TaskTemplate {
         Ok(template)
     }
 
-    /// Names what of this template a task is started with: equal templates have equal ids, below
-    /// 2^53 so that every guest language can hold it. How long a task is waited for is decided
-    /// where it is missed, which of several good places it prefers when it is placed, how large its
-    /// volumes are by their agent, and to whom it gives way when somebody asks for its room; so
-    /// these change without a new task.
+    /// A hash of the fields that a task is started with. Equal templates have equal ids, and ids
+    /// are below 2^53 so that every guest language can represent them.
+    ///
+    /// Some fields are excluded and can change without replacing the task: the replacement delay
+    /// (read when the agent is unreachable), placement preferences (read at placement), volume
+    /// sizes (applied by the agent) and priority (read at preemption).
     pub fn content_id(&self) -> u64 {
         let started = Self {
             unreachable: Unreachable {
@@ -460,7 +464,7 @@ impl TaskTemplate {
                 constraints: self.placement.constraints.clone(),
                 ..Rules::default()
             },
-            volumes: self.volumes.iter().map(VolumeWish::without_size).collect(),
+            volumes: self.volumes.iter().map(VolumeSpec::without_size).collect(),
             priority: Priority::default(),
             ..self.clone()
         };
@@ -489,7 +493,7 @@ mod tests {
     }
 
     #[test]
-    fn how_long_a_task_is_waited_for_changes_without_a_new_one() {
+    fn changing_replace_after_keeps_the_content_id() {
         let of = |unreachable: serde_json::Value| {
             let spec = serde_json::json!({"run": {"command": "true"}, "unreachable": unreachable});
             TaskTemplate::from_spec(&spec, "").unwrap()
@@ -503,7 +507,7 @@ mod tests {
         assert_eq!(never.content_id(), silent.content_id());
         let text = serde_json::to_string(&never).unwrap();
         assert_eq!(serde_json::from_str::<TaskTemplate>(&text).unwrap(), never);
-        // Whether it is fenced is something that it is started with.
+        // Fencing is fixed when the task starts.
         let kept = of(serde_json::json!({"replaceAfter": "never", "tasks": "keep"}));
         assert_eq!(kept, never);
         let fenced = of(serde_json::json!({"tasks": "fence"}));
@@ -513,7 +517,7 @@ mod tests {
     }
 
     #[test]
-    fn a_volume_grows_without_a_new_task_and_moves_with_one() {
+    fn volume_path_affects_the_content_id_but_size_does_not() {
         let of = |size: &str, path: &str| {
             let volume = serde_json::json!({"name": "data", "size": size, "path": path});
             let spec = serde_json::json!({"run": {"command": "true"}, "volumes": [volume]});
@@ -527,7 +531,7 @@ mod tests {
     }
 
     #[test]
-    fn a_priority_changes_without_a_new_task() {
+    fn changing_priority_keeps_the_content_id() {
         let of = |priority: i32| {
             let spec = serde_json::json!({"run": {"command": "true"}, "priority": priority});
             TaskTemplate::from_spec(&spec, "")
@@ -541,7 +545,7 @@ mod tests {
     }
 
     #[test]
-    fn a_task_takes_so_many_resources_at_most() {
+    fn the_number_of_custom_resources_is_limited() {
         let with = |count: u32| {
             let amounts = (0..count).map(|at| (format!("r{at}"), "1"));
             let common = ["cpus", "memory", "disk"].map(|name| (name.to_owned(), "0"));
@@ -554,7 +558,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_field_of_run_is_refused() {
+    fn an_unknown_run_field_is_rejected() {
         let spec = serde_json::json!({"run": {"command": "true", "shell": true}});
         assert!(
             TaskTemplate::from_spec(&spec, "")
@@ -564,12 +568,12 @@ mod tests {
     }
 
     #[test]
-    fn a_list_of_templates_stands_for_its_items_and_has_a_limit() {
+    fn a_template_list_expands_to_its_items_up_to_the_limit() {
         let pointers = ["", "/gates/*", "/sidecars/*"].map(str::to_owned);
         let one = serde_json::json!({"run": {"command": "true"}});
         let spec = |sidecars: usize| serde_json::json!({"run": {"command": "true"}, "sidecars": vec![&one; sidecars]});
         assert_eq!(
-            places(&pointers, &spec(2)),
+            template_pointers(&pointers, &spec(2)),
             ["", "/sidecars/0", "/sidecars/1"]
         );
         let refused = |sidecars: usize| {
@@ -580,7 +584,7 @@ mod tests {
             let mut all = reader.read(&spec).into_iter();
             all.find_map(Result::err).map(|(place, _)| place)
         };
-        assert_eq!(refused(MOST_TEMPLATES - 1), None);
-        assert_eq!(refused(2 * MOST_TEMPLATES).unwrap(), "/sidecars/63");
+        assert_eq!(refused(MAX_TEMPLATES - 1), None);
+        assert_eq!(refused(2 * MAX_TEMPLATES).unwrap(), "/sidecars/63");
     }
 }

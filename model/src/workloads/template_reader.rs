@@ -11,7 +11,7 @@ use serde_json::Value;
 use crate::capability::Capability;
 use crate::framework::KindDescription;
 use crate::spec::find;
-use crate::template::{MOST_TEMPLATES, TaskTemplate, places};
+use crate::template::{MAX_TEMPLATES, TaskTemplate, template_pointers};
 use crate::template_fields::{FIELDS, Field, INIT};
 
 /// The `$ref` by which a kind's schema includes the template.
@@ -39,9 +39,9 @@ impl<'a> TemplateReader<'a> {
     }
 
     /// The JSON pointers of a specification's templates, with lists expanded.
-    pub fn places(&self, spec: &Value) -> Vec<String> {
+    pub fn pointers(&self, spec: &Value) -> Vec<String> {
         self.kind
-            .map(|kind| places(&kind.templates, spec))
+            .map(|kind| template_pointers(&kind.templates, spec))
             .unwrap_or_default()
     }
 
@@ -61,7 +61,10 @@ impl<'a> TemplateReader<'a> {
             let steps = self.init_steps(spec, &place);
             std::iter::once(place).chain(steps)
         };
-        self.places(spec).into_iter().flat_map(with_steps).collect()
+        self.pointers(spec)
+            .into_iter()
+            .flat_map(with_steps)
+            .collect()
     }
 
     /// The versioned fields that the template at `place` sets, whatever the cluster version.
@@ -74,29 +77,29 @@ impl<'a> TemplateReader<'a> {
             .collect()
     }
 
-    /// Reads each template, or returns its place and the error.
+    /// Reads each template, or returns its JSON pointer and the error.
     ///
     /// A template requires the capabilities of its own fields. It prefers those of the other
     /// templates, because schedulers put sidecars on the agent of their main task.
     pub fn read(&self, spec: &Value) -> Vec<Result<TaskTemplate, (String, String)>> {
         let mut all = BTreeSet::new();
         let mut templates = Vec::new();
-        for (index, place) in self.places(spec).into_iter().enumerate() {
+        for (index, place) in self.pointers(spec).into_iter().enumerate() {
             let template = match index {
-                0..MOST_TEMPLATES => self.read_one(spec, &place),
+                0..MAX_TEMPLATES => self.read_one(spec, &place),
                 _ => Err(format!(
-                    "a workload can have at most {MOST_TEMPLATES} templates"
+                    "a workload can have at most {MAX_TEMPLATES} templates"
                 )),
             };
             let used = self.used(spec, &place).into_iter();
             let known = used.filter(|it| it.since <= self.version);
-            let driver = template.as_ref().ok().and_then(Capability::of_driver);
-            let resolver = template.as_ref().ok().and_then(Capability::of_resolver);
+            let driver = template.as_ref().ok().and_then(Capability::for_driver);
+            let resolver = template.as_ref().ok().and_then(Capability::for_resolver);
             let own: BTreeSet<Capability> = known
                 .map(|it| it.needs)
                 .chain(driver)
                 .chain(resolver)
-                .chain(template.iter().flat_map(Capability::of_dependencies))
+                .chain(template.iter().flat_map(Capability::for_dependencies))
                 .collect();
             all.extend(own.iter().copied());
             templates.push(template.map(|it| (it, own)).map_err(|why| (place, why)));

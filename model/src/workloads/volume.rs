@@ -1,4 +1,4 @@
-//! Volumes: disk on an agent that outlives the tasks of a slot.
+//! States and labels of persistent volumes, which outlive the tasks of a slot.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -7,30 +7,30 @@ use crate::id::VolumeId;
 use crate::object::ObjectKey;
 use crate::quantity::Bytes;
 
-/// The attribute of an agent that knows volumes; it says how tasks reach them there. An agent from
-/// before there were any would leave them out without a word.
-pub const KEEPS_VOLUMES: &str = "isolation.volumes";
+/// The attribute of agents that support volumes; its value describes how tasks access them. Older
+/// agents would silently ignore volumes.
+pub const VOLUMES_ATTRIBUTE: &str = "isolation.volumes";
 
-/// Where a volume stands.
+/// A volume's lifecycle state.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize, JsonSchema,
 )]
 #[serde(rename_all = "camelCase")]
 pub enum VolumeState {
-    /// It is made with the first task that has it, which has not run yet.
+    /// It will be created with its first task, which has not run yet.
     #[default]
     Creating,
-    /// It is on its agent.
+    /// It exists on its agent.
     Ready,
-    /// Its agent does not have it any more.
+    /// Its agent no longer has it.
     Missing,
-    /// Somebody has given it up; its agent deletes it.
+    /// It was released, and its agent is deleting it.
     Going,
 }
 
 impl VolumeState {
-    /// As scripts see it.
-    pub fn word(self) -> &'static str {
+    /// The machine-readable name.
+    pub fn as_str(self) -> &'static str {
         match self {
             Self::Creating => "creating",
             Self::Ready => "ready",
@@ -40,24 +40,24 @@ impl VolumeState {
     }
 }
 
-/// What is written on a volume: which it is, and whose.
+/// The metadata stored with a volume: its identity and owner.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct VolumeLabel {
-    /// Which.
+    /// The volume's id.
     pub id: VolumeId,
-    /// The object whose slot has it.
+    /// The owning object.
     pub object: ObjectKey,
-    /// Which slot.
+    /// The owning slot.
     pub slot: u32,
-    /// What its template calls it.
+    /// Its name in the template.
     pub name: String,
-    /// The disk that is kept for it.
+    /// The reserved disk space.
     pub size: Bytes,
 }
 
 impl VolumeLabel {
-    /// Whether both are written on the same volume, which may have grown meanwhile.
+    /// Whether both labels identify the same volume, which may have been resized.
     #[must_use]
     pub fn is_same(&self, other: &Self) -> bool {
         (self.id, self.slot) == (other.id, other.slot)

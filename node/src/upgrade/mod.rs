@@ -16,7 +16,7 @@ mod store;
 mod upgrader;
 mod watchdog;
 
-pub use process::Running;
+pub use process::RunningBinary;
 pub use store::digest_of;
-pub use upgrader::{Abilities, Cue, Replacing};
+pub use upgrader::{BinaryInfo, UpgradeTrigger, Upgrader};
 pub use watchdog::{WATCH_TRIAL, watch_trial};

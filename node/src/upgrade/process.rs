@@ -1,4 +1,5 @@
-//! Which program this process is: the installed one, or one on trial, which may give way again.
+//! Switches this process between the installed binary and one on trial, and rolls back a failed
+//! trial.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::os::unix::process::CommandExt as _;
@@ -11,61 +12,65 @@ use anyhow::{Context as _, Result};
 use kelson_model::cluster::ReplacementOrder;
 use kelson_model::text;
 use kelson_model::time::ClusterTime;
-use kelson_trust::TrustFolder;
+use kelson_trust::TrustDirectory;
 use rustix::process::{Pid, WaitOptions, waitpid};
 use tracing::{info, warn};
 
-use super::store::{Folder, Record, Trial};
+use super::store::{BinaryStore, Trial, UpgradeRecord};
 use super::watchdog;
 
-/// The file of this process, also where its name has gone to another.
-pub(super) const OWN: &str = "/proc/self/exe";
-/// How often it is looked whether children of the program before have ended.
-const REAP: Duration = Duration::from_secs(2);
+/// This process's executable, even if its path has been replaced.
+pub(super) const CURRENT_EXE: &str = "/proc/self/exe";
+/// How often children inherited from the previous binary are reaped.
+const REAP_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The program that this process is. Clones are the same one.
+/// A shared handle to this process's upgrade state.
 #[derive(Debug, Clone)]
-pub struct Running {
-    pub(super) folder: Folder,
+pub struct RunningBinary {
+    pub(super) store: BinaryStore,
     data_dir: PathBuf,
     path: PathBuf,
-    /// Held while the trial ends, which it does once.
+    /// Locked while the trial ends, so that it ends only once.
     trial: Arc<Mutex<Option<Trial>>>,
 }
 
-impl Running {
-    /// Becomes the program that is installed in a data directory; returns where this is it, is on
-    /// trial there, or none is.
+impl RunningBinary {
+    /// Executes the binary installed in `data_dir`. Returns if this is that binary, this one is on
+    /// trial, or none is installed.
     ///
     /// # Errors
-    /// The system gives no thread, or does not say what runs.
+    /// A thread cannot be started, or the executable's path is unknown.
     pub fn enter(data_dir: &Path) -> Result<Self> {
         let running = Self {
-            folder: Folder::of(data_dir),
+            store: BinaryStore::new(data_dir),
             data_dir: data_dir.to_owned(),
             path: std::env::current_exe().context("cannot find the path of this binary")?,
             trial: Arc::default(),
         };
-        let folder = &running.folder;
-        // Without a signer, it is replaced by hand.
-        let is_followed = !matches!(TrustFolder::of(data_dir).signer(), Ok(None));
-        let Record {
+        let store = &running.store;
+        // Without a pinned signer, the binary is upgraded manually.
+        let is_managed = !matches!(TrustDirectory::new(data_dir).signer(), Ok(None));
+        let UpgradeRecord {
             installed, trial, ..
-        } = if is_followed {
-            folder.read()
+        } = if is_managed {
+            store.read()
         } else {
-            Record::default()
+            UpgradeRecord::default()
         };
         match trial {
-            Some(trial) if is_own(&folder.file(&trial.digest)) => running.stand_trial(trial)?,
+            Some(trial) if is_current_exe(&store.file(&trial.digest)) => {
+                running.start_trial(trial)?
+            }
             trial => {
                 if let Some(trial) = trial {
-                    running
-                        .note_failure(&trial, "its process exited during the verification period");
+                    running.record_failure(
+                        &trial,
+                        "its process exited during the verification period",
+                    );
                 }
-                if let Some(installed) = installed.filter(|it| !is_own(&folder.file(it))) {
-                    let why = match folder.holds(&installed) {
-                        true => exec(&folder.file(&installed)).to_string(),
+                if let Some(installed) = installed.filter(|it| !is_current_exe(&store.file(it))) {
+                    let why = match store.contains(&installed) {
+                        true => exec(&store.file(&installed)).to_string(),
                         false => "its file is gone or damaged".to_owned(),
                     };
                     warn!(%installed, why, "cannot run the installed binary; continuing with this one");
@@ -76,41 +81,41 @@ impl Running {
         Ok(running)
     }
 
-    /// Has a data directory run whichever program is started: it is of another cluster now.
+    /// Forgets the installed binary when a data directory moves to another cluster.
     ///
     /// # Errors
-    /// That cannot be written.
+    /// The record cannot be written.
     pub fn forget(data_dir: &Path) -> Result<()> {
-        Folder::of(data_dir).clear()
+        BinaryStore::new(data_dir).clear()
     }
 
-    /// Ends the process: as the program of an order where there is one, and as the one before where
-    /// this one has failed on trial.
+    /// Finishes the process. It executes the new binary if there is an upgrade order, or the
+    /// previous one if this binary failed on trial.
     ///
     /// # Errors
-    /// What it has ended with.
+    /// The error in `ended`, or a failure to execute.
     pub fn leave(&self, ended: Result<Option<ReplacementOrder>>) -> Result<()> {
         match ended {
             Ok(None) => Ok(()),
-            Ok(Some(order)) => Err(self.go_over(&order)),
+            Ok(Some(order)) => Err(self.exec_new_binary(&order)),
             Err(error) => {
-                self.give_way(&format!("{error:#}"));
+                self.roll_back(&format!("{error:#}"));
                 Err(error)
             }
         }
     }
 
-    /// The order by which this program is on trial, where it is.
+    /// The timestamp of the order that put this binary on trial, if any.
     pub(super) fn on_trial(&self) -> Option<ClusterTime> {
         self.trial().as_ref().map(|trial| trial.given)
     }
 
-    /// Ends the trial: this is what runs here from now on.
+    /// Ends the trial and records this binary as installed.
     pub(super) fn install(&self) -> Result<()> {
         let mut trial = self.trial();
-        self.folder.write(&Record {
+        self.store.write(&UpgradeRecord {
             installed: trial.as_ref().map(|trial| trial.digest.clone()),
-            ..Record::default()
+            ..UpgradeRecord::default()
         })?;
         *trial = None;
         info!("installed this binary");
@@ -121,21 +126,22 @@ impl Running {
         self.trial.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Watches from a thread of its own, since all else of a new program may hang.
-    fn stand_trial(&self, trial: Trial) -> Result<()> {
-        let (own, patience) = (self.clone(), trial.patience);
+    /// Enforces the trial's deadline on a dedicated thread, since the rest of a new binary may
+    /// hang.
+    fn start_trial(&self, trial: Trial) -> Result<()> {
+        let (own, timeout) = (self.clone(), trial.patience);
         *self.trial() = Some(trial);
         spawn("trial", move || {
-            std::thread::sleep(Duration::from_millis(patience.0));
-            own.give_way(&format!("the cluster did not confirm it within {patience}"));
+            std::thread::sleep(Duration::from_millis(timeout.0));
+            own.roll_back(&format!("the cluster did not confirm it within {timeout}"));
         })
     }
 
-    /// Writes down that the program of an order is on trial, before anything ends for it.
-    pub(super) fn announce(&self, order: &ReplacementOrder) -> Result<()> {
-        self.folder.write(&Record {
+    /// Records the trial before anything is shut down for it.
+    pub(super) fn record_trial(&self, order: &ReplacementOrder) -> Result<()> {
+        self.store.write(&UpgradeRecord {
             trial: Some(self.trial_of(order)),
-            ..self.folder.read()
+            ..self.store.read()
         })
     }
 
@@ -148,47 +154,47 @@ impl Running {
         }
     }
 
-    /// Returns only where neither that program nor this one can be started.
-    fn go_over(&self, order: &ReplacementOrder) -> anyhow::Error {
+    /// Executes the new binary. Returns only if neither it nor the current one can be started.
+    fn exec_new_binary(&self, order: &ReplacementOrder) -> anyhow::Error {
         let trial = self.trial_of(order);
         let why = match watchdog::start(&self.data_dir, trial.patience) {
-            Ok(()) => exec(&self.folder.file(&trial.digest)),
+            Ok(()) => exec(&self.store.file(&trial.digest)),
             Err(error) => error,
         };
-        self.note_failure(&trial, &format!("{why:#}"));
+        self.record_failure(&trial, &format!("{why:#}"));
         exec(&trial.former)
     }
 
-    /// Becomes the program before, where this one is on trial.
-    fn give_way(&self, why: &str) {
+    /// Executes the previous binary if this one is on trial.
+    fn roll_back(&self, why: &str) {
         if let Some(trial) = &*self.trial() {
-            self.note_failure(trial, why);
+            self.record_failure(trial, why);
             let error = exec(&trial.former);
             warn!(error = %format!("{error:#}"), "cannot restore the previous binary");
         }
     }
 
-    fn note_failure(&self, trial: &Trial, why: &str) {
+    fn record_failure(&self, trial: &Trial, why: &str) {
         warn!(program = %trial.digest, why, "the new binary failed verification");
-        let record = Record {
+        let record = UpgradeRecord {
             trial: None,
             failed: Some((trial.given, text::message(why))),
             untold: Some(trial.digest.clone()),
-            ..self.folder.read()
+            ..self.store.read()
         };
-        if let Err(error) = self.folder.write(&record) {
+        if let Err(error) = self.store.write(&record) {
             warn!(error = %format!("{error:#}"), "cannot record the upgrade state");
         }
     }
 }
 
 /// Whether a file is the one that this process runs.
-pub(super) fn is_own(file: &Path) -> bool {
+pub(super) fn is_current_exe(file: &Path) -> bool {
     let name = |path: &Path| path.metadata().ok().map(|it| (it.dev(), it.ino()));
-    name(file).is_some_and(|file| Some(file) == name(Path::new(OWN)))
+    name(file).is_some_and(|file| Some(file) == name(Path::new(CURRENT_EXE)))
 }
 
-/// Becomes a program, with the process id, arguments and children of this one; or says why not.
+/// Replaces the process image, keeping its PID, arguments and children. Returns only on failure.
 fn exec(program: &Path) -> anyhow::Error {
     info!(program = %program.display(), "restarting with another binary");
     let arguments = std::env::args_os().skip(1);
@@ -196,8 +202,8 @@ fn exec(program: &Path) -> anyhow::Error {
     anyhow::anyhow!("cannot start {}: {error}", program.display())
 }
 
-/// Waits for the children that the program before has left to this one, such as shims: nothing else
-/// here knows that they are children, and each would stay in the table of processes.
+/// Reaps children inherited from the previous binary, such as shims. Nothing else waits for them,
+/// so they would remain as zombies.
 fn reap_children() -> Result<()> {
     let own = std::process::id();
     let listed = std::fs::read_to_string(format!("/proc/{own}/task/{own}/children"));
@@ -209,13 +215,13 @@ fn reap_children() -> Result<()> {
     }
     spawn("reaper", move || {
         while !children.is_empty() {
-            std::thread::sleep(REAP);
+            std::thread::sleep(REAP_INTERVAL);
             children.retain(|it| matches!(waitpid(Some(*it), WaitOptions::NOHANG), Ok(None)));
         }
     })
 }
 
-/// Starts a thread that ends by itself, or with the process.
+/// Starts a detached thread.
 fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> Result<()> {
     let spawned = std::thread::Builder::new()
         .name(name.to_owned())

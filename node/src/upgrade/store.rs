@@ -1,8 +1,8 @@
-//! The programs of a machine, in its data directory.
+//! Stores a node's Kelson binaries and upgrade state in its data directory.
 //!
 //! ```text
-//! programs/programs.json    which one is installed, which is on trial, which order has failed
-//! programs/4f1c…/kelson     a program, by its digest
+//! programs/programs.json    the installed binary, the current trial and the last failure
+//! programs/4f1c…/kelson     a binary, by digest
 //! ```
 
 use std::fs::{self, File};
@@ -19,52 +19,53 @@ use serde::{Deserialize, Serialize};
 use crate::files;
 
 const RECORD: &str = "programs.json";
-/// Most bytes of the record.
-const RECORD_BYTES: u64 = 64 << 10;
+/// Maximum size of the record.
+const MAX_RECORD_BYTES: u64 = 64 << 10;
 
-/// What a machine remembers of its programs. The one that its service manager starts may be of any
-/// age, so that fields are only ever added, and unknown ones passed over.
+/// A node's persistent upgrade state. The service manager may start a binary of any version, so
+/// fields are only added and unknown ones are ignored.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub(super) struct Record {
-    /// The one to run; absent: whichever is started.
+pub(super) struct UpgradeRecord {
+    /// The binary to run. If absent, the one that was started keeps running.
     pub(super) installed: Option<Digest>,
     pub(super) trial: Option<Trial>,
-    /// The order whose program has given way again, and why.
+    /// The order that was rolled back, and why.
     pub(super) failed: Option<(ClusterTime, String)>,
-    /// Its program, until the cluster was told.
+    /// The failed binary, until the failure has been reported to the cluster.
     pub(super) untold: Option<Digest>,
 }
 
-impl Record {
-    /// Why an order is not carried out. A program may give way after the cluster has ended its
-    /// turn; then the next order of it is the one that fails, or such orders would never end.
+impl UpgradeRecord {
+    /// Why an order must be reported as failed. A rollback can happen after the cluster has
+    /// finished with this node. The next order for that binary then fails, or the upgrade would
+    /// repeat forever.
     pub(super) fn failure_of(&self, order: &ReplacementOrder) -> Option<String> {
         let (given, why) = self.failed.as_ref()?;
-        let is_untold = self.untold.as_ref() == Some(&order.program.name.digest);
-        (*given == order.given || is_untold).then(|| why.clone())
+        let is_unreported = self.untold.as_ref() == Some(&order.program.name.digest);
+        (*given == order.given || is_unreported).then(|| why.clone())
     }
 }
 
-/// A program that runs, and that the cluster has not taken yet.
+/// A running binary that the cluster has not confirmed yet.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Trial {
     pub(super) digest: Digest,
-    /// By which order.
+    /// The timestamp that identifies the order.
     pub(super) given: ClusterTime,
-    /// How long it has for that.
+    /// The timeout for the confirmation.
     pub(super) patience: Millis,
-    /// The file of the one before.
+    /// The path of the previous binary.
     pub(super) former: PathBuf,
 }
 
-/// Where a machine keeps its programs.
+/// The directory of a node's binaries.
 #[derive(Debug, Clone)]
-pub(super) struct Folder(PathBuf);
+pub(super) struct BinaryStore(PathBuf);
 
-impl Folder {
-    pub(super) fn of(data_dir: &Path) -> Self {
+impl BinaryStore {
+    pub(super) fn new(data_dir: &Path) -> Self {
         Self(data_dir.join("programs"))
     }
 
@@ -72,63 +73,63 @@ impl Folder {
         self.0.join(digest.hex()).join("kelson")
     }
 
-    /// Whether a program is there, and is what it is called. Blocks.
-    pub(super) fn holds(&self, digest: &Digest) -> bool {
+    /// Whether a binary exists and matches its digest. Blocks.
+    pub(super) fn contains(&self, digest: &Digest) -> bool {
         digest_of(&self.file(digest)).is_ok_and(|(found, _)| found == *digest)
     }
 
-    /// What cannot be read keeps no machine from starting: it runs what was started.
-    pub(super) fn read(&self) -> Record {
+    /// Reads the record. An unreadable one counts as empty, so that the node still starts.
+    pub(super) fn read(&self) -> UpgradeRecord {
         let path = self.0.join(RECORD);
         if !path.exists() {
-            return Record::default();
+            return UpgradeRecord::default();
         }
-        let read = files::read_bounded(&path, RECORD_BYTES);
+        let read = files::read_bounded(&path, MAX_RECORD_BYTES);
         let read = read.and_then(|bytes| Ok(serde_json::from_slice(&bytes)?));
         read.unwrap_or_else(|error| {
             tracing::warn!(%error, file = %path.display(), "cannot determine the installed binary");
-            Record::default()
+            UpgradeRecord::default()
         })
     }
 
     /// Forgets which one is installed.
     pub(super) fn clear(&self) -> Result<()> {
         match self.0.join(RECORD).exists() {
-            true => self.write(&Record::default()),
+            true => self.write(&UpgradeRecord::default()),
             false => Ok(()),
         }
     }
 
-    pub(super) fn write(&self, record: &Record) -> Result<()> {
+    pub(super) fn write(&self, record: &UpgradeRecord) -> Result<()> {
         files::replace(&self.0.join(RECORD), &serde_json::to_vec(record)?)
     }
 
-    /// Makes the place of a program; all others go but the one that is installed.
-    pub(super) fn make_room(&self, wanted: &Digest) -> Result<PathBuf> {
-        let place = self.0.join(wanted.hex());
-        files::make_own_folder(&place)?;
+    /// Creates a binary's directory and deletes all others except the installed one's.
+    pub(super) fn prepare_directory(&self, wanted: &Digest) -> Result<PathBuf> {
+        let directory = self.0.join(wanted.hex());
+        files::create_private_dir(&directory)?;
         let installed = self.read().installed.map(|it| self.0.join(it.hex()));
         for entry in fs::read_dir(&self.0)? {
             let path = entry?.path();
-            if path.is_dir() && path != place && Some(&path) != installed.as_ref() {
+            if path.is_dir() && path != directory && Some(&path) != installed.as_ref() {
                 fs::remove_dir_all(&path)?;
             }
         }
-        Ok(place)
+        Ok(directory)
     }
 }
 
-/// The digest and the bytes of a file, which is never held whole. Blocks.
+/// Computes a file's digest and size without loading it whole. Blocks.
 ///
 /// # Errors
-/// It cannot be read.
+/// The file cannot be read.
 pub fn digest_of(path: &Path) -> io::Result<(Digest, u64)> {
     let mut file = File::open(path)?;
-    let (mut digester, mut piece) = (Digester::default(), vec![0; 256 << 10]);
+    let (mut digester, mut buffer) = (Digester::default(), vec![0; 256 << 10]);
     loop {
-        match file.read(&mut piece)? {
+        match file.read(&mut buffer)? {
             0 => return Ok((digester.finish(), file.metadata()?.len())),
-            count => digester.update(piece.get(..count).unwrap_or_default()),
+            count => digester.update(buffer.get(..count).unwrap_or_default()),
         }
     }
 }

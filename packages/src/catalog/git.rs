@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use kelson_model::declared::{Git, Verify, VerifyMode};
 use kelson_model::id::Revision;
-use kelson_reconciler::remote::{FOLLOWED, Home, Remote, RemoteError, Verified, check_verify};
+use kelson_reconciler::remote::{
+    Remote, RemoteDirectories, RemoteError, TRACKING_BRANCH, Verified, check_verify,
+};
 use kelson_reconciler::source::{GitSource, ManifestSource as _};
 
 use super::store::Store;
@@ -33,7 +35,7 @@ pub(super) async fn fetch(
         let message = format!("cannot create a temporary directory: {error}");
         Error::new(Cause::Unreadable, message, "")
     })?;
-    let home = Home {
+    let home = RemoteDirectories {
         mirrors: mirror.path().join("mirrors"),
         credentials: mirror.path().join("credentials"),
         secrets: None,
@@ -45,7 +47,7 @@ pub(super) async fn fetch(
         let hint = "ask its maintainer to sign the commit, or pass the right key with --signer";
         return Err(Error::new(Cause::Unverified, message, hint));
     }
-    let repository = Arc::new(GitSource::open(remote.path(), Some(FOLLOWED), None)?);
+    let repository = Arc::new(GitSource::open(remote.path(), Some(TRACKING_BRANCH), None)?);
     let files = Arc::new(repository.at(revision.clone()));
     let paths = files.paths_below("", MAX_ENTRIES)?.ok_or_else(|| {
         let message = format!("the catalog {url} has more than {MAX_ENTRIES} files");
@@ -64,7 +66,7 @@ pub(super) async fn fetch(
 
 /// A reference is a commit if it has 40 digits; otherwise a tag, or else a branch.
 async fn resolve(
-    home: &Home,
+    home: &RemoteDirectories,
     url: &str,
     reference: Option<&str>,
 ) -> Result<(Remote, Revision), RemoteError> {
@@ -98,7 +100,7 @@ async fn resolve(
 /// The URL is left out, because a rejected one may contain a password.
 fn unfetched(error: RemoteError) -> Error {
     let why = match error {
-        RemoteError::Declared { message, .. } => message,
+        RemoteError::InvalidDeclaration { message, .. } => message,
         RemoteError::Denied => "the repository requires authentication".to_owned(),
         RemoteError::NoProgram(program) => format!("`{program}` is not installed"),
         other => other.to_string(),

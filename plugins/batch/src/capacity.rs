@@ -2,9 +2,9 @@
 
 use kelson_sdk::{Fit, Successors};
 
-use crate::ledger::Look;
+use crate::ledger::ReconcilePass;
 
-impl Look<'_, '_, '_> {
+impl ReconcilePass<'_, '_, '_> {
     /// Whether the active runs may be stopped for a new one. If not, it asks for another turn.
     pub(crate) fn may_replace(&mut self) -> bool {
         self.is_unplaceable = self.lacks_capacity();

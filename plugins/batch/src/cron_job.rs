@@ -1,7 +1,8 @@
-//! A CronJob: a run at each instant of a schedule, or after each run of others.
+//! The CronJob kind, which starts a run on a schedule or after each run of its dependencies.
 //!
-//! *Guarantees*: an instant has one run at the most. All up to the *cursor* are done with, and the
-//! cursor never goes back, whatever clocks do; it moves in the group in which the run begins.
+//! *Guarantees*: each scheduled time gets at most one run. All times up to the *cursor* have been
+//! handled. The cursor never moves back, even if the clock does, and advances in the operation
+//! group that starts the run.
 
 use std::collections::BTreeMap;
 
@@ -10,21 +11,21 @@ use kelson_sdk::{Call, Field, Message, Problem, Reads, Span, Spec, Turn, Work, W
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::after::{Hold, circle, take_outputs};
-use crate::ledger::{KEPT_BYTES, Look};
+use crate::commands::{self, WorkloadKind};
+use crate::dependencies::{Hold, find_cycle, take_outputs};
+use crate::ledger::{KEPT_BYTES, ReconcilePass};
 use crate::outputs::{self, Values};
 use crate::policy::Policy;
 use crate::run::{Outcome, Reason};
 use crate::schedule::{Schedule, Zone};
-use crate::status::{self, Next};
-use crate::verbs::{self, Beside};
+use crate::status::{self, NextRun};
 
-/// Under which name it is kept how far it is.
+/// The storage key of [`Progress`].
 const PROGRESS: &str = "progress";
-/// By how much clocks may be behind the cursor before that is told, in ms.
-const BEHIND: u64 = 60_000;
-/// As how many rows it counts to find the next instant, and the newest of many. Each three
-/// days that are looked through count as one more.
+/// How far the clock may be behind the cursor before that is reported, in ms.
+const CLOCK_SKEW_TOLERANCE: u64 = 60_000;
+/// The cost, in rows, of finding the next scheduled time and the latest of many. Every three days
+/// searched cost one more row.
 const ROWS_OF_NEXT: usize = 60;
 const ROWS_OF_NEWEST: usize = 2000;
 
@@ -80,25 +81,25 @@ enum Missed {
     All,
 }
 
-/// What has had its run, or will have none.
+/// Which triggers have been handled.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 struct Progress {
-    /// Wall time up to which all instants are done with.
+    /// The wall time up to which all scheduled times have been handled.
     cursor: u64,
-    /// Schedule and zone that were in force; absent: none. Another begins when it is first seen.
+    /// The active schedule and zone, if any. A new one takes effect when it is first seen.
     schedule: Option<String>,
-    /// Of each that is waited for: its id, and how many of its runs have been answered.
+    /// Per dependency, its ID and the number of its runs that have been handled.
     seen: BTreeMap<String, (u64, u64)>,
-    /// The last one that was seen; absent: it was never looked at.
+    /// The last seen `trigger`, or `None` before the first pass.
     trigger: Option<String>,
 }
 
-/// What becomes of a run that is due.
-enum Turnout {
-    Begins,
-    Waits,
-    IsSkipped,
+/// What to do with a due run.
+enum StartDecision {
+    Start,
+    Wait,
+    Skip,
 }
 
 impl Spec for CronJob {
@@ -106,66 +107,66 @@ impl Spec for CronJob {
 
     fn tend(&self, work: &mut Work<'_, '_>) -> Result<(), String> {
         let mut progress: Progress = work.kept(PROGRESS)?.unwrap_or_default();
-        let mut look = Look::open(work, &self.policy)?;
-        let ended = look.ledger.last.as_ref().map(|last| last.count);
-        look.close_runs();
-        self.drop_lapsed(&mut look);
-        if look.ledger.asked.is_some()
-            && matches!(self.make_way(&mut look), Turnout::Begins)
-            && let Some(reason) = look.ledger.asked.take()
+        let mut pass = ReconcilePass::open(work, &self.policy)?;
+        let ended = pass.ledger.last.as_ref().map(|last| last.count);
+        pass.close_runs();
+        self.drop_expired(&mut pass);
+        if pass.ledger.asked.is_some()
+            && matches!(self.apply_concurrency(&mut pass), StartDecision::Start)
+            && let Some(reason) = pass.ledger.asked.take()
         {
-            look.begin(reason);
+            pass.begin(reason);
         }
-        self.follow_trigger(&mut progress, &mut look);
+        self.reconcile_trigger(&mut progress, &mut pass);
         let next = match &self.schedule {
-            Some(schedule) => self.follow_schedule(schedule, &mut progress, &mut look),
-            None => self.follow_others(&mut progress, &mut look),
+            Some(schedule) => self.reconcile_schedule(schedule, &mut progress, &mut pass),
+            None => self.reconcile_dependencies(&mut progress, &mut pass),
         };
-        look.work.keep(PROGRESS, &progress);
-        // Its rollout stays complete, so the kernel tells nobody.
-        let last = look.ledger.last.as_ref();
+        pass.work.keep(PROGRESS, &progress);
+        // Emit an event, because the rollout stays complete and the kernel would report nothing.
+        let last = pass.ledger.last.as_ref();
         let last =
             last.filter(|it| Some(it.count) != ended && it.verdict.outcome == Outcome::Failed);
         if let Some(last) = last {
             let note = format!("run {} has failed: {}", last.run, last.verdict.message);
-            look.work.turn.note(look.work.row.id, note);
+            pass.work.turn.note(pass.work.row.id, note);
         }
         let hold = match &next {
-            Next::Held(hold) => Some(hold.clone()),
-            Next::At(_) | Next::Due | Next::Never | Next::Behind(_) => None,
+            NextRun::Held(hold) => Some(hold.clone()),
+            NextRun::At(_) | NextRun::Due | NextRun::Never | NextRun::Behind(_) => None,
         };
-        let doing = look.finish(hold);
-        let status = status::of_cron_job(&look, next, &doing);
-        look.work.say(status);
+        let activity = pass.finish(hold);
+        let status = status::cron_job_status(&pass, next, &activity);
+        pass.work.say(status);
         Ok(())
     }
 
     fn problems(&self, whole: &Value) -> Vec<Problem> {
         let mut problems = self.policy.problems(whole);
-        let mut wrong = |at: Field, message: &str| problems.push(Problem::new(at, message));
+        let mut report = |at: Field, message: &str| problems.push(Problem::new(at, message));
         match (&self.schedule, self.policy.after.is_empty()) {
-            (None, true) => wrong(
+            (None, true) => report(
                 field!(),
                 "has no trigger: add `schedule: \"30 2 * * *\"`, or `after`",
             ),
-            (Some(_), false) => wrong(
+            (Some(_), false) => report(
                 field!(after),
                 "`schedule` and `after` are mutually exclusive: remove one",
             ),
             (Some(schedule), true) if !schedule.is_ever_due(&self.time_zone) => {
-                wrong(field!(schedule), "never matches a calendar date");
+                report(field!(schedule), "never matches a calendar date");
             }
             (Some(_), true) | (None, false) => {}
         }
         if self.starting_deadline < Span(1000) {
-            wrong(
+            report(
                 field!(startingDeadline),
                 "must be at least 1s: a run never starts exactly on time",
             );
         }
         let ends_others = matches!(self.concurrency, Concurrency::Forbid | Concurrency::Replace);
         if self.missed == Missed::All && ends_others {
-            wrong(
+            report(
                 field!(missed),
                 "all requires `concurrency: queue` or allow, because the runs would overlap",
             );
@@ -179,57 +180,58 @@ impl Spec for CronJob {
         variables
     }
 
-    fn hear(workload: u64, turn: &mut Turn<'_>, said: &[Message]) {
-        outputs::hear(workload, turn, said);
+    fn hear(workload: u64, turn: &mut Turn<'_>, messages: &[Message]) {
+        outputs::record(workload, turn, messages);
     }
 
     fn call(&self, row: &Workload, turn: &mut Turn<'_>, call: &Call) -> Result<Value, String> {
-        let beside = Beside::CronJob(self.concurrency);
-        verbs::call(&self.policy, beside, row, turn, call)
+        let beside = WorkloadKind::CronJob(self.concurrency);
+        commands::call(&self.policy, beside, row, turn, call)
     }
 
     fn query(&self, row: &Workload, read: Reads<'_>, verb: &str) -> Result<Value, String> {
-        verbs::query(row, read, verb)
+        commands::query(row, read, verb)
     }
 }
 
 impl CronJob {
-    /// Leaves out a run that has waited to follow others, where it is suspended or too late.
-    fn drop_lapsed(&self, look: &mut Look<'_, '_, '_>) {
-        let asked = look.ledger.asked.as_ref().filter(|it| it.may_lapse);
-        let Some(planned) = asked.and_then(|it| it.planned) else {
+    /// Drops a run that dependencies queued, if the CronJob is suspended or the starting deadline
+    /// has passed.
+    fn drop_expired(&self, pass: &mut ReconcilePass<'_, '_, '_>) {
+        let queued = pass.ledger.asked.as_ref().filter(|it| it.may_lapse);
+        let Some(planned) = queued.and_then(|it| it.planned) else {
             return;
         };
-        let why = if look.suspended_by().is_some() {
+        let why = if pass.suspended_by().is_some() {
             "it was suspended".to_owned()
-        } else if look.work.turn.wall().saturating_sub(planned) > self.starting_deadline.0 {
+        } else if pass.work.turn.wall().saturating_sub(planned) > self.starting_deadline.0 {
             format!("more than {} late", self.starting_deadline)
         } else {
             return;
         };
-        look.ledger.asked = None;
-        look.history()
+        pass.ledger.asked = None;
+        pass.history()
             .add_gap("missed", "after", [planned; 2], &why);
     }
 
-    /// Notes a new `trigger`, and begins its run once nothing else that was asked for waits.
-    fn follow_trigger(&self, progress: &mut Progress, look: &mut Look<'_, '_, '_>) {
+    /// Records a changed `trigger`, and starts its run once no other request is queued.
+    fn reconcile_trigger(&self, progress: &mut Progress, pass: &mut ReconcilePass<'_, '_, '_>) {
         let before = progress.trigger.replace(self.trigger.clone());
         if before.is_some_and(|it| it != self.trigger) && !self.trigger.is_empty() {
-            let wall = look.work.turn.wall();
-            if look.ledger.triggered.is_some() {
+            let wall = pass.work.turn.wall();
+            if pass.ledger.triggered.is_some() {
                 let why = "the previous trigger's run had not started";
-                look.history().add_gap("skipped", "git", [wall; 2], why);
+                pass.history().add_gap("skipped", "git", [wall; 2], why);
             }
-            look.ledger.triggered.get_or_insert(wall);
+            pass.ledger.triggered.get_or_insert(wall);
         }
-        if look.ledger.triggered.is_some()
-            && look.ledger.asked.is_none()
-            && look.suspended_by().is_none()
-            && matches!(self.make_way(look), Turnout::Begins)
+        if pass.ledger.triggered.is_some()
+            && pass.ledger.asked.is_none()
+            && pass.suspended_by().is_none()
+            && matches!(self.apply_concurrency(pass), StartDecision::Start)
         {
-            let planned = look.ledger.triggered.take();
-            look.begin(Reason {
+            let planned = pass.ledger.triggered.take();
+            pass.begin(Reason {
                 by: "git".to_owned(),
                 planned,
                 is_triggered: true,
@@ -238,78 +240,79 @@ impl CronJob {
         }
     }
 
-    /// Decides what becomes of a run that is due, and ends those that it replaces.
-    fn make_way(&self, look: &mut Look<'_, '_, '_>) -> Turnout {
-        if self.concurrency == Concurrency::Replace && look.may_replace() {
-            for run in &mut look.ledger.runs {
+    /// Applies the concurrency policy to a due run, stopping any runs that it replaces.
+    fn apply_concurrency(&self, pass: &mut ReconcilePass<'_, '_, '_>) -> StartDecision {
+        if self.concurrency == Concurrency::Replace && pass.may_replace() {
+            for run in &mut pass.ledger.runs {
                 run.end(Outcome::Replaced, "the next run was due");
             }
-            look.close_runs();
+            pass.close_runs();
         }
         match self.concurrency {
-            _ if look.ledger.runs.is_empty() => Turnout::Begins,
-            Concurrency::Allow if look.has_room() => Turnout::Begins,
-            Concurrency::Allow | Concurrency::Queue | Concurrency::Replace => Turnout::Waits,
-            Concurrency::Forbid => Turnout::IsSkipped,
+            _ if pass.ledger.runs.is_empty() => StartDecision::Start,
+            Concurrency::Allow if pass.can_start_run() => StartDecision::Start,
+            Concurrency::Allow | Concurrency::Queue | Concurrency::Replace => StartDecision::Wait,
+            Concurrency::Forbid => StartDecision::Skip,
         }
     }
 
-    /// Begins a run that is due, or leaves it out. Returns whether it is done with.
-    fn fire(&self, by: &str, planned: u64, look: &mut Look<'_, '_, '_>) -> bool {
-        match self.make_way(look) {
-            Turnout::Waits => return false,
-            Turnout::Begins => look.begin(Reason {
+    /// Starts or skips a due run. Returns false if it must wait.
+    fn fire(&self, by: &str, planned: u64, pass: &mut ReconcilePass<'_, '_, '_>) -> bool {
+        match self.apply_concurrency(pass) {
+            StartDecision::Wait => return false,
+            StartDecision::Start => pass.begin(Reason {
                 by: by.to_owned(),
                 planned: Some(planned),
                 ..Reason::default()
             }),
-            Turnout::IsSkipped => {
-                let why = format!("run {} was still in progress", look.ledger.begun);
-                look.history().add_gap("skipped", by, [planned; 2], &why);
+            StartDecision::Skip => {
+                let why = format!("run {} was still in progress", pass.ledger.begun);
+                pass.history().add_gap("skipped", by, [planned; 2], &why);
             }
         }
         true
     }
 
-    fn follow_schedule(
+    fn reconcile_schedule(
         &self,
         schedule: &Schedule,
         progress: &mut Progress,
-        look: &mut Look<'_, '_, '_>,
-    ) -> Next {
-        let (wall, zone) = (look.work.turn.wall(), &self.time_zone);
+        pass: &mut ReconcilePass<'_, '_, '_>,
+    ) -> NextRun {
+        let (wall, zone) = (pass.work.turn.wall(), &self.time_zone);
         progress.seen.clear();
-        if look.suspended_by().is_some() {
+        if pass.suspended_by().is_some() {
             progress.schedule = None;
-            return Next::Held(Hold::Suspended);
+            return NextRun::Held(Hold::Suspended);
         }
-        let in_force = Some(format!("{} {}", schedule.text, zone.name()));
-        if progress.schedule != in_force {
-            progress.schedule = in_force;
+        let active = Some(format!("{} {}", schedule.text, zone.name()));
+        if progress.schedule != active {
+            progress.schedule = active;
             progress.cursor = progress.cursor.max(wall);
         }
         let too_late = wall.saturating_sub(self.starting_deadline.0.saturating_add(1));
         loop {
-            look.work.spend(ROWS_OF_NEXT);
+            pass.work.spend(ROWS_OF_NEXT);
             let Some(first) = schedule.after(progress.cursor, zone) else {
-                return Next::Never;
+                return NextRun::Never;
             };
             let days = first.saturating_sub(progress.cursor) / 86_400_000;
-            look.work
+            pass.work
                 .spend(usize::try_from(days / 3).unwrap_or(usize::MAX));
             if first > wall {
-                look.work.wake_at_wall(first);
-                if progress.cursor > wall.saturating_add(BEHIND) {
-                    look.work.wake_at_wall(progress.cursor - BEHIND);
-                    return Next::Behind(zone.show(progress.cursor));
+                pass.work.wake_at_wall(first);
+                if progress.cursor > wall.saturating_add(CLOCK_SKEW_TOLERANCE) {
+                    pass.work
+                        .wake_at_wall(progress.cursor - CLOCK_SKEW_TOLERANCE);
+                    return NextRun::Behind(zone.show(progress.cursor));
                 }
-                return Next::At(zone.show(first));
+                return NextRun::At(zone.show(first));
             }
-            // Leaves out all that are due until then.
+            // Records all scheduled times up to `until` as missed.
             let mut miss = |until: u64, why: &str| {
-                look.work.spend(ROWS_OF_NEWEST);
+                pass.work.spend(ROWS_OF_NEWEST);
                 let gap = [first, schedule.newest(first, until, zone)];
-                look.history().add_gap("missed", "schedule", gap, why);
+                pass.history().add_gap("missed", "schedule", gap, why);
                 progress.cursor = until;
             };
             if first <= too_late {
@@ -326,29 +329,33 @@ impl CronJob {
             if planned != first {
                 miss(planned - 1, "a later run was also due");
             }
-            if !self.fire("schedule", planned, look) {
-                return Next::Due;
+            if !self.fire("schedule", planned, pass) {
+                return NextRun::Due;
             }
             progress.cursor = planned;
         }
     }
 
-    fn follow_others(&self, progress: &mut Progress, look: &mut Look<'_, '_, '_>) -> Next {
+    fn reconcile_dependencies(
+        &self,
+        progress: &mut Progress,
+        pass: &mut ReconcilePass<'_, '_, '_>,
+    ) -> NextRun {
         progress.schedule = None;
         let before = std::mem::take(&mut progress.seen);
-        let (mut newest, mut hold) = (BTreeMap::new(), circle(&self.policy, look.work));
+        let (mut newest, mut hold) = (BTreeMap::new(), find_cycle(&self.policy, pass.work));
         for parent in &self.policy.after {
             let name = &parent.workload;
-            let runs = parent.runs(look.work);
+            let runs = parent.runs(pass.work);
             let (id, count, fits) = runs.unwrap_or_default();
             let seen = match before.get(name) {
-                // What has ended before it was named has no run.
+                // Runs that finished before the dependency was added trigger nothing.
                 None => count,
                 Some((same, seen)) if *same == id => *seen,
                 Some(_) => 0,
             };
             progress.seen.insert(name.clone(), (id, seen));
-            // A count may go back: it was read in a turn in which its group was refused.
+            // A count can decrease if it was read in a turn whose group was then refused.
             newest.insert(name.clone(), (id, count.max(seen)));
             if runs.is_none() {
                 hold = hold.max(Some(Hold::Misses(name.clone())));
@@ -356,25 +363,26 @@ impl CronJob {
                 hold = hold.max(Some(Hold::Waits(name.clone())));
             }
         }
-        if look.suspended_by().is_some() {
+        if pass.suspended_by().is_some() {
             progress.seen = newest;
-            return Next::Held(Hold::Suspended);
+            return NextRun::Held(Hold::Suspended);
         }
         if let Some(hold) = hold {
-            return Next::Held(hold);
+            return NextRun::Held(hold);
         }
-        let planned = look.work.turn.wall();
-        if !self.fire("after", planned, look) {
-            if look.ledger.asked.is_some() {
-                return Next::Due;
+        let planned = pass.work.turn.wall();
+        if !self.fire("after", planned, pass) {
+            if pass.ledger.asked.is_some() {
+                return NextRun::Due;
             }
-            // It keeps its outputs, whatever comes of later runs. A fault is told as it begins.
+            // Capture the outputs now, so that later runs do not change them. An error is reported
+            // when the run starts.
             let mut parameters = Values::new();
-            if take_outputs(&mut parameters, &self.policy, look.work).is_err() {
+            if take_outputs(&mut parameters, &self.policy, pass.work).is_err() {
                 parameters.clear();
             }
             let by = "after".to_owned();
-            look.ledger.asked = Some(Reason {
+            pass.ledger.asked = Some(Reason {
                 by,
                 planned: Some(planned),
                 parameters,
@@ -384,6 +392,6 @@ impl CronJob {
         }
         progress.seen = newest;
         let last = progress.seen.keys().last().cloned();
-        last.map_or(Next::Never, |name| Next::Held(Hold::Waits(name)))
+        last.map_or(NextRun::Never, |name| NextRun::Held(Hold::Waits(name)))
     }
 }

@@ -1,4 +1,4 @@
-//! What people are told of earlier runs. Nothing is decided by it.
+//! The history of runs shown to users. No scheduling decision depends on it.
 
 use kelson_sdk::Work;
 use serde::{Deserialize, Serialize};
@@ -6,31 +6,31 @@ use serde::{Deserialize, Serialize};
 use crate::run::{Outcome, Run, Verdict};
 use crate::schedule::utc;
 
-/// Under which name it is kept.
+/// The history's storage key.
 pub(crate) const HISTORY: &str = "history";
 
-/// The last runs, the oldest first, and the sum of all.
+/// Recent runs, oldest first, and lifetime totals.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct History {
     /// How many runs have succeeded, and how many have failed.
     succeeded: u64,
     failed: u64,
-    /// How long those that have succeeded took together, in ms.
+    /// The total duration of successful runs, in ms.
     took_ms: u64,
-    items: Vec<Record>,
+    items: Vec<RunRecord>,
 }
 
-/// A run, or instants of a schedule that had none. Times are RFC 3339.
+/// A run, or scheduled times that had none. Times are in RFC 3339.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct Record {
+struct RunRecord {
     run: Option<u64>,
     /// `running`, `ending`, an outcome, `skipped` or `missed`.
     state: String,
     by: String,
     planned: Option<String>,
-    /// Of several instants in a row without a run, the last.
+    /// The last of several consecutive times without a run.
     until: Option<String>,
     began: Option<String>,
     ended: Option<String>,
@@ -40,9 +40,9 @@ struct Record {
     message: String,
 }
 
-impl Record {
-    /// Of a run that has not ended.
-    fn of(run: &Run) -> Self {
+impl RunRecord {
+    /// The record of an active run.
+    fn from_run(run: &Run) -> Self {
         let (state, message) = match &run.verdict {
             Some(verdict) => ("ending", verdict.message.clone()),
             None => ("running", run.trouble.clone().unwrap_or_default()),
@@ -62,9 +62,9 @@ impl Record {
 }
 
 impl History {
-    pub(crate) fn write(mut self, most: u32, work: &mut Work<'_, '_>) {
-        let most = usize::try_from(most).unwrap_or(usize::MAX);
-        self.items.drain(..self.items.len().saturating_sub(most));
+    pub(crate) fn write(mut self, max: u32, work: &mut Work<'_, '_>) {
+        let max = usize::try_from(max).unwrap_or(usize::MAX);
+        self.items.drain(..self.items.len().saturating_sub(max));
         work.keep(HISTORY, &self);
     }
 
@@ -84,37 +84,37 @@ impl History {
             Outcome::Cancelled => "cancelled",
             Outcome::Replaced => "replaced",
         };
-        self.items.push(Record {
+        self.items.push(RunRecord {
             state: state.to_owned(),
             ended: Some(utc(wall)),
             took_ms: Some(took),
             message: verdict.message.clone(),
-            ..Record::of(run)
+            ..RunRecord::from_run(run)
         });
     }
 
-    /// Adds what was due from one instant until another and had no run. Those in a row are one
-    /// record.
+    /// Records a range of scheduled times without a run. Consecutive ranges with the same reason
+    /// are merged.
     pub(crate) fn add_gap(&mut self, state: &str, by: &str, [first, last]: [u64; 2], why: &str) {
         match self.items.last_mut() {
             Some(known) if known.state == state && known.message == why => {
                 known.until = Some(utc(last));
             }
-            _ => self.items.push(Record {
+            _ => self.items.push(RunRecord {
                 state: state.to_owned(),
                 by: by.to_owned(),
                 planned: Some(utc(first)),
                 until: (last != first).then(|| utc(last)),
                 message: why.to_owned(),
-                ..Record::default()
+                ..RunRecord::default()
             }),
         }
     }
 
-    /// The same with the runs that are under way, all in the order in which they were due.
+    /// Adds the active runs and sorts all records by their due time.
     pub(crate) fn with(mut self, runs: &[Run]) -> Self {
-        self.items.extend(runs.iter().map(Record::of));
-        let due = |record: &Record| record.planned.clone().or(record.began.clone());
+        self.items.extend(runs.iter().map(RunRecord::from_run));
+        let due = |record: &RunRecord| record.planned.clone().or(record.began.clone());
         self.items.sort_by_cached_key(due);
         self
     }

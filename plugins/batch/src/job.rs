@@ -1,18 +1,18 @@
-//! A Job: one run for each version of its work.
+//! The Job kind, which runs once for each version of its work.
 
 use kelson_sdk::serde_json::Value;
 use kelson_sdk::{Call, Message, Problem, Reads, Spec, Turn, Work, Workload};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::after::{Hold, circle};
-use crate::ledger::{KEPT_BYTES, Look};
+use crate::commands::{self, WorkloadKind};
+use crate::dependencies::{Hold, find_cycle};
+use crate::ledger::{KEPT_BYTES, ReconcilePass};
 use crate::policy::Policy;
 use crate::run::{Outcome, Reason};
-use crate::verbs::{self, Beside};
 use crate::{outputs, status};
 
-/// Under which name it is kept what was run last.
+/// The storage key of the version that was last run.
 const DONE: &str = "done";
 
 /// Runs tasks to completion once. Runs again when its template, `completions` or `trigger` changes.
@@ -26,7 +26,7 @@ pub(crate) struct Job {
     policy: Policy,
 }
 
-/// What makes a run another one. All else of a manifest says how it is run, and holds at once.
+/// The fields whose change starts a new run. All others apply immediately to the current one.
 #[derive(PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Version {
@@ -40,44 +40,44 @@ impl Spec for Job {
 
     fn tend(&self, work: &mut Work<'_, '_>) -> Result<(), String> {
         let done = work.kept::<Version>(DONE)?;
-        let mut look = Look::open(work, &self.policy)?;
+        let mut pass = ReconcilePass::open(work, &self.policy)?;
         let version = Version {
-            template_id: look.work.row.template_id,
+            template_id: pass.work.row.template_id,
             completions: self.policy.completions,
             trigger: self.trigger.clone(),
         };
         let is_done = done.as_ref() == Some(&version);
-        let is_suspended = look.suspended_by().is_some();
-        let is_replaced = !is_done && (is_suspended || look.may_replace());
-        for run in &mut look.ledger.runs {
-            run.pause(is_suspended, look.work.turn.now);
+        let is_suspended = pass.suspended_by().is_some();
+        let is_replaced = !is_done && (is_suspended || pass.may_replace());
+        for run in &mut pass.ledger.runs {
+            run.pause(is_suspended, pass.work.turn.now);
             if is_done {
                 run.width = self.policy.width();
                 run.is_together = self.policy.together;
             } else if is_replaced {
-                run.judge(&self.policy, look.work);
+                run.evaluate(&self.policy, pass.work);
                 run.end(Outcome::Replaced, "the Job has changed");
-                // Should git go back to that version, it is still to be done.
-                look.work.turn.discard(look.work.row.id, DONE);
+                // If git reverts to the interrupted version, it must run again.
+                pass.work.turn.discard(pass.work.row.id, DONE);
             }
         }
-        look.close_runs();
+        pass.close_runs();
         let mut hold = None;
-        if look.ledger.runs.is_empty() && (!is_done || look.ledger.asked.is_some()) {
-            hold = self.hold(&mut look);
+        if pass.ledger.runs.is_empty() && (!is_done || pass.ledger.asked.is_some()) {
+            hold = self.hold(&mut pass);
             if hold.is_none() {
                 let by_git = || Reason {
                     by: "git".to_owned(),
                     ..Reason::default()
                 };
-                let reason = look.ledger.asked.take().unwrap_or_else(by_git);
-                look.begin(reason);
-                look.work.keep(DONE, &version);
+                let reason = pass.ledger.asked.take().unwrap_or_else(by_git);
+                pass.begin(reason);
+                pass.work.keep(DONE, &version);
             }
         }
-        let doing = look.finish(hold.clone());
-        let status = status::of_job(&look, hold, &doing);
-        look.work.say(status);
+        let activity = pass.finish(hold.clone());
+        let status = status::job_status(&pass, hold, &activity);
+        pass.work.say(status);
         Ok(())
     }
 
@@ -89,31 +89,31 @@ impl Spec for Job {
         self.policy.variables()
     }
 
-    fn hear(workload: u64, turn: &mut Turn<'_>, said: &[Message]) {
-        outputs::hear(workload, turn, said);
+    fn hear(workload: u64, turn: &mut Turn<'_>, messages: &[Message]) {
+        outputs::record(workload, turn, messages);
     }
 
     fn call(&self, row: &Workload, turn: &mut Turn<'_>, call: &Call) -> Result<Value, String> {
-        verbs::call(&self.policy, Beside::Job, row, turn, call)
+        commands::call(&self.policy, WorkloadKind::Job, row, turn, call)
     }
 
     fn query(&self, row: &Workload, read: Reads<'_>, verb: &str) -> Result<Value, String> {
-        verbs::query(row, read, verb)
+        commands::query(row, read, verb)
     }
 }
 
 impl Job {
-    /// Why a run that is due does not begin. One that a person has asked for waits for nobody.
-    fn hold(&self, look: &mut Look<'_, '_, '_>) -> Option<Hold> {
-        if look.suspended_by().is_some() {
+    /// Why a due run cannot start. A manually requested run ignores dependencies.
+    fn hold(&self, pass: &mut ReconcilePass<'_, '_, '_>) -> Option<Hold> {
+        if pass.suspended_by().is_some() {
             return Some(Hold::Suspended);
         }
         let parents = self
             .policy
             .after
             .iter()
-            .filter(|_| look.ledger.asked.is_none());
-        let hold = parents.filter_map(|parent| parent.hold(look.work)).max()?;
-        circle(&self.policy, look.work).or(Some(hold))
+            .filter(|_| pass.ledger.asked.is_none());
+        let hold = parents.filter_map(|parent| parent.hold(pass.work)).max()?;
+        find_cycle(&self.policy, pass.work).or(Some(hold))
     }
 }

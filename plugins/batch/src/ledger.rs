@@ -1,48 +1,49 @@
-//! What is kept of a Job or CronJob, and the steps that both take with it: count what has ended,
-//! close runs that are over, begin one, act.
+//! The stored state of a Job or CronJob, and the steps that both share: count exited tasks, close
+//! finished runs, start a run and manage its tasks.
 
 use kelson_sdk::{KillReason, Task, Work};
 use serde::{Deserialize, Serialize};
 
-use crate::after::{Hold, Last, Standing};
+use crate::dependencies::{Hold, LastRun, PublishedState};
 use crate::history::{HISTORY, History};
 use crate::outputs;
-use crate::policy::{MOST_PARALLEL, Policy};
-use crate::run::{Doing, Outcome, Reason, Run, cause_of_row};
-use crate::secrets::Written;
+use crate::policy::{MAX_PARALLEL, Policy};
+use crate::run::{Outcome, Reason, Run, RunActivity, cause_of_row};
+use crate::template_identity::TemplateIdentity;
 
-/// Under which name it is kept.
+/// The ledger's storage key.
 pub(crate) const LEDGER: &str = "ledger";
-/// Most runs of one workload at a time.
-pub(crate) const MOST_RUNS: usize = 10;
-/// Most bytes that one look at a workload writes.
+/// Maximum concurrent runs of one workload.
+pub(crate) const MAX_RUNS: usize = 10;
+/// Maximum bytes that one pass over a workload writes.
 pub(crate) const KEPT_BYTES: u64 = 184 << 10;
 
-/// What has happened to a workload. It is the truth: tasks are forgotten once they stand here.
+/// A workload's progress. It is authoritative, because tasks are forgotten once they are counted
+/// here.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct Ledger {
     /// How many runs have begun.
     pub(crate) begun: u64,
-    /// Those that have not ended, the oldest first.
+    /// The active runs, oldest first.
     pub(crate) runs: Vec<Run>,
-    /// The last that has, unless another has replaced it.
-    pub(crate) last: Option<Last>,
-    /// A run that waits to begin: somebody has asked for it, or others have had theirs.
+    /// The last finished run that was not replaced.
+    pub(crate) last: Option<LastRun>,
+    /// A queued run, requested by a user or by dependencies.
     pub(crate) asked: Option<Reason>,
-    /// Since when the run of a CronJob's `trigger` waits, in ms since 1970.
+    /// When a CronJob's `trigger` queued a run, in ms since the Unix epoch.
     pub(crate) triggered: Option<u64>,
     pub(crate) suspended_by: Option<String>,
-    /// The last call that was carried out.
+    /// The ID of the last executed call.
     pub(crate) call: u64,
-    written: Option<Written>,
-    /// The last task that has failed. It is counted, and stays for people to look at until another
-    /// of its slot has ended.
+    written: Option<TemplateIdentity>,
+    /// The last failed task. It is already counted, but is kept for inspection until another task
+    /// of its slot exits.
     shown: Option<u64>,
 }
 
-/// One look at a workload.
-pub(crate) struct Look<'w, 'a, 'b> {
+/// One reconciliation pass over a workload.
+pub(crate) struct ReconcilePass<'w, 'a, 'b> {
     pub(crate) work: &'w mut Work<'a, 'b>,
     pub(crate) policy: &'w Policy,
     pub(crate) ledger: Ledger,
@@ -53,11 +54,11 @@ pub(crate) struct Look<'w, 'a, 'b> {
     pub(crate) is_unplaceable: bool,
 }
 
-impl<'w, 'a, 'b> Look<'w, 'a, 'b> {
-    /// Reads the ledger and counts the tasks that have ended, as far as the turn has room.
+impl<'w, 'a, 'b> ReconcilePass<'w, 'a, 'b> {
+    /// Loads the ledger and counts exited tasks, within the turn's budget.
     ///
     /// # Errors
-    /// The ledger cannot be read; nothing was done.
+    /// The ledger cannot be read. Nothing was changed.
     pub(crate) fn open(work: &'w mut Work<'a, 'b>, policy: &'w Policy) -> Result<Self, String> {
         let mut ledger: Ledger = work.kept(LEDGER)?.unwrap_or_default();
         work.spend(20);
@@ -66,11 +67,11 @@ impl<'w, 'a, 'b> Look<'w, 'a, 'b> {
         } else {
             0
         };
-        // To all that follows, a rotated secret makes no other template.
+        // From here on, a rotated secret does not count as a new template.
         work.row.template_id = ledger
             .written
-            .get_or_insert(Written::of(known))
-            .follow(work);
+            .get_or_insert(TemplateIdentity::new(known))
+            .update(work);
         let (all, mut tasks) = (work.tasks.clone(), Vec::new());
         let shown = ledger.shown.filter(|id| work.cluster.task(*id).is_some());
         ledger.shown = shown;
@@ -84,8 +85,8 @@ impl<'w, 'a, 'b> Look<'w, 'a, 'b> {
                 tasks.push(task);
                 continue;
             }
-            let has_failed =
-                cause_of_row(task).is_some() || run.as_ref().is_some_and(|run| run.blames(task));
+            let has_failed = cause_of_row(task).is_some()
+                || run.as_ref().is_some_and(|run| run.stopped_as_failed(task));
             let forgotten = if has_failed {
                 ledger.shown
             } else {
@@ -100,14 +101,15 @@ impl<'w, 'a, 'b> Look<'w, 'a, 'b> {
             } else {
                 ledger.shown
             };
-            // Or it would be taken for the last word of its slot, once this one is dropped.
+            // Otherwise the failed task would look like its slot's final result once this one is
+            // dropped.
             let shown = ledger.shown.and_then(|id| work.cluster.task(id));
             if shown.is_some_and(|it| !has_failed && it.slot == task.slot && work.forget(it.id)) {
                 ledger.shown = None;
             }
-            let said = outputs::take(work, task.id);
+            let task_outputs = outputs::take(work, task.id);
             if let Some(run) = run {
-                run.count(task, said, policy, work);
+                run.count(task, task_outputs, policy, work);
                 work.spend(3);
             }
         }
@@ -125,17 +127,17 @@ impl<'w, 'a, 'b> Look<'w, 'a, 'b> {
         tasks_of(&self.tasks, run)
     }
 
-    /// One that cannot be read begins anew.
+    /// Loads the history on first use. An unreadable one is reset.
     pub(crate) fn history(&mut self) -> &mut History {
         let work = &mut *self.work;
         self.history
             .get_or_insert_with(|| work.kept(HISTORY).ok().flatten().unwrap_or_default())
     }
 
-    /// Judges the runs, and closes those that have a verdict and no task any more.
+    /// Evaluates the runs, and closes those that have a verdict and no remaining tasks.
     pub(crate) fn close_runs(&mut self) {
         for mut run in std::mem::take(&mut self.ledger.runs) {
-            run.judge(self.policy, self.work);
+            run.evaluate(self.policy, self.work);
             let is_empty = self.tasks_of(&run).is_empty();
             let Some(verdict) = run.verdict.take_if(|_| is_empty) else {
                 self.ledger.runs.push(run);
@@ -145,7 +147,7 @@ impl<'w, 'a, 'b> Look<'w, 'a, 'b> {
             self.history().add_run(&run, &verdict, now, wall);
             if verdict.outcome != Outcome::Replaced {
                 let count = self.ledger.last.as_ref().map_or(0, |last| last.count) + 1;
-                self.ledger.last = Some(Last {
+                self.ledger.last = Some(LastRun {
                     count,
                     run: run.number,
                     template_id: run.template_id,
@@ -156,14 +158,14 @@ impl<'w, 'a, 'b> Look<'w, 'a, 'b> {
         }
     }
 
-    /// Whether another run may begin beside those that there are.
-    pub(crate) fn has_room(&self) -> bool {
+    /// Whether another concurrent run fits within the limits.
+    pub(crate) fn can_start_run(&self) -> bool {
         let runs = &self.ledger.runs;
         let width: u32 = runs.iter().map(|run| run.width).sum();
-        runs.len() < MOST_RUNS && width + self.policy.width() <= MOST_PARALLEL
+        runs.len() < MAX_RUNS && width + self.policy.width() <= MAX_PARALLEL
     }
 
-    /// Begins a run, in the lowest slots that no other has.
+    /// Starts a run in the lowest free slots.
     pub(crate) fn begin(&mut self, mut reason: Reason) {
         let mut others: Vec<_> = self.ledger.runs.iter().map(Run::slots).collect();
         others.sort_by_key(|slots| slots.start);
@@ -173,29 +175,31 @@ impl<'w, 'a, 'b> Look<'w, 'a, 'b> {
                 first = slots.end;
             }
         }
-        let fault = crate::after::take_outputs(&mut reason.parameters, self.policy, self.work);
+        let error =
+            crate::dependencies::take_outputs(&mut reason.parameters, self.policy, self.work);
         self.ledger.begun += 1;
         let mut run = Run::new(self.ledger.begun, reason, first, self.policy, self.work);
-        if let Err(fault) = fault {
+        if let Err(error) = error {
             run.reason.parameters.clear();
-            run.end(Outcome::Failed, &fault);
+            run.end(Outcome::Failed, &error);
         }
         self.ledger.runs.push(run);
         self.close_runs();
     }
 
-    /// Ends and starts tasks, and writes everything down. `hold`: why a run that is due has not
-    /// begun. Returns what each run is doing.
-    pub(crate) fn finish(&mut self, hold: Option<Hold>) -> Vec<Doing> {
+    /// Stops and starts tasks, stores the state and returns each run's activity. `hold` is why a
+    /// due run has not started.
+    pub(crate) fn finish(&mut self, hold: Option<Hold>) -> Vec<RunActivity> {
         let runs = self.ledger.runs.iter_mut();
-        let doing = runs.map(|run| run.act(tasks_of(&self.tasks, run), self.policy, self.work));
-        let mut doing: Vec<Doing> = doing.collect();
+        let activity =
+            runs.map(|run| run.reconcile_tasks(tasks_of(&self.tasks, run), self.policy, self.work));
+        let mut activity: Vec<RunActivity> = activity.collect();
         self.work.keep(LEDGER, &self.ledger);
         if let Some(history) = self.history.take() {
             history.write(self.policy.history, self.work);
         }
         let mut reasons = self.ledger.runs.iter().map(|run| &run.reason);
-        self.work.publish(&Standing {
+        self.work.publish(&PublishedState {
             is_triggered: self.ledger.triggered.is_some() || reasons.any(|it| it.is_triggered),
             generation: self.work.row.generation,
             is_busy: !self.ledger.runs.is_empty() || self.ledger.asked.is_some(),
@@ -208,16 +212,16 @@ impl<'w, 'a, 'b> Look<'w, 'a, 'b> {
                 .collect(),
             last: self.ledger.last.clone(),
         });
-        // Last: a gang may take all that is left of the turn.
-        for (run, doing) in self.ledger.runs.iter().zip(&mut doing) {
-            if run.is_together && doing.waiting > 0 && run.start_gang(self.work) {
-                doing.waiting = 0;
+        // Start gangs last, because one may use the turn's whole remaining budget.
+        for (run, activity) in self.ledger.runs.iter().zip(&mut activity) {
+            if run.is_together && activity.waiting > 0 && run.start_gang(self.work) {
+                activity.waiting = 0;
             }
         }
-        doing
+        activity
     }
 
-    /// Who holds it: `git`, or a person.
+    /// Who suspended the workload: `git` or a user.
     pub(crate) fn suspended_by(&self) -> Option<&str> {
         let by_git = self.policy.suspend.then_some("git");
         by_git.or(self.ledger.suspended_by.as_deref())
@@ -225,9 +229,9 @@ impl<'w, 'a, 'b> Look<'w, 'a, 'b> {
 }
 
 fn tasks_of<'t, 'a>(tasks: &'t [&'a Task], run: &Run) -> &'t [&'a Task] {
-    let place = |slot: u32| tasks.partition_point(|task| task.slot < slot);
+    let position = |slot: u32| tasks.partition_point(|task| task.slot < slot);
     let slots = run.slots();
-    let own = tasks.get(place(slots.start)..place(slots.end));
+    let own = tasks.get(position(slots.start)..position(slots.end));
     own.unwrap_or_default()
 }
 
@@ -237,25 +241,25 @@ mod tests {
     use kelson_sdk::serde_json::{self, json};
 
     use super::*;
-    use crate::outputs::{MOST_OUTPUTS, MOST_PARAMETER_BYTES};
-    use crate::policy::MOST_HISTORY;
+    use crate::outputs::{MAX_OUTPUT_BYTES, MAX_PARAMETER_BYTES};
+    use crate::policy::MAX_HISTORY;
 
     #[test]
-    fn the_largest_ledger_and_history_fit_what_a_look_may_keep() {
+    fn the_largest_ledger_and_history_fit_the_write_budget() {
         let (large, sentence) = (u64::from(u32::MAX) << 10, "x".repeat(200));
         let values = |bytes: usize| json!({"A": "x".repeat(bytes)});
         let run = json!({"number": large, "generation": large, "templateId": large,
-            "reason": {"by": sentence, "planned": large, "parameters": values(MOST_PARAMETER_BYTES)},
+            "reason": {"by": sentence, "planned": large, "parameters": values(MAX_PARAMETER_BYTES)},
             "firstSlot": 0, "completions": 0, "width": 0, "began": large, "since": large,
             "settled": [], "succeeded": 0, "failed": 0, "required": [], "isSpoiled": false, "tries": {},
-            "outputs": values(MOST_OUTPUTS)});
+            "outputs": values(MAX_OUTPUT_BYTES)});
         let mut run: Run = serde_json::from_value(run).unwrap();
-        run.swell(MOST_PARALLEL / u32::try_from(MOST_RUNS).unwrap());
+        run.inflate(MAX_PARALLEL / u32::try_from(MAX_RUNS).unwrap());
         let mut history = History::default();
-        for _ in 0..MOST_HISTORY {
+        for _ in 0..MAX_HISTORY {
             history.add_run(&run, run.verdict.as_ref().unwrap(), 0, large);
         }
-        let last = Last {
+        let last = LastRun {
             count: large,
             run: large,
             template_id: u64::MAX,
@@ -267,7 +271,7 @@ mod tests {
         // Each field is named, so that a new one is not left out.
         let ledger = Ledger {
             begun: large,
-            runs: serde_json::from_value(json!(vec![&run; MOST_RUNS])).unwrap(),
+            runs: serde_json::from_value(json!(vec![&run; MAX_RUNS])).unwrap(),
             last: Some(last.clone()),
             asked: Some(run.reason),
             triggered: Some(large),

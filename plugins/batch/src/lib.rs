@@ -1,17 +1,17 @@
-//! The scheduler of `kind: Job` and `kind: CronJob`: tasks that are to end, once or again and
-//! again.
+//! The scheduler of `kind: Job` and `kind: CronJob`, whose tasks run to completion.
 //!
-//! It decides when a *run* begins, which of its indexes get a task, when one is tried again and
-//! when the run has succeeded or failed. What has happened stands in a *ledger* in the seat's
-//! state: an ended task is counted there and forgotten in one group, so that it counts once,
-//! whoever leads. It never decides where a task may go, and has no clock but the kernel's.
+//! It decides when a *run* starts, which of its indexes get a task, when to retry, and whether the
+//! run has succeeded. Progress is stored in a *ledger* in the seat's state. An exited task is
+//! counted there and forgotten in one operation group, so it counts once across leader changes. The
+//! kernel decides where a task may run and provides the only clock.
 //!
-//! Read next: `job.rs` and `cron_job.rs` (when a run begins), `run.rs` (how it goes), `ledger.rs`
-//! (what is kept), `docs/guides/jobs.md`.
+//! Read next: `job.rs` and `cron_job.rs` (when a run starts), `run.rs` (how it proceeds),
+//! `ledger.rs` (the stored state) and `docs/guides/jobs.md`.
 
-mod after;
 mod capacity;
+mod commands;
 mod cron_job;
+mod dependencies;
 mod history;
 mod job;
 mod ledger;
@@ -20,9 +20,8 @@ mod policy;
 mod ranges;
 mod run;
 mod schedule;
-mod secrets;
 mod status;
-mod verbs;
+mod template_identity;
 
 use kelson_sdk::Framework;
 

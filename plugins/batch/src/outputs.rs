@@ -1,16 +1,16 @@
-//! Values that go from task to task: what one says as its outputs, others get as variables.
+//! Collects the outputs that tasks report, which dependents receive as environment variables.
 
 use std::collections::BTreeMap;
 
 use kelson_sdk::serde_json::{self, Value};
 use kelson_sdk::{Message, Turn, Work};
 
-/// Most bytes of the outputs of one run, as JSON.
-pub(crate) const MOST_OUTPUTS: usize = 1024;
-/// Most bytes of its parameters.
-pub(crate) const MOST_PARAMETER_BYTES: usize = 2048;
-/// What [`is_name`] takes, in words.
-pub(crate) const NAMES: &str =
+/// Maximum size of a run's outputs, as JSON.
+pub(crate) const MAX_OUTPUT_BYTES: usize = 1024;
+/// Maximum size of a run's parameters.
+pub(crate) const MAX_PARAMETER_BYTES: usize = 2048;
+/// The error message for a name that [`is_name`] rejects.
+pub(crate) const NAME_RULE: &str =
     "a name must consist of letters, digits and _, and must not begin with a digit or KELSON_";
 
 /// Variables by name.
@@ -26,10 +26,10 @@ pub(crate) fn bytes_of(values: &Values) -> usize {
     serde_json::to_string(values).map_or(usize::MAX, |text| text.len())
 }
 
-/// Reads a mapping of names; a value that is no text stands for its JSON.
+/// Parses a JSON object of variables. A value that is not a string is JSON-encoded.
 ///
 /// # Errors
-/// It is none, or no program could be given one of them.
+/// It is not an object, or an entry is not a valid environment variable.
 pub(crate) fn read(values: &Value) -> Result<Values, String> {
     let values = values.as_object().ok_or("they are not a mapping")?;
     let read = |(name, value): (&String, &Value)| {
@@ -37,7 +37,7 @@ pub(crate) fn read(values: &Value) -> Result<Values, String> {
             .as_str()
             .map_or_else(|| value.to_string(), str::to_owned);
         if !is_name(name) {
-            return Err(NAMES.to_owned());
+            return Err(NAME_RULE.to_owned());
         }
         match text.contains('\0') {
             true => Err("a value contains a NUL character".to_owned()),
@@ -47,38 +47,38 @@ pub(crate) fn read(values: &Value) -> Result<Values, String> {
     values.iter().map(read).collect()
 }
 
-/// Adds values to others, unless that would be too much.
+/// Merges `more` into `to`.
 ///
 /// # Errors
-/// Says so; nothing was added.
+/// The result would exceed the size limit. `to` is then unchanged.
 pub(crate) fn add(to: &mut Values, more: Values) -> Result<(), String> {
     let mut all = to.clone();
     all.extend(more);
-    if bytes_of(&all) > MOST_OUTPUTS {
-        return Err(format!("they exceed {MOST_OUTPUTS} bytes"));
+    if bytes_of(&all) > MAX_OUTPUT_BYTES {
+        return Err(format!("they exceed {MAX_OUTPUT_BYTES} bytes"));
     }
     *to = all;
     Ok(())
 }
 
-/// What a task has said so far, or what was wrong with it.
-type Said = Result<Values, String>;
+/// A task's outputs so far, or why they are invalid.
+type TaskOutputs = Result<Values, String>;
 
-fn said_by(task: u64) -> String {
+fn storage_key(task: u64) -> String {
     format!("said-by-{task}")
 }
 
-/// Keeps the outputs in the messages of one task until it has ended.
-pub(crate) fn hear(workload: u64, turn: &mut Turn<'_>, said: &[Message]) {
-    let mut outputs = said
+/// Stores the outputs in one task's messages until it exits.
+pub(crate) fn record(workload: u64, turn: &mut Turn<'_>, reported: &[Message]) {
+    let mut outputs = reported
         .iter()
         .filter_map(|it| it.body.get("outputs"))
         .peekable();
-    let Some(first) = said.first().filter(|_| outputs.peek().is_some()) else {
+    let Some(first) = reported.first().filter(|_| outputs.peek().is_some()) else {
         return;
     };
-    let name = said_by(first.task);
-    let before: Option<Said> = turn.read.kept(workload, &name).ok().flatten();
+    let name = storage_key(first.task);
+    let before: Option<TaskOutputs> = turn.read.kept(workload, &name).ok().flatten();
     let all = before.unwrap_or(Ok(Values::new())).and_then(|mut values| {
         let mut more = Values::new();
         for outputs in outputs {
@@ -90,16 +90,16 @@ pub(crate) fn hear(workload: u64, turn: &mut Turn<'_>, said: &[Message]) {
     turn.keep(workload, &name, &all);
 }
 
-/// Takes what a task has said out of the seat's state.
+/// Removes and returns a task's stored outputs.
 ///
 /// # Errors
-/// It has said something that cannot be passed on.
-pub(crate) fn take(work: &mut Work<'_, '_>, task: u64) -> Said {
-    let name = said_by(task);
-    let Some(said) = work.kept::<Said>(&name).transpose() else {
+/// The task reported invalid outputs.
+pub(crate) fn take(work: &mut Work<'_, '_>, task: u64) -> TaskOutputs {
+    let name = storage_key(task);
+    let Some(reported) = work.kept::<TaskOutputs>(&name).transpose() else {
         return Ok(Values::new());
     };
     work.turn.discard(work.row.id, &name);
     work.spend(10);
-    said?
+    reported?
 }

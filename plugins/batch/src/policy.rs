@@ -1,33 +1,32 @@
-//! What manifests of both kinds say of a run: how many tasks, how often each is tried, and when the
-//! run has succeeded.
+//! The run policy that Jobs and CronJobs share: parallelism, retries and success criteria.
 
 use kelson_sdk::serde_json::Value;
 use kelson_sdk::{Backoff, Field, Problem, Span, field};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::after::Parent;
+use crate::dependencies::Parent;
 
-/// Most indexes of one run.
-pub(crate) const MOST_COMPLETIONS: u32 = 50_000;
-/// Most tasks of one workload at a time, of all its runs together.
-pub(crate) const MOST_PARALLEL: u32 = 2000;
-/// Most tasks that start together: their launches, with the variables of each, are one turn.
-const MOST_TOGETHER: u32 = 1000;
-/// Most records of a history.
-pub(crate) const MOST_HISTORY: u32 = 50;
-/// Most parameters of one run.
-pub(crate) const MOST_PARAMETERS: usize = 24;
+/// Maximum indexes in a run.
+pub(crate) const MAX_COMPLETIONS: u32 = 50_000;
+/// Maximum concurrent tasks of a workload, over all its runs.
+pub(crate) const MAX_PARALLEL: u32 = 2000;
+/// Maximum size of a gang, whose launches and variables must fit in one turn.
+const MAX_GANG_SIZE: u32 = 1000;
+/// Maximum records in a history.
+pub(crate) const MAX_HISTORY: u32 = 50;
+/// Maximum parameters of a run.
+pub(crate) const MAX_PARAMETERS: usize = 24;
 
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct Policy {
     /// Number of indexes in a run. Each needs one task to exit with status 0. KELSON_INDEX holds
     /// the zero-based index.
-    #[schemars(range(min = 1, max = MOST_COMPLETIONS))]
+    #[schemars(range(min = 1, max = MAX_COMPLETIONS))]
     pub(crate) completions: u32,
     /// Maximum number of concurrent tasks in a run.
-    #[schemars(range(min = 1, max = MOST_PARALLEL))]
+    #[schemars(range(min = 1, max = MAX_PARALLEL))]
     pub(crate) parallelism: u32,
     /// Gang-schedules the concurrent tasks, at most 1000. Retrying one also restarts those still
     /// running.
@@ -51,7 +50,7 @@ pub(crate) struct Policy {
     #[schemars(length(max = 32))]
     pub(crate) after: Vec<Parent>,
     /// Number of runs kept for `kelson jobs history`.
-    #[schemars(range(max = MOST_HISTORY))]
+    #[schemars(range(max = MAX_HISTORY))]
     pub(crate) history: u32,
     /// Suspends the workload. A Job stops its tasks and keeps its progress. A CronJob finishes
     /// active runs and skips new ones.
@@ -84,7 +83,7 @@ impl Default for Policy {
 pub(crate) struct Success {
     /// Number of indexes that must succeed. Defaults to all, or only those in `indexes` if set.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(range(min = 1, max = MOST_COMPLETIONS))]
+    #[schemars(range(min = 1, max = MAX_COMPLETIONS))]
     pub(crate) at_least: Option<u32>,
     /// Indexes that must succeed. Changes apply from the next run.
     #[schemars(length(max = 100))]
@@ -160,13 +159,13 @@ impl Default for Unreachable {
 }
 
 impl Policy {
-    /// What follows from a task that has ended so.
-    pub(crate) fn then(&self, cause: Cause, exit_code: Option<i32>) -> Then {
+    /// The action for a task that failed with this cause and exit code.
+    pub(crate) fn action_for(&self, cause: Cause, exit_code: Option<i32>) -> Then {
         let code = exit_code.filter(|_| cause == Cause::Exit);
         let fits = |rule: &&Rule| {
             rule.causes.contains(&cause) || code.is_some_and(|it| rule.exit_codes.contains(&it))
         };
-        let usual = match cause {
+        let default_action = match cause {
             Cause::Lost | Cause::Stopped => Then::Ignore,
             Cause::Exit | Cause::Crash | Cause::OutOfMemory | Cause::Timeout | Cause::Unhealthy => {
                 Then::Retry
@@ -175,7 +174,7 @@ impl Policy {
         self.on_failure
             .iter()
             .find(fits)
-            .map_or(usual, |it| it.then)
+            .map_or(default_action, |it| it.then)
     }
 
     /// Maximum number of concurrent tasks in a run.
@@ -183,40 +182,40 @@ impl Policy {
         self.parallelism.min(self.completions)
     }
 
-    /// The variables that its tasks are given.
+    /// The environment variables that its tasks receive.
     pub(crate) fn variables(&self) -> Vec<&str> {
         let outputs = self.after.iter().flat_map(|parent| &parent.outputs);
         let own = ["KELSON_INDEX", "KELSON_RUN", "KELSON_TRY"];
         own.into_iter().chain(outputs.map(String::as_str)).collect()
     }
 
-    /// `whole`: the specification, with its task.
+    /// Validates the policy. `whole` is the full specification, including the task.
     pub(crate) fn problems(&self, whole: &Value) -> Vec<Problem> {
         let mut problems: Vec<Problem> =
             self.backoff.problem(&field!(backoff)).into_iter().collect();
-        let mut wrong = |is_so: bool, at: Field, message: &str| {
-            problems.extend(is_so.then(|| Problem::new(at, message)));
+        let mut check = |is_invalid: bool, at: Field, message: &str| {
+            problems.extend(is_invalid.then(|| Problem::new(at, message)));
         };
-        wrong(
-            self.together && self.width() > MOST_TOGETHER,
+        check(
+            self.together && self.width() > MAX_GANG_SIZE,
             field!(parallelism),
-            &format!("at most {MOST_TOGETHER} tasks can start together"),
+            &format!("at most {MAX_GANG_SIZE} tasks can start together"),
         );
         let volumes = whole.get("volumes").and_then(Value::as_array);
-        wrong(
+        check(
             self.together && volumes.is_some_and(|it| !it.is_empty()),
             field!(together),
             "tasks with volumes cannot be gang-scheduled, because each waits for its own agent: \
              remove this, or the volumes",
         );
         let (success, completions) = (&self.success, self.completions);
-        wrong(
+        check(
             success.at_least > Some(completions),
             field!(success.atLeast),
             &format!("is more than the {completions} completions"),
         );
         for (place, index) in success.indexes.iter().enumerate() {
-            wrong(
+            check(
                 *index >= completions,
                 field!(success.indexes[place]),
                 &format!("index out of range: indexes start at 0, and there are {completions}"),
@@ -227,16 +226,16 @@ impl Policy {
             (field!(deadline), self.deadline),
         ] {
             let message = "must be greater than zero; omit it for no limit";
-            wrong(span == Some(Span(0)), at, message);
+            check(span == Some(Span(0)), at, message);
         }
         for (place, rule) in self.on_failure.iter().enumerate() {
-            wrong(
+            check(
                 rule.exit_codes.is_empty() && rule.causes.is_empty(),
                 field!(onFailure[place]),
                 "matches no task: set exitCodes or causes",
             );
         }
-        wrong(
+        check(
             self.unreachable.replace_after != "never" && self.unreachable.tasks != "fence",
             field!(unreachable.replaceAfter),
             "an index could run twice while its first agent is unreachable: add `tasks: fence`, \
@@ -245,20 +244,24 @@ impl Policy {
         let mut names = Vec::new();
         for (place, parent) in self.after.iter().enumerate() {
             let (kind, _) = parent.workload.split_once('/').unwrap_or_default();
-            wrong(
+            check(
                 !matches!(kind, "Job" | "CronJob"),
                 field!(after[place].workload),
                 "must be Job/NAME or CronJob/NAME",
             );
             for (inner, name) in parent.outputs.iter().enumerate() {
                 let at = field!(after[place].outputs[inner]);
-                wrong(names.contains(&name), at.clone(), "is listed twice");
-                wrong(!crate::outputs::is_name(name), at, crate::outputs::NAMES);
+                check(names.contains(&name), at.clone(), "is listed twice");
+                check(
+                    !crate::outputs::is_name(name),
+                    at,
+                    crate::outputs::NAME_RULE,
+                );
                 names.push(name);
             }
         }
-        let most = format!("takes more than {MOST_PARAMETERS} outputs");
-        wrong(names.len() > MOST_PARAMETERS, field!(after), &most);
+        let limit_message = format!("takes more than {MAX_PARAMETERS} outputs");
+        check(names.len() > MAX_PARAMETERS, field!(after), &limit_message);
         problems
     }
 }

@@ -1,15 +1,17 @@
-//! A set of indexes that is small while they lie side by side.
+//! A set of indexes, stored compactly as ranges.
 
 use serde::{Deserialize, Serialize};
 
-/// Ranges from a first index up to one that is not in it, in order and apart.
+/// Sorted, non-adjacent, half-open ranges.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct Ranges(Vec<(u32, u32)>);
 
 impl Ranges {
     pub(crate) fn contains(&self, index: u32) -> bool {
-        let place = self.0.partition_point(|(_, end)| *end <= index);
-        self.0.get(place).is_some_and(|(first, _)| *first <= index)
+        let position = self.0.partition_point(|(_, end)| *end <= index);
+        self.0
+            .get(position)
+            .is_some_and(|(first, _)| *first <= index)
     }
 
     pub(crate) fn insert(&mut self, index: u32) {
@@ -38,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_holds_what_a_set_holds_and_ends_as_one_range() {
+    fn it_behaves_like_a_set_and_merges_into_one_range() {
         let (mut ranges, mut set) = (Ranges::default(), BTreeSet::new());
         for index in (0..200).map(|step| step * 37 % 100) {
             ranges.insert(index);

@@ -1,8 +1,8 @@
-//! One run: from ended tasks to what has become of its indexes, and from that to a verdict and to
-//! the tasks that it wants.
+//! The state machine of one run: counts exited tasks, derives a verdict and decides which tasks to
+//! start.
 //!
-//! *Guarantees*: an index gets a task only while it has none that has not ended and been counted;
-//! one that has succeeded never gets another. *Assumes*: the ledger is written in the group of the
+//! *Guarantees*: an index gets a task only after its previous one has exited and been counted, and
+//! never after it has succeeded. *Assumes*: the ledger is written in the same group as the
 //! operations.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,18 +17,18 @@ use crate::policy::{Cause, Others, Policy, Then};
 use crate::ranges::Ranges;
 use crate::schedule::utc;
 
-/// Most bytes of a sentence that is kept.
-const SENTENCE: usize = 200;
+/// Maximum size of a stored message.
+const MAX_MESSAGE_BYTES: usize = 200;
 
-/// What has come of a run.
+/// A run's outcome.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) enum Outcome {
     Succeeded,
     Failed,
-    /// By a person.
+    /// Cancelled by a user.
     Cancelled,
-    /// By a later run.
+    /// Replaced by a later run.
     Replaced,
 }
 
@@ -39,88 +39,87 @@ pub(crate) struct Verdict {
     pub(crate) message: String,
 }
 
-/// Why a run begins, and with what.
+/// What started a run, and its parameters.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Reason {
-    /// For people: `schedule`, `alice`.
+    /// The initiator for display, such as `schedule` or `alice`.
     pub(crate) by: String,
-    /// The instant of the schedule that names it, in ms since 1970.
+    /// The scheduled time, in ms since the Unix epoch.
     pub(crate) planned: Option<u64>,
     pub(crate) parameters: Values,
-    /// Whether it is left out where it has waited for too long; not what a person asks for.
+    /// Whether it expires if it is queued for too long. Manual runs do not.
     #[serde(default, rename = "mayLapse")]
     pub(crate) may_lapse: bool,
-    /// Whether a CronJob's `trigger` has asked for it.
+    /// Whether a CronJob's `trigger` requested it.
     #[serde(default, rename = "isTriggered", skip_serializing_if = "Not::not")]
     pub(crate) is_triggered: bool,
 }
 
-/// Why the run has asked a task to end, where that is a failure. Rows do not tell.
+/// The failure for which the run stopped a task. Task rows do not record it.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-enum Asked {
+enum StopCause {
     #[serde(rename = "t")]
     Timeout,
     #[serde(rename = "u")]
     Unhealthy,
 }
 
-/// Of an index that is not settled: its tasks that have ended, the retries that they have used up,
-/// the cluster time before which it gets no other, and why its task was asked to end. Kept as a
-/// list, since there may be thousands.
+/// For an unsettled index: its exited tasks, used retries, earliest retry in cluster time, and why
+/// its task was stopped. It is a tuple to keep the encoding small, since there may be thousands.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
-struct Tries(u32, u32, u64, Option<Asked>);
+struct Attempts(u32, u32, u64, Option<StopCause>);
 
-/// A run that has not ended.
+/// An active run.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Run {
-    /// From 1 on.
+    /// Starts at 1.
     pub(crate) number: u64,
     pub(crate) reason: Reason,
-    /// What its tasks are made from.
+    /// The generation of its tasks.
     pub(crate) generation: u64,
     pub(crate) template_id: u64,
     /// The slot of index 0.
     pub(crate) first_slot: u32,
     pub(crate) completions: u32,
-    /// How many tasks it has at a time.
+    /// Its parallelism.
     pub(crate) width: u32,
-    /// Whether these start together.
+    /// Whether its tasks are gang-scheduled.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub(crate) is_together: bool,
-    /// Wall time.
+    /// The start in wall time.
     pub(crate) began: u64,
-    /// Cluster time from which its deadline counts, and since which it is suspended.
+    /// The cluster times from which its deadline counts and at which it was suspended.
     pub(crate) since: u64,
     paused_at: Option<u64>,
-    /// The indexes that have succeeded or were given up.
+    /// The indexes that have succeeded or failed permanently.
     settled: Ranges,
     pub(crate) succeeded: u32,
     pub(crate) failed: u32,
-    /// The indexes that must succeed, as the manifest said when it began, and whether one of them
-    /// was given up.
+    /// The indexes that must succeed, as of the run's start. `is_spoiled` is whether one has failed
+    /// permanently.
     required: Vec<u32>,
     is_spoiled: bool,
-    tries: BTreeMap<u32, Tries>,
-    /// The last failure, and the last that made an index be given up.
+    tries: BTreeMap<u32, Attempts>,
+    /// The last failure. `loss` is the last permanent one.
     pub(crate) trouble: Option<String>,
     loss: Option<String>,
     pub(crate) outputs: Values,
-    /// Once there is one, the run only waits for its tasks to end.
+    /// Once set, the run only waits for its tasks to exit.
     pub(crate) verdict: Option<Verdict>,
 }
 
-/// What a run is doing.
+/// The indexes of a run that have no task yet.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Doing {
-    /// Indexes that wait for room, and for the end of a pause.
+pub(crate) struct RunActivity {
+    /// Indexes that wait for capacity. `pausing` counts those in backoff.
     pub(crate) waiting: usize,
     pub(crate) pausing: usize,
 }
 
-/// A sentence, as long as it may be kept.
-pub(crate) fn short(text: &str) -> String {
-    let text = &text[..text.floor_char_boundary(SENTENCE)];
+/// Truncates a message for storage.
+pub(crate) fn truncate_message(text: &str) -> String {
+    let text = &text[..text.floor_char_boundary(MAX_MESSAGE_BYTES)];
     // These would take more bytes as JSON.
     text.replace(|c: char| c.is_control() || c == '"' || c == '\\', "'")
 }
@@ -162,13 +161,13 @@ impl Run {
         self.first_slot..self.first_slot + self.completions
     }
 
-    /// Gives it its verdict, unless it has one.
+    /// Sets the verdict, unless there is one.
     pub(crate) fn end(&mut self, outcome: Outcome, message: &str) {
-        let message = short(message);
+        let message = truncate_message(message);
         self.verdict.get_or_insert(Verdict { outcome, message });
     }
 
-    /// Suspends it, or lets it go on. The time in between does not count.
+    /// Suspends or resumes the run. Suspended time does not count towards its deadline.
     pub(crate) fn pause(&mut self, is_paused: bool, now: u64) {
         if is_paused {
             self.paused_at.get_or_insert(now);
@@ -177,11 +176,11 @@ impl Run {
         }
     }
 
-    /// Counts a task that has ended; `said`: its outputs.
+    /// Counts an exited task and its outputs.
     pub(crate) fn count(
         &mut self,
         task: &Task,
-        said: Result<Values, String>,
+        task_outputs: Result<Values, String>,
         policy: &Policy,
         work: &Work<'_, '_>,
     ) {
@@ -192,15 +191,20 @@ impl Run {
         if task.state == TaskState::Finished {
             self.settle(index);
             self.succeeded += 1;
-            if let Err(fault) = said.and_then(|said| outputs::add(&mut self.outputs, said)) {
-                let message = format!("the outputs of index {index} are invalid: {fault}");
+            if let Err(error) =
+                task_outputs.and_then(|task_outputs| outputs::add(&mut self.outputs, task_outputs))
+            {
+                let message = format!("the outputs of index {index} are invalid: {error}");
                 self.end(Outcome::Failed, &message);
             }
             return;
         }
-        let Tries(tries, failures, _, asked) = self.tries.remove(&index).unwrap_or_default();
-        let cause = cause_of(task, asked);
-        let then = cause.map_or(Then::Ignore, |cause| policy.then(cause, task.exit_code));
+        let Attempts(tries, failures, _, stop_cause) =
+            self.tries.remove(&index).unwrap_or_default();
+        let cause = cause_of(task, stop_cause);
+        let then = cause.map_or(Then::Ignore, |cause| {
+            policy.action_for(cause, task.exit_code)
+        });
         if self.verdict.is_some() {
             return;
         }
@@ -209,7 +213,7 @@ impl Run {
             (Some(Cause::Unhealthy), _) => "its health check failed".to_owned(),
             _ => work.turn.read.end_of(task.id).unwrap_or_default(),
         };
-        let trouble = short(&format!("index {index}, attempt {}: {how}", tries + 1));
+        let failure = truncate_message(&format!("index {index}, attempt {}: {how}", tries + 1));
         let is_blameless = then == Then::Ignore
             && !task.is_refused()
             && matches!(cause, None | Some(Cause::Lost | Cause::Stopped));
@@ -218,7 +222,7 @@ impl Run {
             self.settle(index);
             self.failed += 1;
             self.is_spoiled |= self.required.contains(&index);
-            self.loss = Some(trouble.clone());
+            self.loss = Some(failure.clone());
         } else {
             let tries = tries.saturating_add(1);
             let pause = policy.backoff.pause(tries);
@@ -227,20 +231,21 @@ impl Run {
             } else {
                 task.state_since.saturating_add(pause)
             };
-            self.tries.insert(index, Tries(tries, failures, at, None));
+            self.tries
+                .insert(index, Attempts(tries, failures, at, None));
         }
         if then == Then::FailRun {
-            self.end(Outcome::Failed, &trouble);
+            self.end(Outcome::Failed, &failure);
         }
         if cause.is_some() || task.is_refused() {
-            self.trouble = Some(trouble);
+            self.trouble = Some(failure);
         }
     }
 
-    /// Whether it has asked this task to end for a fault of its own.
-    pub(crate) fn blames(&self, task: &Task) -> bool {
+    /// Whether the run stopped this task for a timeout or a failed health check.
+    pub(crate) fn stopped_as_failed(&self, task: &Task) -> bool {
         let tries = self.tries.get(&(task.slot - self.first_slot));
-        tries.is_some_and(|Tries(.., asked)| asked.is_some())
+        tries.is_some_and(|Attempts(.., stop_cause)| stop_cause.is_some())
     }
 
     fn settle(&mut self, index: u32) {
@@ -248,11 +253,11 @@ impl Run {
         self.settled.insert(index);
     }
 
-    /// Gives it a verdict where one follows from its indexes, or from time.
-    pub(crate) fn judge(&mut self, policy: &Policy, work: &mut Work<'_, '_>) {
+    /// Sets the verdict if the success criteria or the deadline decide it.
+    pub(crate) fn evaluate(&mut self, policy: &Policy, work: &mut Work<'_, '_>) {
         let (all, succeeded) = (self.completions, self.succeeded);
-        let usual = if self.required.is_empty() { all } else { 0 };
-        let needed = policy.success.at_least.unwrap_or(usual).min(all);
+        let default_needed = if self.required.is_empty() { all } else { 0 };
+        let needed = policy.success.at_least.unwrap_or(default_needed).min(all);
         let has_named = self
             .required
             .iter()
@@ -279,14 +284,14 @@ impl Run {
         }
     }
 
-    /// Ends and starts what is to be; `tasks`: those of its own that are not counted yet. A gang
-    /// is left waiting, for [`Self::start_gang`].
-    pub(crate) fn act(
+    /// Stops and starts tasks. `tasks` are the run's uncounted ones. A gang is left to
+    /// [`Self::start_gang`].
+    pub(crate) fn reconcile_tasks(
         &mut self,
         tasks: &[&Task],
         policy: &Policy,
         work: &mut Work<'_, '_>,
-    ) -> Doing {
+    ) -> RunActivity {
         let is_held = self.verdict.is_some() || self.paused_at.is_some();
         let busy: BTreeSet<u32> = tasks.iter().map(|it| it.slot - self.first_slot).collect();
         let gang = self.gang();
@@ -296,28 +301,28 @@ impl Run {
         for task in tasks.iter().filter(|task| task.is_live()) {
             let is_running = task.state == TaskState::Running;
             let timeout = policy.timeout.filter(|_| is_running);
-            let (reason, asked) = if is_held {
+            let (reason, stop_cause) = if is_held {
                 (KillReason::ScaledDown, None)
             } else if task.health == Check::Unhealthy {
-                (KillReason::Unhealthy, Some(Asked::Unhealthy))
+                (KillReason::Unhealthy, Some(StopCause::Unhealthy))
             } else if timeout.is_some_and(|it| work.has_passed(it, task.state_since)) {
-                // It is a failure of the task, and previews know an overdue one by this reason.
-                (KillReason::Unhealthy, Some(Asked::Timeout))
+                // A timeout is the task's failure, and previews recognize it by this reason.
+                (KillReason::Unhealthy, Some(StopCause::Timeout))
             } else if lacks_one {
                 (KillReason::Replaced, None)
             } else {
                 continue;
             };
-            if work.kill(task.id, reason) && asked.is_some() {
+            if work.kill(task.id, reason) && stop_cause.is_some() {
                 let index = task.slot - self.first_slot;
-                self.tries.entry(index).or_default().3 = asked;
+                self.tries.entry(index).or_default().3 = stop_cause;
             }
         }
-        let mut doing = Doing::default();
+        let mut activity = RunActivity::default();
         if is_held {
-            return doing;
+            return activity;
         }
-        // An index that pauses keeps its place, so that no more are under way than `width`.
+        // An index in backoff still counts towards `width`.
         let width = match self.is_together {
             true => gang.len(),
             false => usize::try_from(self.width).unwrap_or(usize::MAX),
@@ -326,14 +331,17 @@ impl Run {
         let open = open.filter(|index| !busy.contains(index));
         let mut starts = Vec::new();
         for index in open.take(width.saturating_sub(busy.len())) {
-            let at = self.tries.get(&index).map_or(0, |Tries(_, _, at, _)| *at);
+            let at = self
+                .tries
+                .get(&index)
+                .map_or(0, |Attempts(_, _, at, _)| *at);
             match work.has_passed(Span(0), at) {
                 true => starts.push(Start::from(self.first_slot + index)),
-                false => doing.pausing += 1,
+                false => activity.pausing += 1,
             }
         }
-        if self.is_together && (doing.pausing > 0 || !busy.is_empty()) {
-            return doing;
+        if self.is_together && (activity.pausing > 0 || !busy.is_empty()) {
+            return activity;
         }
         work.spend(starts.len());
         if self.generation != work.row.generation && !starts.is_empty() {
@@ -341,15 +349,15 @@ impl Run {
             if work.turn.read.spec(work.row.id, self.generation).is_none() {
                 self.end(Outcome::Failed, "its version is no longer retained");
                 work.wake_at(work.turn.now);
-                return doing;
+                return activity;
             }
         }
         let variables = |slot: u32| self.variables(slot);
         if !self.is_together {
             let unmet = work.start_with(self.generation, &starts, &variables);
-            doing.waiting = unmet.slots.len();
+            activity.waiting = unmet.slots.len();
         } else if work.fit_together(&gang, &variables) {
-            doing.waiting = gang.len();
+            activity.waiting = gang.len();
         } else {
             let message = format!(
                 "{width} tasks do not fit in one turn: reduce its parameters, or raise \
@@ -358,11 +366,11 @@ impl Run {
             self.end(Outcome::Failed, &message);
             work.wake_at(work.turn.now);
         }
-        doing
+        activity
     }
 
-    /// The slots that are to have their tasks together, where any are. Indexes are taken `width` at
-    /// a time: these are the open ones of the first such part that has any.
+    /// The slots of the current gang, if any. Indexes are grouped by `width`, and the gang is the
+    /// unsettled part of the first unfinished group.
     fn gang(&self) -> Vec<u32> {
         let first = self.settled.missing(self.completions).next();
         let Some(first) = first.filter(|_| self.is_together) else {
@@ -374,18 +382,21 @@ impl Run {
         open.map(|index| self.first_slot + index).collect()
     }
 
-    /// Starts the gang that waits, or asks for its room. Returns whether it has started.
+    /// Starts the waiting gang, or declares demand for it. Returns whether it started.
     pub(crate) fn start_gang(&self, work: &mut Work<'_, '_>) -> bool {
         let (gang, variables) = (self.gang(), |slot: u32| self.variables(slot));
         work.spend(3 * gang.len());
-        // Room is held back for as long as the kernel will.
+        // Reserve capacity for as long as the kernel allows.
         work.start_together(self.generation, &gang, u64::MAX, &variables)
     }
 
-    /// What the next task of a slot is given.
+    /// The environment variables of a slot's next task.
     fn variables(&self, slot: u32) -> Vec<(&str, String)> {
         let index = slot - self.first_slot;
-        let tries = self.tries.get(&index).map_or(0, |Tries(tries, ..)| *tries);
+        let tries = self
+            .tries
+            .get(&index)
+            .map_or(0, |Attempts(tries, ..)| *tries);
         let mut all = vec![
             ("KELSON_INDEX", index.to_string()),
             ("KELSON_RUN", self.number.to_string()),
@@ -398,7 +409,7 @@ impl Run {
     }
 }
 
-/// Why a task has not succeeded; nothing where it never had its chance.
+/// Why a task failed. `None` if it succeeded, was refused or was stopped by the scheduler.
 pub(crate) fn cause_of_row(task: &Task) -> Option<Cause> {
     if task.is_refused() || task.state == TaskState::Finished {
         None
@@ -415,30 +426,30 @@ pub(crate) fn cause_of_row(task: &Task) -> Option<Cause> {
     }
 }
 
-fn cause_of(task: &Task, asked: Option<Asked>) -> Option<Cause> {
-    match (cause_of_row(task), asked) {
-        // It may have run for too long only as far as anybody knew.
+fn cause_of(task: &Task, stop_cause: Option<StopCause>) -> Option<Cause> {
+    match (cause_of_row(task), stop_cause) {
+        // A lost task may only have appeared to exceed its timeout.
         (Some(Cause::Lost), _) => Some(Cause::Lost),
-        (_, Some(Asked::Timeout)) => Some(Cause::Timeout),
-        (_, Some(Asked::Unhealthy)) => Some(Cause::Unhealthy),
+        (_, Some(StopCause::Timeout)) => Some(Cause::Timeout),
+        (_, Some(StopCause::Unhealthy)) => Some(Cause::Unhealthy),
         (cause, None) => cause,
     }
 }
 
 #[cfg(test)]
 impl Run {
-    /// Makes it as large as so many tasks at a time can.
-    pub(crate) fn swell(&mut self, width: u32) {
+    /// Grows the run to its largest encoding for this parallelism.
+    pub(crate) fn inflate(&mut self, width: u32) {
         for step in 0..width {
-            let index = crate::policy::MOST_COMPLETIONS - 2 * step - 1;
+            let index = crate::policy::MAX_COMPLETIONS - 2 * step - 1;
             self.settled.insert(index - 1);
-            let tries = Tries(999, 100, 999_999_999_999, None);
+            let tries = Attempts(999, 100, 999_999_999_999, None);
             self.tries.insert(index, tries);
         }
-        self.required = vec![crate::policy::MOST_COMPLETIONS; 100];
-        let sentence = short(&"\n".repeat(1000));
-        (self.trouble, self.loss) = (Some(sentence.clone()), Some(sentence.clone()));
-        self.end(Outcome::Failed, &sentence);
+        self.required = vec![crate::policy::MAX_COMPLETIONS; 100];
+        let message = truncate_message(&"\n".repeat(1000));
+        (self.trouble, self.loss) = (Some(message.clone()), Some(message.clone()));
+        self.end(Outcome::Failed, &message);
     }
 }
 
@@ -461,7 +472,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rule_fits_the_ends_of_its_cause_and_no_other() {
+    fn a_rule_matches_only_its_own_cause() {
         use Then::{FailRun, Ignore, Retry};
         let killed = || ended(|it| it.is_stop_asked = true);
         let by_hand = ended(|it| (it.is_stop_asked, it.is_ended_by_hand) = (true, true));
@@ -472,18 +483,22 @@ mod tests {
             ("exit", ended(|it| it.exit_code = Some(1)), None, Retry),
             ("crash", ended(|_| ()), None, Retry),
             ("outOfMemory", swollen, None, Retry),
-            ("timeout", killed(), Some(Asked::Timeout), Retry),
-            ("unhealthy", killed(), Some(Asked::Unhealthy), Retry),
+            ("timeout", killed(), Some(StopCause::Timeout), Retry),
+            ("unhealthy", killed(), Some(StopCause::Unhealthy), Retry),
             ("lost", drained, None, Ignore),
-            ("lost", gone, Some(Asked::Timeout), Ignore),
+            ("lost", gone, Some(StopCause::Timeout), Ignore),
             ("stopped", by_hand, None, Ignore),
         ];
         for (named, ..) in &ends {
             let spec = json!({"onFailure": [{"causes": [named], "then": "failRun"}]});
             let policy: Policy = read_spec(&spec).unwrap();
-            for (cause, task, asked, usual) in &ends {
-                let then = policy.then(cause_of(task, *asked).unwrap(), task.exit_code);
-                let expected = if cause == named { FailRun } else { *usual };
+            for (cause, task, stop_cause, default_needed) in &ends {
+                let then = policy.action_for(cause_of(task, *stop_cause).unwrap(), task.exit_code);
+                let expected = if cause == named {
+                    FailRun
+                } else {
+                    *default_needed
+                };
                 assert_eq!(then, expected, "{cause} under a rule for {named}");
             }
         }

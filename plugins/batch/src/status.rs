@@ -1,29 +1,33 @@
-//! How a Job or CronJob does, in words.
+//! Builds the status of a Job or CronJob.
 
 use kelson_sdk::{Health, Rollout, Status};
 
-use crate::after::{Hold, Last};
-use crate::ledger::Look;
-use crate::run::{Doing, Outcome, Run};
+use crate::dependencies::{Hold, LastRun};
+use crate::ledger::ReconcilePass;
+use crate::run::{Outcome, Run, RunActivity};
 
 /// When the next run of a CronJob begins.
 #[derive(Debug)]
-pub(crate) enum Next {
+pub(crate) enum NextRun {
     At(String),
-    /// As soon as others have ended.
+    /// As soon as the active runs allow.
     Due,
     Never,
-    /// Not before this instant, which clocks have shown before they were set back.
+    /// Not before this time, which the clock had reached before it was set back.
     Behind(String),
     Held(Hold),
 }
 
-/// Health, the word for it, and a sentence.
-type Said = (Health, &'static str, String);
+/// A health, a reason and a message.
+type Summary = (Health, &'static str, String);
 
-fn status(look: &Look<'_, '_, '_>, rollout: Rollout, (health, reason, message): Said) -> Status {
+fn status(
+    pass: &ReconcilePass<'_, '_, '_>,
+    rollout: Rollout,
+    (health, reason, message): Summary,
+) -> Status {
     Status {
-        generation: look.work.row.generation,
+        generation: pass.work.row.generation,
         health,
         rollout,
         reason: reason.to_owned(),
@@ -31,85 +35,91 @@ fn status(look: &Look<'_, '_, '_>, rollout: Rollout, (health, reason, message): 
     }
 }
 
-pub(crate) fn of_job(look: &Look<'_, '_, '_>, hold: Option<Hold>, doing: &[Doing]) -> Status {
-    let run = look.ledger.runs.first().zip(doing.first());
-    let said = match (run, hold, &look.ledger.last) {
-        (Some((run, _)), ..) if look.suspended_by().is_some() && run.verdict.is_none() => {
-            of_hold(&Hold::Suspended, look)
+pub(crate) fn job_status(
+    pass: &ReconcilePass<'_, '_, '_>,
+    hold: Option<Hold>,
+    activity: &[RunActivity],
+) -> Status {
+    let run = pass.ledger.runs.first().zip(activity.first());
+    let summary = match (run, hold, &pass.ledger.last) {
+        (Some((run, _)), ..) if pass.suspended_by().is_some() && run.verdict.is_none() => {
+            describe_hold(&Hold::Suspended, pass)
         }
-        (Some(_), ..) if look.is_unplaceable => {
-            (Health::Progressing, "Unplaceable", unplaceable(look))
+        (Some(_), ..) if pass.is_unplaceable => {
+            (Health::Progressing, "Unplaceable", unplaceable(pass))
         }
-        (Some((run, doing)), ..) => of_run(run, *doing, look),
-        (None, Some(hold), _) => of_hold(&hold, look),
-        (None, None, Some(last)) => of_last(last),
+        (Some((run, activity)), ..) => describe_run(run, *activity, pass),
+        (None, Some(hold), _) => describe_hold(&hold, pass),
+        (None, None, Some(last)) => describe_last_run(last),
         (None, None, None) => (Health::Progressing, "", String::new()),
     };
-    let rollout = match said.0 {
+    let rollout = match summary.0 {
         Health::Healthy => Rollout::Complete,
         Health::Progressing => Rollout::Progressing,
         Health::Degraded | Health::Suspended => Rollout::Paused,
     };
-    status(look, rollout, said)
+    status(pass, rollout, summary)
 }
 
-/// A CronJob is as its manifest says as soon as it is there; it is Degraded while the last run of
-/// its version has failed.
-pub(crate) fn of_cron_job(look: &Look<'_, '_, '_>, next: Next, doing: &[Doing]) -> Status {
+/// A CronJob's rollout is complete as soon as it exists. It is Degraded while the last run of its
+/// current version has failed.
+pub(crate) fn cron_job_status(
+    pass: &ReconcilePass<'_, '_, '_>,
+    next: NextRun,
+    activity: &[RunActivity],
+) -> Status {
     let (mut health, mut reason, next) = match next {
-        _ if look.is_unplaceable => (Health::Degraded, "Unplaceable", unplaceable(look)),
-        Next::At(at) => (Health::Healthy, "", format!("next run at {at}")),
-        Next::Due => (Health::Healthy, "", "the next run is due".to_owned()),
-        Next::Never => (
+        _ if pass.is_unplaceable => (Health::Degraded, "Unplaceable", unplaceable(pass)),
+        NextRun::At(at) => (Health::Healthy, "", format!("next run at {at}")),
+        NextRun::Due => (Health::Healthy, "", "the next run is due".to_owned()),
+        NextRun::Never => (
             Health::Healthy,
             "Complete",
             "its schedule has no more runs".to_owned(),
         ),
-        Next::Behind(at) => (
+        NextRun::Behind(at) => (
             Health::Degraded,
             "ClocksBehind",
             format!(
                 "the clock was set back: no run before {at}, unless it is deleted and re-created"
             ),
         ),
-        Next::Held(hold) => match of_hold(&hold, look) {
-            (Health::Progressing, _, words) => {
-                (Health::Healthy, "", format!("its next run {words}"))
-            }
-            said => said,
+        NextRun::Held(hold) => match describe_hold(&hold, pass) {
+            (Health::Progressing, _, text) => (Health::Healthy, "", format!("its next run {text}")),
+            summary => summary,
         },
     };
     let mut parts = Vec::new();
-    let runs = &look.ledger.runs;
-    if let Some((run, doing)) = runs.first().zip(doing.first()) {
-        parts.push(of_run(run, *doing, look).2);
+    let runs = &pass.ledger.runs;
+    if let Some((run, activity)) = runs.first().zip(activity.first()) {
+        parts.push(describe_run(run, *activity, pass).2);
         parts.extend((runs.len() > 1).then(|| format!("{} more in progress", runs.len() - 1)));
     }
-    if let Some(last) = &look.ledger.last {
+    if let Some(last) = &pass.ledger.last {
         let has_failed = last.verdict.outcome == Outcome::Failed;
-        if has_failed && health == Health::Healthy && last.template_id == look.work.row.template_id
+        if has_failed && health == Health::Healthy && last.template_id == pass.work.row.template_id
         {
             (health, reason) = (Health::Degraded, "Failed");
         }
-        parts.extend((has_failed || runs.is_empty()).then(|| of_last(last).2));
+        parts.extend((has_failed || runs.is_empty()).then(|| describe_last_run(last).2));
     }
-    let asked = look.ledger.asked.as_ref().filter(|it| !it.may_lapse);
-    let askers = [
-        asked.map(|it| &*it.by),
-        look.ledger.triggered.map(|_| "git"),
+    let queued = pass.ledger.asked.as_ref().filter(|it| !it.may_lapse);
+    let requesters = [
+        queued.map(|it| &*it.by),
+        pass.ledger.triggered.map(|_| "git"),
     ];
-    let askers = askers.into_iter().flatten();
-    parts.extend(askers.map(|by| format!("a run requested by {by} is queued")));
+    let requesters = requesters.into_iter().flatten();
+    parts.extend(requesters.map(|by| format!("a run requested by {by} is queued")));
     parts.push(next);
-    status(look, Rollout::Complete, (health, reason, parts.join("; ")))
+    status(pass, Rollout::Complete, (health, reason, parts.join("; ")))
 }
 
-fn unplaceable(look: &Look<'_, '_, '_>) -> String {
-    let (run, shape) = (look.ledger.begun, &look.work.template.shape);
+fn unplaceable(pass: &ReconcilePass<'_, '_, '_>) -> String {
+    let (run, shape) = (pass.ledger.begun, &pass.work.template.shape);
     format!("run {run} keeps running: no capacity for a successor of {shape}")
 }
 
-fn of_last(last: &Last) -> Said {
+fn describe_last_run(last: &LastRun) -> Summary {
     let (health, reason, what) = match last.verdict.outcome {
         Outcome::Succeeded => (Health::Healthy, "Complete", "has succeeded"),
         Outcome::Failed => (Health::Degraded, "Failed", "has failed"),
@@ -119,69 +129,69 @@ fn of_last(last: &Last) -> Said {
     (health, reason, format!("run {run} {what}: {why}"))
 }
 
-fn of_hold(hold: &Hold, look: &Look<'_, '_, '_>) -> Said {
+fn describe_hold(hold: &Hold, pass: &ReconcilePass<'_, '_, '_>) -> Summary {
     match hold {
         Hold::Suspended => {
-            let by = look.suspended_by().unwrap_or_default();
+            let by = pass.suspended_by().unwrap_or_default();
             (Health::Suspended, "Suspended", format!("suspended by {by}"))
         }
         Hold::Waits(name) => (Health::Progressing, "Waiting", format!("waits for {name}")),
         Hold::Circle(name) => {
-            let words = format!("does not run: it has a dependency cycle with {name}");
-            (Health::Degraded, "Circle", words)
+            let text = format!("does not run: it has a dependency cycle with {name}");
+            (Health::Degraded, "Circle", text)
         }
         Hold::Misses(name) => {
-            let words = format!("waits for {name}, which is not in this namespace");
-            (Health::Degraded, "NotFound", words)
+            let text = format!("waits for {name}, which is not in this namespace");
+            (Health::Degraded, "NotFound", text)
         }
         Hold::Skipped(name) => {
-            let words = format!("does not run: the outcome of {name} does not match `when`");
-            (Health::Healthy, "Skipped", words)
+            let text = format!("does not run: the outcome of {name} does not match `when`");
+            (Health::Healthy, "Skipped", text)
         }
         Hold::Blocked(name) => {
-            let words = format!("does not run until {name} has succeeded");
-            (Health::Degraded, "Blocked", words)
+            let text = format!("does not run until {name} has succeeded");
+            (Health::Degraded, "Blocked", text)
         }
     }
 }
 
-fn of_run(run: &Run, doing: Doing, look: &Look<'_, '_, '_>) -> Said {
-    let (number, tasks) = (run.number, look.tasks_of(run));
-    let mut words = match &run.verdict {
+fn describe_run(run: &Run, activity: RunActivity, pass: &ReconcilePass<'_, '_, '_>) -> Summary {
+    let (number, tasks) = (run.number, pass.tasks_of(run));
+    let mut text = match &run.verdict {
         Some(verdict) => format!("run {number} is stopping its tasks: {}", verdict.message),
         None => format!(
             "run {number}: {} of {} done",
             run.succeeded, run.completions
         ),
     };
-    let shape = format!("waiting for {}", look.work.template.shape);
+    let shape = format!("waiting for {}", pass.work.template.shape);
     let counts = [
         (
             usize::try_from(run.failed).unwrap_or(0),
             "failed permanently",
         ),
-        (doing.pausing, "pausing before a retry"),
-        (doing.waiting, &shape),
+        (activity.pausing, "pausing before a retry"),
+        (activity.waiting, &shape),
     ];
     for (count, what) in counts.into_iter().filter(|(count, _)| *count > 0) {
-        words += &format!(", {count} {what}");
+        text += &format!(", {count} {what}");
     }
-    if let Some(trouble) = run.trouble.as_ref().filter(|_| run.verdict.is_none()) {
-        words += &format!("; last failure: {trouble}");
+    if let Some(failure) = run.trouble.as_ref().filter(|_| run.verdict.is_none()) {
+        text += &format!("; last failure: {failure}");
     }
-    let cluster = look.work.cluster;
-    let is_away = |agent: &u32| !cluster.is_reachable(*agent);
-    let reason = if let Some(agent) = tasks.iter().map(|task| task.agent).find(is_away) {
-        words += &format!("; waiting for agt_{agent} to reconnect, or for `kelson agents gone`");
+    let cluster = pass.work.cluster;
+    let is_unreachable = |agent: &u32| !cluster.is_reachable(*agent);
+    let reason = if let Some(agent) = tasks.iter().map(|task| task.agent).find(is_unreachable) {
+        text += &format!("; waiting for agt_{agent} to reconnect, or for `kelson agents gone`");
         "Unreachable"
     } else if run.verdict.is_some() {
         "Ending"
-    } else if tasks.is_empty() && doing.pausing > 0 {
+    } else if tasks.is_empty() && activity.pausing > 0 {
         "BackOff"
-    } else if tasks.is_empty() && doing.waiting > 0 {
+    } else if tasks.is_empty() && activity.waiting > 0 {
         "Waiting"
     } else {
         "Running"
     };
-    (Health::Progressing, reason, words)
+    (Health::Progressing, reason, text)
 }

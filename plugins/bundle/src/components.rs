@@ -1,18 +1,18 @@
 //! The embedded components.
 
-/// A scheduler in the box.
+/// A built-in scheduler.
 #[derive(Debug, Clone, Copy)]
 pub struct Bundled {
     /// The name of its framework, `service`.
     pub name: &'static str,
     /// Its component.
     pub component: &'static [u8],
-    /// What that answers to `describe`, for whoever would compile it for nothing else. A test
-    /// keeps them equal.
+    /// The component's answer to `describe`, so that callers need not compile it just for that. A
+    /// test checks that they match.
     pub description: &'static str,
 }
 
-/// All schedulers in the box, as the build script lists them.
+/// All built-in schedulers, in the build script's order.
 pub static ALL: &[Bundled] = include!(concat!(env!("OUT_DIR"), "/all.rs"));
 
 /// The components that packages of the built-in catalog ship, by their paths in the catalog.
@@ -21,7 +21,7 @@ pub static CATALOG_FILES: &[(&str, &[u8])] = &[(
     include_bytes!(concat!(env!("OUT_DIR"), "/spark.wasm")),
 )];
 
-/// The component of a framework in the box.
+/// The component of a built-in framework.
 pub fn component(name: &str) -> Option<&'static [u8]> {
     let bundled = ALL.iter().find(|bundled| bundled.name == name)?;
     Some(bundled.component)
@@ -32,7 +32,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_scheduler_in_the_box_is_a_component() {
+    fn every_built_in_scheduler_is_a_component() {
         assert!(component("service").is_some());
         for bundled in ALL {
             // The magic number, then version 13 in layer 1: a component, not a core module.
@@ -42,7 +42,7 @@ mod tests {
     }
 
     #[test]
-    fn no_scheduler_in_the_box_has_a_wasi_import() {
+    fn no_built_in_scheduler_has_a_wasi_import() {
         for bundled in ALL {
             let has_wasi = bundled.component.windows(5).any(|bytes| bytes == b"wasi:");
             assert!(!has_wasi, "{}", bundled.name);

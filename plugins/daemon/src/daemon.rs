@@ -1,4 +1,4 @@
-//! The manifest of a Daemon, and what follows from it.
+//! The manifest, validation and reconciliation of a Daemon.
 
 use kelson_sdk::serde_json::Value;
 use kelson_sdk::template::{Constraint, Details};

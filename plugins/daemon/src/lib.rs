@@ -1,7 +1,7 @@
-//! The scheduler of `kind: Daemon`: a task on each agent that suits it.
+//! The scheduler of `kind: Daemon`, which runs one task on each eligible agent.
 //!
-//! It decides what a manifest of a Daemon says. Which agents suit, and when a drain has come to
-//! them, the kernel tells; how tasks are kept running and rolled is the SDK's `Slots`.
+//! This crate defines the manifest. The kernel decides which agents are eligible and when a drain
+//! reaches the task, and the SDK's `Slots` restarts and updates the tasks.
 
 mod daemon;
 

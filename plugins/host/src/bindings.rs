@@ -1,4 +1,4 @@
-//! The generated host side of the treaty in `wit/`.
+//! The generated host bindings of the scheduler API in `wit/`.
 
 wasmtime::component::bindgen!({
     path: "../../wit",

@@ -37,8 +37,8 @@ pub fn kernel_cache_dir(data_dir: &Path) -> PathBuf {
 pub fn command_cache_dir() -> Result<PathBuf, HostError> {
     user_cache().or_else(|_| {
         let home = std::env::temp_dir().join(format!("kelson-{}", geteuid().as_raw()));
-        let folder = home.join(SUBDIRECTORY);
-        create_private(&folder).map_err(|source| HostError::Cache { folder, source })
+        let directory = home.join(SUBDIRECTORY);
+        create_private(&directory).map_err(|source| HostError::Cache { directory, source })
     })
 }
 

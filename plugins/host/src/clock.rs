@@ -1,11 +1,11 @@
-//! The import `clock`: what time it is, as the request of the call says.
+//! Implements the `clock` import, which returns the time and seed of the current request.
 
 use kelson_scheduler_api::TurnRequest;
 
 use crate::bindings;
 use crate::sandbox::Sandbox;
 
-/// What a call hears of time. Everything is 0 between calls and for `describe` and `validate`.
+/// The clock values of a call. All are 0 between calls and during `describe` and `validate`.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Clock {
     now: u64,
@@ -16,7 +16,7 @@ pub(crate) struct Clock {
 
 impl Clock {
     /// The time of a request.
-    pub(crate) fn of(request: &TurnRequest) -> Self {
+    pub(crate) fn from_request(request: &TurnRequest) -> Self {
         Self {
             now: request.now.0,
             wall: request.wall.0,

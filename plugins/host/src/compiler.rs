@@ -1,9 +1,9 @@
-//! Compiling a component: in a child process with limits, or in this one.
+//! Compiles components, either in a child process with limits or in this one.
 //!
-//! A component comes from whoever may commit, and a compiler is no sandbox: what it is given
-//! decides how long it takes and how much memory. The kernel therefore compiles in a child, which
-//! an operator can see and the machine can end. Tools that compile what they were built with do it
-//! themselves.
+//! Anyone with commit access can supply a component, and the input determines the compiler's time
+//! and memory. The kernel therefore compiles in a child process, which an operator can observe and
+//! the operating system can kill. Tools that compile only their own embedded components do so in
+//! process.
 
 use std::ffi::OsString;
 use std::fs;
@@ -16,12 +16,12 @@ use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::Duration;
 
 use kelson_model::text;
-use kelson_scheduler_api::LoadFault;
+use kelson_scheduler_api::ComponentLoadError;
 use rustix::process::{Resource, Rlimit, Signal, setrlimit};
 
 use crate::component;
 use crate::engine;
-use crate::functions::Functions;
+use crate::function_cache::FunctionCache;
 use crate::limits;
 
 /// Where components are compiled.
@@ -29,32 +29,32 @@ use crate::limits;
 pub enum Compiler {
     /// In this process, without limits.
     #[default]
-    Here,
+    InProcess,
     /// In a child process.
     Child(ChildCompiler),
 }
 
-/// A program that compiles one component and ends: it is called with `--input FILE --artifact FILE
-/// --functions FILE --memory BYTES --cpu SECONDS` behind the arguments given here, and is expected
-/// to call [`compile_file`].
+/// A command that compiles one component and exits. It receives `--input FILE --artifact FILE
+/// --functions FILE --memory BYTES --cpu SECONDS` after the given arguments, and must call
+/// [`compile_file`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ChildCompiler {
-    /// The program.
+    /// The executable.
     pub program: PathBuf,
     /// Its first arguments.
     pub arguments: Vec<OsString>,
-    /// What it may use.
+    /// Its resource limits.
     pub limits: CompileLimits,
 }
 
-/// What compiling one component may use.
+/// The resource limits for compiling one component.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CompileLimits {
     /// Bytes of address space.
     pub memory: u64,
-    /// Seconds of processor time, of all its threads together.
+    /// CPU seconds across all threads.
     pub cpu_seconds: u64,
-    /// How long it may take on the wall clock.
+    /// The wall-clock timeout.
     pub wall: Duration,
 }
 
@@ -68,29 +68,29 @@ impl Default for CompileLimits {
     }
 }
 
-/// Why there is no compiled form.
+/// Why a compilation failed.
 #[derive(Debug)]
-pub(crate) enum CompileFault {
-    /// The component's own fault; the same again whenever it is tried, but close to a limit.
-    Component(LoadFault),
-    /// The machine's; it may be otherwise the next time.
-    Machine(String),
+pub(crate) enum CompileFailure {
+    /// Caused by the component. It is deterministic, except near a limit.
+    Component(ComponentLoadError),
+    /// Caused by the host, and possibly transient.
+    Host(String),
 }
 
-impl CompileFault {
-    pub(crate) fn into_load_fault(self) -> LoadFault {
+impl CompileFailure {
+    pub(crate) fn into_load_error(self) -> ComponentLoadError {
         match self {
-            Self::Component(fault) => fault,
-            Self::Machine(reason) => LoadFault::NotCompiled(text::message(&reason)),
+            Self::Component(failure) => failure,
+            Self::Host(reason) => ComponentLoadError::NotCompiled(text::message(&reason)),
         }
     }
 }
 
 impl Compiler {
-    /// Names what a verdict depends on beside the component and the engine.
-    pub(crate) fn terms(&self) -> String {
+    /// Identifies the limits that a cached result depends on, besides the component and the engine.
+    pub(crate) fn limits_key(&self) -> String {
         match self {
-            Self::Here => "without limits".to_owned(),
+            Self::InProcess => "without limits".to_owned(),
             Self::Child(child) => format!(
                 "{} bytes, {} cpu seconds",
                 child.limits.memory, child.limits.cpu_seconds
@@ -98,30 +98,30 @@ impl Compiler {
         }
     }
 
-    /// Compiles a component whose beginning was looked at; `input` and `output` are free names in a
-    /// folder closed to others, and `functions` is the file there that may know some of its own.
+    /// Checks a component's header and compiles it. `input` and `output` are unused paths in a
+    /// private directory, and `functions` is the function cache there.
     pub(crate) fn compile(
         &self,
         content: &[u8],
         input: &Path,
         output: &Path,
         functions: &Path,
-    ) -> Result<Vec<u8>, CompileFault> {
-        component::check_beginning(content).map_err(CompileFault::Component)?;
+    ) -> Result<Vec<u8>, CompileFailure> {
+        component::check_header(content).map_err(CompileFailure::Component)?;
         match self {
-            Self::Here => compile(content, functions, Ok).map_err(|error| match error {
+            Self::InProcess => compile(content, functions, Ok).map_err(|error| match error {
                 CompileError::Refused(why) => {
-                    CompileFault::Component(LoadFault::NotAComponent(why))
+                    CompileFailure::Component(ComponentLoadError::NotAComponent(why))
                 }
-                CompileError::Machine(why) => CompileFault::Machine(why),
+                CompileError::Host(why) => CompileFailure::Host(why),
             }),
             Self::Child(child) => {
-                let machine =
-                    |error: io::Error| CompileFault::Machine(format!("its files: {error}"));
+                let host_error =
+                    |error: io::Error| CompileFailure::Host(format!("its files: {error}"));
                 let compiled = fs::write(input, content)
-                    .map_err(machine)
+                    .map_err(host_error)
                     .and_then(|()| child.run(input, output, functions))
-                    .and_then(|()| fs::read(output).map_err(machine));
+                    .and_then(|()| fs::read(output).map_err(host_error));
                 for file in [input, output] {
                     // It may never have been written.
                     let _removed = fs::remove_file(file);
@@ -132,23 +132,23 @@ impl Compiler {
     }
 }
 
-/// The exit status of a child that refuses a component; it has said why on stderr.
+/// The exit code of a child that rejects a component. The reason is on stderr.
 const REFUSED: i32 = 1;
-/// Bytes of what a child says that are read.
-const SAID_BYTES: u64 = 4_096;
+/// Maximum number of bytes kept from a child's stderr.
+const MAX_STDERR_BYTES: u64 = 4_096;
 
 impl ChildCompiler {
-    /// This program as its own compiler, called with these first arguments.
-    pub fn own(arguments: impl IntoIterator<Item = OsString>) -> Self {
+    /// Uses the current executable as the compiler, with these leading arguments.
+    pub fn current_exe(arguments: impl IntoIterator<Item = OsString>) -> Self {
         Self {
-            // It stays this program even when its file was replaced meanwhile.
+            // This path refers to the running executable even after its file is replaced.
             program: PathBuf::from("/proc/self/exe"),
             arguments: arguments.into_iter().collect(),
             limits: CompileLimits::default(),
         }
     }
 
-    fn run(&self, input: &Path, output: &Path, functions: &Path) -> Result<(), CompileFault> {
+    fn run(&self, input: &Path, output: &Path, functions: &Path) -> Result<(), CompileFailure> {
         let mut child = Command::new(&self.program)
             .args(&self.arguments)
             .arg("--input")
@@ -166,81 +166,84 @@ impl ChildCompiler {
             .stdout(Stdio::null())
             .stderr(Stdio::piped())
             .spawn()
-            .map_err(|error| CompileFault::Machine(format!("the compiler: {error}")))?;
-        let said = said(&mut child, self.limits.wall);
-        if said.is_none() {
-            // It may have ended a moment ago.
+            .map_err(|error| CompileFailure::Host(format!("the compiler: {error}")))?;
+        let message = read_stderr(&mut child, self.limits.wall);
+        if message.is_none() {
+            // It may have just exited.
             let _killed = child.kill();
         }
         let status = child
             .wait()
-            .map_err(|error| CompileFault::Machine(format!("the compiler: {error}")))?;
-        match said {
-            Some(said) => self.verdict(status, &said),
-            None => Err(CompileFault::Machine(format!(
+            .map_err(|error| CompileFailure::Host(format!("the compiler: {error}")))?;
+        match message {
+            Some(message) => self.check_exit(status, &message),
+            None => Err(CompileFailure::Host(format!(
                 "the compiler took more than {} s",
                 self.limits.wall.as_secs()
             ))),
         }
     }
 
-    fn verdict(&self, status: ExitStatus, said: &str) -> Result<(), CompileFault> {
-        let costly = |what: String| CompileFault::Component(LoadFault::TooCostly(what));
+    fn check_exit(&self, status: ExitStatus, message: &str) -> Result<(), CompileFailure> {
+        let costly = |what: String| CompileFailure::Component(ComponentLoadError::TooCostly(what));
         let ended_by = |signal: Signal| status.signal() == Some(signal.as_raw());
         if status.success() {
             Ok(())
         } else if status.code() == Some(REFUSED) {
-            let reason = text::message(said.trim());
-            Err(CompileFault::Component(LoadFault::NotAComponent(reason)))
+            let reason = text::message(message.trim());
+            Err(CompileFailure::Component(
+                ComponentLoadError::NotAComponent(reason),
+            ))
         } else if ended_by(Signal::XCPU) {
             Err(costly(format!(
                 "more than {} s of CPU time",
                 self.limits.cpu_seconds
             )))
         } else if ended_by(Signal::ABORT) {
-            // What a Rust program does when it is given no memory.
+            // A Rust program aborts when an allocation fails.
             Err(costly(format!(
                 "more than {} MiB of memory",
                 self.limits.memory >> 20
             )))
         } else {
-            Err(CompileFault::Machine(format!(
+            Err(CompileFailure::Host(format!(
                 "the compiler exited with {status}: {}",
-                said.trim()
+                message.trim()
             )))
         }
     }
 }
 
-/// What a child says until it ends; `None`: it took longer than `patience`.
-fn said(child: &mut Child, patience: Duration) -> Option<String> {
+/// Reads a child's stderr until it exits. Returns `None` on timeout.
+fn read_stderr(child: &mut Child, timeout: Duration) -> Option<String> {
     let stderr = child.stderr.take()?;
-    let (tell, told) = channel();
+    let (sender, receiver) = channel();
     std::thread::spawn(move || {
         let mut stderr = stderr;
-        let mut said = Vec::new();
-        // What cannot be read was not said; the rest is read so that the child never waits for its
-        // reader.
-        let _read = (&mut stderr).take(SAID_BYTES).read_to_end(&mut said);
+        let mut message = Vec::new();
+        // Ignore read errors, and drain the rest so that the child never blocks on the pipe.
+        let _read = (&mut stderr)
+            .take(MAX_STDERR_BYTES)
+            .read_to_end(&mut message);
         let _rest = io::copy(&mut stderr, &mut io::sink());
-        let _is_awaited = tell.send(String::from_utf8_lossy(&said).into_owned());
+        let _is_awaited = sender.send(String::from_utf8_lossy(&message).into_owned());
     });
-    match told.recv_timeout(patience) {
-        Ok(said) => Some(said),
+    match receiver.recv_timeout(timeout) {
+        Ok(message) => Some(message),
         Err(RecvTimeoutError::Timeout) => None,
         Err(RecvTimeoutError::Disconnected) => Some(String::new()),
     }
 }
 
-/// Why a child has compiled nothing.
+/// Why the compiler process failed.
 #[derive(Debug, thiserror::Error)]
 pub enum CompileError {
     /// The component cannot be compiled.
     #[error("{0}")]
     Refused(String),
-    /// The machine does not let it.
+    /// An error of the host.
     #[error("{0}")]
-    Machine(String),
+    Host(String),
 }
 
 impl CompileError {
@@ -248,16 +251,16 @@ impl CompileError {
     pub fn exit_code(&self) -> u8 {
         match self {
             Self::Refused(_) => 1,
-            Self::Machine(_) => 2,
+            Self::Host(_) => 2,
         }
     }
 }
 
-/// Compiles the component in `input` into `output` within limits that hold for this whole process:
-/// what a child compiler does. The file `functions` is read, if it is there, and may be replaced.
+/// The entry point of the compiler process: applies the limits to the whole process and compiles
+/// `input` to `output`. The `functions` cache is read if it exists, and may be replaced.
 ///
 /// # Errors
-/// The component is none, or the machine does not let it.
+/// The component is invalid, or the host fails.
 pub fn compile_file(
     input: &Path,
     output: &Path,
@@ -265,42 +268,43 @@ pub fn compile_file(
     memory: u64,
     cpu_seconds: u64,
 ) -> Result<(), CompileError> {
-    bind(memory, cpu_seconds).map_err(|error| machine("the limits of the compiler", &error))?;
-    let content = fs::read(input).map_err(|error| machine("the component", &error))?;
+    apply_limits(memory, cpu_seconds)
+        .map_err(|error| host_error("the limits of the compiler", &error))?;
+    let content = fs::read(input).map_err(|error| host_error("the component", &error))?;
     compile(&content, functions, |code| {
-        fs::write(output, code).map_err(|error| machine("the compiled component", &error))
+        fs::write(output, code).map_err(|error| host_error("the compiled component", &error))
     })
 }
 
-/// Compiles a component into the form that is kept, and hands that over before its functions take
-/// any room on the disk.
+/// Compiles a component and passes the code to `consume` before the function cache uses any disk
+/// space.
 fn compile<T>(
     content: &[u8],
     file: &Path,
-    take: impl FnOnce(Vec<u8>) -> Result<T, CompileError>,
+    consume: impl FnOnce(Vec<u8>) -> Result<T, CompileError>,
 ) -> Result<T, CompileError> {
-    let functions = Arc::new(Functions::read(file));
-    let engine = engine::knowing(functions.clone());
-    let engine = engine.map_err(|error| machine("the sandbox", &error))?;
+    let functions = Arc::new(FunctionCache::read(file));
+    let engine = engine::with_function_cache(functions.clone());
+    let engine = engine.map_err(|error| host_error("the sandbox", &error))?;
     let code = engine.precompile_component(content);
     let code = code.map_err(|error| CompileError::Refused(text::message(&format!("{error:#}"))))?;
-    let taken = take(code)?;
-    if functions.keep(file).is_err() {
-        // What is left of it, if anything. The next version takes as long as this one.
+    let taken = consume(code)?;
+    if functions.save(file).is_err() {
+        // Remove any partial file. The next version is then compiled without a cache.
         let _removed = fs::remove_file(file);
     }
     Ok(taken)
 }
 
-fn machine(what: &str, error: &dyn std::fmt::Display) -> CompileError {
-    CompileError::Machine(format!("{what}: {error}"))
+fn host_error(what: &str, error: &dyn std::fmt::Display) -> CompileError {
+    CompileError::Host(format!("{what}: {error}"))
 }
 
-/// Binds this process to its limits, and to the life of its parent.
-fn bind(memory: u64, cpu_seconds: u64) -> io::Result<()> {
-    let limit = |most: u64, last: u64| Rlimit {
-        current: Some(most),
-        maximum: Some(last),
+/// Sets this process's resource limits, and makes it die with its parent.
+fn apply_limits(memory: u64, cpu_seconds: u64) -> io::Result<()> {
+    let limit = |soft: u64, hard: u64| Rlimit {
+        current: Some(soft),
+        maximum: Some(hard),
     };
     rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;
     setrlimit(Resource::Core, limit(0, 0))?;
@@ -309,7 +313,7 @@ fn bind(memory: u64, cpu_seconds: u64) -> io::Result<()> {
         Resource::Fsize,
         limit(limits::COMPILED_BYTES, limits::COMPILED_BYTES),
     )?;
-    // The first is a signal of its own, by which the parent knows; the last cannot be ignored.
+    // The soft limit sends SIGXCPU, which the parent recognizes. The hard limit cannot be ignored.
     setrlimit(
         Resource::Cpu,
         limit(cpu_seconds, cpu_seconds.saturating_add(5)),

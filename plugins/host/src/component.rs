@@ -1,10 +1,9 @@
-//! A component that is ready to be instantiated: compiled, its imports looked at, its exports
-//! found.
+//! Checks a component's header, imports and exports, and links it for instantiation.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use kelson_model::framework::{Description, Limits};
-use kelson_scheduler_api::LoadFault;
+use kelson_scheduler_api::ComponentLoadError;
 use wasmtime::Engine;
 use wasmtime::component::types::ComponentItem;
 use wasmtime::component::{Component, HasSelf, InstancePre, Linker};
@@ -17,8 +16,8 @@ use crate::native::Native;
 use crate::sandbox::Sandbox;
 use crate::text;
 
-/// The interfaces that the sandbox gives, without their version.
-const GIVEN: [&str; 6] = [
+/// The interfaces that the sandbox provides, without their version.
+const ALLOWED_IMPORTS: [&str; 6] = [
     "kelson:scheduler/tables",
     "kelson:scheduler/outcome",
     "kelson:scheduler/state",
@@ -27,36 +26,38 @@ const GIVEN: [&str; 6] = [
     "kelson:scheduler/log",
 ];
 
-/// What instances are made of.
+/// Linked code from which instances are created.
 pub(crate) enum Code {
     Component(FrameworkPre<Sandbox>),
     Legacy(InstancePre<Sandbox>),
     Native(Arc<dyn Native>),
 }
 
-/// A scheduler that was described.
-pub(crate) struct Loaded {
+/// A linked scheduler and its description.
+pub(crate) struct LoadedScheduler {
     pub(crate) code: Code,
-    /// What it may use where no turn's limits are at hand.
+    /// The limits for calls outside a turn.
     pub(crate) limits: Limits,
     pub(crate) description: Description,
-    /// Instances that have judged specifications and wait for the next one.
-    pub(crate) judges: Mutex<Vec<Instance>>,
+    /// A pool of instances for validating specifications.
+    pub(crate) validators: Mutex<Vec<Instance>>,
     /// Protects its entry in the compile cache from eviction.
     pub(crate) _pin: Option<std::fs::File>,
 }
 
-impl Loaded {
-    /// The judges that nobody asks now.
-    pub(crate) fn judges(&self) -> MutexGuard<'_, Vec<Instance>> {
-        self.judges.lock().unwrap_or_else(PoisonError::into_inner)
+impl LoadedScheduler {
+    /// The idle validation instances.
+    pub(crate) fn validators(&self) -> MutexGuard<'_, Vec<Instance>> {
+        self.validators
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Looks at how a component begins, before anybody spends time on it.
-pub(crate) fn check_beginning(content: &[u8]) -> Result<(), LoadFault> {
+/// Checks a component's size and header before it is compiled.
+pub(crate) fn check_header(content: &[u8]) -> Result<(), ComponentLoadError> {
     if content.len() > limits::COMPONENT_BYTES {
-        return Err(LoadFault::NotAComponent(format!(
+        return Err(ComponentLoadError::NotAComponent(format!(
             "it has {} bytes, more than {}",
             content.len(),
             limits::COMPONENT_BYTES
@@ -65,19 +66,19 @@ pub(crate) fn check_beginning(content: &[u8]) -> Result<(), LoadFault> {
     // The magic number, the version, and the layer: 0 is a core module, 1 a component.
     match content.get(..8) {
         Some([0, b'a', b's', b'm', _, _, 1, 0]) => Ok(()),
-        Some([0, b'a', b's', b'm', _, _, 0, 0]) => Err(LoadFault::NotAComponent(
+        Some([0, b'a', b's', b'm', _, _, 0, 0]) => Err(ComponentLoadError::NotAComponent(
             "it is a core module; wrap it as a component".to_owned(),
         )),
-        _ => Err(LoadFault::NotAComponent(
+        _ => Err(ComponentLoadError::NotAComponent(
             "it does not start with a component header".to_owned(),
         )),
     }
 }
 
-/// Links a component with what the sandbox gives, and with nothing else.
-pub(crate) fn link(engine: &Engine, component: &Component) -> Result<Code, LoadFault> {
+/// Links a component against the sandbox's imports only.
+pub(crate) fn link(engine: &Engine, component: &Component) -> Result<Code, ComponentLoadError> {
     check_imports(engine, component)?;
-    let forbidden = |error: wasmtime::Error| LoadFault::ForbiddenImport(explain(&error));
+    let forbidden = |error: wasmtime::Error| ComponentLoadError::ForbiddenImport(explain(&error));
     let mut linker: Linker<Sandbox> = Linker::new(engine);
     Framework::add_to_linker::<_, HasSelf<_>>(&mut linker, |sandbox| sandbox).map_err(forbidden)?;
     if legacy::is_legacy(component) {
@@ -88,19 +89,19 @@ pub(crate) fn link(engine: &Engine, component: &Component) -> Result<Code, LoadF
     let pre = linker.instantiate_pre(component).map_err(forbidden)?;
     FrameworkPre::new(pre)
         .map(Code::Component)
-        .map_err(|error| LoadFault::MissingExport(explain(&error)))
+        .map_err(|error| ComponentLoadError::MissingExport(explain(&error)))
 }
 
-fn check_imports(engine: &Engine, component: &Component) -> Result<(), LoadFault> {
+fn check_imports(engine: &Engine, component: &Component) -> Result<(), ComponentLoadError> {
     let component_type = component.component_type();
     for (name, import) in component_type.imports(engine) {
-        // Types that exports share may be imported without a name of their own; they give nothing.
+        // Types shared by exports may be imported on their own. They grant no capability.
         let is_type = matches!(import.ty, ComponentItem::Type(_));
         let interface = name
             .split_once('@')
             .map_or(name, |(interface, _)| interface);
-        if !is_type && !GIVEN.contains(&interface) {
-            return Err(LoadFault::ForbiddenImport(text::message(
+        if !is_type && !ALLOWED_IMPORTS.contains(&interface) {
+            return Err(ComponentLoadError::ForbiddenImport(text::message(
                 name,
                 limits::MESSAGE_BYTES,
             )));

@@ -1,13 +1,13 @@
-//! The guard above the fuel: how much time of a processor one call may take.
+//! Limits the CPU time of a call, as a backstop for fuel.
 //!
-//! Counted is what the calling thread itself has used, so a machine that is busy with others trips
-//! nothing: whoever trips has done the work that fuel does not see, and will do it again.
+//! Only the calling thread's own CPU time counts, so a busy host does not trigger it. A call that
+//! exceeds it did work that fuel does not measure, and would do so again.
 
 use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
 
-/// The account of one call.
+/// The CPU time budget of one call.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct CpuLimit {
     limit: Duration,
@@ -15,7 +15,7 @@ pub(crate) struct CpuLimit {
 }
 
 impl CpuLimit {
-    /// Begins to count on this thread.
+    /// Starts measuring on the current thread.
     pub(crate) fn begin(limit: Duration) -> Self {
         Self {
             limit,
@@ -23,17 +23,17 @@ impl CpuLimit {
         }
     }
 
-    /// Whether the call has used more than it may.
-    pub(crate) fn is_over(&self) -> bool {
-        self.is_over_at(used_by_thread())
+    /// Whether the call has used up its budget.
+    pub(crate) fn is_exceeded(&self) -> bool {
+        self.is_exceeded_at(used_by_thread())
     }
 
-    fn is_over_at(&self, used: Duration) -> bool {
+    fn is_exceeded_at(&self, used: Duration) -> bool {
         used.saturating_sub(self.began) >= self.limit
     }
 }
 
-/// What this thread has had of a processor since it began.
+/// The total CPU time of the current thread.
 fn used_by_thread() -> Duration {
     let used = clock_gettime(ClockId::ThreadCPUTime);
     let seconds = u64::try_from(used.tv_sec).unwrap_or(0);
@@ -51,21 +51,21 @@ mod tests {
         // Another thread uses more than the limit, while this one waits for it.
         let other = std::thread::spawn(|| {
             let own = CpuLimit::begin(Duration::from_millis(100));
-            while !own.is_over() {
+            while !own.is_exceeded() {
                 std::hint::spin_loop();
             }
         });
         assert!(other.join().is_ok());
-        assert!(!limit.is_over());
+        assert!(!limit.is_exceeded());
     }
 
     #[test]
-    fn it_is_over_when_as_much_was_used_as_is_allowed() {
+    fn the_limit_is_exceeded_once_it_is_reached() {
         let limit = CpuLimit {
             limit: Duration::from_millis(20),
             began: Duration::from_millis(7),
         };
-        assert!(!limit.is_over_at(Duration::from_millis(26)));
-        assert!(limit.is_over_at(Duration::from_millis(27)));
+        assert!(!limit.is_exceeded_at(Duration::from_millis(26)));
+        assert!(limit.is_exceeded_at(Duration::from_millis(27)));
     }
 }

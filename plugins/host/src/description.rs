@@ -1,22 +1,22 @@
-//! What `describe` returns: read, and checked before anybody relies on it.
+//! Parses and validates a scheduler's answer to `describe`.
 
 use std::collections::BTreeSet;
 
 use kelson_model::framework::{Description, KindDescription};
 use kelson_model::namespace::NAMESPACE;
 use kelson_model::object::is_valid_name;
-use kelson_model::template::MOST_TEMPLATES;
+use kelson_model::template::MAX_TEMPLATES;
 
 use crate::limits;
 
-/// Kinds of one framework.
-const KINDS: usize = 64;
-/// Bytes of a JSON pointer.
-const POINTER_BYTES: usize = 256;
-/// Bytes of a version.
-const VERSION_BYTES: usize = 64;
+/// Maximum number of kinds per framework.
+const MAX_KINDS: usize = 64;
+/// Maximum size of a JSON pointer.
+const MAX_POINTER_BYTES: usize = 256;
+/// Maximum size of a version string.
+const MAX_VERSION_BYTES: usize = 64;
 
-/// Reads a description; the error says what is wrong with it.
+/// Parses and validates a description.
 pub(crate) fn parse(text: &str) -> Result<Description, String> {
     if text.len() > limits::DESCRIPTION_BYTES {
         return Err(format!(
@@ -43,13 +43,13 @@ fn check(description: &Description) -> Result<(), String> {
             crate::text::message(name, 80)
         ));
     }
-    if version.is_empty() || version.len() > VERSION_BYTES {
+    if version.is_empty() || version.len() > MAX_VERSION_BYTES {
         return Err(format!(
-            "the version is not 1 to {VERSION_BYTES} bytes long"
+            "the version is not 1 to {MAX_VERSION_BYTES} bytes long"
         ));
     }
-    if kinds.len() > KINDS {
-        return Err(format!("there are more than {KINDS} kinds"));
+    if kinds.len() > MAX_KINDS {
+        return Err(format!("there are more than {MAX_KINDS} kinds"));
     }
     if config_schema
         .as_ref()
@@ -86,8 +86,8 @@ fn check_kind(description: &KindDescription) -> Result<(), String> {
     if !schema.is_object() {
         return Err(format!("the schema of {kind} is not an object"));
     }
-    if templates.len() > MOST_TEMPLATES {
-        return Err(format!("{kind} has more than {MOST_TEMPLATES} templates"));
+    if templates.len() > MAX_TEMPLATES {
+        return Err(format!("{kind} has more than {MAX_TEMPLATES} templates"));
     }
     for pointer in templates.iter().chain(count) {
         if !is_pointer(pointer) {
@@ -108,7 +108,7 @@ fn is_kind(kind: &str) -> bool {
 
 /// Whether `text` is a JSON pointer (RFC 6901).
 fn is_pointer(text: &str) -> bool {
-    text.len() <= POINTER_BYTES
+    text.len() <= MAX_POINTER_BYTES
         && (text.is_empty() || text.starts_with('/'))
         && text
             .split('~')
@@ -126,7 +126,7 @@ mod tests {
     use crate::question::tests::is_published;
     use serde_json::Value;
 
-    /// Reads a description, of which the schema beside the treaty must say the same.
+    /// Parses a description, and asserts that the published schema agrees on its validity.
     fn read(description: &Value) -> Result<Description, String> {
         let text = description.to_string();
         let read = parse(&text);
@@ -140,14 +140,14 @@ mod tests {
     }
 
     #[test]
-    fn a_whole_description_is_taken() {
+    fn a_complete_description_is_accepted() {
         let flock =
             json!({"kind": "Flock", "schema": {}, "templates": ["", "/a/b~1c"], "count": "/birds"});
         assert_eq!(with_kind(flock).unwrap().kinds.len(), 1);
     }
 
     #[test]
-    fn a_specification_of_which_no_task_can_be_made_is_refused_for_what_it_lacks() {
+    fn a_specification_without_a_usable_template_is_rejected() {
         let pair = json!({"kind": "Pair", "schema": {}, "templates": ["/hen", "/cock"]});
         let described = with_kind(pair).unwrap();
         let told = |spec: Value| crate::template::unreadable(&spec, described.kinds.first());
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_could_rely_on_is_refused_with_its_place() {
+    fn an_invalid_description_is_rejected_with_the_offending_field() {
         let flock = |key: &str, value: serde_json::Value| {
             let mut kind = json!({"kind": "Flock", "schema": {}, "templates": [""]});
             kind.as_object_mut().unwrap().insert(key.to_owned(), value);
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn there_is_as_much_of_everything_as_the_schema_says_and_no_more() {
+    fn the_limits_match_the_published_schema() {
         let described = |kinds: usize, templates: usize, pointer: usize, version: usize| {
             let pointer = format!("/{}", "a".repeat(pointer - 1));
             let kind = |number: usize| {
@@ -190,12 +190,12 @@ mod tests {
             let kinds: Vec<Value> = (0..kinds).map(kind).collect();
             read(&json!({"name": "birds", "version": "1".repeat(version), "kinds": kinds})).is_ok()
         };
-        assert!(described(KINDS, MOST_TEMPLATES, 8, VERSION_BYTES));
-        assert!(described(1, 1, POINTER_BYTES, 1));
-        assert!(!described(KINDS + 1, 1, 1, 1));
-        assert!(!described(1, MOST_TEMPLATES + 1, 1, 1));
-        assert!(!described(1, 1, POINTER_BYTES + 1, 1));
-        assert!(!described(1, 1, 1, VERSION_BYTES + 1));
+        assert!(described(MAX_KINDS, MAX_TEMPLATES, 8, MAX_VERSION_BYTES));
+        assert!(described(1, 1, MAX_POINTER_BYTES, 1));
+        assert!(!described(MAX_KINDS + 1, 1, 1, 1));
+        assert!(!described(1, MAX_TEMPLATES + 1, 1, 1));
+        assert!(!described(1, 1, MAX_POINTER_BYTES + 1, 1));
+        assert!(!described(1, 1, 1, MAX_VERSION_BYTES + 1));
         assert!(!described(1, 1, 1, 0));
         let least = r#"{"name":"birds","version":"1","kinds":[]}"#;
         let filled = |bytes: usize| parse(&(" ".repeat(bytes - least.len()) + least));

@@ -1,4 +1,4 @@
-//! The one wasmtime engine of a host, and the clock of its guard.
+//! Configures the wasmtime engine and runs its epoch ticker.
 
 use std::sync::Arc;
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
@@ -7,19 +7,20 @@ use std::time::Duration;
 
 use wasmtime::{Config, Engine};
 
-use crate::functions::Functions;
+use crate::function_cache::FunctionCache;
 
 /// Makes the engine.
 pub(crate) fn make() -> wasmtime::Result<Engine> {
     Engine::new(&config())
 }
 
-/// Makes one that compiles as the other does, but not these functions again.
-pub(crate) fn knowing(functions: Arc<Functions>) -> wasmtime::Result<Engine> {
+/// Creates an equivalent engine that reuses cached functions.
+pub(crate) fn with_function_cache(functions: Arc<FunctionCache>) -> wasmtime::Result<Engine> {
     Engine::new(config().enable_incremental_compilation(functions)?)
 }
 
-/// Whatever could make two runs differ is off: threads, the freedom of NaNs, relaxed SIMD.
+/// Disables all sources of nondeterminism: threads, NaN payloads and platform-specific relaxed
+/// SIMD.
 fn config() -> Config {
     let mut config = Config::new();
     config
@@ -32,14 +33,14 @@ fn config() -> Config {
     config
 }
 
-/// The thread that moves the engine's epoch on; it ends when this is dropped.
+/// The thread that advances the engine's epoch. It stops when this is dropped.
 pub(crate) struct Ticker {
     stop: Option<Sender<()>>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl Ticker {
-    /// Starts the clock of `engine`.
+    /// Starts the ticker for `engine`.
     pub(crate) fn spawn(engine: &Engine, tick: Duration) -> std::io::Result<Self> {
         let engine = engine.clone();
         let (stop, stopped) = channel::<()>();
@@ -61,7 +62,7 @@ impl Drop for Ticker {
     fn drop(&mut self) {
         drop(self.stop.take());
         if let Some(thread) = self.thread.take() {
-            // A panic of the ticker is no reason to panic here.
+            // Do not propagate a panic of the ticker from a destructor.
             let _ended = thread.join();
         }
     }

@@ -1,20 +1,20 @@
-//! What runs in an instance, and one call of it within a budget.
+//! Instantiates a guest and calls its exports within a budget.
 
 use kelson_model::quantity::Bytes;
-use kelson_scheduler_api::TurnFault;
+use kelson_scheduler_api::TurnError;
 use serde_json::json;
 use wasmtime::component::Instance;
 use wasmtime::{Engine, Store, Trap, UpdateDeadline};
 
 use crate::bindings::Framework;
+use crate::call_error::{self, FailedCall};
 use crate::component::Code;
 use crate::cpu_limit::CpuLimit;
-use crate::fault::{self, Ended};
 use crate::instance::Budget;
 use crate::legacy;
 use crate::limits;
 use crate::meter::Meter;
-use crate::native::Outside;
+use crate::native::NativeInstance;
 use crate::question::Question;
 use crate::sandbox::{Call, Sandbox};
 
@@ -27,24 +27,24 @@ pub(crate) enum Export<'a> {
     Turn(u64, u64, u64),
 }
 
-/// What an export returns; the text of `restore` and `turn` is empty.
+/// The result of an export. The string is empty for `restore` and `turn`.
 pub(crate) type Answer = Result<String, String>;
 
-/// What is called.
+/// An instantiated component or native scheduler.
 pub(crate) enum Guest {
     Component(Store<Sandbox>, Framework),
     Legacy(Store<Sandbox>, Instance),
-    Native(Box<Outside>),
+    Native(Box<NativeInstance>),
 }
 
 impl Guest {
-    /// Makes one that has not been called.
+    /// Instantiates a guest.
     pub(crate) fn start(
         engine: &Engine,
         code: &Code,
         sandbox: Sandbox,
         budget: Budget,
-    ) -> Result<Self, TurnFault> {
+    ) -> Result<Self, TurnError> {
         match code {
             Code::Component(pre) => {
                 Self::instantiate(engine, sandbox, budget, |store| pre.instantiate(store))
@@ -54,7 +54,7 @@ impl Guest {
                 Self::instantiate(engine, sandbox, budget, |store| pre.instantiate(store))
                     .map(|(store, instance)| Self::Legacy(store, instance))
             }
-            Code::Native(it) => Ok(Self::Native(Box::new(Outside::start(it, sandbox)))),
+            Code::Native(it) => Ok(Self::Native(Box::new(NativeInstance::start(it, sandbox)))),
         }
     }
 
@@ -63,27 +63,27 @@ impl Guest {
         sandbox: Sandbox,
         budget: Budget,
         instantiate: impl FnOnce(&mut Store<Sandbox>) -> wasmtime::Result<E>,
-    ) -> Result<(Store<Sandbox>, E), TurnFault> {
+    ) -> Result<(Store<Sandbox>, E), TurnError> {
         let mut store = Store::new(engine, sandbox);
         store.limiter(|sandbox| &mut sandbox.memory);
-        // Every tick of the guard's clock it is looked what the call has used.
-        store.epoch_deadline_callback(|context| match context.data().cpu.is_over() {
+        // Check the call's CPU time at every epoch tick.
+        store.epoch_deadline_callback(|context| match context.data().cpu.is_exceeded() {
             true => Err(Trap::Interrupt.into()),
             false => Ok(UpdateDeadline::Continue(1)),
         });
-        store.set_hostcall_fuel(limits::HANDED_OVER_BYTES);
+        store.set_hostcall_fuel(limits::HOST_CALL_BYTES);
         begin(store.data_mut(), Call::Start, budget);
-        match fuelled(&mut store, budget, instantiate) {
+        match with_fuel(&mut store, budget, instantiate) {
             Ok((exports, _)) => Ok((store, exports)),
             Err(error) => Err(explain(store.data_mut(), &error)),
         }
     }
 
-    /// The host's side of it.
+    /// The host-side state of the guest.
     pub(crate) fn sandbox(&mut self) -> &mut Sandbox {
         match self {
             Self::Component(store, _) | Self::Legacy(store, _) => store.data_mut(),
-            Self::Native(outside) => &mut outside.sandbox,
+            Self::Native(native) => &mut native.sandbox,
         }
     }
 
@@ -92,55 +92,57 @@ impl Guest {
         &mut self,
         export: Export<'_>,
         budget: Budget,
-    ) -> Result<(Answer, u64), TurnFault> {
+    ) -> Result<(Answer, u64), TurnError> {
         let call = match export {
             Export::Ask(question, _) => Call::Ask(question),
             Export::Restore => Call::Restore,
             Export::Turn(..) => Call::Turn,
         };
         begin(self.sandbox(), call, budget);
-        let ended = match self {
-            Self::Component(store, exports) => fuelled(store, budget, |store| {
+        let result = match self {
+            Self::Component(store, exports) => with_fuel(store, budget, |store| {
                 let exports = exports.kelson_scheduler_scheduler();
                 let silent = |answer: Result<(), String>| answer.map(|()| String::new());
                 match export {
-                    Export::Ask(question, about) => exports.call_ask(store, question.name(), about),
+                    Export::Ask(question, arguments) => {
+                        exports.call_ask(store, question.name(), arguments)
+                    }
                     Export::Restore => exports.call_restore(store).map(silent),
                     Export::Turn(now, seed, number) => {
                         exports.call_turn(store, now, seed, number).map(silent)
                     }
                 }
             }),
-            Self::Legacy(store, instance) => fuelled(store, budget, |store| {
+            Self::Legacy(store, instance) => with_fuel(store, budget, |store| {
                 legacy::call(store, *instance, export)
             }),
-            Self::Native(outside) => match export {
-                Export::Ask(question, about) => {
-                    outside.call("ask", json!([question.name(), about]))
+            Self::Native(native) => match export {
+                Export::Ask(question, arguments) => {
+                    native.call("ask", json!([question.name(), arguments]))
                 }
-                Export::Restore => outside.call("restore", json!([])),
-                Export::Turn(now, seed, number) => outside.call("turn", json!([now, seed, number])),
+                Export::Restore => native.call("restore", json!([])),
+                Export::Turn(now, seed, number) => native.call("turn", json!([now, seed, number])),
             }
             .map(|answer| (answer, 0)),
         };
         let sandbox = self.sandbox();
-        match ended {
+        match result {
             Ok((answer, fuel)) => Ok((answer, fuel.saturating_add(sandbox.meter.used()))),
             Err(error) => Err(explain(sandbox, &error)),
         }
     }
 }
 
-/// Opens the accounts of a call.
+/// Resets the budgets for a new call.
 fn begin(sandbox: &mut Sandbox, call: Call, budget: Budget) {
     sandbox.call = call;
-    sandbox.memory.forgive();
+    sandbox.memory.begin_call();
     sandbox.meter = Meter::new(budget.fuel);
     sandbox.cpu = CpuLimit::begin(budget.cpu);
 }
 
-/// Runs code of a component, and says how much fuel its instructions took.
-fn fuelled<R>(
+/// Runs guest code, and returns the fuel that its instructions consumed.
+fn with_fuel<R>(
     store: &mut Store<Sandbox>,
     budget: Budget,
     body: impl FnOnce(&mut Store<Sandbox>) -> wasmtime::Result<R>,
@@ -151,14 +153,14 @@ fn fuelled<R>(
     Ok((answer, budget.fuel.saturating_sub(store.get_fuel()?)))
 }
 
-/// Says why a call has ended without an answer.
-fn explain(sandbox: &mut Sandbox, error: &wasmtime::Error) -> TurnFault {
+/// Classifies the error of a failed call.
+fn explain(sandbox: &mut Sandbox, error: &wasmtime::Error) -> TurnError {
     let memory = u64::try_from(sandbox.memory.allowed()).unwrap_or(u64::MAX);
-    let ended = Ended {
+    let result = FailedCall {
         call: sandbox.call.name(),
         memory: Bytes(memory),
         is_denied: sandbox.memory.is_denied(),
-        last_words: sandbox.log.last_words(),
+        last_error: sandbox.log.last_error(),
     };
-    fault::classify(error, &ended)
+    call_error::classify(error, &result)
 }

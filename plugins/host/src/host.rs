@@ -1,4 +1,4 @@
-//! The scheduler port of the kernel, on wasmtime.
+//! Implements the kernel's `SchedulerHost` interface with wasmtime.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -11,70 +11,70 @@ use kelson_model::id::Digest;
 use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::text;
 use kelson_scheduler_api::{
-    ForkTurns, LoadFault, LogLine, Problem, RecordingFormat, SchedulerHost, SeatId, TurnFault,
-    TurnOutcome, TurnRequest,
+    ComponentLoadError, ForkTurns, LogLine, Problem, RecordingFormat, SchedulerHost, SeatId,
+    TurnError, TurnOutcome, TurnRequest,
 };
 use wasmtime::Engine;
 use wasmtime::component::Component;
 
-use crate::cache::{CompileCache, Verdict};
-use crate::compiler::{CompileFault, Compiler};
-use crate::component::{self, Code, Loaded};
+use crate::cache::{CachedResult, CompileCache};
+use crate::compiler::{CompileFailure, Compiler};
+use crate::component::{self, Code, LoadedScheduler};
 use crate::description;
 use crate::engine::{self, Ticker};
-use crate::instance::{Budget, Instance, Warm};
+use crate::instance::{Budget, Instance, WarmInstance};
 use crate::limits;
-use crate::lines::Lines;
+use crate::log_store::LogStore;
 use crate::native::Native;
 use crate::question::{self, Question};
+use crate::recordings::Recordings;
 use crate::seats::Seats;
-use crate::tapes::Tapes;
 use crate::template;
 use crate::trusted;
-use crate::usage::{Usage, Used};
+use crate::usage::{TurnUsage, Usage};
 
-/// What a host is made with.
+/// The configuration of a host.
 #[derive(Debug, Clone)]
 pub struct HostConfig {
-    /// The folder of compiled components; it is made, and closed to other users.
+    /// The compile cache directory. It is created if necessary and made private to the user.
     pub cache_dir: PathBuf,
-    /// Fuel of a turn, a query or a validation; each row shown adds to it.
+    /// Fuel for a turn, a query or a validation. Each input row adds to it.
     pub turn_fuel: u64,
     /// Fuel of `restore`, of `describe`, and of what a component runs when it is instantiated.
     pub restore_fuel: u64,
-    /// How much time of a processor a turn may take; each row shown adds to it.
-    pub turn_guard: Duration,
+    /// The CPU time limit of a turn. Each input row adds to it.
+    pub turn_cpu_limit: Duration,
     /// The same for `restore`.
-    pub restore_guard: Duration,
-    /// How often it is looked whether a guard is over.
+    pub restore_cpu_limit: Duration,
+    /// How often the CPU time limit is checked.
     pub tick: Duration,
-    /// Seats whose instance is kept between turns.
+    /// Maximum number of seats whose instance is kept between turns.
     pub warm_instances: usize,
     /// Where components are compiled.
     pub compiler: Compiler,
 }
 
 impl HostConfig {
-    /// Takes the documented limits, and compiles in this process.
+    /// Uses the documented limits, and compiles in this process.
     pub fn new(cache_dir: impl Into<PathBuf>) -> Self {
         Self {
             cache_dir: cache_dir.into(),
             turn_fuel: limits::TURN_FUEL,
             restore_fuel: limits::RESTORE_FUEL,
-            turn_guard: limits::TURN_GUARD,
-            restore_guard: limits::RESTORE_GUARD,
+            turn_cpu_limit: limits::TURN_CPU_LIMIT,
+            restore_cpu_limit: limits::RESTORE_CPU_LIMIT,
             tick: limits::TICK,
             warm_instances: limits::WARM_INSTANCES,
-            compiler: Compiler::Here,
+            compiler: Compiler::InProcess,
         }
     }
 
-    /// With guards so far off that fuel alone decides, however busy the machine is.
+    /// Raises the CPU time limits so far that only fuel matters, however busy the host is.
     #[must_use]
-    pub fn patient(self) -> Self {
+    pub fn with_relaxed_cpu_limits(self) -> Self {
         Self {
-            turn_guard: Duration::from_secs(600),
-            restore_guard: Duration::from_secs(600),
+            turn_cpu_limit: Duration::from_secs(600),
+            restore_cpu_limit: Duration::from_secs(600),
             ..self
         }
     }
@@ -83,18 +83,18 @@ impl HostConfig {
 /// Why a host could not be made.
 #[derive(Debug, thiserror::Error)]
 pub enum HostError {
-    /// The folder of compiled components cannot be used.
-    #[error("cannot use the scheduler compile cache {}: {source}", folder.display())]
+    /// The compile cache directory cannot be used.
+    #[error("cannot use the scheduler compile cache {}: {source}", directory.display())]
     Cache {
-        /// The folder.
-        folder: PathBuf,
-        /// Why.
+        /// The directory.
+        directory: PathBuf,
+        /// The underlying error.
         source: std::io::Error,
     },
     /// The sandbox cannot run on this machine.
     #[error("cannot create the scheduler sandbox: {0}")]
     Engine(String),
-    /// The thread of the guard's clock could not be started.
+    /// The epoch ticker thread could not be started.
     #[error("cannot start the scheduler watchdog: {0}")]
     Ticker(std::io::Error),
 }
@@ -104,42 +104,46 @@ pub struct WasmHost {
     engine: Engine,
     cache: CompileCache,
     compiler: Compiler,
-    components: Mutex<BTreeMap<Digest, Arc<Place>>>,
+    components: Mutex<BTreeMap<Digest, Arc<ComponentSlot>>>,
     seats: Seats,
-    lines: Mutex<Lines>,
+    logs: Mutex<LogStore>,
     usage: Usage,
-    tapes: Tapes,
+    recordings: Recordings,
     turn: Budget,
     restore: Budget,
     shows_unknown: AtomicBool,
     _ticker: Ticker,
 }
 
-/// Where a component is, or will be once somebody has compiled it.
-type Place = Mutex<Option<Arc<Loaded>>>;
+/// Holds a component once it has been compiled.
+type ComponentSlot = Mutex<Option<Arc<LoadedScheduler>>>;
 
 impl WasmHost {
-    /// Makes a host: its engine, its cache, and the thread of its guard, which ends with it.
+    /// Creates a host with its engine, its cache and its ticker thread, which stops when it is
+    /// dropped.
     ///
     /// # Errors
-    /// The cache's folder cannot be used, or the machine cannot run the sandbox.
+    /// The cache directory cannot be used, or this platform cannot run the sandbox.
     pub fn new(config: HostConfig) -> Result<Self, HostError> {
         let engine = engine::make().map_err(|error| HostError::Engine(format!("{error:#}")))?;
         let cache =
             CompileCache::open(&config.cache_dir, &engine).map_err(|source| HostError::Cache {
-                folder: config.cache_dir.clone(),
+                directory: config.cache_dir.clone(),
                 source,
             })?;
         let ticker = Ticker::spawn(&engine, config.tick).map_err(HostError::Ticker)?;
-        let budget = |fuel, guard: Duration| Budget { fuel, cpu: guard };
+        let budget = |fuel, cpu_limit: Duration| Budget {
+            fuel,
+            cpu: cpu_limit,
+        };
         Ok(Self {
-            turn: budget(config.turn_fuel, config.turn_guard),
-            restore: budget(config.restore_fuel, config.restore_guard),
+            turn: budget(config.turn_fuel, config.turn_cpu_limit),
+            restore: budget(config.restore_fuel, config.restore_cpu_limit),
             seats: Seats::new(config.warm_instances),
             components: Mutex::default(),
-            lines: Mutex::default(),
+            logs: Mutex::default(),
             usage: Usage::default(),
-            tapes: Tapes::default(),
+            recordings: Recordings::default(),
             engine,
             cache,
             compiler: config.compiler,
@@ -148,29 +152,38 @@ impl WasmHost {
         })
     }
 
-    fn components(&self) -> MutexGuard<'_, BTreeMap<Digest, Arc<Place>>> {
+    fn components(&self) -> MutexGuard<'_, BTreeMap<Digest, Arc<ComponentSlot>>> {
         self.components
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn place(&self, digest: &Digest) -> Arc<Place> {
+    fn slot(&self, digest: &Digest) -> Arc<ComponentSlot> {
         Arc::clone(self.components().entry(digest.clone()).or_default())
     }
 
-    fn loaded(&self, digest: &Digest, call: &'static str) -> Result<Arc<Loaded>, TurnFault> {
+    fn loaded(
+        &self,
+        digest: &Digest,
+        call: &'static str,
+    ) -> Result<Arc<LoadedScheduler>, TurnError> {
         let place = self.components().get(digest).map(Arc::clone);
         place
             .and_then(|place| place.lock().unwrap_or_else(PoisonError::into_inner).clone())
-            .ok_or_else(|| TurnFault::Failed {
+            .ok_or_else(|| TurnError::Failed {
                 call,
                 message: format!("the component {digest} is not loaded"),
             })
     }
 
-    fn make(&self, digest: &Digest, content: &[u8], limits: &Limits) -> Result<Loaded, LoadFault> {
-        let terms = self.compiler.terms();
-        let cached = || self.cache.verdict(&self.engine, digest, &terms);
+    fn load_component(
+        &self,
+        digest: &Digest,
+        content: &[u8],
+        limits: &Limits,
+    ) -> Result<LoadedScheduler, ComponentLoadError> {
+        let limits_key = self.compiler.limits_key();
+        let cached = || self.cache.lookup(&self.engine, digest, &limits_key);
         let mut claim = None;
         let verdict = cached().or_else(|| {
             claim = self.cache.claim(digest);
@@ -178,13 +191,13 @@ impl WasmHost {
             cached()
         });
         let compiled = match verdict {
-            Some(Verdict::Good(compiled)) => compiled,
-            Some(Verdict::Bad(fault)) => return Err(fault),
-            None => self.compile(digest, content, &terms)?,
+            Some(CachedResult::Compiled(compiled)) => compiled,
+            Some(CachedResult::Failure(failure)) => return Err(failure),
+            None => self.compile(digest, content, &limits_key)?,
         };
         drop(claim);
         let code = component::link(&self.engine, &compiled)?;
-        Ok(Loaded {
+        Ok(LoadedScheduler {
             _pin: self.cache.pin(digest),
             ..self.described(code, limits)?
         })
@@ -198,7 +211,7 @@ impl WasmHost {
         &self,
         digest: &Digest,
         native: Arc<dyn Native>,
-    ) -> Result<Description, LoadFault> {
+    ) -> Result<Description, ComponentLoadError> {
         let loaded = self.described(Code::Native(native), &Limits::default())?;
         let description = loaded.description.clone();
         let place = Arc::new(Mutex::new(Some(Arc::new(loaded))));
@@ -206,50 +219,54 @@ impl WasmHost {
         Ok(description)
     }
 
-    /// Says whether new instances are shown numbers and flags that the treaty does not list, as a
-    /// later kernel may: for whoever tries a scheduler.
+    /// Sets whether new instances receive enum values and flags that the scheduler API does not
+    /// list, as a later kernel may send. For testing schedulers.
     pub fn show_unknown(&self, shows: bool) {
         self.shows_unknown.store(shows, Ordering::Relaxed);
     }
 
-    /// Forgets what schedulers have written so far.
-    pub fn forget_lines(&self) {
-        *self.lines.lock().unwrap_or_else(PoisonError::into_inner) = Lines::default();
+    /// Discards the retained scheduler logs.
+    pub fn clear_logs(&self) {
+        *self.logs.lock().unwrap_or_else(PoisonError::into_inner) = LogStore::default();
     }
 
-    fn described(&self, code: Code, limits: &Limits) -> Result<Loaded, LoadFault> {
+    fn described(
+        &self,
+        code: Code,
+        limits: &Limits,
+    ) -> Result<LoadedScheduler, ComponentLoadError> {
         let described = Instance::start(&self.engine, &code, limits, self.restore)
             .and_then(|mut instance| instance.describe(self.restore))
-            .map_err(|fault| LoadFault::BadDescription(fault.to_string()))?;
+            .map_err(|failure| ComponentLoadError::BadDescription(failure.to_string()))?;
         let description = description::parse(&described)
-            .map_err(|reason| LoadFault::BadDescription(text::message(&reason)))?;
-        Ok(Loaded {
+            .map_err(|reason| ComponentLoadError::BadDescription(text::message(&reason)))?;
+        Ok(LoadedScheduler {
             code,
             limits: limits.clone(),
             description,
-            judges: Mutex::default(),
+            validators: Mutex::default(),
             _pin: None,
         })
     }
 
-    /// Asks about one specification. An instance that answers is kept for others; where it fails at
-    /// one of those, the last word is that of an instance which was asked nothing before.
-    fn judge<T>(
+    /// Asks about one specification with a pooled instance. If a reused instance fails, a fresh one
+    /// decides.
+    fn ask_validator<T>(
         &self,
-        loaded: &Loaded,
+        loaded: &LoadedScheduler,
         question: Question,
         arguments: &str,
         read: fn(&str) -> Result<T, String>,
-    ) -> Result<Option<T>, TurnFault> {
-        let ask = |mut judge: Instance| {
-            let answer = judge.judge(question, arguments, read, self.turn)?;
-            let mut judges = loaded.judges();
-            if judges.len() < limits::JUDGES {
-                judges.push(judge);
+    ) -> Result<Option<T>, TurnError> {
+        let ask = |mut validator: Instance| {
+            let answer = validator.ask_optional(question, arguments, read, self.turn)?;
+            let mut validators = loaded.validators();
+            if validators.len() < limits::VALIDATOR_POOL_SIZE {
+                validators.push(validator);
             }
             Ok(answer)
         };
-        let warm = loaded.judges().pop();
+        let warm = loaded.validators().pop();
         if let Some(Ok(answer)) = warm.map(ask) {
             return Ok(answer);
         }
@@ -257,16 +274,16 @@ impl WasmHost {
         ask(fresh)
     }
 
-    /// Carries out one turn with an instance of `seats`. What the scheduler writes is kept for its
-    /// author where the turn is no preview.
-    fn turn_among(
+    /// Runs one turn on an instance from `seats`. The scheduler's logs are retained unless the turn
+    /// is a preview.
+    fn run_turn(
         &self,
         seats: &Seats,
-        loaded: &Loaded,
+        loaded: &LoadedScheduler,
         request: &TurnRequest,
-        keeps_lines: bool,
-        used: &mut Used,
-    ) -> Result<TurnOutcome, TurnFault> {
+        retains_logs: bool,
+        used: &mut TurnUsage,
+    ) -> Result<TurnOutcome, TurnError> {
         if request.is_throw_away {
             return self
                 .restored(loaded, request, false)?
@@ -274,40 +291,41 @@ impl WasmHost {
         }
         let mut lease = seats.lease(&request.seat);
         let mut instance = match lease.take() {
-            Some(warm) if warm.is_fit_for(request) => warm.instance,
+            Some(warm) if warm.is_reusable_for(request) => warm.instance,
             _ => {
                 used.is_restored = true;
-                self.restored(loaded, request, keeps_lines)?
+                self.restored(loaded, request, retains_logs)?
             }
         };
         let outcome = instance.turn(request, self.turn);
         used.fuel = outcome.as_ref().ok().map(|outcome| outcome.fuel);
         used.memory = instance.memory();
-        if keeps_lines {
+        if retains_logs {
             match &outcome {
-                Ok(outcome) => self.keep_lines(request, outcome.log.clone(), None),
-                Err(fault) => self.keep_lines(request, instance.take_lines(), Some(fault)),
+                Ok(outcome) => self.retain_logs(request, outcome.log.clone(), None),
+                Err(failure) => self.retain_logs(request, instance.take_logs(), Some(failure)),
             }
         }
         let outcome = outcome?;
-        // What has said more than was noted believes what is not so.
+        // After a truncated turn the instance assumes effects that were dropped, so it is not
+        // reused.
         if !instance.is_full {
-            lease.keep(Warm::new(instance, request, &outcome));
+            lease.keep(WarmInstance::new(instance, request, &outcome));
         }
         Ok(outcome)
     }
 
-    /// Compiles a component, and keeps what came of it.
+    /// Compiles a component and caches the result.
     fn compile(
         &self,
         digest: &Digest,
         content: &[u8],
-        terms: &str,
-    ) -> Result<Component, LoadFault> {
-        let held = Digest::of(content);
-        if held != *digest {
-            return Err(LoadFault::NotAComponent(format!(
-                "its digest is {held}, not {digest}"
+        limits_key: &str,
+    ) -> Result<Component, ComponentLoadError> {
+        let actual = Digest::of(content);
+        if actual != *digest {
+            return Err(ComponentLoadError::NotAComponent(format!(
+                "its digest is {actual}, not {digest}"
             )));
         }
         tracing::info!(component = %digest, bytes = content.len(), "compiling a scheduler");
@@ -319,18 +337,18 @@ impl WasmHost {
             .and_then(|code| {
                 trusted::component(&self.engine, &code)
                     .map(|component| (component, code))
-                    .map_err(|error| CompileFault::Machine(format!("{error:#}")))
+                    .map_err(|error| CompileFailure::Host(format!("{error:#}")))
             });
         match compiled {
             Ok((component, code)) => {
                 self.cache.put(digest, &code);
                 Ok(component)
             }
-            Err(fault) => {
-                if let CompileFault::Component(fault) = &fault {
-                    self.cache.put_bad(digest, terms, fault);
+            Err(failure) => {
+                if let CompileFailure::Component(failure) = &failure {
+                    self.cache.put_failure(digest, limits_key, failure);
                 }
-                Err(fault.into_load_fault())
+                Err(failure.into_load_error())
             }
         }
     }
@@ -338,31 +356,31 @@ impl WasmHost {
     /// Makes an instance and restores it from the request's view.
     fn restored(
         &self,
-        loaded: &Loaded,
+        loaded: &LoadedScheduler,
         request: &TurnRequest,
-        keeps_lines: bool,
-    ) -> Result<Instance, TurnFault> {
+        retains_logs: bool,
+    ) -> Result<Instance, TurnError> {
         let mut instance =
             Instance::start(&self.engine, &loaded.code, &request.limits, self.restore)?;
         instance.show_unknown(self.shows_unknown.load(Ordering::Relaxed));
-        if let Err(fault) = instance.restore(request, self.restore) {
-            if keeps_lines {
-                self.keep_lines(request, instance.take_lines(), Some(&fault));
+        if let Err(failure) = instance.restore(request, self.restore) {
+            if retains_logs {
+                self.retain_logs(request, instance.take_logs(), Some(&failure));
             }
-            return Err(fault);
+            return Err(failure);
         }
         Ok(instance)
     }
 
-    /// Keeps what was written for the author.
-    fn keep_lines(
+    /// Retains log lines for the scheduler's author.
+    fn retain_logs(
         &self,
         request: &TurnRequest,
-        lines: Vec<(LogLevel, String)>,
-        fault: Option<&TurnFault>,
+        logs: Vec<(LogLevel, String)>,
+        failure: Option<&TurnError>,
     ) {
-        let mut kept = self.lines.lock().unwrap_or_else(PoisonError::into_inner);
-        kept.keep(request, lines, fault);
+        let mut kept = self.logs.lock().unwrap_or_else(PoisonError::into_inner);
+        kept.append(request, logs, failure);
     }
 }
 
@@ -372,30 +390,30 @@ impl SchedulerHost for WasmHost {
         digest: &Digest,
         component: &[u8],
         limits: &Limits,
-    ) -> Result<Description, LoadFault> {
-        let place = self.place(digest);
-        // Held while compiling: whoever loads the same component meanwhile gets the result.
+    ) -> Result<Description, ComponentLoadError> {
+        let place = self.slot(digest);
+        // Held while compiling, so that concurrent loads of the same component share the result.
         let mut content = place.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(loaded) = content.as_ref() {
             return Ok(loaded.description.clone());
         }
-        match self.make(digest, component, limits) {
+        match self.load_component(digest, component, limits) {
             Ok(loaded) => {
                 let description = loaded.description.clone();
                 tracing::info!(component = %digest, framework = %description.name, version = %description.version, "loaded a scheduler");
                 *content = Some(Arc::new(loaded));
-                // Another caller's failure may have taken the place away meanwhile.
+                // Another caller's failure may have removed the slot meanwhile.
                 self.components().insert(digest.clone(), Arc::clone(&place));
                 Ok(description)
             }
-            Err(fault) => {
+            Err(failure) => {
                 self.components().remove(digest);
-                Err(fault)
+                Err(failure)
             }
         }
     }
 
-    /// The compiled form stays on disk.
+    /// The compiled code stays in the disk cache.
     fn unload(&self, component: &Digest) {
         let unloaded = self.components().remove(component);
         drop(unloaded);
@@ -407,7 +425,7 @@ impl SchedulerHost for WasmHost {
         component: &Digest,
         kind: &str,
         spec: &str,
-    ) -> Result<Vec<Problem>, TurnFault> {
+    ) -> Result<Vec<Problem>, TurnError> {
         self.validate_change(component, kind, spec, None)
     }
 
@@ -417,24 +435,30 @@ impl SchedulerHost for WasmHost {
         kind: &str,
         spec: &str,
         before: Option<&str>,
-    ) -> Result<Vec<Problem>, TurnFault> {
+    ) -> Result<Vec<Problem>, TurnError> {
         let loaded = self.loaded(component, "validate")?;
-        let asked = question::about_spec(kind, spec, before);
-        let own = self.judge(&loaded, Question::Validate, &asked, question::problems)?;
+        let arguments = question::validate_arguments(kind, spec, before);
+        let own =
+            self.ask_validator(&loaded, Question::Validate, &arguments, question::problems)?;
         let own = own.unwrap_or_default();
         let described = loaded.description.kinds.iter().find(|it| it.kind == kind);
-        let (whole, mut fault) = (serde_json::from_str(spec).unwrap_or_default(), None);
+        let (whole, mut failure) = (serde_json::from_str(spec).unwrap_or_default(), None);
         let mut problems = template::problems(&whole, described, |place| {
-            if fault.is_some() {
+            if failure.is_some() {
                 return None;
             }
-            let asked = question::about_template(kind, spec, place);
-            let given = self.judge(&loaded, Question::Variables, &asked, question::variables);
-            given.map_err(|it| fault = Some(it)).ok().flatten()
+            let arguments = question::variables_arguments(kind, spec, place);
+            let given = self.ask_validator(
+                &loaded,
+                Question::Variables,
+                &arguments,
+                question::variables,
+            );
+            given.map_err(|it| failure = Some(it)).ok().flatten()
         });
-        // Of a specification that it refuses, a scheduler need not know the variables.
-        if let Some(fault) = fault.filter(|_| own.is_empty()) {
-            return Err(fault);
+        // A scheduler need not report the variables of a specification that it rejects.
+        if let Some(failure) = failure.filter(|_| own.is_empty()) {
+            return Err(failure);
         }
         problems.extend(own);
         if problems.is_empty() {
@@ -444,11 +468,11 @@ impl SchedulerHost for WasmHost {
         Ok(problems)
     }
 
-    fn turn(&self, request: &TurnRequest) -> Result<TurnOutcome, TurnFault> {
-        let (began, mut used) = (Instant::now(), Used::default());
+    fn turn(&self, request: &TurnRequest) -> Result<TurnOutcome, TurnError> {
+        let (began, mut used) = (Instant::now(), TurnUsage::default());
         let loaded = self.loaded(&request.component, "turn")?;
-        let taped = self.tapes.wants(&request.seat);
-        let recorder = taped
+        let recording = self.recordings.status(&request.seat);
+        let recorder = recording
             .filter(|_| !request.is_throw_away)
             .map(|(format, is_first)| {
                 if is_first {
@@ -457,9 +481,9 @@ impl SchedulerHost for WasmHost {
                 (format.begin)(request)
             });
         let shown = recorder.as_ref().map_or(request, |it| it.request());
-        let outcome = self.turn_among(&self.seats, &loaded, shown, true, &mut used);
+        let outcome = self.run_turn(&self.seats, &loaded, shown, true, &mut used);
         if let Some(recorder) = recorder {
-            self.tapes.add(recorder, used.is_restored, &outcome);
+            self.recordings.add(recorder, used.is_restored, &outcome);
         }
         if !request.is_throw_away {
             self.usage.add(request, &used, began.elapsed());
@@ -468,11 +492,11 @@ impl SchedulerHost for WasmHost {
     }
 
     fn record(&self, seat: &SeatId, format: Option<RecordingFormat>) -> bool {
-        self.tapes.switch(seat, format)
+        self.recordings.set_format(seat, format)
     }
 
     fn recording(&self, seat: &SeatId) -> Option<Vec<u8>> {
-        self.tapes.of(seat)
+        self.recordings.export(seat)
     }
 
     fn usage(&self) -> Vec<(SeatId, SeatUsage)> {
@@ -482,17 +506,17 @@ impl SchedulerHost for WasmHost {
     fn query(
         &self,
         request: &TurnRequest,
-        verb: &str,
+        command: &str,
         arguments: &str,
-    ) -> Result<String, TurnFault> {
+    ) -> Result<String, TurnError> {
         let loaded = self.loaded(&request.component, "query")?;
         self.restored(&loaded, request, false)?
-            .query(request, verb, arguments, self.turn)
+            .query(request, command, arguments, self.turn)
     }
 
     fn log_lines(&self, framework: &ObjectKey, namespace: Option<&Namespace>) -> Vec<LogLine> {
-        let kept = self.lines.lock().unwrap_or_else(PoisonError::into_inner);
-        kept.of(framework, namespace)
+        let kept = self.logs.lock().unwrap_or_else(PoisonError::into_inner);
+        kept.for_framework(framework, namespace)
     }
 
     fn drop_instance(&self, seat: &SeatId) {
@@ -500,7 +524,7 @@ impl SchedulerHost for WasmHost {
     }
 
     fn fork(&self) -> Box<dyn ForkTurns + '_> {
-        Box::new(OnFork {
+        Box::new(ForkHost {
             host: self,
             seats: Seats::new(limits::FORK_INSTANCES),
             own: BTreeMap::new(),
@@ -509,31 +533,37 @@ impl SchedulerHost for WasmHost {
 }
 
 /// The instances of one fork.
-struct OnFork<'a> {
+struct ForkHost<'a> {
     host: &'a WasmHost,
     seats: Seats,
-    /// Components that nobody else has.
-    own: BTreeMap<Digest, Arc<Loaded>>,
+    /// Components loaded only for this fork.
+    own: BTreeMap<Digest, Arc<LoadedScheduler>>,
 }
 
-impl ForkTurns for OnFork<'_> {
+impl ForkTurns for ForkHost<'_> {
     fn load(
         &mut self,
         digest: &Digest,
         component: &[u8],
         limits: &Limits,
-    ) -> Result<Description, LoadFault> {
-        let loaded = self.host.make(digest, component, limits)?;
+    ) -> Result<Description, ComponentLoadError> {
+        let loaded = self.host.load_component(digest, component, limits)?;
         let description = loaded.description.clone();
         self.own.insert(digest.clone(), Arc::new(loaded));
         Ok(description)
     }
 
-    fn turn(&self, request: &TurnRequest) -> Result<TurnOutcome, TurnFault> {
+    fn turn(&self, request: &TurnRequest) -> Result<TurnOutcome, TurnError> {
         let loaded = match self.own.get(&request.component) {
             Some(own) => Arc::clone(own),
             None => self.host.loaded(&request.component, "turn")?,
         };
-        (self.host).turn_among(&self.seats, &loaded, request, false, &mut Used::default())
+        (self.host).run_turn(
+            &self.seats,
+            &loaded,
+            request,
+            false,
+            &mut TurnUsage::default(),
+        )
     }
 }

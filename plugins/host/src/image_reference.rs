@@ -5,7 +5,7 @@ use kelson_model::id::Digest;
 const MAX_NAME: usize = 255;
 const MAX_TAG: usize = 128;
 
-/// Says which part of a reference is malformed, and how to write it.
+/// Returns a hint about the malformed part of a reference, if any.
 pub(crate) fn syntax_error(reference: &str) -> Option<&'static str> {
     if reference.contains("://") {
         return Some("remove the URL scheme, as in registry.example/web:1.4");

@@ -1,4 +1,4 @@
-//! One instance of a scheduler: what is laid out for each call, and what is taken from it.
+//! A scheduler instance: prepares the inputs of each call and collects its results.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use kelson_model::framework::{Limits, LogLevel};
 use kelson_model::id::Digest;
 use kelson_model::time::ClusterTime;
-use kelson_scheduler_api::{Op, SeatRows, TurnFault, TurnOutcome, TurnRequest};
+use kelson_scheduler_api::{Op, SeatRows, TurnError, TurnOutcome, TurnRequest};
 use wasmtime::Engine;
 
 use crate::clock::Clock;
@@ -14,18 +14,18 @@ use crate::component::Code;
 use crate::guest::{Export, Guest};
 use crate::limits;
 use crate::outcome::Outcome;
-use crate::question::{Question, UNKNOWN, about_verb};
-use crate::sandbox::{Call, Said, Sandbox};
+use crate::question::{Question, UNKNOWN, query_arguments};
+use crate::sandbox::{Call, OutputSize, Sandbox};
 use crate::state::State;
-use crate::tables::{Tables, Unknown};
+use crate::tables::{Tables, UnknownValues};
 use crate::text;
 
-/// What one call may use.
+/// The resource budget of one call.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Budget {
-    /// Units of fuel, before what the rows add.
+    /// Base fuel, before the per-row allowance.
     pub(crate) fuel: u64,
-    /// Time of a processor.
+    /// CPU time.
     pub(crate) cpu: Duration,
 }
 
@@ -37,46 +37,46 @@ impl Budget {
                 .fuel
                 .saturating_add(rows.saturating_mul(limits::FUEL_PER_ROW)),
             cpu: self.cpu.saturating_add(
-                limits::GUARD_PER_ROW.saturating_mul(u32::try_from(rows).unwrap_or(u32::MAX)),
+                limits::CPU_TIME_PER_ROW.saturating_mul(u32::try_from(rows).unwrap_or(u32::MAX)),
             ),
         }
     }
 }
 
-/// An instance. After a fault it must not be called again.
+/// A scheduler instance. It must not be called again after a failure.
 pub(crate) struct Instance {
     guest: Guest,
     limits: Limits,
-    /// Rows that it was restored from and has taken no turn on: all of them are news to that one.
-    news: usize,
-    /// Whether its last turn said more than was noted: what it believes then is not so.
+    /// The rows that it was restored from. They count towards the budget of its first turn.
+    restored_rows: usize,
+    /// Whether its last turn was truncated, which leaves its state inconsistent with the kernel's.
     pub(crate) is_full: bool,
 }
 
 impl Instance {
-    /// Makes an instance that has not been called.
+    /// Creates a fresh instance.
     pub(crate) fn start(
         engine: &Engine,
         code: &Code,
         limits: &Limits,
         budget: Budget,
-    ) -> Result<Self, TurnFault> {
+    ) -> Result<Self, TurnError> {
         Ok(Self {
             guest: Guest::start(engine, code, Sandbox::new(limits), budget)?,
             limits: limits.clone(),
-            news: 0,
+            restored_rows: 0,
             is_full: false,
         })
     }
 
-    /// Says whether it is shown numbers and flags that the treaty does not list.
+    /// Sets whether it receives enum values and flags that the scheduler API does not list.
     pub(crate) fn show_unknown(&mut self, shows: bool) {
-        self.guest.sandbox().unknown = Unknown(shows);
+        self.guest.sandbox().unknown = UnknownValues(shows);
     }
 
     /// How many bytes of memory it holds.
     pub(crate) fn memory(&mut self) -> usize {
-        self.guest.sandbox().memory.held()
+        self.guest.sandbox().memory.used()
     }
 
     /// Asks a question about the framework.
@@ -85,40 +85,41 @@ impl Instance {
         question: Question,
         arguments: &str,
         budget: Budget,
-    ) -> Result<String, TurnFault> {
+    ) -> Result<String, TurnError> {
         let call = Call::Ask(question);
         let (answer, _) = self.guest.call(Export::Ask(question, arguments), budget)?;
         let answer = answer.map_err(|message| failed(call, &message))?;
-        let (bytes, most) = (answer.len(), limits::ANSWER_BYTES);
-        if bytes > most {
-            let reason = format!("has {bytes} bytes, more than {most}");
+        let (bytes, max) = (answer.len(), limits::ANSWER_BYTES);
+        if bytes > max {
+            let reason = format!("has {bytes} bytes, more than {max}");
             return Err(unreadable(question, &reason));
         }
         Ok(answer)
     }
 
-    /// Asks what it is.
-    pub(crate) fn describe(&mut self, budget: Budget) -> Result<String, TurnFault> {
+    /// Requests the framework's description.
+    pub(crate) fn describe(&mut self, budget: Budget) -> Result<String, TurnError> {
         self.ask(Question::Describe, "{}", budget)
     }
 
-    /// Asks about one specification, and reads the answer; none where it does not know the
-    /// question.
-    pub(crate) fn judge<T>(
+    /// Asks about one specification and parses the answer. Returns `None` if the scheduler does not
+    /// support the question.
+    pub(crate) fn ask_optional<T>(
         &mut self,
         question: Question,
         arguments: &str,
         read: fn(&str) -> Result<T, String>,
         budget: Budget,
-    ) -> Result<Option<T>, TurnFault> {
+    ) -> Result<Option<T>, TurnError> {
         let answer = self.ask(question, arguments, budget);
-        // Nobody reads what it writes here, and it explains no fault at the next specification.
-        self.take_lines();
+        // Discard these logs, so that they are not attributed to a failure on the next
+        // specification.
+        self.take_logs();
         match answer {
             Ok(answer) => (read(&answer).map(Some))
                 .map_err(|reason| unreadable(question, &format!("cannot be read: {reason}"))),
-            Err(TurnFault::Failed { message, .. }) if message == UNKNOWN => Ok(None),
-            Err(fault) => Err(fault),
+            Err(TurnError::Failed { message, .. }) if message == UNKNOWN => Ok(None),
+            Err(failure) => Err(failure),
         }
     }
 
@@ -127,40 +128,40 @@ impl Instance {
         &mut self,
         request: &TurnRequest,
         budget: Budget,
-    ) -> Result<(), TurnFault> {
-        self.lay_out(request, request.view.all_rows());
+    ) -> Result<(), TurnError> {
+        self.prepare_inputs(request, request.view.all_rows());
         let rows = self.guest.sandbox().tables.row_count();
         let (answer, fuel) = self.guest.call(Export::Restore, budget.with_rows(rows))?;
         self.clear();
-        self.news = rows;
+        self.restored_rows = rows;
         tracing::debug!(seat = %request.seat, rows, fuel, "restored a scheduler's instance");
         answer
             .map(drop)
             .map_err(|message| failed(Call::Restore, &message))
     }
 
-    /// Carries out one turn.
+    /// Runs one turn.
     pub(crate) fn turn(
         &mut self,
         request: &TurnRequest,
         budget: Budget,
-    ) -> Result<TurnOutcome, TurnFault> {
-        self.lay_out(request, request.changed.clone());
+    ) -> Result<TurnOutcome, TurnError> {
+        self.prepare_inputs(request, request.changed.clone());
         let sandbox = self.guest.sandbox();
         sandbox.tables.offers = request.offers.clone();
         sandbox.tables.refusals = request.refusals.clone();
         sandbox.tables.calls = request.calls.clone();
         sandbox.tables.messages = request.messages.clone();
         sandbox.outcome = Outcome::new(&request.offers, request.limits.operations);
-        sandbox.said = Said::default();
-        let rows = sandbox.tables.row_count() + std::mem::take(&mut self.news);
+        sandbox.output_size = OutputSize::default();
+        let rows = sandbox.tables.row_count() + std::mem::take(&mut self.restored_rows);
         let export = Export::Turn(request.now.0, request.seed, request.turn_no);
         let (answer, fuel) = self.guest.call(export, budget.with_rows(rows))?;
         answer.map_err(|message| failed(Call::Turn, &message))?;
         let sandbox = self.guest.sandbox();
         let outcome = std::mem::take(&mut sandbox.outcome);
         let state = std::mem::take(&mut sandbox.state);
-        let said = std::mem::take(&mut sandbox.said);
+        let size = std::mem::take(&mut sandbox.output_size);
         let mut outcome = TurnOutcome {
             operations: outcome.operations,
             writes: state.into_writes(),
@@ -170,11 +171,11 @@ impl Instance {
             wake_at_wall: outcome.wake_at_wall,
             log: Vec::new(),
             fuel,
-            is_full: said.full().is_some(),
+            is_full: size.full().is_some(),
         };
         self.is_full = outcome.is_full;
-        if let Some(limit) = said.full() {
-            cut(&mut outcome, &said, limit, request.now)?;
+        if let Some(limit) = size.full() {
+            truncate_outcome(&mut outcome, &size, limit, request.now)?;
         }
         let log = self.guest.sandbox().log.take();
         outcome.log.splice(0..0, log);
@@ -182,28 +183,32 @@ impl Instance {
         Ok(outcome)
     }
 
-    /// Takes the lines that it wrote in a call which was void.
-    pub(crate) fn take_lines(&mut self) -> Vec<(LogLevel, String)> {
+    /// Takes the log lines of an aborted call.
+    pub(crate) fn take_logs(&mut self) -> Vec<(LogLevel, String)> {
         self.guest.sandbox().log.take()
     }
 
-    /// Asks a read-only verb; it sees all rows.
+    /// Runs a read-only query, which sees all rows.
     pub(crate) fn query(
         &mut self,
         request: &TurnRequest,
-        verb: &str,
+        command: &str,
         arguments: &str,
         budget: Budget,
-    ) -> Result<String, TurnFault> {
-        self.lay_out(request, request.view.all_rows());
+    ) -> Result<String, TurnError> {
+        self.prepare_inputs(request, request.view.all_rows());
         let budget = budget.with_rows(self.guest.sandbox().tables.row_count());
-        let answer = self.ask(Question::Query, &about_verb(verb, arguments), budget)?;
+        let answer = self.ask(
+            Question::Query,
+            &query_arguments(command, arguments),
+            budget,
+        )?;
         serde_json::from_str::<serde::de::IgnoredAny>(&answer)
             .map_err(|error| unreadable(Question::Query, &format!("is not JSON: {error}")))?;
         Ok(answer)
     }
 
-    fn lay_out(&mut self, request: &TurnRequest, rows: SeatRows) {
+    fn prepare_inputs(&mut self, request: &TurnRequest, rows: SeatRows) {
         let sandbox = self.guest.sandbox();
         sandbox.memory.set_view(Some(Arc::clone(&request.view)));
         sandbox.tables = Tables {
@@ -213,10 +218,10 @@ impl Instance {
             ..Tables::default()
         };
         sandbox.state = State::new(request.pairs.clone(), &request.limits);
-        sandbox.clock = Clock::of(request);
+        sandbox.clock = Clock::from_request(request);
     }
 
-    /// Leaves nothing of the call behind, so that an idle instance holds no rows.
+    /// Clears the call's data, so that an idle instance holds no rows.
     fn clear(&mut self) {
         let sandbox = self.guest.sandbox();
         sandbox.memory.set_view(None);
@@ -227,29 +232,28 @@ impl Instance {
     }
 }
 
-/// Makes a whole of what a full turn has said: without the groups of which a part is missing, and
-/// with the wish for the next turn. State that is written alone does not count: it would say that
-/// is done what was not noted. Where nothing is left, the turn is void: what it says first is
-/// larger than any turn.
-fn cut(
+/// Makes the outcome of a full turn consistent: drops incomplete groups and requests another turn.
+/// Ungrouped state writes are also dropped, because they could record dropped operations as done.
+/// If nothing remains, the turn is aborted, since its first output exceeds any turn.
+fn truncate_outcome(
     outcome: &mut TurnOutcome,
-    said: &Said,
+    size: &OutputSize,
     limit: &str,
     now: ClusterTime,
-) -> Result<(), TurnFault> {
+) -> Result<(), TurnError> {
     outcome
         .operations
-        .retain(|operation| !said.is_cut(operation.group));
+        .retain(|operation| !size.is_truncated(operation.group));
     outcome
         .writes
-        .retain(|write| write.group != 0 && !said.is_cut(write.group));
+        .retain(|write| write.group != 0 && !size.is_truncated(write.group));
     let is_empty = outcome.operations.is_empty()
         && outcome.writes.is_empty()
         && outcome.demand.is_none()
         && outcome.demand_changes.is_empty();
     if is_empty {
         let message = text::message(limit, limits::MESSAGE_BYTES);
-        return Err(TurnFault::Malformed { message });
+        return Err(TurnError::Malformed { message });
     }
     outcome.wake_at = Some(now);
     let line =
@@ -258,34 +262,33 @@ fn cut(
     Ok(())
 }
 
-/// Says what is wrong with an answer.
-fn unreadable(question: Question, reason: &str) -> TurnFault {
+/// The error for a malformed answer.
+fn unreadable(question: Question, reason: &str) -> TurnError {
     let message = format!("the answer to {} {reason}", question.name());
-    TurnFault::Malformed {
+    TurnError::Malformed {
         message: text::message(&message, limits::MESSAGE_BYTES),
     }
 }
 
-fn failed(call: Call, message: &str) -> TurnFault {
-    TurnFault::Failed {
+fn failed(call: Call, message: &str) -> TurnError {
+    TurnError::Failed {
         call: call.name(),
         message: text::message(message, limits::MESSAGE_BYTES),
     }
 }
 
-/// An instance that has taken turns, and what it knows.
-pub(crate) struct Warm {
+/// An instance that has run turns, with the inputs that its state reflects.
+pub(crate) struct WarmInstance {
     pub(crate) instance: Instance,
     component: Digest,
     config: Arc<str>,
     last_turn: u64,
-    /// Whether the last turn wished for nothing that could have become true without a new turn
-    /// number.
+    /// Whether the last turn requested nothing that needs a new turn number to take effect.
     was_idle: bool,
 }
 
-impl Warm {
-    /// Remembers an instance that has just carried out `request`.
+impl WarmInstance {
+    /// Wraps an instance that has just run `request`.
     pub(crate) fn new(instance: Instance, request: &TurnRequest, outcome: &TurnOutcome) -> Self {
         Self {
             instance,
@@ -301,11 +304,11 @@ impl Warm {
         self.component == *component
     }
 
-    /// Whether what it knows is what a restored instance would know before `request`.
+    /// Whether its state equals that of an instance restored for `request`.
     ///
-    /// The turn must be the next one. A turn that changed nothing writes no entry and takes no
-    /// number, so its number may come again.
-    pub(crate) fn is_fit_for(&self, request: &TurnRequest) -> bool {
+    /// The turn must be the next one. A turn that changed nothing writes no entry and consumes no
+    /// number, so its number may repeat.
+    pub(crate) fn is_reusable_for(&self, request: &TurnRequest) -> bool {
         let is_next = request.turn_no == self.last_turn.saturating_add(1)
             || (self.was_idle && request.turn_no == self.last_turn);
         is_next
@@ -336,18 +339,18 @@ mod tests {
     }
 
     #[test]
-    fn the_guard_stands_above_the_fuel_however_many_rows_are_shown() {
+    fn the_cpu_limit_exceeds_the_fuel_for_any_number_of_rows() {
         let turn = Budget {
             fuel: limits::TURN_FUEL,
-            cpu: limits::TURN_GUARD,
+            cpu: limits::TURN_CPU_LIMIT,
         };
         let restore = Budget {
             fuel: limits::RESTORE_FUEL,
-            cpu: limits::RESTORE_GUARD,
+            cpu: limits::RESTORE_CPU_LIMIT,
         };
         for rows in [0, 1_000_000] {
             for budget in [turn, restore].map(|budget| budget.with_rows(rows)) {
-                // A core gets through two thousand units in a microsecond.
+                // A core consumes two thousand units per microsecond.
                 let fuel = Duration::from_micros(budget.fuel / 2000);
                 assert!(budget.cpu > fuel * 3, "{rows}: {budget:?}");
             }
@@ -355,12 +358,12 @@ mod tests {
     }
 
     #[test]
-    fn state_that_was_written_alone_does_not_count_in_a_full_turn() {
-        let mut said = Said::default();
+    fn ungrouped_state_writes_are_dropped_from_a_full_turn() {
+        let mut size = OutputSize::default();
         for group in [0, 1, 2] {
-            assert!(said.takes(group, 10));
+            assert!(size.try_add(group, 10));
         }
-        said.fill(2, || "too much".to_owned());
+        size.mark_full(2, || "too much".to_owned());
         let mut outcome = TurnOutcome {
             operations: vec![Operation {
                 group: 0,
@@ -370,7 +373,7 @@ mod tests {
             ..TurnOutcome::default()
         };
         let now = ClusterTime(7);
-        cut(&mut outcome, &said, "too much", now).unwrap();
+        truncate_outcome(&mut outcome, &size, "too much", now).unwrap();
         assert_eq!(outcome.writes, [write(1)]);
         assert_eq!((outcome.operations.len(), outcome.wake_at), (1, Some(now)));
         // Nothing is left of a turn that wrote nothing but state.
@@ -378,7 +381,7 @@ mod tests {
             writes: vec![write(0)],
             ..TurnOutcome::default()
         };
-        let void = cut(&mut alone, &said, "too much", now);
-        assert!(matches!(void, Err(TurnFault::Malformed { .. })));
+        let void = truncate_outcome(&mut alone, &size, "too much", now);
+        assert!(matches!(void, Err(TurnError::Malformed { .. })));
     }
 }

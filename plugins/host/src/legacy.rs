@@ -15,7 +15,7 @@ use crate::bindings::tables::Host;
 use crate::guest::{Answer, Export};
 use crate::question::{Question, UNKNOWN};
 use crate::sandbox::Sandbox;
-use crate::tables::Unknown;
+use crate::tables::UnknownValues;
 
 const SCHEDULER: &str = "kelson:scheduler/scheduler@0.1.0";
 /// The linker resolves imports of 0.1.0 to this instance, so it must name the version in `wit/`.
@@ -87,7 +87,7 @@ pub(crate) fn call(
     export: Export<'_>,
 ) -> wasmtime::Result<Answer> {
     // That API did not require schedulers to tolerate unlisted numbers.
-    store.data_mut().unknown = Unknown(false);
+    store.data_mut().unknown = UnknownValues(false);
     let result: Result<(), String> = match export {
         Export::Ask(question, about) => return ask(store, instance, question, about),
         Export::Restore => invoke(store, instance, "restore", ())?,

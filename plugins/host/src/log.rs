@@ -1,4 +1,4 @@
-//! The import `log`: lines for the author of a framework.
+//! Implements the `log` import, which collects lines for a framework's author.
 
 use kelson_model::framework::LogLevel;
 
@@ -7,7 +7,7 @@ use crate::limits;
 use crate::sandbox::Sandbox;
 use crate::text;
 
-/// The lines of one turn, as many as are kept.
+/// The log lines of one turn, up to the limit.
 #[derive(Debug, Default)]
 pub(crate) struct Log {
     lines: Vec<(LogLevel, String)>,
@@ -24,15 +24,15 @@ impl Log {
         }
     }
 
-    /// The last line, if it tells of an error: what a scheduler says before it gives up.
-    pub(crate) fn last_words(&self) -> Option<&str> {
+    /// The last line, if it is an error. A scheduler logs one before it traps.
+    pub(crate) fn last_error(&self) -> Option<&str> {
         match self.lines.last() {
             Some((LogLevel::Error, line)) => Some(line),
             _ => None,
         }
     }
 
-    /// Takes the lines, with one more where some were dropped.
+    /// Takes the lines, adding a count of any dropped ones.
     pub(crate) fn take(&mut self) -> Vec<(LogLevel, String)> {
         let Self { mut lines, dropped } = std::mem::take(self);
         if dropped > 0 {
@@ -45,7 +45,7 @@ impl Log {
 impl bindings::log::Host for Sandbox {
     fn write(&mut self, level: u32, line: String) -> wasmtime::Result<()> {
         self.meter.charge(line.len())?;
-        self.log.write(LogLevel::of(level), &line);
+        self.log.write(LogLevel::from_number(level), &line);
         Ok(())
     }
 }
@@ -55,12 +55,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_an_error_is_taken_for_last_words() {
+    fn only_a_final_error_line_is_the_last_error() {
         let mut log = Log::default();
-        assert_eq!(log.last_words(), None);
-        log.write(LogLevel::of(9), "out of birds");
-        assert_eq!(log.last_words(), Some("out of birds"));
+        assert_eq!(log.last_error(), None);
+        log.write(LogLevel::from_number(9), "out of birds");
+        assert_eq!(log.last_error(), Some("out of birds"));
         log.write(LogLevel::Warn, "nothing more to say");
-        assert_eq!(log.last_words(), None);
+        assert_eq!(log.last_error(), None);
     }
 }

@@ -1,5 +1,5 @@
-//! The limit of memory: what all linear memories and tables of one instance may hold together. Who
-//! schedules more tasks may hold more.
+//! Limits the total size of an instance's linear memories and tables. The memory limit grows with
+//! the number of tasks.
 
 use std::sync::Arc;
 
@@ -8,14 +8,14 @@ use wasmtime::ResourceLimiter;
 
 use crate::limits;
 
-/// Counts what an instance holds and says no at the limit.
+/// Tracks an instance's memory and denies growth beyond the limit.
 pub(crate) struct MemoryLimit {
     bytes: usize,
-    /// The rows that allow more, while a call can see them.
+    /// The view whose rows raise the limit during a call.
     view: Option<Arc<dyn SeatView>>,
-    /// How much more, where the call came to need it.
+    /// The per-row allowance, computed when first needed.
     for_rows: Option<usize>,
-    held: usize,
+    used: usize,
     elements: usize,
     is_denied: bool,
 }
@@ -27,34 +27,34 @@ impl MemoryLimit {
             bytes: usize::try_from(bytes).unwrap_or(usize::MAX),
             view: None,
             for_rows: None,
-            held: 0,
+            used: 0,
             elements: 0,
             is_denied: false,
         }
     }
 
-    /// Whether anything was denied since [`Self::forgive`].
+    /// Whether any growth was denied since [`Self::begin_call`].
     pub(crate) fn is_denied(&self) -> bool {
         self.is_denied
     }
 
-    /// How many bytes are held.
-    pub(crate) fn held(&self) -> usize {
-        self.held
+    /// The bytes in use.
+    pub(crate) fn used(&self) -> usize {
+        self.used
     }
 
-    /// Says whose rows count, for the calls that follow.
+    /// Sets the view whose rows count for later calls.
     pub(crate) fn set_view(&mut self, view: Option<Arc<dyn SeatView>>) {
         self.view = view;
     }
 
     /// Begins a new call.
-    pub(crate) fn forgive(&mut self) {
+    pub(crate) fn begin_call(&mut self) {
         self.is_denied = false;
         self.for_rows = None;
     }
 
-    /// How many bytes may be held now.
+    /// The current limit, in bytes.
     pub(crate) fn allowed(&mut self) -> usize {
         let rows = || self.view.as_ref().map_or(0, |view| view.row_count());
         let for_rows = self
@@ -64,10 +64,10 @@ impl MemoryLimit {
     }
 }
 
-/// What is held after a growth from `current` to `desired`, if that is within `limit`.
-fn grown(held: usize, current: usize, desired: usize, limit: usize) -> Option<usize> {
-    let held = held.checked_add(desired.saturating_sub(current))?;
-    (held <= limit).then_some(held)
+/// The total after growing from `current` to `desired`, if it is within `limit`.
+fn grown(used: usize, current: usize, desired: usize, limit: usize) -> Option<usize> {
+    let used = used.checked_add(desired.saturating_sub(current))?;
+    (used <= limit).then_some(used)
 }
 
 impl ResourceLimiter for MemoryLimit {
@@ -77,12 +77,12 @@ impl ResourceLimiter for MemoryLimit {
         desired: usize,
         _maximum: Option<usize>,
     ) -> wasmtime::Result<bool> {
-        // Rows are counted only where they matter.
-        let held = grown(self.held, current, desired, self.bytes)
-            .or_else(|| grown(self.held, current, desired, self.allowed()));
-        self.is_denied |= held.is_none();
-        self.held = held.unwrap_or(self.held);
-        Ok(held.is_some())
+        // Count the rows only if the base limit is exceeded.
+        let used = grown(self.used, current, desired, self.bytes)
+            .or_else(|| grown(self.used, current, desired, self.allowed()));
+        self.is_denied |= used.is_none();
+        self.used = used.unwrap_or(self.used);
+        Ok(used.is_some())
     }
 
     fn table_growing(
@@ -98,15 +98,15 @@ impl ResourceLimiter for MemoryLimit {
     }
 
     fn instances(&self) -> usize {
-        limits::PARTS
+        limits::CORE_ITEMS
     }
 
     fn tables(&self) -> usize {
-        limits::PARTS
+        limits::CORE_ITEMS
     }
 
     fn memories(&self) -> usize {
-        limits::PARTS
+        limits::CORE_ITEMS
     }
 }
 
@@ -123,7 +123,7 @@ mod tests {
         assert!(!limit.is_denied());
         assert!(!limit.memory_growing(60, 61, None).unwrap());
         assert!(limit.is_denied());
-        limit.forgive();
+        limit.begin_call();
         assert!(!limit.is_denied());
     }
 }

@@ -1,15 +1,15 @@
-//! What host functions cost a guest. Instructions cost fuel, but copying a row set costs none;
-//! without a price a guest could keep the host busy with little code of its own. The price is
-//! counted in units of fuel and depends on nothing but the calls, so it is the same on every run.
+//! Meters the host functions that a guest calls. Copying rows consumes no instruction fuel, so
+//! without a charge a guest could keep the host busy with little code of its own. The charge is in
+//! fuel units and depends only on the calls, so it is deterministic.
 
-use crate::fault::Breach;
+use crate::call_error::ApiViolation;
 
-/// Units of one call.
-const CALL: u64 = 100;
-/// Bytes for one unit.
+/// The fixed cost of a host call.
+const CALL_COST: u64 = 100;
+/// Bytes copied per unit.
 const BYTES_PER_UNIT: u64 = 4;
 
-/// The account of one call of a guest.
+/// The host work budget of one guest call.
 #[derive(Debug, Default)]
 pub(crate) struct Meter {
     budget: u64,
@@ -17,30 +17,30 @@ pub(crate) struct Meter {
 }
 
 impl Meter {
-    /// Opens an account of `budget` units.
+    /// Creates a meter with `budget` units.
     pub(crate) fn new(budget: u64) -> Self {
         Self { budget, used: 0 }
     }
 
     /// Charges one call that moves about `bytes`.
-    pub(crate) fn charge(&mut self, bytes: usize) -> Result<(), Breach> {
+    pub(crate) fn charge(&mut self, bytes: usize) -> Result<(), ApiViolation> {
         let bytes = u64::try_from(bytes).unwrap_or(u64::MAX);
         self.used = self
             .used
-            .saturating_add(CALL)
+            .saturating_add(CALL_COST)
             .saturating_add(bytes / BYTES_PER_UNIT);
         if self.used > self.budget {
-            return Err(Breach::OutOfWork);
+            return Err(ApiViolation::OutOfWork);
         }
         Ok(())
     }
 
-    /// What the call may use.
+    /// The total budget.
     pub(crate) fn budget(&self) -> u64 {
         self.budget
     }
 
-    /// What was used.
+    /// The units charged so far.
     pub(crate) fn used(&self) -> u64 {
         self.used
     }

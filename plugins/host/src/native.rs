@@ -1,6 +1,5 @@
-//! A scheduler that is no component: it runs elsewhere, in a test of its author's, and calls the
-//! same functions of the same sandbox by their names, in JSON. It has no fuel and no limit of
-//! memory.
+//! Runs a scheduler outside the sandbox, in its author's tests. It calls the same host functions by
+//! name, with JSON arguments, and has no fuel or memory limit.
 
 use std::sync::Arc;
 
@@ -9,22 +8,23 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::bindings::{clock, limits, log, outcome, state, tables};
-use crate::fault::Breach;
+use crate::call_error::ApiViolation;
 use crate::sandbox::Sandbox;
 
-/// Calls a function of the treaty, such as `tables.tasks`. The error says why the call is void.
+/// Calls a scheduler API function, such as `tables.tasks`. An error is the reason why the call is
+/// aborted.
 pub type Imports<'a> = dyn FnMut(&str, Vec<Value>) -> Result<Value, String> + 'a;
 
-/// The way to a scheduler that runs outside the sandbox.
+/// The connection to a scheduler that runs outside the sandbox.
 pub trait Native: Send + Sync {
-    /// Names a new instance.
+    /// Returns the ID of a new instance.
     fn start(&self) -> u64;
 
-    /// Calls `ask`, `restore` or `turn` of an instance, and gives what that returns; the text of
-    /// the last two is empty.
+    /// Calls `ask`, `restore` or `turn` on an instance and returns the result, which is an empty
+    /// string for the last two.
     ///
     /// # Errors
-    /// It has crashed, or cannot be reached.
+    /// The scheduler has crashed or is unreachable.
     fn call(
         &self,
         instance: u64,
@@ -33,18 +33,18 @@ pub trait Native: Send + Sync {
         imports: &mut Imports<'_>,
     ) -> Result<Result<String, String>, String>;
 
-    /// Says that an instance is called no more.
+    /// Releases an instance.
     fn end(&self, instance: u64);
 }
 
 /// One instance of such a scheduler.
-pub(crate) struct Outside {
+pub(crate) struct NativeInstance {
     pub(crate) sandbox: Sandbox,
     native: Arc<dyn Native>,
     instance: u64,
 }
 
-impl Outside {
+impl NativeInstance {
     pub(crate) fn start(native: &Arc<dyn Native>, sandbox: Sandbox) -> Self {
         Self {
             sandbox,
@@ -53,31 +53,31 @@ impl Outside {
         }
     }
 
-    /// Calls an export. A breach of the treaty counts, whatever the scheduler makes of it.
+    /// Calls an export. An API violation aborts the call even if the scheduler catches it.
     pub(crate) fn call(
         &mut self,
         export: &str,
         arguments: Value,
     ) -> wasmtime::Result<Result<String, String>> {
-        let (sandbox, mut breach) = (&mut self.sandbox, None);
+        let (sandbox, mut violation) = (&mut self.sandbox, None);
         let mut imports = |name: &str, arguments| {
             import(sandbox, name, arguments).map_err(|error| {
-                let words = error.to_string();
-                breach.get_or_insert(error);
-                words
+                let message = error.to_string();
+                violation.get_or_insert(error);
+                message
             })
         };
         let answer = self
             .native
             .call(self.instance, export, arguments, &mut imports);
-        match breach {
-            Some(breach) => Err(breach),
+        match violation {
+            Some(violation) => Err(violation),
             None => answer.map_err(wasmtime::Error::msg),
         }
     }
 }
 
-impl Drop for Outside {
+impl Drop for NativeInstance {
     fn drop(&mut self) {
         self.native.end(self.instance);
     }
@@ -90,11 +90,11 @@ struct Arguments<'a> {
 }
 
 impl Arguments<'_> {
-    fn next<T: DeserializeOwned>(&mut self) -> Result<T, Breach> {
+    fn next<T: DeserializeOwned>(&mut self) -> Result<T, ApiViolation> {
         let function = self.function;
-        let lacks = || Breach::malformed(format!("{function} takes more arguments"));
-        let mut value = self.left.next().ok_or_else(lacks)?;
-        // Only a result is an object, and serde knows its cases as Rust names them.
+        let missing = || ApiViolation::malformed(format!("{function} takes more arguments"));
+        let mut value = self.left.next().ok_or_else(missing)?;
+        // Only a result is encoded as an object, and serde expects Rust's variant names.
         if let Value::Object(cases) = &mut value {
             for (ours, theirs) in [("ok", "Ok"), ("err", "Err")] {
                 if let Some(content) = cases.remove(ours) {
@@ -103,12 +103,12 @@ impl Arguments<'_> {
             }
         }
         serde_json::from_value(value)
-            .map_err(|error| Breach::malformed(format!("an argument of {function}: {error}")))
+            .map_err(|error| ApiViolation::malformed(format!("an argument of {function}: {error}")))
     }
 }
 
-/// What a function returns, with the fields of a record named as in the treaty.
-fn told(result: impl Serialize) -> wasmtime::Result<Value> {
+/// Serializes a return value with the WIT names of its record fields.
+fn to_wire_json(result: impl Serialize) -> wasmtime::Result<Value> {
     Ok(match serde_json::to_value(result)? {
         Value::Object(fields) => {
             let fields = fields.into_iter();
@@ -119,7 +119,7 @@ fn told(result: impl Serialize) -> wasmtime::Result<Value> {
     })
 }
 
-/// Makes `import` of the functions of the treaty, each with as many `_` as it has arguments.
+/// Generates `import`, which dispatches the listed API functions. Each has one `_` per argument.
 macro_rules! functions {
     ($($interface:ident { $($function:ident($($argument:tt),*))* })*) => {
         fn import(sandbox: &mut Sandbox, name: &str, given: Vec<Value>) -> wasmtime::Result<Value> {
@@ -131,9 +131,9 @@ macro_rules! functions {
                     sandbox,
                     $({ let $argument = (); arguments.next()? }),*
                 );
-                return told(result?);
+                return to_wire_json(result?);
             })*)*
-            Err(Breach::malformed(format!("there is no function {name}")).into())
+            Err(ApiViolation::malformed(format!("there is no function {name}")).into())
         }
     };
 }
@@ -168,7 +168,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_function_of_the_treaty_is_called_by_its_name_there() {
+    fn each_api_function_is_callable_by_its_wit_name() {
         let mut count = 0;
         for interface in ["tables", "outcome", "state", "clock", "limits", "log"] {
             let file = format!("{}/../../wit/{interface}.wit", env!("CARGO_MANIFEST_DIR"));

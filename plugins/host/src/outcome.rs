@@ -1,5 +1,5 @@
-//! The import `outcome`: columns become operations, checked as they come. What breaks the treaty
-//! ends the call there and then; what the turn has no room for is not noted.
+//! Implements the `outcome` import, which validates columns and converts them to operations. An API
+//! violation aborts the call immediately. Output beyond the turn's limits is dropped.
 
 mod demand;
 
@@ -10,22 +10,22 @@ use kelson_model::id::{AgentId, Index, TaskId, WorkloadId};
 use kelson_model::object::{Health, RolloutState};
 use kelson_model::task::StopReason;
 use kelson_model::time::{ClusterTime, WallTime};
-use kelson_scheduler_api::demand::{MOST_CHOICES, demand_changes};
-use kelson_scheduler_api::turn_size::{Price, demand_bytes, operation_bytes, variable_bytes};
+use kelson_scheduler_api::demand::{MAX_CHOICES, demand_changes};
+use kelson_scheduler_api::turn_size::{RowCost, demand_bytes, operation_bytes, variable_bytes};
 use kelson_scheduler_api::{
-    CallAnswer, Demand, MOST_CALL_BYTES, MOST_MESSAGE_BYTES, NOT_OFFERED, Offer, Op, Operation,
-    Together,
+    CallAnswer, Demand, GangSpec, MAX_CALL_BYTES, MAX_MESSAGE_BYTES, NOT_OFFERED, Offer, Op,
+    Operation,
 };
 
 use crate::bindings;
-use crate::fault::Breach;
+use crate::call_error::ApiViolation;
 use crate::limits;
 use crate::sandbox::Sandbox;
 use crate::text;
 
 use self::demand::{DemandColumns, check_count};
 
-/// What a turn has wished for so far.
+/// The output of a turn so far.
 #[derive(Debug, Default)]
 pub(crate) struct Outcome {
     pub(crate) operations: Vec<Operation>,
@@ -33,22 +33,22 @@ pub(crate) struct Outcome {
     pub(crate) demand_changes: Vec<Demand>,
     pub(crate) wake_at: Option<ClusterTime>,
     pub(crate) wake_at_wall: Option<WallTime>,
-    /// For each offer of this turn, for how many more tasks there is room.
-    room: Vec<u32>,
-    /// The only agents that will do for rows of the next call of `demand`, by their keys.
+    /// The remaining number of tasks in each offer of this turn.
+    capacity: Vec<u32>,
+    /// The required agent for rows of the next `demand` call, by key.
     agents: BTreeMap<u64, AgentId>,
-    /// Among how many agents rows of that call want to choose, by their keys.
+    /// The number of candidate agents that those rows request, by key.
     choices: BTreeMap<u64, u32>,
-    /// Of which rows of that call the tasks start together.
-    together: BTreeMap<u64, Together>,
-    /// To which rows of that call nobody is to give way.
+    /// The gang settings of those rows, by key.
+    together: BTreeMap<u64, GangSpec>,
+    /// The keys of those rows that must not preempt other tasks.
     sparing: BTreeSet<u64>,
-    /// The variables that the next call of `launch` gives, by their places in its lists.
+    /// The environment variables for the next `launch` call, by row index.
     environments: BTreeMap<u32, BTreeMap<String, String>>,
-    /// How much of which resources the tasks of that call take, by the same places.
+    /// The resource overrides for that call, by row index.
     sizes: BTreeMap<u32, BTreeMap<String, u64>>,
-    /// Of which workloads it has said how they do.
-    told: BTreeSet<u64>,
+    /// The workloads whose status this turn has set.
+    status_set: BTreeSet<u64>,
     limit: usize,
 }
 
@@ -56,13 +56,13 @@ impl Outcome {
     /// Begins a turn with these offers and at most `limit` operations.
     pub(crate) fn new(offers: &[Offer], limit: u32) -> Self {
         Self {
-            room: offers.iter().map(|offer| offer.count).collect(),
+            capacity: offers.iter().map(|offer| offer.count).collect(),
             limit: usize::try_from(limit).unwrap_or(usize::MAX),
             ..Self::default()
         }
     }
 
-    /// How many operations may still be asked for.
+    /// The number of operations that the turn may still add.
     fn operations_left(&self) -> u32 {
         let left = self.limit.saturating_sub(self.operations.len());
         u32::try_from(left).unwrap_or(u32::MAX)
@@ -70,62 +70,64 @@ impl Outcome {
 }
 
 /// Checks that all columns have `rows` rows.
-fn check_columns(function: &str, rows: usize, columns: &[usize]) -> Result<(), Breach> {
+fn check_columns(function: &str, rows: usize, columns: &[usize]) -> Result<(), ApiViolation> {
     if columns.iter().all(|column| *column == rows) {
         return Ok(());
     }
-    Err(Breach::malformed(format!(
+    Err(ApiViolation::malformed(format!(
         "{function}: columns of unequal length"
     )))
 }
 
-/// Checks that nothing is left of what was said before a call of `launch` for its rows.
-fn check_rows<T>(function: &str, left: &BTreeMap<u32, T>) -> Result<(), Breach> {
+/// Checks that a `launch` call has consumed all per-row settings that preceded it.
+fn check_rows<T>(function: &str, left: &BTreeMap<u32, T>) -> Result<(), ApiViolation> {
     match left.first_key_value() {
-        Some((row, _)) => Err(Breach::malformed(format!(
+        Some((row, _)) => Err(ApiViolation::malformed(format!(
             "{function}: the launch after it has no row {row}"
         ))),
         None => Ok(()),
     }
 }
 
-fn stop_reason(number: u32) -> Result<StopReason, Breach> {
+fn stop_reason(number: u32) -> Result<StopReason, ApiViolation> {
     match number {
         0 => Ok(StopReason::Replaced),
         1 => Ok(StopReason::ScaledDown),
         2 => Ok(StopReason::Removed),
         3 => Ok(StopReason::Unhealthy),
-        _ => Err(Breach::malformed(format!("kill: unknown reason {number}"))),
+        _ => Err(ApiViolation::malformed(format!(
+            "kill: unknown reason {number}"
+        ))),
     }
 }
 
-fn health(number: u32) -> Result<Health, Breach> {
+fn health(number: u32) -> Result<Health, ApiViolation> {
     match number {
         0 => Ok(Health::Healthy),
         1 => Ok(Health::Progressing),
         2 => Ok(Health::Degraded),
         3 => Ok(Health::Suspended),
-        _ => Err(Breach::malformed(format!(
+        _ => Err(ApiViolation::malformed(format!(
             "set-status: unknown health {number}"
         ))),
     }
 }
 
-fn rollout(number: u32) -> Result<RolloutState, Breach> {
+fn rollout(number: u32) -> Result<RolloutState, ApiViolation> {
     match number {
         0 => Ok(RolloutState::Progressing),
         1 => Ok(RolloutState::Complete),
         2 => Ok(RolloutState::RolledBack),
         3 => Ok(RolloutState::Paused),
-        _ => Err(Breach::malformed(format!(
+        _ => Err(ApiViolation::malformed(format!(
             "set-status: unknown rollout {number}"
         ))),
     }
 }
 
-/// What the caller is told.
+/// Converts a scheduler's reply to the answer for the caller.
 fn call_answer(answer: Result<String, String>) -> CallAnswer {
-    match answer.and_then(readable) {
+    match answer.and_then(validate_answer) {
         Ok(text) => CallAnswer {
             is_done: true,
             text,
@@ -137,12 +139,12 @@ fn call_answer(answer: Result<String, String>) -> CallAnswer {
     }
 }
 
-/// The answer to a call, where it can be handed on; else what is wrong with it.
-fn readable(answer: String) -> Result<String, String> {
+/// Checks that a reply is JSON and within the size limit.
+fn validate_answer(answer: String) -> Result<String, String> {
     let bytes = answer.len();
-    if bytes > MOST_CALL_BYTES {
+    if bytes > MAX_CALL_BYTES {
         return Err(format!(
-            "the scheduler's answer has {bytes} bytes, more than {MOST_CALL_BYTES}"
+            "the scheduler's answer has {bytes} bytes, more than {MAX_CALL_BYTES}"
         ));
     }
     match serde_json::from_str::<serde::de::IgnoredAny>(&answer) {
@@ -151,59 +153,60 @@ fn readable(answer: String) -> Result<String, String> {
     }
 }
 
-/// Checks what is said to a task.
-fn check_message(body: &str) -> Result<(), Breach> {
+/// Checks that a task message is JSON and within the size limit.
+fn check_message(body: &str) -> Result<(), ApiViolation> {
     let bytes = body.len();
-    if bytes > MOST_MESSAGE_BYTES {
-        return Err(Breach::malformed(format!(
-            "send: {bytes} bytes, more than {MOST_MESSAGE_BYTES}"
+    if bytes > MAX_MESSAGE_BYTES {
+        return Err(ApiViolation::malformed(format!(
+            "send: {bytes} bytes, more than {MAX_MESSAGE_BYTES}"
         )));
     }
     let read = serde_json::from_str::<serde::de::IgnoredAny>(body);
-    let not_json = |error| Breach::malformed(format!("send: the message is not JSON: {error}"));
+    let not_json =
+        |error| ApiViolation::malformed(format!("send: the message is not JSON: {error}"));
     read.map(drop).map_err(not_json)
 }
 
 impl Sandbox {
-    /// Notes a wish, and what it counts, where the turn has room for it.
-    fn say(&mut self, group: u32, op: Op) {
+    /// Records an operation and counts its size, if it fits in the turn.
+    fn record(&mut self, group: u32, op: Op) {
         let limit = self.outcome.limit;
         if self.outcome.operations.len() >= limit {
-            self.said.fill(group, || {
+            self.output_size.mark_full(group, || {
                 format!("more than {limit} operations, the limit per turn")
             });
             return;
         }
         let operation = Operation { group, op };
-        if self.said.takes(group, operation_bytes(&operation)) {
+        if self.output_size.try_add(group, operation_bytes(&operation)) {
             self.outcome.operations.push(operation);
         }
     }
 
-    /// Takes the room for one task from an offer of this turn and says where it is: nowhere, where
-    /// the offer was cut for something else or is used up.
+    /// Consumes one task's capacity from an offer and returns its agent. Returns `NOT_OFFERED` if
+    /// the offer is for another template or is exhausted.
     fn take_offer(
         &mut self,
         number: u32,
         workload: WorkloadId,
         generation: u64,
         template: u32,
-    ) -> Result<AgentId, Breach> {
-        let place = usize::try_from(number).unwrap_or(usize::MAX);
-        let (Some(offer), Some(room)) = (
-            self.tables.offers.get(place),
-            self.outcome.room.get_mut(place),
+    ) -> Result<AgentId, ApiViolation> {
+        let index = usize::try_from(number).unwrap_or(usize::MAX);
+        let (Some(offer), Some(capacity)) = (
+            self.tables.offers.get(index),
+            self.outcome.capacity.get_mut(index),
         ) else {
-            return Err(Breach::malformed(format!(
+            return Err(ApiViolation::malformed(format!(
                 "launch: offer {number} does not belong to this turn"
             )));
         };
         let wanted = (workload, generation, template);
-        let is_for_it = (offer.workload, offer.generation, offer.template) == wanted;
-        let Some(left) = room.checked_sub(1).filter(|_| is_for_it) else {
+        let matches_offer = (offer.workload, offer.generation, offer.template) == wanted;
+        let Some(left) = capacity.checked_sub(1).filter(|_| matches_offer) else {
             return Ok(NOT_OFFERED);
         };
-        *room = left;
+        *capacity = left;
         Ok(offer.agent)
     }
 }
@@ -235,7 +238,7 @@ impl bindings::outcome::Host for Sandbox {
         for ((((row, group), workload), generation), ((template, slot), offer)) in rows.zip(rest) {
             let workload = WorkloadId(workload);
             let agent = self.take_offer(offer, workload, generation, template)?;
-            self.say(
+            self.record(
                 group,
                 Op::Launch {
                     workload,
@@ -260,12 +263,13 @@ impl bindings::outcome::Host for Sandbox {
         value: Vec<String>,
     ) -> wasmtime::Result<()> {
         self.require_turn("outcome.launch-environment")?;
-        let texts = name.iter().chain(&value).map(String::len);
-        self.meter.charge(row.len() * 100 + texts.sum::<usize>())?;
+        let lengths = name.iter().chain(&value).map(String::len);
+        self.meter
+            .charge(row.len() * 100 + lengths.sum::<usize>())?;
         check_columns("launch-environment", row.len(), &[name.len(), value.len()])?;
         for ((row, name), value) in row.into_iter().zip(name).zip(value) {
-            // Where it has no room, the launch that it is for has none either.
-            if !self.said.takes(0, variable_bytes(&name, &value)) {
+            // If the variable does not fit, the turn is full and its launch is dropped too.
+            if !self.output_size.try_add(0, variable_bytes(&name, &value)) {
                 break;
             }
             let environment = self.outcome.environments.entry(row).or_default();
@@ -281,12 +285,13 @@ impl bindings::outcome::Host for Sandbox {
         amount: Vec<u64>,
     ) -> wasmtime::Result<()> {
         self.require_turn("outcome.launch-resources")?;
-        let texts = name.iter().map(String::len);
-        self.meter.charge(row.len() * 100 + texts.sum::<usize>())?;
+        let lengths = name.iter().map(String::len);
+        self.meter
+            .charge(row.len() * 100 + lengths.sum::<usize>())?;
         check_columns("launch-resources", row.len(), &[name.len(), amount.len()])?;
         for ((row, name), amount) in row.into_iter().zip(name).zip(amount) {
-            // As with variables: where it has no room, its launch has none.
-            if !self.said.takes(0, variable_bytes(&name, "")) {
+            // As with variables, the launch is then dropped too.
+            if !self.output_size.try_add(0, variable_bytes(&name, "")) {
                 break;
             }
             self.outcome
@@ -307,7 +312,7 @@ impl bindings::outcome::Host for Sandbox {
                 task: TaskId(task),
                 reason: stop_reason(reason)?,
             };
-            self.say(group, op);
+            self.record(group, op);
         }
         Ok(())
     }
@@ -317,7 +322,7 @@ impl bindings::outcome::Host for Sandbox {
         self.meter.charge(group.len() * 12)?;
         check_columns("forget", group.len(), &[task.len()])?;
         for (group, task) in group.into_iter().zip(task) {
-            self.say(group, Op::Forget { task: TaskId(task) });
+            self.record(group, Op::Forget { task: TaskId(task) });
         }
         Ok(())
     }
@@ -339,16 +344,17 @@ impl bindings::outcome::Host for Sandbox {
             generation,
             health: health(health_number)?,
             rollout: rollout(rollout_number)?,
-            reason: text::word(&reason, limits::REASON_BYTES),
+            reason: text::first_word(&reason, limits::REASON_BYTES),
             message: text::message(&message, limits::MESSAGE_BYTES),
         };
-        // To say the same again says nothing: whoever says everything anew in every turn gets on.
+        // An unchanged status is skipped, so that a scheduler that repeats all statuses in every
+        // turn still makes progress.
         let view = self.tables.view.as_ref();
-        let is_known =
-            !self.outcome.told.contains(&workload) && view.is_some_and(|view| view.is_said(&op));
+        let is_known = !self.outcome.status_set.contains(&workload)
+            && view.is_some_and(|view| view.is_status_unchanged(&op));
         if !is_known {
-            self.outcome.told.insert(workload);
-            self.say(group, op);
+            self.outcome.status_set.insert(workload);
+            self.record(group, op);
         }
         Ok(())
     }
@@ -362,7 +368,7 @@ impl bindings::outcome::Host for Sandbox {
         self.require_turn("outcome.set-good-generation")?;
         self.meter.charge(0)?;
         let workload = WorkloadId(workload);
-        self.say(
+        self.record(
             group,
             Op::SetGoodGeneration {
                 workload,
@@ -386,7 +392,7 @@ impl bindings::outcome::Host for Sandbox {
             generation,
             reason: text::message(&reason, limits::MESSAGE_BYTES),
         };
-        self.say(group, op);
+        self.record(group, op);
         Ok(())
     }
 
@@ -403,7 +409,7 @@ impl bindings::outcome::Host for Sandbox {
             call: Index(call),
             answer: call_answer(answer),
         };
-        self.say(group, op);
+        self.record(group, op);
         Ok(())
     }
 
@@ -412,7 +418,7 @@ impl bindings::outcome::Host for Sandbox {
         self.meter.charge(body.len())?;
         check_message(&body)?;
         let task = TaskId(task);
-        self.say(group, Op::Send { task, body });
+        self.record(group, Op::Send { task, body });
         Ok(())
     }
 
@@ -438,25 +444,26 @@ impl bindings::outcome::Host for Sandbox {
             priority,
         };
         let mut rows = columns.rows("demand")?;
-        self.complete(&mut rows)?;
-        if self.said.full().is_some() {
+        self.apply_row_settings(&mut rows)?;
+        if self.output_size.full().is_some() {
             return Ok(());
         }
         self.outcome.demand_changes.clear();
         let bytes = demand_bytes(&rows);
-        if bytes <= self.said.left() && self.said.takes(0, bytes) {
+        if bytes <= self.output_size.remaining() && self.output_size.try_add(0, bytes) {
             self.outcome.demand = Some(rows);
             return Ok(());
         }
-        // What is larger than a turn is noted in parts: what differs from what is held.
-        let held = match &self.outcome.demand {
-            Some(said) => Arc::new(said.clone()),
+        // Demand that does not fit in a turn is recorded incrementally, as changes to the current
+        // demand.
+        let current = match &self.outcome.demand {
+            Some(recorded) => Arc::new(recorded.clone()),
             None => {
                 let view = self.tables.view.as_ref();
                 view.map(|view| view.demand()).unwrap_or_default()
             }
         };
-        self.change(demand_changes(&held, &rows));
+        self.record_demand_changes(demand_changes(&current, &rows));
         Ok(())
     }
 
@@ -482,8 +489,8 @@ impl bindings::outcome::Host for Sandbox {
             priority,
         };
         let mut rows = columns.rows("change-demand")?;
-        self.complete(&mut rows)?;
-        self.change(rows);
+        self.apply_row_settings(&mut rows)?;
+        self.record_demand_changes(rows);
         Ok(())
     }
 
@@ -497,17 +504,16 @@ impl bindings::outcome::Host for Sandbox {
         Ok(())
     }
 
-    fn demand_choices(&mut self, key: Vec<u64>, most: Vec<u32>) -> wasmtime::Result<()> {
+    fn demand_choices(&mut self, key: Vec<u64>, max: Vec<u32>) -> wasmtime::Result<()> {
         self.require_turn("outcome.demand-choices")?;
         self.meter.charge(key.len() * 12)?;
-        check_columns("demand-choices", key.len(), &[most.len()])?;
+        check_columns("demand-choices", key.len(), &[max.len()])?;
         check_count("demand-choices", self.outcome.choices.len() + key.len())?;
-        if let Some(most) = most.iter().find(|most| **most > MOST_CHOICES) {
-            let message =
-                format!("demand-choices: {most} agents exceed the limit of {MOST_CHOICES}");
-            return Err(Breach::malformed(message).into());
+        if let Some(max) = max.iter().find(|max| **max > MAX_CHOICES) {
+            let message = format!("demand-choices: {max} agents exceed the limit of {MAX_CHOICES}");
+            return Err(ApiViolation::malformed(message).into());
         }
-        self.outcome.choices.extend(key.into_iter().zip(most));
+        self.outcome.choices.extend(key.into_iter().zip(max));
         Ok(())
     }
 
@@ -523,7 +529,7 @@ impl bindings::outcome::Host for Sandbox {
         check_count("demand-together", self.outcome.together.len() + key.len())?;
         let until = until.into_iter().map(ClusterTime);
         let together = min.into_iter().zip(until);
-        let together = together.map(|(min, until)| Together { min, until });
+        let together = together.map(|(min, until)| GangSpec { min, until });
         self.outcome.together.extend(key.into_iter().zip(together));
         Ok(())
     }
@@ -539,13 +545,13 @@ impl bindings::outcome::Host for Sandbox {
     fn bytes_left(&mut self) -> wasmtime::Result<u64> {
         self.require_turn("outcome.bytes-left")?;
         self.meter.charge(0)?;
-        Ok(self.said.left())
+        Ok(self.output_size.remaining())
     }
 
     fn operations_left(&mut self) -> wasmtime::Result<u32> {
         self.require_turn("outcome.operations-left")?;
         self.meter.charge(0)?;
-        Ok(match self.said.full() {
+        Ok(match self.output_size.full() {
             Some(_) => 0,
             None => self.outcome.operations_left(),
         })
@@ -554,7 +560,7 @@ impl bindings::outcome::Host for Sandbox {
     fn prices(&mut self) -> wasmtime::Result<Vec<u32>> {
         self.require_turn("outcome.prices")?;
         self.meter.charge(0)?;
-        Ok(Price::ALL.iter().map(|price| price.bytes()).collect())
+        Ok(RowCost::ALL.iter().map(|price| price.bytes()).collect())
     }
 
     fn wake_at(&mut self, at: u64) -> wasmtime::Result<()> {
@@ -580,7 +586,7 @@ impl bindings::outcome::Host for Sandbox {
             workload: WorkloadId(workload),
             text: text::message(&note, limits::MESSAGE_BYTES),
         };
-        self.say(0, op);
+        self.record(0, op);
         Ok(())
     }
 }
@@ -605,7 +611,7 @@ mod tests {
     }
 
     #[test]
-    fn a_whole_demand_that_is_larger_than_a_turn_is_noted_in_parts() {
+    fn demand_larger_than_a_turn_is_recorded_in_parts() {
         let mut sandbox = in_a_turn();
         let count = 10_000;
         let keys: Vec<u64> = (1..=count).collect();
@@ -622,14 +628,14 @@ mod tests {
         );
         stated.unwrap();
         assert_eq!(sandbox.outcome.demand, None);
-        let rows = TURN_BYTES / u64::from(Price::Demand.bytes());
+        let rows = TURN_BYTES / u64::from(RowCost::Demand.bytes());
         let noted = u64::try_from(sandbox.outcome.demand_changes.len()).unwrap();
         assert_eq!(noted, rows);
-        assert!(sandbox.said.full().is_some());
+        assert!(sandbox.output_size.full().is_some());
     }
 
     #[test]
-    fn no_more_is_kept_of_what_is_said_before_a_demand_than_that_can_have() {
+    fn settings_before_a_demand_are_bounded_by_the_row_limit() {
         let mut sandbox = in_a_turn();
         let keys = |first: u64| (first..first + 60_000).collect::<Vec<u64>>();
         sandbox.demand_sparing(keys(0)).unwrap();
@@ -639,7 +645,7 @@ mod tests {
     }
 
     #[test]
-    fn what_comes_after_the_limit_is_not_noted_and_its_group_is_refused_whole() {
+    fn output_beyond_the_limit_is_dropped_with_its_whole_group() {
         let mut sandbox = in_a_turn();
         sandbox.outcome.limit = 3;
         let forget = |sandbox: &mut Sandbox, group: Vec<u32>| {
@@ -647,11 +653,11 @@ mod tests {
             sandbox.forget(group, tasks).unwrap();
         };
         forget(&mut sandbox, vec![0, 7, 8]);
-        assert_eq!(sandbox.said.full(), None);
+        assert_eq!(sandbox.output_size.full(), None);
         forget(&mut sandbox, vec![7, 9]);
         sandbox.note(1, "more".to_owned()).unwrap();
         assert_eq!(sandbox.outcome.operations.len(), 3);
-        let cut = [0, 7, 8, 9].map(|group| sandbox.said.is_cut(group));
+        let cut = [0, 7, 8, 9].map(|group| sandbox.output_size.is_truncated(group));
         assert_eq!(cut, [false, true, false, false]);
         assert_eq!(
             (

@@ -1,5 +1,5 @@
-//! The questions that a scheduler is asked beside its turns: the words in which they go, and what
-//! comes back. What `describe` returns is read in `description.rs`.
+//! Encodes the questions that `ask` sends to a scheduler outside its turns, and parses the answers.
+//! `description.rs` parses the answer to `describe`.
 
 use std::collections::BTreeSet;
 
@@ -10,24 +10,24 @@ use serde_json::Value;
 use crate::limits;
 use crate::text;
 
-/// The error that says that a scheduler does not know a question.
+/// The error with which a scheduler declines an unsupported question.
 pub(crate) const UNKNOWN: &str = "unknown question";
 
-/// What `ask` is called for.
+/// The purpose of an `ask` call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Question {
-    /// What the framework is.
+    /// Describe the framework.
     Describe,
-    /// What is wrong with a specification.
+    /// Validate a specification.
     Validate,
-    /// Which variables the tasks of a template are given.
+    /// List the variables that the tasks of a template receive.
     Variables,
-    /// A verb that only reads.
+    /// Run a read-only command.
     Query,
 }
 
 impl Question {
-    /// The name in the treaty.
+    /// The name in the scheduler API.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Describe => "describe",
@@ -39,7 +39,7 @@ impl Question {
 }
 
 /// The arguments of `validate`; `spec` and `before` are JSON.
-pub(crate) fn about_spec(kind: &str, spec: &str, before: Option<&str>) -> String {
+pub(crate) fn validate_arguments(kind: &str, spec: &str, before: Option<&str>) -> String {
     let kind = Value::from(kind);
     match before {
         Some(before) => format!(r#"{{"kind":{kind},"spec":{spec},"before":{before}}}"#),
@@ -48,52 +48,53 @@ pub(crate) fn about_spec(kind: &str, spec: &str, before: Option<&str>) -> String
 }
 
 /// The arguments of `variables`; `spec` is JSON, and `template` a pointer into it.
-pub(crate) fn about_template(kind: &str, spec: &str, template: &str) -> String {
+pub(crate) fn variables_arguments(kind: &str, spec: &str, template: &str) -> String {
     let (kind, template) = (Value::from(kind), Value::from(template));
     format!(r#"{{"kind":{kind},"spec":{spec},"template":{template}}}"#)
 }
 
-/// Reads what `variables` returns; the error says what is wrong with it.
+/// Parses the answer to `variables`.
 pub(crate) fn variables(answer: &str) -> Result<BTreeSet<String>, String> {
     #[derive(Deserialize)]
     #[serde(deny_unknown_fields)]
-    struct Given {
+    struct VariablesAnswer {
         variables: BTreeSet<String>,
     }
-    let given: Given = serde_json::from_str(answer).map_err(|error| error.to_string())?;
+    let given: VariablesAnswer = serde_json::from_str(answer).map_err(|error| error.to_string())?;
     Ok(given.variables)
 }
 
-/// The arguments of `query`; those of the verb are JSON.
-pub(crate) fn about_verb(verb: &str, arguments: &str) -> String {
+/// The arguments of `query`; `arguments` is JSON.
+pub(crate) fn query_arguments(verb: &str, arguments: &str) -> String {
     let verb = Value::from(verb);
     format!(r#"{{"verb":{verb},"arguments":{arguments}}}"#)
 }
 
-/// What `validate` returns.
+/// The answer to `validate`.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Verdict {
-    problems: Vec<Told>,
+struct ValidateAnswer {
+    problems: Vec<ReportedProblem>,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Told {
+struct ReportedProblem {
     pointer: String,
     message: String,
 }
 
-/// Reads what `validate` returns, cut to what is told; the error says what is wrong with it.
+/// Parses the answer to `validate`, truncated to the reporting limits.
 pub(crate) fn problems(answer: &str) -> Result<Vec<Problem>, String> {
-    let Verdict { problems } = serde_json::from_str(answer).map_err(|error| error.to_string())?;
+    let ValidateAnswer { problems } =
+        serde_json::from_str(answer).map_err(|error| error.to_string())?;
     let cut = |text: &str| text::message(text, limits::MESSAGE_BYTES);
-    let told = problems.iter().take(limits::PROBLEMS);
-    let told = told.map(|problem| Problem {
+    let reported = problems.iter().take(limits::PROBLEMS);
+    let reported = reported.map(|problem| Problem {
         pointer: cut(&problem.pointer),
         message: cut(&problem.message),
     });
-    Ok(told.collect())
+    Ok(reported.collect())
 }
 
 #[cfg(test)]
@@ -101,7 +102,7 @@ pub(crate) mod tests {
     #![expect(clippy::unwrap_used, reason = "tests")]
     use super::*;
 
-    /// Whether a question and its answer are what the schema beside the treaty says.
+    /// Whether a question and its answer match the published schema.
     pub(crate) fn is_published(question: Question, arguments: &str, answer: &str) -> bool {
         let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../../wit/schemas");
         let schema = std::fs::read_to_string(format!("{folder}/{}.json", question.name()));
@@ -112,14 +113,14 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn whatever_a_verb_is_called_its_question_is_as_published() {
-        let asked = about_verb("say \"hi\"\n", "[1]");
+    fn a_query_matches_the_schema_for_any_command_name() {
+        let asked = query_arguments("say \"hi\"\n", "[1]");
         assert!(is_published(Question::Query, &asked, "null"), "{asked}");
     }
 
     #[test]
     fn an_answer_about_variables_is_read_as_published() {
-        let asked = about_template("Batch", "{}", "/parts/0");
+        let asked = variables_arguments("Batch", "{}", "/parts/0");
         for (answer, is_good) in [(r#"{"variables":["RANK"]}"#, true), ("{}", false)] {
             assert_eq!(variables(answer).is_ok(), is_good);
             assert_eq!(is_published(Question::Variables, &asked, answer), is_good);
@@ -127,8 +128,8 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn an_answer_about_a_specification_is_read_as_published_and_its_first_problems_are_told() {
-        let asked = about_spec("Batch", "{}", Some("{}"));
+    fn a_validate_answer_matches_the_schema_and_its_problems_are_truncated() {
+        let asked = validate_arguments("Batch", "{}", Some("{}"));
         let problem = r#"{"pointer":"/run","message":"no"}"#;
         let many = [problem; 200].join(",");
         let many = format!(r#"{{"problems":[{many}]}}"#);

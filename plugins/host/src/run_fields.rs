@@ -10,7 +10,7 @@ use kelson_scheduler_api::Problem;
 use serde_json::Value;
 
 use crate::image_reference::syntax_error;
-use crate::template::{fault_of_path, is_top, list, parts, problem, text};
+use crate::template::{is_top, list, parts, path_error, problem, text};
 
 const NEEDS_IMAGE: &str = "applies only to containers: set `run.image`, or remove it";
 
@@ -189,7 +189,7 @@ fn check_artifacts(program: &Value, template: &Value, problems: &mut Vec<Problem
         }
         let path = string("/path");
         let own = parts(path);
-        if let Some(message) = fault_of_path(path, has_image(program)) {
+        if let Some(message) = path_error(path, has_image(program)) {
             report("path", message);
         } else if volumes.iter().any(|it| own.starts_with(it)) {
             report(
@@ -261,7 +261,7 @@ fn check_dependencies(program: &Value, template: &Value, problems: &mut Vec<Prob
             .any(|(_, it)| it == dependency);
         let is_workdir =
             |it: &&Value| text(it, "/run/workdir").is_some_and(|it| parts(it).starts_with(&own));
-        if let Some(message) = fault_of_path(path, has_image(program)) {
+        if let Some(message) = path_error(path, has_image(program)) {
             report("path", message);
         } else if is_top(path) {
             report("path", "must name a directory of its own, such as `lib`");
@@ -313,12 +313,12 @@ fn check_mounts(program: &Value, template: &Value, problems: &mut Vec<Problem>) 
                 "needs `run.image` or `run.sandbox: isolated`; other processes already see the node's files",
             );
         }
-        let is_invalid = |path: &str| !path.starts_with('/') || fault_of_path(path, true).is_some();
+        let is_invalid = |path: &str| !path.starts_with('/') || path_error(path, true).is_some();
         if text(mount, "/hostPath").is_some_and(is_invalid) {
             report("/hostPath", "must be an absolute path without '..'");
         }
         let path = text(mount, "/path").unwrap_or_default();
-        if let Some(message) = fault_of_path(path, true) {
+        if let Some(message) = path_error(path, true) {
             report("/path", message);
         } else if is_top(path) {
             report(
@@ -342,7 +342,7 @@ pub(crate) fn check_mounted_volumes(
     problems: &mut Vec<Problem>,
 ) {
     let mut declared = BTreeSet::new();
-    for place in reader.places(spec) {
+    for place in reader.pointers(spec) {
         declared.extend(
             list(spec, &format!("{place}/volumes")).filter_map(|(_, it)| text(it, "/name")),
         );

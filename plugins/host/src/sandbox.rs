@@ -1,21 +1,20 @@
-//! What stands on the host's side of one instance: the tables it reads, the outcome it fills, and
-//! the accounts of what it uses.
+//! The host-side state of one instance: its input tables, its outcome and its resource accounting.
 
 use std::collections::BTreeSet;
 
 use kelson_model::framework::Limits;
 use kelson_scheduler_api::turn_size::TURN_BYTES;
 
+use crate::call_error::ApiViolation;
 use crate::clock::Clock;
 use crate::cpu_limit::CpuLimit;
-use crate::fault::Breach;
 use crate::log::Log;
 use crate::memory::MemoryLimit;
 use crate::meter::Meter;
 use crate::outcome::Outcome;
 use crate::question::Question;
 use crate::state::State;
-use crate::tables::{Tables, Unknown};
+use crate::tables::{Tables, UnknownValues};
 
 /// Which export is being called.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,7 +30,7 @@ pub(crate) enum Call {
 }
 
 impl Call {
-    /// The name, for faults; that of a question is its own.
+    /// The name for error messages. For `ask`, it is that of the question.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Start => "start",
@@ -42,43 +41,43 @@ impl Call {
     }
 }
 
-/// How much a turn has said. What it says beyond a limit is not noted, nor anything after it: the
-/// turn is full, and counts as far as it goes.
+/// The size of a turn's output. Once a limit is reached the turn is full: further output is
+/// dropped, and the earlier output still counts.
 #[derive(Debug, Default)]
-pub(crate) struct Said {
+pub(crate) struct OutputSize {
     bytes: u64,
-    /// The groups of which something is noted.
+    /// The groups with recorded output.
     groups: BTreeSet<u32>,
-    /// Those of which something more was said when the turn was full: they are refused whole.
-    cut: BTreeSet<u32>,
-    /// The limit that it came to.
+    /// Those that also have dropped output. They are discarded entirely.
+    truncated: BTreeSet<u32>,
+    /// A description of the limit that was reached.
     full: Option<String>,
 }
 
-impl Said {
-    /// How many bytes may still be said.
-    pub(crate) fn left(&self) -> u64 {
+impl OutputSize {
+    /// The remaining bytes of output.
+    pub(crate) fn remaining(&self) -> u64 {
         match self.full {
             Some(_) => 0,
             None => TURN_BYTES.saturating_sub(self.bytes),
         }
     }
 
-    /// Why the turn is full, where it is.
+    /// Why the turn is full, if it is.
     pub(crate) fn full(&self) -> Option<&str> {
         self.full.as_deref()
     }
 
-    /// Counts what is about to be said; says whether it may be.
-    pub(crate) fn takes(&mut self, group: u32, bytes: u64) -> bool {
-        let said = self.bytes.saturating_add(bytes);
-        if self.full.is_none() && said <= TURN_BYTES {
-            self.bytes = said;
+    /// Counts the bytes if they fit, and returns whether they do.
+    pub(crate) fn try_add(&mut self, group: u32, bytes: u64) -> bool {
+        let output_size = self.bytes.saturating_add(bytes);
+        if self.full.is_none() && output_size <= TURN_BYTES {
+            self.bytes = output_size;
             self.groups.insert(group);
             return true;
         }
         let before = self.bytes;
-        self.fill(group, || {
+        self.mark_full(group, || {
             format!(
                 "the outcome exceeds {TURN_BYTES} bytes, the limit per turn: {before} are used \
                  and this call adds {bytes}; defer the rest to the next turn (see \
@@ -88,31 +87,31 @@ impl Said {
         false
     }
 
-    /// Notes that something of a group is not noted any more, and the limit that forbids it.
-    pub(crate) fn fill(&mut self, group: u32, limit: impl FnOnce() -> String) {
+    /// Marks the turn as full because of `limit`, and the group as truncated.
+    pub(crate) fn mark_full(&mut self, group: u32, limit: impl FnOnce() -> String) {
         self.full.get_or_insert_with(limit);
         if group != 0 && self.groups.contains(&group) {
-            self.cut.insert(group);
+            self.truncated.insert(group);
         }
     }
 
-    /// Whether a group is refused whole, because only a part of it was noted.
-    pub(crate) fn is_cut(&self, group: u32) -> bool {
-        self.cut.contains(&group)
+    /// Whether a group is discarded because only part of it was recorded.
+    pub(crate) fn is_truncated(&self, group: u32) -> bool {
+        self.truncated.contains(&group)
     }
 }
 
 /// The data of one store.
 pub(crate) struct Sandbox {
     pub(crate) call: Call,
-    /// Those that a Framework can set.
+    /// The limits that a Framework can set.
     pub(crate) limits: Limits,
     pub(crate) tables: Tables,
-    pub(crate) unknown: Unknown,
+    pub(crate) unknown: UnknownValues,
     pub(crate) outcome: Outcome,
     pub(crate) state: State,
     pub(crate) clock: Clock,
-    pub(crate) said: Said,
+    pub(crate) output_size: OutputSize,
     pub(crate) log: Log,
     pub(crate) memory: MemoryLimit,
     pub(crate) meter: Meter,
@@ -126,11 +125,11 @@ impl Sandbox {
             call: Call::Start,
             limits: limits.clone(),
             tables: Tables::default(),
-            unknown: Unknown(false),
+            unknown: UnknownValues(false),
             outcome: Outcome::default(),
             state: State::default(),
             clock: Clock::default(),
-            said: Said::default(),
+            output_size: OutputSize::default(),
             log: Log::default(),
             memory: MemoryLimit::new(limits.memory.0),
             meter: Meter::default(),
@@ -138,11 +137,11 @@ impl Sandbox {
         }
     }
 
-    /// Checks that a turn is going on, which is when wishes may be uttered.
-    pub(crate) fn require_turn(&self, function: &'static str) -> Result<(), Breach> {
+    /// Checks that a turn is running, since only a turn may produce output.
+    pub(crate) fn require_turn(&self, function: &'static str) -> Result<(), ApiViolation> {
         match self.call {
             Call::Turn => Ok(()),
-            Call::Start | Call::Ask(_) | Call::Restore => Err(Breach::Misplaced { function }),
+            Call::Start | Call::Ask(_) | Call::Restore => Err(ApiViolation::Misplaced { function }),
         }
     }
 }

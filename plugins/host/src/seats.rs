@@ -1,4 +1,4 @@
-//! The warm instances, one a seat.
+//! An LRU cache of warm instances, one per seat.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -6,33 +6,33 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use kelson_model::id::Digest;
 use kelson_scheduler_api::SeatId;
 
-use crate::instance::Warm;
+use crate::instance::WarmInstance;
 
-/// All seats that have an instance, or a call going on.
+/// All seats with a warm instance or a call in progress.
 pub(crate) struct Seats {
-    most: usize,
+    capacity: usize,
     slots: Mutex<Slots>,
 }
 
 #[derive(Default)]
 struct Slots {
     by_seat: BTreeMap<SeatId, Slot>,
-    /// Grows with each use; the smallest was used longest ago.
+    /// A counter of uses, for LRU eviction.
     uses: u64,
 }
 
 enum Slot {
-    /// Nobody calls it.
-    Idle { warm: Box<Warm>, used: u64 },
-    /// A call is going on; whether its instance was dropped meanwhile.
+    /// No call is in progress.
+    Idle { warm: Box<WarmInstance>, used: u64 },
+    /// A call is in progress. `is_dropped` is set if its instance was dropped meanwhile.
     Busy { is_dropped: bool },
 }
 
 impl Seats {
-    /// Keeps at most `most` warm instances.
-    pub(crate) fn new(most: usize) -> Self {
+    /// Keeps at most `capacity` warm instances.
+    pub(crate) fn new(capacity: usize) -> Self {
         Self {
-            most,
+            capacity,
             slots: Mutex::default(),
         }
     }
@@ -41,7 +41,7 @@ impl Seats {
         self.slots.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Begins a call on a seat. If one is going on already, the lease has no instance and keeps
+    /// Starts a call on a seat. If one is already in progress, the lease has no instance and stores
     /// none.
     pub(crate) fn lease(&self, seat: &SeatId) -> Lease<'_> {
         let busy = Slot::Busy { is_dropped: false };
@@ -62,7 +62,7 @@ impl Seats {
         }
     }
 
-    /// Drops the instance of a seat; one that is being called goes when the call ends.
+    /// Drops the instance of a seat. A busy one is dropped when its call ends.
     pub(crate) fn drop_instance(&self, seat: &SeatId) {
         let mut slots = self.slots();
         let dropped = match slots.by_seat.get_mut(seat) {
@@ -73,12 +73,12 @@ impl Seats {
             Some(Slot::Idle { .. }) => slots.by_seat.remove(seat),
             None => None,
         };
-        // Unmapping a guest's memory takes a while; not under the lock.
+        // Unmapping a guest's memory is slow, so release the lock first.
         drop(slots);
         drop(dropped);
     }
 
-    /// Drops the instances of a component that nobody calls.
+    /// Drops the idle instances of a component.
     pub(crate) fn drop_component(&self, component: &Digest) {
         let is_of_it =
             |slot: &Slot| matches!(slot, Slot::Idle { warm, .. } if warm.is_of(component));
@@ -90,7 +90,7 @@ impl Seats {
         drop(dropped);
     }
 
-    fn end(&self, seat: &SeatId, warm: Option<Box<Warm>>) {
+    fn release(&self, seat: &SeatId, warm: Option<Box<WarmInstance>>) {
         let mut slots = self.slots();
         let mut out = Vec::new();
         let slot = slots.by_seat.remove(seat);
@@ -101,7 +101,7 @@ impl Seats {
                 slots
                     .by_seat
                     .insert(seat.clone(), Slot::Idle { warm, used });
-                out.extend(slots.evict(self.most));
+                out.extend(slots.evict(self.capacity));
             }
             (slot, warm) => {
                 out.extend(slot);
@@ -114,9 +114,9 @@ impl Seats {
 }
 
 impl Slots {
-    /// Takes out the instance that was used longest ago, where there are more than `most`.
-    fn evict(&mut self, most: usize) -> Option<Slot> {
-        if self.by_seat.len() <= most {
+    /// Removes the least recently used instance if there are more than `capacity`.
+    fn evict(&mut self, capacity: usize) -> Option<Slot> {
+        if self.by_seat.len() <= capacity {
             return None;
         }
         let oldest = self
@@ -135,18 +135,18 @@ impl Slots {
 pub(crate) struct Lease<'a> {
     seats: &'a Seats,
     seat: SeatId,
-    warm: Option<Box<Warm>>,
+    warm: Option<Box<WarmInstance>>,
     is_sole: bool,
 }
 
 impl Lease<'_> {
     /// Takes the instance, which is then gone unless it is kept.
-    pub(crate) fn take(&mut self) -> Option<Box<Warm>> {
+    pub(crate) fn take(&mut self) -> Option<Box<WarmInstance>> {
         self.warm.take()
     }
 
     /// Keeps an instance for the seat's next turn.
-    pub(crate) fn keep(&mut self, warm: Warm) {
+    pub(crate) fn keep(&mut self, warm: WarmInstance) {
         self.warm = Some(Box::new(warm));
     }
 }
@@ -154,7 +154,7 @@ impl Lease<'_> {
 impl Drop for Lease<'_> {
     fn drop(&mut self) {
         if self.is_sole {
-            self.seats.end(&self.seat, self.warm.take());
+            self.seats.release(&self.seat, self.warm.take());
         }
     }
 }

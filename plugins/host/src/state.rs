@@ -1,4 +1,4 @@
-//! The import `state`: the seat's pairs, with the writes of the turn laid over them.
+//! Implements the `state` import: the seat's key-value store, in which a turn reads its own writes.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -10,16 +10,16 @@ use kelson_scheduler_api::StateWrite;
 use kelson_scheduler_api::turn_size::write_bytes;
 
 use crate::bindings;
-use crate::fault::Breach;
+use crate::call_error::ApiViolation;
 use crate::limits;
 use crate::sandbox::Sandbox;
 
-/// The pairs of one call and what it writes.
+/// The committed state and the writes of one call.
 #[derive(Default)]
 pub(crate) struct State {
     committed: OrdMap<String, Arc<[u8]>>,
-    /// What the turn has made of a key; none: it is deleted.
-    laid_over: BTreeMap<String, Option<Arc<[u8]>>>,
+    /// The turn's uncommitted values. `None` marks a deletion.
+    pending: BTreeMap<String, Option<Arc<[u8]>>>,
     writes: Vec<StateWrite>,
     written: u64,
     limits: Limits,
@@ -45,23 +45,28 @@ impl State {
     }
 
     fn get(&self, key: &str) -> Option<&Arc<[u8]>> {
-        match self.laid_over.get(key) {
+        match self.pending.get(key) {
             Some(value) => value.as_ref(),
             None => self.committed.get(key),
         }
     }
 
-    fn write(&mut self, group: u32, key: String, value: Option<Vec<u8>>) -> Result<(), Breach> {
+    fn write(
+        &mut self,
+        group: u32,
+        key: String,
+        value: Option<Vec<u8>>,
+    ) -> Result<(), ApiViolation> {
         if key.is_empty() || key.len() > limits::KEY_BYTES {
-            return Err(Breach::malformed(format!(
+            return Err(ApiViolation::malformed(format!(
                 "a state key has {} bytes, not 1 to {}",
                 key.len(),
                 limits::KEY_BYTES
             )));
         }
         self.written = self.written_with(&key, value.as_deref());
-        let laid: Option<Arc<[u8]>> = value.as_deref().map(Arc::from);
-        self.laid_over.insert(key.clone(), laid);
+        let uncommitted: Option<Arc<[u8]>> = value.as_deref().map(Arc::from);
+        self.pending.insert(key.clone(), uncommitted);
         self.writes.push(StateWrite { group, key, value });
         Ok(())
     }
@@ -72,21 +77,24 @@ impl State {
     }
 
     /// Whether the turn may write one more pair.
-    fn has_room(&self, key: &str, value: Option<&[u8]>) -> bool {
+    fn fits(&self, key: &str, value: Option<&[u8]>) -> bool {
         let count = u64::try_from(self.writes.len()).unwrap_or(u64::MAX);
         self.written_with(key, value) <= self.limits.state_writes.0
             && count < self.limits.operations.into()
     }
 
-    /// How many bytes all pairs may still grow by, with the writes. What goes beyond is for the
-    /// kernel to refuse, with its group.
-    fn left(&self) -> u64 {
+    /// How many bytes the state may still grow after the pending writes. The kernel rejects any
+    /// excess write with its group.
+    fn remaining(&self) -> u64 {
         let committed = self.committed.iter();
-        let kept = committed.filter(|(key, _)| !self.laid_over.contains_key(*key));
-        let laid = self.laid_over.iter();
-        let laid = laid.filter_map(|(key, value)| Some((key, value.as_ref()?)));
-        let held: u64 = kept.chain(laid).map(|(key, value)| size(key, value)).sum();
-        self.limits.state.0.saturating_sub(held)
+        let kept = committed.filter(|(key, _)| !self.pending.contains_key(*key));
+        let uncommitted = self.pending.iter();
+        let uncommitted = uncommitted.filter_map(|(key, value)| Some((key, value.as_ref()?)));
+        let used: u64 = kept
+            .chain(uncommitted)
+            .map(|(key, value)| size(key, value))
+            .sum();
+        self.limits.state.0.saturating_sub(used)
     }
 
     fn list(&self, prefix: &str, after: &str) -> Vec<String> {
@@ -101,17 +109,17 @@ impl State {
             .range::<_, str>(range)
             .map(|(key, _)| key)
             .take_while(|key| key.starts_with(prefix))
-            .filter(|key| !self.laid_over.contains_key(*key))
+            .filter(|key| !self.pending.contains_key(*key))
             .peekable();
-        let mut laid = self
-            .laid_over
+        let mut uncommitted = self
+            .pending
             .range::<str, _>(range)
             .take_while(|(key, _)| key.starts_with(prefix))
             .filter_map(|(key, value)| value.as_ref().map(|_| key))
             .peekable();
-        std::iter::from_fn(|| match (committed.peek(), laid.peek()) {
+        std::iter::from_fn(|| match (committed.peek(), uncommitted.peek()) {
             (Some(one), Some(other)) if one < other => committed.next(),
-            (_, Some(_)) => laid.next(),
+            (_, Some(_)) => uncommitted.next(),
             (_, None) => committed.next(),
         })
         .take(limits::KEYS_LISTED)
@@ -121,11 +129,11 @@ impl State {
 }
 
 impl Sandbox {
-    /// Notes a write where the turn has room for it.
-    fn put(&mut self, group: u32, key: String, value: Option<Vec<u8>>) -> Result<(), Breach> {
-        if !self.state.has_room(&key, value.as_deref()) {
+    /// Records a write, if it fits in the turn.
+    fn put(&mut self, group: u32, key: String, value: Option<Vec<u8>>) -> Result<(), ApiViolation> {
+        if !self.state.fits(&key, value.as_deref()) {
             let limits = &self.state.limits;
-            self.said.fill(group, || {
+            self.output_size.mark_full(group, || {
                 format!(
                     "state writes exceed the limits per turn: {} in {} writes",
                     limits.state_writes, limits.operations
@@ -134,7 +142,7 @@ impl Sandbox {
             return Ok(());
         }
         let bytes = write_bytes(&key, value.as_deref());
-        if self.said.takes(group, bytes) {
+        if self.output_size.try_add(group, bytes) {
             self.state.write(group, key, value)?;
         }
         Ok(())
@@ -162,9 +170,9 @@ impl bindings::state::Host for Sandbox {
     }
 
     fn bytes_left(&mut self) -> wasmtime::Result<u64> {
-        // All of them are looked at.
+        // This scans all pairs.
         self.meter.charge(self.state.committed.len() * 100)?;
-        Ok(self.state.left())
+        Ok(self.state.remaining())
     }
 
     fn list(&mut self, prefix: String, after: String) -> wasmtime::Result<Vec<String>> {
@@ -215,24 +223,24 @@ mod tests {
     }
 
     #[test]
-    fn what_is_left_of_a_state_counts_its_pairs_as_the_turn_leaves_them() {
+    fn the_remaining_size_includes_the_pending_writes() {
         let limits = Limits {
             state: Bytes(14),
             ..Limits::default()
         };
         let mut state = state(&["a", "b", "c"], &limits);
-        assert_eq!(state.left(), 2);
+        assert_eq!(state.remaining(), 2);
         state.write(0, "a".to_owned(), None).unwrap();
         state.write(0, "b".to_owned(), Some(Vec::new())).unwrap();
-        assert_eq!(state.left(), 9);
+        assert_eq!(state.remaining(), 9);
         let more = Some(b"too much".to_vec());
         state.write(0, "d".to_owned(), more.clone()).unwrap();
         state.write(0, "e".to_owned(), more).unwrap();
-        assert_eq!(state.left(), 0);
+        assert_eq!(state.remaining(), 0);
     }
 
     #[test]
-    fn a_key_has_a_length() {
+    fn key_length_is_validated() {
         let mut state = state(&[], &Limits::default());
         assert!(state.write(0, String::new(), None).is_err());
         assert!(state.write(0, "k".repeat(257), None).is_err());

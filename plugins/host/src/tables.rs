@@ -1,4 +1,4 @@
-//! The import `tables`: rows become columns, a page at a time.
+//! Implements the `tables` import, which returns rows as columns, one page at a time.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,11 +14,11 @@ use crate::bindings::tables::{
     OfferDemandColumns, RefusalColumns, RefusalDetailColumns, ResourceColumns, SuitableColumns,
     TaskColumns, VolumeColumns, WorkloadColumns,
 };
-use crate::fault::Breach;
+use crate::call_error::ApiViolation;
 use crate::limits;
 use crate::sandbox::Sandbox;
 
-/// What a call may read. Empty between calls and for `describe` and `validate`.
+/// The input tables of a call. Empty between calls and during `describe` and `validate`.
 #[derive(Default)]
 pub(crate) struct Tables {
     pub(crate) rows: SeatRows,
@@ -28,7 +28,7 @@ pub(crate) struct Tables {
     pub(crate) messages: Vec<Message>,
     pub(crate) view: Option<Arc<dyn SeatView>>,
     pub(crate) config: Option<Arc<str>>,
-    /// The names of what only some of the agents have, once they were asked for.
+    /// The names of custom resources, computed on first use.
     pub(crate) resources: Option<Vec<Arc<str>>>,
 }
 
@@ -47,25 +47,26 @@ impl Tables {
     fn resources(&mut self) -> &[Arc<str>] {
         let agents = &self.rows.agents;
         self.resources.get_or_insert_with(|| {
-            let others = agents.iter().flat_map(|row| row.total.others.iter());
+            let others = agents.iter().flat_map(|row| row.total.custom.iter());
             let names: BTreeSet<Arc<str>> = others.map(|(name, _)| name.clone()).collect();
             names.into_iter().take(limits::RESOURCES).collect()
         })
     }
 }
 
-/// Whether rows have numbers and flags that the treaty does not list.
+/// Whether to inject enum values and flags that the scheduler API does not list.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Unknown(pub(crate) bool);
+pub(crate) struct UnknownValues(pub(crate) bool);
 
-impl Unknown {
-    /// Another number in place of 0, which means in each column what any other does.
+impl UnknownValues {
+    /// Replaces 0 with an unlisted value. In every column, an unlisted value must be treated like
+    /// 0.
     fn number(self, number: u32) -> u32 {
         if self.0 && number == 0 { 99 } else { number }
     }
 
-    fn flags(self, answers: &[bool]) -> u32 {
-        flags(answers) | u32::from(self.0) << 30
+    fn flags(self, values: &[bool]) -> u32 {
+        flags(values) | u32::from(self.0) << 30
     }
 }
 
@@ -82,19 +83,20 @@ fn column<T, V>(rows: &[T], value: impl Fn(&T) -> V) -> Vec<V> {
     rows.iter().map(value).collect()
 }
 
-/// Bits from questions, the first one lowest.
-fn flags(answers: &[bool]) -> u32 {
-    answers
+/// Packs booleans into bits, with the first as the lowest.
+fn flags(values: &[bool]) -> u32 {
+    values
         .iter()
         .rev()
         .fold(0, |bits, answer| bits << 1 | u32::from(*answer))
 }
 
-fn agent_number(id: AgentId) -> Result<u32, Breach> {
-    u32::try_from(id.0).map_err(|_| Breach::malformed(format!("{id} does not fit in 32 bits")))
+fn agent_number(id: AgentId) -> Result<u32, ApiViolation> {
+    u32::try_from(id.0)
+        .map_err(|_| ApiViolation::malformed(format!("{id} does not fit in 32 bits")))
 }
 
-fn agent_column<T>(rows: &[T], id: impl Fn(&T) -> AgentId) -> Result<Vec<u32>, Breach> {
+fn agent_column<T>(rows: &[T], id: impl Fn(&T) -> AgentId) -> Result<Vec<u32>, ApiViolation> {
     rows.iter().map(|row| agent_number(id(row))).collect()
 }
 
@@ -179,13 +181,13 @@ impl Host for Sandbox {
             task_flags: column(rows, |row| {
                 self.unknown.flags(&[
                     row.is_ready,
-                    row.is_stop_asked,
-                    row.is_ended_by_hand,
+                    row.is_stop_requested,
+                    row.is_stopped_manually,
                     row.is_out_of_memory,
                     row.is_gone,
                     row.is_agent_lost,
                     row.is_port_taken,
-                    row.is_machine_unfit,
+                    row.is_node_unfit,
                 ])
             }),
             state_since: column(rows, |row| row.state_since.0),
@@ -207,16 +209,16 @@ impl Host for Sandbox {
 
     fn task_end(&mut self, task: u64) -> wasmtime::Result<Option<String>> {
         let view = self.tables.view.as_ref();
-        let end = view.and_then(|view| view.end(TaskId(task)));
+        let end = view.and_then(|view| view.exit_reason(TaskId(task)));
         self.meter.charge(end.as_ref().map_or(0, String::len))?;
         Ok(end)
     }
 
     fn task_endpoints(&mut self, tasks: Vec<u64>) -> wasmtime::Result<EndpointColumns> {
-        const MOST: usize = limits::PAGE_ROWS;
-        if tasks.len() > MOST {
-            let message = format!("task-endpoints: more than {MOST} tasks at once");
-            return Err(Breach::malformed(message).into());
+        const MAX_IDS: usize = limits::PAGE_ROWS;
+        if tasks.len() > MAX_IDS {
+            let message = format!("task-endpoints: more than {MAX_IDS} tasks at once");
+            return Err(ApiViolation::malformed(message).into());
         }
         self.meter.charge(tasks.len() * 100)?;
         let mut columns = EndpointColumns {
@@ -278,25 +280,25 @@ impl Host for Sandbox {
         Ok(names)
     }
 
-    fn agent_resource(&mut self, number: u32, place: u32) -> wasmtime::Result<ResourceColumns> {
-        let place = usize::try_from(place).unwrap_or(usize::MAX);
-        let name = self.tables.resources().get(place).cloned();
+    fn agent_resource(&mut self, number: u32, index: u32) -> wasmtime::Result<ResourceColumns> {
+        let index = usize::try_from(index).unwrap_or(usize::MAX);
+        let name = self.tables.resources().get(index).cloned();
         let agents = name
             .as_ref()
             .map(|_| page(&self.tables.rows.agents, number));
         let (name, rows) = (name.unwrap_or_default(), agents.unwrap_or_default());
         self.meter.charge(rows.len() * 16)?;
         Ok(ResourceColumns {
-            total: column(rows, |row| row.total.others.of(&name).0),
-            free: column(rows, |row| row.free.others.of(&name).0),
+            total: column(rows, |row| row.total.custom.get(&name).0),
+            free: column(rows, |row| row.free.custom.get(&name).0),
         })
     }
 
     fn agent_devices(&mut self, agents: Vec<u32>, name: String) -> wasmtime::Result<DeviceColumns> {
-        const MOST: usize = limits::PAGE_ROWS;
-        if agents.len() > MOST {
-            let message = format!("agent-devices: more than {MOST} agents at once");
-            return Err(Breach::malformed(message).into());
+        const MAX_IDS: usize = limits::PAGE_ROWS;
+        if agents.len() > MAX_IDS {
+            let message = format!("agent-devices: more than {MAX_IDS} agents at once");
+            return Err(ApiViolation::malformed(message).into());
         }
         self.meter.charge(agents.len() * 100)?;
         let mut columns = DeviceColumns {
@@ -319,10 +321,10 @@ impl Host for Sandbox {
         agents: Vec<u32>,
         name: String,
     ) -> wasmtime::Result<Vec<String>> {
-        const MOST: usize = limits::PAGE_ROWS;
-        if agents.len() > MOST {
-            let message = format!("agent-device-ids: more than {MOST} agents at once");
-            return Err(Breach::malformed(message).into());
+        const MAX_IDS: usize = limits::PAGE_ROWS;
+        if agents.len() > MAX_IDS {
+            let message = format!("agent-device-ids: more than {MAX_IDS} agents at once");
+            return Err(ApiViolation::malformed(message).into());
         }
         self.meter.charge(agents.len() * 100)?;
         let mut column = Vec::new();
@@ -347,7 +349,7 @@ impl Host for Sandbox {
         let view = self.tables.view.as_ref();
         let rows = view.map(|view| view.volumes(WorkloadId(workload), generation, template));
         let rows = rows.unwrap_or_default();
-        // All of them were looked at.
+        // All rows were scanned, not just this page.
         self.meter.charge(rows.len() * 8)?;
         let rows = page(&rows, number);
         Ok(VolumeColumns {
@@ -363,7 +365,7 @@ impl Host for Sandbox {
         template: u32,
         after: u32,
     ) -> wasmtime::Result<SuitableColumns> {
-        let asked = Suitable {
+        let query = Suitable {
             workload: WorkloadId(workload),
             generation,
             template,
@@ -371,14 +373,14 @@ impl Host for Sandbox {
             most: limits::PAGE_ROWS,
         };
         let view = self.tables.view.as_ref();
-        let rows = view.map(|view| view.suitable_agents(asked));
+        let rows = view.map(|view| view.suitable_agents(query));
         let rows = rows.unwrap_or_default();
         let mut suitable_flags = column(&rows, |(_, is_open)| self.unknown.flags(&[*is_open]));
-        let capacity = view.map(|view| view.capacity_flags(asked, &rows));
+        let capacity = view.map(|view| view.capacity_flags(query, &rows));
         for (bits, more) in suitable_flags.iter_mut().zip(capacity.unwrap_or_default()) {
             *bits |= more;
         }
-        // It may have looked at many more than it tells of.
+        // The scan may have visited many more agents than it returns.
         self.meter.charge(limits::PAGE_ROWS * 8)?;
         Ok(SuitableColumns {
             agent: agent_column(&rows, |(agent, _)| *agent)?,
@@ -423,7 +425,7 @@ impl Host for Sandbox {
         let rows = page(&self.tables.refusals, number);
         self.meter.charge(rows.len() * 12)?;
         Ok(RefusalDetailColumns {
-            operation: column(rows, |row| row.details.wish as u32),
+            operation: column(rows, |row| row.details.kind as u32),
             code: column(rows, |row| row.details.code as u32),
             slot: column(rows, |row| row.details.slot),
         })

@@ -1,10 +1,10 @@
-//! What is wrong with a task template beyond its schema: names that must meet, paths that must stay
-//! inside, variables that must be there.
+//! Validates task templates beyond their schema: name references, path containment and variable
+//! references.
 
 use std::collections::BTreeSet;
 
 use kelson_model::framework::KindDescription;
-use kelson_model::interpolation::{Piece, Stray, pieces};
+use kelson_model::interpolation::{InterpolationToken, StrayDollar, tokenize};
 use kelson_model::quantity::Millis;
 use kelson_model::spec::find;
 use kelson_model::template_reader::TemplateReader;
@@ -13,29 +13,29 @@ use serde_json::{Map, Value, json};
 
 use crate::{limits, run_fields};
 
-/// Says whether a scheduler gives a variable to the tasks of a template.
-type IsGiven<'a> = dyn FnMut(&str) -> bool + 'a;
+/// Reports whether a scheduler provides a variable to a template's tasks.
+type IsProvided<'a> = dyn FnMut(&str) -> bool + 'a;
 
-/// What is wrong with the templates of a normalised specification.
-/// `given` tells the variables that the scheduler gives to tasks of one, or that it may be any; it
-/// is asked once for a template at the most, and only where that matters.
+/// Validates the templates of a normalized specification. `provided_variables` returns the
+/// variables that the scheduler sets for a template, or `None` if it may set any. It is called at
+/// most once per template, and only if needed.
 pub(crate) fn problems(
     spec: &Value,
     kind: Option<&KindDescription>,
-    mut given: impl FnMut(&str) -> Option<BTreeSet<String>>,
+    mut provided_variables: impl FnMut(&str) -> Option<BTreeSet<String>>,
 ) -> Vec<Problem> {
     let mut all = Vec::new();
     let reader = TemplateReader::newest(kind);
-    for place in reader.places(spec) {
-        let mut told = None;
-        let mut is_given = |name: &str| {
-            let names = told.get_or_insert_with(|| given(&place));
+    for place in reader.pointers(spec) {
+        let mut reported = None;
+        let mut is_provided = |name: &str| {
+            let names = reported.get_or_insert_with(|| provided_variables(&place));
             names.as_ref().is_none_or(|names| names.contains(name))
         };
         let template = find(spec, &place).unwrap_or(&Value::Null);
-        let mut found = problems_of_one(template, &mut is_given);
+        let mut found = template_problems(template, &mut is_provided);
         if !reader.init_steps(spec, &place).is_empty() {
-            check_init(template, &mut is_given, &mut found);
+            check_init(template, &mut is_provided, &mut found);
         }
         all.extend(
             found
@@ -47,15 +47,15 @@ pub(crate) fn problems(
     all
 }
 
-/// What keeps tasks from being made of a specification: a template that is not there, or not in the
-/// words that the kernel understands.
+/// The errors that prevent creating tasks: templates that are missing or that the kernel cannot
+/// parse.
 pub(crate) fn unreadable(spec: &Value, kind: Option<&KindDescription>) -> Vec<Problem> {
-    let faults = TemplateReader::newest(kind)
+    let errors = TemplateReader::newest(kind)
         .read(spec)
         .into_iter()
         .filter_map(Result::err);
-    let told = |(place, why)| problem(place, format!("invalid task template: {why}"));
-    faults.map(told).collect()
+    let reported = |(place, why)| problem(place, format!("invalid task template: {why}"));
+    errors.map(reported).collect()
 }
 
 pub(crate) fn problem(pointer: impl Into<String>, message: impl AsRef<str>) -> Problem {
@@ -69,7 +69,7 @@ fn duration_ms(text: &str) -> Option<u64> {
     text.parse().ok().map(|Millis(ms)| ms)
 }
 
-fn problems_of_one(spec: &Value, is_given: &mut IsGiven<'_>) -> Vec<Problem> {
+fn template_problems(spec: &Value, is_provided: &mut IsProvided<'_>) -> Vec<Problem> {
     let mut problems = Vec::new();
     let names = check_ports(spec, &mut problems);
     for check in ["health", "readiness"] {
@@ -81,7 +81,7 @@ fn problems_of_one(spec: &Value, is_given: &mut IsGiven<'_>) -> Vec<Problem> {
     check_volumes(spec, &mut problems);
     run_fields::check_task(spec, &mut problems);
     run_fields::check_run(spec, spec, &mut problems);
-    check_variables(spec, &names, is_given, &mut problems);
+    check_variables(spec, &names, is_provided, &mut problems);
     for at in ["/stop/drain", "/stop/grace"] {
         if text(spec, at)
             .and_then(duration_ms)
@@ -97,7 +97,7 @@ fn problems_of_one(spec: &Value, is_given: &mut IsGiven<'_>) -> Vec<Problem> {
 }
 
 /// Checks each init step as the program of a task with the same ports and resources.
-fn check_init(template: &Value, is_given: &mut IsGiven<'_>, problems: &mut Vec<Problem>) {
+fn check_init(template: &Value, is_provided: &mut IsProvided<'_>, problems: &mut Vec<Problem>) {
     let ports = list(template, "/ports")
         .filter_map(|(_, it)| text(it, "/name"))
         .collect();
@@ -114,7 +114,7 @@ fn check_init(template: &Value, is_given: &mut IsGiven<'_>, problems: &mut Vec<P
         run_fields::check_step(step, template, &mut found);
         run_fields::check_run(step, template, &mut found);
         check_paths(&task, &mut found);
-        check_variables(&task, &ports, is_given, &mut found);
+        check_variables(&task, &ports, is_provided, &mut found);
         let within = |it: Problem| problem(format!("/init/{index}{}", it.pointer), it.message);
         problems.extend(found.into_iter().map(within));
     }
@@ -188,7 +188,7 @@ fn check_headers(spec: &Value, check: &str, problems: &mut Vec<Problem>) {
     let headers = find(spec, &pointer).and_then(Value::as_object);
     for (name, value) in headers.into_iter().flatten() {
         let lowercase = name.to_ascii_lowercase();
-        let fault = if name.is_empty() || name.len() > 256 || !name.chars().all(is_token) {
+        let error = if name.is_empty() || name.len() > 256 || !name.chars().all(is_token) {
             "is not a header name: use 1 to 256 letters, digits and hyphens"
         } else if matches!(&*lowercase, "content-length" | "transfer-encoding") {
             "describes a request body, and a probe has none: remove it"
@@ -200,11 +200,11 @@ fn check_headers(spec: &Value, check: &str, problems: &mut Vec<Problem>) {
             continue;
         };
         let step = name.replace('~', "~0").replace('/', "~1");
-        problems.push(problem(format!("{pointer}/{step}"), fault));
+        problems.push(problem(format!("{pointer}/{step}"), error));
     }
 }
 
-/// Checks that a task has a page of memory at least: a limit below that is 0.
+/// Checks that a task has at least one page of memory, because a smaller limit rounds down to 0.
 fn check_memory(spec: &Value, problems: &mut Vec<Problem>) {
     let pointer = "/resources/memory";
     if matches!(text(spec, pointer), Some("0" | "1Ki" | "2Ki" | "3Ki")) {
@@ -212,8 +212,8 @@ fn check_memory(spec: &Value, problems: &mut Vec<Problem>) {
     }
 }
 
-/// Says why a path would leave the task's directory, or name nothing in it.
-pub(crate) fn fault_of_path(path: &str, may_be_absolute: bool) -> Option<&'static str> {
+/// The error for a path that leaves the task's directory or is invalid.
+pub(crate) fn path_error(path: &str, may_be_absolute: bool) -> Option<&'static str> {
     if path.starts_with('/') && !may_be_absolute {
         return Some(
             "must be relative to the task's directory: an absolute path needs `run.image`",
@@ -244,9 +244,9 @@ pub(crate) fn is_top(path: &str) -> bool {
 }
 
 fn check_paths(spec: &Value, problems: &mut Vec<Problem>) {
-    let fault_of_path = |path| fault_of_path(path, run_fields::has_image(spec));
-    if let Some(fault) = text(spec, "/run/workdir").and_then(fault_of_path) {
-        problems.push(problem("/run/workdir", fault));
+    let fault_of_path = |path| path_error(path, run_fields::has_image(spec));
+    if let Some(error) = text(spec, "/run/workdir").and_then(fault_of_path) {
+        problems.push(problem("/run/workdir", error));
     }
     let mut paths = BTreeSet::new();
     for (place, file) in list(spec, "/run/files") {
@@ -254,8 +254,8 @@ fn check_paths(spec: &Value, problems: &mut Vec<Problem>) {
             continue;
         };
         let pointer = format!("/run/files/{place}/path");
-        if let Some(fault) = fault_of_path(path) {
-            problems.push(problem(pointer, fault));
+        if let Some(error) = fault_of_path(path) {
+            problems.push(problem(pointer, error));
         } else if is_top(path) || path.ends_with('/') {
             problems.push(problem(pointer, "must name a file, not a directory"));
         } else if !paths.insert(parts(path)) {
@@ -264,7 +264,7 @@ fn check_paths(spec: &Value, problems: &mut Vec<Problem>) {
     }
 }
 
-/// Checks that each volume has a size, and a name and a place of its own.
+/// Checks that each volume has a size, a unique name and a non-overlapping path.
 fn check_volumes(spec: &Value, problems: &mut Vec<Problem>) {
     let files = list(spec, "/run/files").filter_map(|(_, file)| text(file, "/path"));
     let mut taken: Vec<(Vec<&str>, &str)> = files.map(|path| (parts(path), path)).collect();
@@ -286,27 +286,27 @@ fn check_volumes(spec: &Value, problems: &mut Vec<Problem>) {
             ));
         }
         let own = parts(path);
-        let meets = |other: &Vec<&str>| own.starts_with(other) || other.starts_with(&own);
-        let fault = if let Some(fault) = fault_of_path(path, run_fields::has_image(spec)) {
-            Some(fault.to_owned())
+        let overlaps = |other: &Vec<&str>| own.starts_with(other) || other.starts_with(&own);
+        let error = if let Some(error) = path_error(path, run_fields::has_image(spec)) {
+            Some(error.to_owned())
         } else if run_fields::has_image(spec) && !path.starts_with('/') {
             Some("must be absolute in a container: use the directory where the image stores its data, such as /data".to_owned())
         } else if is_top(path) {
             Some("must name a subdirectory of the task's directory, such as data".to_owned())
         } else {
-            let other = taken.iter().find(|(other, _)| meets(other));
+            let other = taken.iter().find(|(other, _)| overlaps(other));
             other.map(|(_, other)| format!("overlaps '{other}': choose another path"))
         };
-        if let Some(fault) = fault {
-            problems.push(problem(format!("/volumes/{place}/path"), fault));
+        if let Some(error) = error {
+            problems.push(problem(format!("/volumes/{place}/path"), error));
         } else {
             taken.push((own, path));
         }
     }
 }
 
-/// Names that the agent gives to every task, beside its ports.
-const GIVEN: [&str; 9] = [
+/// The variables that the agent sets for every task, besides its ports.
+const AGENT_VARIABLES: [&str; 9] = [
     "PATH",
     "HOME",
     "TMPDIR",
@@ -321,10 +321,10 @@ const GIVEN: [&str; 9] = [
 fn check_variables(
     spec: &Value,
     ports: &BTreeSet<&str>,
-    is_given: &mut IsGiven<'_>,
+    is_provided: &mut IsProvided<'_>,
     problems: &mut Vec<Problem>,
 ) {
-    let mut known = BTreeSet::from(GIVEN.map(str::to_owned));
+    let mut known = BTreeSet::from(AGENT_VARIABLES.map(str::to_owned));
     if ports.len() == 1 {
         known.insert("PORT".to_owned());
     }
@@ -339,7 +339,7 @@ fn check_variables(
     if let Some(env) = env {
         check_env_templates(
             env,
-            &mut |name| known.contains(name) || is_given(name),
+            &mut |name| known.contains(name) || is_provided(name),
             problems,
         );
     }
@@ -353,28 +353,28 @@ fn check_variables(
             ));
         }
     }
-    let mut is_there = |name: &str| known.contains(name) || is_given(name);
+    let mut is_defined = |name: &str| known.contains(name) || is_provided(name);
     for pointer in [
         "/run/args",
         "/health/command/args",
         "/readiness/command/args",
     ] {
         for (place, argument) in list(spec, pointer) {
-            let fault = argument.as_str().and_then(|text| {
-                let fault = fault_of_variables(text, &mut is_there);
+            let error = argument.as_str().and_then(|text| {
+                let error = variable_error(text, &mut is_defined);
                 let nul = || "must not contain a NUL character".to_owned();
-                fault.or_else(|| text.contains('\0').then(nul))
+                error.or_else(|| text.contains('\0').then(nul))
             });
-            if let Some(fault) = fault {
-                problems.push(problem(format!("{pointer}/{place}"), fault));
+            if let Some(error) = error {
+                problems.push(problem(format!("{pointer}/{place}"), error));
             }
         }
     }
     for (place, file) in list(spec, "/run/files") {
         let is_template = file.get("template").and_then(Value::as_bool) == Some(true);
         let content = text(file, "/content").filter(|_| is_template);
-        if let Some(fault) = content.and_then(|text| fault_of_variables(text, &mut is_there)) {
-            problems.push(problem(format!("/run/files/{place}/content"), fault));
+        if let Some(error) = content.and_then(|text| variable_error(text, &mut is_defined)) {
+            problems.push(problem(format!("/run/files/{place}/content"), error));
         }
     }
 }
@@ -382,37 +382,37 @@ fn check_variables(
 /// A template sees literal and given variables. Its own name is the given value, as in `${PATH}`.
 fn check_env_templates(
     env: &Map<String, Value>,
-    is_given: &mut IsGiven<'_>,
+    is_provided: &mut IsProvided<'_>,
     problems: &mut Vec<Problem>,
 ) {
     for (name, value) in env {
         let Some(template) = text(value, "/template") else {
             continue;
         };
-        let unusable = pieces(template).find_map(|piece| {
-            let Ok(Piece::Name(used)) = piece else {
+        let unusable = tokenize(template).find_map(|piece| {
+            let Ok(InterpolationToken::Name(used)) = piece else {
                 return None;
             };
             let why = match env.get(used)?.as_object()?.contains_key("template") {
                 false => "a secret; put the whole value in a secret, or use a file template",
                 true if used != name => "another template; repeat its text here",
-                true if is_given(used) => return None,
+                true if is_provided(used) => return None,
                 true => "the variable itself; remove the reference",
             };
             Some(format!("cannot expand ${{{used}}}, which is {why}"))
         });
-        let mut is_there = |used: &str| env.contains_key(used) || is_given(used);
-        if let Some(fault) = unusable.or_else(|| fault_of_variables(template, &mut is_there)) {
-            problems.push(problem(format!("/run/env/{name}/template"), fault));
+        let mut is_defined = |used: &str| env.contains_key(used) || is_provided(used);
+        if let Some(error) = unusable.or_else(|| variable_error(template, &mut is_defined)) {
+            problems.push(problem(format!("/run/env/{name}/template"), error));
         }
     }
 }
 
-/// Finds the first `${NAME}` that will not be there, or the first dollar that says nothing; `$$` is
-/// a dollar. What an agent would refuse to start is refused here.
-fn fault_of_variables(text: &str, is_there: &mut IsGiven<'_>) -> Option<String> {
-    pieces(text).find_map(|piece| match piece {
-        Ok(Piece::Name(name)) if !is_there(name) => {
+/// Finds the first undefined `${NAME}` or stray `$`; `$$` is a literal dollar sign. This rejects
+/// whatever an agent would fail to start.
+fn variable_error(text: &str, is_defined: &mut IsProvided<'_>) -> Option<String> {
+    tokenize(text).find_map(|piece| match piece {
+        Ok(InterpolationToken::Name(name)) if !is_defined(name) => {
             let hint = match name {
                 "PORT" => "PORT is set only if a task has exactly one port; use ${PORT_<NAME>}",
                 _ => "write $$ for a literal dollar sign",
@@ -422,11 +422,13 @@ fn fault_of_variables(text: &str, is_there: &mut IsGiven<'_>) -> Option<String> 
                  {hint}"
             ))
         }
-        Ok(Piece::Name(_) | Piece::Text(_) | Piece::Dollar) => None,
-        Err(Stray::Unclosed) => {
+        Ok(
+            InterpolationToken::Name(_) | InterpolationToken::Text(_) | InterpolationToken::Dollar,
+        ) => None,
+        Err(StrayDollar::Unclosed) => {
             Some("has a ${ without its }; write $$ for a literal dollar sign".to_owned())
         }
-        Err(Stray::Alone) => Some(
+        Err(StrayDollar::Alone) => Some(
             "has a single $: write $$ for a literal dollar sign, or ${NAME} for a variable"
                 .to_owned(),
         ),
@@ -438,23 +440,23 @@ mod tests {
     #![expect(clippy::unwrap_used, reason = "tests")]
     use super::*;
 
-    /// The pointers that are complained about, with the first message.
-    fn of(spec: Value) -> Vec<(String, String)> {
-        let found = problems_of_one(&spec, &mut |_| false).into_iter();
+    /// The pointer and message of each problem.
+    fn problems_of(spec: Value) -> Vec<(String, String)> {
+        let found = template_problems(&spec, &mut |_| false).into_iter();
         found
             .map(|problem| (problem.pointer, problem.message))
             .collect()
     }
 
     fn only(spec: Value, pointer: &str, word: &str) {
-        let found = of(spec);
+        let found = problems_of(spec);
         let (at, message) = found.first().unwrap();
         assert_eq!((found.len(), at.as_str()), (1, pointer), "{message}");
         assert!(message.contains(word), "{message}");
     }
 
     #[test]
-    fn a_check_must_name_a_port_that_is_there() {
+    fn a_check_must_name_an_existing_port() {
         only(
             json!({"health": {"http": {"port": "http"}}}),
             "/health/http/port",
@@ -468,7 +470,7 @@ mod tests {
     }
 
     #[test]
-    fn ports_have_names_and_numbers_of_their_own() {
+    fn port_names_and_numbers_are_unique() {
         only(
             json!({"ports": [{"name": "a"}, {"name": "a"}]}),
             "/ports/1/name",
@@ -482,10 +484,10 @@ mod tests {
     }
 
     #[test]
-    fn a_task_has_some_memory_and_may_do_without_a_share_of_cpus() {
+    fn a_task_needs_memory_but_no_cpu_share() {
         let with = |memory: &str| json!({"resources": {"cpus": "0", "memory": memory}});
         only(with("0"), "/resources/memory", "greater than zero");
-        assert_eq!(of(with("4Ki")), []);
+        assert_eq!(problems_of(with("4Ki")), []);
     }
 
     #[test]
@@ -511,11 +513,11 @@ mod tests {
     }
 
     #[test]
-    fn volumes_have_names_and_places_of_their_own() {
+    fn volume_names_and_paths_are_unique() {
         let volume = |name: &str, path: &str| json!({"name": name, "size": "1Gi", "path": path});
         let with = |volumes: [Value; 2]| json!({"run": {"files": [{"path": "etc/a"}]}, "volumes": volumes});
         let data = || volume("data", "data");
-        assert_eq!(of(with([data(), volume("more", "data2")])), []);
+        assert_eq!(problems_of(with([data(), volume("more", "data2")])), []);
         only(
             with([data(), volume("data", "b")]),
             "/volumes/1/name",
@@ -542,7 +544,7 @@ mod tests {
     }
 
     #[test]
-    fn arguments_take_only_what_will_be_there() {
+    fn arguments_may_reference_only_defined_variables() {
         let args = |text: &str| json!({"ports": [{"name": "my-http"}], "run": {"env": {"A": "1"}, "args": [text]}});
         for fine in [
             "${PORT_MY_HTTP}",
@@ -552,10 +554,10 @@ mod tests {
             "5$$",
             "${HOST}:1",
         ] {
-            assert_eq!(of(args(fine)), [], "{fine}");
+            assert_eq!(problems_of(args(fine)), [], "{fine}");
         }
         let gpus = json!({"resources": {"gpus": "1"}, "run": {"args": ["${KELSON_GPUS}"]}});
-        assert_eq!(of(gpus), []);
+        assert_eq!(problems_of(gpus), []);
         only(args("${KELSON_GPUS}"), "/run/args/0", "KELSON_GPUS");
         only(args("${PORT_HTTP}"), "/run/args/0", "PORT_HTTP");
         only(args("${A"), "/run/args/0", "$$");
@@ -590,18 +592,18 @@ mod tests {
                     .entry("run")
                     .or_insert_with(|| json!({}))["env"] = json!({"A": "1"});
                 if said.starts_with("is ") {
-                    assert_eq!(of(spec), [], "{line}");
+                    assert_eq!(problems_of(spec), [], "{line}");
                 } else {
                     only(spec, pointer, word);
                 }
             }
         }
         let plain = json!({"run": {"files": [{"path": "a", "content": "$A"}]}});
-        assert_eq!(of(plain), []);
+        assert_eq!(problems_of(plain), []);
     }
 
     #[test]
-    fn a_scheduler_is_asked_for_variables_once_and_only_of_templates_that_take_one() {
+    fn a_scheduler_is_asked_for_variables_once_and_only_if_a_template_uses_one() {
         let taking = |args: &[&str]| json!({"run": {"args": args}});
         let spec = json!({"parts": [taking(&["${HOME}"]), taking(&["${RANK}", "${TANK}"])]});
         let kind = json!({"kind": "Any", "schema": {}, "templates": ["/parts/*"]});
@@ -618,16 +620,16 @@ mod tests {
     }
 
     #[test]
-    fn port_is_there_where_there_is_one() {
+    fn port_is_defined_only_with_exactly_one_port() {
         let ports = |ports: Value| json!({"ports": ports, "run": {"args": ["${PORT}"]}});
-        assert_eq!(of(ports(json!([{"name": "a"}]))), []);
+        assert_eq!(problems_of(ports(json!([{"name": "a"}]))), []);
         let two = ports(json!([{"name": "a"}, {"name": "b"}]));
         only(two, "/run/args/0", "${PORT_<NAME>}");
         only(ports(json!([])), "/run/args/0", "one port");
     }
 
     #[test]
-    fn times_are_neither_endless_nor_nothing() {
+    fn durations_must_be_bounded_and_nonzero() {
         only(json!({"stop": {"grace": "2h"}}), "/stop/grace", "1h");
         let never = json!({"health": {"interval": "0s"}});
         only(never, "/health/interval", "greater than zero");

@@ -1,3 +1,3 @@
-//! Text from guests, cut as all text from outside is.
+//! Truncates strings from guests, as for all external input.
 
-pub(crate) use kelson_model::text::{cut as message, word};
+pub(crate) use kelson_model::text::{first_word, truncate as message};

@@ -1,4 +1,4 @@
-//! What the turns of each seat have used, kept for people.
+//! Accumulates the resource usage of each seat's turns, for reporting.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -9,16 +9,16 @@ use kelson_scheduler_api::{SeatId, TurnRequest};
 
 use crate::limits;
 
-/// What one turn has used.
+/// The resource usage of one turn.
 #[derive(Debug, Default)]
-pub(crate) struct Used {
+pub(crate) struct TurnUsage {
     pub(crate) is_restored: bool,
-    /// Absent: it was void.
+    /// `None` if the turn was aborted.
     pub(crate) fuel: Option<u64>,
     pub(crate) memory: usize,
 }
 
-/// The accounts of all seats. Where there are too many, a new one takes the place of another.
+/// The usage of all seats. At the limit, a new seat evicts another.
 #[derive(Debug, Default)]
 pub(crate) struct Usage(Mutex<BTreeMap<SeatId, SeatUsage>>);
 
@@ -27,10 +27,10 @@ impl Usage {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn add(&self, request: &TurnRequest, used: &Used, took: Duration) {
+    pub(crate) fn add(&self, request: &TurnRequest, used: &TurnUsage, took: Duration) {
         let number = |count: usize| u64::try_from(count).unwrap_or(u64::MAX);
         let mut seats = self.seats();
-        if seats.len() >= limits::ACCOUNTS && !seats.contains_key(&request.seat) {
+        if seats.len() >= limits::USAGE_SEATS && !seats.contains_key(&request.seat) {
             seats.pop_last();
         }
         let usage = seats.entry(request.seat.clone()).or_default();

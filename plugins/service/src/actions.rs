@@ -1,27 +1,27 @@
-//! The actions of a Service: tasks that end, which are run as gates or by hand, and are told where
-//! its instances are.
+//! Launches a Service's actions: one-off tasks, run as gates or manually, that receive the
+//! addresses of its instances.
 
 use kelson_sdk::{KillReason, Span, Task, TaskState, Work};
 
 use crate::manifest::{self, Manifest};
 
-/// Of how many ports of the Service an action is told.
-const PORTS: usize = 8;
-/// Of how many instances, and in how many bytes for all ports together.
-const TARGETS: usize = 64;
-const TARGET_BYTES: usize = 1800;
-/// How many characters are told of how a task has ended.
-const END: usize = 200;
+/// Maximum number of the Service's ports passed to an action.
+const MAX_PORTS: usize = 8;
+/// Maximum number of instances passed, and of bytes across all ports.
+const MAX_TARGETS: usize = 64;
+const MAX_TARGET_BYTES: usize = 1800;
+/// Maximum length of a quoted exit reason.
+const MAX_EXIT_CHARS: usize = 200;
 
 /// One of `actions`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Action {
     pub(crate) name: String,
-    /// Its place among the actions, and among the templates.
+    /// Its index among the actions, and among the templates.
     pub(crate) place: u32,
     template: u32,
     pub(crate) timeout: Span,
-    /// The names in its `run.env`: what a person may give another value.
+    /// The names in its `run.env`, which a user may override.
     pub(crate) parameters: Vec<String>,
     /// The names of the Service's ports.
     ports: Vec<String>,
@@ -41,7 +41,7 @@ impl Action {
         manifest.actions.iter().zip(0..).map(read).collect()
     }
 
-    /// Has it started in a slot, or asks for room. `targets`: the instances that it is about.
+    /// Launches it in a slot against the `targets` instances, or declares demand for it.
     pub(crate) fn start<'t>(
         &self,
         work: &mut Work<'_, '_>,
@@ -61,32 +61,32 @@ impl Action {
         }
     }
 
-    /// For each port, where the first working instance has it, and where all have that fit.
+    /// For each port, the address of the first healthy instance and a list of as many as fit.
     fn variables<'t>(
         &self,
         work: &Work<'_, '_>,
         targets: impl Iterator<Item = &'t Task>,
     ) -> Vec<(String, String)> {
         let targets = targets.filter(|it| it.is_live() && work.cluster.is_working(it));
-        let targets: Vec<u64> = targets.map(|task| task.id).take(TARGETS).collect();
+        let targets: Vec<u64> = targets.map(|task| task.id).take(MAX_TARGETS).collect();
         let endpoints = work.turn.read.endpoints(&targets);
         let mut variables = Vec::new();
         for port in &self.ports {
             let named = endpoints.iter().filter(|it| it.name == *port);
-            let places = named.map(|it| match it.address.contains(':') {
+            let addresses = named.map(|it| match it.address.contains(':') {
                 true => format!("[{}]:{}", it.address, it.port),
                 false => format!("{}:{}", it.address, it.port),
             });
             let mut bytes = 0;
             let fits = |place: &String| {
-                // The first stands in both.
+                // The first address appears in both variables.
                 bytes += place.len() * if bytes == 0 { 2 } else { 1 } + 1;
-                bytes <= TARGET_BYTES / self.ports.len()
+                bytes <= MAX_TARGET_BYTES / self.ports.len()
             };
-            let places: Vec<String> = places.take_while(fits).collect();
+            let addresses: Vec<String> = addresses.take_while(fits).collect();
             let values = [
-                places.first().cloned().unwrap_or_default(),
-                places.join(","),
+                addresses.first().cloned().unwrap_or_default(),
+                addresses.join(","),
             ];
             variables.extend(names_of(port).into_iter().zip(values));
         }
@@ -95,7 +95,12 @@ impl Action {
 }
 
 fn ports(manifest: &Manifest) -> impl Iterator<Item = &str> {
-    manifest.task.ports.iter().take(PORTS).map(|it| &*it.name)
+    manifest
+        .task
+        .ports
+        .iter()
+        .take(MAX_PORTS)
+        .map(|it| &*it.name)
 }
 
 fn names_of(port: &str) -> [String; 2] {
@@ -103,20 +108,20 @@ fn names_of(port: &str) -> [String; 2] {
     [format!("TARGET_{port}"), format!("TARGETS_{port}")]
 }
 
-/// The variables that the actions of a specification are given.
-pub(crate) fn given(manifest: &Manifest) -> Vec<String> {
+/// The names of the variables that actions receive.
+pub(crate) fn variable_names(manifest: &Manifest) -> Vec<String> {
     ports(manifest).flat_map(names_of).collect()
 }
 
-/// Ends the task of an action that has taken too long to start, or to run.
-pub(crate) fn limit(work: &mut Work<'_, '_>, task: &Task, timeout: Span) {
+/// Stops an action's task that takes too long to start or to run.
+pub(crate) fn enforce_timeout(work: &mut Work<'_, '_>, task: &Task, timeout: Span) {
     if task.is_live() && work.has_passed(timeout, task.state_since) {
         work.kill(task.id, KillReason::Unhealthy);
     }
 }
 
-/// How the task of an action has ended: `web.900000 exited with status 1`.
-pub(crate) fn end_of(work: &Work<'_, '_>, task: &Task, timeout: Span) -> String {
+/// Describes the exit of an action's task: `web.900000 exited with status 1`.
+pub(crate) fn describe_exit(work: &Work<'_, '_>, task: &Task, timeout: Span) -> String {
     let how = match (task.state, task.exit_code) {
         (TaskState::Finished, _) => "finished".to_owned(),
         (TaskState::Killed, _) if !task.is_ended_by_hand && !task.is_agent_lost => {
@@ -127,7 +132,10 @@ pub(crate) fn end_of(work: &Work<'_, '_>, task: &Task, timeout: Span) -> String 
         }
         _ => {
             let end = work.turn.read.end_of(task.id).unwrap_or_default();
-            format!("ended: {}", end.chars().take(END).collect::<String>())
+            format!(
+                "ended: {}",
+                end.chars().take(MAX_EXIT_CHARS).collect::<String>()
+            )
         }
     };
     format!("{}.{} {how}", work.name(), task.slot)

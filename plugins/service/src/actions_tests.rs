@@ -1,4 +1,4 @@
-//! Actions, as gates and by hand.
+//! Tests of actions, run as gates and manually.
 
 use kelson_sdk::Endpoint;
 
@@ -13,10 +13,10 @@ fn with_actions(update: &Value) -> String {
     with(&spec(3, 1, 0), &fields)
 }
 
-/// Three tasks of version 100, each turn by a new instance.
+/// Three tasks of version 100, with a new scheduler instance for each turn.
 fn running() -> World {
     let mut world = World::new(&[20]);
-    world.is_forgetful = true;
+    world.restores_each_turn = true;
     world.stage.endpoints = Vec::from([1, 2, 3, 4].map(|task| Endpoint {
         task,
         address: "a".to_owned(),
@@ -28,7 +28,7 @@ fn running() -> World {
     world
 }
 
-/// The same with a canary of version 200, whose gates run.
+/// Like `running`, plus a canary of version 200 whose gates are running.
 fn gated(step: &Value, on_failure: &str) -> World {
     let mut world = running();
     let update = json!({"steps": [step], "onFailure": on_failure});
@@ -46,9 +46,9 @@ fn a_while(world: &mut World) {
 }
 
 /// How many instances have version 200, and the reason of the status.
-fn standing(world: &World) -> (usize, &str) {
+fn rollout_state(world: &World) -> (usize, &str) {
     let new = world.instances().filter(|task| task.template_id == 200);
-    (new.count(), &world.said().reason)
+    (new.count(), &world.reported().reason)
 }
 
 #[test]
@@ -57,16 +57,16 @@ fn a_step_is_passed_when_all_its_gates_have_succeeded_against_the_new_tasks() {
     assert_eq!(world.variables[&5]["TARGETS_HTTP"], "a:8004");
     world.exit(SMOKE, 0);
     a_while(&mut world);
-    assert_eq!(standing(&world), (1, "Gated"));
-    assert!(world.said().message.contains("waits for its gate load"));
+    assert_eq!(rollout_state(&world), (1, "Gated"));
+    assert!(world.reported().message.contains("waits for its gate load"));
     world.exit(SMOKE + 1, 0);
     world.run();
-    assert_eq!((standing(&world), world.launched), ((3, ""), 8));
+    assert_eq!((rollout_state(&world), world.launched), ((3, ""), 8));
     assert!(world.tasks.values().all(|task| task.template == 0));
 }
 
 #[test]
-fn a_gate_that_fails_or_takes_too_long_gives_the_version_up() {
+fn a_failed_or_timed_out_gate_rolls_back() {
     for (code, how) in [
         (Some(3), "exited with status 3"),
         (None, "did not finish within 1m"),
@@ -75,54 +75,54 @@ fn a_gate_that_fails_or_takes_too_long_gives_the_version_up() {
         code.into_iter().for_each(|code| world.exit(SMOKE, code));
         world.run();
         assert_eq!(
-            (standing(&world), world.least_served),
+            (rollout_state(&world), world.min_served),
             ((0, "RolledBack"), 3)
         );
         let told = format!("generation 2 failed its gate smoke (web1.900000 {how}) and was");
         assert!(
-            world.said().message.starts_with(&told),
+            world.reported().message.starts_with(&told),
             "{:?}",
-            world.said()
+            world.reported()
         );
         assert_eq!(world.live().count(), 3);
     }
 }
 
 #[test]
-fn where_a_failed_gate_pauses_a_person_runs_it_again_or_overrules_it() {
+fn a_gate_failure_that_pauses_can_be_rerun_or_overridden() {
     let mut world = smoked("pause");
     for verb in ["resume", "promote"] {
         world.exit(SMOKE, 1);
         world.run();
-        assert_eq!(standing(&world), (1, "GateFailed"));
-        assert_eq!((world.said().health, world.said().rollout), (2, 3));
+        assert_eq!(rollout_state(&world), (1, "GateFailed"));
+        assert_eq!((world.reported().health, world.reported().rollout), (2, 3));
         world.call(verb, json!({})).unwrap();
         a_while(&mut world);
     }
-    assert_eq!((standing(&world), world.launched), ((3, ""), 8));
+    assert_eq!((rollout_state(&world), world.launched), ((3, ""), 8));
 }
 
 #[test]
-fn a_gate_that_is_ended_from_outside_has_said_nothing_and_runs_again() {
+fn an_externally_stopped_gate_runs_again() {
     let mut world = smoked("rollback");
     let task = world.tasks.get_mut(&5).unwrap();
     (task.state, task.is_agent_lost) = (TaskState::Lost, true);
     world.changed.insert(5);
     a_while(&mut world);
-    assert_eq!((standing(&world), world.launched), ((1, "Gated"), 6));
+    assert_eq!((rollout_state(&world), world.launched), ((1, "Gated"), 6));
 }
 
 #[test]
-fn the_verdict_of_a_gate_counts_though_it_has_brought_the_canary_down() {
+fn a_gate_that_crashes_the_canary_still_decides() {
     let mut world = smoked("rollback");
     world.exit(0, 1);
     world.exit(SMOKE, 1);
     world.run();
-    assert_eq!(standing(&world), (0, "RolledBack"));
+    assert_eq!(rollout_state(&world), (0, "RolledBack"));
 }
 
 #[test]
-fn the_gate_of_blue_and_green_is_about_green_and_decides_which_stays() {
+fn a_blue_green_gate_targets_green_and_decides_which_stays() {
     for (code, new) in [(0, 3), (1, 0)] {
         let step = json!({"share": "100%", "keepOld": true, "gates": ["smoke"]});
         let mut world = gated(&step, "rollback");
@@ -130,8 +130,8 @@ fn the_gate_of_blue_and_green_is_about_green_and_decides_which_stays() {
         assert_eq!(world.instances().count(), 6);
         world.exit(SMOKE, code);
         world.run();
-        assert_eq!((standing(&world).0, world.live().count()), (new, 3));
-        assert_eq!((world.launched, world.least_served), (7, 3));
+        assert_eq!((rollout_state(&world).0, world.live().count()), (new, 3));
+        assert_eq!((world.launched, world.min_served), (7, 3));
     }
 }
 
@@ -141,22 +141,22 @@ fn a_step_with_a_gate_and_a_soak_waits_for_both() {
     let mut world = gated(&step, "rollback");
     world.exit(SMOKE, 0);
     a_while(&mut world);
-    assert_eq!(standing(&world), (1, "Soaking"));
+    assert_eq!(rollout_state(&world), (1, "Soaking"));
     world.run();
-    assert_eq!((standing(&world), world.launched), ((3, ""), 7));
+    assert_eq!((rollout_state(&world), world.launched), ((3, ""), 7));
 }
 
 #[test]
-fn a_gate_of_a_version_that_is_wanted_no_more_is_ended() {
+fn the_gate_of_a_superseded_version_is_stopped() {
     let mut world = smoked("rollback");
     world.commit(100, &with_actions(&json!({})));
     world.run();
     assert!(world.tasks.values().all(|task| task.template == 0));
-    assert_eq!(standing(&world), (0, ""));
+    assert_eq!(rollout_state(&world), (0, ""));
 }
 
 #[test]
-fn an_action_by_hand_runs_once_and_its_end_is_told() {
+fn a_manual_action_runs_once_and_its_exit_is_reported() {
     for (code, how) in [(0, "finished"), (2, "exited with status 2")] {
         let mut world = running();
         let arguments = json!({"action": "load", "parameters": {"MODE": "dry"}});
@@ -175,18 +175,18 @@ fn an_action_by_hand_runs_once_and_its_end_is_told() {
         let end = format!("action load: web1.910000 {how}");
         assert_eq!(world.notes, ["action load: requested by ada", &end]);
         assert_eq!((world.launched, world.tasks.len()), (4, 3));
-        assert_eq!(standing(&world), (0, ""), "it is no matter of health");
+        assert_eq!(rollout_state(&world), (0, ""), "it is no matter of health");
     }
 }
 
 #[test]
-fn actions_by_hand_are_those_of_the_manifest_few_at_a_time_and_not_for_ever() {
+fn manual_actions_must_be_declared_and_are_limited_in_number_and_time() {
     let mut world = running();
     let other = json!({"action": "load", "parameters": {"LD_PRELOAD": "x"}});
     for (arguments, why) in [(json!({"action": "rm"}), "smoke, load"), (other, "run.env")] {
         assert!(world.call("run", arguments).unwrap_err().contains(why));
     }
-    world.room[0] = 5;
+    world.capacity[0] = 5;
     let answers = [(); 5].map(|()| world.call("run", json!({"action": "load"})).is_ok());
     assert_eq!(answers, [true, true, true, true, false]);
     world.run();

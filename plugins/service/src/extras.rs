@@ -1,27 +1,28 @@
-//! What is kept of a Service that has sidecars, actions or a `killSelection`. It is one value, so
-//! that a Service without these costs one read after a restore, and none from then on.
+//! The stored state of a Service with sidecars, actions or a `killSelection`. It is one value, so
+//! any other Service costs one read after a restore and none later.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::placing::Placing;
+use crate::group_placement::GroupPlacement;
 use crate::runs::Runs;
-use crate::sidecars::Lineups;
+use crate::sidecars::SidecarHistory;
 
-/// Under which name it is kept.
+/// Its key in the workload's state.
 pub(crate) const EXTRAS: &str = "extras";
 
-/// All that rows do not tell of such a Service.
+/// The state of such a Service that its rows do not contain.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct Extras {
-    pub(crate) lineups: Lineups,
-    /// By generation, while groups of it wait for a place.
-    pub(crate) placing: BTreeMap<u64, Placing>,
+    pub(crate) lineups: SidecarHistory,
+    /// The placement searches of waiting groups, by generation.
+    pub(crate) placing: BTreeMap<u64, GroupPlacement>,
     pub(crate) runs: Runs,
-    /// Whether its slots have gaps. They stay when `killSelection` goes, or tasks would end for it.
+    /// Whether its slots have gaps. They persist if `killSelection` is removed, because closing
+    /// them would stop tasks.
     pub(crate) has_gaps: bool,
-    /// How the newest generation has failed a gate, while it is given up for that.
+    /// The gate failure for which the newest generation is rolled back.
     pub(crate) failed_gate: Option<String>,
 }

@@ -1,134 +1,135 @@
-//! The gates of a step: actions that are run when its tasks are healthy, and whose end is the
-//! verdict.
+//! Runs the gates of a rollout step: actions that start once its tasks are healthy, and whose exit
+//! decides the step.
 //!
-//! The verdict is the row of the youngest task in the gate's slot. A task that is ended from
-//! outside has said nothing, and is run again. A gate that finds no room has the progress deadline.
+//! The verdict comes from the newest task in the gate's slot. A task that is stopped externally has
+//! no result and runs again. An unplaceable gate is subject to the progress deadline.
 
 use kelson_sdk::{BySlot, Check, KillReason, Span, Task, TaskState, Work};
 
 use crate::actions::{self, Action};
+use crate::deadline::OFFER_GRACE;
 use crate::lanes::GATES;
-use crate::pace::PATIENCE;
 use crate::spec::Spec;
 
-/// What is kept of a step for its gates.
+/// The stored gate state of a step.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Trial<'a> {
+pub(crate) struct GateProgress<'a> {
     pub(crate) names: &'a [String],
-    /// The youngest task when the step began: gates up to it were about something else.
+    /// The newest task when the step began. Gate tasks up to it belong to earlier steps.
     pub(crate) after: u64,
-    /// The youngest task of a gate under which an instance has failed.
+    /// The newest gate task during which an instance failed.
     pub(crate) witness: u64,
     /// Since when gates may be started, in cluster time.
     pub(crate) since: Option<u64>,
 }
 
-/// What the gates of a step say together.
+/// The combined result of a step's gates.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) enum Verdict {
     /// All have succeeded, or there are none.
     #[default]
     Passed,
-    /// One has not ended yet: `smoke`, or `smoke, which finds no room`.
-    Open(String),
+    /// One has not finished: `smoke`, or `smoke, which lacks free capacity`.
+    Pending(String),
     /// One has failed: `failed its gate smoke (web.900000 exited with status 1)`.
     Failed(String),
 }
 
-/// The gates of the step at which a rollout is.
+/// The gates of a rollout's current step.
 #[derive(Debug, Default)]
 pub(crate) struct Gates<'a> {
     pub(crate) verdict: Verdict,
-    /// What [`Trial::witness`] is from now on.
+    /// The new value of [`GateProgress::witness`].
     pub(crate) witness: u64,
-    /// Those that want a task now, and since when.
+    /// The gates that need a task now, and since when.
     due: Vec<(&'a Action, u64)>,
-    /// The tasks that the verdict is made of.
-    judges: Vec<u64>,
+    /// The tasks that determine the verdict.
+    deciding_tasks: Vec<u64>,
 }
 
 impl<'a> Gates<'a> {
-    /// Looks at the gates of a step. Only tasks of the newest generation count. One that has not
-    /// ended by itself says nothing where an instance has moved since it began: it was asking the
-    /// place where that was. But one under which an instance has failed goes on to its verdict: it
-    /// may be why, and would be so again.
-    pub(crate) fn judge(
+    /// Evaluates a step's gates, counting only tasks of the newest generation. An unfinished gate
+    /// is discarded if an instance has moved since it started, because it has the old address. A
+    /// gate during which an instance failed runs to its verdict: it may be the cause, and would be
+    /// so again.
+    pub(crate) fn evaluate(
         work: &mut Work<'_, '_>,
         spec: &'a Spec,
-        trial: Trial<'_>,
+        progress: GateProgress<'_>,
         (tasks, instances): (&[&Task], &[&Task]),
     ) -> Self {
         let (version, now) = (work.row.template_id, work.turn.now);
-        // Behind a task that has soon failed by itself comes a further attempt.
+        // The replacement of a task that failed early has a higher attempt count, and is not a
+        // move.
         let moved = instances
             .iter()
             .filter(|it| it.template_id == version && it.attempts == 1);
         let moved = moved.map(|it| it.id).max().unwrap_or(0);
-        let mut youngest = BySlot(instances).filter_map(|tasks| tasks.last());
-        let has_fallen = youngest.any(|it| it.template_id == version && is_down_by_itself(it));
-        let begun = trial.since.unwrap_or(now).max(work.row.generation_since);
+        let mut newest = BySlot(instances).filter_map(|tasks| tasks.last());
+        let has_crashed = newest.any(|it| it.template_id == version && is_down_by_itself(it));
+        let begun = progress.since.unwrap_or(now).max(work.row.generation_since);
         let mut gates = Self {
-            witness: trial.witness,
+            witness: progress.witness,
             ..Self::default()
         };
         for gate in spec
             .actions
             .iter()
-            .filter(|it| trial.names.contains(&it.name))
+            .filter(|it| progress.names.contains(&it.name))
         {
             let last = GATES.tasks_at(gate.place, tasks).last().copied();
-            let judge = last.filter(|it| it.id > trial.after);
-            let judge = judge.filter(|it| it.generation == work.row.generation);
-            let has_spoken = |it: &Task| {
+            let deciding = last.filter(|it| it.id > progress.after);
+            let deciding = deciding.filter(|it| it.generation == work.row.generation);
+            let has_result = |it: &Task| {
                 it.state == TaskState::Finished || it.state.is_terminal() && !it.is_stop_asked
             };
-            let judge =
-                judge.filter(|it| it.id > moved || it.id <= trial.witness || has_spoken(it));
-            gates.judges.extend(judge.map(|task| task.id));
-            match judge {
+            let deciding =
+                deciding.filter(|it| it.id > moved || it.id <= progress.witness || has_result(it));
+            gates.deciding_tasks.extend(deciding.map(|task| task.id));
+            match deciding {
                 Some(task) if task.state == TaskState::Finished => continue,
                 Some(task) if has_failed(task) => {
-                    let end = actions::end_of(work, task, gate.timeout);
+                    let end = actions::describe_exit(work, task, gate.timeout);
                     let why = format!("failed its gate {} ({end})", gate.name);
                     gates.verdict = Verdict::Failed(why);
                 }
                 Some(task) if task.state.is_terminal() => {
                     match spec.backoff.retry_at(task, u64::MAX) {
                         at if at > now => work.wake_at(at),
-                        at => gates.want(gate, at.max(begun), spec, now),
+                        at => gates.mark_due(gate, at.max(begun), spec, now),
                     }
                 }
                 Some(task) => {
-                    if has_fallen {
+                    if has_crashed {
                         gates.witness = gates.witness.max(task.id);
                     }
-                    actions::limit(work, task, gate.timeout);
+                    actions::enforce_timeout(work, task, gate.timeout);
                 }
                 None if last.is_none_or(|it| it.state.is_terminal()) => {
-                    // Its row stays, to say since when the slot is free.
-                    gates.judges.extend(last.map(|task| task.id));
+                    // Retain its row, which records since when the slot is free.
+                    gates.deciding_tasks.extend(last.map(|task| task.id));
                     let free = last.map_or(0, |task| task.state_since);
-                    gates.want(gate, free.max(begun), spec, now);
+                    gates.mark_due(gate, free.max(begun), spec, now);
                 }
                 None => {}
             }
             if gates.verdict == Verdict::Passed {
-                gates.verdict = Verdict::Open(gate.name.clone());
+                gates.verdict = Verdict::Pending(gate.name.clone());
             }
         }
         gates
     }
 
-    /// Takes a gate that has wanted a task since a cluster time.
-    fn want(&mut self, gate: &'a Action, since: u64, spec: &Spec, now: u64) {
+    /// Records a gate that has needed a task since the given cluster time.
+    fn mark_due(&mut self, gate: &'a Action, since: u64, spec: &Spec, now: u64) {
         self.due.push((gate, since));
         let (name, deadline) = (&gate.name, Span(spec.update.deadline));
         let waited = now.saturating_sub(since);
-        if matches!(self.verdict, Verdict::Failed(_)) || waited < PATIENCE {
+        if matches!(self.verdict, Verdict::Failed(_)) || waited < OFFER_GRACE {
             return;
         }
         self.verdict = match waited < deadline.0 {
-            true => Verdict::Open(format!("{name}, which lacks free capacity")),
+            true => Verdict::Pending(format!("{name}, which lacks free capacity")),
             false => Verdict::Failed(format!(
                 "found no capacity for its gate {name} within {deadline}"
             )),
@@ -142,8 +143,8 @@ impl<'a> Gates<'a> {
         }
         let (generation, version) = (work.row.generation, work.row.template_id);
         for (gate, since) in &self.due {
-            // For the looks that say that it finds no room.
-            for span in [PATIENCE, spec.update.deadline] {
+            // Schedule the wake-ups that report a lack of capacity.
+            for span in [OFFER_GRACE, spec.update.deadline] {
                 work.has_passed(Span(span), *since);
             }
             let new = instances.iter().filter(|it| it.template_id == version);
@@ -156,9 +157,12 @@ impl<'a> Gates<'a> {
         }
     }
 
-    /// Ends and forgets the tasks of gates that have no say any more.
-    pub(crate) fn sweep(&self, work: &mut Work<'_, '_>, tasks: &[&Task]) {
-        for task in tasks.iter().filter(|it| !self.judges.contains(&it.id)) {
+    /// Stops and forgets gate tasks that no longer affect the verdict.
+    pub(crate) fn clean_up(&self, work: &mut Work<'_, '_>, tasks: &[&Task]) {
+        for task in tasks
+            .iter()
+            .filter(|it| !self.deciding_tasks.contains(&it.id))
+        {
             if task.state.is_terminal() {
                 work.forget(task.id);
             } else if task.is_live() {
@@ -168,16 +172,16 @@ impl<'a> Gates<'a> {
     }
 }
 
-/// Whether an instance is unhealthy or has ended, and neither its machine nor an order is why.
+/// Whether an instance is unhealthy or has exited, other than through its node or a stop order.
 fn is_down_by_itself(task: &Task) -> bool {
     let has_quit = matches!(task.state, TaskState::Failed | TaskState::Finished)
         || task.state == TaskState::Killed && !task.is_stop_asked;
     (has_quit || task.health == Check::Unhealthy) && !task.is_agent_lost
 }
 
-/// Whether a task has failed by itself, or was ended for taking too long.
+/// Whether a task failed on its own or timed out.
 fn has_failed(task: &Task) -> bool {
-    // A signal from nowhere may be the program's own fault.
+    // A signal without a stop order may be the command's own crash.
     let is_stopped = task.is_ended_by_hand && task.is_stop_asked;
     let is_blameless = task.is_refused() || task.is_agent_lost || is_stopped;
     matches!(task.state, TaskState::Failed | TaskState::Killed) && !is_blameless

@@ -1,9 +1,9 @@
-//! An instance with sidecars is a group of tasks, which a plan sees as one.
+//! Merges an instance and its sidecars into a group, which the planner treats as one task.
 //!
-//! *Guarantees*: a group works while all its members do. Where one ends or is unhealthy, the main
-//! task is ended, and when that has ended, the sidecars; the group has ended when all have. So the
-//! pace of a rollout and the pauses after failures hold for groups as they do for single tasks.
-//! *Assumes*: members are launched together, the main task first.
+//! *Guarantees*: a group is available only while all its members are. If one exits or is unhealthy,
+//! the main task is stopped and then the sidecars, and the group terminates with the last of them.
+//! Rollout limits and restart backoff therefore apply to groups as to single tasks. *Assumes*:
+//! members are launched together, the main task first.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,30 +11,30 @@ use kelson_sdk::serde_json::{Map, Value, json};
 use kelson_sdk::{Check, Clearing, Cluster, KillReason, Task, TaskState, Turn};
 
 use crate::lanes::{self, INSTANCES, Lanes};
-use crate::sidecars::Lineups;
+use crate::sidecars::SidecarHistory;
 
-/// The most ports of a group: so many fit a message.
-pub(crate) const PORTS: usize = 32;
+/// Maximum number of ports in a group, so that they fit in one message.
+pub(crate) const MAX_PORTS: usize = 32;
 
-/// The groups of a Service, and what holds them together.
+/// A Service's groups, and the operations that keep their members consistent.
 #[derive(Debug, Default)]
 pub(crate) struct Groups<'a> {
     /// Each as one task, with the id of its main task and its whole version as `template_id`.
     pub(crate) instances: Vec<Task>,
-    /// The sidecar with which a group has ended, by the id of its main task.
+    /// The sidecar that caused each group to fail, by main task ID.
     pub(crate) culprits: BTreeMap<u64, &'a Task>,
     pub(crate) kills: Vec<(u64, KillReason)>,
     pub(crate) forgets: Vec<u64>,
 }
 
 impl<'a> Groups<'a> {
-    pub(crate) fn of(lanes: Lanes<'a>, lineups: &Lineups, cluster: &Cluster) -> Self {
+    pub(crate) fn new(lanes: Lanes<'a>, history: &SidecarHistory, cluster: &Cluster) -> Self {
         let mut groups = Self::default();
         let (mut members, mut claimed) = (Vec::new(), Vec::new());
         for (place, main) in lanes.mains.iter().enumerate() {
             let next = lanes.mains.get(place + 1).filter(|it| it.slot == main.slot);
             let is_its = |it: &&Task| it.id > main.id && next.is_none_or(|next| it.id < next.id);
-            let sidecars = lineups.of(main.generation);
+            let sidecars = history.at_generation(main.generation);
             members.clear();
             members.extend((1..=sidecars.count).filter_map(|member| {
                 let tasks = INSTANCES.nth(member).tasks_at(main.slot, lanes.sidecars);
@@ -45,10 +45,10 @@ impl<'a> Groups<'a> {
             whole.template_id ^= sidecars.hash;
             let is_reachable = cluster.is_reachable(main.agent);
             if main.state.is_terminal() {
-                groups.wind_up(&mut whole, &members, is_reachable);
+                groups.merge_terminated(&mut whole, &members, is_reachable);
             } else if main.is_live() {
                 let is_complete = u32::try_from(members.len()) == Ok(sidecars.count);
-                groups.hold(&mut whole, &members, is_complete, is_reachable);
+                groups.merge_live(&mut whole, &members, is_complete, is_reachable);
             }
             groups.instances.push(whole);
         }
@@ -64,13 +64,19 @@ impl<'a> Groups<'a> {
         groups
     }
 
-    /// Lets a live group be as well as the worst of its members, and ends one that is broken.
-    fn hold(&mut self, whole: &mut Task, members: &[&Task], is_complete: bool, is_reachable: bool) {
+    /// Gives a live group the status of its worst member, and stops a broken one.
+    fn merge_live(
+        &mut self,
+        whole: &mut Task,
+        members: &[&Task],
+        is_complete: bool,
+        is_reachable: bool,
+    ) {
         let is_broken = |task: &&Task| !task.is_live() || task.health == Check::Unhealthy;
-        // As of a single task, nothing is decided while its agent cannot be reached.
+        // As for a single task, nothing is decided while its agent is unreachable.
         if is_reachable && (!is_complete || members.iter().any(is_broken)) {
-            // This reason alone has the kernel count an attempt.
-            let reason = match whole.health == Check::Unhealthy || members.iter().any(is_at_fault) {
+            // Only `Unhealthy` makes the kernel count an attempt.
+            let reason = match whole.health == Check::Unhealthy || members.iter().any(has_failed) {
                 true => KillReason::Unhealthy,
                 false => KillReason::Replaced,
             };
@@ -91,19 +97,19 @@ impl<'a> Groups<'a> {
         }
     }
 
-    /// Ends the sidecars of a main task that has ended, and says how the group has.
-    fn wind_up(&mut self, whole: &mut Task, members: &[&'a Task], is_reachable: bool) {
+    /// Stops the sidecars of a terminated main task, and derives the group's final state.
+    fn merge_terminated(&mut self, whole: &mut Task, members: &[&'a Task], is_reachable: bool) {
         let live = members.iter().filter(|task| task.is_live());
         self.kills
             .extend(live.map(|task| (task.id, KillReason::Replaced)));
-        // What is lost is replaced when the Service says so, whatever its sidecars say.
+        // A lost group is replaced on the Service's schedule, regardless of its sidecars' settings.
         if is_reachable && members.iter().any(|task| !task.state.is_terminal()) {
             whole.state = TaskState::Stopping;
             return;
         }
         let was_first = |task: &&&Task| {
             task.health == Check::Unhealthy
-                || is_at_fault(task) && task.state_since <= whole.state_since
+                || has_failed(task) && task.state_since <= whole.state_since
         };
         let culprit = members.iter().find(was_first);
         if let Some(culprit) = culprit.filter(|_| whole.state == TaskState::Killed) {
@@ -115,15 +121,15 @@ impl<'a> Groups<'a> {
     }
 }
 
-/// Whether a sidecar is unhealthy, or has ended though nobody has asked it to.
-fn is_at_fault(task: &&Task) -> bool {
+/// Whether a sidecar is unhealthy or has exited unexpectedly.
+fn has_failed(task: &&Task) -> bool {
     let has_quit = matches!(task.state, TaskState::Failed | TaskState::Finished);
     task.health == Check::Unhealthy || has_quit && !task.is_agent_lost
 }
 
-/// Answers the tasks that ask for the ports of their group: nobody knows these before its launch.
-/// Half of the turn is left for all else, and who gets no answer asks again.
-pub(crate) fn tell_ports(cluster: &Cluster, turn: &mut Turn<'_>) {
+/// Answers tasks that request their group's ports, which are unknown before launch. It uses at most
+/// half of the turn; unanswered tasks ask again.
+pub(crate) fn answer_port_requests(cluster: &Cluster, turn: &mut Turn<'_>) {
     let asks = |body: &Value| body.get("ask").is_some_and(|it| it == "ports");
     let messages = turn.messages().iter().filter(|it| asks(&it.body));
     let asking: BTreeSet<u64> = messages.map(|it| it.task).collect();
@@ -144,7 +150,7 @@ pub(crate) fn tell_ports(cluster: &Cluster, turn: &mut Turn<'_>) {
         let is_member = |it: &&Task| (it.generation, it.agent) == (task.generation, task.agent);
         let members: Vec<u64> = near.filter(is_member).map(|it| it.id).collect();
         let ports = turn.read.endpoints(&members).into_iter();
-        let ports = ports.filter(|it| !it.name.is_empty()).take(PORTS);
+        let ports = ports.filter(|it| !it.name.is_empty()).take(MAX_PORTS);
         let mut named = Map::new();
         named.extend(ports.map(|it| (it.name, it.port.into())));
         turn.send(task.id, &json!({"ports": named}));

@@ -1,26 +1,24 @@
-//! The scheduler of `kind: Service`: keeps `instances` tasks running, and rolls a new version out
-//! with its health in view.
+//! The scheduler of `kind: Service`: keeps `instances` tasks running, with health-checked rollouts.
 //!
-//! It decides which slots need a task, from which generation, when a failed one is tried again,
-//! when an old one may go, and when a version is given up. It never decides whether that is legal
-//! (the kernel does) nor how a task runs (its agent does). Everything is derived from the rows of
-//! the turn, and from the little that the seat's state keeps (`steps.rs`, `extras.rs`); so a
-//! restored instance answers as a warm one.
+//! It decides which slots need a task and of which generation, when to retry a failed one, when to
+//! stop an old one, and when to roll back. The kernel validates those decisions, and agents run the
+//! tasks. Everything derives from the turn's rows and a little stored state (`steps.rs`,
+//! `extras.rs`), so a restored instance behaves like a warm one.
 //!
-//! Read next: [`plan_workload`] (the whole decision, pure), `status.rs` (its words), `service.rs`
-//! (from turns to plans and back), `groups.rs` (sidecars), `gates.rs`, `manifest.rs`.
+//! Read [`plan_workload`], the pure decision function, then `status.rs`, `service.rs`, which
+//! connects turns and plans, `groups.rs` for sidecars, `gates.rs` and `manifest.rs`.
 
 mod actions;
 mod containers;
+mod deadline;
+mod desired_slots;
 mod extras;
 mod gates;
+mod group_placement;
 mod groups;
 mod lanes;
 mod manifest;
-mod pace;
-mod placing;
 mod plan;
-mod roster;
 mod runs;
 mod schema;
 mod service;
@@ -33,14 +31,14 @@ mod validate;
 mod view;
 
 pub use actions::Action;
-pub use placing::Needs;
+pub use desired_slots::{DesiredSlots, Selection};
+pub use group_placement::GroupResources;
 pub use plan::{Plan, plan_workload};
-pub use roster::{Roster, Selection};
 pub use service::Service;
 pub use sidecars::Sidecars;
 pub use spec::{OnFailure, Spec, Update};
-pub use status::{Reason, Said, Waiting};
-pub use steps::{Reach, Step};
-pub use view::{Start, View, Want};
+pub use status::{Reason, ServiceStatus, Waiting};
+pub use steps::{RolloutScope, Step};
+pub use view::{Start, TargetVersion, View};
 
 kelson_sdk::export_scheduler!(Service);

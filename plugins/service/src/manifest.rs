@@ -1,4 +1,4 @@
-//! The manifest of a Service, as people write it. Its doc comments are the sentences for editors.
+//! The manifest of a Service. Its doc comments become the schema descriptions that editors show.
 
 use kelson_sdk::serde_json::Value;
 use kelson_sdk::template::{self, Details, Template};
@@ -6,8 +6,8 @@ use kelson_sdk::{Amount, Backoff, Problem, Rolling, Span, field, read_spec};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
+use crate::desired_slots::Selection;
 use crate::lanes::SIDECARS;
-use crate::roster::Selection;
 use crate::sidecars::Sidecars;
 use crate::spec::OnFailure;
 use crate::steps::Step;
@@ -123,7 +123,7 @@ pub(crate) struct Action {
 }
 
 impl Manifest {
-    /// Reads a normalised specification. The SDK reads its templates where they stand: flattened
+    /// Parses a normalised specification. The SDK reads the templates in place, because flattened
     /// fields would be copied twice.
     pub(crate) fn read(whole: &Value) -> Result<Self, Problem> {
         let mut read: Self = read_spec(whole)?;

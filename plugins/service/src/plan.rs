@@ -1,31 +1,34 @@
-//! The whole decision about one Service: a pure function of its specification, its rows and the
-//! time.
+//! Plans one Service, as a pure function of its specification, its rows and the time.
 //!
-//! *Guarantees*: the same rows give the same plan; a plan that was carried out is followed by an
-//! empty one, until something happens. At most `maxSurge` slots hold two tasks; a working task of
-//! an older version, or one that may not stay where it is, is ended only where its slot has a
-//! proved new one, or where at least `instances` - `maxUnavailable` slots stay served: a rollout,
-//! any number of drains and whatever gives way to others share one budget. A slot that keeps
-//! failing holds its place in the surge, so a broken version is tried in as many slots as the surge
-//! allows and in no more. *Assumes*: what was refused of a plan is seen as rows that did not
-//! change, and so planned again.
+//! *Guarantees*:
+//! - The same rows give the same plan, and an applied plan is followed by an empty one until
+//!   something changes.
+//! - At most `maxSurge` slots hold two tasks.
+//! - An available task that is outdated or must move is stopped only if its replacement is
+//!   available, or at least `instances` - `maxUnavailable` slots stay served. Rollouts, drains and
+//!   preemption share that budget.
+//! - A failing slot keeps its place in the surge, so a broken version is tried in no more slots
+//!   than the surge allows.
+//! - A task is stopped ahead of its successor only if the kernel expects that successor to fit.
 //!
-//! A task is stopped ahead of its successor only if the kernel expects that successor to fit.
+//! *Assumes*: rejected operations leave the rows unchanged, and so are planned again.
 
 use kelson_sdk::{Backoff, BySlot, Check, Clearing, Fit, KillReason, Successors, Task, TaskState};
 
-use crate::pace::{PATIENCE, Pace};
+use crate::deadline::{OFFER_GRACE, RolloutClock};
 use crate::slots::Slot;
 use crate::spec::OnFailure;
-use crate::status::{Said, say_crash_loop, say_missing_offers, say_unplaceable, status_of};
-use crate::view::{Seat, Start, View};
+use crate::status::{
+    ServiceStatus, report_crash_loop, report_unplaceable, set_missing_offers, status_of,
+};
+use crate::view::{SlotState, Start, View};
 
-/// What is to be done about one Service now.
+/// The actions to take for one Service now.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Plan {
-    /// Tasks to end.
+    /// Tasks to stop.
     pub kills: Vec<(u64, KillReason)>,
-    /// Ended tasks that need not be seen any more.
+    /// Terminated tasks to forget.
     pub forgets: Vec<u64>,
     /// Slots to fill from offers, most urgent first; those without an offer are demand.
     pub starts: Vec<Start>,
@@ -37,12 +40,12 @@ pub struct Plan {
     pub is_reached: bool,
     /// Whether the newest generation has proved itself.
     pub is_good: bool,
-    /// Whether the newest generation is to be given up.
-    pub is_given_up: bool,
-    /// From when the deadline counts if something is started now, where it has waited for room.
+    /// Whether the newest generation should be quarantined.
+    pub should_roll_back: bool,
+    /// The new start of the deadline if a task launches now, after a wait for capacity.
     pub counted_from: Option<u64>,
-    /// What is said about it; absent until all else is planned.
-    pub status: Option<Said>,
+    /// The status to report, which is set last.
+    pub status: Option<ServiceStatus>,
 }
 
 impl Plan {
@@ -51,14 +54,14 @@ impl Plan {
         self.wake_at = Some(self.wake_at.map_or(at, |earlier| earlier.min(at)));
     }
 
-    /// Whether nothing is to be done or asked for.
+    /// Whether it has no operations and no demand.
     #[cfg(test)]
     pub(crate) fn is_idle(&self) -> bool {
         self.kills.is_empty()
             && self.forgets.is_empty()
             && self.starts.is_empty()
             && !self.is_good
-            && !self.is_given_up
+            && !self.should_roll_back
     }
 }
 
@@ -70,37 +73,37 @@ pub fn plan_workload<'a>(view: &View<'_>, tasks: &'a [&'a Task]) -> Plan {
     let mut has_stale = false;
     for number in view.roster.slots() {
         while let Some(surplus) = tasks.next_below(number) {
-            clear(surplus, &mut plan);
+            clear_surplus(surplus, &mut plan);
         }
         let own = tasks.next_at(number);
-        if let Some(seat) = plain(view, number, own) {
+        if let Some(seat) = simple_slot(view, number, own) {
             seats.push(seat);
         } else {
-            let seat = weed(view, Slot::of(view, number, own), &mut plan);
+            let seat = prune_slot(view, Slot::new(view, number, own), &mut plan);
             has_stale |= seat.stale.is_some();
             seats.push(seat);
         }
     }
-    clear(tasks.0, &mut plan);
-    let pace = Pace::of(view, &seats);
-    if pace.is_overdue && may_roll_back(view) {
-        plan.is_given_up = true;
+    clear_surplus(tasks.0, &mut plan);
+    let clock = RolloutClock::new(view, &seats);
+    if clock.is_overdue && may_roll_back(view) {
+        plan.should_roll_back = true;
     }
-    let may_replace = has_stale && !pace.is_paused;
+    let may_replace = has_stale && !clock.is_paused;
     if may_replace {
         retire(view, &mut seats, &mut plan);
     }
-    fill(view, &pace, &seats, &mut plan);
+    fill(view, &clock, &seats, &mut plan);
     if may_replace {
-        surge(view, &pace, &seats, &mut plan);
+        surge(view, &clock, &seats, &mut plan);
     }
-    plan.counted_from = pace.counted_from_now(view);
-    conclude(view, &pace, &seats, &mut plan);
+    plan.counted_from = clock.counted_from_now(view);
+    conclude(view, &clock, &seats, &mut plan);
     plan
 }
 
-/// Ends and forgets the tasks of slots that are not wanted.
-fn clear(surplus: &[&Task], plan: &mut Plan) {
+/// Stops and forgets the tasks of surplus slots.
+fn clear_surplus(surplus: &[&Task], plan: &mut Plan) {
     for task in surplus {
         match task.clearing() {
             Clearing::Kill => plan.kills.push((task.id, KillReason::ScaledDown)),
@@ -110,7 +113,7 @@ fn clear(surplus: &[&Task], plan: &mut Plan) {
     }
 }
 
-/// Whether there is another version to go back to.
+/// Whether there is another version to roll back to.
 fn may_roll_back(view: &View<'_>) -> bool {
     view.spec.update.on_failure == OnFailure::Rollback
         && !view.want.is_rollback
@@ -124,10 +127,10 @@ fn may_roll_back(view: &View<'_>) -> bool {
             .is_some_and(|good| good != view.row.template_id)
 }
 
-/// What [`weed`] would find in a slot with no task, or with one that is as it should be. Most are
-/// such, and this takes far less fuel.
+/// A fast path for [`prune_slot`] if a slot is empty or has one up-to-date task. Most are, and this
+/// uses far less fuel.
 #[inline]
-fn plain<'a>(view: &View<'_>, number: u32, tasks: &'a [&'a Task]) -> Option<Seat<'a>> {
+fn simple_slot<'a>(view: &View<'_>, number: u32, tasks: &'a [&'a Task]) -> Option<SlotState<'a>> {
     let fresh = match tasks {
         [] => None,
         [task] if task.is_live() && task.health != Check::Unhealthy && !view.is_stale(task) => {
@@ -137,7 +140,7 @@ fn plain<'a>(view: &View<'_>, number: u32, tasks: &'a [&'a Task]) -> Option<Seat
     };
     let working = fresh.filter(|task| view.cluster.is_working(task));
     let min_healthy = view.spec.update.min_healthy;
-    Some(Seat {
+    Some(SlotState {
         slot: Slot {
             number,
             tasks,
@@ -152,9 +155,9 @@ fn plain<'a>(view: &View<'_>, number: u32, tasks: &'a [&'a Task]) -> Option<Seat
     })
 }
 
-/// Ends what no slot may hold: unhealthy tasks, seconds of a sort, and old ones that do not work.
-/// Forgets what need not be seen.
-fn weed<'a>(view: &View<'_>, mut slot: Slot<'a>, plan: &mut Plan) -> Seat<'a> {
+/// Stops a slot's unhealthy tasks, duplicates and outdated tasks that do not work, and forgets
+/// those no longer needed.
+fn prune_slot<'a>(view: &View<'_>, mut slot: Slot<'a>, plan: &mut Plan) -> SlotState<'a> {
     plan.forgets.extend(slot.forgettable().map(|task| task.id));
     let works = |task: &Task| view.cluster.is_working(task);
     let mut keep = |is_stale: bool| -> Option<&'a Task> {
@@ -179,13 +182,13 @@ fn weed<'a>(view: &View<'_>, mut slot: Slot<'a>, plan: &mut Plan) -> Seat<'a> {
         kept
     };
     let (fresh, stale) = (keep(false), keep(true));
-    // What was tried before the task that is to give way was there says nothing of its successor.
-    // Nor does a try beside it hold a place in a surge that is not allowed any more.
+    // An attempt older than the stale task is no evidence about its successor. Nor does an attempt
+    // hold a place in a surge that is no longer allowed.
     let may_surge = view.leeway().surge > 0;
     let is_beside = |tried: &&Task| stale.is_none_or(|stale| may_surge && tried.id > stale.id);
     slot.last_try = slot.last_try.filter(is_beside);
     let is_fresh_working = fresh.is_some_and(works);
-    Seat {
+    SlotState {
         slot,
         fresh,
         stale,
@@ -196,24 +199,23 @@ fn weed<'a>(view: &View<'_>, mut slot: Slot<'a>, plan: &mut Plan) -> Seat<'a> {
     }
 }
 
-/// Whether a slot loses something with a task that is to give way: one of an older version has
-/// become healthy, one of the wanted version may, and of one that is cut off nobody can tell.
+/// Whether a stale task has value: an older version is healthy, the target version may become so,
+/// or its agent is unreachable and its health unknown.
 fn is_worth_keeping(view: &View<'_>, task: &Task) -> bool {
     task.template_id == view.template_of(task.slot)
         || task.state == TaskState::Running && task.health == Check::Healthy
         || !view.cluster.is_reachable(task.agent)
 }
 
-/// Ends tasks that are to give way: those with a proved successor, and as many of the others as may
-/// be away.
-fn retire(view: &View<'_>, seats: &mut [Seat<'_>], plan: &mut Plan) {
-    let end = |seat: &mut Seat<'_>, plan: &mut Plan| {
+/// Stops stale tasks: those with an available successor, and as many others as the budget allows.
+fn retire(view: &View<'_>, seats: &mut [SlotState<'_>], plan: &mut Plan) {
+    let end = |seat: &mut SlotState<'_>, plan: &mut Plan| {
         if let Some(task) = seat.stale.take() {
             plan.kills.push((task.id, KillReason::Replaced));
             seat.is_stale_working = false;
         }
     };
-    let is_replaced = |seat: &&mut Seat<'_>| seat.is_fresh_proved && !seat.is_done(view);
+    let is_replaced = |seat: &&mut SlotState<'_>| seat.is_fresh_proved && !seat.is_done(view);
     for seat in seats.iter_mut().filter(is_replaced) {
         end(seat, plan);
     }
@@ -222,11 +224,11 @@ fn retire(view: &View<'_>, seats: &mut [Seat<'_>], plan: &mut Plan) {
         .filter(|seat| !seat.is_fresh_proved && seat.stale.is_none())
         .count();
     let unserved = seats.iter().filter(|seat| !seat.is_served()).count();
-    let most = usize::try_from(view.leeway().away).unwrap_or(usize::MAX);
-    // A working task may go while enough others serve; one that does not serve, while few enough
-    // are on their way.
-    let mut working_may_go = most.saturating_sub(unserved);
-    let mut idle_may_go = most.saturating_sub(away);
+    let max_unavailable = usize::try_from(view.leeway().away).unwrap_or(usize::MAX);
+    // A serving task may stop while enough others serve, and a non-serving one while few enough
+    // slots are being replaced.
+    let mut working_may_go = max_unavailable.saturating_sub(unserved);
+    let mut idle_may_go = max_unavailable.saturating_sub(away);
     let vacant = || {
         seats
             .iter()
@@ -238,7 +240,7 @@ fn retire(view: &View<'_>, seats: &mut [Seat<'_>], plan: &mut Plan) {
             .flat_map(|it| it.slot.tasks)
             .any(|it| !it.state.is_terminal());
     for seat in seats.iter_mut() {
-        // A slot whose successor is on its way keeps its old task until that has proved itself.
+        // A slot with a pending successor keeps its old task until the successor is available.
         let is_untried = seat.fresh.is_none() && seat.slot.last_try.is_none();
         let may_go = |task: &&Task| is_untried && !view.is_stuck(task);
         let Some(stale) = seat.stale.filter(may_go) else {
@@ -264,7 +266,8 @@ fn retire(view: &View<'_>, seats: &mut [Seat<'_>], plan: &mut Plan) {
         }
     }
     // A replacement in progress may free the capacity.
-    let is_held = |seat: &Seat<'_>| (view.is_homeless)(seat.slot.number) && seat.stale.is_some();
+    let is_held =
+        |seat: &SlotState<'_>| (view.is_volume_blocked)(seat.slot.number) && seat.stale.is_some();
     let mut working = seats.iter().filter(|it| it.is_stale_working);
     let stuck = working.find_map(|it| {
         it.stale
@@ -275,15 +278,15 @@ fn retire(view: &View<'_>, seats: &mut [Seat<'_>], plan: &mut Plan) {
         .or(stuck.map(|it| it.slot))
         .filter(|_| !is_stopping);
     if plan.blocked.is_some() || seats.iter().any(is_held) {
-        // Nobody tells when an agent has more room.
+        // No event signals that an agent has more capacity.
         plan.wake(Successors::retry_at(view.now));
     }
 }
 
 /// Finds the slots that need a task now.
-fn fill(view: &View<'_>, pace: &Pace, seats: &[Seat<'_>], plan: &mut Plan) {
-    // Without a surge nothing begins beside a task that still ends, or is ended by this plan.
-    let is_clear = |seat: &Seat<'_>| {
+fn fill(view: &View<'_>, clock: &RolloutClock, seats: &[SlotState<'_>], plan: &mut Plan) {
+    // Without a surge, nothing starts next to a task that is stopping or that this plan stops.
+    let is_clear = |seat: &SlotState<'_>| {
         let mut tasks = seat.slot.tasks.iter();
         view.spec.update.leeway.surge > 0 || tasks.all(|task| task.state.is_terminal())
     };
@@ -291,32 +294,32 @@ fn fill(view: &View<'_>, pace: &Pace, seats: &[Seat<'_>], plan: &mut Plan) {
         .iter()
         .filter(|seat| seat.is_open() && seat.stale.is_none() && is_clear(seat))
     {
-        start(view, pace, seat, plan);
+        start(view, clock, seat, plan);
     }
 }
 
-/// Finds the slots that get a task beside the one that is to give way.
-fn surge(view: &View<'_>, pace: &Pace, seats: &[Seat<'_>], plan: &mut Plan) {
-    // A slot that was tried before holds its place in the surge, also while it pauses.
-    let mut room = view.leeway().surge;
-    let held = |seat: &&Seat<'_>| !seat.is_open() || seat.slot.last_try.is_some();
+/// Finds the slots that get a surge task next to their stale one.
+fn surge(view: &View<'_>, clock: &RolloutClock, seats: &[SlotState<'_>], plan: &mut Plan) {
+    // A slot that was tried before keeps its place in the surge, even during backoff.
+    let mut surge_left = view.leeway().surge;
+    let held = |seat: &&SlotState<'_>| !seat.is_open() || seat.slot.last_try.is_some();
     let surging = seats.iter().filter(|seat| seat.stale.is_some());
     let (started, waiting): (Vec<_>, Vec<_>) = surging.partition(held);
     for seat in started {
-        room = room.saturating_sub(1);
+        surge_left = surge_left.saturating_sub(1);
         if seat.is_open() {
-            start(view, pace, seat, plan);
+            start(view, clock, seat, plan);
         }
     }
-    let next = usize::try_from(room).unwrap_or(usize::MAX);
+    let next = usize::try_from(surge_left).unwrap_or(usize::MAX);
     for seat in waiting.into_iter().take(next) {
-        start(view, pace, seat, plan);
+        start(view, clock, seat, plan);
     }
 }
 
-/// Starts an open slot, or looks again when its pause is over.
+/// Starts an open slot, or schedules a wake-up for the end of its backoff.
 #[inline]
-fn start(view: &View<'_>, pace: &Pace, seat: &Seat<'_>, plan: &mut Plan) {
+fn start(view: &View<'_>, clock: &RolloutClock, seat: &SlotState<'_>, plan: &mut Plan) {
     let retry_at = view.retry_at(seat).unwrap_or(0);
     if retry_at > view.now {
         plan.wake(retry_at);
@@ -324,16 +327,16 @@ fn start(view: &View<'_>, pace: &Pace, seat: &Seat<'_>, plan: &mut Plan) {
     }
     plan.starts.push(Start {
         slot: seat.slot.number,
-        since: seat.slot.moved_at.max(pace.from).max(retry_at),
+        since: seat.slot.moved_at.max(clock.from).max(retry_at),
     });
 }
 
-/// Finds out whether the Service is good, says how it does, and when to look again.
-fn conclude(view: &View<'_>, pace: &Pace, seats: &[Seat<'_>], plan: &mut Plan) {
+/// Decides whether the generation is good, and sets the status and the next wake-up.
+fn conclude(view: &View<'_>, clock: &RolloutClock, seats: &[SlotState<'_>], plan: &mut Plan) {
     let is_done = plan.kills.is_empty() && seats.iter().all(|seat| seat.is_done(view));
-    // Where nothing is wanted, nothing has shown that the version works, unless it did before.
+    // With zero instances, a version is unproven unless it was good before.
     let has_run = !seats.is_empty() || view.row.good_template_id == Some(view.row.template_id);
-    plan.is_reached = pace.is_done && !seats.is_empty();
+    plan.is_reached = clock.is_done && !seats.is_empty();
     plan.is_good = is_done
         && view.reach.is_none()
         && has_run
@@ -348,13 +351,13 @@ fn conclude(view: &View<'_>, pace: &Pace, seats: &[Seat<'_>], plan: &mut Plan) {
             plan.wake(at);
         }
     }
-    if let Some(deadline) = pace
+    if let Some(deadline) = clock
         .deadline(view)
-        .filter(|_| !is_done && (view.reach.is_none() || !pace.is_done))
+        .filter(|_| !is_done && (view.reach.is_none() || !clock.is_done))
     {
         plan.wake(deadline);
     }
-    let mut status = status_of(view, pace, seats, &plan.starts, is_done);
+    let mut status = status_of(view, clock, seats, &plan.starts, is_done);
     for seat in seats.iter().filter(|seat| seat.is_fresh_proved) {
         let min_healthy = view.spec.update.min_healthy;
         if let Some(task) = seat.fresh.filter(|task| task.attempts > Backoff::LOOP)
@@ -364,7 +367,7 @@ fn conclude(view: &View<'_>, pace: &Pace, seats: &[Seat<'_>], plan: &mut Plan) {
                 .is_none_or(|it| it.had_proved(min_healthy))
             && let Some(at) = task.proved_at(Backoff::STEADY).filter(|at| *at > view.now)
         {
-            say_crash_loop(&mut status, view, task, seat.slot.last_try);
+            report_crash_loop(&mut status, view, task, seat.slot.last_try);
             plan.wake(at);
             break;
         }
@@ -374,23 +377,23 @@ fn conclude(view: &View<'_>, pace: &Pace, seats: &[Seat<'_>], plan: &mut Plan) {
         .blocked
         .filter(|_| plan.starts.is_empty() && view.leeway().surge == 0);
     if let Some(slot) = plan.blocked {
-        say_unplaceable(&mut status, view, slot);
+        report_unplaceable(&mut status, view, slot);
     }
     plan.status = Some(status);
 }
 
 impl Plan {
-    /// Says that offers are missing where demand has stood for a while; else looks again when it
-    /// would have.
-    pub(crate) fn miss_offers(&mut self, unmet: &[Start], shape: &str, now: u64) {
+    /// Reports missing offers once demand has been unmet for a while, or schedules a wake-up for
+    /// then.
+    pub(crate) fn report_missing_offers(&mut self, unmet: &[Start], shape: &str, now: u64) {
         let Some(since) = unmet.iter().map(|start| start.since).min() else {
             return;
         };
-        let late = since.saturating_add(PATIENCE);
+        let late = since.saturating_add(OFFER_GRACE);
         if now < late {
             self.wake(late);
         } else if let Some(status) = &mut self.status {
-            say_missing_offers(status, unmet.len(), shape);
+            set_missing_offers(status, unmet.len(), shape);
         }
     }
 }

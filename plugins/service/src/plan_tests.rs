@@ -5,7 +5,7 @@ use kelson_sdk::{AgentState, Backoff, Health, Leeway, Rollout, Span, Workload};
 
 use super::*;
 use crate::spec::{Ports, Spec, Update};
-use crate::view::Want;
+use crate::view::TargetVersion;
 
 const OLD: u64 = 100;
 const NEW: u64 = 200;
@@ -31,7 +31,7 @@ fn spec(instances: u32) -> Spec {
         sidecars: Default::default(),
         needs: Default::default(),
         is_container_group: false,
-        is_apart: false,
+        has_topology_constraints: false,
         group_by: None,
         actions: Vec::new(),
         selection: Default::default(),
@@ -85,7 +85,7 @@ fn task(id: u64, slot: u32, template_id: u64) -> Task {
     }
 }
 
-/// A task that has only begun.
+/// A task that has just been launched.
 fn starting(id: u64, slot: u32, template_id: u64) -> Task {
     Task {
         state: TaskState::Starting,
@@ -112,11 +112,11 @@ fn plan_at(row: &Workload, spec: &Spec, tasks: &[Task], unreachable: Option<u32>
     tasks.sort_by_key(|task| (task.slot, task.id));
     let view = View {
         row,
-        want: Want::of(row),
+        want: TargetVersion::for_workload(row),
         spec,
-        roster: &crate::Roster::first(spec.instances),
+        roster: &crate::DesiredSlots::contiguous(spec.instances),
         reach: None,
-        is_in_the_way: false,
+        must_stop_first: false,
         failed_gate: None,
         culprits: &Default::default(),
         is_port_fixed: !spec.ports.fixed.is_empty(),
@@ -124,7 +124,7 @@ fn plan_at(row: &Workload, spec: &Spec, tasks: &[Task], unreachable: Option<u32>
         now: NOW,
         counted_from: None,
         cluster: &cluster_with(unreachable.map(|id| (id, AgentState::Unreachable))),
-        is_homeless: &|_| false,
+        is_volume_blocked: &|_| false,
         fit_after: &|_| Fit::Always,
         has_free_capacity: &|| true,
         end_of: &|_| Some("could not be started: another program listens at port 8080".to_owned()),
@@ -140,7 +140,7 @@ fn slots(plan: &Plan) -> Vec<u32> {
     plan.starts.iter().map(|start| start.slot).collect()
 }
 
-fn said(plan: &Plan) -> (Health, Rollout, &str, &str) {
+fn status_of_plan(plan: &Plan) -> (Health, Rollout, &str, &str) {
     let status = plan.status.as_ref().unwrap();
     (
         status.health,
@@ -156,7 +156,7 @@ fn missing_slots_are_started() {
     assert_eq!(slots(&plan), [0, 2]);
     assert!(plan.kills.is_empty());
     assert_eq!(
-        said(&plan),
+        status_of_plan(&plan),
         (
             Health::Progressing,
             Rollout::Progressing,
@@ -167,12 +167,12 @@ fn missing_slots_are_started() {
 }
 
 #[test]
-fn a_whole_service_is_good_once_and_then_idle() {
+fn a_complete_service_is_declared_good_once_and_then_idle() {
     let tasks = [task(1, 0, NEW), task(2, 1, NEW)];
     let whole = plan(&first(), &spec(2), &tasks);
     assert!(whole.is_good);
     assert_eq!(
-        said(&whole),
+        status_of_plan(&whole),
         (Health::Healthy, Rollout::Complete, "", "2 of 2 healthy")
     );
     let after = plan(&settled(), &spec(2), &tasks);
@@ -181,10 +181,10 @@ fn a_whole_service_is_good_once_and_then_idle() {
 }
 
 #[test]
-fn no_instances_are_healthy_when_nothing_runs() {
+fn zero_instances_are_healthy_when_nothing_runs() {
     let plan = plan(&first(), &spec(0), &[]);
     assert_eq!(
-        said(&plan),
+        status_of_plan(&plan),
         (
             Health::Healthy,
             Rollout::Complete,
@@ -195,7 +195,7 @@ fn no_instances_are_healthy_when_nothing_runs() {
 }
 
 #[test]
-fn a_version_of_which_no_instance_is_wanted_has_not_shown_that_it_is_good() {
+fn a_version_with_zero_instances_is_not_declared_good() {
     assert!(!plan(&first(), &spec(0), &[]).is_good);
     assert!(!plan(&updated(), &spec(0), &[]).is_good);
     let scaled_down = Workload {
@@ -209,7 +209,7 @@ fn a_version_of_which_no_instance_is_wanted_has_not_shown_that_it_is_good() {
 }
 
 #[test]
-fn scaling_down_ends_the_highest_slots() {
+fn scaling_down_stops_the_highest_slots() {
     let tasks = [task(1, 0, NEW), task(2, 1, NEW), task(3, 2, NEW)];
     let plan = plan(&settled(), &spec(1), &tasks);
     assert_eq!(
@@ -220,17 +220,17 @@ fn scaling_down_ends_the_highest_slots() {
 }
 
 #[test]
-fn a_failed_first_try_waits_for_the_first_pause() {
+fn a_failed_first_attempt_waits_for_the_initial_backoff() {
     let early = plan(&first(), &spec(1), &[failed(1, 0, NEW, 1, 400)]);
     assert_eq!(slots(&early), [] as [u32; 0]);
     assert_eq!(early.wake_at, Some(NOW + 600));
-    assert!(said(&early).3.contains("exited with status 1"));
+    assert!(status_of_plan(&early).3.contains("exited with status 1"));
     let due = plan(&first(), &spec(1), &[failed(1, 0, NEW, 1, 1000)]);
     assert_eq!(slots(&due), [0]);
 }
 
 #[test]
-fn the_first_failure_after_a_healthy_life_is_replaced_at_once() {
+fn the_first_failure_after_a_healthy_run_is_replaced_immediately() {
     let lived = Task {
         healthy_since: Some(NOW - 6000),
         ..failed(1, 0, NEW, 1, 0)
@@ -256,7 +256,7 @@ fn the_first_failure_after_a_healthy_life_is_replaced_at_once() {
 }
 
 #[test]
-fn a_task_stopped_by_a_person_or_whose_agent_died_is_replaced_at_once() {
+fn a_task_stopped_manually_or_by_agent_loss_is_replaced_immediately() {
     let stopped = Task {
         state: TaskState::Killed,
         is_ended_by_hand: true,
@@ -272,7 +272,7 @@ fn a_task_stopped_by_a_person_or_whose_agent_died_is_replaced_at_once() {
         slots(&plan(&settled(), &spec(2), &[stopped, lost.clone()])),
         [0, 1]
     );
-    // What else loses a task may lose the next one as well: it waits as a failure does.
+    // Any other cause of loss may recur, so it backs off like a failure.
     let without_a_record = Task {
         is_agent_lost: false,
         slot: 0,
@@ -284,7 +284,7 @@ fn a_task_stopped_by_a_person_or_whose_agent_died_is_replaced_at_once() {
 }
 
 #[test]
-fn a_program_that_faults_is_no_person() {
+fn a_crash_signal_is_not_a_manual_stop() {
     let faulted = Task {
         is_ended_by_hand: true,
         exit_code: None,
@@ -300,7 +300,7 @@ fn a_program_that_faults_is_no_person() {
 fn a_crash_loop_is_degraded_and_stays_so_while_it_is_tried_again() {
     let waiting = plan(&first(), &spec(1), &[failed(4, 0, NEW, 3, 0)]);
     assert_eq!(
-        said(&waiting),
+        status_of_plan(&waiting),
         (
             Health::Degraded,
             Rollout::Progressing,
@@ -313,18 +313,22 @@ fn a_crash_loop_is_degraded_and_stays_so_while_it_is_tried_again() {
         ..starting(5, 0, NEW)
     };
     let trying = plan(&first(), &spec(1), &[failed(4, 0, NEW, 3, 5000), trying]);
-    assert_eq!(said(&trying).2, "CrashLoop");
+    assert_eq!(status_of_plan(&trying).2, "CrashLoop");
     let finished = Task {
         state: TaskState::Finished,
         exit_code: Some(0),
         ..failed(4, 0, NEW, 3, 0)
     };
     let finished = plan(&first(), &spec(1), &[finished]);
-    assert!(said(&finished).3.contains("web.0 exited unexpectedly"));
+    assert!(
+        status_of_plan(&finished)
+            .3
+            .contains("web.0 exited unexpectedly")
+    );
 }
 
 #[test]
-fn a_program_that_was_not_started_for_want_of_its_port_is_in_no_loop_and_its_port_is_named() {
+fn a_taken_port_is_named_and_is_not_a_crash_loop() {
     let refused = |times| Task {
         is_port_taken: true,
         exit_code: None,
@@ -334,7 +338,7 @@ fn a_program_that_was_not_started_for_want_of_its_port_is_in_no_loop_and_its_por
     assert!(slots(&waiting).is_empty());
     assert!(waiting.wake_at.is_some_and(|at| at > NOW));
     assert_eq!(
-        said(&waiting),
+        status_of_plan(&waiting),
         (
             Health::Progressing,
             Rollout::Progressing,
@@ -344,7 +348,7 @@ fn a_program_that_was_not_started_for_want_of_its_port_is_in_no_loop_and_its_por
     );
     let often = plan(&first(), &spec(1), &[refused(9)]);
     assert_eq!(
-        (said(&often).0, said(&often).2),
+        (status_of_plan(&often).0, status_of_plan(&often).2),
         (Health::Degraded, "PortsTaken")
     );
     // Nothing of the version was tried, so its deadline does not run.
@@ -353,12 +357,12 @@ fn a_program_that_was_not_started_for_want_of_its_port_is_in_no_loop_and_its_por
         ..updated()
     };
     let late = plan(&row, &spec(1), &[task(1, 0, OLD), refused(9)]);
-    assert!(!late.is_given_up, "{late:?}");
-    assert_eq!(said(&late).2, "PortsTaken");
+    assert!(!late.should_roll_back, "{late:?}");
+    assert_eq!(status_of_plan(&late).2, "PortsTaken");
 }
 
 #[test]
-fn a_version_whose_own_port_is_taken_is_given_up_in_time_and_is_in_no_loop() {
+fn a_taken_static_port_rolls_back_at_the_deadline_without_a_crash_loop() {
     let refused = Task {
         is_port_taken: true,
         exit_code: None,
@@ -373,15 +377,15 @@ fn a_version_whose_own_port_is_taken_is_given_up_in_time_and_is_in_no_loop() {
     let tasks = [task(1, 0, OLD), refused];
     let early = plan(&row(599_000), &fixed, &tasks);
     assert_eq!(
-        (early.is_given_up, early.wake_at),
+        (early.should_roll_back, early.wake_at),
         (false, Some(NOW + 1000))
     );
-    assert_eq!(said(&early).2, "PortsTaken");
-    assert!(plan(&row(600_000), &fixed, &tasks).is_given_up);
+    assert_eq!(status_of_plan(&early).2, "PortsTaken");
+    assert!(plan(&row(600_000), &fixed, &tasks).should_roll_back);
     fixed.update.on_failure = OnFailure::Pause;
     let paused = plan(&row(600_000), &fixed, &tasks);
-    assert!(!paused.is_given_up);
-    let (health, rollout, reason, message) = said(&paused);
+    assert!(!paused.should_roll_back);
+    let (health, rollout, reason, message) = status_of_plan(&paused);
     assert_eq!(
         (health, rollout, reason),
         (Health::Degraded, Rollout::Paused, "PortsTaken")
@@ -390,7 +394,7 @@ fn a_version_whose_own_port_is_taken_is_given_up_in_time_and_is_in_no_loop() {
 }
 
 #[test]
-fn a_machine_that_cannot_start_a_task_says_nothing_of_the_version() {
+fn an_unfit_node_does_not_count_against_the_version() {
     let refused = Task {
         is_machine_unfit: true,
         exit_code: None,
@@ -403,12 +407,12 @@ fn a_machine_that_cannot_start_a_task_says_nothing_of_the_version() {
         ..updated()
     };
     let late = plan(&row, &fixed, &[task(1, 0, OLD), refused]);
-    assert!(!late.is_given_up, "{late:?}");
-    assert_eq!(said(&late).2, "MachineUnfit");
+    assert!(!late.should_roll_back, "{late:?}");
+    assert_eq!(status_of_plan(&late).2, "MachineUnfit");
 }
 
 #[test]
-fn an_unhealthy_task_is_ended_and_its_slot_waits_for_it() {
+fn an_unhealthy_task_is_stopped_and_its_slot_waits_for_it() {
     let sick = Task {
         health: Check::Unhealthy,
         healthy_since: None,
@@ -422,7 +426,11 @@ fn an_unhealthy_task_is_ended_and_its_slot_waits_for_it() {
     };
     let waiting = plan(&settled(), &spec(1), &[going]);
     assert!(waiting.is_idle());
-    assert!(said(&waiting).3.contains("waiting for web.0 to stop"));
+    assert!(
+        status_of_plan(&waiting)
+            .3
+            .contains("waiting for web.0 to stop")
+    );
 }
 
 #[test]
@@ -434,7 +442,7 @@ fn tasks_on_an_unreachable_agent_are_left_alone() {
     let plan = plan_at(&settled(), &spec(2), &[sick, task(2, 1, NEW)], Some(1));
     assert!(plan.is_idle());
     assert_eq!(
-        said(&plan).3,
+        status_of_plan(&plan).3,
         "0 of 2 healthy; web.0 is on an agent that cannot be reached"
     );
 }
@@ -448,14 +456,14 @@ fn an_update_surges_by_one_and_takes_the_slot_of_the_task_that_it_replaces() {
 }
 
 #[test]
-fn an_old_task_goes_when_its_successor_has_proved_itself() {
+fn an_old_task_stops_when_its_successor_is_available() {
     let mut fresh = task(9, 0, NEW);
     fresh.healthy_since = Some(NOW - 4999);
     let tasks = [task(1, 0, OLD), task(2, 1, OLD), fresh.clone()];
     let early = plan(&updated(), &spec(2), &tasks);
     assert!(early.kills.is_empty() && early.starts.is_empty());
     assert_eq!(early.wake_at, Some(NOW + 1));
-    assert!(said(&early).3.contains("to stay healthy for 5s"));
+    assert!(status_of_plan(&early).3.contains("to stay healthy for 5s"));
     fresh.healthy_since = Some(NOW - 5000);
     let tasks = [task(1, 0, OLD), task(2, 1, OLD), fresh];
     let proved = plan(&updated(), &spec(2), &tasks);
@@ -464,7 +472,7 @@ fn an_old_task_goes_when_its_successor_has_proved_itself() {
 }
 
 #[test]
-fn without_a_surge_one_goes_before_its_successor_comes() {
+fn without_a_surge_a_task_stops_before_its_successor_starts() {
     let mut spec = spec(3);
     spec.update.leeway.surge = 0;
     spec.update.leeway.away = 1;
@@ -504,7 +512,7 @@ fn a_failing_surge_holds_its_place() {
 }
 
 #[test]
-fn old_tasks_that_only_begin_are_preempted_by_a_newer_version() {
+fn starting_tasks_are_superseded_by_a_newer_version() {
     let tasks = [starting(1, 0, OLD), failed(2, 1, OLD, 7, 0)];
     let plan = plan(&updated(), &spec(2), &tasks);
     assert_eq!(plan.kills, [(1, KillReason::Replaced)]);
@@ -526,36 +534,36 @@ fn a_task_of_an_older_generation_with_the_same_template_is_kept() {
 }
 
 #[test]
-fn a_version_without_progress_is_given_up_at_its_deadline() {
+fn a_version_without_progress_rolls_back_at_its_deadline() {
     let mut row = updated();
     let tasks = [task(1, 0, OLD), failed(9, 0, NEW, 5, 0)];
     row.generation_since = NOW - 599_999;
     let early = plan(&row, &spec(1), &tasks);
-    assert!(!early.is_given_up);
+    assert!(!early.should_roll_back);
     assert_eq!(early.wake_at, Some(NOW + 1));
     row.generation_since = NOW - 600_000;
-    assert!(plan(&row, &spec(1), &tasks).is_given_up);
+    assert!(plan(&row, &spec(1), &tasks).should_roll_back);
 }
 
 #[test]
-fn the_deadline_begins_again_with_each_task_that_becomes_healthy() {
+fn the_deadline_restarts_with_each_task_that_becomes_healthy() {
     let mut row = updated();
     row.generation_since = NOW - 900_000;
     let tasks = [task(1, 1, OLD), task(8, 0, NEW), starting(9, 1, NEW)];
     let going = plan(&row, &spec(2), &tasks);
-    assert!(!going.is_given_up);
+    assert!(!going.should_roll_back);
     assert_eq!(going.wake_at, Some(NOW - 8000 + 600_000));
 }
 
 #[test]
-fn a_quarantined_generation_goes_back_to_the_good_one() {
+fn a_quarantined_generation_rolls_back_to_the_good_one() {
     let row = Workload {
         quarantined_generation: Some(2),
         ..updated()
     };
     assert_eq!(
-        Want::of(&row),
-        Want {
+        TargetVersion::for_workload(&row),
+        TargetVersion {
             generation: 1,
             template_id: OLD,
             is_rollback: true
@@ -567,7 +575,7 @@ fn a_quarantined_generation_goes_back_to_the_good_one() {
     assert_eq!(slots(&plan), [1], "the good version comes back by a surge");
     assert!(!plan.is_good);
     assert_eq!(
-        said(&plan),
+        status_of_plan(&plan),
         (
             Health::Degraded,
             Rollout::RolledBack,
@@ -578,20 +586,20 @@ fn a_quarantined_generation_goes_back_to_the_good_one() {
 }
 
 #[test]
-fn a_first_version_that_fails_is_tried_on() {
+fn a_failing_first_version_keeps_being_retried() {
     let mut row = first();
     row.generation_since = NOW - 900_000;
     let plan = plan(&row, &spec(1), &[failed(9, 0, NEW, 2, 2000)]);
-    assert!(!plan.is_given_up);
+    assert!(!plan.should_roll_back);
     assert_eq!(slots(&plan), [0]);
     assert_eq!(
-        (said(&plan).0, said(&plan).2),
+        (status_of_plan(&plan).0, status_of_plan(&plan).2),
         (Health::Degraded, "ProgressDeadline")
     );
 }
 
 #[test]
-fn a_scale_up_without_room_is_not_rolled_back() {
+fn a_scale_up_without_capacity_is_not_rolled_back() {
     let mut row = updated();
     row.good_template_id = Some(NEW);
     row.generation_since = NOW - 900_000;
@@ -600,38 +608,38 @@ fn a_scale_up_without_room_is_not_rolled_back() {
         ..task(1, 0, NEW)
     };
     let plan = plan(&row, &spec(2), &[older]);
-    assert!(!plan.is_given_up);
-    assert_eq!(said(&plan).0, Health::Progressing);
+    assert!(!plan.should_roll_back);
+    assert_eq!(status_of_plan(&plan).0, Health::Progressing);
     assert_eq!(plan.wake_at, None, "time alone changes nothing");
 }
 
 #[test]
-fn a_version_that_only_waits_for_room_is_not_given_up() {
+fn a_version_waiting_for_capacity_is_not_rolled_back() {
     let mut row = updated();
     row.generation_since = NOW - 990_000;
     let tasks = [task(1, 0, OLD)];
     let waiting = plan(&row, &spec(1), &tasks);
-    assert!(!waiting.is_given_up);
+    assert!(!waiting.should_roll_back);
     assert_eq!(slots(&waiting), [0]);
-    assert_eq!(said(&waiting).0, Health::Progressing);
+    assert_eq!(status_of_plan(&waiting).0, Health::Progressing);
     assert_eq!(waiting.counted_from, Some(NOW), "once something is tried");
 }
 
 #[test]
-fn the_deadline_stands_still_while_a_slot_that_failed_waits_for_room() {
+fn the_deadline_pauses_while_a_failed_slot_waits_for_capacity() {
     let mut row = updated();
     row.generation_since = NOW - 700_000;
-    // Tried once, 400 s ago; its pause was over 399 s ago, and there was no room since.
+    // Tried once, 400 s ago. Its backoff ended 399 s ago, and there has been no capacity since.
     let tasks = [task(1, 0, OLD), failed(9, 0, NEW, 1, 400_000)];
     let waiting = plan(&row, &spec(1), &tasks);
-    assert!(!waiting.is_given_up);
+    assert!(!waiting.should_roll_back);
     assert_eq!(waiting.counted_from, Some(NOW - 700_000 + 399_000));
     let tried_on = [task(1, 0, OLD), failed(9, 0, NEW, 1, 500)];
-    assert!(plan(&row, &spec(1), &tried_on).is_given_up);
+    assert!(plan(&row, &spec(1), &tried_on).should_roll_back);
 }
 
 #[test]
-fn pausing_keeps_what_serves_and_tries_no_more() {
+fn pausing_keeps_serving_tasks_and_stops_retrying() {
     let mut row = updated();
     row.generation_since = NOW - 900_000;
     let mut spec = spec(2);
@@ -640,13 +648,13 @@ fn pausing_keeps_what_serves_and_tries_no_more() {
     let plan = plan(&row, &spec, &tasks);
     assert!(plan.is_idle());
     assert_eq!(
-        (said(&plan).0, said(&plan).1),
+        (status_of_plan(&plan).0, status_of_plan(&plan).1),
         (Health::Degraded, Rollout::Paused)
     );
 }
 
 #[test]
-fn ended_tasks_are_forgotten_but_for_the_last_and_the_last_that_tells_something() {
+fn terminated_tasks_are_forgotten_except_the_newest_and_the_last_failure() {
     let killed = Task {
         state: TaskState::Killed,
         is_stop_asked: true,
@@ -663,16 +671,16 @@ fn ended_tasks_are_forgotten_but_for_the_last_and_the_last_that_tells_something(
 }
 
 #[test]
-fn missing_offers_are_told_after_a_while() {
+fn missing_offers_are_reported_after_a_delay() {
     let waiting = |ago: u64| {
         let mut row = first();
         row.generation_since = NOW - ago;
         let mut plan = plan(&row, &spec(2), &[]);
         let unmet = plan.starts.clone();
-        plan.miss_offers(&unmet, "0.5 cpus and 256Mi", NOW);
+        plan.report_missing_offers(&unmet, "0.5 cpus and 256Mi", NOW);
         plan
     };
     assert_eq!(waiting(1000).wake_at, Some(NOW + 1000));
     let text = "0 of 2 healthy; no offers for 2 tasks of 0.5 cpus and 256Mi";
-    assert_eq!(said(&waiting(2000)).3, text);
+    assert_eq!(status_of_plan(&waiting(2000)).3, text);
 }

@@ -1,7 +1,7 @@
-//! One-off commands: a person has one of a Service's actions run.
+//! Runs a Service's actions as one-off commands for users.
 //!
-//! *Guarantees*: a run has one task at the most, whatever becomes of that; its end is told as an
-//! event. It has a slot of its own, and the row of its task is forgotten only once the run is.
+//! *Guarantees*: a run has at most one task, whatever happens to it, and its exit is reported as an
+//! event. It has its own slot, and its task is forgotten only after the run is.
 
 use kelson_sdk::serde_json::{Value, json, to_vec};
 use kelson_sdk::{Call, Span, Task, Work};
@@ -11,17 +11,17 @@ use crate::actions;
 use crate::lanes::{RUN_SLOTS, RUNS};
 use crate::spec::Spec;
 
-/// The most runs of a Service at a time.
-const AT_ONCE: usize = 4;
-/// The most parameters of a run, and their bytes as JSON.
-const PARAMETERS: usize = 16;
-const PARAMETER_BYTES: usize = 512;
+/// Maximum number of concurrent runs per Service.
+const MAX_CONCURRENT: usize = 4;
+/// Maximum number of parameters of a run, and their size as JSON.
+const MAX_PARAMETERS: usize = 16;
+const MAX_PARAMETER_BYTES: usize = 512;
 
-/// The runs of a Service that have not ended.
+/// The unfinished runs of a Service.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Runs {
-    /// Where the slot of the next one is looked for.
+    /// Where the search for the next free slot starts.
     next: u32,
     open: Vec<Run>,
 }
@@ -31,16 +31,16 @@ struct Run {
     slot: u32,
     action: String,
     parameters: Vec<(String, String)>,
-    /// When it was asked for, in cluster time.
+    /// When it was requested, in cluster time.
     since: u64,
     timeout: Span,
 }
 
 impl Runs {
-    /// Takes the verb `run` of the Service with this name, and answers it.
+    /// Handles the `run` command for the Service with this name.
     ///
     /// # Errors
-    /// Says why nothing is run.
+    /// The action or its parameters are invalid, or too many runs are in progress.
     pub(crate) fn add(&mut self, spec: &Spec, name: &str, call: &Call) -> Result<Value, String> {
         let asked = call.arguments.get("action").and_then(Value::as_str);
         let Some(action) = asked.and_then(|asked| spec.action(asked)) else {
@@ -53,9 +53,9 @@ impl Runs {
         let parameters = parameters(call, &action.parameters)?;
         let all = (0..RUN_SLOTS).map(|step| (self.next + step) % RUN_SLOTS);
         let mut free = all.filter(|it| self.open.iter().all(|run| run.slot != RUNS.slot(*it)));
-        let index = free.next().filter(|_| self.open.len() < AT_ONCE);
+        let index = free.next().filter(|_| self.open.len() < MAX_CONCURRENT);
         let index = index.ok_or(format!(
-            "{AT_ONCE} of its actions are still running; wait for one to finish"
+            "{MAX_CONCURRENT} of its actions are still running; wait for one to finish"
         ))?;
         let slot = RUNS.slot(index);
         self.next = index + 1;
@@ -70,14 +70,14 @@ impl Runs {
         Ok(json!({"task": task, "message": format!("runs {} as {task}", action.name)}))
     }
 
-    /// Tells of the run that was added last, for an event.
-    pub(crate) fn asked_by(&self, caller: &str) -> String {
+    /// The event message for the newest run.
+    pub(crate) fn request_message(&self, caller: &str) -> String {
         let action = self.open.last().map_or("", |run| &run.action);
         format!("action {action}: requested by {caller}")
     }
 
-    /// Starts what waits, from the wanted generation, and tells what has ended.
-    pub(crate) fn tend(
+    /// Starts pending runs from the target generation, and reports finished ones.
+    pub(crate) fn reconcile(
         &mut self,
         work: &mut Work<'_, '_>,
         (generation, spec): (u64, &Spec),
@@ -94,12 +94,12 @@ impl Runs {
             let last = tasks.iter().rfind(|task| task.slot == run.slot);
             let end = match (last, spec.action(&run.action)) {
                 (Some(task), _) if task.state.is_terminal() => {
-                    // For the look that forgets it.
+                    // Another pass is needed to forget its task.
                     work.wake_at(work.turn.now);
-                    actions::end_of(work, task, run.timeout)
+                    actions::describe_exit(work, task, run.timeout)
                 }
                 (Some(task), _) => {
-                    actions::limit(work, task, run.timeout);
+                    actions::enforce_timeout(work, task, run.timeout);
                     return true;
                 }
                 (None, None) => "it was not run, because the action was removed".into(),
@@ -122,16 +122,17 @@ impl Runs {
     }
 }
 
-/// The parameters of a call, where the action has them all.
+/// The parameters of a call, if the action declares all of them.
 fn parameters(call: &Call, known: &[String]) -> Result<Vec<(String, String)>, String> {
     let given = match call.arguments.get("parameters") {
         None => return Ok(Vec::new()),
         Some(Value::Object(given)) => given,
         Some(_) => return Err(r#"write parameters as {"NAME": "VALUE"}"#.to_owned()),
     };
-    if given.len() > PARAMETERS || to_vec(given).unwrap_or_default().len() > PARAMETER_BYTES {
+    if given.len() > MAX_PARAMETERS || to_vec(given).unwrap_or_default().len() > MAX_PARAMETER_BYTES
+    {
         return Err(format!(
-            "a run can have at most {PARAMETERS} parameters, of {PARAMETER_BYTES} bytes in total"
+            "a run can have at most {MAX_PARAMETERS} parameters, of {MAX_PARAMETER_BYTES} bytes in total"
         ));
     }
     let read = |(name, value): (&String, &Value)| match value.as_str() {

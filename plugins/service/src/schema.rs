@@ -1,7 +1,7 @@
-//! What the framework says about itself: the manifest of `kind: Service` as a JSON Schema.
+//! The framework's description, with the JSON Schema of `kind: Service`.
 //!
-//! It is the contract with people: every field has its default and a sentence for editors, and
-//! unknown fields are refused everywhere. What a task template may say is the treaty's.
+//! Every field has a default and a description for editors, and unknown fields are rejected
+//! everywhere. The scheduler API defines the task template's fields.
 
 use kelson_sdk::{Description, Kind};
 
@@ -21,7 +21,7 @@ fn kind() -> Kind {
     Kind::of::<Manifest>()
         .listing("sidecars")
         .listing("actions")
-        // Volumes are of the Service's own task, and a sidecar goes where that goes.
+        // Volumes belong to the main task, and a sidecar is placed with it.
         .without("sidecars", "placement")
         .without("sidecars", "volumes")
         .without("actions", "volumes")
@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn what_it_answers_is_what_the_schemas_beside_the_treaty_say() {
+    fn its_output_matches_the_scheduler_api_schemas() {
         let (runner, stage) = (Runner::<Service>::default(), Stage::default());
         let mut spec = json!({"run": {"command": "true"}, "update": {"maxSurge": 0}});
         fill(&kind().schema, &mut spec);

@@ -1,4 +1,4 @@
-//! From a look at a Service to its plan and back: how that becomes operations and wake-ups.
+//! Reconciles each Service: builds its plan, and turns that into operations and wake-ups.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,51 +10,50 @@ use kelson_sdk::{
     Work, Workload,
 };
 
+use crate::desired_slots::{DesiredSlots, Selection};
 use crate::extras::{EXTRAS, Extras};
 use crate::gates::{Gates, Verdict};
+use crate::group_placement::GroupPlacement;
 use crate::groups::{self, Groups};
 use crate::lanes::Lanes;
-use crate::placing::Placing;
 use crate::plan::{Plan, plan_workload};
-use crate::roster::{Roster, Selection};
 use crate::spec::{OnFailure, Ports, Spec};
 use crate::status::unreadable;
-use crate::steps::{self, Progress, Reach};
-use crate::view::{Start, View, Want};
+use crate::steps::{self, Progress, RolloutScope};
+use crate::view::{Start, TargetVersion, View};
 use crate::{schema, validate};
 
-/// Under which name it is kept from when the deadline of a generation counts.
+/// The state key for the start of a generation's deadline.
 const WAITED: &str = "waited";
 
-/// The scheduler of Services of one seat. Each that is due is planned whole, from its rows; its
-/// largest number of instances keeps that within the fuel of a turn.
+/// The Service scheduler of one seat. Each due Service is planned completely from its rows; the
+/// limit on instances keeps that within a turn's fuel.
 #[derive(Debug, Default)]
 pub struct Service {
-    tending: Tending<Memo>,
+    tending: Tending<ServiceCache>,
 }
 
-/// What is kept of one Service: a cache, all of it.
+/// The in-memory cache for one Service.
 #[derive(Debug, Default)]
-struct Memo {
-    /// Of the newest generation and the good one, as far as they were needed.
+struct ServiceCache {
+    /// The specifications of the newest and good generations, loaded on demand.
     specs: Vec<(u64, Rc<Spec>)>,
     /// The generation that was seen last, and whether it was being rolled out.
     version: Option<(u64, bool)>,
-    /// Ports of generations beside the wanted one, while tasks of them are there or the newest was
-    /// given up. Absent: not kept any more.
+    /// The ports of other generations that have tasks or were rolled back; `None` if no longer
+    /// retained.
     ports: Vec<(u64, Option<Ports>)>,
-    /// A generation, and from when its deadline counts, where it has waited for room: as the seat's
-    /// state has it.
+    /// The stored generation and deadline start, if it has waited for capacity.
     waited: Option<Option<(u64, u64)>>,
     /// Whether the seat's state is known to have no [`Extras`] of it.
     is_plain: bool,
 }
 
-/// What one look has of a Service beside its row.
-struct Look<'a> {
+/// The inputs of one reconciliation pass, besides the workload's row.
+struct Pass<'a> {
     /// Its instances, by slot and then by age; a group is one task here.
     instances: &'a [&'a Task],
-    /// The sidecars with which groups have ended.
+    /// The sidecars that caused groups to fail.
     culprits: &'a BTreeMap<u64, &'a Task>,
     /// The tasks of its gates.
     gates: &'a [&'a Task],
@@ -75,10 +74,10 @@ impl Scheduler for Service {
     }
 
     fn turn(&mut self, cluster: &Cluster, turn: &mut Turn<'_>) -> Result<(), String> {
-        groups::tell_ports(cluster, turn);
-        self.tending.turn(cluster, turn, |memo, work| {
-            if let Err(error) = memo.tend(work) {
-                let want = Want::of(&work.row);
+        groups::answer_port_requests(cluster, turn);
+        self.tending.turn(cluster, turn, |cache, work| {
+            if let Err(error) = cache.reconcile(work) {
+                let want = TargetVersion::for_workload(&work.row);
                 work.say(unreadable(work.row.generation, want, &error).into());
             }
         });
@@ -96,7 +95,7 @@ impl Scheduler for Service {
     }
 }
 
-/// Answers a verb about a Service.
+/// Handles a command for a Service.
 fn answer(
     cluster: &Cluster,
     row: &Workload,
@@ -105,10 +104,10 @@ fn answer(
 ) -> Result<Value, String> {
     let mut extras: Extras = turn.read.kept(row.id, EXTRAS)?.unwrap_or_default();
     if call.verb == "run" {
-        let spec = read_spec(row.id, Want::of(row).generation, turn)?;
+        let spec = read_spec(row.id, TargetVersion::for_workload(row).generation, turn)?;
         let answer = extras.runs.add(&spec, cluster.name(row.id), call)?;
         turn.keep(row.id, EXTRAS, &extras);
-        turn.note(row.id, extras.runs.asked_by(&call.caller));
+        turn.note(row.id, extras.runs.request_message(&call.caller));
         return Ok(answer);
     }
     let (mut row, newest) = (row.clone(), read_spec(row.id, row.generation, turn)?);
@@ -122,24 +121,24 @@ fn read_spec(workload: u64, generation: u64, turn: &Turn<'_>) -> Result<Spec, St
     Spec::read(&value.ok_or("is no longer retained")?)
 }
 
-impl Memo {
-    /// Looks after all tasks of one Service.
-    fn tend(&mut self, work: &mut Work<'_, '_>) -> Result<(), String> {
+impl ServiceCache {
+    /// Reconciles all tasks of one Service.
+    fn reconcile(&mut self, work: &mut Work<'_, '_>) -> Result<(), String> {
         let newest = self.spec(work, work.row.generation)?;
-        let wanted = self.spec(work, Want::of(&work.row).generation)?;
-        // A call may have written since the last look.
+        let wanted = self.spec(work, TargetVersion::for_workload(&work.row).generation)?;
+        // A call may have written since the last pass.
         let before: Extras = match self.is_plain && wanted.actions.is_empty() {
             true => Extras::default(),
             false => work.kept(EXTRAS)?.unwrap_or_default(),
         };
         let mut extras = before.clone();
         let tasks = Rc::clone(&work.tasks);
-        let lanes = Lanes::of(&tasks);
+        let lanes = Lanes::split(&tasks);
         extras.lineups.mix_into(&mut work.row, newest.sidecars);
         extras.lineups.prune(&work.row, lanes.mains);
         let has_groups = !extras.lineups.is_empty() || !lanes.sidecars.is_empty();
         let groups = match has_groups {
-            true => Groups::of(lanes, &extras.lineups, work.cluster),
+            true => Groups::new(lanes, &extras.lineups, work.cluster),
             false => Groups::default(),
         };
         for (task, reason) in &groups.kills {
@@ -147,15 +146,15 @@ impl Memo {
         }
         let whole: Vec<&Task> = groups.instances.iter().collect();
         let instances = if has_groups { &whole } else { lanes.mains };
-        let mut look = Look {
+        let mut pass = Pass {
             instances,
             culprits: &groups.culprits,
             gates: lanes.gates,
             extras: &mut extras,
         };
-        let wanted = self.roll(work, &mut look)?;
-        let generation = Want::of(&work.row).generation;
-        (extras.runs).tend(work, (generation, &wanted), lanes.runs, instances);
+        let wanted = self.reconcile_instances(work, &mut pass)?;
+        let generation = TargetVersion::for_workload(&work.row).generation;
+        (extras.runs).reconcile(work, (generation, &wanted), lanes.runs, instances);
         for task in &groups.forgets {
             work.forget(*task);
         }
@@ -168,58 +167,62 @@ impl Memo {
         Ok(())
     }
 
-    /// Plans the instances and asks for what the plan says. Returns the wanted specification.
-    fn roll(&mut self, work: &mut Work<'_, '_>, look: &mut Look<'_>) -> Result<Rc<Spec>, String> {
+    /// Plans the instances and applies the plan. Returns the target specification.
+    fn reconcile_instances(
+        &mut self,
+        work: &mut Work<'_, '_>,
+        pass: &mut Pass<'_>,
+    ) -> Result<Rc<Spec>, String> {
         let Workload { id, generation, .. } = work.row;
-        let want = Want::of(&work.row);
+        let want = TargetVersion::for_workload(&work.row);
         let spec = self.spec(work, want.generation)?;
         let is_rollout = work.row.good_template_id != Some(work.row.template_id);
         let version = Some((generation, is_rollout && !want.is_rollback));
         if std::mem::replace(&mut self.version, version) != version {
-            Progress::tidy(work);
+            Progress::discard_stale(work);
         }
         if !want.is_rollback {
-            look.extras.failed_gate = None;
+            pass.extras.failed_gate = None;
         }
-        let roster = roster(work, &spec, look);
-        let progress = Progress::of(&work.row, &spec.steps, work.turn);
+        let roster = desired_slots(work, &spec, pass);
+        let progress = Progress::current(&work.row, &spec.steps, work.turn);
         let gates = progress.as_ref().map(|it| it.gates(&spec.steps));
         let gates = gates.map_or_else(Gates::default, |it| {
-            Gates::judge(work, &spec, it, (look.gates, look.instances))
+            Gates::evaluate(work, &spec, it, (pass.gates, pass.instances))
         });
         let is_paused = progress.as_ref().is_some_and(Progress::is_paused);
         if let Verdict::Failed(why) = &gates.verdict
             && spec.update.on_failure == OnFailure::Rollback
             && !is_paused
         {
-            look.extras.failed_gate = Some(why.clone());
-            give_up(work, "GateFailed", why);
-            return self.roll(work, look);
+            pass.extras.failed_gate = Some(why.clone());
+            roll_back(work, "GateFailed", why);
+            return self.reconcile_instances(work, pass);
         }
         let reach = progress.as_ref();
-        let reach = reach.and_then(|it| it.reach(&spec, &roster, &work.row, look.instances));
+        let reach = reach.and_then(|it| it.reach(&spec, &roster, &work.row, pass.instances));
         let from = progress.as_ref().map(|it| it.counted_from(work.turn.now));
-        let mut plan = self.plan(work, look, &roster, reach.as_ref(), from)?;
-        if plan.is_given_up {
-            give_up(work, "ProgressDeadline", "made no progress");
-            return self.roll(work, look);
+        let mut plan = self.plan(work, pass, &roster, reach.as_ref(), from)?;
+        if plan.should_roll_back {
+            roll_back(work, "ProgressDeadline", "made no progress");
+            return self.reconcile_instances(work, pass);
         }
         if plan.is_good {
             work.turn.set_good_generation(id, generation);
         }
-        self.carry_out(work, look, reach.as_ref(), &mut plan)?;
-        gates.sweep(work, look.gates);
+        self.apply_plan(work, pass, reach.as_ref(), &mut plan)?;
+        gates.clean_up(work, pass.gates);
         if plan.is_reached && !is_paused {
-            gates.start(work, &spec, look.instances);
+            gates.start(work, &spec, pass.instances);
         }
         let mut status = plan.status.map(Status::from);
         if let Some((mut progress, reach)) = progress.zip(reach) {
             let standing = (plan.is_reached, &gates);
             let new = roster.slots().filter(|slot| reach.has(*slot)).count();
             if let Some(status) = &mut status {
-                progress.tell(&spec.steps, standing, new, status);
+                progress.annotate_status(&spec.steps, standing, new, status);
             }
-            progress.follow(&spec.steps, standing, work);
+            progress.advance(&spec.steps, standing, work);
         }
         if let Some(status) = status {
             work.say(status);
@@ -227,15 +230,15 @@ impl Memo {
         Ok(Rc::clone(&spec))
     }
 
-    /// Asks for the kills, starts, forgets and wake-up of a plan.
-    fn carry_out(
+    /// Emits the kills, launches, forgets and wake-up of a plan.
+    fn apply_plan(
         &mut self,
         work: &mut Work<'_, '_>,
-        look: &mut Look<'_>,
-        reach: Option<&Reach>,
+        pass: &mut Pass<'_>,
+        reach: Option<&RolloutScope>,
         plan: &mut Plan,
     ) -> Result<(), String> {
-        let want = Want::of(&work.row);
+        let want = TargetVersion::for_workload(&work.row);
         let spec = self.spec(work, want.generation)?;
         work.template = Rc::clone(&spec.template);
         let instances = usize::try_from(spec.instances).unwrap_or(usize::MAX);
@@ -248,11 +251,11 @@ impl Memo {
             Some(reach) => slots.partition(|slot| reach.has(*slot)),
             None => (slots.collect(), Vec::new()),
         };
-        let before = std::mem::take(&mut look.extras.placing);
-        let unmet = self.start(work, look.extras, &before, want.generation, &new)?;
+        let before = std::mem::take(&mut pass.extras.placing);
+        let unmet = self.start(work, pass.extras, &before, want.generation, &new)?;
         let mut had_offers = unmet.had_offers;
         if let Some(good) = reach.map(|reach| reach.good_generation) {
-            had_offers |= (self.start(work, look.extras, &before, good, &others)?).had_offers;
+            had_offers |= (self.start(work, pass.extras, &before, good, &others)?).had_offers;
         }
         if plan.blocked.is_some() && !spec.template.has_volumes && spec.sidecars.count == 0 {
             // An offer signals new capacity, and `kelson why` and `kelson plan` explain the demand.
@@ -261,7 +264,7 @@ impl Memo {
         if plan.is_good || want.is_rollback {
             self.drop_waited(work);
         } else if let Some(from) = plan.counted_from
-            // Where the old task has to end first, the new version is tried from then on.
+            // If the old task must stop first, the new version's attempt starts then.
             && (unmet.slots.len() < new.len()
                 || spec.template.has_volumes && !plan.kills.is_empty())
         {
@@ -273,7 +276,7 @@ impl Memo {
         }
         if !had_offers {
             let starts: Vec<Start> = std::mem::take(&mut plan.starts);
-            plan.miss_offers(&starts, &spec.template.shape, work.turn.now);
+            plan.report_missing_offers(&starts, &spec.template.shape, work.turn.now);
         }
         if let Some(at) = plan.wake_at.filter(|at| *at > work.turn.now) {
             work.wake_at(at);
@@ -281,16 +284,17 @@ impl Memo {
         Ok(())
     }
 
-    /// Has instances of a generation started in these slots. `before`: how far groups were.
+    /// Starts instances of a generation in these slots. `before` has the previous group placement
+    /// state.
     fn start(
         &mut self,
         work: &mut Work<'_, '_>,
         extras: &mut Extras,
-        before: &BTreeMap<u64, Placing>,
+        before: &BTreeMap<u64, GroupPlacement>,
         generation: u64,
         slots: &[u32],
     ) -> Result<Unmet, String> {
-        if slots.is_empty() || extras.lineups.of(generation).count == 0 {
+        if slots.is_empty() || extras.lineups.at_generation(generation).count == 0 {
             let starts: Vec<_> = slots.iter().copied().map(Into::into).collect();
             return Ok(work.start(generation, &starts));
         }
@@ -303,17 +307,17 @@ impl Memo {
         Ok(unmet)
     }
 
-    /// `from`: from when the deadline counts at the earliest.
+    /// `from` is the earliest start of the deadline.
     fn plan(
         &mut self,
         work: &Work<'_, '_>,
-        look: &Look<'_>,
-        roster: &Roster,
-        reach: Option<&Reach>,
+        pass: &Pass<'_>,
+        roster: &DesiredSlots,
+        reach: Option<&RolloutScope>,
         from: Option<u64>,
     ) -> Result<Plan, String> {
-        let (row, tasks, turn) = (&work.row, look.instances, &*work.turn);
-        let want = Want::of(row);
+        let (row, tasks, turn) = (&work.row, pass.instances, &*work.turn);
+        let want = TargetVersion::for_workload(row);
         let spec = self.spec(work, want.generation)?;
         let is_settled = want.is_rollback || row.good_generation == Some(row.generation);
         let waited = (!is_settled).then(|| self.waited(work)).flatten();
@@ -330,16 +334,18 @@ impl Memo {
         } else {
             BTreeMap::new()
         };
-        // To the kernel, versions that differ in sidecars alone are one, which is to keep apart.
-        let lineups = &look.extras.lineups;
+        // The kernel sees versions that differ only in sidecars as one, so its topology constraints
+        // span both.
+        let lineups = &pass.extras.lineups;
         let is_twin = |task: &&Task| {
-            let main = task.template_id ^ lineups.of(task.generation).hash;
+            let main = task.template_id ^ lineups.at_generation(task.generation).hash;
             is_old(task) && main == want.template_id ^ spec.sidecars.hash
         };
-        let is_crowded = spec.is_apart && !lineups.is_empty() && tasks.iter().any(is_twin);
+        let is_crowded =
+            spec.has_topology_constraints && !lineups.is_empty() && tasks.iter().any(is_twin);
         // The kernel's estimate for the last sidecar covers the whole group.
         let successors = |generation| {
-            let mut templates = vec![0, lineups.of(generation).count];
+            let mut templates = vec![0, lineups.at_generation(generation).count];
             templates.dedup();
             RefCell::new(Successors::new(generation, templates))
         };
@@ -361,15 +367,15 @@ impl Memo {
             spec: &spec,
             roster,
             reach,
-            is_in_the_way: self.is_port_shared(row, want, &spec.ports, tasks, turn) || is_crowded,
+            must_stop_first: self.is_port_shared(row, want, &spec.ports, tasks, turn) || is_crowded,
             is_port_fixed,
             name: work.name(),
             now: turn.now,
             counted_from: counted_from.map(|(_, from)| from).max(from),
-            failed_gate: look.extras.failed_gate.as_deref(),
-            culprits: look.culprits,
+            failed_gate: pass.extras.failed_gate.as_deref(),
+            culprits: pass.culprits,
             cluster: work.cluster,
-            is_homeless: &|slot| homes.get(&slot) == Some(&None),
+            is_volume_blocked: &|slot| homes.get(&slot) == Some(&None),
             end_of: &|task| turn.read.end_of(task),
         };
         Ok(plan_workload(&view, tasks))
@@ -381,18 +387,18 @@ impl Memo {
         }
         let row = &work.row;
         let spec = Rc::new(read_spec(row.id, generation, work.turn)?);
-        // The good one is read again where it is needed: most rollouts do without it.
+        // The good one is reloaded on demand, because most rollouts do not need it.
         self.specs.retain(|(known, _)| *known == row.generation);
         self.specs.push((generation, Rc::clone(&spec)));
         Ok(spec)
     }
 
-    /// Whether a task of another version may hold a port that is asked for by its number; one whose
-    /// specification is not kept may.
+    /// Whether a task of another version may hold a requested static port. One whose specification
+    /// is no longer retained may.
     fn is_port_shared(
         &mut self,
         row: &Workload,
-        want: Want,
+        want: TargetVersion,
         wanted: &Ports,
         tasks: &[&Task],
         turn: &Turn<'_>,
@@ -430,7 +436,7 @@ impl Memo {
             .get_or_insert_with(|| work.turn.read.kept(work.row.id, WAITED).ok().flatten())
     }
 
-    /// Drops that note: there is no deadline any more.
+    /// Deletes the stored deadline start once there is no deadline.
     fn drop_waited(&mut self, work: &mut Work<'_, '_>) {
         if self.waited(work).is_some() {
             work.turn.discard(work.row.id, WAITED);
@@ -439,22 +445,22 @@ impl Memo {
     }
 }
 
-/// The slots that a Service wants.
-fn roster(work: &mut Work<'_, '_>, spec: &Spec, look: &mut Look<'_>) -> Roster {
-    if spec.selection == Selection::Highest && !look.extras.has_gaps {
-        return Roster::first(spec.instances);
+/// The desired slots of a Service.
+fn desired_slots(work: &mut Work<'_, '_>, spec: &Spec, pass: &mut Pass<'_>) -> DesiredSlots {
+    if spec.selection == Selection::Highest && !pass.extras.has_gaps {
+        return DesiredSlots::contiguous(spec.instances);
     }
-    let roster = Roster::chosen(spec, look.instances, work);
-    look.extras.has_gaps = roster.has_gaps();
+    let roster = DesiredSlots::select(spec, pass.instances, work);
+    pass.extras.has_gaps = roster.has_gaps();
     roster
 }
 
-/// Gives the newest generation up. The row says so at once, so that the same look goes back.
-fn give_up(work: &mut Work<'_, '_>, reason: &str, why: &str) {
+/// Quarantines the newest generation, and updates the row so that the same pass rolls back.
+fn roll_back(work: &mut Work<'_, '_>, reason: &str, why: &str) {
     let Workload { id, generation, .. } = work.row;
     work.turn.quarantine(id, generation, reason);
     work.row.quarantined_generation = Some(generation);
-    let good = Want::of(&work.row).generation;
+    let good = TargetVersion::for_workload(&work.row).generation;
     let note = format!("generation {generation} {why}; rolling back to generation {good}");
     work.turn.note(id, note);
 }

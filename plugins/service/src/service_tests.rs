@@ -14,7 +14,7 @@ use super::*;
 #[path = "service_world.rs"]
 mod world;
 
-#[path = "moving_tests.rs"]
+#[path = "eviction_tests.rs"]
 mod moving;
 
 #[path = "steps_tests.rs"]
@@ -29,10 +29,10 @@ mod in_groups;
 #[path = "actions_tests.rs"]
 mod acting;
 
-#[path = "roster_tests.rs"]
+#[path = "desired_slots_tests.rs"]
 mod fewer;
 
-use world::{Conduct, World, member, spec, with};
+use world::{Behavior, World, member, spec, with};
 
 /// The version of an action that is a gate.
 const GATE: u64 = 30;
@@ -40,11 +40,11 @@ const HEALTHY: (u32, u32) = (0, 1);
 const ROLLED_BACK: (u32, u32) = (2, 2);
 
 #[test]
-fn a_service_becomes_healthy_and_comes_to_rest() {
+fn a_service_becomes_healthy_and_idle() {
     let mut world = World::new(&[2, 2]);
     world.commit(100, &spec(3, 1, 0));
     world.run();
-    assert_eq!((world.said().health, world.said().rollout), HEALTHY);
+    assert_eq!((world.reported().health, world.reported().rollout), HEALTHY);
     assert_eq!(world.rows[&1].good_generation, Some(1));
     assert_eq!(world.launched, 3);
     let agents: BTreeSet<u32> = world.live().map(|task| task.agent).collect();
@@ -57,7 +57,7 @@ fn a_service_becomes_healthy_and_comes_to_rest() {
 }
 
 #[test]
-fn demand_says_whether_tasks_are_spread_or_packed() {
+fn demand_carries_the_placement_strategy() {
     let mut world = World::new(&[0]);
     for (strategy, placement) in [("pack", 1), ("spread", 0)] {
         let said = format!(r#"{{"placement":{{"strategy":"{strategy}"}},"#);
@@ -76,11 +76,15 @@ fn a_restored_instance_asks_for_nothing_new() {
     world.forget_instance();
     let asked = world.turn();
     assert!(asked.launches.is_empty() && asked.kills.is_empty() && asked.forgets.is_empty());
-    assert_eq!(asked.statuses.first(), Some(world.said()), "the same again");
+    assert_eq!(
+        asked.statuses.first(),
+        Some(world.reported()),
+        "the same again"
+    );
 }
 
-/// What five instances have before a rollout and after it, the version of their main task then, and
-/// how many tasks that makes in all.
+/// Rollouts of five instances: the fields before and after, the new main version, and the total
+/// task count.
 fn changes() -> Vec<(Value, Value, u64, u32)> {
     let beside = |version| json!({"sidecars": [member("a", version), member("b", 20)]});
     let mut gated = beside(11);
@@ -98,34 +102,35 @@ fn changes() -> Vec<(Value, Value, u64, u32)> {
 }
 
 #[test]
-fn a_rollout_never_serves_less_nor_takes_more_than_it_may_warm_or_restored() {
+fn a_rollout_respects_its_budgets_warm_or_restored() {
     for (surge, unavailable) in [(1, 0), (0, 1), (2, 0), (0, 3), (2, 2), (1, 1)] {
         for (before, after, version, tasks) in changes() {
             let name = format!("surge {surge}, unavailable {unavailable}, {before} to {after}");
             let [warm, restored] = [false, true].map(|is_forgetful| {
                 let mut world = World::new(&[20, 20]);
-                world.is_forgetful = is_forgetful;
-                world.conduct.insert(GATE, Conduct::Finishes);
+                world.restores_each_turn = is_forgetful;
+                world.behavior.insert(GATE, Behavior::Finishes);
                 world.commit(100, &with(&spec(5, surge, unavailable), &before));
                 world.run();
                 world.commit(version, &with(&spec(5, surge, unavailable), &after));
                 world.run();
                 world
             });
-            assert_eq!(warm.story, restored.story, "{name}");
-            assert_eq!(warm.said(), restored.said(), "{name}");
+            assert_eq!(warm.trace, restored.trace, "{name}");
+            assert_eq!(warm.reported(), restored.reported(), "{name}");
             let world = warm;
-            let said = (world.said().health, world.said().rollout);
+            let said = (world.reported().health, world.reported().rollout);
             assert_eq!(said, HEALTHY, "{name}");
             assert!(world.live().all(|task| task.generation == 2), "{name}");
             let members = 1 + after["sidecars"].as_array().map_or(0, Vec::len);
             assert_eq!(world.live().count(), 5 * members, "{name}");
             let (surge, unavailable) = (surge as usize, unavailable as usize);
-            assert!(world.most_live <= 5 + surge, "{name}");
-            assert!(world.least_served >= 5 - unavailable, "{name}");
-            // Nor less than is allowed, but for a step: a rollout that dawdles is wrong too.
+            assert!(world.max_live <= 5 + surge, "{name}");
+            assert!(world.min_served >= 5 - unavailable, "{name}");
+            // It must also use its budget, except in a step: a needlessly slow rollout is wrong
+            // too.
             if after.get("update").is_none() {
-                let found = (world.most_live, world.least_served);
+                let found = (world.max_live, world.min_served);
                 assert_eq!(found, (5 + surge, 5 - unavailable), "{name}");
             }
             assert_eq!(world.launched, tasks, "{name}: each task once");
@@ -134,7 +139,7 @@ fn a_rollout_never_serves_less_nor_takes_more_than_it_may_warm_or_restored() {
 }
 
 #[test]
-fn without_a_surge_a_task_begins_when_the_old_one_has_ended_however_long_that_takes() {
+fn without_a_surge_a_task_starts_only_after_the_old_one_exits() {
     let mut world = World::new(&[4]);
     world.commit(100, &spec(1, 0, 1));
     world.run();
@@ -147,25 +152,25 @@ fn without_a_surge_a_task_begins_when_the_old_one_has_ended_however_long_that_ta
     }
     assert_eq!((world.launched, world.live().count()), (1, 0));
     world.run();
-    assert_eq!((world.launched, world.said().health), (2, HEALTHY.0));
+    assert_eq!((world.launched, world.reported().health), (2, HEALTHY.0));
     assert!(world.live().all(|task| task.template_id == 200));
 }
 
 #[test]
 fn a_surge_that_has_failed_is_not_tried_again_once_none_is_allowed() {
     let mut world = World::new(&[4]);
-    world.conduct.insert(200, Conduct::Crashes);
+    world.behavior.insert(200, Behavior::Crashes);
     world.commit(100, &spec(1, 1, 0));
     world.run();
     world.commit(200, &spec(1, 1, 0));
     world.run_until(world.now + 500);
     assert_eq!((world.launched, world.live().count()), (2, 1));
-    world.conduct.clear();
+    world.behavior.clear();
     world.commit(200, &spec(1, 0, 1));
-    world.most_live = 0;
+    world.max_live = 0;
     world.run();
     assert!(world.live().all(|task| task.template_id == 200));
-    assert_eq!((world.most_live, world.said().health), (1, HEALTHY.0));
+    assert_eq!((world.max_live, world.reported().health), (1, HEALTHY.0));
 }
 
 #[test]
@@ -178,43 +183,43 @@ fn a_rollout_by_instances_that_are_restored_at_every_turn_ends_the_same() {
         world.forget_instance();
         world.turn();
         world.watch();
-        if !world.act() && world.cut().is_empty() && world.changed.is_empty() {
+        if !world.act() && world.make_offers().is_empty() && world.changed.is_empty() {
             world.now = world.wake_at.unwrap_or(world.now);
         }
     }
-    assert_eq!((world.said().health, world.said().rollout), HEALTHY);
+    assert_eq!((world.reported().health, world.reported().rollout), HEALTHY);
     assert_eq!(
-        (world.launched, world.most_live, world.least_served),
+        (world.launched, world.max_live, world.min_served),
         (8, 5, 4)
     );
 }
 
 #[test]
-fn a_broken_version_is_rolled_back_and_nobody_notices() {
-    for conduct in [Conduct::Crashes, Conduct::NeverHealthy] {
+fn a_broken_version_is_rolled_back_without_downtime() {
+    for conduct in [Behavior::Crashes, Behavior::NeverHealthy] {
         let mut world = World::new(&[20]);
-        world.conduct.insert(200, conduct);
+        world.behavior.insert(200, conduct);
         world.commit(100, &spec(3, 1, 0));
         world.run();
         world.commit(200, &spec(3, 1, 0));
         world.run();
         assert_eq!(
-            (world.said().health, world.said().rollout),
+            (world.reported().health, world.reported().rollout),
             ROLLED_BACK,
             "{conduct:?}"
         );
-        assert_eq!(world.said().reason, "RolledBack");
-        let why = if conduct == Conduct::Crashes {
+        assert_eq!(world.reported().reason, "RolledBack");
+        let why = if conduct == Behavior::Crashes {
             "failed (web1.0 exited with status 1)"
         } else {
             "did not become healthy in time"
         };
         assert_eq!(
-            world.said().message,
+            world.reported().message,
             format!("generation 2 {why} and was rolled back; generation 1 runs: 3 of 3 healthy")
         );
         assert_eq!(world.rows[&1].quarantined_generation, Some(2));
-        assert_eq!(world.least_served, 3, "{conduct:?}");
+        assert_eq!(world.min_served, 3, "{conduct:?}");
         assert!(world.live().all(|task| task.template_id == 100));
         let tried: BTreeSet<u32> = world
             .tasks
@@ -223,16 +228,16 @@ fn a_broken_version_is_rolled_back_and_nobody_notices() {
             .map(|task| task.slot)
             .collect();
         assert!(tried.len() <= 1, "{conduct:?}: tried in {tried:?}");
-        // What git says next is tried again.
+        // The next commit is tried again.
         world.commit(300, &spec(3, 1, 0));
         world.run();
-        assert_eq!((world.said().health, world.said().rollout), HEALTHY);
+        assert_eq!((world.reported().health, world.reported().rollout), HEALTHY);
         assert!(world.live().all(|task| task.template_id == 300));
     }
 }
 
 #[test]
-fn a_rollback_in_the_middle_brings_back_what_had_gone() {
+fn a_rollback_midway_restores_the_replaced_tasks() {
     let mut world = World::new(&[20]);
     world.commit(100, &spec(4, 1, 0));
     world.run();
@@ -244,12 +249,15 @@ fn a_rollback_in_the_middle_brings_back_what_had_gone() {
         .filter(|task| task.template_id == 200 && task.is_ready)
         .count();
     assert!((1..4).contains(&gone_over), "{gone_over}");
-    world.conduct.insert(200, Conduct::Crashes);
+    world.behavior.insert(200, Behavior::Crashes);
     world.run();
-    assert_eq!((world.said().health, world.said().rollout), ROLLED_BACK);
+    assert_eq!(
+        (world.reported().health, world.reported().rollout),
+        ROLLED_BACK
+    );
     assert!(world.live().all(|task| task.template_id == 100));
     assert_eq!(world.live().count(), 4);
-    assert_eq!(world.least_served, 4);
+    assert_eq!(world.min_served, 4);
 }
 
 fn with_port(port: Value) -> String {
@@ -259,10 +267,10 @@ fn with_port(port: Value) -> String {
 }
 
 #[test]
-fn a_version_whose_own_port_is_taken_is_rolled_back_and_one_whose_port_is_picked_is_not() {
+fn a_taken_static_port_rolls_back_but_a_dynamic_one_does_not() {
     for (port, outcome) in [(json!(9090), ROLLED_BACK), (Value::Null, (1, 0))] {
         let mut world = World::new(&[20]);
-        world.conduct.insert(200, Conduct::PortTaken);
+        world.behavior.insert(200, Behavior::PortTaken);
         world.commit(100, &with_port(json!(8080)));
         world.run();
         world.commit(200, &with_port(port.clone()));
@@ -271,10 +279,10 @@ fn a_version_whose_own_port_is_taken_is_rolled_back_and_one_whose_port_is_picked
             world.rows[&1].quarantined_generation.is_some(),
             outcome == ROLLED_BACK
         );
-        assert_eq!(world.said().rollout, outcome.1, "{port}");
-        assert_eq!(world.least_served, 2, "{port}: the old tasks stay");
+        assert_eq!(world.reported().rollout, outcome.1, "{port}");
+        assert_eq!(world.min_served, 2, "{port}: the old tasks stay");
         if outcome == ROLLED_BACK {
-            let message = &world.said().message;
+            let message = &world.reported().message;
             assert!(
                 message.contains("failed (web1.0 could not be started"),
                 "{message}"
@@ -284,7 +292,7 @@ fn a_version_whose_own_port_is_taken_is_rolled_back_and_one_whose_port_is_picked
 }
 
 #[test]
-fn an_old_task_goes_first_only_where_it_may_hold_a_port_that_the_new_one_asks_for() {
+fn an_old_task_stops_first_only_if_it_may_hold_a_needed_port() {
     for (old, new, goes_first) in [
         (json!(8080), json!(8080), true),
         (json!(8080), json!(9090), false),
@@ -296,9 +304,9 @@ fn an_old_task_goes_first_only_where_it_may_hold_a_port_that_the_new_one_asks_fo
         world.run();
         world.commit(200, &with_port(new.clone()));
         world.run();
-        assert_eq!((world.said().health, world.said().rollout), HEALTHY);
+        assert_eq!((world.reported().health, world.reported().rollout), HEALTHY);
         assert_eq!(
-            (world.least_served, world.most_live),
+            (world.min_served, world.max_live),
             if goes_first { (1, 2) } else { (2, 3) },
             "{old} then {new}"
         );
@@ -306,48 +314,48 @@ fn an_old_task_goes_first_only_where_it_may_hold_a_port_that_the_new_one_asks_fo
 }
 
 #[test]
-fn a_first_version_that_crashes_backs_off_and_is_not_given_up() {
+fn a_crashing_first_version_backs_off_and_is_not_quarantined() {
     let mut world = World::new(&[4]);
-    world.conduct.insert(100, Conduct::Crashes);
+    world.behavior.insert(100, Behavior::Crashes);
     world.commit(100, &spec(1, 1, 0));
     world.run_until(60_000);
-    assert_eq!((world.said().health, world.said().rollout), (2, 0));
-    assert_eq!(world.said().reason, "CrashLoop");
+    assert_eq!((world.reported().health, world.reported().rollout), (2, 0));
+    assert_eq!(world.reported().reason, "CrashLoop");
     assert_eq!(world.rows[&1].quarantined_generation, None);
     assert!((10..30).contains(&world.launched), "{}", world.launched);
     assert!(world.tasks.len() <= 3, "old failures are forgotten");
 }
 
 #[test]
-fn too_little_room_is_told_and_used_when_it_comes() {
+fn missing_capacity_is_reported_and_used_when_it_arrives() {
     let mut world = World::new(&[2]);
     world.commit(100, &spec(3, 1, 0));
     world.run_until(20_000);
-    assert_eq!(world.said().reason, "NoOffers");
+    assert_eq!(world.reported().reason, "NoOffers");
     assert_eq!(
-        world.said().message,
+        world.reported().message,
         "2 of 3 healthy; no offers for 1 task of 0.1 cpus and 128Mi"
     );
     assert_eq!(world.demand.len(), 1);
-    world.room[0] = 3;
+    world.capacity[0] = 3;
     world.run();
-    assert_eq!((world.said().health, world.said().rollout), HEALTHY);
+    assert_eq!((world.reported().health, world.reported().rollout), HEALTHY);
     assert!(world.demand.is_empty());
 }
 
 #[test]
-fn a_version_that_waited_for_room_is_given_its_whole_deadline() {
+fn a_version_that_waited_for_capacity_gets_its_whole_deadline() {
     let mut world = World::new(&[2]);
-    world.conduct.insert(200, Conduct::NeverHealthy);
+    world.behavior.insert(200, Behavior::NeverHealthy);
     world.commit(100, &spec(2, 1, 0));
     world.run();
     world.commit(200, &spec(2, 1, 0));
     world.run_until(world.now + 20_000);
-    assert_eq!(world.said().reason, "NoOffers");
-    assert_eq!(world.said().health, 1, "waiting is not failing");
-    // An hour, and then there is room.
+    assert_eq!(world.reported().reason, "NoOffers");
+    assert_eq!(world.reported().health, 1, "waiting is not failing");
+    // Capacity arrives after an hour.
     world.now += 3_600_000;
-    world.room[0] = 3;
+    world.capacity[0] = 3;
     let begin = world.now;
     world.run_until(begin + 60_000);
     assert!(world.live().any(|task| task.template_id == 200));
@@ -355,23 +363,26 @@ fn a_version_that_waited_for_room_is_given_its_whole_deadline() {
     world.run_until(begin + 110_000);
     assert_eq!(world.rows[&1].quarantined_generation, None);
     world.run();
-    assert_eq!((world.said().health, world.said().rollout), ROLLED_BACK);
+    assert_eq!(
+        (world.reported().health, world.reported().rollout),
+        ROLLED_BACK
+    );
     assert!(world.now >= begin + 120_000);
     assert_eq!(world.stage.pair("waited/1"), None, "nothing is left of it");
 }
 
 #[test]
-fn a_version_that_never_ran_is_nothing_to_go_back_to() {
+fn a_version_that_never_ran_is_not_a_rollback_target() {
     let mut world = World::new(&[4]);
     world.commit(100, &spec(0, 1, 0));
     world.run();
-    assert_eq!((world.said().health, world.said().rollout), HEALTHY);
+    assert_eq!((world.reported().health, world.reported().rollout), HEALTHY);
     assert_eq!(world.rows[&1].good_generation, None);
-    world.conduct.insert(200, Conduct::Crashes);
+    world.behavior.insert(200, Behavior::Crashes);
     world.commit(200, &spec(1, 1, 0));
     world.run_until(world.now + 300_000);
     assert_eq!(world.rows[&1].quarantined_generation, None);
-    assert_eq!(world.said().reason, "CrashLoop");
+    assert_eq!(world.reported().reason, "CrashLoop");
 }
 
 #[test]
@@ -423,7 +434,7 @@ fn a_killed_task_is_replaced() {
     task.is_ended_by_hand = true;
     world.changed.insert(1);
     world.run();
-    assert_eq!((world.said().health, world.said().rollout), HEALTHY);
+    assert_eq!((world.reported().health, world.reported().rollout), HEALTHY);
     assert_eq!(world.launched, 3);
     assert!(
         world.now - now < 6000,
@@ -432,7 +443,7 @@ fn a_killed_task_is_replaced() {
 }
 
 #[test]
-fn an_offer_for_an_older_generation_is_left() {
+fn an_offer_for_an_older_generation_is_declined() {
     let mut world = World::new(&[20]);
     world.commit(100, &spec(2, 1, 0));
     world.turn();
@@ -446,7 +457,7 @@ fn an_offer_for_an_older_generation_is_left() {
 }
 
 #[test]
-fn a_refused_launch_is_asked_for_again() {
+fn a_refused_launch_is_retried() {
     let mut world = World::new(&[20]);
     world.commit(100, &spec(1, 1, 0));
     world.turn();
@@ -484,23 +495,23 @@ fn an_unreachable_agent_is_waited_for_and_a_lost_task_replaced() {
     let asked = world.turn();
     assert!(asked.kills.is_empty() && asked.demand.is_none());
     assert!(
-        world.said().message.contains("cannot be reached"),
+        world.reported().message.contains("cannot be reached"),
         "{:?}",
-        world.said()
+        world.reported()
     );
     let now = world.now;
     let task = world.tasks.get_mut(&1).unwrap();
     (task.state, task.state_since, task.is_ready) = (TaskState::Lost, now, false);
     task.is_agent_lost = true;
     world.changed.insert(1);
-    world.room[0] = 0;
+    world.capacity[0] = 0;
     world.run();
-    assert_eq!((world.said().health, world.said().rollout), HEALTHY);
+    assert_eq!((world.reported().health, world.reported().rollout), HEALTHY);
     assert_eq!(world.live().next().unwrap().agent, 1);
 }
 
 #[test]
-fn a_turn_never_asks_for_more_than_its_share_and_goes_on_at_once() {
+fn a_turn_stays_within_its_limits_and_continues_immediately() {
     let mut world = World::new(&[5000]);
     world.commit(100, &spec(5000, 1, 0));
     world.turn();
@@ -526,7 +537,7 @@ fn services_do_not_disturb_each_other() {
     world.run();
     assert!(
         world
-            .said
+            .reported
             .values()
             .all(|said| (said.health, said.rollout) == HEALTHY)
     );
@@ -557,7 +568,7 @@ fn services_that_change_all_the_time_do_not_starve_the_others() {
 }
 
 #[test]
-fn services_are_all_looked_at_though_every_turn_has_a_new_instance() {
+fn all_services_are_reconciled_even_if_every_turn_has_a_new_instance() {
     let mut world = World::new(&[0]);
     for id in 1..=1000 {
         world.commit_of(id, 100, &spec(1, 1, 0));
@@ -566,11 +577,11 @@ fn services_are_all_looked_at_though_every_turn_has_a_new_instance() {
         world.forget_instance();
         world.turn();
     }
-    assert_eq!(world.said.len(), 1000);
+    assert_eq!(world.reported.len(), 1000);
 }
 
 #[test]
-fn a_service_with_an_offer_is_looked_at_first_however_many_wait() {
+fn a_service_with_an_offer_is_reconciled_first() {
     let mut world = World::new(&[0]);
     for id in 1..=1000 {
         world.commit_of(id, 100, &spec(1, 1, 0));
@@ -580,7 +591,7 @@ fn a_service_with_an_offer_is_looked_at_first_however_many_wait() {
     }
     // All of them are due again, and the last one has an offer.
     world.demand.reverse();
-    world.room[0] = 1;
+    world.capacity[0] = 1;
     world.changed_rows.extend(1..=1000);
     let asked = world.turn();
     let launched: Vec<u64> = asked.launches.iter().map(|one| one.workload).collect();

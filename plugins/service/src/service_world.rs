@@ -1,4 +1,4 @@
-//! A kernel and its agents for tests of the scheduler.
+//! A simulated kernel and agents for the scheduler's tests.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,14 +8,14 @@ use kelson_sdk::{Call, Check, OPERATIONS, Offer, Refusal, Runner, Task, TaskStat
 
 use super::super::Service;
 
-/// What the tasks of a template do.
+/// The simulated behaviour of a template's tasks.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(super) enum Conduct {
+pub(super) enum Behavior {
     Works,
     Crashes,
     NeverHealthy,
     PortTaken,
-    /// Ends with status 0 at once.
+    /// Exits immediately with status 0.
     Finishes,
 }
 
@@ -25,7 +25,7 @@ pub(super) fn member(name: &str, version: u64) -> Value {
     json!({"name": name, "run": run, "timeout": "1m"})
 }
 
-/// A specification with these fields; those of `update` go over the ones that it has.
+/// A specification with these fields. Those of `update` are merged into the existing ones.
 pub(super) fn with(spec: &str, fields: &Value) -> String {
     let mut spec: Value = from_str(spec).unwrap();
     for (name, value) in fields.as_object().unwrap() {
@@ -44,7 +44,7 @@ pub(super) struct World {
     pub(super) now: u64,
     pub(super) turns: u64,
     /// Tasks that fit on each of the agents.
-    pub(super) room: Vec<u32>,
+    pub(super) capacity: Vec<u32>,
     pub(super) rows: BTreeMap<u64, Workload>,
     pub(super) tasks: BTreeMap<u64, Task>,
     pub(super) changed: BTreeSet<u64>,
@@ -53,18 +53,18 @@ pub(super) struct World {
     pub(super) refusals: Vec<Refusal>,
     pub(super) demand: Vec<Stated>,
     pub(super) wake_at: Option<u64>,
-    pub(super) said: BTreeMap<u64, Said>,
-    pub(super) conduct: BTreeMap<u64, Conduct>,
+    pub(super) reported: BTreeMap<u64, Said>,
+    pub(super) behavior: BTreeMap<u64, Behavior>,
     pub(super) launched: u32,
-    pub(super) most_live: usize,
-    pub(super) least_served: usize,
+    pub(super) max_live: usize,
+    pub(super) min_served: usize,
     /// Whether each turn is the first of a new instance.
-    pub(super) is_forgetful: bool,
-    /// What was launched and ended, and when.
-    pub(super) story: Vec<String>,
+    pub(super) restores_each_turn: bool,
+    /// A timestamped log of launches and stops.
+    pub(super) trace: Vec<String>,
     pub(super) variables: BTreeMap<u64, BTreeMap<String, String>>,
     pub(super) notes: Vec<String>,
-    /// The offers that were left since the demand has changed, by key and agent.
+    /// The offers declined since the demand last changed, by key and agent.
     declined: BTreeSet<(u64, usize)>,
     /// The main task of each sidecar.
     main_of: BTreeMap<u64, u64>,
@@ -83,13 +83,13 @@ pub(super) fn spec(instances: u32, surge: u32, unavailable: u32) -> String {
 }
 
 impl World {
-    pub(super) fn new(room: &[u32]) -> Self {
+    pub(super) fn new(capacity: &[u32]) -> Self {
         Self {
             runner: Runner::default(),
             stage: Stage::default(),
             now: 1000,
             turns: 0,
-            room: room.to_vec(),
+            capacity: capacity.to_vec(),
             rows: BTreeMap::new(),
             tasks: BTreeMap::new(),
             changed: BTreeSet::new(),
@@ -98,13 +98,13 @@ impl World {
             refusals: Vec::new(),
             demand: Vec::new(),
             wake_at: None,
-            said: BTreeMap::new(),
-            conduct: BTreeMap::new(),
+            reported: BTreeMap::new(),
+            behavior: BTreeMap::new(),
             launched: 0,
-            most_live: 0,
-            least_served: usize::MAX,
-            is_forgetful: false,
-            story: Vec::new(),
+            max_live: 0,
+            min_served: usize::MAX,
+            restores_each_turn: false,
+            trace: Vec::new(),
             variables: BTreeMap::new(),
             notes: Vec::new(),
             declined: BTreeSet::new(),
@@ -136,19 +136,19 @@ impl World {
         self.stage.specs.insert(key, spec.to_owned());
         self.stage.names.insert(id, format!("web{id}"));
         self.changed_rows.insert(id);
-        (self.most_live, self.least_served) = (0, usize::MAX);
+        (self.max_live, self.min_served) = (0, usize::MAX);
     }
 
     pub(super) fn live(&self) -> impl Iterator<Item = &Task> {
         self.tasks.values().filter(|task| task.is_live())
     }
 
-    /// The live tasks that are no sidecars and no actions.
+    /// The live main tasks.
     pub(super) fn instances(&self) -> impl Iterator<Item = &Task> {
         self.live().filter(|task| task.template == 0)
     }
 
-    /// Has the youngest live task of a slot end with this status.
+    /// Makes the newest live task of a slot exit with this status.
     pub(super) fn exit(&mut self, slot: u32, code: i32) {
         let id = self.live().filter(|it| it.slot == slot).last().unwrap().id;
         let task = self.tasks.get_mut(&id).unwrap();
@@ -157,10 +157,10 @@ impl World {
         self.changed.insert(id);
     }
 
-    /// Calls a verb about workload 1, in a turn.
+    /// Runs a turn with a command for workload 1.
     pub(super) fn call(&mut self, verb: &str, mut arguments: Value) -> Result<String, String> {
         arguments["name"] = json!("web1");
-        if self.is_forgetful {
+        if self.restores_each_turn {
             self.forget_instance();
         }
         self.stage.calls = vec![Call {
@@ -187,8 +187,8 @@ impl World {
     }
 
     /// Offers for the demand, each agent used no more than it can hold.
-    pub(super) fn cut(&self) -> Vec<Offer> {
-        let mut free: Vec<u32> = self.room.clone();
+    pub(super) fn make_offers(&self) -> Vec<Offer> {
+        let mut free: Vec<u32> = self.capacity.clone();
         for task in self.tasks.values().filter(|task| !task.state.is_terminal()) {
             let agent = usize::try_from(task.agent).unwrap();
             free[agent] = free[agent].saturating_sub(1);
@@ -197,9 +197,9 @@ impl World {
         for demand in &self.demand {
             let mut left = demand.count;
             for (agent, free) in free.iter_mut().enumerate() {
-                let will_do = demand.agent.is_none_or(|only| only as usize == agent)
+                let is_eligible = demand.agent.is_none_or(|only| only as usize == agent)
                     && !self.declined.contains(&(demand.key, agent));
-                let count = if will_do { left.min(*free) } else { 0 };
+                let count = if is_eligible { left.min(*free) } else { 0 };
                 if count > 0 {
                     *free -= count;
                     left -= count;
@@ -218,10 +218,10 @@ impl World {
         offers
     }
 
-    /// One turn, checked as the kernel checks it. Returns what was asked for.
+    /// Runs one turn with the kernel's checks, and returns its output.
     pub(super) fn turn(&mut self) -> Asked {
         self.turns += 1;
-        let offers = self.cut();
+        let offers = self.make_offers();
         self.stage.offers = offers.clone();
         self.stage.suitable = (1..=64).map(|agent| (agent, true)).collect();
         self.stage.refusals = std::mem::take(&mut self.refusals);
@@ -241,18 +241,18 @@ impl World {
             .turn(&self.stage, self.now, 0, self.turns)
             .unwrap();
         let asked = self.stage.take();
-        self.carry_out(&asked, &offers);
+        self.apply_outcome(&asked, &offers);
         asked
     }
 
-    pub(super) fn carry_out(&mut self, asked: &Asked, offers: &[Offer]) {
+    pub(super) fn apply_outcome(&mut self, asked: &Asked, offers: &[Offer]) {
         let operations = asked.launches.len() + asked.kills.len() + asked.forgets.len();
         assert!(operations <= OPERATIONS + 10, "{operations} operations");
         for (id, _) in &asked.kills {
             let task = self.tasks.get_mut(id).expect("its own task");
             assert!(task.is_live(), "ended twice");
             task.is_stop_asked = true;
-            self.story.push(format!("{}: {id} is ended", self.now));
+            self.trace.push(format!("{}: {id} is ended", self.now));
             self.changed.insert(*id);
         }
         for (id, generation) in &asked.good {
@@ -274,12 +274,16 @@ impl World {
             let count = used.entry(offer.id).or_default();
             *count += 1;
             assert!(*count <= offer.count, "more than was offered");
-            let wish = self
+            let row_demand = self
                 .demand
                 .iter()
-                .find(|wish| wish.key == offer.key)
+                .find(|row_demand| row_demand.key == offer.key)
                 .unwrap();
-            let wanted = (wish.workload, wish.generation, wish.template);
+            let wanted = (
+                row_demand.workload,
+                row_demand.generation,
+                row_demand.template,
+            );
             assert_eq!(
                 wanted,
                 (launch.workload, launch.generation, launch.template)
@@ -307,7 +311,7 @@ impl World {
             }
             self.variables.insert(id, launch.environment.clone());
             let (now, slot, agent) = (self.now, launch.slot, offer.agent);
-            self.story
+            self.trace
                 .push(format!("{now}: {template_id} in {slot} on {agent}"));
             let before = self.tasks.values().filter(|task| {
                 task.workload == launch.workload
@@ -348,12 +352,12 @@ impl World {
             assert!(task.state.is_terminal(), "forgotten alive");
             self.gone.push(task);
         }
-        for said in &asked.statuses {
-            self.said.insert(said.workload, said.clone());
+        for status in &asked.statuses {
+            self.reported.insert(status.workload, status.clone());
         }
         self.notes
             .extend(asked.notes.iter().map(|(_, note)| note.clone()));
-        // Only groups leave offers while they go on asking.
+        // Only groups decline offers while keeping their demand.
         let is_left = |offer: &&Offer| {
             let row = self.demand.iter().find(|row| row.key == offer.key);
             row.is_some_and(|row| row.spares_others) && !used.contains_key(&offer.id)
@@ -378,7 +382,7 @@ impl World {
         member["run"]["command"].as_str().unwrap().parse().unwrap()
     }
 
-    /// Keeps the volume of a slot where its first task went.
+    /// Binds a slot's volume to the agent of its first task.
     fn open_volume(&mut self, launch: &Launched, agent: u32) {
         let spec = &self.stage.specs[&(launch.workload, launch.generation)];
         if spec.contains("volumes") && launch.template == 0 {
@@ -392,16 +396,16 @@ impl World {
         }
     }
 
-    /// What the agents do next. Returns whether anything happened.
+    /// Advances the agents by one step. Returns whether anything changed.
     pub(super) fn act(&mut self) -> bool {
         let now = self.now;
-        let mut is_news = false;
+        let mut has_changed = false;
         for task in self.tasks.values_mut() {
-            let conduct = self
-                .conduct
+            let behavior = self
+                .behavior
                 .get(&task.template_id)
                 .copied()
-                .unwrap_or(Conduct::Works);
+                .unwrap_or(Behavior::Works);
             let next = match task.state {
                 TaskState::Staging
                 | TaskState::Starting
@@ -411,16 +415,16 @@ impl World {
                 {
                     TaskState::Killed
                 }
-                TaskState::Staging if conduct == Conduct::Crashes => TaskState::Failed,
-                TaskState::Staging if conduct == Conduct::PortTaken => TaskState::Failed,
-                TaskState::Staging if conduct == Conduct::Finishes => TaskState::Finished,
+                TaskState::Staging if behavior == Behavior::Crashes => TaskState::Failed,
+                TaskState::Staging if behavior == Behavior::PortTaken => TaskState::Failed,
+                TaskState::Staging if behavior == Behavior::Finishes => TaskState::Finished,
                 TaskState::Staging => TaskState::Running,
                 other => other,
             };
             if next != task.state {
                 task.state = next;
                 task.state_since = now;
-                let works = next == TaskState::Running && conduct == Conduct::Works;
+                let works = next == TaskState::Running && behavior == Behavior::Works;
                 task.is_ready = works;
                 if next == TaskState::Running {
                     task.health = if works {
@@ -430,45 +434,45 @@ impl World {
                     };
                     task.healthy_since = works.then_some(now);
                 }
-                task.is_port_taken = next == TaskState::Failed && conduct == Conduct::PortTaken;
+                task.is_port_taken = next == TaskState::Failed && behavior == Behavior::PortTaken;
                 task.exit_code = (next == TaskState::Failed && !task.is_port_taken).then_some(1);
                 self.changed.insert(task.id);
-                is_news = true;
+                has_changed = true;
             }
         }
-        is_news
+        has_changed
     }
 
     pub(super) fn watch(&mut self) {
-        self.most_live = self.most_live.max(self.instances().count());
+        self.max_live = self.max_live.max(self.instances().count());
         // An instance serves while all its sidecars do.
         let works = |id: &u64| {
             self.tasks
                 .get(id)
                 .is_some_and(|it| it.is_live() && it.is_ready)
         };
-        let lame = self.main_of.iter().filter(|(sidecar, _)| !works(sidecar));
-        let lame: BTreeSet<u64> = lame.map(|(_, main)| *main).collect();
+        let degraded = self.main_of.iter().filter(|(sidecar, _)| !works(sidecar));
+        let degraded: BTreeSet<u64> = degraded.map(|(_, main)| *main).collect();
         let served: BTreeSet<u32> = self
             .instances()
-            .filter(|task| task.is_ready && !lame.contains(&task.id))
+            .filter(|task| task.is_ready && !degraded.contains(&task.id))
             .map(|task| task.slot)
             .collect();
-        self.least_served = self.least_served.min(served.len());
+        self.min_served = self.min_served.min(served.len());
     }
 
-    /// Goes on until nothing happens any more, or until cluster time `end`.
+    /// Runs until idle, or until cluster time `end`.
     pub(super) fn run_until(&mut self, end: u64) {
         for _ in 0..2000 {
-            if self.is_forgetful {
+            if self.restores_each_turn {
                 self.forget_instance();
             }
             self.turn();
             self.watch();
-            let is_news = self.act();
+            let has_changed = self.act();
             self.watch();
             let has_rows = !self.changed.is_empty() || !self.changed_rows.is_empty();
-            if is_news || has_rows || !self.cut().is_empty() || !self.gone.is_empty() {
+            if has_changed || has_rows || !self.make_offers().is_empty() || !self.gone.is_empty() {
                 continue;
             }
             match self.wake_at {
@@ -479,14 +483,14 @@ impl World {
                 _ => return,
             }
         }
-        unreachable!("it never came to rest: {:?}", self.said);
+        unreachable!("it never came to rest: {:?}", self.reported);
     }
 
     pub(super) fn run(&mut self) {
         self.run_until(u64::MAX);
     }
 
-    pub(super) fn said(&self) -> &Said {
-        &self.said[&1]
+    pub(super) fn reported(&self) -> &Said {
+        &self.reported[&1]
     }
 }

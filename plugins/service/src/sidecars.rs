@@ -1,8 +1,8 @@
-//! The sidecars of a Service as a part of its version.
+//! Makes a Service's sidecars part of its version.
 //!
-//! The kernel names the content of the main template alone. A version is that name mixed with a
-//! hash of the sidecars, so that to change one is a rollout like any other. Without sidecars the
-//! hash is 0, and a version is what the kernel says.
+//! The kernel's template ID covers only the main template. A version is that ID XORed with a hash
+//! of the sidecars, so changing one causes an ordinary rollout. Without sidecars the hash is 0, and
+//! the version equals the ID.
 
 use kelson_sdk::serde_json::Value;
 use kelson_sdk::{Task, Workload};
@@ -13,14 +13,14 @@ use serde::{Deserialize, Serialize};
 pub struct Sidecars {
     /// How many; they are the templates from 1 on.
     pub count: u32,
-    /// Names what they are started with; 0: there are none.
+    /// The hash of their templates; 0 if there are none.
     pub hash: u64,
 }
 
 impl Sidecars {
-    /// Takes a further one as it is written: fields that came later count too.
+    /// Adds a sidecar from its raw JSON, so that fields added in later releases count too.
     pub(crate) fn add(&mut self, mut sidecar: Value) {
-        // These change without a new task, as those of the main one do.
+        // As for the main task, changing these fields does not replace a task.
         if let Some(Value::Object(unreachable)) = sidecar.get_mut("unreachable") {
             unreachable.remove("replaceAfter");
         }
@@ -33,40 +33,41 @@ impl Sidecars {
     }
 }
 
-/// One step of FNV-1a. Hashes are kept, so it may never change.
+/// One step of FNV-1a. The hashes are stored, so it must never change.
 fn fnv(hash: u64, byte: u8) -> u64 {
     (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
 }
 
-/// From which generation on there were which sidecars; before the first there were none. It is kept
-/// because a task may outlive the specification of its generation.
+/// The sidecars in effect from each generation on; none before the first. It is stored because a
+/// task may outlive its generation's specification.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub(crate) struct Lineups(Vec<(u64, Sidecars)>);
+pub(crate) struct SidecarHistory(Vec<(u64, Sidecars)>);
 
-impl Lineups {
+impl SidecarHistory {
     /// Whether no generation that still matters has sidecars.
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
     /// The sidecars of a generation that has tasks, or is the good or the newest one.
-    pub(crate) fn of(&self, generation: u64) -> Sidecars {
+    pub(crate) fn at_generation(&self, generation: u64) -> Sidecars {
         let mut earlier = self.0.iter().filter(|(from, _)| *from <= generation);
         earlier.next_back().map(|(_, it)| *it).unwrap_or_default()
     }
 
-    /// Takes the sidecars of the newest generation in, and has the row name whole versions.
+    /// Records the newest generation's sidecars, and turns the row's template IDs into full
+    /// versions.
     pub(crate) fn mix_into(&mut self, row: &mut Workload, newest: Sidecars) {
-        if self.of(row.generation) != newest {
+        if self.at_generation(row.generation) != newest {
             self.0.push((row.generation, newest));
         }
         row.template_id ^= newest.hash;
         if let Some((id, good)) = row.good_template_id.as_mut().zip(row.good_generation) {
-            *id ^= self.of(good).hash;
+            *id ^= self.at_generation(good).hash;
         }
     }
 
-    /// Drops what is about no generation that still matters.
+    /// Drops the entries of generations that are no longer relevant.
     pub(crate) fn prune(&mut self, row: &Workload, mains: &[&Task]) {
         let ends: Vec<u64> = self.0.iter().skip(1).map(|(from, _)| *from).collect();
         let (mut ends, mut is_first) = (ends.into_iter(), true);

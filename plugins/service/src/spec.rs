@@ -10,9 +10,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::actions::Action;
+use crate::desired_slots::Selection;
+use crate::group_placement::GroupResources;
 use crate::manifest::{self, Manifest};
-use crate::placing::Needs;
-use crate::roster::Selection;
 use crate::sidecars::Sidecars;
 use crate::steps::Step;
 
@@ -21,42 +21,42 @@ use crate::steps::Step;
 pub struct Spec {
     /// How many tasks are wanted.
     pub instances: u32,
-    /// The pace of restarts.
+    /// The restart backoff.
     pub backoff: Backoff,
     /// How a new version is rolled out.
     pub update: Update,
-    /// Where a rollout waits on its way.
+    /// The steps of a rollout.
     pub steps: Vec<Step>,
-    /// The ports that it asks for.
+    /// The requested ports.
     pub ports: Ports,
-    /// What it says of its tasks.
+    /// The main task's template.
     pub template: Rc<Template>,
-    /// What runs beside each of them.
+    /// The sidecars of each instance.
     pub sidecars: Sidecars,
-    /// What an instance takes with its sidecars; nothing without any.
-    pub needs: Needs,
+    /// The resources of an instance with its sidecars; zero if it has none.
+    pub needs: GroupResources,
     /// Whether the main task and a sidecar are containers.
     pub is_container_group: bool,
-    /// Whether its constraints limit how many tasks may be in one place.
-    pub is_apart: bool,
+    /// Whether its constraints limit the tasks per topology domain.
+    pub has_topology_constraints: bool,
     /// The attribute of its first `groupBy`.
     pub group_by: Option<String>,
-    /// What is run as a gate, or by hand.
+    /// The actions, run as gates or manually.
     pub actions: Vec<Action>,
-    /// Which instances go first when fewer are wanted.
+    /// Which instances stop first when scaling down.
     pub selection: Selection,
 }
 
 /// The ports that tasks of a version ask for, sidecars included.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Ports {
-    /// Those that are asked for by their numbers.
+    /// The static port numbers.
     pub fixed: BTreeSet<u64>,
-    /// Whether one is picked for each task.
-    pub is_any_picked: bool,
+    /// Whether any port is dynamic.
+    pub has_dynamic: bool,
 }
 
-/// How a new version is rolled out, with the roundings worked in.
+/// The rollout settings, with percentages resolved.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Update {
     /// How many tasks are replaced at a time.
@@ -65,7 +65,7 @@ pub struct Update {
     pub min_healthy: u64,
     /// How long a rollout may go on without a task that becomes healthy, in ms.
     pub deadline: u64,
-    /// What happens then.
+    /// The action to take after that deadline.
     pub on_failure: OnFailure,
 }
 
@@ -80,28 +80,28 @@ pub enum OnFailure {
 }
 
 impl Ports {
-    /// Reads them off a specification.
-    pub(crate) fn of(manifest: &Manifest) -> Self {
+    /// Collects the ports of a manifest.
+    pub(crate) fn from_manifest(manifest: &Manifest) -> Self {
         let mut ports = Self::default();
         for port in manifest.members().flat_map(|member| &member.ports) {
             match port.number {
                 Some(number) => drop(ports.fixed.insert(number)),
-                None => ports.is_any_picked = true,
+                None => ports.has_dynamic = true,
             }
         }
         ports
     }
 
-    /// Whether a task may hold a port that a task with `others` asks for by its number: two that
-    /// ask for the same cannot be on one agent at a time. What is picked may be any number.
+    /// Whether a task may hold one of the static ports in `others`, so that the two cannot share an
+    /// agent. A dynamic port may have any number.
     pub(crate) fn may_hold_one_of(&self, others: &Self) -> bool {
-        let is_picked = self.is_any_picked && !others.fixed.is_empty();
+        let is_picked = self.has_dynamic && !others.fixed.is_empty();
         is_picked || !self.fixed.is_disjoint(&others.fixed)
     }
 }
 
 impl Update {
-    fn of(written: &manifest::Update, instances: u32) -> Self {
+    fn from_manifest(written: &manifest::Update, instances: u32) -> Self {
         Self {
             leeway: Leeway::of(written.max_unavailable, written.max_surge, instances),
             min_healthy: written.min_healthy_time.0,
@@ -112,21 +112,21 @@ impl Update {
 }
 
 impl Spec {
-    /// Reads a normalised specification.
+    /// Parses a normalised specification.
     ///
     /// # Errors
-    /// Says which field is not what the schema promises.
+    /// Names the field that does not match the schema.
     pub fn read(spec: &Value) -> Result<Self, String> {
         let mut manifest = Manifest::read(spec).map_err(|Problem { pointer, message }| {
             format!("cannot be read at '{pointer}': {message}")
         })?;
-        let mut needs = Needs::default();
+        let mut needs = GroupResources::default();
         if !manifest.sidecars.is_empty() {
             let sizes = manifest.sidecars.iter();
             let sizes = sizes.map(|it| format!("{}: {}", it.name, it.template.shape));
             let sizes = sizes.collect::<Vec<_>>().join(", ");
             manifest.template.shape += &format!(" with its sidecars ({sizes})");
-            needs = Needs::of(&manifest);
+            needs = GroupResources::from_manifest(&manifest);
         }
         let constraints = &manifest.task.constraints;
         let group_by = constraints.iter().find_map(|it| match it {
@@ -136,12 +136,13 @@ impl Spec {
         Ok(Self {
             instances: manifest.instances,
             backoff: manifest.restart.backoff,
-            update: Update::of(&manifest.update, manifest.instances),
-            ports: Ports::of(&manifest),
+            update: Update::from_manifest(&manifest.update, manifest.instances),
+            ports: Ports::from_manifest(&manifest),
             sidecars: manifest.lineup,
             needs,
             is_container_group: crate::containers::is_group(spec),
-            is_apart: group_by.is_some() || constraints.contains(&Constraint::Limit),
+            has_topology_constraints: group_by.is_some()
+                || constraints.contains(&Constraint::Limit),
             group_by,
             actions: Action::all(&manifest),
             selection: manifest.kill_selection.unwrap_or_default(),
@@ -182,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_surge_one_may_be_away() {
+    fn without_a_surge_one_may_be_unavailable() {
         let mut spec = whole();
         spec["ports"] = json!([{"name": "http", "port": 8080}]);
         spec["resources"]["gpus"] = json!("2");
@@ -199,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn where_tasks_may_go_is_read_where_it_is_said() {
+    fn placement_is_read_if_set() {
         let mut spec = whole();
         assert_eq!(
             Spec::read(&spec).unwrap().template.placement,
@@ -218,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn percentages_that_round_to_nothing_still_let_one_go() {
+    fn percentages_that_round_to_zero_still_allow_one_replacement() {
         let mut spec = whole();
         spec["update"]["maxUnavailable"] = json!("25%");
         spec["update"]["maxSurge"] = json!("0%");

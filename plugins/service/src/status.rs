@@ -1,29 +1,29 @@
-//! What is said about a Service, and what it waits for, in words.
+//! Builds a Service's status and the message that explains what it is waiting for.
 
 use kelson_sdk::quantity::duration_text;
 use kelson_sdk::{Backoff, Check, Health, Rollout, Status, Task, TaskState};
 
-use crate::pace::Pace;
-use crate::view::{Seat, Start, View, Want};
+use crate::deadline::RolloutClock;
+use crate::view::{SlotState, Start, TargetVersion, View};
 
-/// Why a Service is not as it should be.
+/// The reason in a Service's status.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reason {
-    /// It is as it should be.
+    /// It is healthy.
     None,
-    /// It is on its way.
+    /// It is progressing.
     Waiting,
-    /// Its tasks find their ports taken.
+    /// Its tasks' ports are in use.
     PortsTaken,
-    /// Its tasks find machines that cannot start them.
+    /// Its tasks' nodes cannot start them.
     MachineUnfit,
     /// It runs an older version than git asks for.
     RolledBack,
-    /// A task fails again and again.
+    /// A task keeps failing.
     CrashLoop,
-    /// It has made no progress for longer than it may.
+    /// It has exceeded its progress deadline.
     ProgressDeadline,
-    /// No agent has room for its tasks.
+    /// No agent has capacity for its tasks.
     NoOffers,
     /// A task keeps running because its successor cannot be placed.
     Unplaceable,
@@ -32,7 +32,7 @@ pub enum Reason {
 }
 
 impl Reason {
-    /// One word; empty where all is well.
+    /// The reason's name; empty if healthy.
     pub fn word(self) -> &'static str {
         match self {
             Self::None => "",
@@ -49,29 +49,29 @@ impl Reason {
     }
 }
 
-/// What is said of a Service.
+/// The status of a Service.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Said {
-    /// The generation that it is about.
+pub struct ServiceStatus {
+    /// The observed generation.
     pub generation: u64,
-    /// How it does.
+    /// Its health.
     pub health: Health,
-    /// Where its rollout stands.
+    /// The state of its rollout.
     pub rollout: Rollout,
-    /// Why it is not as it should be.
+    /// Why it is not healthy.
     pub reason: Reason,
-    /// One sentence for people.
+    /// A one-sentence explanation.
     pub message: String,
 }
 
-impl From<Said> for Status {
-    fn from(said: Said) -> Self {
+impl From<ServiceStatus> for Status {
+    fn from(status: ServiceStatus) -> Self {
         Self {
-            generation: said.generation,
-            health: said.health,
-            rollout: said.rollout,
-            reason: said.reason.word().to_owned(),
-            message: said.message,
+            generation: status.generation,
+            health: status.health,
+            rollout: status.rollout,
+            reason: status.reason.word().to_owned(),
+            message: status.message,
         }
     }
 }
@@ -89,21 +89,21 @@ pub enum Waiting {
     ToStayHealthy(u32, u64),
     /// A task whose agent cannot be reached.
     ToBeReached(u32),
-    /// A task to end.
-    ToEnd(u32),
-    /// The pause after a failure: slot, attempts, how it ended.
+    /// A task to stop.
+    ToStop(u32),
+    /// The backoff after a failure: slot, attempts and exit description.
     ToTryAgain(u32, u32, String),
     /// Offers for a new task.
     ForOffers(u32),
-    /// A place where the slot's volumes are.
-    ForAPlace(u32),
+    /// Capacity on the agent with the slot's volumes.
+    ForVolumeAgent(u32),
     /// An earlier slot of the rollout.
     ForItsTurn(u32),
 }
 
 impl Waiting {
-    /// What a task that counts for nothing yet waits for.
-    pub(crate) fn of(task: &Task, is_reachable: bool, min_healthy: u64) -> Self {
+    /// What a task that is not yet available is waiting for.
+    pub(crate) fn for_task(task: &Task, is_reachable: bool, min_healthy: u64) -> Self {
         if !is_reachable {
             return Self::ToBeReached(task.slot);
         }
@@ -120,13 +120,13 @@ impl Waiting {
             | TaskState::Finished
             | TaskState::Failed
             | TaskState::Killed
-            | TaskState::Lost => Self::ToEnd(task.slot),
+            | TaskState::Lost => Self::ToStop(task.slot),
         }
     }
 
-    /// The pause after a failed task.
+    /// The backoff after a failed task.
     pub(crate) fn after(ended: &Task, view: &View<'_>) -> Self {
-        Self::ToTryAgain(ended.slot, failures(ended), how_it_ended(ended, view))
+        Self::ToTryAgain(ended.slot, failures(ended), describe_exit(ended, view))
     }
 
     /// As a clause: `waiting for web.1 to become ready`.
@@ -142,7 +142,7 @@ impl Waiting {
             Self::ToBeReached(slot) => {
                 format!("{name}.{slot} is on an agent that cannot be reached")
             }
-            Self::ToEnd(slot) => format!("waiting for {name}.{slot} to stop"),
+            Self::ToStop(slot) => format!("waiting for {name}.{slot} to stop"),
             Self::ToTryAgain(slot, attempts, how) => {
                 let times = if *attempts > 1 {
                     format!(", {attempts} times in a row")
@@ -152,7 +152,7 @@ impl Waiting {
                 format!("{name}.{slot} {how}{times}; retrying after a pause")
             }
             Self::ForOffers(slot) => format!("waiting for an offer for {name}.{slot}"),
-            Self::ForAPlace(slot) => format!(
+            Self::ForVolumeAgent(slot) => format!(
                 "{name}.{slot} keeps its old version, because the new one does not fit on the \
                  agent with its volumes"
             ),
@@ -170,10 +170,10 @@ fn failures(ended: &Task) -> u32 {
     }
 }
 
-/// How an ended task ended, as a verb: `exited with status 1`.
-pub(crate) fn how_it_ended(task: &Task, view: &View<'_>) -> String {
+/// Describes a task's exit as a verb phrase: `exited with status 1`.
+pub(crate) fn describe_exit(task: &Task, view: &View<'_>) -> String {
     if let Some(sidecar) = view.culprits.get(&task.id) {
-        let how = how_it_ended(sidecar, view);
+        let how = describe_exit(sidecar, view);
         return format!(
             "lost its sidecar {}.{}, which {how}",
             view.name, sidecar.slot
@@ -190,7 +190,7 @@ pub(crate) fn how_it_ended(task: &Task, view: &View<'_>) -> String {
         (TaskState::Lost, _) => "was lost".to_owned(),
         (TaskState::Killed, _) if task.health == Check::Unhealthy => {
             let end = (view.end_of)(task.id).unwrap_or_default();
-            match answer_in(&end) {
+            match last_check_result(&end) {
                 Some(answer) => format!("was stopped as unhealthy ({answer})"),
                 None => "was stopped as unhealthy".to_owned(),
             }
@@ -204,16 +204,16 @@ pub(crate) fn how_it_ended(task: &Task, view: &View<'_>) -> String {
     }
 }
 
-/// What the health check answered last, where the words of an end tell it: `killed by SIGTERM after
-/// it was asked to stop (unhealthy: GET / on port 80: status 404)`.
-fn answer_in(end: &str) -> Option<&str> {
+/// Extracts the last health check result from an exit reason such as `killed by SIGTERM after it
+/// was asked to stop (unhealthy: GET / on port 80: status 404)`.
+fn last_check_result(end: &str) -> Option<&str> {
     let (_, answer) = end.split_once("(unhealthy: ")?;
     answer.strip_suffix(')')
 }
 
-/// What is said of a Service whose specification cannot be read.
-pub(crate) fn unreadable(generation: u64, want: Want, error: &str) -> Said {
-    Said {
+/// The status of a Service whose specification cannot be parsed.
+pub(crate) fn unreadable(generation: u64, want: TargetVersion, error: &str) -> ServiceStatus {
+    ServiceStatus {
         generation,
         health: Health::Degraded,
         rollout: if want.is_rollback {
@@ -229,14 +229,14 @@ pub(crate) fn unreadable(generation: u64, want: Want, error: &str) -> Said {
     }
 }
 
-/// How a Service does. `starts` are the slots that need a task now.
+/// Computes a Service's status. `starts` are the slots that need a task now.
 pub(crate) fn status_of(
     view: &View<'_>,
-    pace: &Pace,
-    seats: &[Seat<'_>],
+    clock: &RolloutClock,
+    seats: &[SlotState<'_>],
     starts: &[Start],
     is_done: bool,
-) -> Said {
+) -> ServiceStatus {
     let proved = seats.iter().filter(|seat| seat.is_fresh_proved).count();
     let instances = view.spec.instances;
     let count = if instances == 0 {
@@ -245,7 +245,7 @@ pub(crate) fn status_of(
         format!("{proved} of {instances} healthy")
     };
     if view.want.is_rollback {
-        Said {
+        ServiceStatus {
             generation: view.row.generation,
             health: Health::Degraded,
             rollout: Rollout::RolledBack,
@@ -253,12 +253,12 @@ pub(crate) fn status_of(
             message: format!(
                 "generation {} {} and was rolled back; generation {} runs: {count}",
                 view.row.generation,
-                why_given_up(view, seats),
+                rollback_cause(view, seats),
                 view.want.generation
             ),
         }
     } else if is_done {
-        Said {
+        ServiceStatus {
             generation: view.row.generation,
             health: Health::Healthy,
             rollout: Rollout::Complete,
@@ -267,7 +267,7 @@ pub(crate) fn status_of(
         }
     } else {
         let serving = seats.iter().filter(|seat| seat.is_stale_working);
-        let is_moving = |seat: &&Seat<'_>| {
+        let is_moving = |seat: &&SlotState<'_>| {
             let stale = seat.stale.map(|task| task.template_id);
             stale == Some(view.template_of(seat.slot.number))
         };
@@ -279,7 +279,7 @@ pub(crate) fn status_of(
             }
         }
         // Slots that a canary step leaves on the good version are not new.
-        let is_behind = |seat: &&Seat<'_>| {
+        let is_behind = |seat: &&SlotState<'_>| {
             seat.is_served() && view.template_of(seat.slot.number) != view.want.template_id
         };
         let mut proved = proved;
@@ -298,34 +298,34 @@ pub(crate) fn status_of(
             1 => format!("{proved} of {instances} new healthy, 1 old still serving"),
             old => format!("{proved} of {instances} new healthy, {old} old still serving"),
         };
-        on_the_way(view, pace, seats, starts, &count)
+        incomplete_status(view, clock, seats, starts, &count)
     }
 }
 
-/// What the newest generation's last failure was, where one is still to be seen.
-fn why_given_up(view: &View<'_>, seats: &[Seat<'_>]) -> String {
+/// Describes the newest generation's last failure, if it is still retained.
+fn rollback_cause(view: &View<'_>, seats: &[SlotState<'_>]) -> String {
     if let Some(why) = view.failed_gate {
         return why.to_owned();
     }
     let failed = seats
         .iter()
-        .flat_map(|seat| seat.slot.ended())
+        .flat_map(|seat| seat.slot.terminated())
         .filter(|task| task.template_id == view.row.template_id)
         .filter(|task| task.state != TaskState::Killed)
-        .filter(|task| view.is_telling(task))
+        .filter(|task| view.counts_as_failure(task))
         .max_by_key(|task| task.id);
     match failed {
         Some(task) => format!(
             "failed ({}.{} {})",
             view.name,
             task.slot,
-            how_it_ended(task, view)
+            describe_exit(task, view)
         ),
         None => "did not become healthy in time".to_owned(),
     }
 }
 
-fn rollout_of(view: &View<'_>, seats: &[Seat<'_>], is_paused: bool) -> Rollout {
+fn rollout_of(view: &View<'_>, seats: &[SlotState<'_>], is_paused: bool) -> Rollout {
     // A task on an unreachable agent counts: it is not known to be down.
     let is_up = |task: &&Task| {
         task.state == kelson_sdk::TaskState::Running && task.health == kelson_sdk::Check::Healthy
@@ -343,18 +343,18 @@ fn rollout_of(view: &View<'_>, seats: &[Seat<'_>], is_paused: bool) -> Rollout {
     }
 }
 
-/// The status of a Service that is short of something.
-fn on_the_way(
+/// The status of a Service that has not reached its desired state.
+fn incomplete_status(
     view: &View<'_>,
-    pace: &Pace,
-    seats: &[Seat<'_>],
+    clock: &RolloutClock,
+    seats: &[SlotState<'_>],
     starts: &[Start],
     count: &str,
-) -> Said {
-    let mut status = Said {
+) -> ServiceStatus {
+    let mut status = ServiceStatus {
         generation: view.row.generation,
         health: Health::Progressing,
-        rollout: rollout_of(view, seats, pace.is_paused),
+        rollout: rollout_of(view, seats, clock.is_paused),
         reason: Reason::Waiting,
         message: count.to_owned(),
     };
@@ -376,9 +376,9 @@ fn on_the_way(
     let refused = last_tries
         .filter_map(|seat| seat.slot.last_try)
         .find(|task| task.is_refused());
-    // What can be told of one slot is told of the most telling one.
+    // The message describes the most informative slot.
     let wait = |seat| wait_of(view, seat, &starting);
-    let told = looping
+    let reported = looping
         .map(wait)
         .or_else(|| refused.map(|task| Waiting::after(task, view)))
         .or_else(|| {
@@ -387,7 +387,7 @@ fn on_the_way(
                 .find(|wait| !matches!(wait, Waiting::ForItsTurn(_)))
         })
         .or_else(|| open().next().map(wait));
-    if let Some(wait) = told {
+    if let Some(wait) = reported {
         status.message = format!("{count}; {}", wait.text(view.name));
     }
     if looping.is_some() {
@@ -403,7 +403,7 @@ fn on_the_way(
             status.health = Health::Degraded;
         }
     }
-    if pace.is_overdue {
+    if clock.is_overdue {
         status.health = Health::Degraded;
         if status.reason == Reason::Waiting {
             status.reason = Reason::ProgressDeadline;
@@ -417,12 +417,12 @@ fn on_the_way(
     status
 }
 
-fn wait_of(view: &View<'_>, seat: &Seat<'_>, starting: &[u32]) -> Waiting {
+fn wait_of(view: &View<'_>, seat: &SlotState<'_>, starting: &[u32]) -> Waiting {
     if let Some(task) = seat.fresh {
         if seat.is_fresh_proved {
-            return Waiting::ToEnd(seat.slot.number);
+            return Waiting::ToStop(seat.slot.number);
         }
-        return Waiting::of(
+        return Waiting::for_task(
             task,
             view.cluster.is_reachable(task.agent),
             view.spec.update.min_healthy,
@@ -433,30 +433,35 @@ fn wait_of(view: &View<'_>, seat: &Seat<'_>, starting: &[u32]) -> Waiting {
     }
     match seat.slot.last_try {
         Some(ended) if !seat.slot.is_fresh_ending => Waiting::after(ended, view),
-        _ if seat.slot.is_fresh_ending => Waiting::ToEnd(seat.slot.number),
-        _ if seat.stale.is_none() => Waiting::ToEnd(seat.slot.number),
+        _ if seat.slot.is_fresh_ending => Waiting::ToStop(seat.slot.number),
+        _ if seat.stale.is_none() => Waiting::ToStop(seat.slot.number),
         _ if seat.stale.is_some_and(|task| view.is_stuck(task)) => {
-            Waiting::ForAPlace(seat.slot.number)
+            Waiting::ForVolumeAgent(seat.slot.number)
         }
         _ => Waiting::ForItsTurn(seat.slot.number),
     }
 }
 
 /// Reports a crash loop whose latest task is healthy for now.
-pub(crate) fn say_crash_loop(status: &mut Said, view: &View<'_>, task: &Task, last: Option<&Task>) {
+pub(crate) fn report_crash_loop(
+    status: &mut ServiceStatus,
+    view: &View<'_>,
+    task: &Task,
+    last: Option<&Task>,
+) {
     if !matches!(status.reason, Reason::None | Reason::Waiting) {
         return;
     }
     let (name, slot, restarts) = (view.name, task.slot, task.attempts.saturating_sub(1));
     status.message += &format!("; {name}.{slot} was restarted {restarts} times in a row");
     if let Some(last) = last {
-        status.message += &format!(", and last {}", how_it_ended(last, view));
+        status.message += &format!(", and last {}", describe_exit(last, view));
     }
     (status.health, status.reason) = (Health::Degraded, Reason::CrashLoop);
 }
 
 /// Reports that the successor of a slot's task cannot be placed.
-pub(crate) fn say_unplaceable(status: &mut Said, view: &View<'_>, slot: u32) {
+pub(crate) fn report_unplaceable(status: &mut ServiceStatus, view: &View<'_>, slot: u32) {
     if status.reason != Reason::Waiting {
         return;
     }
@@ -470,8 +475,8 @@ pub(crate) fn say_unplaceable(status: &mut Said, view: &View<'_>, slot: u32) {
     (status.health, status.reason) = (Health::Degraded, Reason::Unplaceable);
 }
 
-/// Says that no offers come for `unmet` tasks of this shape.
-pub(crate) fn say_missing_offers(status: &mut Said, unmet: usize, shape: &str) {
+/// Reports that `unmet` tasks of this size get no offers.
+pub(crate) fn set_missing_offers(status: &mut ServiceStatus, unmet: usize, shape: &str) {
     if status.reason == Reason::RolledBack {
         return;
     }

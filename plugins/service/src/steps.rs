@@ -1,18 +1,18 @@
-//! A rollout in steps: how far the new version may go for now, and what it waits for there.
+//! Canary and blue-green steps: which slots the new version may reach, and what it then waits for.
 //!
-//! Slots within reach want the new version and all others the good one, in one plan and so with
-//! one budget. What has been passed is kept, for the template that it was passed with.
+//! Slots in scope target the new version and the others the good one, in one plan and so with one
+//! budget. Passed steps are stored with the template that passed them.
 
 use kelson_sdk::serde_json::{Value, json};
 use kelson_sdk::{Amount, BySlot, Call, Health, Rollout, Span, Status, Task, Turn, Work, Workload};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::gates::{Gates, Trial, Verdict};
-use crate::roster::Roster;
+use crate::desired_slots::DesiredSlots;
+use crate::gates::{GateProgress, Gates, Verdict};
 use crate::spec::Spec;
 
-/// Under which name it is kept how far a rollout is.
+/// The state key of a rollout's progress.
 const PROGRESS: &str = "steps";
 
 /// A share of the instances and the conditions for advancing past it.
@@ -35,46 +35,46 @@ pub struct Step {
     pub gates: Vec<String>,
 }
 
-/// How far a rollout is.
+/// The stored progress of a rollout.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct Progress {
     template_id: u64,
     /// The generation with which it began.
     generation: u64,
-    /// The steps that are behind it.
+    /// The steps that it has passed.
     passed: Vec<Step>,
-    /// Since when all is as the step or the pause asks, in cluster time.
+    /// When it reached the current step or pause, in cluster time.
     reached: Option<u64>,
-    /// The step that this is about.
+    /// The step that `reached` refers to.
     awaited: Option<Step>,
-    /// Since when it is on its way again: the deadline counts from then.
+    /// When it last resumed, which starts the deadline.
     since: u64,
     paused_by: Option<String>,
-    /// The youngest task when this step began: gates up to it were about something else.
+    /// The newest task when this step began. Gate tasks up to it belong to earlier steps.
     after: u64,
-    /// The youngest task of a gate under which an instance has failed.
+    /// The newest gate task during which an instance failed.
     witness: u64,
 }
 
-/// Whether all is as the step or the pause asks, and what its gates say.
-pub(crate) type Standing<'a> = (bool, &'a Gates<'a>);
+/// Whether the current step or pause is reached, and its gates.
+pub(crate) type StepResult<'a> = (bool, &'a Gates<'a>);
 
-/// How far the new version may go for now.
+/// The slots that the new version may reach for now.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Reach {
-    /// The slots below this one want it, and those that have it already, in order.
+pub struct RolloutScope {
+    /// All slots below this one, plus the sorted slots that already have the version.
     below: u32,
     begun: Vec<u32>,
-    /// Beside how many old tasks new ones may run, which then stay; 0: they do not.
+    /// How many old tasks keep running next to their replacements; 0 for none.
     pub(crate) kept: u32,
-    /// What all other slots want.
+    /// The target of all other slots.
     pub(crate) good_generation: u64,
     pub(crate) good_template_id: u64,
 }
 
-impl Reach {
-    /// Whether a slot wants the new version.
+impl RolloutScope {
+    /// Whether a slot targets the new version.
     pub(crate) fn has(&self, slot: u32) -> bool {
         slot < self.below || self.begun.binary_search(&slot).is_ok()
     }
@@ -83,16 +83,16 @@ impl Reach {
 /// The good version of a Service, where another is being rolled out over it.
 fn good_of(row: &Workload) -> Option<(u64, u64)> {
     let good = row.good_generation.zip(row.good_template_id)?;
-    let is_given_up = row.quarantined_generation == Some(row.generation);
-    (good.1 != row.template_id && !is_given_up).then_some(good)
+    let is_quarantined = row.quarantined_generation == Some(row.generation);
+    (good.1 != row.template_id && !is_quarantined).then_some(good)
 }
 
 impl Progress {
-    /// Of the rollout that is under way, where one is. A step that was changed since it was passed
-    /// is to be passed again.
-    pub(crate) fn of(row: &Workload, steps: &[Step], turn: &Turn<'_>) -> Option<Self> {
+    /// The progress of the current rollout, if any. A step that changed after it was passed must be
+    /// passed again.
+    pub(crate) fn current(row: &Workload, steps: &[Step], turn: &Turn<'_>) -> Option<Self> {
         good_of(row)?;
-        let mut progress = Self::kept(row, turn).unwrap_or(Self {
+        let mut progress = Self::load(row, turn).unwrap_or(Self {
             template_id: row.template_id,
             generation: row.generation,
             ..Self::default()
@@ -102,34 +102,34 @@ impl Progress {
         let is_changed =
             same < progress.passed.len() || progress.awaited.as_ref() != steps.get(same);
         if is_changed && progress.reached.is_some() {
-            progress.set_out(row.generation_since);
+            progress.restart_step(row.generation_since);
         }
         progress.passed.truncate(same);
         Some(progress)
     }
 
-    fn kept(row: &Workload, turn: &Turn<'_>) -> Option<Self> {
+    fn load(row: &Workload, turn: &Turn<'_>) -> Option<Self> {
         good_of(row)?;
         let kept: Option<Self> = turn.read.kept(row.id, PROGRESS).ok().flatten();
         kept.filter(|kept| kept.template_id == row.template_id)
     }
 
-    /// Deletes what is kept of a rollout that is not under way any more.
-    pub(crate) fn tidy(work: &mut Work<'_, '_>) {
-        if Self::kept(&work.row, work.turn).is_none() {
+    /// Deletes the stored progress of a rollout that is over.
+    pub(crate) fn discard_stale(work: &mut Work<'_, '_>) {
+        if Self::load(&work.row, work.turn).is_none() {
             work.turn.discard(work.row.id, PROGRESS);
         }
     }
 
-    /// Whether a person has paused it.
+    /// Whether a user has paused it.
     pub(crate) fn is_paused(&self) -> bool {
         self.paused_by.is_some()
     }
 
-    /// The gates of the step at which it is.
-    pub(crate) fn gates<'a>(&self, steps: &'a [Step]) -> Trial<'a> {
+    /// The gates of the current step.
+    pub(crate) fn gates<'a>(&self, steps: &'a [Step]) -> GateProgress<'a> {
         let step = steps.get(self.passed.len());
-        Trial {
+        GateProgress {
             names: step.map_or(&[], |step| &step.gates),
             after: self.after,
             witness: self.witness,
@@ -137,14 +137,14 @@ impl Progress {
         }
     }
 
-    /// Absent: there is nothing to wait for any more.
+    /// The current scope; `None` if no step or pause limits the rollout.
     pub(crate) fn reach(
         &self,
         spec: &Spec,
-        roster: &Roster,
+        roster: &DesiredSlots,
         row: &Workload,
         tasks: &[&Task],
-    ) -> Option<Reach> {
+    ) -> Option<RolloutScope> {
         let (step, instances) = (spec.steps.get(self.passed.len()), spec.instances);
         if step.is_none() && self.paused_by.is_none() {
             return None;
@@ -152,18 +152,18 @@ impl Progress {
         let (good_generation, good_template_id) = good_of(row)?;
         let share = step.map_or(0, |step| step.share.ceil_of(instances).min(instances));
         let is_new = |task: &&&Task| {
-            // What has ended of an earlier try of this version has begun nothing.
+            // A terminated task from an earlier rollout of this version does not count.
             task.template_id == self.template_id
                 && (task.is_live() || task.generation >= self.generation)
         };
         let begun = BySlot(tasks).filter_map(|tasks| tasks.last().filter(is_new));
         let begun: Vec<u32> = begun.map(|task| task.slot).collect();
-        // Those that have it count first, wherever they are; the lowest others make the share full.
+        // Slots that have the version count first, and the lowest others fill the share.
         let has = |slot: &u32| begun.binary_search(slot).is_ok();
         let missing = usize::try_from(share).unwrap_or(usize::MAX);
         let missing = missing.saturating_sub(roster.slots().filter(has).count());
         let last = roster.slots().filter(|it| !has(it)).take(missing).last();
-        Some(Reach {
+        Some(RolloutScope {
             below: last.filter(|_| !self.is_paused()).map_or(0, |it| it + 1),
             begun,
             kept: step.filter(|step| step.keep_old).map_or(0, |_| share),
@@ -172,13 +172,18 @@ impl Progress {
         })
     }
 
-    /// From when the deadline counts at the earliest. To wait at a step is no lack of progress.
+    /// The earliest start of the deadline. Waiting at a step is not a lack of progress.
     pub(crate) fn counted_from(&self, now: u64) -> u64 {
         self.reached.map_or(self.since, |_| now)
     }
 
-    /// Follows what a look has found.
-    pub(crate) fn follow(&mut self, steps: &[Step], found: Standing<'_>, work: &mut Work<'_, '_>) {
+    /// Updates the progress from the result of a pass.
+    pub(crate) fn advance(
+        &mut self,
+        steps: &[Step],
+        found: StepResult<'_>,
+        work: &mut Work<'_, '_>,
+    ) {
         let (before, now, (is_reached, gates)) = (self.clone(), work.turn.now, found);
         self.witness = gates.witness;
         if is_reached {
@@ -191,67 +196,70 @@ impl Progress {
             let may_pass = !self.is_paused() && gates.verdict == Verdict::Passed;
             if may_pass && self.awaited.as_ref().is_some_and(is_over) {
                 self.pass(steps, work.tasks.iter().map(|it| it.id).max().unwrap_or(0));
-                self.set_out(now);
+                self.restart_step(now);
                 work.wake_at(now);
             }
         } else if self.reached.is_some() {
-            self.set_out(now);
+            self.restart_step(now);
         }
         if *self != before {
             work.keep(PROGRESS, self);
         }
     }
 
-    /// `youngest`: the id of the Service's youngest task.
-    fn pass(&mut self, steps: &[Step], youngest: u64) {
+    /// Passes the current step. `newest` is the ID of the Service's newest task.
+    fn pass(&mut self, steps: &[Step], newest: u64) {
         self.passed.extend(steps.get(self.passed.len()).cloned());
-        self.after = youngest;
+        self.after = newest;
     }
 
-    fn set_out(&mut self, now: u64) {
+    fn restart_step(&mut self, now: u64) {
         (self.reached, self.since) = (None, now);
     }
 
-    /// Adds to a status what the rollout waits for; `new`: how many slots have the new version.
-    pub(crate) fn tell(
+    /// Adds what the rollout is waiting for to a status. `new` is the number of slots that target
+    /// the new version.
+    pub(crate) fn annotate_status(
         &self,
         steps: &[Step],
-        found: Standing<'_>,
+        found: StepResult<'_>,
         new: usize,
         status: &mut Status,
     ) {
-        const WAITS: (Health, Rollout) = (Health::Suspended, Rollout::Paused);
-        const GOES_ON: (Health, Rollout) = (Health::Progressing, Rollout::Progressing);
+        const PAUSED: (Health, Rollout) = (Health::Suspended, Rollout::Paused);
+        const PROGRESSING: (Health, Rollout) = (Health::Progressing, Rollout::Progressing);
         let (is_reached, verdict) = (found.0, &found.1.verdict);
         let at = format!("step {} of {}", self.passed.len() + 1, steps.len());
         let step = steps.get(self.passed.len());
         let (state, reason, what) = match (&self.paused_by, verdict, step.and_then(|it| it.soak)) {
             (Some(by), ..) => {
                 let what = format!("paused by {by} until `kelson rollout resume`");
-                (WAITS, "Paused", what)
+                (PAUSED, "Paused", what)
             }
             (None, Verdict::Failed(why), _) => {
                 let failed = (Health::Degraded, Rollout::Paused);
                 (failed, "GateFailed", format!("{at} {why}"))
             }
-            _ if !is_reached => (GOES_ON, "", at),
-            (None, Verdict::Open(gate), _) => {
-                (GOES_ON, "Gated", format!("{at} waits for its gate {gate}"))
-            }
+            _ if !is_reached => (PROGRESSING, "", at),
+            (None, Verdict::Pending(gate), _) => (
+                PROGRESSING,
+                "Gated",
+                format!("{at} waits for its gate {gate}"),
+            ),
             (None, Verdict::Passed, Some(soak)) => {
                 let what = format!("{at} must stay healthy for {soak}");
-                (GOES_ON, "Soaking", what)
+                (PROGRESSING, "Soaking", what)
             }
             _ if step.is_some_and(|step| !step.gates.is_empty()) => {
-                (GOES_ON, "Gated", format!("{at} has passed its gates"))
+                (PROGRESSING, "Gated", format!("{at} has passed its gates"))
             }
             _ => {
                 let what = format!("{at} waits for `kelson rollout promote`");
-                (WAITS, "Canary", what)
+                (PAUSED, "Canary", what)
             }
         };
         status.message = format!("{what}; the new version targets {new}, {}", status.message);
-        // What is wrong with the good version is not hidden.
+        // Do not hide problems of the good version.
         if state.0 == Health::Degraded || is_reached && status.health != Health::Degraded {
             (status.health, status.rollout) = state;
             reason.clone_into(&mut status.reason);
@@ -259,19 +267,19 @@ impl Progress {
     }
 }
 
-/// Answers `pause`, `resume` and `promote`; `youngest`: the id of the Service's youngest task.
+/// Handles `pause`, `resume` and `promote`. `newest` is the ID of the Service's newest task.
 ///
 /// # Errors
-/// Says why nothing is done.
+/// The command is unknown or does not apply now.
 pub(crate) fn call(
     row: &Workload,
     steps: &[Step],
-    youngest: u64,
+    newest: u64,
     turn: &mut Turn<'_>,
     call: &Call,
 ) -> Result<Value, String> {
     let mut progress =
-        Progress::of(row, steps, turn).ok_or("no new version is being rolled out")?;
+        Progress::current(row, steps, turn).ok_or("no new version is being rolled out")?;
     let message = match (call.verb.as_str(), &progress.paused_by) {
         ("pause", _) => {
             progress.paused_by = Some(call.caller.clone());
@@ -282,7 +290,7 @@ pub(crate) fn call(
             "resumes its rollout".to_owned()
         }
         ("resume", None) if !progress.gates(steps).names.is_empty() => {
-            progress.after = youngest;
+            progress.after = newest;
             "reruns the gates of its current step".to_owned()
         }
         ("resume", None) => return Err("it is not paused; use promote to pass a step".to_owned()),
@@ -293,7 +301,7 @@ pub(crate) fn call(
             );
         }
         ("promote", None) => {
-            progress.pass(steps, youngest);
+            progress.pass(steps, newest);
             format!(
                 "is promoted past step {} of {}",
                 progress.passed.len(),
@@ -307,10 +315,10 @@ pub(crate) fn call(
         }
     };
     if progress.paused_by.is_none() {
-        progress.set_out(turn.now);
+        progress.restart_step(turn.now);
     }
     turn.keep(row.id, PROGRESS, &progress);
-    // Whoever waits for it after the answer does not see the hold that was.
+    // A client that waits after the answer must not see the previous paused status.
     let status = Status {
         generation: row.generation,
         health: Health::Progressing,
@@ -318,7 +326,7 @@ pub(crate) fn call(
         reason: "Waiting".to_owned(),
         message: format!("it {message}"),
     };
-    // In the group of the call it would come behind that of the look which follows, and stay.
+    // In the call's group it would be applied after the next pass's status, and overwrite it.
     turn.alone(|turn| turn.set_status(row.id, status));
     Ok(json!({"message": message}))
 }

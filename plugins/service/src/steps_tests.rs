@@ -1,8 +1,8 @@
-//! Rollouts in steps, and by hand.
+//! Tests of rollout steps and of manual rollout commands.
 
 use kelson_sdk::serde_json::{Value, from_str};
 
-use super::world::{Conduct, World, spec};
+use super::world::{Behavior, World, spec};
 use super::*;
 
 const WAITS: (u32, u32) = (3, 3);
@@ -18,13 +18,13 @@ fn begun(steps: &Value) -> World {
     let mut world = World::new(&[20, 20]);
     world.commit(100, &stepped(4, steps));
     world.run();
-    assert_eq!(said(&world), HEALTHY, "a first version has no steps");
+    assert_eq!(status(&world), HEALTHY, "a first version has no steps");
     world.commit(200, &stepped(4, steps));
     world
 }
 
-fn said(world: &World) -> (u32, u32) {
-    (world.said().health, world.said().rollout)
+fn status(world: &World) -> (u32, u32) {
+    (world.reported().health, world.reported().rollout)
 }
 
 /// The versions that run, by slot.
@@ -46,12 +46,12 @@ fn crash(world: &mut World, slot: u32) {
 }
 
 #[test]
-fn a_canary_waits_for_a_person_however_long_and_the_others_keep_their_version() {
+fn a_canary_waits_indefinitely_for_promotion_while_others_keep_their_version() {
     let mut world = begun(&json!([{"share": 1}, {"share": "75%"}]));
     assert!(call(&mut world, "promote").is_err(), "it is not there yet");
     world.run();
     assert_eq!(
-        (versions(&world), said(&world)),
+        (versions(&world), status(&world)),
         (vec![200, 100, 100, 100], WAITS)
     );
     world.now += 86_400_000;
@@ -59,7 +59,7 @@ fn a_canary_waits_for_a_person_however_long_and_the_others_keep_their_version() 
     crash(&mut world, 2);
     world.run();
     assert_eq!(
-        (versions(&world), said(&world)),
+        (versions(&world), status(&world)),
         (vec![200, 100, 100, 100], WAITS)
     );
     assert_eq!(world.rows[&1].good_generation, Some(1));
@@ -69,31 +69,31 @@ fn a_canary_waits_for_a_person_however_long_and_the_others_keep_their_version() 
         world.run();
         assert_eq!(versions(&world), expected);
     }
-    assert_eq!(said(&world), HEALTHY);
+    assert_eq!(status(&world), HEALTHY);
     assert!(call(&mut world, "pause").is_err());
 }
 
 #[test]
-fn a_step_that_soaks_is_passed_by_time_which_a_failure_begins_anew() {
+fn a_soak_passes_with_time_and_restarts_after_a_failure() {
     let mut world = begun(&json!([{"share": "50%", "soak": "1h"}]));
     world.run_until(world.now + 60_000);
-    assert_eq!(world.said().reason, "Soaking");
+    assert_eq!(world.reported().reason, "Soaking");
     world.now += 3_000_000;
     crash(&mut world, 0);
     world.run_until(world.now + 3_000_000);
     assert_eq!(versions(&world), [200, 200, 100, 100]);
     world.run();
-    assert_eq!((versions(&world), said(&world)), (vec![200; 4], HEALTHY));
+    assert_eq!((versions(&world), status(&world)), (vec![200; 4], HEALTHY));
 }
 
 #[test]
-fn blue_and_green_both_run_until_a_person_promotes_or_git_goes_back() {
+fn blue_and_green_both_run_until_promotion_or_a_revert() {
     let steps = json!([{"share": "100%", "keepOld": true}]);
     for is_promoted in [true, false] {
         let mut world = begun(&steps);
         world.run();
         assert_eq!(
-            (versions(&world), said(&world)),
+            (versions(&world), status(&world)),
             ([100, 200].repeat(4), WAITS)
         );
         match is_promoted {
@@ -102,7 +102,7 @@ fn blue_and_green_both_run_until_a_person_promotes_or_git_goes_back() {
         }
         world.run();
         assert_eq!(versions(&world), [if is_promoted { 200 } else { 100 }; 4]);
-        assert_eq!((world.launched, said(&world)), (8, HEALTHY));
+        assert_eq!((world.launched, status(&world)), (8, HEALTHY));
     }
 }
 
@@ -110,10 +110,10 @@ fn blue_and_green_both_run_until_a_person_promotes_or_git_goes_back() {
 fn a_canary_that_does_not_work_is_rolled_back_and_the_next_version_begins_at_the_first_step() {
     let steps = json!([{"share": 1}, {"share": 2}]);
     let mut world = begun(&steps);
-    world.conduct.insert(200, Conduct::Crashes);
+    world.behavior.insert(200, Behavior::Crashes);
     world.run();
     assert_eq!(
-        (versions(&world), said(&world)),
+        (versions(&world), status(&world)),
         (vec![100; 4], ROLLED_BACK)
     );
     world.commit(300, &stepped(4, &steps));
@@ -126,14 +126,14 @@ fn a_canary_that_does_not_work_is_rolled_back_and_the_next_version_begins_at_the
 }
 
 #[test]
-fn a_drain_goes_on_beside_a_canary_and_more_instances_get_the_good_version() {
+fn a_drain_proceeds_during_a_canary_and_new_instances_get_the_good_version() {
     let steps = json!([{"share": 1}]);
     let mut world = begun(&steps);
     world.run();
     moving::drain(&mut world, &[0]);
     world.run();
     assert!(world.live().all(|task| task.agent == 1));
-    assert_eq!((world.least_served, world.most_live), (4, 5));
+    assert_eq!((world.min_served, world.max_live), (4, 5));
     world.commit(200, &stepped(5, &steps));
     world.run();
     assert_eq!(versions(&world), [200, 100, 100, 100, 100]);
@@ -146,14 +146,14 @@ fn a_rollout_without_steps_is_paused_where_it_is_and_resumed() {
     call(&mut world, "pause").unwrap();
     world.run();
     assert_eq!(
-        (versions(&world), said(&world)),
+        (versions(&world), status(&world)),
         (vec![200, 100, 100, 100], WAITS)
     );
-    assert!(world.said().message.starts_with("paused by ada"));
+    assert!(world.reported().message.starts_with("paused by ada"));
     world.now += 86_400_000;
     call(&mut world, "resume").unwrap();
     world.run();
-    assert_eq!((versions(&world), said(&world)), (vec![200; 4], HEALTHY));
+    assert_eq!((versions(&world), status(&world)), (vec![200; 4], HEALTHY));
 }
 
 #[test]
@@ -166,7 +166,7 @@ fn a_canary_can_be_promoted_as_soon_as_it_is_resumed() {
 }
 
 #[test]
-fn what_was_promoted_counts_for_nothing_after_a_revert_or_with_other_steps() {
+fn promotions_are_discarded_after_a_revert_or_a_change_of_steps() {
     let steps = json!([{"share": 1}, {"share": "100%", "keepOld": true}]);
     let mut world = begun(&steps);
     world.run();
@@ -180,26 +180,26 @@ fn what_was_promoted_counts_for_nothing_after_a_revert_or_with_other_steps() {
     call(&mut world, "promote").unwrap();
     world.commit(200, &stepped(4, &json!([{"share": 2}])));
     world.run();
-    assert_eq!(said(&world), WAITS);
+    assert_eq!(status(&world), WAITS);
     assert!(versions(&world).contains(&100));
 }
 
 #[test]
-fn the_troubles_of_the_good_version_are_not_those_of_the_canary() {
+fn failures_of_the_good_version_do_not_count_against_the_canary() {
     let mut world = begun(&json!([{"share": 1}]));
     world.run();
-    world.conduct.insert(100, Conduct::Crashes);
+    world.behavior.insert(100, Behavior::Crashes);
     crash(&mut world, 3);
     world.run_until(world.now + 1_000_000);
     assert_eq!(versions(&world), [200, 100, 100]);
-    assert_eq!(world.said().reason, "CrashLoop");
+    assert_eq!(world.reported().reason, "CrashLoop");
     call(&mut world, "promote").unwrap();
     world.run();
-    assert_eq!((versions(&world), said(&world)), (vec![200; 4], HEALTHY));
+    assert_eq!((versions(&world), status(&world)), (vec![200; 4], HEALTHY));
 }
 
 #[test]
-fn nothing_soaks_where_nothing_runs() {
+fn zero_instances_do_not_soak() {
     let steps = json!([{"share": 1, "soak": "1m"}]);
     let mut world = begun(&steps);
     world.commit(200, &stepped(0, &steps));
@@ -210,15 +210,15 @@ fn nothing_soaks_where_nothing_runs() {
 }
 
 #[test]
-fn a_step_that_is_changed_soaks_anew_and_without_it_the_deadline_runs_again() {
+fn a_changed_step_soaks_again_and_removing_it_restarts_the_deadline() {
     let mut world = begun(&json!([{"share": 1}]));
     world.run();
     world.now += 86_400_000;
     world.commit(200, &stepped(4, &json!([{"share": 1, "soak": "1h"}])));
     world.run_until(world.now + 60_000);
-    assert_eq!(world.said().reason, "Soaking");
-    world.conduct.insert(200, Conduct::Crashes);
+    assert_eq!(world.reported().reason, "Soaking");
+    world.behavior.insert(200, Behavior::Crashes);
     world.commit(200, &stepped(4, &json!([])));
     world.run();
-    assert_eq!(said(&world), ROLLED_BACK);
+    assert_eq!(status(&world), ROLLED_BACK);
 }

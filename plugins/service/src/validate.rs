@@ -1,4 +1,4 @@
-//! What is wrong with a Service beyond its schema and its template: numbers that must fit together.
+//! Cross-field validation of a Service, beyond its schema and template.
 
 use std::collections::BTreeSet;
 
@@ -9,12 +9,12 @@ use kelson_sdk::{Amount, Field, Problem, Span, field};
 use crate::containers::items;
 use crate::manifest::Manifest;
 use crate::spec::Ports;
-use crate::{actions, containers, groups, placing};
+use crate::{actions, containers, group_placement, groups};
 
-/// The most tasks of a Service with sidecars: a look at it is to fit the fuel of a turn.
-const TASKS_OF_GROUPS: u64 = 10_000;
+/// Maximum number of tasks of a Service with sidecars, so that one pass fits in a turn's fuel.
+const MAX_GROUP_TASKS: u64 = 10_000;
 
-/// Everything that is wrong with a normalised specification.
+/// All validation errors of a normalised specification.
 pub(crate) fn problems(whole: &Value) -> Vec<Problem> {
     let spec = &match Manifest::read(whole) {
         Ok(manifest) => manifest,
@@ -40,16 +40,16 @@ pub(crate) fn problems(whole: &Value) -> Vec<Problem> {
     problems
 }
 
-/// The variables that tasks of the templates in this list are given; without one, main tasks.
+/// The variables passed to the templates in `list`, or to the main task for `None`.
 pub(crate) fn variables(spec: &Value, list: Option<&str>) -> Vec<String> {
     match list {
         None if field!(sidecars[0]).of(spec).is_null() => Vec::new(),
-        None | Some("sidecars") => vec![placing::SLOT.to_owned()],
-        _ => Manifest::read(spec).map_or(Vec::new(), |it| actions::given(&it)),
+        None | Some("sidecars") => vec![group_placement::SLOT.to_owned()],
+        _ => Manifest::read(spec).map_or(Vec::new(), |it| actions::variable_names(&it)),
     }
 }
 
-/// Checks a list of templates that have names.
+/// Checks that the names in a list of templates are unique.
 fn check_named(items: Vec<&String>, field: &str, problems: &mut Vec<Problem>) {
     let mut names = BTreeSet::new();
     for (place, name) in items.into_iter().enumerate() {
@@ -60,7 +60,7 @@ fn check_named(items: Vec<&String>, field: &str, problems: &mut Vec<Problem>) {
     }
 }
 
-/// Checks that the sidecars can be with the main task, wherever and whenever that is.
+/// Checks that the sidecars can always run with the main task.
 fn check_group(spec: &Manifest, problems: &mut Vec<Problem>) {
     let mut ports: Vec<&Port> = spec.task.ports.iter().collect();
     let sidecars = &spec.sidecars;
@@ -85,13 +85,13 @@ fn check_group(spec: &Manifest, problems: &mut Vec<Problem>) {
         }
         ports.extend(&sidecar.ports);
     }
-    if ports.len() > groups::PORTS {
-        let message = format!("a group can have at most {} ports", groups::PORTS);
+    if ports.len() > groups::MAX_PORTS {
+        let message = format!("a group can have at most {} ports", groups::MAX_PORTS);
         problems.push(Problem::new(field!(sidecars), message));
     }
-    let most = TASKS_OF_GROUPS / u64::try_from(sidecars.len() + 1).unwrap_or(1);
-    if !sidecars.is_empty() && u64::from(spec.instances) > most {
-        let message = format!("must be at most {most} with these sidecars");
+    let max = MAX_GROUP_TASKS / u64::try_from(sidecars.len() + 1).unwrap_or(1);
+    if !sidecars.is_empty() && u64::from(spec.instances) > max {
+        let message = format!("must be at most {max} with these sidecars");
         problems.push(Problem::new(field!(instances), message));
     }
 }
@@ -149,10 +149,10 @@ fn check_gates(spec: &Manifest, problems: &mut Vec<Problem>) {
 fn check_update(spec: &Manifest, problems: &mut Vec<Problem>) {
     let is_none = |amount| matches!(amount, Amount::Count(0) | Amount::Percent(0));
     let (surge, unavailable) = (spec.update.max_surge, spec.update.max_unavailable);
-    // 1 is what the default writes; it cannot be told from a wish.
-    let is_wish = surge != Amount::Count(1) && !is_none(surge);
+    // 1 is the default, and cannot be distinguished from an explicit value.
+    let is_explicit = surge != Amount::Count(1) && !is_none(surge);
     let (template, steps) = (&spec.template, &spec.update.steps);
-    let has_fixed_port = !Ports::of(spec).fixed.is_empty();
+    let has_fixed_port = !Ports::from_manifest(spec).fixed.is_empty();
     let is_alone = template.has_volumes || has_fixed_port;
     if let Some(place) = steps.iter().position(|step| step.keep_old && is_alone) {
         problems.push(Problem::new(
@@ -162,7 +162,7 @@ fn check_update(spec: &Manifest, problems: &mut Vec<Problem>) {
         ));
     }
     if template.has_volumes {
-        if is_wish {
+        if is_explicit {
             problems.push(Problem::new(
                 field!(update.maxSurge),
                 "a slot with volumes runs one task at a time: remove maxSurge, and use \
@@ -170,7 +170,7 @@ fn check_update(spec: &Manifest, problems: &mut Vec<Problem>) {
             ));
         }
     } else if has_fixed_port {
-        if is_wish {
+        if is_explicit {
             problems.push(Problem::new(
                 field!(update.maxSurge),
                 "with a fixed port, at most one task starts beside the one it replaces, and only \
@@ -204,7 +204,7 @@ mod tests {
     use kelson_sdk::serde_json::json;
     use kelson_sdk::testing::Stage;
 
-    /// The pointers that are complained about, with the first message.
+    /// The pointers that have errors, with the first message.
     fn of(spec: Value) -> Vec<(String, String)> {
         // The SDK checks how fields are spelt.
         let about = json!({"kind": "Service", "spec": spec}).to_string();
@@ -226,7 +226,10 @@ mod tests {
     #[test]
     fn a_main_task_may_name_its_slot_where_it_has_sidecars() {
         assert!(variables(&json!({"sidecars": []}), None).is_empty());
-        assert_eq!(variables(&json!({"sidecars": [{}]}), None), [placing::SLOT]);
+        assert_eq!(
+            variables(&json!({"sidecars": [{}]}), None),
+            [group_placement::SLOT]
+        );
     }
 
     #[test]
@@ -253,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn sidecars_must_be_able_to_go_with_their_instance() {
+    fn sidecars_must_be_compatible_with_their_main_task() {
         let with = |mut sidecar: Value| {
             sidecar
                 .as_object_mut()
@@ -269,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gate_names_an_action_which_is_told_of_the_ports_of_the_service() {
+    fn a_gate_names_an_action_that_receives_the_service_ports() {
         let smoke = json!({"name": "smoke", "run": {"args": ["${TARGET_HTTP}"]}});
         let update = json!({"steps": [{"share": 1, "gates": ["smoke", "fog"]}]});
         let spec = json!({"ports": [{"name": "http"}], "actions": [smoke], "update": update});

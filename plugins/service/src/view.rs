@@ -1,28 +1,28 @@
-//! What a plan looks at: the workload, the generation that is worked towards, and its slots.
+//! The inputs of a plan: the workload, its target version and its slots.
 
 use std::collections::BTreeMap;
 
 use kelson_sdk::{Cluster, Fit, Leeway, Task, Workload};
 
-use crate::roster::Roster;
+use crate::desired_slots::DesiredSlots;
 use crate::slots::Slot;
 use crate::spec::Spec;
-use crate::steps::Reach;
+use crate::steps::RolloutScope;
 
-/// Which generation is worked towards.
+/// The version that the Service converges to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Want {
+pub struct TargetVersion {
     /// The generation that new tasks run.
     pub generation: u64,
-    /// Names the content of its template: tasks that run it are kept, whatever their generation.
+    /// Its template's content ID. Tasks with that ID are kept, whatever their generation.
     pub template_id: u64,
     /// Whether it is the good generation, because the newest was quarantined.
     pub is_rollback: bool,
 }
 
-impl Want {
+impl TargetVersion {
     /// The newest generation, or the good one where the newest is quarantined.
-    pub fn of(row: &Workload) -> Self {
+    pub fn for_workload(row: &Workload) -> Self {
         match (row.good_generation, row.good_template_id) {
             (Some(generation), Some(template_id))
                 if row.quarantined_generation == Some(row.generation)
@@ -43,78 +43,78 @@ impl Want {
     }
 }
 
-/// Everything that a plan is a function of, beside the tasks.
+/// All inputs of a plan except the tasks.
 pub struct View<'a> {
     /// The workload.
     pub row: &'a Workload,
-    /// Which generation is worked towards.
-    pub want: Want,
+    /// The target version.
+    pub want: TargetVersion,
     /// The specification of that generation.
     pub spec: &'a Spec,
-    /// The slots that are wanted.
-    pub roster: &'a Roster,
-    /// How far it may go for now; absent: all the way.
-    pub reach: Option<&'a Reach>,
-    /// Whether a task of another version has to go first: it may hold a port that this generation
-    /// asks for by its number, or the place that its constraints leave.
-    pub is_in_the_way: bool,
-    /// Whether the newest generation asks for a port by its number.
+    /// The desired slots.
+    pub roster: &'a DesiredSlots,
+    /// The slots that the rollout may reach now; `None` means all.
+    pub reach: Option<&'a RolloutScope>,
+    /// Whether a task of another version must stop first, because it may hold a needed static port
+    /// or the only place that constraints allow.
+    pub must_stop_first: bool,
+    /// Whether the newest generation has a static port.
     pub is_port_fixed: bool,
     /// The workload's name, for messages.
     pub name: &'a str,
     /// Cluster time in ms.
     pub now: u64,
-    /// From when the deadline of this generation counts, where it has waited for room in between.
+    /// The start of this generation's deadline, if it has waited for capacity.
     pub counted_from: Option<u64>,
-    /// How the newest generation has failed a gate, where it was given up for that.
+    /// The gate failure for which the newest generation was rolled back.
     pub failed_gate: Option<&'a str>,
-    /// The sidecar with which an instance has ended, by the id of its task.
+    /// The sidecar that caused each instance to fail, by main task ID.
     pub culprits: &'a BTreeMap<u64, &'a Task>,
-    /// Asked how agents are.
+    /// Provides the state of agents.
     pub cluster: &'a Cluster,
-    /// Whether no task of this generation could begin now where the volumes of a slot are.
-    pub is_homeless: &'a dyn Fn(u32) -> bool,
+    /// Whether no task of this generation could start now on the agent with a slot's volumes.
+    pub is_volume_blocked: &'a dyn Fn(u32) -> bool,
     /// Whether the successor of a task could be placed once that task has stopped.
     pub fit_after: &'a dyn Fn(&Task) -> Fit,
     /// Whether an empty slot could be filled now.
     pub has_free_capacity: &'a dyn Fn() -> bool,
-    /// How the kernel says that a task ended.
+    /// The kernel's exit reason for a task.
     pub end_of: &'a dyn Fn(u64) -> Option<String>,
 }
 
 impl View<'_> {
-    /// Names the template that a slot wants.
+    /// The template ID that a slot targets.
     #[inline]
     pub(crate) fn template_of(&self, slot: u32) -> u64 {
         let beyond = self.reach.filter(|reach| !reach.has(slot));
         beyond.map_or(self.want.template_id, |reach| reach.good_template_id)
     }
 
-    /// Whether a task of the good version runs on beside its successor for now.
+    /// Whether a task of the good version keeps running next to its successor for now.
     pub(crate) fn is_kept(&self, task: &Task) -> bool {
-        let keeps = |reach: &Reach| reach.kept > 0 && task.template_id == reach.good_template_id;
+        let keeps =
+            |reach: &RolloutScope| reach.kept > 0 && task.template_id == reach.good_template_id;
         self.reach.is_some_and(keeps) && !self.cluster.has_to_go(task)
     }
 
-    /// Whether another task is to take the place of this one: it runs another version, or is where
-    /// tasks may not stay.
+    /// Whether a task needs replacing, because it is outdated or must move.
     #[inline]
     pub(crate) fn is_stale(&self, task: &Task) -> bool {
         task.template_id != self.template_of(task.slot)
             || self.cluster.is_to_move(task, &self.spec.template)
     }
 
-    /// Whether no other task could take the place of this one: it has a volume where none may
-    /// begin, or has no place.
+    /// Whether a task cannot be replaced, because its volume's agent accepts no tasks or lacks
+    /// capacity.
     pub(crate) fn is_stuck(&self, task: &Task) -> bool {
         self.spec.template.has_volumes
-            && (self.cluster.has_to_go(task) || (self.is_homeless)(task.slot))
+            && (self.cluster.has_to_go(task) || (self.is_volume_blocked)(task.slot))
     }
 
     /// How many tasks are replaced at a time.
     pub(crate) fn leeway(&self) -> Leeway {
         let leeway = self.spec.update.leeway;
-        if self.is_in_the_way || self.spec.template.has_volumes {
+        if self.must_stop_first || self.spec.template.has_volumes {
             leeway.without_surge()
         } else if let Some(reach) = self.reach.filter(|reach| reach.kept > 0) {
             Leeway {
@@ -126,16 +126,15 @@ impl View<'_> {
         }
     }
 
-    /// Whether an ended task of the newest version says something about it. That its machine could
-    /// not start it says nothing; nor that a port was taken, unless the version asks for one by its
-    /// number: no try of it gets another.
-    pub(crate) fn is_telling(&self, ended: &Task) -> bool {
+    /// Whether a terminated task counts against the newest version. An unfit node does not, nor
+    /// does a taken port unless it is static, so that no retry gets another.
+    pub(crate) fn counts_as_failure(&self, ended: &Task) -> bool {
         !ended.is_refused() || ended.is_port_taken && self.is_port_fixed
     }
 
-    /// When the slot of a seat that was tried may be tried again.
+    /// When a slot with a failed attempt may be retried.
     #[inline]
-    pub(crate) fn retry_at(&self, seat: &Seat<'_>) -> Option<u64> {
+    pub(crate) fn retry_at(&self, seat: &SlotState<'_>) -> Option<u64> {
         let ended = seat.slot.last_try?;
         let min_healthy = self.spec.update.min_healthy;
         Some(self.spec.backoff.retry_at(ended, min_healthy))
@@ -145,14 +144,14 @@ impl View<'_> {
 /// A slot that needs a task now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Start {
-    /// Which.
+    /// The slot.
     pub slot: u32,
     /// Since when, in cluster time.
     pub since: u64,
 }
 
-/// One wanted slot, with at most one task of each sort.
-pub(crate) struct Seat<'a> {
+/// One desired slot, with at most one up-to-date and one stale task.
+pub(crate) struct SlotState<'a> {
     pub(crate) slot: Slot<'a>,
     pub(crate) fresh: Option<&'a Task>,
     pub(crate) stale: Option<&'a Task>,
@@ -161,7 +160,7 @@ pub(crate) struct Seat<'a> {
     pub(crate) is_stale_working: bool,
 }
 
-impl Seat<'_> {
+impl SlotState<'_> {
     #[inline]
     pub(crate) fn is_served(&self) -> bool {
         self.is_fresh_proved || self.is_stale_working
@@ -173,7 +172,7 @@ impl Seat<'_> {
         self.is_fresh_proved && self.stale.is_none_or(|task| view.is_kept(task))
     }
 
-    /// Whether nothing of the wanted version is there, nor ends there.
+    /// Whether no task of the target version is live or stopping in it.
     #[inline]
     pub(crate) fn is_open(&self) -> bool {
         self.fresh.is_none() && !self.slot.is_fresh_ending

@@ -1,6 +1,6 @@
-//! Slots that have volumes.
+//! Tests of slots with volumes.
 
-use super::world::{Conduct, World, spec};
+use super::world::{Behavior, World, spec};
 use super::*;
 
 /// A Service whose slots have a volume each.
@@ -14,34 +14,34 @@ fn places(world: &World) -> BTreeMap<u32, u32> {
 }
 
 #[test]
-fn a_slot_goes_back_to_its_volume_whatever_becomes_of_its_task() {
+fn a_replacement_always_returns_to_its_volume() {
     // No agent has the number 0.
     let mut world = World::new(&[0, 2, 2, 4]);
     world.commit(100, &with_volume(4));
     world.run();
     let homes = places(&world);
     assert_eq!(homes.len(), 4);
-    world.room = vec![0, 4, 4, 8];
-    world.conduct.insert(100, Conduct::Crashes);
+    world.capacity = vec![0, 4, 4, 8];
+    world.behavior.insert(100, Behavior::Crashes);
     for task in world.tasks.values_mut().filter(|task| task.is_live()) {
         task.state = TaskState::Failed;
         world.changed.insert(task.id);
     }
     world.run_until(world.now + 10_000);
-    world.conduct.clear();
+    world.behavior.clear();
     world.run();
     assert_eq!(places(&world), homes, "after failures");
     world.commit(200, &with_volume(4));
     world.run();
     assert_eq!(places(&world), homes, "after an update");
-    assert_eq!((world.most_live, world.least_served), (4, 3), "one by one");
+    assert_eq!((world.max_live, world.min_served), (4, 3), "one by one");
     world.commit(200, &with_volume(1));
     world.run();
     world.forget_instance();
     world.commit(200, &with_volume(4));
     world.run();
     assert_eq!(places(&world), homes, "after it was smaller");
-    assert_eq!(world.said().message, "4 of 4 healthy");
+    assert_eq!(world.reported().message, "4 of 4 healthy");
 }
 
 #[test]
@@ -52,7 +52,7 @@ fn a_slot_whose_agent_is_full_or_whose_volume_is_gone_waits() {
         .stage
         .volumes
         .insert(1, BTreeMap::from([(0, Some(1))]));
-    world.room[1] = 0;
+    world.capacity[1] = 0;
     world.run_until(world.now + 60_000);
     let wanted: Vec<_> = world
         .demand
@@ -60,7 +60,7 @@ fn a_slot_whose_agent_is_full_or_whose_volume_is_gone_waits() {
         .map(|row| (row.agent, row.count))
         .collect();
     assert_eq!(wanted, [(Some(1), 1)]);
-    let message = &world.said().message;
+    let message = &world.reported().message;
     assert!(message.contains("no offers for 1 task"), "{message}");
     assert!(message.ends_with("with its volumes"), "{message}");
     world.stage.volumes.insert(1, BTreeMap::from([(0, None)]));
@@ -74,7 +74,7 @@ fn a_slot_whose_agent_is_full_or_whose_volume_is_gone_waits() {
 }
 
 #[test]
-fn a_task_goes_on_while_its_new_version_has_no_place_where_its_volume_is() {
+fn a_task_keeps_running_while_its_new_version_does_not_fit_at_its_volume() {
     let mut world = World::new(&[0, 1]);
     world.commit(100, &with_volume(1));
     world.run();
@@ -83,13 +83,13 @@ fn a_task_goes_on_while_its_new_version_has_no_place_where_its_volume_is() {
     world.commit(200, &with_volume(1));
     world.run_until(world.now + 600_000);
     assert_eq!((world.live().count(), world.launched), (1, 1));
-    let message = &world.said().message;
+    let message = &world.reported().message;
     let told = "keeps running: no capacity for a successor";
     assert!(message.contains(told), "{message}");
     world.stage.volumes.insert(1, home);
     world.run();
     assert_eq!(world.launched, 2);
-    assert_eq!(world.said().message, "1 of 1 healthy");
+    assert_eq!(world.reported().message, "1 of 1 healthy");
 }
 
 #[test]
@@ -102,7 +102,7 @@ fn a_task_with_a_volume_stays_on_an_agent_that_is_drained() {
     super::moving::drain(&mut world, &both.into_iter().collect::<Vec<u32>>());
     world.run();
     assert_eq!((places(&world), world.launched), (homes.clone(), 2));
-    // Nor does it end for a new version, which could not start there.
+    // Nor is it stopped for a new version, which could not start there.
     world.commit(200, &with_volume(2));
     world.run_until(world.now + 60_000);
     assert_eq!((places(&world), world.launched), (homes, 2));

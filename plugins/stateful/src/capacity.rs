@@ -2,11 +2,11 @@
 
 use kelson_sdk::{Fit, Successors};
 
-use crate::ledger::{Member, Record};
-use crate::look::Look;
+use crate::ledger::{Member, TaskRecord};
+use crate::reconcile::ReconcilePass;
 use crate::spec::{Goal, Group};
 
-impl Look<'_, '_, '_> {
+impl ReconcilePass<'_, '_, '_> {
     /// Returns the names of a member's outdated tasks that must not stop yet.
     pub(crate) fn held_back(&mut self, group: &Group, slot: u32) -> Vec<String> {
         let mut held = Vec::new();
@@ -18,11 +18,11 @@ impl Look<'_, '_, '_> {
             let record = member.tasks.get(&task.name);
             let versions = record.and_then(|it| it.launched.as_ref().zip(it.wanted));
             let Some((launched, wanted)) = versions.filter(|(launched, wanted)| {
-                launched.works() && launched.version.content != wanted.content
+                launched.is_serving() && launched.version.content != wanted.content
             }) else {
                 continue;
             };
-            let is_pinned = self.homes.contains_key(&slot) || member.launched().count() > 1;
+            let is_pinned = self.volume_nodes.contains_key(&slot) || member.launched().count() > 1;
             // A superseded version is never worth a restart.
             if wanted.content != task.listed.content
                 || !self.may_stop(slot, launched.task, vec![template], is_pinned)
@@ -77,7 +77,7 @@ impl Look<'_, '_, '_> {
 
 /// Whether a member's step has stopped a task whose successor is not launched yet.
 fn is_between_tasks(member: &Member) -> bool {
-    let is_pending = |record: &Record| match &record.launched {
+    let is_pending = |record: &TaskRecord| match &record.launched {
         Some(launched) => launched.ending.is_some(),
         None => record.wanted.is_some() && record.failed.is_none(),
     };

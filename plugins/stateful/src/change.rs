@@ -1,13 +1,13 @@
-//! From one generation to the next: what cannot change, and what begins where it can.
+//! Validates a change of specification and activates the new generation.
 
 use kelson_sdk::{Problem, field};
 
-use crate::ledger::{Ledger, Record, RunState, Version};
-use crate::look::Look;
+use crate::ledger::{Ledger, RunState, TaskRecord, Version};
 use crate::plans::{DEPLOY, RECOVER, UPDATE};
+use crate::reconcile::ReconcilePass;
 use crate::spec::{Goal, Group, Stateful, TaskType};
 
-/// Why the members of one specification cannot go on under another.
+/// Why the members cannot move from one specification to another.
 pub(crate) fn refusal(old: &Stateful, new: &Stateful, ledger: &Ledger) -> Option<String> {
     if let Some(problem) = problem(old, new) {
         return Some(problem.message);
@@ -21,7 +21,7 @@ pub(crate) fn refusal(old: &Stateful, new: &Stateful, ledger: &Ledger) -> Option
     })
 }
 
-/// As much of that as the two specifications tell by themselves.
+/// The part of that check that needs only the two specifications.
 pub(crate) fn problem(old: &Stateful, new: &Stateful) -> Option<Problem> {
     for (place, group) in old.groups.iter().enumerate() {
         let name = &group.name;
@@ -36,7 +36,7 @@ pub(crate) fn problem(old: &Stateful, new: &Stateful) -> Option<Problem> {
             let why = format!("`primary` cannot be added to or removed from group {name}");
             return Some(Problem::new(field!(groups[place]), why));
         }
-        if let Some(why) = of_count(group, next.count) {
+        if let Some(why) = check_count(group, next.count) {
             return Some(Problem::new(field!(groups[place].count), why));
         }
         if new.volumes(name) != old.volumes(name) {
@@ -46,12 +46,12 @@ pub(crate) fn problem(old: &Stateful, new: &Stateful) -> Option<Problem> {
             return Some(Problem::new(field!(tasks), why));
         }
     }
-    let why = old.tasks.iter().find_map(|task| of_task(task, new))?;
+    let why = old.tasks.iter().find_map(|task| check_task(task, new))?;
     Some(Problem::new(field!(tasks), why))
 }
 
 /// The old group's limits apply, so that one commit cannot both remove a limit and exceed it.
-fn of_count(old: &Group, count: u32) -> Option<String> {
+fn check_count(old: &Group, count: u32) -> Option<String> {
     let (name, before) = (&old.name, old.count);
     if old.fixed_count == Some(true) && count != before {
         return Some(format!(
@@ -64,7 +64,7 @@ fn of_count(old: &Group, count: u32) -> Option<String> {
     ))
 }
 
-fn of_task(old: &TaskType, new: &Stateful) -> Option<String> {
+fn check_task(old: &TaskType, new: &Stateful) -> Option<String> {
     let what = match new.task(&old.group, &old.name) {
         Some(next) if next.goal != old.goal => "cannot change its goal",
         Some(next) if next.has_volumes() != old.has_volumes() => "cannot gain or lose volumes",
@@ -76,33 +76,36 @@ fn of_task(old: &TaskType, new: &Stateful) -> Option<String> {
     Some(format!("task {} of group {} {what}", old.name, old.group))
 }
 
-impl Look<'_, '_, '_> {
-    /// Puts a generation in force. The plans that bring members to it begin anew.
+impl ReconcilePass<'_, '_, '_> {
+    /// Activates a generation and restarts the plans that roll it out.
     pub(crate) fn accept(&mut self, generation: u64) {
         let (ledger, plans) = (&mut self.ledger, self.plans);
         let is_first = std::mem::replace(&mut ledger.generation, generation) == 0;
-        // The kernel keeps the good one, however many are refused after it.
+        // The kernel retains the good generation, however many later ones are rejected.
         let workload = self.work.row.id;
         self.work.turn.set_good_generation(workload, generation);
         ledger.searches.clear();
         let plan = |name: &str| plans.iter().find(|plan| plan.name == name);
         ledger.runs.retain(|name, _| plan(name).is_some());
         for (name, run) in &mut ledger.runs {
-            if run.is_under_way() && [DEPLOY, RECOVER].contains(&name.as_str()) {
-                run.turn_to(RunState::UnderWay);
+            if run.is_in_progress() && [DEPLOY, RECOVER].contains(&name.as_str()) {
+                run.reset_to(RunState::UnderWay);
             }
             let is_there = |phase: &str| plan(name).is_some_and(|it| it.phase(phase).is_some());
             run.phases.retain(|phase, _| is_there(phase));
         }
         if !is_first {
-            ledger.run(UPDATE).turn_to(RunState::UnderWay);
+            ledger.run(UPDATE).reset_to(RunState::UnderWay);
         }
         for member in ledger.members.values_mut() {
             member.left_out = None;
-            member.tasks.values_mut().for_each(Record::stay);
+            member
+                .tasks
+                .values_mut()
+                .for_each(TaskRecord::cancel_pending_update);
             member.step = member.step.take().and_then(|mut step| {
                 if plan(&step.plan)?.renews(step.phase(plans)?) {
-                    // What is on its way to its end is not broken off for this.
+                    // Do not interrupt a task that is running to completion.
                     let awaited = member.tasks.get(step.awaited.as_ref()?)?;
                     awaited.launched.as_ref()?;
                     step.next = 0;
@@ -112,8 +115,8 @@ impl Look<'_, '_, '_> {
         }
     }
 
-    /// Gives the version in force to a server that is being promoted and does not work: no update
-    /// comes to it, and its version may be why. Only once the rows are read is that known.
+    /// Gives the active version to a failing server that is being promoted. No update reaches it,
+    /// and its version may be the cause. Call this after the task rows are read.
     pub(crate) fn renew_promoted(&mut self) {
         let (generation, plans) = (self.ledger.generation, self.plans);
         for (slot, member) in &mut self.ledger.members {
@@ -124,7 +127,7 @@ impl Look<'_, '_, '_> {
                 .and_then(|it| self.spec.server(&it.name));
             if let Some(server) = server.filter(|_| phase.is_some_and(|it| it.promote))
                 && let Some(record) = member.tasks.get_mut(&server.name)
-                && !record.launched.as_ref().is_some_and(|it| it.works())
+                && !record.launched.as_ref().is_some_and(|it| it.is_serving())
                 && record
                     .wanted
                     .is_some_and(|it| it.content != server.listed.content)

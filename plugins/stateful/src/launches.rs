@@ -1,18 +1,18 @@
-//! Starts the tasks that are due, and tells each who it is, and where the others are.
+//! Launches due tasks with their identity and their peers' addresses in the environment.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use kelson_sdk::Start;
 
 use crate::ledger::{Launched, Member, Version};
-use crate::look::{Look, ROWS_OF_A_SPEC};
 use crate::plans::{self, Role};
-use crate::spec::{Goal, SLOTS_OF_A_GROUP, Stateful, TaskType};
+use crate::reconcile::{ReconcilePass, SPEC_READ_COST};
+use crate::spec::{Goal, SLOTS_PER_GROUP, Stateful, TaskType};
 
-/// Bytes of the parameters of a run, names included.
+/// Maximum size of a run's parameters, including their names.
 pub(crate) const PARAMETER_BYTES: usize = 1024;
-/// Bytes of the addresses that a task is given: what a launch may give, without the parameters and
-/// what says who the task is.
+/// Maximum size of a task's address variables: the launch limit, less the parameters and the
+/// identity.
 const ADDRESS_BYTES: usize = 4096 - PARAMETER_BYTES - 128;
 
 const MEMBER: &str = "MEMBER";
@@ -21,29 +21,29 @@ const ROLE: &str = "ROLE";
 const EPOCH: &str = "PRIMARY_EPOCH";
 const HOST: &str = "PRIMARY_HOST";
 
-/// A task of a member that is to start.
-pub(crate) struct Due<'l> {
+/// A member's task that must start.
+pub(crate) struct DueTask<'l> {
     pub(crate) slot: u32,
     pub(crate) task: &'l TaskType,
-    /// Absent: the one that is in force.
+    /// `None` means the active generation.
     pub(crate) generation: Option<u64>,
-    /// The machine of its member, where that has one.
+    /// The member's node, if it has one.
     pub(crate) agent: Option<u32>,
 }
 
-/// The name of a variable: `PEERS_NAME_RPC` of `name:rpc`.
+/// Builds a variable name, such as `PEERS_NAME_RPC` from `name:rpc`.
 fn variable(prefix: &str, name: &str) -> String {
     format!("{prefix}_{}", name.to_uppercase().replace(['-', ':'], "_"))
 }
 
-/// Whether Kelson or this scheduler gives a variable of this name.
-pub(crate) fn is_taken(name: &str) -> bool {
+/// Whether Kelson or this scheduler sets a variable of this name.
+pub(crate) fn is_reserved(name: &str) -> bool {
     let mut prefixes = ["PRIMARY_", "PEERS_", "PORT_", "KELSON_"].into_iter();
     [MEMBER, ORDINAL, ROLE, "HOST", "PORT"].contains(&name)
         || prefixes.any(|it| name.starts_with(it))
 }
 
-/// The variables that a task can count on.
+/// The variables that a task always receives.
 pub(crate) fn names(spec: &Stateful, task: &TaskType) -> Vec<String> {
     let mut names = [MEMBER, ORDINAL].map(str::to_owned).to_vec();
     names.extend(task.peers.iter().map(|peers| variable("PEERS", peers)));
@@ -53,7 +53,7 @@ pub(crate) fn names(spec: &Stateful, task: &TaskType) -> Vec<String> {
         names.extend(ports.map(|port| variable("PRIMARY_PORT", port)));
     }
     let mut plans = plans::all(spec);
-    plans.retain(|plan| task.goal != Goal::Running && plan.names(task));
+    plans.retain(|plan| task.goal != Goal::Running && plan.includes(task));
     for parameter in plans.iter().take(1).flat_map(|plan| &plan.parameters) {
         let mut lists = plans.iter().map(|plan| &plan.parameters);
         if lists.all(|list| list.iter().any(|it| it.name == parameter.name)) {
@@ -63,7 +63,7 @@ pub(crate) fn names(spec: &Stateful, task: &TaskType) -> Vec<String> {
     names
 }
 
-/// All places at which a task is reached, as one text that changes when one of them does.
+/// All of a task's endpoints as one string, for detecting changes.
 pub(crate) fn address(launched: &Launched) -> String {
     let endpoints = &launched.seen.endpoints;
     let host = endpoints.first().map(|it| it.address.clone());
@@ -71,9 +71,8 @@ pub(crate) fn address(launched: &Launched) -> String {
     host.into_iter().chain(ports).collect()
 }
 
-/// Where a member is: its host, or host and port of the task that has a port. Empty where it has
-/// no such place.
-fn place_of(member: &Member, port: Option<&str>) -> String {
+/// A member's host, or `host:port` for a named port. Empty if it is unknown.
+fn peer_address(member: &Member, port: Option<&str>) -> String {
     let Some(port) = port else {
         return member.host.clone();
     };
@@ -88,28 +87,28 @@ fn needs_own_ports(task: &TaskType) -> bool {
     peers.any(|(group, port)| group == task.group && task.listed.ports.iter().any(|it| it == port))
 }
 
-impl Look<'_, '_, '_> {
-    pub(crate) fn launch(&mut self, due: &[Due<'_>]) {
-        let in_force = self.ledger.generation;
+impl ReconcilePass<'_, '_, '_> {
+    pub(crate) fn launch(&mut self, due: &[DueTask<'_>]) {
+        let active = self.ledger.generation;
         let mut older: BTreeMap<u64, Option<Stateful>> = BTreeMap::new();
-        let mut alike: BTreeMap<(u64, &str, &str), Vec<Start>> = BTreeMap::new();
+        let mut batches: BTreeMap<(u64, &str, &str), Vec<Start>> = BTreeMap::new();
         for due in due {
-            let is_kept = |generation: &u64| {
+            let is_retained = |generation: &u64| {
                 let read = || {
-                    self.work.spend(ROWS_OF_A_SPEC);
-                    Stateful::of(self.work.turn.read, self.work.row.id, *generation)
+                    self.work.spend(SPEC_READ_COST);
+                    Stateful::at_generation(self.work.turn.read, self.work.row.id, *generation)
                 };
-                *generation != in_force && older.entry(*generation).or_insert_with(read).is_some()
+                *generation != active && older.entry(*generation).or_insert_with(read).is_some()
             };
-            let generation = due.generation.filter(is_kept).unwrap_or(in_force);
-            let starts = alike.entry((generation, &due.task.group, &due.task.name));
+            let generation = due.generation.filter(is_retained).unwrap_or(active);
+            let starts = batches.entry((generation, &due.task.group, &due.task.name));
             let (slot, agent) = (due.slot, due.agent);
             starts.or_default().push(Start { slot, agent });
         }
         let mut started = BTreeSet::new();
-        for ((generation, group, name), starts) in alike {
+        for ((generation, group, name), starts) in batches {
             let spec = older.get(&generation).and_then(Option::as_ref);
-            let Some((task, place)) = spec.unwrap_or(self.spec).placed(group, name) else {
+            let Some((task, place)) = spec.unwrap_or(self.spec).task_with_index(group, name) else {
                 continue;
             };
             if !needs_own_ports(task) {
@@ -126,8 +125,8 @@ impl Look<'_, '_, '_> {
         }
     }
 
-    /// Starts one version of one task in some members, as far as there is room. Returns whether
-    /// any started.
+    /// Starts one version of a task on several members, as capacity allows. Returns whether any
+    /// started.
     fn start(&mut self, generation: u64, task: &TaskType, place: u32, starts: &[Start]) -> bool {
         let addresses = self.addresses(task);
         let bytes = addresses.iter().map(|(name, it)| name.len() + it.len());
@@ -142,9 +141,9 @@ impl Look<'_, '_, '_> {
         }
         let (spec, ledger) = (self.spec, &self.ledger);
         let variables = |slot: u32| {
-            let ordinal = (slot % SLOTS_OF_A_GROUP).to_string();
+            let ordinal = (slot % SLOTS_PER_GROUP).to_string();
             let mut all = vec![(MEMBER, spec.member(slot)), (ORDINAL, ordinal)];
-            all.extend((ledger.role(spec, slot)).map(|role| (ROLE, role.word().to_owned())));
+            all.extend((ledger.role(spec, slot)).map(|role| (ROLE, role.as_str().to_owned())));
             let step = ledger.members.get(&slot).and_then(|it| it.step.as_ref());
             let run = step.and_then(|step| ledger.runs.get(&step.plan));
             let run = run.filter(|_| task.goal != Goal::Running);
@@ -161,24 +160,26 @@ impl Look<'_, '_, '_> {
                 let wait = format!("{}{there}", template.shape);
                 self.waits.insert(start.slot, wait);
             } else {
-                self.note_launch(generation, task, place, start.slot);
+                self.record_launch(generation, task, place, start.slot);
             }
         }
         starts.iter().any(|it| !unmet.slots.contains(&it.slot))
     }
 
-    /// What all tasks of one name are told of others.
+    /// The peer and primary variables that all instances of a task share.
     fn addresses(&self, task: &TaskType) -> BTreeMap<String, String> {
         let mut all = BTreeMap::new();
         for peers in &task.peers {
             let parts = peers.split_once(':');
             let (group, port) = parts.map_or((peers.as_str(), None), |(it, port)| (it, Some(port)));
             let members = self.ledger.members.range(self.spec.slots(group));
-            let places: Vec<String> = members.map(|(_, it)| place_of(it, port)).collect();
-            all.insert(variable("PEERS", peers), places.join(","));
+            let peer_addresses: Vec<String> =
+                members.map(|(_, it)| peer_address(it, port)).collect();
+            all.insert(variable("PEERS", peers), peer_addresses.join(","));
         }
         if let Some(lead) = self.ledger.leads.get(&task.group) {
-            // One that is removed and comes back counts anew, and its data remember.
+            // Include the workload ID: a re-created Stateful restarts its epochs, but its data
+            // keeps the old one.
             let epoch = format!("{}.{}", self.work.row.id, lead.epoch);
             all.insert(EPOCH.to_owned(), epoch);
             let server = self.ledger.primary_server(self.spec, &task.group);
@@ -194,7 +195,7 @@ impl Look<'_, '_, '_> {
         all
     }
 
-    fn note_launch(&mut self, generation: u64, task: &TaskType, place: u32, slot: u32) {
+    fn record_launch(&mut self, generation: u64, task: &TaskType, place: u32, slot: u32) {
         let version = Version {
             generation,
             content: task.listed.content,
@@ -213,7 +214,7 @@ impl Look<'_, '_, '_> {
             return;
         };
         member.is_lost = false;
-        // It may throw its data away, to copy those of the primary.
+        // The task may discard its data to copy the primary's.
         member.is_in_sync &= !task.has_volumes();
         let record = member.tasks.entry(task.name.clone()).or_default();
         record.launched = Some(launched);

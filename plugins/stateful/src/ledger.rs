@@ -1,47 +1,47 @@
-//! What is kept of a Stateful: its members, its primaries, and how far its plans have come. It is
-//! written in the group of the launches and kills that follow from it, so the two never differ.
+//! The stored state of a Stateful: its members, its primaries and the progress of its plans. It is
+//! written in the same operation group as the resulting launches and kills, so they never disagree.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use kelson_sdk::{Endpoint, KillReason, Reads, Span, Workload};
 use serde::{Deserialize, Serialize};
 
-use crate::homes::Search;
 use crate::once::Once;
+use crate::placement::NodeSearch;
 use crate::plans::{DEPLOY, Phase, Plan, RECOVER, Role, UPDATE};
-use crate::spec::{Goal, SLOTS_OF_A_GROUP, Stateful, TaskType};
+use crate::spec::{Goal, SLOTS_PER_GROUP, Stateful, TaskType};
 
-/// Under which name it is kept.
+/// The ledger's storage key.
 pub(crate) const LEDGER: &str = "ledger";
 /// What a turn reserves for the ledger and the subsets of the largest allowed manifest.
-pub(crate) const MOST_BYTES: u64 = 170 << 10;
-/// From which failure in a row on a task counts as failing.
-pub(crate) const FAILING: u32 = 3;
+pub(crate) const MAX_BYTES: u64 = 170 << 10;
+/// Consecutive failures at which a task counts as crash-looping.
+pub(crate) const CRASH_LOOP_THRESHOLD: u32 = 3;
 
 #[derive(Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct Ledger {
-    /// The generation that is in force: the newest, unless that is refused.
+    /// The active generation: the latest, unless that was rejected.
     pub(crate) generation: u64,
     /// By slot.
     pub(crate) members: BTreeMap<u32, Member>,
-    /// By group, of those that have a primary.
-    pub(crate) leads: BTreeMap<String, Lead>,
-    /// The last one of each plan.
+    /// The primary state of each group that has one.
+    pub(crate) leads: BTreeMap<String, PrimaryState>,
+    /// The latest run of each plan.
     pub(crate) runs: BTreeMap<String, Run>,
-    /// What is known of tasks that run once, where no member's record can say it.
+    /// The state of `once` tasks that no member record can hold.
     #[serde(skip_serializing_if = "Once::is_empty")]
     pub(crate) once: Once,
-    /// By group, while members of it look for a machine.
+    /// The node searches in progress, by group.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub(crate) searches: BTreeMap<String, Search>,
+    pub(crate) searches: BTreeMap<String, NodeSearch>,
     /// The last restore from backup that was seen.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) restored: Option<u64>,
     /// The groups whose primary is unverified since then, with each member's server at the time.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) unverified: BTreeMap<String, Vec<Option<u64>>>,
-    /// The last call that was carried out.
+    /// The ID of the last executed call.
     pub(crate) call: u64,
 }
 
@@ -49,31 +49,32 @@ pub(crate) struct Ledger {
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct Member {
     pub(crate) stage: Stage,
-    /// The address of its machine, as last seen.
+    /// The last known address of its node.
     pub(crate) host: String,
-    /// Whether a program has had its volumes.
+    /// Whether a task has run with its volumes.
     pub(crate) has_data: bool,
-    /// Whether its server, since it was last started, has been ready as a follower of this primary,
-    /// and that has not worked without it for `staleAfter`. To take it back needs no room.
+    /// Whether its server has been a ready follower of this primary since its last start, and the
+    /// primary has not run without it for `staleAfter`. Clearing it needs no extra storage.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_in_sync: bool,
-    /// Cluster time since which it is not ready though the primary was, while it is in sync.
+    /// The cluster time since which this in-sync member has been unready while the primary was
+    /// ready.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) behind_since: Option<u64>,
-    /// Why the plan of its stage has ended without it. It waits for the next run of that.
+    /// Why its stage's plan finished without it. It waits for that plan's next run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) left_out: Option<LeftOut>,
-    /// Whether its machine is gone, or what it ran there was given up.
+    /// Whether its node is gone or its task there was marked lost.
     pub(crate) is_lost: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) hold: Option<Hold>,
-    /// There is one at a time, of whichever plan.
+    /// Its current step. It has at most one across all plans.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) step: Option<Step>,
-    pub(crate) tasks: BTreeMap<String, Record>,
+    pub(crate) tasks: BTreeMap<String, TaskRecord>,
 }
 
-/// Which plan looks after a member.
+/// Decides which plan manages a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) enum Stage {
@@ -88,7 +89,7 @@ pub(crate) enum Stage {
 #[serde(rename_all = "camelCase")]
 pub(crate) enum LeftOut {
     Skipped,
-    /// No phase is for it.
+    /// No phase targets it.
     Unnamed,
 }
 
@@ -97,11 +98,11 @@ pub(crate) enum LeftOut {
 #[serde(rename_all = "camelCase")]
 pub(crate) enum Hold {
     Suspended,
-    /// It begins anew once its tasks have ended and its volumes are given up.
+    /// It is re-created once its tasks have exited and its volumes are deleted.
     Replaced,
 }
 
-/// A step that is under way.
+/// A step in progress.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct Step {
@@ -109,26 +110,26 @@ pub(crate) struct Step {
     pub(crate) phase: String,
     /// How many of the phase's tasks have reached their goal.
     pub(crate) next: usize,
-    /// The task that it has started to run to its end, and whether that has succeeded.
+    /// The task that it launched to run to completion. `has_succeeded` is its result.
     pub(crate) awaited: Option<String>,
     pub(crate) has_succeeded: bool,
 }
 
-/// One task of one member, through all its tries.
+/// One task of one member, across all attempts.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub(crate) struct Record {
-    /// What is kept running. Only a step changes it, so a failure gets nothing past a gate.
+pub(crate) struct TaskRecord {
+    /// The version to keep running. Only a step changes it, so a restart cannot bypass a gate.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) wanted: Option<Version>,
-    /// The content with which it has last reached its goal.
+    /// The content hash with which it last reached its goal.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) reached: Option<u64>,
-    /// From its launch until its end is counted. There is no other meanwhile.
+    /// Set from the launch until the exit is counted. No other instance starts in between.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) launched: Option<Launched>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) failed: Option<Failed>,
+    pub(crate) failed: Option<FailureStreak>,
 }
 
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
@@ -141,81 +142,82 @@ pub(crate) struct Version {
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct Launched {
     pub(crate) version: Version,
-    /// The place of its template in that generation.
+    /// The index of its template in that generation.
     pub(crate) template: u32,
     /// Known from the turn after its launch.
     pub(crate) task: Option<u64>,
-    /// What it was told of the primary: which one, and where.
+    /// The primary's epoch at launch. `follows` is the primary's address then.
     pub(crate) epoch: u32,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub(crate) follows: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) fenced_after: Option<Span>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) ending: Option<Ending>,
+    pub(crate) ending: Option<StopCause>,
     #[serde(skip)]
-    pub(crate) seen: Seen,
+    pub(crate) seen: ObservedTask,
 }
 
-/// Why a task has to end.
+/// Why a task must stop.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) enum Ending {
+pub(crate) enum StopCause {
     Replaced,
     Unwanted,
     Unhealthy,
 }
 
-/// What the row of a task says in this look.
+/// A task's state as observed in this pass.
 #[derive(Default)]
-pub(crate) struct Seen {
-    /// Absent: it has ended, or was launched in this look.
+pub(crate) struct ObservedTask {
+    /// `None` if it has exited or was launched in this pass.
     pub(crate) agent: Option<u32>,
     pub(crate) is_live: bool,
     pub(crate) is_staging: bool,
-    /// Healthy and ready on an agent that can be reached; and so for `minHealthyTime`.
+    /// Healthy and ready on a reachable agent. `is_stable` means that this has lasted
+    /// `minHealthyTime`.
     pub(crate) is_working: bool,
-    pub(crate) is_proved: bool,
+    pub(crate) is_stable: bool,
     pub(crate) is_unreachable: bool,
-    /// Whether it has ended on its machine, though that cannot say so.
-    pub(crate) is_fenced_off: bool,
+    /// Whether fencing has stopped it on its unreachable node.
+    pub(crate) is_fenced: bool,
     pub(crate) has_to_move: bool,
     /// Whether it is too young to show that a crash loop has ended.
     pub(crate) may_crash_again: bool,
     pub(crate) endpoints: Vec<Endpoint>,
 }
 
-/// Failures in a row.
+/// Consecutive failures of a task.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Failed {
+pub(crate) struct FailureStreak {
     /// Whether the last task failed after its minimum healthy time.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) late: bool,
     pub(crate) times: u32,
-    /// Cluster time of the last, with which content, and how it ended.
+    /// The last failure's cluster time, content hash and exit description.
     pub(crate) at: u64,
     pub(crate) content: u64,
     pub(crate) how: String,
 }
 
-/// Who leads a group.
+/// A group's primary and failover state.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub(crate) struct Lead {
-    /// Its slot; absent: nobody is known to have the data.
+pub(crate) struct PrimaryState {
+    /// The primary's slot, or `None` if no member is known to have the data.
     pub(crate) primary: Option<u32>,
     /// Grows with each new primary.
     pub(crate) epoch: u32,
     /// The epochs that the next promotion skips, because data may carry them from before a restore.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) epoch_gap: Option<u32>,
-    /// Cluster time at which its server ended, where none has worked since.
+    /// The cluster time at which its server exited, if none has worked since.
     pub(crate) down_since: Option<u64>,
-    /// Cluster time since which its server is there, can be reached, and does not work.
+    /// The cluster time since which its server has been reachable but not ready.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) unready_since: Option<u64>,
-    /// The slot to which the primary hands over: a person wants that, or it does not get ready.
+    /// The target slot of a switchover, which a user or an unready primary causes.
     pub(crate) asked: Option<u32>,
 }
 
@@ -226,7 +228,7 @@ pub(crate) struct Run {
     /// It outlasts the run, so that a plan can be paused before it begins.
     pub(crate) is_paused: bool,
     pub(crate) parameters: BTreeMap<String, String>,
-    /// The members that a person has left out.
+    /// The members that a user has skipped.
     pub(crate) skipped: BTreeSet<u32>,
     pub(crate) phases: BTreeMap<String, Progress>,
 }
@@ -241,7 +243,7 @@ pub(crate) enum RunState {
     Stopped,
 }
 
-/// How far a phase has come.
+/// The progress of a phase.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct Progress {
@@ -249,12 +251,12 @@ pub(crate) struct Progress {
     pub(crate) has_begun: bool,
     pub(crate) is_at_gate: bool,
     pub(crate) is_gate_open: bool,
-    /// Of a plan by hand: it is over for this run, whoever has a role or is a member from now on.
+    /// In a manual plan, the phase stays finished for this run even if roles or members change.
     pub(crate) has_ended: bool,
 }
 
 impl Stage {
-    /// The plan that takes a member out of it.
+    /// The plan that deploys a member in this stage.
     pub(crate) fn plan(self) -> Option<&'static str> {
         match self {
             Self::New => Some(DEPLOY),
@@ -264,36 +266,36 @@ impl Stage {
     }
 }
 
-impl From<Ending> for KillReason {
-    fn from(ending: Ending) -> Self {
+impl From<StopCause> for KillReason {
+    fn from(ending: StopCause) -> Self {
         match ending {
-            Ending::Replaced => Self::Replaced,
-            Ending::Unwanted => Self::ScaledDown,
-            Ending::Unhealthy => Self::Unhealthy,
+            StopCause::Replaced => Self::Replaced,
+            StopCause::Unwanted => Self::ScaledDown,
+            StopCause::Unhealthy => Self::Unhealthy,
         }
     }
 }
 
 impl Launched {
-    /// Has it end; the first reason counts.
-    pub(crate) fn end(&mut self, ending: Ending) {
+    /// Marks the task to be stopped. The first cause wins.
+    pub(crate) fn request_stop(&mut self, ending: StopCause) {
         self.ending.get_or_insert(ending);
     }
 
-    pub(crate) fn works(&self) -> bool {
+    pub(crate) fn is_serving(&self) -> bool {
         self.seen.is_working && self.ending.is_none()
     }
 }
 
-impl Record {
-    /// Whether it has worked for `minHealthyTime`, and is not to end.
-    pub(crate) fn is_proved(&self) -> bool {
+impl TaskRecord {
+    /// Whether the task has worked for `minHealthyTime` and is not being stopped.
+    pub(crate) fn is_stable(&self) -> bool {
         let launched = self.launched.as_ref();
-        launched.is_some_and(|it| it.works() && it.seen.is_proved)
+        launched.is_some_and(|it| it.is_serving() && it.seen.is_stable)
     }
 
-    /// Wants what runs, where a step has wanted another version and not yet ended it for that.
-    pub(crate) fn stay(&mut self) {
+    /// Keeps the running version if a step has requested another but has not stopped the task yet.
+    pub(crate) fn cancel_pending_update(&mut self) {
         let launched = self.launched.as_ref().filter(|it| it.ending.is_none());
         if let Some((wanted, launched)) = self.wanted.as_mut().zip(launched)
             && wanted.content != launched.version.content
@@ -302,16 +304,18 @@ impl Record {
         }
     }
 
-    /// Whether what it is to keep running has never worked, or fails again and again.
+    /// Whether the desired version has never worked or is crash-looping.
     pub(crate) fn is_broken(&self) -> bool {
         self.wanted.is_some_and(|wanted| {
-            let fails = |it: &Failed| it.content == wanted.content && it.times >= FAILING;
-            let is_failing = self.failed.as_ref().is_some_and(fails) && !self.is_proved();
+            let fails = |it: &FailureStreak| {
+                it.content == wanted.content && it.times >= CRASH_LOOP_THRESHOLD
+            };
+            let is_failing = self.failed.as_ref().is_some_and(fails) && !self.is_stable();
             self.reached != Some(wanted.content) || is_failing
         })
     }
 
-    /// Whether it has reached its goal as a task is now.
+    /// Whether the task has reached its goal under its current definition.
     pub(crate) fn has_reached(&self, task: &TaskType) -> bool {
         match task.goal {
             Goal::Running | Goal::Finish => self.reached == Some(task.listed.content),
@@ -325,19 +329,22 @@ impl Member {
         self.tasks.values().filter_map(|it| it.launched.as_ref())
     }
 
-    pub(crate) fn end_all(&mut self, ending: Ending) {
+    pub(crate) fn stop_all(&mut self, ending: StopCause) {
         let launched = self
             .tasks
             .values_mut()
             .filter_map(|it| it.launched.as_mut());
-        launched.for_each(|it| it.end(ending));
+        launched.for_each(|it| it.request_stop(ending));
     }
 
-    /// Whether it has begun, and all works that it is to keep running.
+    /// Whether the member has started and all its long-running tasks are stable.
     pub(crate) fn is_up(&self) -> bool {
         let mut kept = self.tasks.values().filter(|it| it.wanted.is_some());
         let has_begun = self.stage == Stage::Deployed || kept.clone().next().is_some();
-        has_begun && self.hold.is_none() && self.left_out.is_none() && kept.all(Record::is_proved)
+        has_begun
+            && self.hold.is_none()
+            && self.left_out.is_none()
+            && kept.all(TaskRecord::is_stable)
     }
 
     pub(crate) fn is_in(&self, plan: &Plan, phase: &Phase) -> bool {
@@ -347,7 +354,7 @@ impl Member {
 }
 
 impl Step {
-    pub(crate) fn of(plan: &Plan, phase: &Phase) -> Self {
+    pub(crate) fn new(plan: &Plan, phase: &Phase) -> Self {
         Self {
             plan: plan.name.clone(),
             phase: phase.name.clone(),
@@ -360,14 +367,14 @@ impl Step {
         plan.phase(&self.phase)
     }
 
-    /// The task that is to reach its goal now.
+    /// The step's current task.
     pub(crate) fn task<'s>(&self, spec: &'s Stateful, plans: &[Plan]) -> Option<&'s TaskType> {
         let phase = self.phase(plans)?;
         spec.task(&phase.group, phase.tasks.get(self.next)?)
     }
 
-    /// Goes on behind a task.
-    pub(crate) fn pass(&mut self, task: &TaskType) {
+    /// Advances past a task.
+    pub(crate) fn advance(&mut self, task: &TaskType) {
         self.next += 1;
         if self.awaited.take_if(|name| *name == task.name).is_some() {
             self.has_succeeded = false;
@@ -376,12 +383,12 @@ impl Step {
 }
 
 impl Run {
-    pub(crate) fn is_under_way(&self) -> bool {
+    pub(crate) fn is_in_progress(&self) -> bool {
         self.state == RunState::UnderWay
     }
 
-    /// Begins or ends: nothing is left of how far it had come.
-    pub(crate) fn turn_to(&mut self, state: RunState) {
+    /// Sets the state and clears all progress.
+    pub(crate) fn reset_to(&mut self, state: RunState) {
         *self = Self {
             state,
             is_paused: self.is_paused,
@@ -389,10 +396,10 @@ impl Run {
         };
     }
 
-    /// Begins, unless it is under way.
-    pub(crate) fn ensure_under_way(&mut self) {
-        if !self.is_under_way() {
-            self.turn_to(RunState::UnderWay);
+    /// Starts a run unless one is in progress.
+    pub(crate) fn ensure_in_progress(&mut self) {
+        if !self.is_in_progress() {
+            self.reset_to(RunState::UnderWay);
         }
     }
 
@@ -407,10 +414,10 @@ impl Run {
 }
 
 impl Ledger {
-    /// The ledger of a workload with the specification that is in force, for verbs.
+    /// Loads a workload's ledger and active specification, for commands.
     pub(crate) fn read(read: Reads<'_>, row: &Workload) -> Result<(Self, Stateful), String> {
         let ledger: Self = read.kept(row.id, LEDGER)?.ok_or("it has not started yet")?;
-        let spec = Stateful::of(read, row.id, ledger.generation);
+        let spec = Stateful::at_generation(read, row.id, ledger.generation);
         Ok((
             ledger,
             spec.ok_or("the active version is no longer retained")?,
@@ -430,12 +437,12 @@ impl Ledger {
         })
     }
 
-    /// Which of these members goes next: the last group first, in it the highest, and its primary
+    /// The member to remove next: the last group first, within it the highest slot, and its primary
     /// last.
-    pub(crate) fn first_to_go(&self, slots: impl Iterator<Item = u32>) -> Option<u32> {
+    pub(crate) fn next_to_remove(&self, slots: impl Iterator<Item = u32>) -> Option<u32> {
         slots.max_by_key(|slot| {
             let is_primary = self.leads.values().any(|it| it.primary == Some(*slot));
-            (slot / SLOTS_OF_A_GROUP, !is_primary, *slot)
+            (slot / SLOTS_PER_GROUP, !is_primary, *slot)
         })
     }
 
@@ -444,7 +451,7 @@ impl Ledger {
         self.leads.get(group).map_or(0, |lead| lead.epoch)
     }
 
-    /// Whether a group has members, and is to have a primary, and has none.
+    /// Whether a non-empty group needs a primary but has none.
     pub(crate) fn lacks_primary(&self, spec: &Stateful, group: &str) -> bool {
         let lead = self.leads.get(group);
         lead.is_some_and(|lead| lead.primary.is_none()) && !spec.slots(group).is_empty()
@@ -458,9 +465,9 @@ impl Ledger {
         record.launched.as_ref().filter(|it| it.epoch == lead.epoch)
     }
 
-    /// Whether a phase is for a member, by its group, its number and its role.
-    pub(crate) fn is_meant(&self, spec: &Stateful, phase: &Phase, slot: u32) -> bool {
-        let ordinal = slot % SLOTS_OF_A_GROUP;
+    /// Whether a phase targets a member by group, index and role.
+    pub(crate) fn phase_targets(&self, spec: &Stateful, phase: &Phase, slot: u32) -> bool {
+        let ordinal = slot % SLOTS_PER_GROUP;
         spec.group_of(slot).is_some_and(|it| it.name == phase.group)
             && phase.only.as_ref().is_none_or(|it| it.contains(&ordinal))
             && (phase.role.is_none() || phase.role == self.role(spec, slot))
@@ -474,16 +481,16 @@ impl Ledger {
             return progress.done.iter().copied().collect();
         }
         let has_step = |(slot, member): &(&u32, &Member)| {
-            let is_its = match plan.name.as_str() {
+            let applies = match plan.name.as_str() {
                 RECOVER if phase.promote => member.is_in(plan, phase),
                 RECOVER => member.stage == Stage::Recovering,
                 DEPLOY => member.stage == Stage::New,
                 UPDATE => member.stage == Stage::Deployed,
                 _ => true,
             };
-            is_its
+            applies
                 && run.is_none_or(|run| !run.skipped.contains(slot))
-                && self.is_meant(spec, phase, **slot)
+                && self.phase_targets(spec, phase, **slot)
         };
         let members = self.members.range(spec.slots(&phase.group));
         members.filter(has_step).map(|(slot, _)| *slot).collect()

@@ -1,34 +1,34 @@
-//! The scheduler of `kind: Stateful`: members with a name and data of their own, and plans that say
-//! in which order their tasks begin and change.
+//! The scheduler of `kind: Stateful`, whose members have stable names and their own data. Plans
+//! order the starts and updates of their tasks.
 //!
-//! It decides what each member runs, which step is next, and who is the primary of a group. It
-//! never makes or deletes a volume, and never takes a task for ended that may still run.
+//! It decides what each member runs, which step is next and which member is a group's primary. It
+//! never creates or deletes a volume, and never treats a task that may still run as terminated.
 //!
-//! Read next: `spec.rs` for the manifest, `ledger.rs` for what is kept, `look.rs` for the order in
-//! which all the rest happens.
+//! Read next: `spec.rs` (the manifest), `ledger.rs` (the stored state) and `reconcile.rs` (the
+//! order of everything else).
 
-mod answers;
 mod capacity;
 mod change;
-mod homes;
-mod keeping;
+mod commands;
+mod failover;
 mod launches;
 mod ledger;
-mod look;
 mod members;
+mod node_fit;
+mod observe;
 mod once;
+mod placement;
 mod plans;
-mod primary;
+mod queries;
+mod reconcile;
 mod removal;
 mod restore;
-mod room;
-mod rows;
 mod spec;
 mod status;
 mod steps;
 mod subsets;
+mod tasks;
 mod validate;
-mod verbs;
 mod volume_notes;
 
 use kelson_sdk::Framework;

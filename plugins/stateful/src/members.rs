@@ -1,15 +1,15 @@
-//! Members come, begin anew without their data, and go.
+//! Adds and removes members, and re-creates those that have lost their data.
 
 use std::collections::BTreeSet;
 
-use crate::ledger::{Hold, Lead, Member, Stage};
-use crate::look::Look;
+use crate::ledger::{Hold, Member, PrimaryState, Stage};
+use crate::reconcile::ReconcilePass;
 use crate::spec::Group;
 
-impl Look<'_, '_, '_> {
-    pub(crate) fn tend_members(&mut self) {
+impl ReconcilePass<'_, '_, '_> {
+    pub(crate) fn reconcile_members(&mut self) {
         let spec = self.spec;
-        let is_reinstalled = self.ledger.members.is_empty() && !self.homes.is_empty();
+        let is_reinstalled = self.ledger.members.is_empty() && !self.volume_nodes.is_empty();
         for group in &spec.groups {
             // A reinstall spans groups, because one group's volumes can depend on another's.
             let adopts = !spec.volumes(&group.name).is_empty()
@@ -27,7 +27,7 @@ impl Look<'_, '_, '_> {
                 break;
             }
             if let Some(member) = self.ledger.members.remove(&slot)
-                && self.homes.contains_key(&slot)
+                && self.volume_nodes.contains_key(&slot)
             {
                 self.ledger.once.leave(spec, slot, &member);
             }
@@ -37,22 +37,22 @@ impl Look<'_, '_, '_> {
         let waiting = members.filter(|(slot, it)| it.left_out.is_none() && spec.wants(**slot));
         let plans: BTreeSet<&str> = waiting.filter_map(|(_, it)| it.stage.plan()).collect();
         for plan in plans {
-            self.ledger.run(plan).ensure_under_way();
+            self.ledger.run(plan).ensure_in_progress();
         }
     }
 
-    /// The member that goes now.
+    /// The member that is being removed.
     pub(crate) fn leaving(&self) -> Option<u32> {
         let slots = self.ledger.members.keys().copied();
         let unwanted = slots.filter(|slot| !self.spec.wants(*slot));
-        self.ledger.first_to_go(unwanted)
+        self.ledger.next_to_remove(unwanted)
     }
 
     /// Whether a group has volumes but no members, as after scaling to zero.
     fn has_only_volumes(&self, group: &Group) -> bool {
         let slots = self.spec.all_slots(&group.name);
         self.ledger.members.range(slots.clone()).next().is_none()
-            && self.homes.range(slots).next().is_some()
+            && self.volume_nodes.range(slots).next().is_some()
     }
 
     /// Adds a member. Its `once` tasks do not run on kept volumes, and it does not become the
@@ -61,7 +61,7 @@ impl Look<'_, '_, '_> {
     /// If the group `adopts` existing data, a member without volumes runs `recover`, because
     /// `deploy` could create a second cluster.
     fn add(&mut self, group: &Group, slot: u32, adopts: bool) {
-        let has_data = self.homes.contains_key(&slot);
+        let has_data = self.volume_nodes.contains_key(&slot);
         let mut member = Member {
             stage: match adopts && !has_data {
                 true => Stage::Recovering,
@@ -72,15 +72,15 @@ impl Look<'_, '_, '_> {
         };
         self.ledger.once.enter(self.spec, slot, &mut member);
         if group.primary.is_some() {
-            let mut homes = self.homes.range(self.spec.all_slots(&group.name));
-            let have_others = homes.any(|(other, _)| *other != slot);
+            let mut volumes = self.volume_nodes.range(self.spec.all_slots(&group.name));
+            let have_others = volumes.any(|(other, _)| *other != slot);
             // The only remaining volume of a larger group may be a stale follower's.
             let is_safe = !have_others && (!has_data || group.count == 1);
             let lead = self.ledger.leads.entry(group.name.clone());
-            let lead = lead.or_insert(Lead {
+            let lead = lead.or_insert(PrimaryState {
                 primary: is_safe.then_some(slot),
                 epoch: 1,
-                ..Lead::default()
+                ..PrimaryState::default()
             });
             if lead.primary == Some(slot) && have_others && !has_data {
                 lead.primary = None;
@@ -89,12 +89,13 @@ impl Look<'_, '_, '_> {
         self.ledger.members.insert(slot, member);
     }
 
-    /// Has a member begin anew whose volumes were given up, or which has none and is to.
+    /// Re-creates a member whose volumes were deleted, or that has none and is marked for
+    /// replacement.
     fn replace(&mut self, group: &Group, slot: u32) {
         let Some(member) = self.ledger.members.get_mut(&slot) else {
             return;
         };
-        let has_volumes = self.homes.contains_key(&slot);
+        let has_volumes = self.volume_nodes.contains_key(&slot);
         if member.has_data && !has_volumes {
             member.hold = Some(Hold::Replaced);
         }
@@ -107,7 +108,7 @@ impl Look<'_, '_, '_> {
         }
         let had_data = member.has_data;
         // Even during `deploy`, the other volumes may belong to a cluster that this member was in.
-        let may_deploy = !had_data || self.homes.is_empty();
+        let may_deploy = !had_data || self.volume_nodes.is_empty();
         *member = Member {
             stage: match member.stage {
                 Stage::New if may_deploy => Stage::New,
@@ -117,10 +118,10 @@ impl Look<'_, '_, '_> {
         };
         self.ledger.once.enter(self.spec, slot, member);
         self.forget_steps(slot);
-        let mut homes = self.homes.range(self.spec.all_slots(&group.name));
+        let mut volumes = self.volume_nodes.range(self.spec.all_slots(&group.name));
         let lead = self.ledger.leads.get_mut(&group.name);
-        // Followers would copy its emptiness.
-        if let Some(lead) = lead.filter(|_| had_data && homes.next().is_some()) {
+        // Followers would replicate its empty data.
+        if let Some(lead) = lead.filter(|_| had_data && volumes.next().is_some()) {
             lead.primary.take_if(|primary| *primary == slot);
         }
     }
@@ -133,7 +134,7 @@ impl Look<'_, '_, '_> {
             }
         }
         for lead in self.ledger.leads.values_mut() {
-            lead.asked.take_if(|asked| *asked == slot);
+            lead.asked.take_if(|target| *target == slot);
         }
     }
 }

@@ -1,30 +1,30 @@
-//! Tasks that run once, when their member or they themselves leave the manifest and come back.
+//! Tracks `once` tasks when they or their members leave the manifest and return.
 //!
-//! *Guarantees*: on volumes that a member finds, nothing is run once but what is known to be owed
-//! there. *Caveats*: what is known goes with the Stateful, and its volumes stay.
+//! *Guarantees*: on existing volumes, a `once` task runs only if it is known to be pending there.
+//! *Caveats*: this state is deleted with the Stateful, but its volumes remain.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::ledger::{Member, Record, Stage};
-use crate::look::Look;
+use crate::ledger::{Member, Stage, TaskRecord};
+use crate::reconcile::ReconcilePass;
 use crate::spec::{Goal, Stateful, TaskType};
 
-/// Of how many tasks that were removed it is kept where they have run.
-const MOST_RETIRED: usize = 16;
+/// Maximum removed tasks whose completions are remembered.
+const MAX_RETIRED: usize = 16;
 
-/// Slots by the name of a task; a slot says of which group that is.
+/// Slots by task name. A slot implies its group.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Once {
-    /// It had not succeeded when the member went, which had not served yet.
+    /// Tasks that were still pending when their member was removed before it had served.
     owed: BTreeMap<String, BTreeSet<u32>>,
-    /// It had succeeded when it was removed. The oldest comes first.
+    /// Removed tasks and where they had succeeded, oldest first.
     retired: Vec<(String, BTreeSet<u32>)>,
 }
 
-fn run_once(spec: &Stateful, slot: u32) -> impl Iterator<Item = &TaskType> {
+fn once_tasks(spec: &Stateful, slot: u32) -> impl Iterator<Item = &TaskType> {
     let group = spec.group_of(slot).map_or("", |group| &group.name);
     spec.tasks_of(group).filter(|task| task.goal == Goal::Once)
 }
@@ -39,24 +39,25 @@ impl Once {
         self.owed.is_empty() && self.retired.is_empty()
     }
 
-    /// Notes what is left to do on the volumes of a member that goes.
+    /// Records the tasks that are still pending on a departing member's volumes.
     pub(crate) fn leave(&mut self, spec: &Stateful, slot: u32, member: &Member) {
         let group = spec.group_of(slot).map_or("", |group| &group.name);
-        let mut keepers = spec.tasks_of(group).filter(|task| task.has_volumes());
-        let is_wanted = |it: &Record| it.wanted.is_some();
-        let has_served = keepers.any(|task| member.tasks.get(&task.name).is_some_and(is_wanted));
+        let mut volume_tasks = spec.tasks_of(group).filter(|task| task.has_volumes());
+        let is_wanted = |it: &TaskRecord| it.wanted.is_some();
+        let has_served =
+            volume_tasks.any(|task| member.tasks.get(&task.name).is_some_and(is_wanted));
         if member.stage == Stage::New && !has_served {
-            for task in run_once(spec, slot).filter(|task| !has_run(member, task)) {
+            for task in once_tasks(spec, slot).filter(|task| !has_run(member, task)) {
                 self.owed.entry(task.name.clone()).or_default().insert(slot);
             }
         }
     }
 
-    /// Tells a member that begins what has run on the volumes that it finds.
+    /// Marks the tasks that have already run on a new member's existing volumes.
     pub(crate) fn enter(&mut self, spec: &Stateful, slot: u32, member: &mut Member) {
-        let is_owed = |name| self.owed.get(name).is_some_and(|it| it.contains(&slot));
+        let is_pending = |name| self.owed.get(name).is_some_and(|it| it.contains(&slot));
         let has_data = member.has_data;
-        for task in run_once(spec, slot).filter(|task| has_data && !is_owed(&task.name)) {
+        for task in once_tasks(spec, slot).filter(|task| has_data && !is_pending(&task.name)) {
             let record = member.tasks.entry(task.name.clone()).or_default();
             record.reached = Some(task.listed.content);
         }
@@ -71,12 +72,12 @@ impl Once {
     }
 }
 
-impl Look<'_, '_, '_> {
-    /// Notes where the tasks have run that a commit removes, and tells the members of those that it
-    /// brings back.
+impl ReconcilePass<'_, '_, '_> {
+    /// Remembers the completions of tasks that a commit removes, and restores those of tasks that
+    /// it adds back.
     pub(crate) fn carry_once_over(&mut self, before: &Stateful) {
         let (spec, once, members) = (self.spec, &mut self.ledger.once, &mut self.ledger.members);
-        let named = |slot: u32, name: &str| run_once(spec, slot).find(|task| task.name == name);
+        let named = |slot: u32, name: &str| once_tasks(spec, slot).find(|task| task.name == name);
         once.owed.retain(|name, slots| {
             slots.retain(|slot| named(*slot, name).is_some());
             !slots.is_empty()
@@ -102,7 +103,7 @@ impl Look<'_, '_, '_> {
                 once.retired.push((task.name.clone(), slots));
             }
         }
-        let surplus = once.retired.len().saturating_sub(MOST_RETIRED);
+        let surplus = once.retired.len().saturating_sub(MAX_RETIRED);
         once.retired.drain(..surplus);
     }
 }

@@ -1,4 +1,4 @@
-//! Plans as a manifest says them, and the three that every Stateful has.
+//! The plans in a manifest, and the defaults of the three built-in plans.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -90,7 +90,7 @@ pub(crate) enum Role {
 }
 
 impl Role {
-    pub(crate) fn word(self) -> &'static str {
+    pub(crate) fn as_str(self) -> &'static str {
         match self {
             Self::Primary => "primary",
             Self::Follower => "follower",
@@ -99,26 +99,26 @@ impl Role {
 }
 
 impl Plan {
-    pub(crate) fn is_by_hand(&self) -> bool {
+    pub(crate) fn is_manual(&self) -> bool {
         ![DEPLOY, UPDATE, RECOVER].contains(&self.name.as_str())
     }
 
-    /// Whether the steps of a phase bring tasks to their newest version, and leave out those that
-    /// have reached their goal in it.
+    /// Whether a phase updates tasks to their latest version, skipping those that have reached
+    /// their goal in it.
     pub(crate) fn renews(&self, phase: &Phase) -> bool {
-        !self.is_by_hand() && !phase.promote
+        !self.is_manual() && !phase.promote
     }
 
     pub(crate) fn phase(&self, name: &str) -> Option<&Phase> {
         self.phases.iter().find(|phase| phase.name == name)
     }
 
-    pub(crate) fn names(&self, task: &TaskType) -> bool {
+    pub(crate) fn includes(&self, task: &TaskType) -> bool {
         let mut phases = self.phases.iter();
         phases.any(|phase| phase.group == task.group && phase.tasks.contains(&task.name))
     }
 
-    /// Adds those of some phases of `deploy` for whose groups it has none.
+    /// Adds the given `deploy` phases for the groups that this plan does not cover.
     fn fill(&mut self, phases: impl Iterator<Item = Phase>) {
         let own = self.phases.clone();
         let is_missing = |it: &Phase| own.iter().all(|own| own.promote || own.group != it.group);
@@ -135,13 +135,13 @@ impl Plan {
 pub(crate) fn all(spec: &Stateful) -> Vec<Plan> {
     let deploy = deploy(spec);
     let (recover, update) = (recover(spec, &deploy), update(spec, &deploy));
-    let others = spec.plans.iter().filter(|plan| plan.is_by_hand()).cloned();
+    let others = spec.plans.iter().filter(|plan| plan.is_manual()).cloned();
     let own = [recover, deploy, update];
     own.into_iter().chain(others).collect()
 }
 
-/// A plan as it is written; without phases where it is not.
-fn written(spec: &Stateful, name: &str) -> Plan {
+/// A plan as declared, or an empty one.
+fn declared(spec: &Stateful, name: &str) -> Plan {
     let plan = spec.plans.iter().find(|plan| plan.name == name);
     plan.cloned().unwrap_or_else(|| Plan {
         name: name.to_owned(),
@@ -149,13 +149,14 @@ fn written(spec: &Stateful, name: &str) -> Plan {
     })
 }
 
-/// Where it says nothing of a group: member by member, all tasks but those of other plans.
+/// By default, deploys a group member by member, with all tasks except the run-to-completion tasks
+/// of other plans.
 fn deploy(spec: &Stateful) -> Plan {
-    let is_meant = |task: &&TaskType| {
-        task.goal == Goal::Running || !spec.plans.iter().any(|plan| plan.names(task))
+    let is_included = |task: &&TaskType| {
+        task.goal == Goal::Running || !spec.plans.iter().any(|plan| plan.includes(task))
     };
     let phases = spec.groups.iter().map(|group| {
-        let tasks = spec.tasks_of(&group.name).filter(is_meant);
+        let tasks = spec.tasks_of(&group.name).filter(is_included);
         Phase {
             name: group.name.clone(),
             group: group.name.clone(),
@@ -163,13 +164,13 @@ fn deploy(spec: &Stateful) -> Plan {
             ..Phase::default()
         }
     });
-    let mut plan = written(spec, DEPLOY);
+    let mut plan = declared(spec, DEPLOY);
     plan.fill(phases);
     plan
 }
 
-/// Where it says nothing of a group: as `deploy`, but never two members at once, and without what
-/// is run once, which may be meant for a member without data.
+/// By default, updates a group like `deploy`, but serially and without `once` tasks, which may
+/// assume an empty member.
 fn update(spec: &Stateful, deploy: &Plan) -> Plan {
     let phases = deploy.phases.iter().cloned().map(|mut phase| {
         let goal = |name: &str| spec.task(&phase.group, name).map(|task| task.goal);
@@ -177,15 +178,14 @@ fn update(spec: &Stateful, deploy: &Plan) -> Plan {
         phase.strategy = Strategy::Serial;
         phase
     });
-    let mut plan = written(spec, UPDATE);
+    let mut plan = declared(spec, UPDATE);
     plan.fill(phases.filter(|phase| !phase.tasks.is_empty()));
     plan
 }
 
-/// Where it says nothing of a group: its primary is replaced at once, and members begin as in
-/// `deploy`, without gates.
+/// By default, fails over immediately and starts members like `deploy`, without gates.
 fn recover(spec: &Stateful, deploy: &Plan) -> Plan {
-    let mut plan = written(spec, RECOVER);
+    let mut plan = declared(spec, RECOVER);
     for group in spec.groups.iter().filter(|it| it.primary.is_some()) {
         if promotion(&plan, &group.name).is_none() {
             let server = spec.server(&group.name).map(|task| task.name.clone());
@@ -204,7 +204,7 @@ fn recover(spec: &Stateful, deploy: &Plan) -> Plan {
     plan
 }
 
-/// The phase of `recover` that gives a group another primary.
+/// The phase of `recover` that promotes a group's new primary.
 pub(crate) fn promotion<'p>(recover: &'p Plan, group: &str) -> Option<&'p Phase> {
     let mut phases = recover.phases.iter();
     phases.find(|phase| phase.promote && phase.group == group)

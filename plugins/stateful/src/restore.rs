@@ -7,8 +7,8 @@
 
 use serde::Deserialize;
 
-use crate::ledger::Ending;
-use crate::look::Look;
+use crate::ledger::StopCause;
+use crate::reconcile::ReconcilePass;
 
 /// The key under which the kernel reports a restore.
 const NOTE: &str = "kelson.restored";
@@ -23,7 +23,7 @@ struct Note {
     confirmed: Vec<u64>,
 }
 
-impl Look<'_, '_, '_> {
+impl ReconcilePass<'_, '_, '_> {
     /// Marks all primaries as unverified after a new restore, and returns the confirmed tasks. It
     /// must precede `read_rows`, which drops ended tasks from the ledger.
     pub(crate) fn read_restore(&mut self) -> Result<Vec<u64>, String> {
@@ -60,16 +60,16 @@ impl Look<'_, '_, '_> {
     pub(crate) fn is_in_doubt(&self, group: &str) -> bool {
         self.ledger.unverified.contains_key(group)
             && self.ledger.leads.get(group).is_some_and(|lead| {
-                let mut homes = self.homes.range(self.spec.all_slots(group));
+                let mut volumes = self.volume_nodes.range(self.spec.all_slots(group));
                 !lead.asked.is_some_and(|it| self.spec.wants(it))
-                    && homes.any(|(slot, _)| Some(*slot) != lead.primary)
+                    && volumes.any(|(slot, _)| Some(*slot) != lead.primary)
             })
     }
 
     pub(crate) fn verify_primaries(&mut self, confirmed: &[u64]) {
         for (group, servers) in self.ledger.unverified.clone() {
             let server = self.ledger.primary_server(self.spec, &group);
-            let working = server.filter(|it| it.works()).and_then(|it| it.task);
+            let working = server.filter(|it| it.is_serving()).and_then(|it| it.task);
             let is_confirmed = |task: &Option<u64>| task.is_some_and(|it| confirmed.contains(&it));
             // A sole member that has stopped may have been succeeded by one that was added later.
             let is_unchanged =
@@ -92,7 +92,7 @@ impl Look<'_, '_, '_> {
         let records = members.flat_map(|(_, it)| it.tasks.values_mut());
         for launched in records.filter_map(|it| it.launched.as_mut()) {
             if launched.seen.is_staging {
-                launched.end(Ending::Replaced);
+                launched.request_stop(StopCause::Replaced);
             }
         }
     }

@@ -9,12 +9,12 @@ use schemars::{JsonSchema, Schema};
 use serde::{Deserialize, Serialize};
 
 use crate::plans::Plan;
-use crate::{answers, change, launches, ledger, look, removal, validate, verbs};
+use crate::{change, commands, launches, ledger, queries, reconcile, removal, validate};
 
-/// What groups, tasks, plans and phases are called.
+/// The pattern for names of groups, tasks, plans and phases.
 pub(crate) const NAME: &str = "^[a-z][a-z0-9-]{0,23}$";
-/// How many slots each group has: those of the second begin at 100.
-pub(crate) const SLOTS_OF_A_GROUP: u32 = 100;
+/// Slots per group, so the second group starts at slot 100.
+pub(crate) const SLOTS_PER_GROUP: u32 = 100;
 
 /// Runs members with stable identities and persistent data, using plans to order deployment,
 /// updates and recovery.
@@ -134,7 +134,7 @@ fn two_minutes() -> Span {
     Span(120_000)
 }
 
-/// Gives the template another default: a task that is taken for lost may still run.
+/// Defaults `replaceAfter` to `never`, because a task that is marked lost may still run.
 fn wait_without_end(schema: &mut Schema) {
     if let Some(Value::Object(fields)) = schema.get_mut("properties") {
         let never = json!({"type": "string", "default": "never"});
@@ -148,15 +148,15 @@ impl TaskType {
         !self.listed.volumes.is_empty()
     }
 
-    /// Whether it needs the volumes for a while, which the task that is kept running has to leave.
+    /// Whether it needs the volumes temporarily, so that the long-running task must release them.
     pub(crate) fn borrows_volumes(&self) -> bool {
         self.goal != Goal::Running && self.has_volumes()
     }
 }
 
 impl Stateful {
-    /// The specification of a generation, where that is still kept.
-    pub(crate) fn of(read: Reads<'_>, workload: u64, generation: u64) -> Option<Self> {
+    /// The specification of a generation, if it is retained.
+    pub(crate) fn at_generation(read: Reads<'_>, workload: u64, generation: u64) -> Option<Self> {
         Self::deserialize(read.spec(workload, generation)?).ok()
     }
 
@@ -165,16 +165,16 @@ impl Stateful {
     }
 
     pub(crate) fn group_of(&self, slot: u32) -> Option<&Group> {
-        let place = usize::try_from(slot / SLOTS_OF_A_GROUP).ok()?;
-        self.groups.get(place)
+        let index = usize::try_from(slot / SLOTS_PER_GROUP).ok()?;
+        self.groups.get(index)
     }
 
-    /// The slots of the members that a group is to have.
+    /// The slots of a group's desired members.
     pub(crate) fn slots(&self, group: &str) -> Range<u32> {
         let mut groups = self.groups.iter().zip(0..);
         let found = groups.find(|(it, _)| it.name == group);
-        found.map_or(0..0, |(group, place)| {
-            let first = place * SLOTS_OF_A_GROUP;
+        found.map_or(0..0, |(group, index)| {
+            let first = index * SLOTS_PER_GROUP;
             first..first + group.count
         })
     }
@@ -182,18 +182,18 @@ impl Stateful {
     /// All slots that a group may ever have.
     pub(crate) fn all_slots(&self, group: &str) -> Range<u32> {
         let first = self.slots(group).start;
-        first..first + SLOTS_OF_A_GROUP
+        first..first + SLOTS_PER_GROUP
     }
 
     pub(crate) fn wants(&self, slot: u32) -> bool {
         let group = self.group_of(slot);
-        group.is_some_and(|group| slot % SLOTS_OF_A_GROUP < group.count)
+        group.is_some_and(|group| slot % SLOTS_PER_GROUP < group.count)
     }
 
-    /// What the member in a slot is called: `data-2`.
+    /// The name of a slot's member, such as `data-2`.
     pub(crate) fn member(&self, slot: u32) -> String {
         let group = self.group_of(slot).map_or("", |group| &group.name);
-        format!("{group}-{}", slot % SLOTS_OF_A_GROUP)
+        format!("{group}-{}", slot % SLOTS_PER_GROUP)
     }
 
     pub(crate) fn tasks_of(&self, group: &str) -> impl Iterator<Item = &TaskType> {
@@ -201,16 +201,16 @@ impl Stateful {
     }
 
     pub(crate) fn task(&self, group: &str, name: &str) -> Option<&TaskType> {
-        self.placed(group, name).map(|(task, _)| task)
+        self.task_with_index(group, name).map(|(task, _)| task)
     }
 
-    /// A task with the place of its template.
-    pub(crate) fn placed(&self, group: &str, name: &str) -> Option<(&TaskType, u32)> {
+    /// A task and its template index.
+    pub(crate) fn task_with_index(&self, group: &str, name: &str) -> Option<(&TaskType, u32)> {
         let mut tasks = self.tasks.iter().zip(0..);
         tasks.find(|(task, _)| task.group == group && task.name == name)
     }
 
-    /// The first task of a group that is kept running.
+    /// A group's first long-running task.
     pub(crate) fn server(&self, group: &str) -> Option<&TaskType> {
         let mut tasks = self.tasks.iter();
         tasks.find(|task| task.group == group && task.goal == Goal::Running)
@@ -226,11 +226,11 @@ impl Stateful {
 
 impl Spec for Stateful {
     const TEMPLATES: Option<&'static str> = Some("tasks");
-    const KEPT_BYTES: u64 = ledger::MOST_BYTES;
-    const REMOVAL: Option<fn(&mut Work<'_, '_>)> = Some(removal::tend);
+    const KEPT_BYTES: u64 = ledger::MAX_BYTES;
+    const REMOVAL: Option<fn(&mut Work<'_, '_>)> = Some(removal::reconcile);
 
     fn tend(&self, work: &mut Work<'_, '_>) -> Result<(), String> {
-        look::tend(self, work)
+        reconcile::run(self, work)
     }
 
     fn problems(&self, whole: &Value) -> Vec<Problem> {
@@ -247,10 +247,10 @@ impl Spec for Stateful {
     }
 
     fn call(&self, row: &Workload, turn: &mut Turn<'_>, call: &Call) -> Result<Value, String> {
-        verbs::call(row, turn, call)
+        commands::call(row, turn, call)
     }
 
     fn query(&self, row: &Workload, read: Reads<'_>, verb: &str) -> Result<Value, String> {
-        answers::query(row, read, verb)
+        queries::query(row, read, verb)
     }
 }

@@ -1,16 +1,16 @@
-//! How a Stateful does, in one sentence: the worst that there is to say, and what to do about it.
+//! Builds a Stateful's status from its most severe finding, with a suggested action.
 
 use kelson_sdk::{Health, Rollout, Status};
 
-use crate::ledger::{FAILING, Hold, LeftOut, Member};
-use crate::look::Look;
+use crate::ledger::{CRASH_LOOP_THRESHOLD, Hold, LeftOut, Member};
 use crate::plans::Plan;
+use crate::reconcile::ReconcilePass;
 
-/// A health, its reason, and a sentence.
+/// A health, a reason and a message.
 type Finding = (Health, &'static str, String);
 
-impl Look<'_, '_, '_> {
-    /// `refusal`: why the newest generation is not in force.
+impl ReconcilePass<'_, '_, '_> {
+    /// `refusal` is why the latest generation was rejected.
     pub(crate) fn status(&self, refusal: Option<String>) -> Status {
         let refused = refusal.map(|why| {
             let generation = self.ledger.generation;
@@ -21,19 +21,19 @@ impl Look<'_, '_, '_> {
         });
         let is_refused = refused.is_some();
         let finding = refused
-            .or_else(|| self.of_primaries())
-            .or_else(|| self.of_members(Self::fault))
-            .or_else(|| self.plans.iter().find_map(|plan| self.of_plan(plan)))
-            .or_else(|| self.of_members(Self::absence));
+            .or_else(|| self.primary_finding())
+            .or_else(|| self.member_finding(Self::member_failure))
+            .or_else(|| self.plans.iter().find_map(|plan| self.plan_finding(plan)))
+            .or_else(|| self.member_finding(Self::member_unready));
         let wanted = self.ledger.members.iter();
         let wanted = wanted.filter(|(slot, _)| self.spec.wants(**slot));
         let (all, up) = (wanted.clone(), wanted.filter(|(_, it)| it.is_up()));
         let mut message = format!("{} of {} members are ready", up.count(), all.count());
-        let (health, reason, what) = finding.unwrap_or_else(|| self.at_rest());
+        let (health, reason, what) = finding.unwrap_or_else(|| self.steady_state());
         if !what.is_empty() {
             message = format!("{message}; {what}");
         }
-        if let Some(group) = self.heirless.first() {
+        if let Some(group) = self.without_successor.first() {
             message = format!("{message}; no follower of {group} is in sync to take over");
         }
         Status {
@@ -49,7 +49,7 @@ impl Look<'_, '_, '_> {
         }
     }
 
-    fn of_primaries(&self) -> Option<Finding> {
+    fn primary_finding(&self) -> Option<Finding> {
         if let Some(group) = self
             .ledger
             .unverified
@@ -62,7 +62,7 @@ impl Look<'_, '_, '_> {
             );
             return Some((Health::Degraded, "PrimaryUnverified", what));
         }
-        if let Some(slot) = self.barred.first() {
+        if let Some(slot) = self.unschedulable_successors.first() {
             let what = format!(
                 "{} is the next primary, but its node does not accept its tasks: if the node is \
                  drained, run `kelson agents resume`; if it is gone, run `kelson agents gone`",
@@ -72,7 +72,7 @@ impl Look<'_, '_, '_> {
         }
         let what = self.spec.groups.iter().find_map(|group| {
             let name = group.name.as_str();
-            if self.undecided.contains(name) {
+            if self.gated_failovers.contains(name) {
                 return Some(format!(
                     "{name} has lost its primary: continue recover to promote a follower"
                 ));
@@ -84,7 +84,7 @@ impl Look<'_, '_, '_> {
         Some((Health::Degraded, "NoPrimary", what))
     }
 
-    fn of_members(&self, find: fn(&Self, u32, &Member) -> Option<Finding>) -> Option<Finding> {
+    fn member_finding(&self, find: fn(&Self, u32, &Member) -> Option<Finding>) -> Option<Finding> {
         self.ledger.members.iter().find_map(|(slot, member)| {
             let (health, reason, what) = find(self, *slot, member)?;
             Some((
@@ -95,21 +95,21 @@ impl Look<'_, '_, '_> {
         })
     }
 
-    /// What is wrong with a member that may not mend itself.
-    fn fault(&self, slot: u32, member: &Member) -> Option<Finding> {
-        let has_volumes = self.homes.contains_key(&slot);
-        let give_up = format!("`kelson volumes delete` deletes the volumes of slot {slot}");
+    /// A member's problem that may need intervention.
+    fn member_failure(&self, slot: u32, member: &Member) -> Option<Finding> {
+        let has_volumes = self.volume_nodes.contains_key(&slot);
+        let delete_hint = format!("`kelson volumes delete` deletes the volumes of slot {slot}");
         if member.launched().any(|it| it.seen.is_unreachable) {
             let what =
                 "is unreachable; waiting for its node to reconnect, or for `kelson agents gone`";
             return Some((Health::Degraded, "Unreachable", what.to_owned()));
         }
         if has_volumes && member.hold == Some(Hold::Replaced) {
-            let what = format!("restarts empty once {give_up}");
+            let what = format!("restarts empty once {delete_hint}");
             return Some((Health::Suspended, "Replacing", what));
         }
         if has_volumes && member.is_lost {
-            let what = format!("waits for the node that has its data, or until {give_up}");
+            let what = format!("waits for the node that has its data, or until {delete_hint}");
             return Some((Health::Degraded, "MachineGone", what));
         }
         // A member that waits for something else reports that instead.
@@ -120,13 +120,16 @@ impl Look<'_, '_, '_> {
         }
         let current = (member.step.as_ref()).and_then(|step| step.task(self.spec, self.plans));
         member.tasks.iter().find_map(|(name, record)| {
-            let failed = record.failed.as_ref().filter(|it| it.times >= FAILING)?;
+            let failed = record
+                .failed
+                .as_ref()
+                .filter(|it| it.times >= CRASH_LOOP_THRESHOLD)?;
             let awaited = current.filter(|task| task.name == *name);
             let content = record.wanted.map(|it| it.content);
             let content = content.or(awaited.map(|task| task.listed.content))?;
             let launched = record.launched.as_ref();
             let is_over = record.wanted.is_some()
-                && launched.is_some_and(|it| it.seen.is_proved && !it.seen.may_crash_again);
+                && launched.is_some_and(|it| it.seen.is_stable && !it.seen.may_crash_again);
             (failed.content == content && !is_over && member.hold.is_none()).then(|| {
                 let (times, how) = (failed.times, &failed.how);
                 let what = format!("has failed {times} times in a row with {name}: {how}");
@@ -135,11 +138,11 @@ impl Look<'_, '_, '_> {
         })
     }
 
-    /// Where a plan stands that is under way.
-    fn of_plan(&self, plan: &Plan) -> Option<Finding> {
+    /// The progress of a running plan.
+    fn plan_finding(&self, plan: &Plan) -> Option<Finding> {
         let run = self.ledger.runs.get(&plan.name);
-        let (run, name) = (run.filter(|run| run.is_under_way())?, &plan.name);
-        let doing = self.ledger.members.iter().find_map(|(slot, member)| {
+        let (run, name) = (run.filter(|run| run.is_in_progress())?, &plan.name);
+        let activity = self.ledger.members.iter().find_map(|(slot, member)| {
             let step = member.step.as_ref().filter(|step| step.plan == *name)?;
             let task = &step.task(self.spec, self.plans)?.name;
             let (phase, member, wait) = (&step.phase, self.spec.member(*slot), self.wait(*slot));
@@ -147,8 +150,8 @@ impl Look<'_, '_, '_> {
                 "{name}, phase {phase}: task {task} of {member} is in progress{wait}"
             ))
         });
-        if let Some(doing) = doing {
-            return Some((Health::Progressing, "Step", doing));
+        if let Some(activity) = activity {
+            return Some((Health::Progressing, "Step", activity));
         }
         if run.is_paused {
             let what = format!("{name} is paused until you run continue");
@@ -158,15 +161,15 @@ impl Look<'_, '_, '_> {
             let what = format!("{name} is at the gate of phase {phase} until you run continue");
             return Some((Health::Suspended, "Gate", what));
         }
-        let what = match self.obstacles.get(name) {
+        let what = match self.blockers.get(name) {
             Some(obstacle) => format!("{name}, {obstacle}"),
             None => format!("{name} is in progress"),
         };
         Some((Health::Progressing, "Waiting", what))
     }
 
-    /// Why a member is not up, where no plan is about it.
-    fn absence(&self, slot: u32, member: &Member) -> Option<Finding> {
+    /// Why a member is not up, if no plan explains it.
+    fn member_unready(&self, slot: u32, member: &Member) -> Option<Finding> {
         if !self.spec.wants(slot) {
             let is_next = self.leaving() == Some(slot);
             return is_next.then(|| {
@@ -200,7 +203,7 @@ impl Look<'_, '_, '_> {
         wait.map_or_else(String::new, |it| format!(", and waits for {it}"))
     }
 
-    fn at_rest(&self) -> Finding {
+    fn steady_state(&self) -> Finding {
         let primaries = self.ledger.leads.values().filter_map(|lead| lead.primary);
         let primaries = primaries.filter(|slot| self.spec.wants(*slot));
         let primaries = primaries.map(|slot| format!("{} is the primary", self.spec.member(slot)));

@@ -1,30 +1,30 @@
-//! Plans at work: which steps begin, and when one is done. A step only says what its member is to
-//! run; `keeping.rs` sees to it.
+//! Executes plans: decides when steps start and complete. A step only sets a member's desired
+//! tasks, and `tasks.rs` acts on them.
 
-use crate::ledger::{LeftOut, Member, Record, RunState, Stage, Step, Version};
-use crate::look::Look;
+use crate::ledger::{LeftOut, Member, RunState, Stage, Step, TaskRecord, Version};
 use crate::plans::{Gate, Phase, Plan, Role, Strategy, UPDATE};
+use crate::reconcile::ReconcilePass;
 use crate::spec::Goal;
 
-/// What the step of a member waits for before it begins.
-enum Obstacle {
-    /// Its step of this plan.
+/// What blocks a member's step from starting.
+enum Blocker {
+    /// The member's current step in the named plan.
     Step(String),
     Start,
-    /// The member in this slot.
-    Away(u32),
+    /// The member in this slot is down.
+    MemberDown(u32),
 }
 
-impl Look<'_, '_, '_> {
-    pub(crate) fn tend_plans(&mut self) {
+impl ReconcilePass<'_, '_, '_> {
+    pub(crate) fn reconcile_plans(&mut self) {
         for plan in self.plans {
-            if self.ledger.run(&plan.name).is_under_way() {
-                self.tend_plan(plan);
+            if self.ledger.run(&plan.name).is_in_progress() {
+                self.reconcile_plan(plan);
             }
         }
     }
 
-    fn tend_plan(&mut self, plan: &Plan) {
+    fn reconcile_plan(&mut self, plan: &Plan) {
         let mut own = Vec::new();
         for (slot, member) in &mut self.ledger.members {
             if member.stage.plan() == Some(&plan.name) && self.spec.wants(*slot) {
@@ -35,8 +35,8 @@ impl Look<'_, '_, '_> {
         let mut is_complete = true;
         for phase in &plan.phases {
             let is_due = is_complete || plan.strategy == Strategy::Parallel;
-            let has_ended = self.tend_phase(plan, phase, is_due);
-            if has_ended && is_due && plan.is_by_hand() {
+            let has_ended = self.reconcile_phase(plan, phase, is_due);
+            if has_ended && is_due && plan.is_manual() {
                 self.ledger.run(&plan.name).progress(phase).has_ended = true;
             }
             is_complete &= has_ended;
@@ -53,28 +53,29 @@ impl Look<'_, '_, '_> {
                 None => {}
             }
         }
-        self.ledger.run(&plan.name).turn_to(RunState::Complete);
+        self.ledger.run(&plan.name).reset_to(RunState::Complete);
     }
 
-    /// Why a plan that is complete has not given a member all that it is to run.
+    /// Why a completed plan did not fully deploy a member.
     fn left_out(&self, plan: &Plan, slot: u32) -> Option<LeftOut> {
         let member = self.ledger.members.get(&slot)?;
-        let is_meant = |it: &&Phase| !it.promote && self.ledger.is_meant(self.spec, it, slot);
-        let mut phases = plan.phases.iter().filter(is_meant).peekable();
+        let is_targeted =
+            |it: &&Phase| !it.promote && self.ledger.phase_targets(self.spec, it, slot);
+        let mut phases = plan.phases.iter().filter(is_targeted).peekable();
         if phases.peek().is_none() {
             let has_begun = member.tasks.values().any(|it| it.wanted.is_some());
             return (!has_begun).then_some(LeftOut::Unnamed);
         }
-        let has_begun = |it: &Record| it.wanted.is_some() || it.reached.is_some();
+        let has_begun = |it: &TaskRecord| it.wanted.is_some() || it.reached.is_some();
         let mut tasks = phases.flat_map(|phase| &phase.tasks);
         let is_skipped = self.ledger.runs.get(&plan.name)?.skipped.contains(&slot);
         (is_skipped && !tasks.all(|name| member.tasks.get(name).is_some_and(has_begun)))
             .then_some(LeftOut::Skipped)
     }
 
-    /// Carries on the steps of a phase, and begins others where it is due. Returns whether it is
+    /// Advances a phase's steps, and starts more if `is_due`. Returns whether the phase is
     /// complete.
-    fn tend_phase(&mut self, plan: &Plan, phase: &Phase, is_due: bool) -> bool {
+    fn reconcile_phase(&mut self, plan: &Plan, phase: &Phase, is_due: bool) -> bool {
         if self.ledger.run(&plan.name).progress(phase).has_ended {
             return true;
         }
@@ -84,13 +85,13 @@ impl Look<'_, '_, '_> {
                 member.step = None;
             }
         }
-        let (mut under_way, mut open) = (0, Vec::new());
+        let (mut in_progress, mut open) = (0, Vec::new());
         for slot in steps.iter().copied() {
             let Some(member) = self.ledger.members.get(&slot) else {
                 continue;
             };
             if member.is_in(plan, phase) {
-                under_way += usize::from(!self.carry_on(plan, phase, slot));
+                in_progress += usize::from(!self.advance_step(plan, phase, slot));
             } else if plan.renews(phase) && self.has_nothing_to_do(phase, member) {
                 let run = self.ledger.run(&plan.name);
                 run.progress(phase).done.insert(slot);
@@ -99,7 +100,7 @@ impl Look<'_, '_, '_> {
             }
         }
         open.sort_by_cached_key(|slot| self.rank(*slot));
-        let is_undecided = phase.promote && self.undecided.contains(phase.group.as_str());
+        let is_undecided = phase.promote && self.gated_failovers.contains(phase.group.as_str());
         let lacks_primary = !phase.promote && self.ledger.lacks_primary(self.spec, &phase.group);
         let run = self.ledger.run(&plan.name);
         let may_begin = !run.is_paused && !lacks_primary;
@@ -112,28 +113,28 @@ impl Look<'_, '_, '_> {
             let progress = self.ledger.run(&plan.name).progress(phase);
             let has_gate = |gate| gate == Gate::Before || progress.has_begun;
             if phase.gate.is_some_and(has_gate) && !progress.is_gate_open {
-                progress.is_at_gate = under_way == 0;
+                progress.is_at_gate = in_progress == 0;
                 break;
             }
-            if is_serial && under_way > 0 {
+            if is_serial && in_progress > 0 {
                 break;
             }
-            if let Some(obstacle) = self.obstacle(plan, phase, slot) {
-                self.wait_for(obstacle, plan, phase, slot);
+            if let Some(blocker) = self.blocker(plan, phase, slot) {
+                self.wait_for(blocker, plan, phase, slot);
                 match is_serial {
                     true => break,
                     false => continue,
                 }
             }
             if let Some(member) = self.ledger.members.get_mut(&slot) {
-                member.step = Some(Step::of(plan, phase));
+                member.step = Some(Step::new(plan, phase));
             }
             left -= 1;
-            under_way += usize::from(!self.carry_on(plan, phase, slot));
+            in_progress += usize::from(!self.advance_step(plan, phase, slot));
         }
-        // Who is meant by a role is not known without a primary.
+        // A role cannot be resolved without a primary.
         let is_unknown = lacks_primary && phase.role.is_some();
-        left + under_way == 0 && !is_undecided && !is_unknown
+        left + in_progress == 0 && !is_undecided && !is_unknown
     }
 
     fn has_nothing_to_do(&self, phase: &Phase, member: &Member) -> bool {
@@ -146,44 +147,44 @@ impl Look<'_, '_, '_> {
         })
     }
 
-    /// Those that are down come first, since nothing is lost by it, and of these the primary,
-    /// without which no follower starts. Of those that are up it is the last.
+    /// Orders steps. Members that are down go first, since that costs no availability, starting
+    /// with the primary, which followers need. Among those that are up, the primary goes last.
     fn rank(&self, slot: u32) -> (bool, bool, u32) {
         let is_up = self.ledger.members.get(&slot).is_some_and(Member::is_up);
         let is_primary = self.ledger.role(self.spec, slot) == Some(Role::Primary);
         (is_up, is_up == is_primary, slot)
     }
 
-    fn obstacle(&self, plan: &Plan, phase: &Phase, slot: u32) -> Option<Obstacle> {
+    fn blocker(&self, plan: &Plan, phase: &Phase, slot: u32) -> Option<Blocker> {
         let member = self.ledger.members.get(&slot)?;
         if let Some(step) = &member.step {
-            return Some(Obstacle::Step(step.plan.clone()));
+            return Some(Blocker::Step(step.plan.clone()));
         }
-        if member.hold.is_some() || plan.is_by_hand() && member.stage != Stage::Deployed {
-            return Some(Obstacle::Start);
+        if member.hold.is_some() || plan.is_manual() && member.stage != Stage::Deployed {
+            return Some(Blocker::Start);
         }
         if plan.name != UPDATE || phase.strategy == Strategy::Parallel || !member.is_up() {
             return None;
         }
-        // One at a time means that none of its group is away beside it, for whatever reason. A new
-        // one was never there.
+        // A serial update requires that no other member of the group is down, for any reason. New
+        // members do not count.
         let skipped = &self.ledger.runs.get(UPDATE)?.skipped;
         let mut members = self.ledger.members.range(self.spec.slots(&phase.group));
         let (other, _) = members.find(|(slot, it)| {
             let is_updated = it.step.as_ref().is_some_and(|step| step.plan == UPDATE);
             it.stage != Stage::New && !skipped.contains(slot) && (is_updated || !it.is_up())
         })?;
-        Some(Obstacle::Away(*other))
+        Some(Blocker::MemberDown(*other))
     }
 
-    /// Says what a step waits for. Where that is a member whose version does not work, its own step
-    /// may begin out of turn: a revert would wait for ever.
-    fn wait_for(&mut self, obstacle: Obstacle, plan: &Plan, phase: &Phase, slot: u32) {
-        let obstacle = match obstacle {
-            Obstacle::Step(plan) => format!("its step of {plan}"),
-            Obstacle::Start => "its start".to_owned(),
-            Obstacle::Away(other) => {
-                let is_broken = |it: &Member| it.tasks.values().any(Record::is_broken);
+    /// Records what a step waits for. If that is a member with a broken version, its own step may
+    /// start out of order, or a revert would wait forever.
+    fn wait_for(&mut self, blocker: Blocker, plan: &Plan, phase: &Phase, slot: u32) {
+        let blocker = match blocker {
+            Blocker::Step(plan) => format!("its step of {plan}"),
+            Blocker::Start => "its start".to_owned(),
+            Blocker::MemberDown(other) => {
+                let is_broken = |it: &Member| it.tasks.values().any(TaskRecord::is_broken);
                 if self.ledger.members.get(&other).is_some_and(is_broken) {
                     self.urgent.insert(other);
                 }
@@ -191,12 +192,12 @@ impl Look<'_, '_, '_> {
             }
         };
         let (phase, member) = (&phase.name, self.spec.member(slot));
-        let what = || format!("phase {phase}: {member} is next, and waits for {obstacle}");
-        self.obstacles.entry(plan.name.clone()).or_insert_with(what);
+        let what = || format!("phase {phase}: {member} is next, and waits for {blocker}");
+        self.blockers.entry(plan.name.clone()).or_insert_with(what);
     }
 
-    /// Takes the step of a member as far as it goes now; returns whether it is done.
-    fn carry_on(&mut self, plan: &Plan, phase: &Phase, slot: u32) -> bool {
+    /// Advances a member's step as far as possible. Returns whether it is complete.
+    fn advance_step(&mut self, plan: &Plan, phase: &Phase, slot: u32) -> bool {
         let (generation, epoch) = (self.ledger.generation, self.ledger.epoch(&phase.group));
         self.ledger.run(&plan.name).progress(phase).has_begun = true;
         let Some(member) = self.ledger.members.get_mut(&slot) else {
@@ -218,8 +219,8 @@ impl Look<'_, '_, '_> {
             }
             let has_reached = match task.goal {
                 Goal::Running if !renews => {
-                    let told = record.launched.as_ref().map(|it| it.epoch);
-                    record.is_proved() && told == Some(epoch)
+                    let launched_epoch = record.launched.as_ref().map(|it| it.epoch);
+                    record.is_stable() && launched_epoch == Some(epoch)
                 }
                 Goal::Finish if !renews => {
                     step.has_succeeded && step.awaited.as_ref() == Some(&task.name)
@@ -229,7 +230,7 @@ impl Look<'_, '_, '_> {
             if !has_reached {
                 return false;
             }
-            step.pass(task);
+            step.advance(task);
         }
         member.step = None;
         let run = self.ledger.run(&plan.name);

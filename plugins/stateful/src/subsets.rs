@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use crate::look::Look;
+use crate::reconcile::ReconcilePass;
 use crate::spec::Group;
 
 /// The key from which the kernel reads a workload's subsets.
@@ -20,7 +20,7 @@ struct Subset {
     includes_unready: bool,
 }
 
-impl Look<'_, '_, '_> {
+impl ReconcilePass<'_, '_, '_> {
     /// If labels collide, a member wins over a primary, and a primary over a group.
     pub(crate) fn publish_subsets(&mut self) {
         let spec = self.spec;

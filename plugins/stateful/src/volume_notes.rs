@@ -8,8 +8,8 @@
 
 use kelson_sdk::Work;
 
-use crate::ledger::{Lead, Ledger, Member, Stage};
-use crate::look::Look;
+use crate::ledger::{Ledger, Member, PrimaryState, Stage};
+use crate::reconcile::ReconcilePass;
 
 const NOTE: &str = "kelson.volume-note/";
 
@@ -50,7 +50,7 @@ pub(crate) fn record(work: &mut Work<'_, '_>, ledger: &Ledger) {
     }
 }
 
-impl Look<'_, '_, '_> {
+impl ReconcilePass<'_, '_, '_> {
     /// Makes the marked members of a new Stateful its primaries.
     pub(crate) fn restore_primaries(&mut self) {
         if !self.ledger.members.is_empty() {
@@ -62,12 +62,12 @@ impl Look<'_, '_, '_> {
                 && group.name == name
                 && group.primary.is_some()
                 && self.spec.wants(slot)
-                && self.homes.contains_key(&slot)
+                && self.volume_nodes.contains_key(&slot)
             {
-                self.ledger.leads.entry(name).or_insert(Lead {
+                self.ledger.leads.entry(name).or_insert(PrimaryState {
                     primary: Some(slot),
                     epoch: 1,
-                    ..Lead::default()
+                    ..PrimaryState::default()
                 });
             }
         }

@@ -1,4 +1,4 @@
-//! Diff: where what is differs from what git asks, field by field.
+//! Compares desired and observed objects field by field.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -10,31 +10,30 @@ use kelson_model::spec::Spec;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use crate::hook_stamp;
 use crate::manifest::{Kinds, LoadedObject, Spans, pointer_join as join};
 use crate::observed::ObservedObject;
-use crate::stamp;
 
-/// One field that differs; at least one of the two values is there.
+/// A field that differs. At least one of the two values is present.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Difference {
-    /// A JSON pointer into the document: `/spec/instances`. What stands in a list only here or only
-    /// there has its place there.
+    /// A JSON pointer into the document: `/spec/instances`. A list element that exists on one side
+    /// only has its index on that side.
     pub path: String,
-    /// The same for people, with the names of a list's elements in place of their numbers:
-    /// `spec.ports[http].port`.
+    /// The path for display, with element names instead of indices: `spec.ports[http].port`.
     pub at: String,
-    /// What git asks; absent where git does not have the field.
+    /// The value in git, if git has the field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub desired: Option<Value>,
-    /// What is; absent where the field is not there.
+    /// The live value, if the field exists.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub live: Option<Value>,
 }
 
 impl Difference {
-    /// As a field of a drift report, with who set it where the report names somebody else: `added`
-    /// is what somebody added to what git asks, `removed` what somebody took away.
+    /// Converts to a field of a drift report. `added` and `removed` are relative to git.
+    /// `changed_by` is set if the field's author differs from the report's.
     pub fn as_drift(&self, changed_by: Option<Principal>) -> FieldDrift {
         let op = match (&self.desired, &self.live) {
             (Some(_), None) => "removed",
@@ -51,38 +50,38 @@ impl Difference {
     }
 }
 
-/// What git asks of an object that is there: its manifest, with the fields that it ignores as they
-/// were accepted, and with its stamp where it is a hook.
-pub fn as_kept<'a>(
+/// The desired state of an existing object: its manifest, with the accepted values of its ignored
+/// fields and, for a hook, its current stamp.
+pub fn with_preserved_fields<'a>(
     desired: &'a DesiredObject,
     observed: &ObservedObject,
 ) -> Cow<'a, DesiredObject> {
     let lifecycle = &desired.lifecycle;
     let mut kept = Cow::Borrowed(desired);
     if !lifecycle.ignore.is_empty() {
-        kept.to_mut().spec = lifecycle.keeping_ignored(&desired.spec, observed.accepted_spec());
+        kept.to_mut().spec = lifecycle.preserve_ignored(&desired.spec, observed.accepted_spec());
     }
     if lifecycle.hook.is_some() {
-        stamp::keep(kept.to_mut(), observed);
+        hook_stamp::preserve(kept.to_mut(), observed);
     }
     kept
 }
 
-/// Compares what git asks of an object with what is: labels, lifecycle and specification. What was
-/// set by hand is brought into normal form first, as git's word is, so that another spelling is no
-/// difference; nor is what [`as_kept`] keeps. Equal objects give nothing.
+/// Compares the labels, lifecycle and specification of a desired and an observed object. Manual
+/// changes are normalized first, as manifests are, so equivalent spellings compare equal. Fields
+/// that [`with_preserved_fields`] preserves never differ.
 pub fn diff(
     desired: &DesiredObject,
     observed: &ObservedObject,
     kinds: Option<&Kinds>,
 ) -> Vec<Difference> {
-    let desired = as_kept(desired, observed);
+    let desired = with_preserved_fields(desired, observed);
     let (mut wanted, mut live) = (desired.spec.clone(), observed.spec.clone());
     if observed.by_hand.is_some() && wanted != live {
-        live = normal(observed, &live, kinds);
-        // An owner spells its field as it likes.
+        live = normalized(observed, &live, kinds);
+        // The owner of an ignored field may have set a value that is not normalized.
         if !desired.lifecycle.ignore.is_empty() {
-            wanted = normal(observed, &wanted, kinds);
+            wanted = normalized(observed, &wanted, kinds);
         }
     }
     let is_same = wanted == live
@@ -93,7 +92,7 @@ pub fn diff(
     }
     let mut found = Vec::new();
     compare(
-        &Place::default(),
+        &FieldPath::default(),
         &content(&desired.labels, &desired.lifecycle, &wanted),
         &content(&observed.labels, &observed.lifecycle, &live),
         &mut found,
@@ -101,38 +100,38 @@ pub fn diff(
     found
 }
 
-/// Compares what was accepted from git with what is: what was changed by hand and means something
-/// else now.
-pub fn diff_by_hand(observed: &ObservedObject, kinds: Option<&Kinds>) -> Vec<Difference> {
+/// Compares the specification accepted from git with the live one, and returns the manual changes
+/// that remain after normalization.
+pub fn diff_manual_changes(observed: &ObservedObject, kinds: Option<&Kinds>) -> Vec<Difference> {
     let Some(by_hand) = &observed.by_hand else {
         return Vec::new();
     };
-    let accepted = normal(observed, &by_hand.accepted, kinds);
-    let live = normal(observed, &observed.spec, kinds);
+    let accepted = normalized(observed, &by_hand.accepted, kinds);
+    let live = normalized(observed, &observed.spec, kinds);
     if accepted == live {
         return Vec::new();
     }
     let mut found = Vec::new();
-    let place = Place::default().field("spec");
+    let place = FieldPath::default().field("spec");
     compare(&place, &accepted.value(), &live.value(), &mut found);
     found
 }
 
-/// A specification in the normal form of its kind; as it is where that does not take it.
-pub(crate) fn normal(observed: &ObservedObject, spec: &Spec, kinds: Option<&Kinds>) -> Spec {
-    let normal = |kinds: &Kinds| kinds.normalise(&observed.key.kind, &spec.value()).ok();
+/// Normalizes a specification, or returns it unchanged if its schema rejects it.
+pub(crate) fn normalized(observed: &ObservedObject, spec: &Spec, kinds: Option<&Kinds>) -> Spec {
+    let normalized = |kinds: &Kinds| kinds.normalise(&observed.key.kind, &spec.value()).ok();
     kinds
-        .and_then(normal)
+        .and_then(normalized)
         .map_or_else(|| spec.clone(), Spec::from)
 }
 
-/// The fields that a manifest spells out, each with its value: what a person reads of an object
-/// that is new.
-pub(crate) fn written(object: &LoadedObject) -> Vec<Difference> {
+/// The fields that a manifest sets explicitly, with their values. A plan shows these for a new
+/// object.
+pub(crate) fn explicit_fields(object: &LoadedObject) -> Vec<Difference> {
     let desired = &object.desired;
     let mut found = Vec::new();
-    spell_out(
-        &Place::default(),
+    collect_explicit(
+        &FieldPath::default(),
         &content(&desired.labels, &desired.lifecycle, &desired.spec),
         &object.spans,
         &mut found,
@@ -145,14 +144,14 @@ fn content(labels: &BTreeMap<String, String>, lifecycle: &Lifecycle, spec: &Spec
     json!({"metadata": {"labels": labels, "lifecycle": lifecycle}, "spec": spec})
 }
 
-/// Where a value stands: as a pointer, and as people write it.
+/// The path of a value, as a JSON pointer and in display form.
 #[derive(Debug, Clone, Default)]
-struct Place {
+struct FieldPath {
     path: String,
     at: String,
 }
 
-impl Place {
+impl FieldPath {
     fn field(&self, name: &str) -> Self {
         let dot = if self.at.is_empty() { "" } else { "." };
         Self {
@@ -179,10 +178,10 @@ impl Place {
     }
 }
 
-/// The fields by which the elements of a list are told apart, where each has one of its own.
-const KEYS: [&str; 2] = ["name", "path"];
+/// Fields that identify list elements, provided that each element has a unique value.
+const LIST_KEYS: [&str; 2] = ["name", "path"];
 
-fn compare(place: &Place, desired: &Value, live: &Value, found: &mut Vec<Difference>) {
+fn compare(place: &FieldPath, desired: &Value, live: &Value, found: &mut Vec<Difference>) {
     match (desired, live) {
         (desired, live) if desired == live => {}
         (Value::Object(desired), Value::Object(live)) => {
@@ -198,12 +197,12 @@ fn compare(place: &Place, desired: &Value, live: &Value, found: &mut Vec<Differe
                 }
             }
         }
-        (Value::Array(wanted), Value::Array(there)) => {
+        (Value::Array(wanted), Value::Array(actual)) => {
             let before = found.len();
-            let named = |key| keyed(wanted, key).zip(keyed(there, key));
-            match KEYS.into_iter().find_map(named) {
-                Some((wanted, there)) => compare_keyed(place, &wanted, &there, found),
-                None => compare_in_order(place, wanted, there, found),
+            let named = |key| keyed(wanted, key).zip(keyed(actual, key));
+            match LIST_KEYS.into_iter().find_map(named) {
+                Some((wanted, actual)) => compare_keyed(place, &wanted, &actual, found),
+                None => compare_in_order(place, wanted, actual, found),
             }
             // The same elements in another order.
             if found.len() == before {
@@ -214,8 +213,8 @@ fn compare(place: &Place, desired: &Value, live: &Value, found: &mut Vec<Differe
     }
 }
 
-/// The elements of a list by their names, each with its number; `None` where they have none, or
-/// share one.
+/// Maps the name of each list element to its index and value. Returns `None` if a name is missing
+/// or duplicated.
 fn keyed<'v>(list: &'v [Value], key: &str) -> Option<BTreeMap<&'v str, (usize, &'v Value)>> {
     let mut names = BTreeMap::new();
     for (index, item) in list.iter().enumerate() {
@@ -228,12 +227,12 @@ fn keyed<'v>(list: &'v [Value], key: &str) -> Option<BTreeMap<&'v str, (usize, &
 }
 
 fn compare_keyed(
-    place: &Place,
+    place: &FieldPath,
     desired: &BTreeMap<&str, (usize, &Value)>,
     live: &BTreeMap<&str, (usize, &Value)>,
     found: &mut Vec<Difference>,
 ) {
-    // What has another name at the same place was renamed.
+    // An element with a different name at the same index counts as renamed.
     let mut left: BTreeMap<usize, (&str, &Value)> = live
         .iter()
         .filter(|(name, _)| !desired.contains_key(*name))
@@ -254,7 +253,12 @@ fn compare_keyed(
     }
 }
 
-fn compare_in_order(place: &Place, desired: &[Value], live: &[Value], found: &mut Vec<Difference>) {
+fn compare_in_order(
+    place: &FieldPath,
+    desired: &[Value],
+    live: &[Value],
+    found: &mut Vec<Difference>,
+) {
     for (index, (value, other)) in desired.iter().zip(live).enumerate() {
         compare(&place.item(index, None), value, other, found);
     }
@@ -266,18 +270,18 @@ fn compare_in_order(place: &Place, desired: &[Value], live: &[Value], found: &mu
     }
 }
 
-fn spell_out(place: &Place, value: &Value, spans: &Spans, found: &mut Vec<Difference>) {
-    if !spans.is_written(&place.path) && !place.path.ends_with("/run/imageDigest") {
+fn collect_explicit(place: &FieldPath, value: &Value, spans: &Spans, found: &mut Vec<Difference>) {
+    if !spans.is_explicit(&place.path) && !place.path.ends_with("/run/imageDigest") {
         return;
     }
     match value {
         Value::Object(fields) if !fields.is_empty() => {
             for (name, value) in fields {
-                spell_out(&place.field(name), value, spans, found);
+                collect_explicit(&place.field(name), value, spans, found);
             }
         }
         Value::Array(items) if items.iter().any(Value::is_object) => {
-            let names: BTreeMap<usize, &str> = KEYS
+            let names: BTreeMap<usize, &str> = LIST_KEYS
                 .into_iter()
                 .find_map(|key| keyed(items, key))
                 .into_iter()
@@ -286,7 +290,7 @@ fn spell_out(place: &Place, value: &Value, spans: &Spans, found: &mut Vec<Differ
                 .collect();
             for (index, value) in items.iter().enumerate() {
                 let name = names.get(&index).copied();
-                spell_out(&place.item(index, name), value, spans, found);
+                collect_explicit(&place.item(index, name), value, spans, found);
             }
         }
         value => found.push(place.difference(Some(value), None)),
@@ -299,7 +303,7 @@ mod tests {
 
     fn found(desired: &Value, live: &Value) -> Vec<(String, String)> {
         let mut found = Vec::new();
-        compare(&Place::default(), desired, live, &mut found);
+        compare(&FieldPath::default(), desired, live, &mut found);
         let told = |it: Difference| {
             let value = |value: Option<Value>| value.map_or("-".to_owned(), |it| it.to_string());
             (
@@ -311,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn elements_with_names_are_compared_by_name_wherever_they_stand() {
+    fn named_elements_are_matched_by_name_at_any_index() {
         let desired = json!({"ports": [{"name": "admin"}, {"name": "http", "port": 81}]});
         let live = json!({"ports": [{"name": "http", "port": 80}, {"name": "old"}]});
         assert_eq!(
@@ -334,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn another_order_is_a_difference() {
+    fn reordering_is_a_difference() {
         let (one, two) = (
             json!([{"name": "a"}, {"name": "b"}]),
             json!([{"name": "b"}, {"name": "a"}]),

@@ -11,6 +11,7 @@
 
 pub mod diff;
 pub mod drift;
+mod hook_stamp;
 pub mod manifest;
 pub mod observed;
 mod order;
@@ -18,6 +19,5 @@ pub mod pinning;
 pub mod plan;
 pub mod render;
 pub mod review;
-mod stamp;
 pub mod template;
 pub mod window;

@@ -1,9 +1,9 @@
-//! What the kernel reports, as much of it as plan and drift look at.
+//! The subset of the kernel's state that planning and drift detection read.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use kelson_model::drift::ByHand;
+use kelson_model::drift::ManualChanges;
 use kelson_model::id::{AgentId, Digest, Revision, TaskId};
 use kelson_model::object::{DesiredObject, Health, Lifecycle, ObjectKey, Origin};
 use kelson_model::principal::Principal;
@@ -12,16 +12,15 @@ use kelson_model::task::{CheckState, Exit, StopReason, TaskState};
 use kelson_model::time::WallTime;
 use serde::Deserialize;
 
-/// The kernel's objects. A clone costs nothing, and what has changed since is found at the cost of
-/// that.
+/// The kernel's objects, in a persistent map: cloning is O(1), and diffing against a clone costs
+/// O(changes).
 pub type Observed = imbl::OrdMap<ObjectKey, ObservedObject>;
 
-/// One object as the kernel keeps it. Read from the kernel's rows; fields that are not known here
-/// are left aside.
+/// An object as stored by the kernel. Unknown fields in the kernel's rows are ignored.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ObservedObject {
-    /// What names it.
+    /// The object's key.
     pub key: ObjectKey,
     /// `metadata.labels`.
     #[serde(default)]
@@ -29,15 +28,15 @@ pub struct ObservedObject {
     /// `metadata.lifecycle`.
     #[serde(default)]
     pub lifecycle: Lifecycle,
-    /// The specification as it is now, changes by hand included.
+    /// The live specification, including manual changes.
     pub spec: Spec,
-    /// Grows with each change of the wish.
+    /// Increases with each change of the desired state.
     #[serde(default)]
     pub generation: u64,
-    /// The one that its scheduler has declared good; 0: none.
+    /// The generation that the scheduler has declared good, or 0.
     #[serde(default)]
     pub good_generation: u64,
-    /// Where it stood in the commit that it was last accepted from.
+    /// Its position in the commit that it was last accepted from.
     #[serde(default)]
     pub origin: Option<Origin>,
     /// The revision that it was last accepted from.
@@ -46,28 +45,28 @@ pub struct ObservedObject {
     /// The source that owns it; absent: the only source.
     #[serde(default)]
     pub source: Option<String>,
-    /// What was changed by hand since git's word was accepted; absent: nothing.
+    /// Manual changes since the object was last accepted from git.
     #[serde(default)]
-    pub by_hand: Option<Arc<ByHand>>,
-    /// Names the specification as git had it written, where that is known.
+    pub by_hand: Option<Arc<ManualChanges>>,
+    /// The digest of the specification as written in git, if known.
     #[serde(default)]
     pub written: Option<Digest>,
-    /// Who changed it last.
+    /// The author of the last change.
     #[serde(default)]
     pub changed_by: Option<Principal>,
     /// Whether the newest generation was rolled back and is not tried again until git changes it.
     #[serde(default)]
     pub quarantined: bool,
-    /// Whether the kernel does not know what git asked for when the object was last accepted.
+    /// Whether the kernel has no record of what git specified when the object was last accepted.
     #[serde(default)]
     pub is_word_unknown: bool,
-    /// Whether volumes are left under the name of its `movedFrom`: it was not renamed, then.
+    /// Whether volumes remain under its `movedFrom` name, which means that it was not renamed.
     #[serde(default)]
     pub has_left_volumes: bool,
     /// The image digests of its retained generations, by the fingerprints of their uses.
     #[serde(default)]
     pub image_pins: BTreeMap<Digest, Digest>,
-    /// How well it does.
+    /// The object's health.
     #[serde(default)]
     pub health: Health,
 }
@@ -96,7 +95,7 @@ impl ObservedObject {
         }
     }
 
-    /// The specification that was accepted from git, whatever was changed by hand since.
+    /// The specification accepted from git, without later manual changes.
     pub fn accepted_spec(&self) -> &Spec {
         match &self.by_hand {
             Some(by_hand) => &by_hand.accepted,
@@ -104,7 +103,7 @@ impl ObservedObject {
         }
     }
 
-    /// The object as git's word for it was accepted.
+    /// The object as it was accepted from git.
     pub fn as_accepted(&self) -> DesiredObject {
         DesiredObject {
             key: self.key.clone(),
@@ -121,35 +120,35 @@ impl ObservedObject {
     }
 }
 
-/// One task as the kernel keeps it.
+/// A task as stored by the kernel.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ObservedTask {
-    /// The task.
+    /// The task's ID.
     pub id: TaskId,
-    /// Whose task it is.
+    /// The workload that owns it.
     pub workload: ObjectKey,
-    /// Which of the workload's places it takes.
+    /// Its slot in the workload.
     #[serde(default)]
     pub slot: u32,
-    /// Where it stands.
+    /// Its lifecycle state.
     pub state: TaskState,
-    /// What its health check says.
+    /// The result of its health check.
     #[serde(default)]
     pub health: CheckState,
     /// The agent that it runs on.
     #[serde(default)]
     pub agent: Option<AgentId>,
-    /// How it ended.
+    /// Its exit status.
     #[serde(default)]
     pub exit: Option<Exit>,
-    /// Why it was asked to end.
+    /// Why it was asked to stop.
     #[serde(default)]
     pub stop_reason: Option<StopReason>,
-    /// Who asked for its end, where a person did.
+    /// The user who stopped it, if any.
     #[serde(default)]
     pub stopped_by: Option<Principal>,
-    /// When it ended.
+    /// When it terminated.
     #[serde(default)]
     pub ended_at: Option<WallTime>,
 }

@@ -1,32 +1,32 @@
-//! The order of a release, as far as manifests alone say it.
+//! Orders the changes of a release by the waves, hooks and dependencies in its manifests.
 
 use std::fmt;
 
 use kelson_model::lifecycle::{Hook, Lifecycle};
 
-/// When the change of an object has its turn: after those of every lower rank.
+/// The position of a change in a release. All lower ranks are applied first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Rank {
     /// In a wave, whose hooks come first.
-    Wave(i32, Part),
-    /// Behind all waves; such hooks have waves among themselves.
+    Wave(i32, WavePhase),
+    /// After all waves. These hooks are ordered by their own waves.
     After(i32),
     /// Nothing waits for it.
     OnFailure,
 }
 
-/// The parts of a wave, in their order.
+/// The phases of a wave, in order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Part {
+pub(crate) enum WavePhase {
     Hooks,
     Objects,
 }
 
 impl Rank {
-    pub(crate) fn of(lifecycle: &Lifecycle) -> Self {
+    pub(crate) fn from_lifecycle(lifecycle: &Lifecycle) -> Self {
         match lifecycle.hook {
-            None => Self::Wave(lifecycle.wave, Part::Objects),
-            Some(Hook::Before) => Self::Wave(lifecycle.wave, Part::Hooks),
+            None => Self::Wave(lifecycle.wave, WavePhase::Objects),
+            Some(Hook::Before) => Self::Wave(lifecycle.wave, WavePhase::Hooks),
             Some(Hook::After) => Self::After(lifecycle.wave),
             Some(Hook::OnFailure) => Self::OnFailure,
         }
@@ -36,21 +36,21 @@ impl Rank {
 impl fmt::Display for Rank {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Wave(wave, Part::Objects) => write!(out, "wave {wave}"),
-            Self::Wave(wave, Part::Hooks) => write!(out, "hook before wave {wave}"),
+            Self::Wave(wave, WavePhase::Objects) => write!(out, "wave {wave}"),
+            Self::Wave(wave, WavePhase::Hooks) => write!(out, "hook before wave {wave}"),
             Self::After(_) => out.write_str("hook after all waves"),
             Self::OnFailure => out.write_str("hook on failure"),
         }
     }
 }
 
-/// Whether a lifecycle says anything about order.
+/// Whether a lifecycle sets a wave, a dependency or a hook.
 pub(crate) fn is_ordered(lifecycle: &Lifecycle) -> bool {
     lifecycle.wave != 0 || !lifecycle.depends_on.is_empty() || lifecycle.hook.is_some()
 }
 
-/// How long the longest way is that begins at each node, where `edges` has for each the nodes that
-/// it leads to; `None` for those from which a circle is reached. Linear, and without recursion.
+/// The length of the longest path from each node of the adjacency list `edges`, or `None` for nodes
+/// that reach a cycle. Runs in linear time, without recursion.
 pub(crate) fn depths(edges: &[Vec<usize>]) -> Vec<Option<usize>> {
     let mut open: Vec<usize> = edges.iter().map(Vec::len).collect();
     let mut back: Vec<Vec<usize>> = vec![Vec::new(); edges.len()];

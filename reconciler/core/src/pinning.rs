@@ -21,12 +21,14 @@ use kelson_model::spec::Spec;
 use serde_json::{Value, json};
 
 use self::hooks::{Pin, Release};
-use crate::diff::as_kept;
-use crate::manifest::{FRAMEWORK, Kinds, Loaded, LoadedObject, Objects, changed_keys, fault_at};
+use crate::diff::with_preserved_fields;
+use crate::hook_stamp;
+use crate::manifest::{
+    FRAMEWORK, Kinds, LoadedCommit, LoadedObject, Objects, changed_keys, diagnostic_at,
+};
 use crate::observed::{Observed, ObservedObject};
-use crate::stamp;
 
-/// What is known of registries and caches. No method waits.
+/// The known state of registries and caches. No method blocks.
 pub trait Downloads {
     /// The digest of a tag that `object` uses.
     fn digest(&mut self, object: &LoadedObject, query: &ImageQuery) -> Result<Digest, Delay>;
@@ -63,12 +65,12 @@ impl Pinning {
     /// downloads anything.
     pub fn update(
         &mut self,
-        loaded: &Loaded,
+        loaded: &LoadedCommit,
         observed: &Observed,
         kinds: &Kinds,
         downloads: &mut dyn Downloads,
-    ) -> Option<(Loaded, Vec<Fault>)> {
-        let dirty = self.take_in(&loaded.objects, observed, kinds);
+    ) -> Option<(LoadedCommit, Vec<Fault>)> {
+        let dirty = self.collect_dirty(&loaded.objects, observed, kinds);
         if self.relevant.is_empty() {
             return None;
         }
@@ -95,14 +97,14 @@ impl Pinning {
         }
         let is_partial = !loaded.faults.is_empty() || !loaded.waiting.is_empty();
         let pins = &self.pins;
-        let release = LazyCell::new(|| Release::of(pins, is_partial));
+        let release = LazyCell::new(|| Release::from_pins(pins, is_partial));
         let were_current = std::mem::take(&mut self.current_hooks);
         for mut hook in hooks {
             let (key, live) = (hook.desired.key.clone(), live_of(&hook));
             // A failure hook is always due, and should not depend on the registry.
             let is_current = hook.desired.lifecycle.hook == Some(Hook::OnFailure)
                 || !release.resolves_tags
-                    && (were_current.contains(&key) || !live.is_some_and(stamp::is_voided));
+                    && (were_current.contains(&key) || !live.is_some_and(hook_stamp::is_due));
             let (_, result) = pin(&mut hook, live, kinds, |hook, query, known| {
                 let own = known.filter(|_| is_current);
                 release.digest((&key.namespace, query.image.as_str()), own, || {
@@ -123,13 +125,17 @@ impl Pinning {
                 self.open.insert(key.clone());
             }
             if let Err((pointer, delay)) = result {
-                faults.extend(delay.is_failure.then(|| fault(&object, &pointer, &delay)));
+                faults.extend(
+                    delay
+                        .is_failure
+                        .then(|| download_error(&object, &pointer, &delay)),
+                );
                 delayed.insert(key.clone(), delay);
             }
             self.pinned.insert(Arc::new(object));
         }
         Some((
-            Loaded {
+            LoadedCommit {
                 objects: self.pinned.clone(),
                 delayed,
                 ..loaded.clone()
@@ -139,7 +145,7 @@ impl Pinning {
     }
 
     /// Returns the objects to pin again.
-    fn take_in(
+    fn collect_dirty(
         &mut self,
         wanted: &Objects,
         observed: &Observed,
@@ -184,14 +190,14 @@ fn may_download(object: &LoadedObject) -> bool {
 /// The name that an object had in its namespace.
 fn former(key: &ObjectKey, lifecycle: &Lifecycle) -> Option<ObjectKey> {
     lifecycle
-        .former(key)
+        .previous_key(key)
         .filter(|it| it.namespace == key.namespace)
 }
 
 /// The renamed objects that a rollback gives their old names back, by those names.
 fn renamed_back<'a>(
     observed: &'a Observed,
-    loaded: &Loaded,
+    loaded: &LoadedCommit,
 ) -> BTreeMap<ObjectKey, &'a ObservedObject> {
     let renamed = observed
         .values()
@@ -199,10 +205,10 @@ fn renamed_back<'a>(
     renamed.filter(|(_, it)| !loaded.wants(&it.key)).collect()
 }
 
-/// The specification that the kernel would put in force: ignored fields keep their values.
+/// The specification that the kernel would activate: ignored fields keep their values.
 fn effective(object: &LoadedObject, live: Option<&ObservedObject>) -> Spec {
     match live {
-        Some(live) => as_kept(&object.desired, live).spec.clone(),
+        Some(live) => with_preserved_fields(&object.desired, live).spec.clone(),
         None => object.desired.spec.clone(),
     }
 }
@@ -261,8 +267,8 @@ fn pin(
         });
     }
     object.desired.spec = spec.into();
-    let gravest = blocked.into_iter().min_by_key(|(_, it)| !it.is_failure);
-    (pins, gravest.map_or(Ok(()), Err))
+    let most_severe = blocked.into_iter().min_by_key(|(_, it)| !it.is_failure);
+    (pins, most_severe.map_or(Ok(()), Err))
 }
 
 /// Whether `after` has an image or an artifact that `before` lacks.
@@ -279,7 +285,7 @@ pub fn pinned_images(kind: &str, spec: &Spec, kinds: &Kinds) -> Vec<ImageQuery> 
     let spec = spec.value();
     let image = |program: &String| {
         let run = spec.pointer(&format!("{program}/run"))?;
-        let mut query = ImageQuery::of(run)?;
+        let mut query = ImageQuery::from_run(run)?;
         if let Some(Value::String(digest)) = run.get(IMAGE_DIGEST)
             && !query.image.contains('@')
         {
@@ -343,9 +349,9 @@ fn needs(kind: &str, spec: &Spec, kinds: &Kinds) -> Vec<(String, Value)> {
     all.flatten().collect()
 }
 
-fn fault(object: &LoadedObject, pointer: &str, delay: &Delay) -> Fault {
+fn download_error(object: &LoadedObject, pointer: &str, delay: &Delay) -> Fault {
     let hint = "the object stays as it is; the download is retried without a new commit";
-    fault_at(
+    diagnostic_at(
         object,
         &format!("/spec{pointer}"),
         Code::DownloadFailed,

@@ -1,4 +1,4 @@
-//! Tells a plan to people, as plain lines; colour is the business of who prints them.
+//! Renders plans and diagnostics as plain text lines. The caller adds color.
 
 use std::collections::BTreeMap;
 
@@ -7,37 +7,37 @@ use kelson_model::source::Fault;
 use serde_json::Value;
 use similar::{ChangeTag, TextDiff};
 
-use crate::plan::{FieldChange, Plan, Step, StepKind, Why};
+use crate::plan::{FieldChange, Plan, SkipReason, Step, StepKind};
 
-/// Longest value that is written out, in characters.
+/// Maximum length of a displayed value, in characters.
 const MAX_VALUE: usize = 48;
-/// What is shown of two long values before the place where they part.
-const LEAD: usize = 12;
-/// Texts of more lines are not compared line by line.
+/// Characters of context before the first difference of two long values.
+const LEADING_CONTEXT: usize = 12;
+/// Maximum number of lines for a line-by-line diff.
 const MAX_COMPARED: usize = 5_000;
-/// Lines shown of one changed text.
+/// Maximum number of lines shown per diff.
 const MAX_SHOWN: usize = 40;
-/// Longest line of a changed text, in characters.
+/// Maximum length of a diff line, in characters.
 const MAX_LINE: usize = 160;
-/// Behind a line that differs in nothing else.
-const NO_END: &str = " (no line break at the end)";
+/// Appended to a line that differs only in its final newline.
+const NO_NEWLINE_NOTE: &str = " (no line break at the end)";
 
-/// Texts of files by their digest (`sha256:…`), as many of them as are known: what changed in a
-/// file is shown, and not that its digest did.
-pub type Texts = BTreeMap<String, String>;
+/// The known file contents by digest (`sha256:…`), so that a plan can show a diff instead of two
+/// digests.
+pub type FileContents = BTreeMap<String, String>;
 
-/// What a line is about; a terminal may colour by it.
+/// The category of a line, which a terminal may use for color.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mark {
-    /// `+`: an object that will be made.
+    /// `+`: an object that will be created.
     Added,
     /// `~`: an object or field that will change.
     Changed,
     /// `-`: an object that will be removed.
     Removed,
-    /// `=`: an object that is left as it is, and why.
+    /// `=`: an object that is skipped, with the reason.
     Kept,
-    /// `!`: what waits for a person.
+    /// `!`: a hold that needs user action.
     Held,
 }
 
@@ -57,15 +57,15 @@ impl Mark {
 /// One line of a plan.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Line {
-    /// Its kind, as the sign at its beginning says.
+    /// The category, which matches the leading sign.
     pub mark: Mark,
     /// The whole line, its sign included.
     pub text: String,
 }
 
-/// The lines of a plan: the steps in their order, those of later wave by wave, then what is left as
-/// it is, then what is held.
-pub fn plan_lines(plan: &Plan, texts: &Texts) -> Vec<Line> {
+/// Renders a plan: the steps in order, the deferred steps by wave, the skipped objects, and the
+/// holds.
+pub fn plan_lines(plan: &Plan, texts: &FileContents) -> Vec<Line> {
     let mut lines = Vec::new();
     for step in &plan.steps {
         step_lines(step, texts, &mut lines);
@@ -95,7 +95,7 @@ pub fn plan_lines(plan: &Plan, texts: &Texts) -> Vec<Line> {
 pub fn summary(plan: &Plan) -> String {
     let count = |kind| plan.all_steps().filter(|step| step.kind == kind).count();
     let runs = plan.all_steps().filter(|step| step.is_run()).count();
-    let left = (plan.report.iter()).filter(|line| line.why != Why::WaitsForOthers);
+    let left = (plan.report.iter()).filter(|line| line.why != SkipReason::WaitsForOthers);
     let moved = count(StepKind::Move);
     let held = plan.steps.iter().filter(|step| step.held.is_some()).count();
     let parts: Vec<String> = [
@@ -121,8 +121,8 @@ pub fn summary(plan: &Plan) -> String {
     }
 }
 
-/// A place as the beginning of a line: `web.yaml:9:3: `; empty where no file is at fault.
-pub fn fault_place(file: &str, line: u32, column: u32) -> String {
+/// A line prefix such as `web.yaml:9:3: `. Empty if there is no file.
+pub fn location_prefix(file: &str, line: u32, column: u32) -> String {
     match (file.is_empty(), line) {
         (true, _) => String::new(),
         (false, 0) => format!("{file}: "),
@@ -130,20 +130,19 @@ pub fn fault_place(file: &str, line: u32, column: u32) -> String {
     }
 }
 
-/// The source line of a fault, and what stands below it.
+/// The source line of a diagnostic and its underline.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ShownSource {
-    /// The line, with … where it is cut on the left.
+pub struct SourceSnippet {
+    /// The line, prefixed with … if it is truncated on the left.
     pub line: String,
-    /// What stands before the mark, as wide as the line is there: tabs are kept, so that the mark
-    /// stands below its character wherever the terminal puts it.
+    /// Padding before the underline. Tabs are preserved, so that it aligns at any tab width.
     pub before: String,
-    /// `^` below the beginning, or below all of it where it ends on the same line.
+    /// Carets under the whole span, or only under its start if it covers several lines.
     pub mark: String,
 }
 
-/// The source line of a fault with its mark.
-pub fn shown_source(fault: &Fault) -> ShownSource {
+/// Builds the underlined source line of a diagnostic.
+pub fn source_snippet(fault: &Fault) -> SourceSnippet {
     let cut = if fault.source_column > 1 { "… " } else { "" };
     let first = fault.source_column.max(1);
     let count = |n: u32| usize::try_from(n).unwrap_or(0);
@@ -160,14 +159,14 @@ pub fn shown_source(fault: &Fault) -> ShownSource {
         .take(skipped)
         .map(|c| if c == '\t' { '\t' } else { ' ' })
         .collect();
-    ShownSource {
+    SourceSnippet {
         line: format!("{cut}{}", fault.source_line),
         before: format!("{}{before}", " ".repeat(cut.chars().count())),
         mark: "^".repeat(wide.max(1)),
     }
 }
 
-/// What to write instead, and who would write it.
+/// Describes the suggested replacement, and whether `--fix` applies it.
 pub fn replacement_line(fault: &Fault) -> Option<String> {
     let verb = if fault.replacement.as_ref()?.certain {
         "`kelson validate --fix` writes"
@@ -177,7 +176,7 @@ pub fn replacement_line(fault: &Fault) -> Option<String> {
     Some(format!("{verb} {}", replacement(fault)?))
 }
 
-/// What to write instead, cut to a part of a line.
+/// The suggested replacement, truncated to fit within a line.
 pub fn replacement(fault: &Fault) -> Option<String> {
     let text = fault.replacement.as_ref()?.text.as_str();
     if text.trim().is_empty() {
@@ -201,14 +200,14 @@ fn line(mark: Mark, text: &str) -> Line {
     }
 }
 
-pub(crate) fn step_lines(step: &Step, texts: &Texts, lines: &mut Vec<Line>) {
+pub(crate) fn step_lines(step: &Step, texts: &FileContents, lines: &mut Vec<Line>) {
     let object = &step.object;
-    let place = place(step.origin.as_ref());
+    let place = origin_suffix(step.origin.as_ref());
     match step.kind {
         StepKind::Create => {
             lines.push(line(Mark::Added, &format!("{object}{place}")));
             for field in &step.fields {
-                let value = field.after.as_ref().map_or_else(String::new, shown);
+                let value = field.after.as_ref().map_or_else(String::new, display_value);
                 lines.push(line(Mark::Added, &format!("  {} {value}", field.at)));
             }
         }
@@ -254,12 +253,12 @@ pub(crate) fn step_lines(step: &Step, texts: &Texts, lines: &mut Vec<Line>) {
     }
 }
 
-fn field_lines(field: &FieldChange, texts: &Texts, lines: &mut Vec<Line>) {
+fn field_lines(field: &FieldChange, texts: &FileContents, lines: &mut Vec<Line>) {
     let Some((before, after)) = text_change(field, texts) else {
         lines.push(line(Mark::Changed, &format!("  {}", change(field))));
         return;
     };
-    let place = place(field.origin.as_ref());
+    let place = origin_suffix(field.origin.as_ref());
     lines.push(line(Mark::Changed, &format!("  {}{place}", field.at)));
     let diff = TextDiff::from_lines(before, after);
     let mut count = 0_usize;
@@ -272,9 +271,9 @@ fn field_lines(field: &FieldChange, texts: &Texts, lines: &mut Vec<Line>) {
                 .iter_changes(op)
                 .map(|change| (change.tag(), change.value()))
                 .collect();
-            let room = MAX_SHOWN.saturating_sub(count);
+            let remaining = MAX_SHOWN.saturating_sub(count);
             count += changes.len();
-            lines.extend(changed_lines(&changes).into_iter().take(room));
+            lines.extend(changed_lines(&changes).into_iter().take(remaining));
         }
     }
     if count > MAX_SHOWN {
@@ -283,24 +282,24 @@ fn field_lines(field: &FieldChange, texts: &Texts, lines: &mut Vec<Line>) {
     }
 }
 
-/// The lines of one place where two texts part. A line and the one that takes its place are cut
-/// around the place where they part.
+/// Renders one diff hunk. A removed line and its replacement are truncated around their first
+/// difference.
 fn changed_lines(changes: &[(ChangeTag, &str)]) -> Vec<Line> {
     let of = |wanted: ChangeTag| -> Vec<&str> {
         let changes = changes.iter().filter(|(tag, _)| *tag == wanted);
         changes.map(|(_, text)| *text).collect()
     };
-    let (gone, come) = (of(ChangeTag::Delete), of(ChangeTag::Insert));
-    let pairs = gone.iter().zip(&come);
-    let (cut_gone, cut_come): (Vec<String>, Vec<String>) = pairs
-        .map(|(gone, come)| {
-            let (before, after) = (without_end(gone), without_end(come));
+    let (removed, added) = (of(ChangeTag::Delete), of(ChangeTag::Insert));
+    let pairs = removed.iter().zip(&added);
+    let (cut_removed, cut_added): (Vec<String>, Vec<String>) = pairs
+        .map(|(removed, added)| {
+            let (before, after) = (strip_newline(removed), strip_newline(added));
             let end = |text: &str| {
                 let is_all = before == after && !text.ends_with('\n');
-                if is_all { NO_END } else { "" }
+                if is_all { NO_NEWLINE_NOTE } else { "" }
             };
-            let (cut_before, cut_after) = apart(before, after, MAX_LINE);
-            (cut_before + end(gone), cut_after + end(come))
+            let (cut_before, cut_after) = truncate_at_difference(before, after, MAX_LINE);
+            (cut_before + end(removed), cut_after + end(added))
         })
         .unzip();
     let line = |mark: Mark, sign: char, text: &str, cut: Option<&String>| match cut {
@@ -308,34 +307,34 @@ fn changed_lines(changes: &[(ChangeTag, &str)]) -> Vec<Line> {
             mark,
             text: format!("    {sign} {cut}"),
         },
-        None => text_line(mark, sign, without_end(text)),
+        None => text_line(mark, sign, strip_newline(text)),
     };
-    let (mut cut_gone, mut cut_come) = (cut_gone.iter(), cut_come.iter());
+    let (mut cut_removed, mut cut_added) = (cut_removed.iter(), cut_added.iter());
     changes
         .iter()
         .map(|(tag, text)| match tag {
             ChangeTag::Equal => line(Mark::Kept, ' ', text, None),
-            ChangeTag::Delete => line(Mark::Removed, '-', text, cut_gone.next()),
-            ChangeTag::Insert => line(Mark::Added, '+', text, cut_come.next()),
+            ChangeTag::Delete => line(Mark::Removed, '-', text, cut_removed.next()),
+            ChangeTag::Insert => line(Mark::Added, '+', text, cut_added.next()),
         })
         .collect()
 }
 
-fn without_end(text: &str) -> &str {
+fn strip_newline(text: &str) -> &str {
     text.strip_suffix('\n').unwrap_or(text)
 }
 
-/// A line of a changed text below the field that it is of.
+/// A diff line, indented below its field.
 fn text_line(mark: Mark, sign: char, text: &str) -> Line {
     Line {
         mark,
-        text: format!("    {sign} {}", cut(text, MAX_LINE)),
+        text: format!("    {sign} {}", truncate(text, MAX_LINE)),
     }
 }
 
-/// The two texts of a field that is one, or that names a file which is one; `None` where values are
-/// better shown side by side.
-fn text_change<'a>(field: &'a FieldChange, texts: &'a Texts) -> Option<(&'a str, &'a str)> {
+/// The old and new content of a multi-line field or a referenced file. Returns `None` if the values
+/// are better shown on one line.
+fn text_change<'a>(field: &'a FieldChange, texts: &'a FileContents) -> Option<(&'a str, &'a str)> {
     let known = |value: &'a Option<Value>| {
         let text = value.as_ref()?.as_str()?;
         let of_file = texts.get(text);
@@ -351,7 +350,7 @@ fn change(field: &FieldChange) -> String {
     let is_list = |value: &Option<Value>| value.as_ref().and_then(Value::as_array).cloned();
     let values = match (&field.before, &field.after) {
         (Some(before), Some(after)) if field.path.ends_with("/run/imageDigest") => {
-            format!("{} → {}", shown(before), shown(after))
+            format!("{} → {}", display_value(before), display_value(after))
         }
         (Some(before), Some(after)) => {
             let sorted = |value| {
@@ -366,31 +365,39 @@ fn change(field: &FieldChange) -> String {
             if is_reordered {
                 "reordered".to_owned()
             } else {
-                let (before, after) = apart(&one_line(before), &one_line(after), MAX_VALUE);
+                let (before, after) =
+                    truncate_at_difference(&one_line(before), &one_line(after), MAX_VALUE);
                 format!("{before} → {after}")
             }
         }
         (before, after) => {
-            let value =
-                |value: &Option<Value>| value.as_ref().map_or_else(|| "(none)".to_owned(), shown);
+            let value = |value: &Option<Value>| {
+                value
+                    .as_ref()
+                    .map_or_else(|| "(none)".to_owned(), display_value)
+            };
             format!("{} → {}", value(before), value(after))
         }
     };
-    format!("{} {values}{}", field.at, place(field.origin.as_ref()))
+    format!(
+        "{} {values}{}",
+        field.at,
+        origin_suffix(field.origin.as_ref())
+    )
 }
 
-fn place(origin: Option<&Origin>) -> String {
+fn origin_suffix(origin: Option<&Origin>) -> String {
     origin.map_or_else(String::new, |origin| {
         format!("  ({}:{})", origin.file, origin.line)
     })
 }
 
-fn shown(value: &Value) -> String {
+fn display_value(value: &Value) -> String {
     let text = one_line(value);
     // Only a whole digest can be copied into a manifest.
     match text.parse::<kelson_model::id::Digest>() {
         Ok(_) => text,
-        Err(_) => cut(&text, MAX_VALUE),
+        Err(_) => truncate(&text, MAX_VALUE),
     }
 }
 
@@ -400,16 +407,16 @@ fn one_line(value: &Value) -> String {
         .map_or_else(|| value.to_string(), |text| text.replace('\n', "⏎"))
 }
 
-fn cut(text: &str, most: usize) -> String {
-    match text.char_indices().nth(most) {
+fn truncate(text: &str, max_chars: usize) -> String {
+    match text.char_indices().nth(max_chars) {
         Some((end, _)) => format!("{}…", text.get(..end).unwrap_or_default()),
         None => text.to_owned(),
     }
 }
 
-/// Two values, each cut around the place where they part.
-fn apart(before: &str, after: &str, most: usize) -> (String, String) {
-    let fits = |text: &str| text.chars().nth(most).is_none();
+/// Truncates two values around their first difference.
+fn truncate_at_difference(before: &str, after: &str, max_chars: usize) -> (String, String) {
+    let fits = |text: &str| text.chars().nth(max_chars).is_none();
     if fits(before) && fits(after) {
         return (before.to_owned(), after.to_owned());
     }
@@ -418,11 +425,11 @@ fn apart(before: &str, after: &str, most: usize) -> (String, String) {
         .zip(after.chars())
         .take_while(|(one, other)| one == other)
         .count();
-    let start = same.saturating_sub(LEAD);
+    let start = same.saturating_sub(LEADING_CONTEXT);
     let window = |text: &str| {
         let rest: String = text.chars().skip(start).collect();
         let lead = if start > 0 { "…" } else { "" };
-        format!("{lead}{}", cut(&rest, most))
+        format!("{lead}{}", truncate(&rest, max_chars))
     };
     (window(before), window(after))
 }
@@ -432,7 +439,7 @@ mod tests {
     #![expect(clippy::unwrap_used, reason = "tests")]
     use super::*;
 
-    /// What is shown below the field of a file that has changed.
+    /// The diff lines shown for a changed file.
     fn changed(before: &str, after: &str) -> Vec<String> {
         let field = FieldChange {
             path: "/spec/run/files/0/digest".to_owned(),
@@ -441,7 +448,7 @@ mod tests {
             after: Some("sha256:2".into()),
             origin: None,
         };
-        let texts = Texts::from([
+        let texts = FileContents::from([
             ("sha256:1".to_owned(), before.to_owned()),
             ("sha256:2".to_owned(), after.to_owned()),
         ]);
@@ -452,7 +459,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_of_one_line_is_told_as_its_text_and_not_as_its_digest() {
+    fn a_single_line_file_is_shown_as_text_not_as_a_digest() {
         assert_eq!(changed("one", "two"), ["    - one", "    + two"]);
         assert_eq!(changed("", "two"), ["    + two"]);
         assert_eq!(
@@ -462,12 +469,12 @@ mod tests {
     }
 
     #[test]
-    fn a_long_line_is_cut_around_the_place_where_it_changed() {
+    fn a_long_line_is_truncated_around_the_change() {
         let text = |end: &str| format!("{}{end}{}", "x".repeat(1000), "y".repeat(1000));
         let lines = changed(&text("one"), &text("two"));
         assert_eq!(lines.len(), 2);
-        let shown = [("-", "one"), ("+", "two")];
-        for (line, (sign, word)) in lines.iter().zip(shown) {
+        let display_value = [("-", "one"), ("+", "two")];
+        for (line, (sign, word)) in lines.iter().zip(display_value) {
             assert!(line.starts_with(&format!("    {sign} …xxx")), "{line}");
             assert!(line.contains(word) && line.ends_with('…'), "{line}");
             assert!(line.chars().count() <= MAX_LINE + 8, "{line}");
@@ -475,7 +482,7 @@ mod tests {
     }
 
     #[test]
-    fn of_a_text_that_changed_everywhere_so_much_is_shown_and_the_rest_counted() {
+    fn a_large_diff_is_truncated_with_a_count_of_omitted_lines() {
         let text = |word: &str| format!("{word}\n").repeat(MAX_SHOWN);
         let lines = changed(&text("one"), &text("two"));
         assert_eq!(lines.len(), MAX_SHOWN + 1);

@@ -1,20 +1,20 @@
-//! Templates of notifications: a text in which `${revision}` and the like stand for what has
-//! happened. There is nothing else in them: no condition, no loop, no way to anything secret.
+//! Expands variables such as `${revision}` in notification templates. Templates have no conditions,
+//! no loops and no access to secrets.
 
 use kelson_model::history::{Happening, Operation};
 use kelson_model::id::Revision;
-use kelson_model::text::cut;
+use kelson_model::text::truncate;
 
-/// What is said where a recipient has no template.
+/// The template for recipients that do not set one.
 pub const DEFAULT: &str = "${source} ${short} ${outcome}: ${message}";
-/// Most bytes of a template.
+/// Maximum size of a template, in bytes.
 pub const MAX_TEMPLATE: usize = 2_000;
-/// Bytes of a text after which nothing more is put in.
+/// Output size, in bytes, beyond which variables are no longer expanded.
 const MAX_TEXT: usize = 8_000;
-/// Most bytes of one value.
+/// Maximum size of one value, in bytes.
 const MAX_VALUE: usize = 2_000;
-/// Objects that `${changes}` names.
-const MAX_NAMED: usize = 10;
+/// Maximum number of objects that `${changes}` lists.
+const MAX_LISTED_CHANGES: usize = 10;
 
 type Variable = fn(&Happening) -> String;
 
@@ -22,7 +22,7 @@ const VARIABLES: [(&str, Variable); 9] = [
     ("source", |it| it.source.clone()),
     ("revision", |it| revision(it, Revision::as_str)),
     ("short", |it| revision(it, Revision::short)),
-    ("outcome", |it| it.outcome.word().to_owned()),
+    ("outcome", |it| it.outcome.as_str().to_owned()),
     ("message", |it| it.message.clone()),
     ("by", |it| it.by.actor.clone()),
     ("at", |it| it.at.to_string()),
@@ -35,10 +35,10 @@ enum Part<'a> {
     Variable(Variable),
 }
 
-/// Checks a template.
+/// Validates a template.
 ///
 /// # Errors
-/// What is wrong with it, in words.
+/// A message that describes the problem.
 pub fn check_template(template: &str) -> Result<(), String> {
     parse(template).map(drop)
 }
@@ -49,7 +49,7 @@ pub fn check_template(template: &str) -> Result<(), String> {
 /// As [`check_template`].
 pub fn fill(
     template: &str,
-    happening: &Happening,
+    event: &Happening,
     escape: impl Fn(String) -> String,
 ) -> Result<String, String> {
     let mut text = String::new();
@@ -57,7 +57,7 @@ pub fn fill(
         match part {
             Part::Text(part) => text.push_str(part),
             Part::Variable(_) if text.len() > MAX_TEXT => text.push('…'),
-            Part::Variable(value) => text.push_str(&escape(cut(&value(happening), MAX_VALUE))),
+            Part::Variable(value) => text.push_str(&escape(truncate(&value(event), MAX_VALUE))),
         }
     }
     Ok(text)
@@ -69,33 +69,36 @@ fn parse(template: &str) -> Result<Vec<Part<'_>>, String> {
     }
     let mut parts = Vec::new();
     let mut rest = template;
-    while let Some((before, behind)) = rest.split_once("${") {
+    while let Some((before, after)) = rest.split_once("${") {
         if let Some(before) = before.strip_suffix('$') {
             parts.extend([Part::Text(before), Part::Text("${")]);
-            rest = behind;
+            rest = after;
             continue;
         }
-        let closed = behind.split_once('}');
-        let (name, behind) = closed.ok_or("unclosed `${`; write `$${` for a literal `${`")?;
+        let closed = after.split_once('}');
+        let (name, after) = closed.ok_or("unclosed `${`; write `$${` for a literal `${`")?;
         let Some((_, variable)) = VARIABLES.iter().find(|(known, _)| *known == name) else {
-            let (name, known) = (cut(name, 40), VARIABLES.map(|(name, _)| name).join(", "));
+            let (name, known) = (
+                truncate(name, 40),
+                VARIABLES.map(|(name, _)| name).join(", "),
+            );
             return Err(format!(
                 "unknown variable `${{{name}}}`; expected one of: {known}"
             ));
         };
         parts.extend([Part::Text(before), Part::Variable(*variable)]);
-        rest = behind;
+        rest = after;
     }
     parts.push(Part::Text(rest));
     Ok(parts)
 }
 
-fn revision(happening: &Happening, shown: fn(&Revision) -> &str) -> String {
-    happening.revision.as_ref().map_or("-", shown).to_owned()
+fn revision(event: &Happening, shown: fn(&Revision) -> &str) -> String {
+    event.revision.as_ref().map_or("-", shown).to_owned()
 }
 
-fn changes(happening: &Happening) -> String {
-    let named = happening.changes.iter().take(MAX_NAMED).map(|change| {
+fn changes(event: &Happening) -> String {
+    let named = event.changes.iter().take(MAX_LISTED_CHANGES).map(|change| {
         let done = match change.operation {
             Operation::Created => "created",
             Operation::Changed => "changed",
@@ -107,8 +110,8 @@ fn changes(happening: &Happening) -> String {
         format!("{done} {}", change.object)
     });
     let mut named: Vec<String> = named.collect();
-    let unnamed = happening.changes.iter().skip(MAX_NAMED);
-    let more = unnamed.fold(happening.more, |more, _| more.saturating_add(1));
+    let unnamed = event.changes.iter().skip(MAX_LISTED_CHANGES);
+    let more = unnamed.fold(event.more, |more, _| more.saturating_add(1));
     if more > 0 {
         named.push(format!("and {more} more"));
     }

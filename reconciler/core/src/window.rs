@@ -1,8 +1,8 @@
-//! Windows: the times at which a source applies revisions.
+//! Evaluates sync windows, which limit when a source applies revisions.
 //!
-//! A window begins whenever its line of cron is due on the clocks of its time zone, and lasts for
-//! its duration in time that has really passed. One that denies beats one that allows, and where
-//! any allows, all other times are denied. Zones are built in: all members reckon alike.
+//! A window starts whenever its cron expression matches in its time zone, and its duration is
+//! measured in elapsed time. Deny windows override allow windows. If there is an allow window, all
+//! other times are denied. The time zone database is built in, so all members agree.
 
 use croner::Cron;
 use croner::parser::{CronParser, FixedTimeRule, Seconds, Year};
@@ -12,56 +12,56 @@ use kelson_model::declared::Window;
 use kelson_model::quantity::Millis;
 use kelson_model::time::WallTime;
 
-/// Most windows of a source.
+/// Maximum number of windows per source.
 pub const MAX_WINDOWS: usize = 16;
-/// How many beginnings and ends are looked through for the next time that is open.
+/// Maximum number of window boundaries searched for the next opening.
 const MAX_EDGES: usize = 256;
-const SHORTEST: Millis = Millis(60_000);
-const LONGEST: Millis = Millis(366 * 24 * 3_600_000);
-/// A line of cron is sought until the year 5000. In the forty years before, every day falls on
-/// every weekday: one that is not due then never is.
-const LATE: u64 = (4960 - 1970) * 31_556_952_000;
+const MIN_DURATION: Millis = Millis(60_000);
+const MAX_DURATION: Millis = Millis(366 * 24 * 3_600_000);
+/// The cron search stops at the year 5000. In the preceding forty years every date falls on every
+/// weekday, so an expression with no match after this time never matches.
+const PROBE_TIME: u64 = (4960 - 1970) * 31_556_952_000;
 
-/// Nothing new is applied now.
+/// The windows currently block new revisions.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Closed {
-    /// Why; the same for as long as the same windows are the reason.
+pub struct WindowClosed {
+    /// The reason. It is stable while the same windows are responsible.
     pub message: String,
-    /// When that ends; absent: not soon enough to be found, so ask again in a while.
+    /// The next opening. `None` if it is beyond the search limit; check again later.
     pub opens: Option<WallTime>,
 }
 
-/// Whether the windows of a source keep revisions back now. Windows that cannot be read do.
-pub fn closed(windows: &[Window], now: WallTime) -> Option<Closed> {
-    let rules = match read_all(windows) {
+/// Checks whether a source's windows block revisions at `now`. Invalid windows always block.
+pub fn closed(windows: &[Window], now: WallTime) -> Option<WindowClosed> {
+    let rules = match parse_all(windows) {
         Ok(rules) => rules,
         Err(problems) => {
             let (pointer, problem) = problems.first()?;
             let message = format!("the windows cannot be read: /spec/windows{pointer} {problem}");
             let opens = None;
-            return Some(Closed { message, opens });
+            return Some(WindowClosed { message, opens });
         }
     };
     let message = match rules.iter().find(|it| it.denies && it.end(now.0).is_some()) {
-        Some(rule) => format!("a window denies changes: {}", rule.words),
+        Some(rule) => format!("a window denies changes: {}", rule.description),
         None if not_before(&rules, now.0) == Some(now.0) => return None,
         None => {
             let allowing = rules.iter().filter(|rule| !rule.denies);
-            let words: Vec<&str> = allowing.map(|rule| rule.words.as_str()).collect();
-            format!("changes wait for a window: {}", words.join(", or "))
+            let description: Vec<&str> = allowing.map(|rule| rule.description.as_str()).collect();
+            format!("changes wait for a window: {}", description.join(", or "))
         }
     };
-    let opens = opens(&rules, now.0).map(WallTime);
-    Some(Closed { message, opens })
+    let opens = next_opening(&rules, now.0).map(WallTime);
+    Some(WindowClosed { message, opens })
 }
 
-/// What is wrong with windows: each problem with its pointer below `/spec/windows` (`/0/allow`),
-/// and words that follow the name of that field.
+/// Validates windows. Each error has a pointer relative to `/spec/windows` (`/0/allow`) and a
+/// message to append to the field's name.
 pub fn check_windows(windows: &[Window]) -> Vec<(String, String)> {
-    read_all(windows).err().unwrap_or_default()
+    parse_all(windows).err().unwrap_or_default()
 }
 
-fn opens(rules: &[Rule], now: u64) -> Option<u64> {
+fn next_opening(rules: &[Rule], now: u64) -> Option<u64> {
     let mut at = now;
     for _ in 0..MAX_EDGES {
         match not_before(rules, at)? {
@@ -72,31 +72,31 @@ fn opens(rules: &[Rule], now: u64) -> Option<u64> {
     None
 }
 
-/// A time before which it is not open from `at` on: `at` itself where it is open.
+/// A lower bound on the next open time from `at`. Equals `at` if that is open.
 fn not_before(rules: &[Rule], at: u64) -> Option<u64> {
     let denying = rules.iter().filter(|rule| rule.denies);
     let denied = denying.filter_map(|rule| rule.end(at)).max();
     let mut allowing = rules.iter().filter(|rule| !rule.denies).peekable();
     let allowed = match allowing.peek() {
-        Some(_) => allowing.filter_map(|rule| rule.beginning(at)).min()?,
+        Some(_) => allowing.filter_map(|rule| rule.start(at)).min()?,
         None => at,
     };
     Some(at.max(allowed).max(denied.unwrap_or(at)))
 }
 
-/// A window that was read.
+/// A parsed window.
 struct Rule {
     denies: bool,
     cron: Cron,
     duration: u64,
     zone: TimeZone,
-    /// For people.
-    words: String,
+    /// Shown in messages.
+    description: String,
 }
 
 impl Rule {
-    /// The beginning of the first of its times that has not ended at `at`.
-    fn beginning(&self, at: u64) -> Option<u64> {
+    /// The start of the first occurrence that has not ended at `at`.
+    fn start(&self, at: u64) -> Option<u64> {
         let second = i64::try_from(at.saturating_sub(self.duration) / 1000).ok()?;
         let from = Timestamp::from_second(second).ok()?;
         let from = from.to_zoned_datetime(self.zone.clone());
@@ -104,21 +104,21 @@ impl Rule {
         u64::try_from(next.timestamp().as_millisecond()).ok()
     }
 
-    /// The end of that one, where it has begun.
+    /// The end of the occurrence that contains `at`, if any.
     fn end(&self, at: u64) -> Option<u64> {
-        let beginning = self.beginning(at).filter(|beginning| *beginning <= at)?;
-        Some(beginning.saturating_add(self.duration))
+        let start = self.start(at).filter(|start| *start <= at)?;
+        Some(start.saturating_add(self.duration))
     }
 }
 
-fn read_all(windows: &[Window]) -> Result<Vec<Rule>, Vec<(String, String)>> {
+fn parse_all(windows: &[Window]) -> Result<Vec<Rule>, Vec<(String, String)>> {
     if windows.len() > MAX_WINDOWS {
         let problem = format!("has more than {MAX_WINDOWS} entries");
         return Err(vec![(String::new(), problem)]);
     }
     let (mut rules, mut problems) = (Vec::new(), Vec::new());
     for (index, window) in windows.iter().enumerate() {
-        match read(window) {
+        match parse_rule(window) {
             Ok(rule) => rules.push(rule),
             Err((field, problem)) => problems.push((format!("/{index}{field}"), problem)),
         }
@@ -129,7 +129,7 @@ fn read_all(windows: &[Window]) -> Result<Vec<Rule>, Vec<(String, String)>> {
     }
 }
 
-fn read(window: &Window) -> Result<Rule, (&'static str, String)> {
+fn parse_rule(window: &Window) -> Result<Rule, (&'static str, String)> {
     let (field, line) = match (&window.allow, &window.deny) {
         (Some(line), None) => ("/allow", line),
         (None, Some(line)) => ("/deny", line),
@@ -146,8 +146,8 @@ fn read(window: &Window) -> Result<Rule, (&'static str, String)> {
         (field, problem)
     })?;
     let duration = (window.duration).ok_or_else(|| ("", "must have a `duration`".to_owned()))?;
-    if !(SHORTEST.0..=LONGEST.0).contains(&duration.0) {
-        let problem = format!("must be from {SHORTEST} to {LONGEST}");
+    if !(MIN_DURATION.0..=MAX_DURATION.0).contains(&duration.0) {
+        let problem = format!("must be from {MIN_DURATION} to {MAX_DURATION}");
         return Err(("/duration", problem));
     }
     let name = window.time_zone.as_deref().unwrap_or("UTC");
@@ -158,9 +158,9 @@ fn read(window: &Window) -> Result<Rule, (&'static str, String)> {
         cron,
         duration: duration.0,
         zone: zone.ok_or_else(|| ("/timeZone", unknown.to_owned()))?,
-        words: format!("{duration} from `{line}` ({name})"),
+        description: format!("{duration} from `{line}` ({name})"),
     };
-    match rule.beginning(LATE) {
+    match rule.start(PROBE_TIME) {
         Some(_) => Ok(rule),
         None => Err((field, "matches no date".to_owned())),
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::support::plans::{Observed, change_all, plan};
 use crate::support::*;
-use kelson_model::drift::{ByHand, DriftItem, DriftState, FieldDrift, Plane};
+use kelson_model::drift::{DriftItem, DriftState, FieldDrift, ManualChanges, Plane};
 use kelson_model::id::TaskId;
 use kelson_model::object::DriftPolicy;
 use kelson_model::principal::Principal;
@@ -13,15 +13,15 @@ use kelson_model::quantity::Bytes;
 use kelson_model::spec::Spec;
 use kelson_model::task::{CheckState, Exit, StopReason, TaskState};
 use kelson_model::time::WallTime;
-use kelson_reconciler_core::drift::{Scan, Sight, scan};
-use kelson_reconciler_core::manifest::Loaded;
+use kelson_reconciler_core::drift::{ScanInput, ScanResult, scan};
+use kelson_reconciler_core::manifest::LoadedCommit;
 use kelson_reconciler_core::observed::{ObservedObject, ObservedTask};
-use kelson_reconciler_core::plan::{Context, StepKind};
+use kelson_reconciler_core::plan::{PlanContext, StepKind};
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
 struct World {
-    loaded: Option<Loaded>,
+    loaded: Option<LoadedCommit>,
     observed: Observed,
     tasks: Vec<ObservedTask>,
     agents: Vec<DriftItem>,
@@ -56,32 +56,32 @@ impl World {
     }
 
     /// Scans, and records what was found as the kernel does.
-    fn scan(&mut self) -> Scan {
+    fn scan(&mut self) -> ScanResult {
         self.now += 1000;
         let kinds = kinds();
-        let scan = scan(Sight {
+        let scan = scan(ScanInput {
             moved_tags: &[],
             source: "dev",
-            places: self.loaded.as_ref(),
+            manifests: self.loaded.as_ref(),
             kinds: Some(&kinds),
             observed: &self.observed,
-            by_hand: &self.observed,
+            manually_changed: &self.observed,
             tasks: &self.tasks,
             agents: &self.agents,
             ledger: &self.ledger,
             now: WallTime(self.now),
         });
         self.ledger.retain(|known| {
-            let is_told = scan.news.iter().any(|item| item.is_same_as(known));
+            let is_told = scan.updates.iter().any(|item| item.is_same_as(known));
             known.state == DriftState::Healed || !is_told
         });
-        self.ledger.extend(scan.news.iter().cloned());
+        self.ledger.extend(scan.updates.iter().cloned());
         while self
             .ledger
             .iter()
             .filter(|item| item.state == DriftState::Healed)
             .count()
-            > DriftItem::KEPT_HEALED
+            > DriftItem::MAX_HEALED
         {
             let oldest = self
                 .ledger
@@ -123,10 +123,10 @@ fn died_of(id: u64, signal: i32) -> ObservedTask {
 #[test]
 fn a_field_changed_by_hand_is_told_with_both_values_place_and_author() {
     let mut world = World::new();
-    assert_eq!(world.scan(), Scan::default(), "no false drift");
+    assert_eq!(world.scan(), ScanResult::default(), "no false drift");
     world.scale_by_hand(5);
     let scan = world.scan();
-    assert!(scan.is_news());
+    assert!(scan.has_updates());
     let item = &scan.items[0];
     assert_eq!(
         (item.plane, item.state, item.policy),
@@ -156,14 +156,18 @@ fn an_item_is_opened_once_healed_once_and_counted_when_it_comes_back() {
     world.scale_by_hand(5);
     let first = world.scan().items[0].first_seen;
     let again = world.scan();
-    assert!(!again.is_news(), "what is known is no news");
+    assert!(!again.has_updates(), "what is known is no news");
     assert_eq!(again.items[0].first_seen, first);
     world.scale_by_hand(3);
     let healed = world.scan();
-    assert!(healed.is_news());
+    assert!(healed.has_updates());
     assert_eq!(healed.items[0].state, DriftState::Healed);
     assert_eq!(healed.items[0].healed_at, Some(WallTime(world.now)));
-    assert_eq!(world.scan(), Scan::default(), "a healed item is told once");
+    assert_eq!(
+        world.scan(),
+        ScanResult::default(),
+        "a healed item is told once"
+    );
     world.scale_by_hand(5);
     let back = world.scan();
     assert_eq!(
@@ -180,10 +184,10 @@ fn an_object_that_somebody_goes_on_changing_is_one_item_until_all_of_it_is_put_b
     let first = world.scan().items[0].first_seen;
     world.set("/run/command", json!("other"), "bob");
     let more = world.scan();
-    assert_eq!((more.items.len(), more.news.len()), (1, 1));
+    assert_eq!((more.items.len(), more.updates.len()), (1, 1));
     world.scale_by_hand(3);
     let less = world.scan();
-    assert_eq!((less.items.len(), less.news.len()), (1, 1));
+    assert_eq!((less.items.len(), less.updates.len()), (1, 1));
     for (scan, fields) in [(&more, 2), (&less, 1)] {
         let item = &scan.items[0];
         assert_eq!(
@@ -191,7 +195,7 @@ fn an_object_that_somebody_goes_on_changing_is_one_item_until_all_of_it_is_put_b
             (DriftState::Open, first, 1, fields)
         );
     }
-    assert!(!world.scan().is_news());
+    assert!(!world.scan().has_updates());
     world.set("/run/command", json!("web"), "bob");
     let healed = world.scan();
     assert_eq!(healed.items[0].state, DriftState::Healed);
@@ -225,7 +229,7 @@ fn what_a_commit_changed_is_no_drift() {
     let mut world = World::new();
     let text = "apiVersion: kelson/v1\nkind: Service\nmetadata: {name: web, namespace: shop}\nspec:\n  instances: 9\n  run: {command: web}\n";
     world.loaded = Some(load_commit(&[("web.yaml", text.as_bytes())]));
-    assert_eq!(world.scan(), Scan::default());
+    assert_eq!(world.scan(), ScanResult::default());
 }
 
 #[test]
@@ -276,7 +280,7 @@ fn another_spelling_of_the_same_is_no_drift() {
     let mut world = World::new();
     world.set("/resources/memory", json!("131072Ki"), "alice");
     assert!(world.live().by_hand.is_some());
-    assert_eq!(world.scan(), Scan::default());
+    assert_eq!(world.scan(), ScanResult::default());
 }
 
 #[test]
@@ -290,7 +294,7 @@ fn drift_is_found_without_git_and_told_with_the_object_s_place() {
     assert_eq!(scan.items[0].fields[0].desired, json!(3));
     world.loaded = Some(load_commit(&[("web.yaml", b"kind: [")]));
     assert!(
-        !world.scan().is_news(),
+        !world.scan().has_updates(),
         "a bad file changes nothing about it"
     );
 }
@@ -301,7 +305,7 @@ fn of_drift_beyond_what_a_ledger_keeps_the_rest_is_counted_and_comes_in_when_the
     let mut one = world.live().clone();
     // A kind without a schema, so that nothing is brought into normal form.
     one.key.kind = "Bird".to_owned();
-    world.observed = (0..2 * DriftItem::KEPT_OPEN)
+    world.observed = (0..2 * DriftItem::MAX_OPEN)
         .map(|n| {
             let mut live = one.clone();
             live.key.name = format!("s{n:05}");
@@ -309,7 +313,7 @@ fn of_drift_beyond_what_a_ledger_keeps_the_rest_is_counted_and_comes_in_when_the
         })
         .collect();
     change_all(&mut world.observed, |live| {
-        live.by_hand = Some(Arc::new(ByHand {
+        live.by_hand = Some(Arc::new(ManualChanges {
             accepted: json!({"instances": 1}).into(),
             fields: Vec::new(),
         }));
@@ -321,13 +325,19 @@ fn of_drift_beyond_what_a_ledger_keeps_the_rest_is_counted_and_comes_in_when_the
         first.items.len() + first.unlisted.count(),
         world.observed.len()
     );
-    assert!(first.items.len() <= DriftItem::KEPT_OPEN);
-    assert!(!world.scan().is_news(), "those that are listed stay listed");
+    assert!(first.items.len() <= DriftItem::MAX_OPEN);
+    assert!(
+        !world.scan().has_updates(),
+        "those that are listed stay listed"
+    );
     let listed = first.items[0].object.clone();
     world.observed.get_mut(&listed).unwrap().by_hand = None;
-    assert_eq!(world.scan().news[0].state, DriftState::Healed);
+    assert_eq!(world.scan().updates[0].state, DriftState::Healed);
     let next = world.scan();
-    assert_eq!((next.news.len(), next.news[0].state), (1, DriftState::Open));
+    assert_eq!(
+        (next.updates.len(), next.updates[0].state),
+        (1, DriftState::Open)
+    );
     assert_eq!(
         next.unlisted.count(),
         first.unlisted.count() - 1,
@@ -341,11 +351,11 @@ fn of_drift_beyond_a_ledger_it_is_said_which_limit_it_is_beyond() {
     let mut one = world.live().clone();
     one.key.kind = "Bird".to_owned();
     let value = "x".repeat(500);
-    let drifted = (0..DriftItem::KEPT_OPEN).map(|n| {
+    let drifted = (0..DriftItem::MAX_OPEN).map(|n| {
         let mut live = one.clone();
         live.key.name = format!("s{n:05}");
         live.origin = None;
-        live.by_hand = Some(Arc::new(ByHand {
+        live.by_hand = Some(Arc::new(ManualChanges {
             accepted: json!({"a": value, "b": value, "c": value}).into(),
             fields: Vec::new(),
         }));
@@ -355,7 +365,7 @@ fn of_drift_beyond_a_ledger_it_is_said_which_limit_it_is_beyond() {
     world.observed = drifted.collect();
     let unlisted = world.scan().unlisted;
     assert!(
-        unlisted.by_size > 0 && unlisted.by_number == 0,
+        unlisted.by_size > 0 && unlisted.by_count == 0,
         "{unlisted:?}"
     );
 }
@@ -382,7 +392,7 @@ fn a_task_killed_from_outside_is_drift_by_nobody_known_and_heals_when_it_is_repl
     assert_eq!(world.scan().items[0].state, DriftState::Healed);
     assert_eq!(
         world.scan(),
-        Scan::default(),
+        ScanResult::default(),
         "the row stays, and is not told again"
     );
 }
@@ -393,7 +403,7 @@ fn a_death_that_was_healed_is_not_told_again_when_its_replacement_ends() {
     world.tasks = vec![died_of(1, 9), task(2, 0, TaskState::Running)];
     assert_eq!(world.scan().items[0].state, DriftState::Healed);
     world.tasks[1].state = TaskState::Finished;
-    assert_eq!(world.scan(), Scan::default());
+    assert_eq!(world.scan(), ScanResult::default());
 }
 
 #[test]
@@ -405,8 +415,8 @@ fn a_task_that_was_killed_and_replaced_between_two_scans_is_told_all_the_same() 
         (scan.items[0].state, scan.items[0].task),
         (DriftState::Healed, Some(TaskId(1)))
     );
-    assert!(scan.is_news());
-    assert_eq!(world.scan(), Scan::default());
+    assert!(scan.has_updates());
+    assert_eq!(world.scan(), ScanResult::default());
 }
 
 #[test]
@@ -432,7 +442,7 @@ fn a_crash_an_exit_and_what_the_cluster_did_itself_are_no_drift() {
         with(7, &|task| task.state = TaskState::Running),
         task(8, 1, TaskState::Lost),
     ];
-    assert_eq!(world.scan(), Scan::default());
+    assert_eq!(world.scan(), ScanResult::default());
 }
 
 #[test]
@@ -454,8 +464,8 @@ fn a_full_ledger_does_not_tell_old_deaths_again() {
     world.tasks = (1..=150).map(|id| died_of(id, 9)).collect();
     world.tasks.push(task(1000, 0, TaskState::Running));
     assert_eq!(world.scan().items.len(), 150);
-    assert_eq!(world.ledger.len(), DriftItem::KEPT_HEALED);
-    assert_eq!(world.scan(), Scan::default());
+    assert_eq!(world.ledger.len(), DriftItem::MAX_HEALED);
+    assert_eq!(world.scan(), ScanResult::default());
 }
 
 #[test]
@@ -482,18 +492,18 @@ fn what_an_agent_found_is_passed_on_with_its_place_and_is_the_kernel_s_to_heal()
     }];
     let scan = world.scan();
     assert_eq!(scan.items[0].origin.as_ref().unwrap().file, "web.yaml");
-    assert!(!scan.is_news(), "the kernel has it already");
+    assert!(!scan.has_updates(), "the kernel has it already");
     world.agents.clear();
-    assert_eq!(world.scan(), Scan::default());
+    assert_eq!(world.scan(), ScanResult::default());
 }
 
 #[test]
 fn what_git_asks_is_accepted_anew_where_the_kernel_does_not_know_it() {
     let mut world = World::new();
     let loaded = world.loaded.clone().unwrap();
-    let context = Context {
+    let context = PlanContext {
         source: "dev",
-        ..Context::default()
+        ..PlanContext::default()
     };
     let steps = |observed: &Observed| -> Vec<StepKind> {
         let plan = plan(&loaded, observed, context);
@@ -507,7 +517,7 @@ fn what_git_asks_is_accepted_anew_where_the_kernel_does_not_know_it() {
 }
 
 /// A Service whose memory is the scaler's, and whose instances are git's.
-fn scaled(memory: u32, instances: u32, drift: &str) -> Loaded {
+fn scaled(memory: u32, instances: u32, drift: &str) -> LoadedCommit {
     let text = format!(
         "apiVersion: kelson/v1\nkind: Service\nmetadata:\n  name: web\n  namespace: shop\n  lifecycle: {{drift: {drift}, ignore: [{{path: /spec/resources/memory, owner: scaler}}]}}\nspec:\n  instances: {instances}\n  resources: {{memory: {memory}Gi}}\n  run: {{command: web}}\n"
     );
@@ -534,15 +544,15 @@ impl World {
     /// Plans, and accepts as the kernel does; whether each step only undid drift.
     fn sync(&mut self) -> Vec<bool> {
         let (loaded, kinds) = (self.loaded.clone().unwrap(), kinds());
-        let context = Context {
+        let context = PlanContext {
             source: "dev",
             kinds: Some(&kinds),
-            ..Context::default()
+            ..PlanContext::default()
         };
         let plan = plan(&loaded, &self.observed, context);
         for object in plan.to_stage(&loaded) {
             let live = self.live();
-            let spec = (object.lifecycle).keeping_ignored(&object.spec, live.accepted_spec());
+            let spec = (object.lifecycle).preserve_ignored(&object.spec, live.accepted_spec());
             *live = ObservedObject {
                 spec,
                 ..accepted(object)

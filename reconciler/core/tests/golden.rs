@@ -12,7 +12,7 @@ use crate::support::{kinds, load_commit, resolved};
 use kelson_model::code::{Area, Code, ToldCode};
 use kelson_model::source::Fault;
 use kelson_reconciler_core::manifest::fix;
-use kelson_reconciler_core::render::{fault_place, replacement_line, shown_source};
+use kelson_reconciler_core::render::{location_prefix, replacement_line, source_snippet};
 
 fn folder() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden")
@@ -36,14 +36,14 @@ fn cases() -> Vec<PathBuf> {
 fn fault_lines(fault: &Fault) -> Vec<String> {
     let mut lines = vec![format!(
         "{}{} {}",
-        fault_place(&fault.file, fault.line, fault.column),
+        location_prefix(&fault.file, fault.line, fault.column),
         fault.code,
         fault.message
     )];
     if !fault.source_line.is_empty() {
         let number = fault.line.to_string();
         let gap = " ".repeat(number.len());
-        let shown = shown_source(fault);
+        let shown = source_snippet(fault);
         lines.push(format!("  {number} | {}", shown.line));
         lines.push(format!("  {gap} | {}{}", shown.before, shown.mark));
     }
@@ -52,7 +52,7 @@ fn fault_lines(fault: &Fault) -> Vec<String> {
     }
     lines.extend(replacement_line(fault).map(|line| format!("  {line}")));
     for related in &fault.related {
-        let place = fault_place(&related.file, related.line, related.column);
+        let place = location_prefix(&related.file, related.line, related.column);
         lines.push(format!("  {place}{}", related.message));
     }
     lines
@@ -158,10 +158,10 @@ fn every_code_is_met_by_a_golden_manifest_or_made_in_tests() {
     // small file.
     let elsewhere = [
         Code::UnreadableFile,
-        Code::TooManyFaults,
+        Code::TooManyErrors,
         Code::Rejected,
         Code::TooMuchDrift,
-        Code::Unlikely,
+        Code::SuspiciousValue,
         Code::Overcommitted,
         // In tests/volumes.rs.
         Code::VolumeLeft,
@@ -169,7 +169,7 @@ fn every_code_is_met_by_a_golden_manifest_or_made_in_tests() {
         Code::BadRoute,
         Code::NoBackend,
         // In reconciler/src/tests/reverts.rs.
-        Code::KeepsDrifting,
+        Code::RepeatedDrift,
         // In tests/black_box/unattended.rs.
         Code::OlderNotPromoted,
         // In tests/release.
@@ -194,7 +194,7 @@ fn every_code_is_met_by_a_golden_manifest_or_made_in_tests() {
     for path in cases() {
         met.extend(faults_of(&path).1);
     }
-    let missing: Vec<Code> = Code::of(Area::Manifests)
+    let missing: Vec<Code> = Code::in_area(Area::Manifests)
         .filter(|code| !met.contains(&ToldCode::from(*code)))
         .collect();
     assert!(missing.is_empty(), "no golden manifest for {missing:?}");

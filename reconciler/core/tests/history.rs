@@ -6,11 +6,11 @@ use crate::support::*;
 use kelson_model::object::{ObjectKey, PrunePolicy};
 use kelson_model::reason::HoldReason;
 use kelson_model::source::Release;
-use kelson_reconciler_core::manifest::Loaded;
-use kelson_reconciler_core::plan::{Plan, Why};
-use kelson_reconciler_core::render::{Texts, summary};
+use kelson_reconciler_core::manifest::LoadedCommit;
+use kelson_reconciler_core::plan::{Plan, SkipReason};
+use kelson_reconciler_core::render::{FileContents, summary};
 
-fn rewritten(loaded: &Loaded, observed: &Observed, released: &[Release]) -> Plan {
+fn rewritten(loaded: &LoadedCommit, observed: &Observed, released: &[Release]) -> Plan {
     plan_in(loaded, observed, released, true)
 }
 
@@ -26,7 +26,7 @@ fn what_an_amended_commit_takes_away_is_shown_and_the_word_is_for_just_that() {
     assert_eq!(deletions(&plan), [("b", Some("ForcePush"))]);
     assert_eq!(plan.to_prune().count(), 0);
     assert_eq!(summary(&plan), "1 to delete once confirmed, 1 unchanged");
-    let lines = told(&plan, &Texts::new());
+    let lines = told(&plan, &FileContents::new());
     assert!(
         lines.contains(&"- Service shop/b  (b.yaml:1)  waits: ForcePush".to_owned()),
         "{lines:?}"
@@ -68,12 +68,12 @@ fn with_a_fault_nothing_goes_and_the_history_is_held_all_the_same() {
 
 #[test]
 fn what_is_new_beside_a_fault_in_its_file_is_named() {
-    let whys = |plan: &Plan| -> Vec<(String, Why)> {
+    let whys = |plan: &Plan| -> Vec<(String, SkipReason)> {
         let lines = plan.report.iter();
         lines.map(|it| (it.object.name.clone(), it.why)).collect()
     };
     let both = format!("{}---\n{}", service("new"), "kind: Service\n");
     let faulty = load_commit(&[("both.yaml", both.as_bytes())]);
     let plan = plan_in(&faulty, &Observed::new(), &[], false);
-    assert_eq!(whys(&plan), [("new".to_owned(), Why::BadFile)]);
+    assert_eq!(whys(&plan), [("new".to_owned(), SkipReason::BadFile)]);
 }

@@ -2,9 +2,9 @@
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 
 use kelson_model::framework::Description;
-use kelson_reconciler_core::diff::diff_by_hand;
-use kelson_reconciler_core::manifest::{Kinds, Loaded, ParseCache};
-use kelson_reconciler_core::plan::{Context, StepKind};
+use kelson_reconciler_core::diff::diff_manual_changes;
+use kelson_reconciler_core::manifest::{Kinds, LoadedCommit, ParseCache};
+use kelson_reconciler_core::plan::{PlanContext, StepKind};
 use serde_json::{Value, json};
 
 use crate::support::plans::plan;
@@ -35,7 +35,7 @@ fn needing(gpu: &str) -> Kinds {
 }
 
 /// `more` begins in line 6.
-fn load(kinds: &Kinds, more: &str) -> Loaded {
+fn load(kinds: &Kinds, more: &str) -> LoadedCommit {
     let text = format!(
         "apiVersion: kelson/v1\nkind: Trainer\nmetadata: {{name: a}}\nspec:\n  \
          run: {{command: train}}\n  {more}\n"
@@ -128,9 +128,9 @@ fn a_list_that_is_set_by_hand_gets_them_back_and_they_are_no_drift() {
     let mut live = accepted(&first_of(&load(&kinds, "")).desired);
     let before = live.spec.value();
     set_by_hand(&mut live, "/placement/constraints", json!([]), "alice");
-    let changed = kinds.judge_change("Trainer", &before, &live.spec.value());
+    let changed = kinds.validate_change("Trainer", &before, &live.spec.value());
     assert_eq!(changed.outcome, Ok(before));
-    assert!(diff_by_hand(&live, Some(&kinds)).is_empty());
+    assert!(diff_manual_changes(&live, Some(&kinds)).is_empty());
 }
 
 #[test]
@@ -138,10 +138,10 @@ fn an_upgrade_that_changes_them_updates_the_workload() {
     let observed = accepted_all(&load(&needing("a100"), ""));
     for (gpu, meant) in [("a100", vec![]), ("h100", vec![(StepKind::Update, false)])] {
         let kinds = needing(gpu);
-        let context = Context {
+        let context = PlanContext {
             source: "dev",
             kinds: Some(&kinds),
-            ..Context::default()
+            ..PlanContext::default()
         };
         let steps = plan(&load(&kinds, ""), &observed, context).steps;
         let steps: Vec<_> = steps.iter().map(|it| (it.kind, it.is_drift)).collect();

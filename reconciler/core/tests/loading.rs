@@ -8,8 +8,8 @@ use kelson_model::code::Code;
 use kelson_model::framework::{Description, KindDescription};
 use kelson_model::id::Digest;
 use kelson_reconciler_core::manifest::{
-    Kinds, MAX_FAULTS, MAX_FILE_BYTES, ManifestFile, ParseCache, Standing, Unreadable, advice,
-    check_frameworks, fault_at, load, read_value, resolve,
+    FrameworkScope, Kinds, MAX_DIAGNOSTICS, MAX_FILE_BYTES, ManifestFile, ParseCache,
+    UnreadableFile, check_frameworks, diagnostic_at, load, object_warnings, read_value, resolve,
 };
 use serde_json::json;
 
@@ -64,7 +64,10 @@ fn one_bad_file_among_a_hundred_leaves_ninety_nine() {
     let loaded = load_commit(&commit);
     assert_eq!(loaded.objects.len(), 99);
     assert_eq!(places(&loaded.faults), ["K0102 s42.yaml:6:3"]);
-    assert_eq!(loaded.bad_files.iter().collect::<Vec<_>>(), ["s42.yaml"]);
+    assert_eq!(
+        loaded.invalid_files.iter().collect::<Vec<_>>(),
+        ["s42.yaml"]
+    );
 }
 
 #[test]
@@ -147,7 +150,7 @@ fn what_was_parsed_once_is_not_parsed_again() {
     assert_eq!(cache.parsed(), 1001);
     assert_eq!(third.objects.len(), 1000);
     assert!(third.object(&key("changed")).is_some() && third.object(&key("s7")).is_none());
-    let find = |loaded: &kelson_reconciler_core::manifest::Loaded| {
+    let find = |loaded: &kelson_reconciler_core::manifest::LoadedCommit| {
         Arc::clone(loaded.objects.get(&key("s8")).unwrap())
     };
     assert!(Arc::ptr_eq(&find(&first), &find(&third)));
@@ -218,7 +221,7 @@ fn a_file_of_broken_documents_ends_at_the_limit_of_faults() {
         let loaded = load_commit(&[("x.yaml", text.as_bytes())]);
         // Some of them are told at one place, and once.
         assert!(
-            (500..=MAX_FAULTS).contains(&loaded.faults.len()),
+            (500..=MAX_DIAGNOSTICS).contains(&loaded.faults.len()),
             "{broken:?}"
         );
         assert!(loaded.objects.is_empty());
@@ -232,7 +235,7 @@ fn what_comes_through_an_alias_is_told_at_both_places_by_a_framework_too() {
     let loaded = load_commit(&[("web.yaml", text.as_bytes())]);
     let object = first_of(&loaded);
     let (message, hint) = (String::new(), String::new());
-    let fault = fault_at(object, "/spec/run/command", Code::Rejected, message, hint);
+    let fault = diagnostic_at(object, "/spec/run/command", Code::Rejected, message, hint);
     assert_eq!((fault.line, fault.column), (5, 18));
     assert_eq!((fault.end_line, fault.end_column), (5, 23));
     let related = &fault.related[0];
@@ -254,12 +257,12 @@ fn more_faults_than_are_listed_end_with_their_number() {
         .map(|(path, text)| (path.as_str(), text.as_bytes()))
         .collect();
     let loaded = load_commit(&commit);
-    assert_eq!(loaded.faults.len(), MAX_FAULTS);
+    assert_eq!(loaded.faults.len(), MAX_DIAGNOSTICS);
     let last = loaded.faults.last().unwrap();
-    assert_eq!(last.code, Code::TooManyFaults);
+    assert_eq!(last.code, Code::TooManyErrors);
     assert!(last.message.contains("201"), "{}", last.message);
     assert_eq!(
-        loaded.bad_files.len(),
+        loaded.invalid_files.len(),
         1200,
         "files beyond the list are bad all the same"
     );
@@ -274,7 +277,7 @@ fn a_file_that_cannot_be_read_is_bad_and_is_asked_for_again() {
     let kinds = kinds();
     let mut cache = ParseCache::default();
     let loaded = load(&files, &kinds, &mut cache, |unknown, checker| {
-        let unreadable = Unreadable {
+        let unreadable = UnreadableFile {
             message: "the file is a symbolic link".to_owned(),
             hint: "commit the file itself".to_owned(),
         };
@@ -295,7 +298,7 @@ fn what_a_framework_refuses_is_told_at_its_place_and_its_file_is_bad() {
         ("web.yaml", text.as_bytes()),
         ("b.yaml", service("b").as_bytes()),
     ]);
-    let fault = fault_at(
+    let fault = diagnostic_at(
         loaded.object(&key("web")).unwrap(),
         "/spec/run/command",
         Code::Rejected,
@@ -303,7 +306,7 @@ fn what_a_framework_refuses_is_told_at_its_place_and_its_file_is_bad() {
         String::new(),
     );
     assert_eq!(fault.source_line, "  run: {command: web}");
-    loaded.refuse(vec![fault]);
+    loaded.reject(vec![fault]);
     assert_eq!(places(&loaded.faults), ["K0124 web.yaml:5:18"]);
     assert_eq!(loaded.objects.len(), 1);
 }
@@ -490,14 +493,14 @@ fn the_configuration_of_a_framework_is_checked_by_its_own_schema() {
     let (kinds, errors) = Kinds::new([("birds", &description)]);
     assert_eq!(errors, []);
     let described_by = |component: &[u8]| {
-        let standing = Standing {
+        let standing = FrameworkScope {
             component: Some(Digest::of(component)),
             namespace: "default".parse().unwrap(),
             namespaces: Vec::new(),
             is_built_in: false,
         };
         let standings = [("birds".to_owned(), standing)];
-        kinds.clone().standing(standings.into())
+        kinds.clone().with_scopes(standings.into())
     };
     let text = "apiVersion: kelson/v1\nkind: Framework\nmetadata: {name: birds}\nspec:\n  component: {path: site/index.html}\n  config:\n    maxBirds: many\n";
     let load = || {
@@ -537,14 +540,14 @@ fn a_framework_serves_its_own_namespaces_and_objects_stand_in_them() {
         }],
         config_schema: None,
     };
-    let standing = Standing {
+    let standing = FrameworkScope {
         component: None,
         namespace: "data".parse().unwrap(),
         namespaces: Vec::new(),
         is_built_in: false,
     };
     let (kinds, _) = Kinds::new([("birds", &description)]);
-    let kinds = kinds.standing([("birds".to_owned(), standing)].into());
+    let kinds = kinds.with_scopes([("birds".to_owned(), standing)].into());
     let flock = |namespace: &str| {
         format!(
             "apiVersion: kelson/v1\nkind: Flock\nmetadata:\n  name: sparrows\n  namespace: {namespace}\nspec: {{}}\n"
@@ -612,14 +615,14 @@ fn a_framework_with_the_name_of_another_is_at_fault_and_decides_nothing() {
         check_frameworks(loaded, kinds).faults
     };
     let standing = |is_built_in: bool| {
-        let standing = Standing {
+        let standing = FrameworkScope {
             component: None,
             namespace: "data".parse().unwrap(),
             namespaces: Vec::new(),
             is_built_in,
         };
         let standings = [("birds".to_owned(), standing)];
-        described.clone().standing(standings.into())
+        described.clone().with_scopes(standings.into())
     };
     let found = faults(&standing(false));
     assert_eq!(places(&found), ["K0118 another.yaml:3:18"]);
@@ -644,7 +647,7 @@ fn a_line_where_a_program_belongs_is_advice_and_no_fault() {
         let text = service("web").replace("{command: web}", run);
         let loaded = load_commit(&[("web.yaml", text.as_bytes())]);
         assert_eq!(places(&loaded.faults), Vec::<String>::new(), "{text}");
-        advice(first_of(&loaded))
+        object_warnings(first_of(&loaded))
     };
     let told = run("{command: sleep 100 && echo hi}");
     assert_eq!(told.len(), 1, "{told:?}");

@@ -8,7 +8,7 @@ use kelson_model::code::Code;
 use kelson_model::framework::{Description, KindDescription};
 use kelson_model::view::NamespaceView;
 use kelson_reconciler_core::manifest::{
-    Kinds, Loaded, ParseCache, check_namespaces, check_priorities,
+    Kinds, LoadedCommit, ParseCache, check_namespaces, check_priorities,
 };
 use kelson_reconciler_core::plan::lowered_limits;
 use serde_json::json;
@@ -20,7 +20,7 @@ fn namespace(around: &str, name: &str, spec: &str) -> String {
 }
 
 /// A commit with a file for each of these.
-fn checked(all: &[(&str, &str, &str)]) -> Loaded {
+fn checked(all: &[(&str, &str, &str)]) -> LoadedCommit {
     let texts: Vec<(String, String)> = all
         .iter()
         .map(|(around, name, spec)| (format!("{name}.yaml"), namespace(around, name, spec)))
@@ -126,7 +126,7 @@ fn a_limit_that_is_lowered_below_what_is_held_is_warned_of() {
         let plan = plan_in(&loaded, &accepted_all(&limited(before)), &[], false);
         let told = lowered_limits(&plan, &loaded, &now);
         assert_eq!(told.first().map(|it| it.message.as_str()), expected);
-        assert!(told.iter().all(|it| !it.keeps_back()));
+        assert!(told.iter().all(|it| !it.is_blocking()));
     }
 }
 

@@ -7,23 +7,23 @@ use kelson_model::object::{DriftPolicy, PrunePolicy, Sync};
 use kelson_model::reason::HoldReason;
 use kelson_model::source::Release;
 use kelson_reconciler_core::diff::diff;
-use kelson_reconciler_core::manifest::Loaded;
+use kelson_reconciler_core::manifest::LoadedCommit;
 use kelson_reconciler_core::observed::ObservedObject;
-use kelson_reconciler_core::plan::{Context, Plan, StepKind, Why};
-use kelson_reconciler_core::render::{Texts, plan_lines, summary};
+use kelson_reconciler_core::plan::{Plan, PlanContext, SkipReason, StepKind};
+use kelson_reconciler_core::render::{FileContents, plan_lines, summary};
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
-fn plan_of(loaded: &Loaded, observed: &Observed) -> Plan {
+fn plan_of(loaded: &LoadedCommit, observed: &Observed) -> Plan {
     plan_with(loaded, observed, &[])
 }
 
-fn plan_with(loaded: &Loaded, observed: &Observed, released: &[Release]) -> Plan {
+fn plan_with(loaded: &LoadedCommit, observed: &Observed, released: &[Release]) -> Plan {
     plan_in(loaded, observed, released, false)
 }
 
 /// What a kernel does with a plan.
-fn carry_out(plan: &Plan, loaded: &Loaded, observed: &mut Observed) {
+fn carry_out(plan: &Plan, loaded: &LoadedCommit, observed: &mut Observed) {
     for object in plan.to_stage(loaded) {
         observed.insert(object.key.clone(), accepted(object));
     }
@@ -39,7 +39,7 @@ fn kinds_of(plan: &Plan) -> Vec<(StepKind, String)> {
         .collect()
 }
 
-fn whys(plan: &Plan) -> Vec<(String, Why)> {
+fn whys(plan: &Plan) -> Vec<(String, SkipReason)> {
     plan.report
         .iter()
         .map(|line| (line.object.name.clone(), line.why))
@@ -73,7 +73,7 @@ fn a_changed_field_is_told_with_both_values_and_its_line() {
     let mut observed = accepted_all(&services(&["web"]));
     with_instances(observed.get_mut(&key("web")).unwrap(), 3);
     let plan = plan_of(&loaded, &observed);
-    let lines = told(&plan, &Texts::new());
+    let lines = told(&plan, &FileContents::new());
     assert_eq!(
         lines,
         ["~ Service shop/web  spec.instances 3 → 5  (web.yaml:5)"]
@@ -94,7 +94,7 @@ fn a_new_object_is_told_with_the_fields_that_its_manifest_spells_out() {
     let loaded = load_commit(&[("web.yaml", WITH_PORTS.as_bytes())]);
     let plan = plan_of(&loaded, &Observed::new());
     assert_eq!(
-        told(&plan, &Texts::new()),
+        told(&plan, &FileContents::new()),
         [
             "+ Service shop/web  (web.yaml:1)",
             "+   spec.ports[http].name http",
@@ -113,7 +113,7 @@ fn a_port_is_told_by_its_name_wherever_it_stands_in_the_list() {
     );
     let plan = plan_of(&load_commit(&[("web.yaml", text.as_bytes())]), &observed);
     assert_eq!(
-        told(&plan, &Texts::new()),
+        told(&plan, &FileContents::new()),
         [
             "~ Service shop/web  (web.yaml:1)",
             "~   spec.ports[admin] (none) → {\"name\":\"admin\"}  (web.yaml:6)",
@@ -133,7 +133,7 @@ fn long_values_are_cut_around_the_place_where_they_part() {
         &observed,
     );
     assert_eq!(
-        told(&plan, &Texts::new()),
+        told(&plan, &FileContents::new()),
         ["~ Service shop/web  spec.run.command …xxxxxxxxxxx-old → …xxxxxxxxxxx-new  (web.yaml:5)"]
     );
 }
@@ -155,7 +155,7 @@ fn a_changed_file_is_told_as_the_lines_that_changed() {
         &observed,
     );
     assert_eq!(
-        told(&plan, &Texts::new()),
+        told(&plan, &FileContents::new()),
         [
             "~ Service shop/web  (web.yaml:1)",
             "~   spec.run.files[a.txt].content  (web.yaml:5)",
@@ -171,13 +171,13 @@ fn a_changed_file_is_told_as_the_lines_that_changed() {
         field.before = Some(json!("sha256:1"));
         field.after = Some(json!("sha256:2"));
     }
-    let texts = Texts::from([
+    let texts = FileContents::from([
         ("sha256:1".to_owned(), "a\nb\n".to_owned()),
         ("sha256:2".to_owned(), "a\nc\n".to_owned()),
     ]);
     let lines = told(&plan, &texts);
     assert!(lines.contains(&"    - b".to_owned()), "{lines:?}");
-    assert_eq!(told(&plan, &Texts::new()).len(), 1);
+    assert_eq!(told(&plan, &FileContents::new()).len(), 1);
 }
 
 #[test]
@@ -229,16 +229,16 @@ fn a_framework_that_goes_before_its_objects_is_told_to_stay_for_them() {
     ]));
     let (observed, kinds) = (accepted_all(&before), kinds());
     let told = |names: &[&str]| {
-        let context = Context {
+        let context = PlanContext {
             source: "dev",
             kinds: Some(&kinds),
-            ..Context::default()
+            ..PlanContext::default()
         };
         let plan = plan(&services(names), &observed, context);
         assert_eq!(kinds_of(&plan).last().unwrap().1, "service");
         whys(&plan)
     };
-    assert_eq!(told(&["a"]), [("service".to_owned(), Why::InUse)]);
+    assert_eq!(told(&["a"]), [("service".to_owned(), SkipReason::InUse)]);
     assert_eq!(told(&[]), []);
 }
 
@@ -260,8 +260,8 @@ fn nothing_is_pruned_while_any_file_is_bad_and_its_objects_stay() {
     assert_eq!(
         whys(&plan),
         [
-            ("a".to_owned(), Why::FaultsElsewhere),
-            ("b".to_owned(), Why::BadFile)
+            ("a".to_owned(), SkipReason::FaultsElsewhere),
+            ("b".to_owned(), SkipReason::BadFile)
         ]
     );
     assert_eq!(plan.sync(&loaded), Sync::OutOfSync);
@@ -277,7 +277,7 @@ fn a_file_that_was_renamed_and_broken_in_one_commit_loses_nothing() {
     ]);
     let plan = plan_of(&loaded, &observed);
     assert!(plan.is_empty(), "{:?}", plan.steps);
-    assert_eq!(whys(&plan), [("a".to_owned(), Why::FaultsElsewhere)]);
+    assert_eq!(whys(&plan), [("a".to_owned(), SkipReason::FaultsElsewhere)]);
 }
 
 #[test]
@@ -288,10 +288,10 @@ fn an_object_with_an_invalid_manifest_is_not_reported_as_undeclared() {
         ("renamed.yaml", bad.as_bytes()),
         ("b.yaml", service("b").as_bytes()),
     ]);
-    let message = |loaded: &Loaded| plan_of(loaded, &observed).report[0].message.clone();
+    let message = |loaded: &LoadedCommit| plan_of(loaded, &observed).report[0].message.clone();
     assert!(!message(&loaded).contains("no manifest declares"));
     loaded
-        .in_bad_files
+        .in_invalid_files
         .insert(key("a"), "overlay.yaml".to_owned());
     assert_eq!(
         message(&loaded),
@@ -377,12 +377,12 @@ fn what_recent_revisions_took_away_counts_with_what_this_one_does() {
     let loaded = services(&["a", "b", "c"]);
     let (newest, applied) = (revision('b'), revision('a'));
     let after = |recently_pruned| {
-        let context = Context {
+        let context = PlanContext {
             source: "dev",
             revision: Some(&newest),
             applied: Some(&applied),
             recently_pruned,
-            ..Context::default()
+            ..PlanContext::default()
         };
         plan(&loaded, &observed, context)
     };
@@ -420,7 +420,7 @@ fn a_held_revision_says_what_else_waits_with_it() {
             ("f", guarded)
         ]
     );
-    let lines: Vec<String> = plan_lines(&plan, &Texts::new())
+    let lines: Vec<String> = plan_lines(&plan, &FileContents::new())
         .into_iter()
         .map(|it| it.text)
         .collect();
@@ -445,7 +445,7 @@ fn prune_never_keeps_and_prune_confirm_asks_while_the_rest_goes_ahead() {
         deletions(&plan),
         [("ask", Some("PruneConfirm")), ("go", None)]
     );
-    assert_eq!(whys(&plan), [("keep".to_owned(), Why::PruneNever)]);
+    assert_eq!(whys(&plan), [("keep".to_owned(), SkipReason::PruneNever)]);
     assert!(!plan.is_blocked);
     let held = plan.held.as_ref().unwrap();
     assert_eq!(held.reason, HoldReason::PruneConfirm);
@@ -463,7 +463,10 @@ fn objects_of_another_source_are_left_alone() {
     });
     let plan = plan_of(&services(&["contested"]), &observed);
     assert!(plan.is_empty());
-    assert_eq!(whys(&plan), [("contested".to_owned(), Why::OtherSource)]);
+    assert_eq!(
+        whys(&plan),
+        [("contested".to_owned(), SkipReason::OtherSource)]
+    );
 }
 
 #[test]
@@ -494,7 +497,7 @@ fn a_change_by_hand_is_undone_or_reported_as_the_object_says() {
     let undone = plan_of(&loaded, &observed);
     assert!(undone.steps[0].is_drift);
     assert!(
-        plan_lines(&undone, &Texts::new())[0]
+        plan_lines(&undone, &FileContents::new())[0]
             .text
             .contains("reverts a manual change")
     );
@@ -517,7 +520,7 @@ fn a_change_by_hand_is_undone_or_reported_as_the_object_says() {
     );
     let left = plan_of(&loaded, &observed);
     assert!(left.is_empty());
-    assert_eq!(whys(&left), [("web".to_owned(), Why::DriftReported)]);
+    assert_eq!(whys(&left), [("web".to_owned(), SkipReason::DriftReported)]);
     // A commit that changes the object is applied whatever was done by hand.
     let changed = text.replace("command: web", "command: other");
     let loaded = load_commit(&[("web.yaml", changed.as_bytes())]);
@@ -536,10 +539,10 @@ fn another_spelling_by_hand_is_no_change_and_git_s_spelling_is_recorded_anew() {
     let kinds = kinds();
     let normal = kinds.normalise("Service", &live.spec.value()).unwrap();
     assert_eq!(normal["resources"]["memory"], memory, "it means the same");
-    let context = Context {
+    let context = PlanContext {
         source: "dev",
         kinds: Some(&kinds),
-        ..Context::default()
+        ..PlanContext::default()
     };
     let plan = plan(&loaded, &observed, context);
     assert_eq!(kinds_of(&plan), [(StepKind::Move, "web".to_owned())]);
@@ -550,9 +553,9 @@ fn another_spelling_by_hand_is_no_change_and_git_s_spelling_is_recorded_anew() {
 fn a_plan_that_nobody_reads_has_the_same_steps_without_the_fields_of_what_is_new() {
     let loaded = services(&["web"]);
     let steps = |is_unread| {
-        let context = Context {
-            is_unread,
-            ..Context::default()
+        let context = PlanContext {
+            omits_new_fields: is_unread,
+            ..PlanContext::default()
         };
         plan(&loaded, &Observed::new(), context).steps
     };
@@ -576,7 +579,7 @@ fn git_saying_what_was_set_by_hand_settles_it() {
 #[test]
 fn another_default_of_a_kind_changes_what_is_asked_and_not_what_was_written() {
     let texts = |manifest: &str| load_commit(&[("web.yaml", manifest.as_bytes())]);
-    let written = |loaded: &Loaded| first_of(loaded).desired.written.clone().unwrap();
+    let written = |loaded: &LoadedCommit| first_of(loaded).desired.written.clone().unwrap();
     let plain = service("web");
     let first = texts(&plain);
     let commented = plain.replace("spec:\n", "# what runs\nspec:\n");
@@ -597,7 +600,7 @@ fn a_rolled_back_object_is_left_until_git_changes_it() {
     observed.get_mut(&key("web")).unwrap().quarantined = true;
     let plan = plan_of(&loaded, &observed);
     assert!(plan.is_empty());
-    assert_eq!(whys(&plan), [("web".to_owned(), Why::RolledBack)]);
+    assert_eq!(whys(&plan), [("web".to_owned(), SkipReason::RolledBack)]);
     assert_eq!(plan.sync(&loaded), Sync::OutOfSync);
 }
 

@@ -13,9 +13,9 @@ use kelson_model::history::Happening;
 use kelson_model::object::ObjectKey;
 use kelson_model::preview::{Preview, Waiting};
 use kelson_model::source::Fault;
-use kelson_reconciler_core::plan::{FieldChange, Plan, ReportLine, Step, StepKind, Why};
-use kelson_reconciler_core::render::Texts;
-use kelson_reconciler_core::review::{MAX_COMMENT, Review, markdown, marker_of, remarks};
+use kelson_reconciler_core::plan::{FieldChange, Plan, ReportLine, SkipReason, Step, StepKind};
+use kelson_reconciler_core::render::FileContents;
+use kelson_reconciler_core::review::{MAX_COMMENT, Review, markdown, marker_of, plan_annotations};
 use kelson_reconciler_core::template::{DEFAULT, check_template, fill};
 use serde_json::json;
 
@@ -25,7 +25,7 @@ struct Case {
     warnings: Vec<Fault>,
     plan: Plan,
     preview: Option<Preview>,
-    texts: Texts,
+    texts: FileContents,
 }
 
 impl Case {
@@ -97,7 +97,7 @@ fn a_usual_change() -> Case {
         .push(step(StepKind::Create, key("mail"), Vec::new()));
     plan.report.push(ReportLine {
         object: key("mail"),
-        why: Why::WaitsForOthers,
+        why: SkipReason::WaitsForOthers,
         message: "waits for Service shop/web".to_owned(),
     });
     let start =
@@ -111,7 +111,7 @@ fn a_usual_change() -> Case {
             {"step": 3, "assumes": "", "launches": [start("web.0")], "stops": [stop("web", "replaced")]}],
         "waiting": [{"workload": key("cart"), "reason": "NoRoom", "message": "no agent has 4 cpus"}]});
     let texts = [("sha256:1", "<h1>\nHello\n"), ("sha256:2", "<h1>\nSale\n")];
-    let doubt = Fault::of_file(Code::PolicyWarns, "cart.yaml", "it has no health check", "");
+    let doubt = Fault::for_file(Code::PolicyWarns, "cart.yaml", "it has no health check", "");
     Case {
         warnings: vec![doubt],
         plan,
@@ -151,7 +151,7 @@ fn a_hold_says_why_and_what_releases_it() {
 fn errors_stand_with_their_lines_and_apart_from_what_policies_deny() {
     let slip = service("web") + "  instnaces: 3\n";
     let loaded = load_commit(&[("web.yaml", slip.as_bytes())]);
-    let denied = Fault::of_file(
+    let denied = Fault::for_file(
         Code::PolicyDenies,
         "db.yaml",
         "it runs as root",
@@ -185,10 +185,15 @@ fn filled(count: usize, text: &str) -> Case {
         });
         case.errors.push(Fault {
             source_line: text.to_owned(),
-            ..Fault::of_file(Code::UnknownField, text, text, text)
+            ..Fault::for_file(Code::UnknownField, text, text, text)
         });
     }
-    case.warnings = vec![Fault::of_file(Code::Unlikely, "a.yaml", "the one", "")];
+    case.warnings = vec![Fault::for_file(
+        Code::SuspiciousValue,
+        "a.yaml",
+        "the one",
+        "",
+    )];
     case.preview = Some(preview);
     case
 }
@@ -205,7 +210,7 @@ fn of_ten_thousand_objects_a_forge_is_given_what_it_takes_and_the_rest_is_counte
         let shown = waits.lines().filter(|it| it.starts_with('!')).count();
         assert!(waits.contains(&format!("**{} more ", count - shown)));
         assert_eq!(comment.matches("more are omitted").count(), 5);
-        assert!(remarks(case.review()).len() <= 1_000);
+        assert!(plan_annotations(case.review()).len() <= 1_000);
     }
     assert!(markdown(filled(30, "web").review()).contains("<details>"));
 }
@@ -245,7 +250,7 @@ fn what_others_have_written_never_leaves_its_block_nor_begins_a_line() {
 #[test]
 fn remarks_stand_at_the_manifest_that_brings_them_about_and_warnings_come_first() {
     let case = a_usual_change();
-    let remarks = remarks(case.review());
+    let remarks = plan_annotations(case.review());
     let told = remarks.iter().map(|it| {
         let file = it.origin.map(|origin| origin.file.as_str());
         (it.title, it.is_warning, file)

@@ -6,7 +6,7 @@ use kelson_model::declared::Tenancy;
 use kelson_model::framework::{Description, KindDescription};
 use kelson_model::spec::Spec;
 use kelson_reconciler_core::manifest::{
-    Kinds, LiveRoutes, Loaded, ParseCache, check_routes, doubts, missing_backends,
+    Kinds, LiveRoutes, LoadedCommit, ParseCache, check_routes, commit_warnings, missing_backends,
 };
 use serde_json::json;
 
@@ -24,7 +24,7 @@ fn route(namespace: &str) -> String {
     manifest("Route", namespace, SPEC)
 }
 
-fn check(files: &[String], kinds: &Kinds, tenancy: &Tenancy, live: &LiveRoutes) -> Loaded {
+fn check(files: &[String], kinds: &Kinds, tenancy: &Tenancy, live: &LiveRoutes) -> LoadedCommit {
     let names = ["0.yaml", "1.yaml"].into_iter();
     let commit: Vec<_> = names.zip(files.iter().map(String::as_bytes)).collect();
     let mut loaded = load_with(&commit, kinds, &mut ParseCache::default());
@@ -32,7 +32,7 @@ fn check(files: &[String], kinds: &Kinds, tenancy: &Tenancy, live: &LiveRoutes) 
     loaded
 }
 
-fn load(files: &[String]) -> Loaded {
+fn load(files: &[String]) -> LoadedCommit {
     check(files, &kinds(), &Tenancy::default(), &LiveRoutes::default())
 }
 
@@ -68,8 +68,8 @@ fn an_invalid_route_is_rejected_at_its_line() {
 fn a_host_stays_with_its_namespace_until_that_releases_it() {
     let observed = accepted_all(&load(&[route("shop")]));
     let rejected = |files: &[String], is_own: bool| {
-        let live = LiveRoutes::of(&observed, |_| is_own);
-        Vec::from_iter(check(files, &kinds(), &Tenancy::default(), &live).bad_files)
+        let live = LiveRoutes::from_observed(&observed, |_| is_own);
+        Vec::from_iter(check(files, &kinds(), &Tenancy::default(), &live).invalid_files)
     };
     assert_eq!(rejected(&[route("bank")], false), ["0.yaml"]);
     assert_eq!(rejected(&[route("bank"), route("shop")], true), ["0.yaml"]);
@@ -82,7 +82,7 @@ fn a_host_stays_with_its_namespace_until_that_releases_it() {
 #[test]
 fn the_built_in_kind_needs_a_grant_and_a_frameworks_kind_does_not() {
     let declaration = Spec::from(json!({}));
-    let tenant = Tenancy::of("Source/shop/own", |_| Some((&declaration, None))).unwrap();
+    let tenant = Tenancy::resolve("Source/shop/own", |_| Some((&declaration, None))).unwrap();
     let faults = |kinds: &Kinds, spec| {
         check(
             &[manifest("Route", "shop", spec)],
@@ -113,7 +113,7 @@ fn the_built_in_kind_needs_a_grant_and_a_frameworks_kind_does_not() {
         manifest("Route", "shop", "stops: 3"),
     ]);
     assert!(
-        !waiting.bad_files.contains("1.yaml"),
+        !waiting.invalid_files.contains("1.yaml"),
         "{:?}",
         waiting.faults
     );
@@ -127,7 +127,7 @@ fn missing_backends_and_shadowed_rules_are_reported() {
         );
         manifest("Service", "shop", &spec)
     };
-    let warnings = |other: String| doubts(&load(&[route("shop"), other]), &kinds());
+    let warnings = |other: String| commit_warnings(&load(&[route("shop"), other]), &kinds());
     assert_eq!(warnings(service("http")), []);
     assert_eq!(warnings(service("www"))[0].hint, "its TCP ports are: www");
     assert!(

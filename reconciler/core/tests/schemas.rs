@@ -7,7 +7,7 @@ use kelson_model::framework::{Description, KindDescription};
 use kelson_model::placement::{Rule, Strategy};
 use kelson_model::template::TaskTemplate;
 use kelson_reconciler_core::manifest::{
-    Changed, Kinds, KindsError, ParseCache, editor_schema, reference,
+    ChangeValidation, Kinds, KindsError, ParseCache, editor_schema, reference,
 };
 use serde_json::{Value, json};
 
@@ -262,8 +262,9 @@ fn a_change_is_judged_by_what_it_adds_to_what_was_wrong_before() {
     }});
     let (kinds, _) = Kinds::new([("e", &framework("Herd", schema))]);
     let before = json!({"count": 1, "size": "1Gi", "newer": true});
-    let change = |after: Value| kinds.judge_change("Herd", &before, &after);
-    let standing = |changed: &Changed| changed.standing.clone().map(|unfit| unfit.message);
+    let change = |after: Value| kinds.validate_change("Herd", &before, &after);
+    let standing =
+        |changed: &ChangeValidation| changed.preexisting.clone().map(|unfit| unfit.message);
     let newer = Some("spec has no field `newer`".to_owned());
     let fine = change(json!({"count": 2.0, "size": "2048Mi", "newer": true}));
     assert_eq!(standing(&fine), newer);
@@ -278,10 +279,10 @@ fn a_change_is_judged_by_what_it_adds_to_what_was_wrong_before() {
         "spec.count is the number -1, and must be a whole number of at least 0"
     );
     let mended = change(json!({"count": 1, "size": "1Gi"}));
-    assert_eq!((mended.outcome.is_ok(), mended.standing), (true, None));
+    assert_eq!((mended.outcome.is_ok(), mended.preexisting), (true, None));
     let fit = json!({"count": 1});
-    let wrong = kinds.judge_change("Herd", &fit, &json!({"count": 1, "newest": 1}));
-    assert_eq!((wrong.outcome.is_err(), wrong.standing), (true, None));
+    let wrong = kinds.validate_change("Herd", &fit, &json!({"count": 1, "newest": 1}));
+    assert_eq!((wrong.outcome.is_err(), wrong.preexisting), (true, None));
 }
 
 #[test]

@@ -7,7 +7,7 @@ use kelson_model::code::Code;
 use kelson_model::framework::{Description, KindDescription};
 use kelson_model::source::Fault;
 use kelson_reconciler_core::manifest::{Kinds, ParseCache};
-use kelson_reconciler_core::plan::left_volumes;
+use kelson_reconciler_core::plan::orphaned_volumes;
 use serde_json::json;
 
 /// The warnings of a commit, for a kind whose templates stand in a list.
@@ -34,7 +34,7 @@ fn warnings(before: &str, after: &str) -> Vec<Fault> {
     let (observed, loaded) = (accepted_all(&load(before)), load(after));
     let plan = plan_in(&loaded, &observed, &[], false);
     assert!(plan.has_changes());
-    left_volumes(&plan, &loaded, &observed, &kinds)
+    orphaned_volumes(&plan, &loaded, &observed, &kinds)
 }
 
 /// A manifest with these parts, each with its name and that of its volume, if it has one.
@@ -63,7 +63,7 @@ fn a_volume_that_is_renamed_or_removed_is_warned_of() {
         let told = warnings(&before, &after);
         assert_eq!(told.len(), 1, "{after}");
         let told = &told[0];
-        assert!(told.code == Code::VolumeLeft && !told.keeps_back());
+        assert!(told.code == Code::VolumeLeft && !told.is_blocking());
         assert_eq!(told.file, "db.yaml");
         assert!(told.message.contains("without the data of volume 'data'"));
         assert_eq!(told.message.contains("'files' starts empty"), is_new);

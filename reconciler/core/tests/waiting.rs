@@ -3,8 +3,10 @@
 
 use kelson_model::framework::{Description, KindDescription};
 use kelson_model::id::Digest;
-use kelson_reconciler_core::manifest::{Kinds, Loaded, ParseCache, Standing, check_frameworks};
-use kelson_reconciler_core::plan::{Context, Why};
+use kelson_reconciler_core::manifest::{
+    FrameworkScope, Kinds, LoadedCommit, ParseCache, check_frameworks,
+};
+use kelson_reconciler_core::plan::{PlanContext, SkipReason};
 use serde_json::{Value, json};
 
 use crate::support::plans::{Observed, plan};
@@ -30,13 +32,13 @@ fn birds(component: &[u8], fields: Value) -> Kinds {
     };
     let (kinds, errors) = Kinds::new([("birds", &description)]);
     assert_eq!(errors, []);
-    let standing = Standing {
+    let standing = FrameworkScope {
         component: Some(Digest::of(component)),
         namespace: "default".parse().unwrap(),
         namespaces: Vec::new(),
         is_built_in: false,
     };
-    kinds.standing([("birds".to_owned(), standing)].into())
+    kinds.with_scopes([("birds".to_owned(), standing)].into())
 }
 
 fn silent() -> Value {
@@ -47,7 +49,7 @@ fn nobody() -> Kinds {
     Kinds::new([]).0
 }
 
-fn checked(files: &[(&str, &str)], kinds: &Kinds) -> Loaded {
+fn checked(files: &[(&str, &str)], kinds: &Kinds) -> LoadedCommit {
     let files: Vec<(&str, &[u8])> = files
         .iter()
         .map(|(path, text)| (*path, text.as_bytes()))
@@ -56,7 +58,7 @@ fn checked(files: &[(&str, &str)], kinds: &Kinds) -> Loaded {
     check_frameworks(resolved(loaded), kinds)
 }
 
-fn waiting(loaded: &Loaded) -> Vec<&str> {
+fn waiting(loaded: &LoadedCommit) -> Vec<&str> {
     let waiting = loaded.waiting.iter();
     waiting.map(|it| it.key.name.as_str()).collect()
 }
@@ -84,10 +86,10 @@ fn a_field_that_an_upgrade_of_the_same_commit_may_bring_waits_for_it() {
     let loaded = checked(&files, &before);
     assert_eq!(places(&loaded.faults), Vec::<String>::new());
     assert_eq!(waiting(&loaded), ["geese"]);
-    let plan = plan(&loaded, &Observed::new(), Context::default());
+    let plan = plan(&loaded, &Observed::new(), PlanContext::default());
     let waits = plan.report.iter().find(|it| it.object.name == "geese");
     let waits = waits.unwrap();
-    assert_eq!(waits.why, Why::WaitsForFramework);
+    assert_eq!(waits.why, SkipReason::WaitsForFramework);
     for word in ["framework birds", "`song`"] {
         assert!(waits.message.contains(word), "{}", waits.message);
     }
@@ -117,9 +119,9 @@ fn what_is_to_be_renamed_stays_while_its_new_manifest_waits() {
     let new = GEESE.replace("{name: geese}", renamed);
     let loaded = checked(&[("birds.yaml", FRAMEWORK), ("geese.yaml", &new)], &before);
     assert_eq!((waiting(&loaded), observed.len()), (vec!["swans"], 1));
-    let context = Context {
+    let context = PlanContext {
         source: "dev",
-        ..Context::default()
+        ..PlanContext::default()
     };
     assert_eq!(plan(&loaded, &observed, context).to_prune().count(), 0);
 }
@@ -128,10 +130,10 @@ fn what_is_to_be_renamed_stays_while_its_new_manifest_waits() {
 fn nothing_waits_for_a_component_that_does_not_come_into_force() {
     let files = [("birds.yaml", FRAMEWORK), ("geese.yaml", GEESE)];
     let refused = [("birds".to_owned(), Digest::of(COMPONENT))];
-    let kinds = birds(b"another", silent()).refusing(refused.clone().into());
+    let kinds = birds(b"another", silent()).with_rejected(refused.clone().into());
     let loaded = checked(&files, &kinds);
     assert_eq!(places(&loaded.faults), ["K0102 geese.yaml:6:3"]);
-    let loaded = checked(&files, &nobody().refusing(refused.into()));
+    let loaded = checked(&files, &nobody().with_rejected(refused.into()));
     assert_eq!(places(&loaded.faults), ["K0115 geese.yaml:2:7"]);
 }
 
@@ -141,22 +143,22 @@ fn what_waits_for_a_component_that_is_held_says_so() {
     let why = "it would handle kind Swan no more".to_owned();
     let held = [(("birds".to_owned(), Digest::of(COMPONENT)), why)];
     for before in [birds(b"another", silent()), nobody()] {
-        let loaded = checked(&files, &before.holding(held.clone().into()));
+        let loaded = checked(&files, &before.with_held(held.clone().into()));
         assert_eq!(waiting(&loaded), ["geese"]);
-        let plan = plan(&loaded, &Observed::new(), Context::default());
+        let plan = plan(&loaded, &Observed::new(), PlanContext::default());
         let geese = plan.report.iter().find(|it| it.object.name == "geese");
         let geese = geese.unwrap();
-        assert_eq!(geese.why, Why::FrameworkHeld);
+        assert_eq!(geese.why, SkipReason::FrameworkHeld);
         for word in ["framework birds", "held", "kind Swan no more"] {
             assert!(geese.message.contains(word), "{}", geese.message);
         }
     }
     // Another component of it is not the one that is held.
     let other = [(("birds".to_owned(), Digest::of(b"third")), String::new())];
-    let loaded = checked(&files, &birds(b"another", silent()).holding(other.into()));
-    let plan = plan(&loaded, &Observed::new(), Context::default());
+    let loaded = checked(&files, &birds(b"another", silent()).with_held(other.into()));
+    let plan = plan(&loaded, &Observed::new(), PlanContext::default());
     let mut told = plan.report.iter();
-    assert!(told.any(|it| it.why == Why::WaitsForFramework));
+    assert!(told.any(|it| it.why == SkipReason::WaitsForFramework));
 }
 
 #[test]
@@ -164,7 +166,7 @@ fn what_is_wrong_whoever_judges_it_is_a_fault_beside_an_upgrade() {
     let before = birds(b"another", silent());
     let slip = GEESE.replace("metadata", "metdata");
     let loaded = checked(&[("birds.yaml", FRAMEWORK), ("geese.yaml", &slip)], &before);
-    assert!(loaded.bad_files.contains("geese.yaml"));
+    assert!(loaded.invalid_files.contains("geese.yaml"));
     assert!(loaded.waiting.is_empty());
     // Without an upgrade all faults of a file are told at once.
     let two = format!("{GEESE}---\n{}", GEESE.replace("birds: 3", "brids: 3"));

@@ -1,4 +1,4 @@
-//! Carrying out a plan: blobs first, then the objects in parts, then the flip.
+//! Executes a plan: uploads its blobs, stages its objects in parts, then switches the revision.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -8,24 +8,24 @@ use kelson_model::request::Refusal;
 use kelson_reconciler_core::manifest::LoadedObject;
 use kelson_reconciler_core::plan::{Plan, StepKind};
 
-use super::submit::{Flip, Submitter};
-use crate::load::desired::Desired;
+use super::submit::{RevisionSwitch, Submitter};
+use crate::load::desired::DesiredState;
 use crate::observed::mirror::Mirror;
-use crate::revision::tip::Lookout;
+use crate::revision::tip::TipWatcher;
 use crate::source::{GitSource, ManifestSource as _};
-use crate::sync::retry::{Trouble, blocking};
+use crate::sync::retry::{PassError, blocking};
 
-/// What of a plan's files the kernel does not have.
+/// The digests of the plan's files that the kernel lacks.
 pub(crate) async fn missing_files(
     plan: &Plan,
-    desired: &Desired,
+    desired: &DesiredState,
     submitter: &Submitter,
-) -> Result<Vec<Digest>, Trouble> {
+) -> Result<Vec<Digest>, PassError> {
     let staged = plan
         .to_stage(&desired.loaded)
         .filter_map(|object| desired.loaded.object(&object.key))
         .collect::<Vec<&LoadedObject>>();
-    let needed: BTreeSet<Digest> = needed_by(staged);
+    let needed: BTreeSet<Digest> = referenced_digests(staged);
     if needed.is_empty() {
         return Ok(Vec::new());
     }
@@ -33,47 +33,52 @@ pub(crate) async fn missing_files(
     Ok(submitter.port().missing_blobs(needed).await?)
 }
 
-/// The digests of the files that these objects name.
-fn needed_by<'a>(objects: impl IntoIterator<Item = &'a LoadedObject>) -> BTreeSet<Digest> {
+/// The digests of the files that these objects reference.
+fn referenced_digests<'a>(objects: impl IntoIterator<Item = &'a LoadedObject>) -> BTreeSet<Digest> {
     let pinned = objects.into_iter().flat_map(LoadedObject::pinned);
     pinned.map(|(_, digest)| digest).collect()
 }
 
-/// Gives the kernel again what it has lost of the files of a revision that is applied.
-pub(crate) async fn restock(
+/// Uploads any files of an applied revision that the kernel has lost.
+pub(crate) async fn restore_blobs(
     git: &Arc<GitSource>,
     revision: &Revision,
-    desired: &Desired,
+    desired: &DesiredState,
     submitter: &Submitter,
-    lookout: &mut Lookout,
-) -> Result<(), Trouble> {
-    let needed = needed_by(desired.loaded.objects.iter().map(AsRef::as_ref));
+    tip_watcher: &mut TipWatcher,
+) -> Result<(), PassError> {
+    let needed = referenced_digests(desired.loaded.objects.iter().map(AsRef::as_ref));
     if needed.is_empty() {
         return Ok(());
     }
     let needed = needed.into_iter().collect();
     let missing = submitter.port().missing_blobs(needed).await?;
-    upload(git, revision, desired, missing, submitter, lookout).await
+    upload(git, revision, desired, missing, submitter, tip_watcher).await
 }
 
-/// Gives the kernel files of a revision.
+/// Uploads files of a revision to the kernel.
 pub(crate) async fn upload(
     git: &Arc<GitSource>,
     revision: &Revision,
-    desired: &Desired,
+    desired: &DesiredState,
     missing: Vec<Digest>,
     submitter: &Submitter,
-    lookout: &mut Lookout,
-) -> Result<(), Trouble> {
+    tip_watcher: &mut TipWatcher,
+) -> Result<(), PassError> {
     for digest in missing {
-        lookout.ensure_newest(revision).await?;
-        let Some(path) = desired.loaded.named.path(&digest).map(str::to_owned) else {
+        tip_watcher.ensure_newest(revision).await?;
+        let Some(path) = desired
+            .loaded
+            .referenced_files
+            .path(&digest)
+            .map(str::to_owned)
+        else {
             continue;
         };
         let files = git.at(revision.clone());
         let artifact = match blocking(move || files.read_at(&path)).await? {
             Ok(artifact) => artifact,
-            Err(error) => return Err(Trouble::Unreadable(Box::new(error))),
+            Err(error) => return Err(PassError::Unreadable(Box::new(error))),
         };
         let stored = submitter.port().put_blob(artifact.bytes).await?;
         tracing::info!(%digest, is_same = stored == digest, "a file of the revision is stored");
@@ -81,36 +86,35 @@ pub(crate) async fn upload(
     Ok(())
 }
 
-/// Stages and accepts what a plan that nothing blocks asks for; the refusal where the kernel
-/// refuses for good.
-pub(crate) async fn carry_out(
+/// Stages and accepts an unblocked plan. A permanent refusal is returned as the inner error.
+pub(crate) async fn execute_plan(
     plan: &Plan,
     revision: &Revision,
     previous: Option<&Revision>,
-    desired: &Desired,
+    desired: &DesiredState,
     mirror: &Mirror,
     author: Option<String>,
-    (submitter, lookout): (&mut Submitter, &mut Lookout),
-) -> Result<Result<(), Refusal>, Trouble> {
+    (submitter, tip_watcher): (&mut Submitter, &mut TipWatcher),
+) -> Result<Result<(), Refusal>, PassError> {
     let set = plan.to_stage(&desired.loaded).map(|object| &object.key);
-    // Whoever has made the commit has not put back what was changed by hand since.
-    let mut going_ahead = plan.steps.iter().filter(|it| it.held.is_none());
-    let only_puts_back = previous == Some(revision) && going_ahead.all(|it| it.is_drift);
-    let flip = Flip {
+    // Reverting drift is not attributed to the commit's author.
+    let mut unheld = plan.steps.iter().filter(|it| it.held.is_none());
+    let only_reverts = previous == Some(revision) && unheld.all(|it| it.is_drift);
+    let switch = RevisionSwitch {
         revision,
         previous: previous.cloned(),
         objects: plan.to_stage(&desired.loaded).cloned().collect(),
         prune: plan.to_prune().cloned().collect(),
         released: plan.released.clone(),
-        hands: mirror.hands(set.chain(plan.to_prune())),
+        manual_changes: mirror.manual_changes_digest(set.chain(plan.to_prune())),
         consent: plan.consent.clone(),
         transfers: plan
             .steps
             .iter()
             .filter(|it| it.kind == StepKind::Transfer)
             .count(),
-        author: author.filter(|_| !only_puts_back),
-        yields: true,
+        author: author.filter(|_| !only_reverts),
+        is_cancellable: true,
     };
-    submitter.flip(flip, lookout).await
+    submitter.switch_revision(switch, tip_watcher).await
 }

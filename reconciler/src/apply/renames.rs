@@ -1,22 +1,23 @@
-//! Renames that the kernel refuses. Only it knows under which names volumes are left, so that no
-//! plan foretells this; afterwards it is a fault of a file like any other.
+//! Converts the kernel's refusal of a rename into file errors. Only the kernel knows which names
+//! still have volumes, so a plan cannot predict it.
 
 use kelson_model::code::Code;
 use kelson_model::object::DesiredObject;
 use kelson_model::request::Refusal;
 use kelson_model::source::Fault;
-use kelson_reconciler_core::manifest::{Loaded, LoadedObject, fault_at};
+use kelson_reconciler_core::manifest::{LoadedCommit, LoadedObject, diagnostic_at};
 use kelson_reconciler_core::observed::Observed;
 use kelson_reconciler_core::plan::Plan;
 
-/// A fault for each rename of a plan, where it was refused for one: which, only the words say.
+/// An error for each rename in a plan that was refused because of one. Only the refusal's message
+/// identifies which.
 ///
-/// None where the revision has hooks. They run for what is asked, which is one thing with the
-/// rename and another without: each try would run them twice more.
+/// Returns none if the revision has hooks. They run for the desired state, which differs with and
+/// without the rename, so each attempt would run them twice more.
 pub(crate) fn refused_renames(
     refusal: &Refusal,
     plan: &Plan,
-    loaded: &Loaded,
+    loaded: &LoadedCommit,
     observed: &Observed,
 ) -> Vec<Fault> {
     let mut lifecycles = loaded.objects.iter().map(|it| &it.desired.lifecycle);
@@ -24,7 +25,7 @@ pub(crate) fn refused_renames(
         return Vec::new();
     }
     let is_renamed = |it: &&DesiredObject| {
-        let former = it.lifecycle.former(&it.key);
+        let former = it.lifecycle.previous_key(&it.key);
         let former = former.filter(|former| former.namespace == it.key.namespace);
         former.is_some_and(|former| observed.contains_key(&former))
             && !observed.contains_key(&it.key)
@@ -37,7 +38,7 @@ pub(crate) fn refused_renames(
     };
     let fault = |object: &LoadedObject| {
         let (message, hint) = (message.clone(), refusal.hint.clone());
-        fault_at(object, "/metadata/name", Code::VolumeOwned, message, hint)
+        diagnostic_at(object, "/metadata/name", Code::VolumeOwned, message, hint)
     };
     renamed.into_iter().map(fault).collect()
 }

@@ -1,4 +1,4 @@
-//! How much one request says: it has to fit into one entry of the kernel's log.
+//! Truncates and paginates status reports, so that each request fits in one log entry.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,34 +11,35 @@ use kelson_model::reason::KeptReason;
 use kelson_model::source::{Fault, Held, Kept, SourceRecord};
 use kelson_model::time::WallTime;
 use kelson_reconciler_core::observed::Observed;
-use kelson_reconciler_core::plan::{Plan, ReportLine, Step, StepKind, is_ours};
+use kelson_reconciler_core::plan::{Plan, ReportLine, Step, StepKind, is_owned_by};
 use serde::Serialize;
 
-/// All faults of a report together, or all items of an update, as JSON.
-const BYTES: usize = 150 << 10;
-/// Faults of one report.
-const FAULTS: usize = 1_000;
-/// Objects that all holds of a report name together.
-const HELD: usize = 300;
-/// Their keys together, as JSON.
-const HELD_BYTES: usize = 60 << 10;
+/// Maximum JSON size of a report's errors, or of a drift update's items.
+const MAX_LIST_BYTES: usize = 150 << 10;
+/// Maximum number of errors per report.
+const MAX_ERRORS: usize = 1_000;
+/// Maximum number of objects listed across all holds of a report.
+const MAX_HELD_OBJECTS: usize = 300;
+/// Maximum JSON size of their keys.
+const MAX_HELD_BYTES: usize = 60 << 10;
 
-/// Objects of which a report says why they are left as they are.
-const KEPT: usize = SourceRecord::MAX_KEPT;
-/// What is said of them together, as JSON.
-const KEPT_BYTES: usize = 16 << 10;
-/// Characters of what is said of one of them.
-const KEPT_CHARS: usize = 1000;
-/// Those of them that are of the beginning of a longer sentence. Its end has the cause.
+/// Maximum number of skipped objects listed in a report.
+const MAX_KEPT: usize = SourceRecord::MAX_KEPT;
+/// Maximum JSON size of those entries.
+const MAX_KEPT_BYTES: usize = 16 << 10;
+/// Maximum length of an entry's message, in characters.
+const MAX_MESSAGE_CHARS: usize = 1000;
+/// Characters kept from the start of a longer message. The rest comes from its end, which has the
+/// cause.
 const HEAD_CHARS: usize = 300;
-/// What is said of the causes of those that wait beyond all that, as JSON.
-const CAUSES_BYTES: usize = 8 << 10;
+/// Maximum JSON size of the summaries for waiting objects beyond those limits.
+const MAX_CAUSES_BYTES: usize = 8 << 10;
 
-/// Cuts what is said of a source.
-pub(crate) fn report(holds: &mut [Held], errors: &mut Vec<Fault>) {
-    let mut objects = HELD;
-    let mut bytes = HELD_BYTES;
-    // Each has its share, so that a hold of very many leaves something to those behind it.
+/// Truncates the holds and errors of a source's report.
+pub(crate) fn truncate_report(holds: &mut [Held], errors: &mut Vec<Fault>) {
+    let mut objects = MAX_HELD_OBJECTS;
+    let mut bytes = MAX_HELD_BYTES;
+    // Each hold gets a share, so that a large one does not crowd out the later ones.
     let mut sharing = holds.len();
     for held in holds {
         let share = sharing.max(1);
@@ -52,12 +53,12 @@ pub(crate) fn report(holds: &mut [Held], errors: &mut Vec<Fault>) {
         objects -= fitting;
         bytes = bytes.saturating_sub(json_size(&held.objects));
     }
-    let fitting = fitting(errors).min(FAULTS);
+    let fitting = fitting(errors).min(MAX_ERRORS);
     if fitting < errors.len() {
         let more = errors.len() - fitting + 1;
         errors.truncate(fitting.saturating_sub(1));
-        errors.push(Fault::of_file(
-            Code::TooManyFaults,
+        errors.push(Fault::for_file(
+            Code::TooManyErrors,
             "",
             format!("{more} more errors are not listed"),
             "run `kelson validate` to list them",
@@ -65,7 +66,7 @@ pub(crate) fn report(holds: &mut [Held], errors: &mut Vec<Fault>) {
     }
 }
 
-/// Cuts drift items into pages, each of which is one request; every item is on one of them.
+/// Splits drift items into pages of one request each, without dropping any.
 pub(crate) fn pages(items: Vec<DriftItem>) -> Vec<Vec<DriftItem>> {
     let mut pages = Vec::new();
     let mut rest = items;
@@ -76,14 +77,14 @@ pub(crate) fn pages(items: Vec<DriftItem>) -> Vec<Vec<DriftItem>> {
     pages
 }
 
-/// Why objects are left as they are, as much of it as is told, and how many that wait are not among
-/// them. Those come first: whoever waits for an object needs to know, and so does the source that
-/// has it. What is new in a revision that is held as a whole is told too.
+/// The skipped objects that fit in a report, and the number of waiting ones omitted. Waiting
+/// objects come first, because clients that wait for them and their owning sources need to see
+/// them. New objects of a fully held revision are also listed.
 pub(crate) fn kept(plan: &Plan) -> (Vec<Kept>, u32) {
     let reasons = plan.report.iter().map(|line| (line, line.why.reason()));
     let (mut waiting, others): (Vec<_>, Vec<_>) =
-        reasons.partition(|(_, reason)| reason.waits() || *reason == KeptReason::OtherSource);
-    // What is not claimed may be deleted.
+        reasons.partition(|(_, reason)| reason.is_waiting() || *reason == KeptReason::OtherSource);
+    // Claims come first, because an unclaimed object may be deleted.
     waiting.sort_by_key(|(_, reason)| *reason != KeptReason::OtherSource);
     let count = waiting.len();
     let lines = waiting
@@ -93,7 +94,7 @@ pub(crate) fn kept(plan: &Plan) -> (Vec<Kept>, u32) {
         .map(|(line, reason)| Kept {
             object: line.object.clone(),
             reason,
-            message: shortened(&line.message),
+            message: truncate_middle(&line.message),
         });
     let is_new = |step: &&Step| plan.is_blocked && step.kind == StepKind::Create;
     let new = plan.steps.iter().filter(is_new).map(|step| Kept {
@@ -101,33 +102,34 @@ pub(crate) fn kept(plan: &Plan) -> (Vec<Kept>, u32) {
         reason: KeptReason::RevisionHeld,
         message: "it is new, and the whole revision is held".to_owned(),
     });
-    let mut kept: Vec<Kept> = lines.chain(new).take(KEPT).collect();
-    kept.truncate(fitting_in(&kept, KEPT_BYTES));
+    let mut kept: Vec<Kept> = lines.chain(new).take(MAX_KEPT).collect();
+    kept.truncate(fitting_in(&kept, MAX_KEPT_BYTES));
     let unlisted = waiting.iter().skip(kept.len());
-    let unlisted = unlisted.filter(|(_, reason)| reason.waits());
+    let unlisted = unlisted.filter(|(_, reason)| reason.is_waiting());
     kept.extend(by_cause(plan, unlisted.map(|(line, _)| *line)));
-    kept.truncate(KEPT);
+    kept.truncate(MAX_KEPT);
     let more = count.saturating_sub(kept.len());
     (kept, u32::try_from(more).unwrap_or(u32::MAX))
 }
 
-/// Adds what a source wanted of others before it was pinned: its branch may still ask for that.
-pub(crate) fn wanted_before_pin(
+/// Retains the claims that a source had before it was pinned, because its branch may still declare
+/// those objects.
+pub(crate) fn add_claims_before_pin(
     kept: &mut Vec<Kept>,
     record: &SourceRecord,
     observed: &Observed,
     now: WallTime,
 ) {
-    let mut overrides = record.in_force(now);
+    let mut overrides = record.active_overrides(now);
     if !overrides.any(|it| matches!(it.order, Order::Pin(_))) {
         return;
     }
-    let told = kept.iter().filter(|it| it.reason.wants());
-    let told: BTreeSet<ObjectKey> = told.map(|it| it.object.clone()).collect();
+    let listed = kept.iter().filter(|it| it.reason.is_claim());
+    let listed: BTreeSet<ObjectKey> = listed.map(|it| it.object.clone()).collect();
     let is_left_out = |it: &&Kept| {
         let live = observed.get(&it.object);
-        let is_others = live.is_some_and(|live| !is_ours(live, &record.name));
-        it.reason.wants() && is_others && !told.contains(&it.object)
+        let is_others = live.is_some_and(|live| !is_owned_by(live, &record.name));
+        it.reason.is_claim() && is_others && !listed.contains(&it.object)
     };
     let own = kept.len();
     kept.extend(record.kept.iter().filter(is_left_out).map(|it| Kept {
@@ -135,11 +137,11 @@ pub(crate) fn wanted_before_pin(
         reason: KeptReason::WantedBeforePin,
         message: "it was declared before the pin, and is kept".to_owned(),
     }));
-    let fitting = fitting_in(kept.as_slice(), KEPT_BYTES + CAUSES_BYTES);
-    kept.truncate(fitting.min(KEPT).max(own));
+    let fitting = fitting_in(kept.as_slice(), MAX_KEPT_BYTES + MAX_CAUSES_BYTES);
+    kept.truncate(fitting.min(MAX_KEPT).max(own));
 }
 
-/// Of objects that wait, one for all of a namespace that have the same cause; the most first.
+/// Summarizes waiting objects with one entry per namespace and cause, largest group first.
 fn by_cause<'a>(plan: &'a Plan, lines: impl Iterator<Item = &'a ReportLine>) -> Vec<Kept> {
     let mut groups: BTreeMap<(&Namespace, &str), (usize, &ObjectKey)> = BTreeMap::new();
     for line in lines {
@@ -149,22 +151,22 @@ fn by_cause<'a>(plan: &'a Plan, lines: impl Iterator<Item = &'a ReportLine>) -> 
     }
     let mut groups: Vec<_> = groups.into_iter().collect();
     groups.sort_by_key(|(_, (count, _))| Reverse(*count));
-    groups.truncate(KEPT);
+    groups.truncate(MAX_KEPT);
     let groups = groups
         .into_iter()
         .map(|((namespace, cause), (count, first))| Kept {
             object: first.clone(),
             reason: KeptReason::WaitsWithOthers,
-            message: shortened(&format!("the cause for {count} in {namespace}: {cause}")),
+            message: truncate_middle(&format!("the cause for {count} in {namespace}: {cause}")),
         });
     let mut kept: Vec<Kept> = groups.collect();
-    kept.truncate(fitting_in(&kept, CAUSES_BYTES));
+    kept.truncate(fitting_in(&kept, MAX_CAUSES_BYTES));
     kept
 }
 
-/// A sentence of at most [`KEPT_CHARS`] characters: a longer one loses its middle.
-fn shortened(message: &str) -> String {
-    let over = message.chars().count().saturating_sub(KEPT_CHARS);
+/// Truncates a message to [`MAX_MESSAGE_CHARS`] characters by removing its middle.
+fn truncate_middle(message: &str) -> String {
+    let over = message.chars().count().saturating_sub(MAX_MESSAGE_CHARS);
     if over == 0 {
         return message.to_owned();
     }
@@ -174,7 +176,7 @@ fn shortened(message: &str) -> String {
 }
 
 fn fitting<T: Serialize>(list: &[T]) -> usize {
-    fitting_in(list, BYTES)
+    fitting_in(list, MAX_LIST_BYTES)
 }
 
 fn fitting_in<T: Serialize>(list: &[T], bytes: usize) -> usize {
@@ -200,15 +202,15 @@ mod tests {
     use kelson_model::principal::Principal;
     use kelson_model::reason::HoldReason;
     use kelson_model::time::WallTime;
-    use kelson_reconciler_core::plan::Why;
+    use kelson_reconciler_core::plan::SkipReason;
 
     #[test]
-    fn holds_of_very_many_objects_name_the_first_and_keep_their_digests() {
+    fn large_holds_are_truncated_and_keep_their_digests() {
         let revision = "a".repeat(40).parse().unwrap();
         let hold = |reason: HoldReason| {
             let namespace = vec!["n".repeat(63); 8].join("/").parse().unwrap();
             let key = ObjectKey::new("Service", namespace, &"x".repeat(60));
-            let objects = vec![key; 2 * HELD];
+            let objects = vec![key; 2 * MAX_HELD_OBJECTS];
             Held {
                 digest: Some(Held::digest_of(&reason, &revision, &objects)),
                 reason,
@@ -218,26 +220,31 @@ mod tests {
         };
         let mut holds = [hold(HoldReason::PruneGuard), hold(HoldReason::PruneConfirm)];
         let digests = holds.clone().map(|held| held.digest);
-        report(&mut holds, &mut Vec::new());
+        truncate_report(&mut holds, &mut Vec::new());
         let sizes = holds.iter().map(|held| json_size(&held.objects));
-        assert!(sizes.sum::<usize>() <= HELD_BYTES + 4);
+        assert!(sizes.sum::<usize>() <= MAX_HELD_BYTES + 4);
         assert!(holds.iter().all(|held| !held.objects.is_empty()));
         for held in &holds {
             let named = u64::try_from(held.objects.len()).unwrap();
-            assert_eq!(named + held.more, 2 * u64::try_from(HELD).unwrap());
+            assert_eq!(
+                named + held.more,
+                2 * u64::try_from(MAX_HELD_OBJECTS).unwrap()
+            );
         }
         assert_eq!(holds.map(|held| held.digest), digests);
     }
 
     #[test]
-    fn what_waits_is_told_first_and_what_is_cut_of_it_is_counted() {
-        let line = |n: usize, why: Why| ReportLine {
+    fn waiting_objects_come_first_and_omitted_ones_are_counted() {
+        let line = |n: usize, why: SkipReason| ReportLine {
             object: ObjectKey::new("Bird", Namespace::default_namespace(), &format!("b{n}")),
             why,
             message: "é".repeat(1000),
         };
-        let mut lines: Vec<ReportLine> = (0..KEPT).map(|n| line(n, Why::PruneNever)).collect();
-        lines.push(line(KEPT, Why::WaitsForFramework));
+        let mut lines: Vec<ReportLine> = (0..MAX_KEPT)
+            .map(|n| line(n, SkipReason::PruneNever))
+            .collect();
+        lines.push(line(MAX_KEPT, SkipReason::WaitsForFramework));
         let of = |lines: &Vec<ReportLine>| Plan {
             report: lines.clone(),
             ..Plan::default()
@@ -245,16 +252,16 @@ mod tests {
         let (few, more) = kept(&of(&lines));
         let first = few.first().unwrap();
         assert_eq!((&*first.object.name, more), ("b300", 0));
-        assert!(first.message.chars().count() <= KEPT_CHARS + 1);
-        lines.extend((0..KEPT).map(|n| line(1000 + n, Why::FrameworkHeld)));
+        assert!(first.message.chars().count() <= MAX_MESSAGE_CHARS + 1);
+        lines.extend((0..MAX_KEPT).map(|n| line(1000 + n, SkipReason::FrameworkHeld)));
         let (many, more) = kept(&of(&lines));
-        assert!(json_size(&many) <= KEPT_BYTES + CAUSES_BYTES + 2);
-        assert!(many.iter().all(|it| it.reason.waits()));
-        assert_eq!(many.len() + usize::try_from(more).unwrap(), KEPT + 1);
+        assert!(json_size(&many) <= MAX_KEPT_BYTES + MAX_CAUSES_BYTES + 2);
+        assert!(many.iter().all(|it| it.reason.is_waiting()));
+        assert_eq!(many.len() + usize::try_from(more).unwrap(), MAX_KEPT + 1);
     }
 
     #[test]
-    fn the_cause_is_told_however_long_a_chain_is_and_however_many_wait() {
+    fn the_root_cause_survives_long_chains_and_many_waiting_objects() {
         let mut plan = Plan::default();
         for n in 0..1000 {
             let object = ObjectKey::new("Bird", Namespace::default_namespace(), &format!("b{n}"));
@@ -262,14 +269,14 @@ mod tests {
             plan.causes.insert(object.clone(), cause.to_owned());
             plan.report.push(ReportLine {
                 object,
-                why: Why::WaitsForOthers,
+                why: SkipReason::WaitsForOthers,
                 message: format!("{}{cause}", "waits for one, which ".repeat(60)),
             });
         }
         let (told, more) = kept(&plan);
         let first = &told.first().unwrap().message;
         assert!(first.starts_with("waits") && first.ends_with("db is ill"));
-        assert_eq!(first.chars().count(), KEPT_CHARS);
+        assert_eq!(first.chars().count(), MAX_MESSAGE_CHARS);
         assert_eq!(told.len() + usize::try_from(more).unwrap(), 1000);
         let (listed, groups) = told.split_at(told.len() - 2);
         let groups: Vec<&str> = groups.iter().map(|it| it.message.as_str()).collect();
@@ -278,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_new_in_a_revision_that_is_held_as_a_whole_is_named() {
+    fn new_objects_of_a_fully_held_revision_are_listed() {
         let step = Step {
             wave: 1,
             kind: StepKind::Create,
@@ -294,12 +301,12 @@ mod tests {
             ..Plan::default()
         };
         assert_eq!(kept(&of(false)).0, []);
-        let told = kept(&of(true)).0.into_iter().map(|it| it.reason);
-        assert_eq!(told.collect::<Vec<_>>(), [KeptReason::RevisionHeld]);
+        let listed = kept(&of(true)).0.into_iter().map(|it| it.reason);
+        assert_eq!(listed.collect::<Vec<_>>(), [KeptReason::RevisionHeld]);
     }
 
     #[test]
-    fn drift_of_twice_what_one_request_holds_travels_on_pages() {
+    fn drift_larger_than_one_request_is_paginated() {
         let item = |n: usize| DriftItem {
             object: ObjectKey::new("Service", Namespace::default_namespace(), &format!("s{n}")),
             task: None,
@@ -314,29 +321,33 @@ mod tests {
             count: 1,
         };
         let one = json_size(&item(1000)) + 1;
-        let items: Vec<DriftItem> = (1000..1000 + 2 * BYTES / one).map(item).collect();
+        let items: Vec<DriftItem> = (1000..1000 + 2 * MAX_LIST_BYTES / one).map(item).collect();
         let pages = pages(items.clone());
         assert!(pages.len() >= 2);
-        assert!(pages.iter().all(|page| json_size(page) <= BYTES + 2));
+        assert!(
+            pages
+                .iter()
+                .all(|page| json_size(page) <= MAX_LIST_BYTES + 2)
+        );
         assert_eq!(pages.concat(), items);
         assert!(super::pages(Vec::new()).is_empty());
     }
 
     #[test]
-    fn a_report_of_very_many_faults_is_cut_and_says_so() {
+    fn excess_errors_are_replaced_by_a_count() {
         let fault = |n: u32| Fault {
             line: n,
             column: 1,
-            ..Fault::of_file(Code::UnknownField, "web.yaml", "x".repeat(300), "")
+            ..Fault::for_file(Code::UnknownField, "web.yaml", "x".repeat(300), "")
         };
         let mut few: Vec<Fault> = (0..10).map(fault).collect();
-        report(&mut [], &mut few);
+        truncate_report(&mut [], &mut few);
         assert_eq!(few.len(), 10);
         let mut many: Vec<Fault> = (0..5_000).map(fault).collect();
-        report(&mut [], &mut many);
-        assert!(serde_json::to_vec(&many).unwrap().len() <= BYTES + 300);
+        truncate_report(&mut [], &mut many);
+        assert!(serde_json::to_vec(&many).unwrap().len() <= MAX_LIST_BYTES + 300);
         let last = many.last().unwrap();
-        assert_eq!(last.code, Code::TooManyFaults);
+        assert_eq!(last.code, Code::TooManyErrors);
         let named = format!("{} more", 5_000 - (many.len() - 1));
         assert!(last.message.starts_with(&named), "{}", last.message);
     }

@@ -1,4 +1,4 @@
-//! What is said of the source: made here, cut to what one entry holds, and said once.
+//! Builds a source's status reports, truncated to one log entry and sent only when they change.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,27 +12,27 @@ use kelson_model::source::{Fault, Held, Kept, SourceRecord};
 use kelson_model::time::WallTime;
 
 use super::size_limits;
-use crate::load::desired::Desired;
+use crate::load::desired::DesiredState;
 use crate::source::SourceError;
 
-/// The longest wait for another try, in ticks of the loop: an hour.
-const MOST_TICKS: u32 = 120;
+/// The maximum retry interval, in loop ticks: one hour.
+const MAX_RETRY_TICKS: u32 = 120;
 
-/// What is to be said about the source.
+/// The status to report for a source.
 #[derive(Debug, Default)]
-pub(crate) struct Verdict {
+pub(crate) struct StatusUpdate {
     pub(crate) observed: Option<Revision>,
     pub(crate) sync: Sync,
     pub(crate) holds: Vec<Held>,
     pub(crate) errors: Vec<Fault>,
     pub(crate) kept: Vec<Kept>,
     pub(crate) waiting_more: u32,
-    /// Whether `observed` does not go ahead, so that the release of the applied revision counts.
+    /// Whether `observed` is blocked, so that the applied revision's release is the relevant one.
     pub(crate) is_stopped: bool,
 }
 
-impl Verdict {
-    /// That of a source which is held for one reason.
+impl StatusUpdate {
+    /// The status of a source with a single hold.
     pub(crate) fn held(observed: Option<Revision>, sync: Sync, held: Held) -> Self {
         Self {
             observed,
@@ -42,117 +42,124 @@ impl Verdict {
         }
     }
 
-    /// Goes on saying what the source wants of others, and what is wrong with its files, although
-    /// it cannot read them now: whoever lets go of an object goes by both. So with what waits,
-    /// until all of the applied revision is released: nobody should take that for done.
-    pub(crate) fn still_wanting(mut self, record: &SourceRecord, is_released: bool) -> Self {
-        let stays = |it: &&Kept| it.reason.wants() || it.reason.waits() && !is_released;
+    /// Retains the source's claims and file errors while its files are unreadable, because other
+    /// sources consult both before deleting an object. Also retains the waiting objects until the
+    /// applied revision is fully released, so that it does not appear finished.
+    pub(crate) fn retaining_claims(mut self, record: &SourceRecord, is_released: bool) -> Self {
+        let stays = |it: &&Kept| it.reason.is_claim() || it.reason.is_waiting() && !is_released;
         self.kept = record.kept.iter().filter(stays).cloned().collect();
         if !self.kept.is_empty() {
             self.waiting_more = record.waiting_more;
         }
         if self.errors.is_empty() {
-            self.errors = told_of(self.observed.as_ref(), record);
+            self.errors = reported_errors(self.observed.as_ref(), record);
         }
         self
     }
 }
 
-/// What was said to be wrong with the files of a revision, where it is the one that was told of.
-pub(crate) fn told_of(revision: Option<&Revision>, record: &SourceRecord) -> Vec<Fault> {
-    let is_told = record.observed.as_ref() == revision;
+/// The file errors last reported, if they were for this revision.
+pub(crate) fn reported_errors(revision: Option<&Revision>, record: &SourceRecord) -> Vec<Fault> {
+    let is_observed = record.observed.as_ref() == revision;
     let errors = record.errors.iter();
-    let errors = errors.filter(|it| is_told && !it.file.is_empty());
+    let errors = errors.filter(|it| is_observed && !it.file.is_empty());
     errors.cloned().collect()
 }
 
-/// Who made the commits that are told, as git says.
+/// The git authors of the reported commits.
 #[derive(Debug, Default)]
-pub(crate) struct Makers {
+pub(crate) struct CommitAuthors {
     pub(crate) observed: Option<String>,
     pub(crate) applied: Option<String>,
 }
 
-/// What is known of a revision that the kernel has refused.
+/// The retry state of a revision that the kernel has refused.
 #[derive(Debug, Default)]
 struct Refused {
-    /// Absent: it is tried again.
+    /// The refusal. `None` allows a retry.
     fault: Option<Fault>,
-    /// What was refused of single files, in place of the whole.
-    of_files: Vec<Fault>,
-    /// How often time has gone by since it first was.
+    /// Refusals that affect individual files instead of the whole revision.
+    file_errors: Vec<Fault>,
+    /// The ticks since the first refusal.
     ticks: u32,
 }
 
-/// What is the same in all that is said of one source.
+/// Builds the reports of one source and tracks the kernel's refusals.
 #[derive(Debug)]
-pub(crate) struct Voice {
+pub(crate) struct StatusReporter {
     pub(crate) source: String,
     pub(crate) branch: String,
     pub(crate) prune_window: Millis,
-    /// What the kernel refused for good, of the revision that the source shows and of the one that
-    /// is applied.
+    /// Permanent refusals of the observed and the applied revision.
     refused: BTreeMap<Revision, Refused>,
-    /// What is wrong whatever the source shows: what the kernel refused of the loop's own work.
-    pub(crate) standing: Vec<Fault>,
+    /// Errors independent of the revision: refusals of the loop's own requests.
+    pub(crate) persistent_errors: Vec<Fault>,
 }
 
-impl Voice {
+impl StatusReporter {
     pub(crate) fn new(source: &str, prune_window: Millis) -> Self {
         Self {
             source: source.to_owned(),
             branch: String::new(),
             prune_window,
             refused: BTreeMap::new(),
-            standing: Vec::new(),
+            persistent_errors: Vec::new(),
         }
     }
 
-    /// Notes that the kernel refused a revision for good.
-    pub(crate) fn note_refusal(&mut self, revision: &Revision, refusal: Refusal) {
-        self.refused.entry(revision.clone()).or_default().fault = Some(refusal_fault(refusal));
+    /// Records a permanent refusal of a revision.
+    pub(crate) fn record_refusal(&mut self, revision: &Revision, refusal: Refusal) {
+        self.refused.entry(revision.clone()).or_default().fault = Some(refusal_diagnostic(refusal));
     }
 
-    /// Notes that the kernel refused these files of a revision; says whether any of it is news.
-    pub(crate) fn note_files(&mut self, revision: &Revision, mut faults: Vec<Fault>) -> bool {
-        let known = &mut self.refused.entry(revision.clone()).or_default().of_files;
+    /// Records refused files of a revision. Returns whether any error is new.
+    pub(crate) fn record_file_errors(
+        &mut self,
+        revision: &Revision,
+        mut faults: Vec<Fault>,
+    ) -> bool {
+        let known = &mut self
+            .refused
+            .entry(revision.clone())
+            .or_default()
+            .file_errors;
         faults.retain(|fault| !known.contains(fault));
-        let is_news = !faults.is_empty();
+        let is_new = !faults.is_empty();
         known.extend(faults);
-        is_news
+        is_new
     }
 
-    /// What a revision asks for, with the faults of the files that the kernel has refused.
-    pub(crate) fn with_refusals(&self, mut desired: Arc<Desired>) -> Arc<Desired> {
+    /// Adds the errors of refused files to a revision's desired state.
+    pub(crate) fn with_refusals(&self, mut desired: Arc<DesiredState>) -> Arc<DesiredState> {
         let refused = desired
             .revision
             .as_ref()
             .and_then(|it| self.refused.get(it));
-        if let Some(refused) = refused.filter(|it| !it.of_files.is_empty()) {
-            let faults = refused.of_files.clone();
-            Arc::make_mut(&mut desired).loaded.refuse(faults);
+        if let Some(refused) = refused.filter(|it| !it.file_errors.is_empty()) {
+            let faults = refused.file_errors.clone();
+            Arc::make_mut(&mut desired).loaded.reject(faults);
         }
         desired
     }
 
-    /// What was refused is tried again: the source may do more, or other things, now.
-    pub(crate) fn forget_refusal(&mut self) {
+    /// Allows a retry of everything refused, because the source's permissions may have changed.
+    pub(crate) fn clear_refusals(&mut self) {
         self.refused.clear();
     }
 
-    /// What was refused for a volume that is left is tried again: that may be gone, and no row that
-    /// the loop watches says so. Ever more seldom, since each refusal is a row of the audit.
+    /// Allows a retry of refusals caused by a leftover volume, since no watched row shows its
+    /// deletion. Backs off exponentially, because each refusal adds an audit record.
     pub(crate) fn tick(&mut self) {
         for it in self.refused.values_mut() {
             it.ticks = it.ticks.wrapping_add(1);
-            if it.ticks.is_power_of_two() || it.ticks.is_multiple_of(MOST_TICKS) {
+            if it.ticks.is_power_of_two() || it.ticks.is_multiple_of(MAX_RETRY_TICKS) {
                 it.fault.take_if(|fault| fault.code == Code::VolumeOwned);
-                it.of_files.clear();
+                it.file_errors.clear();
             }
         }
     }
 
-    /// Whether the kernel has refused this revision for good.
+    /// Whether the kernel has permanently refused this revision.
     pub(crate) fn is_refused(&self, revision: &Revision) -> bool {
         self.refusal(revision).is_some()
     }
@@ -161,15 +168,15 @@ impl Voice {
         self.refused.get(revision)?.fault.as_ref()
     }
 
-    /// The report that says it, unless the kernel knows that already.
+    /// Builds the report, or returns `None` if the kernel's record is already up to date.
     pub(crate) fn report(
         &mut self,
         record: &SourceRecord,
-        verdict: Verdict,
-        makers: Makers,
+        update: StatusUpdate,
+        authors: CommitAuthors,
         now: WallTime,
     ) -> Option<SourceReport> {
-        let Verdict {
+        let StatusUpdate {
             observed,
             mut sync,
             mut holds,
@@ -177,8 +184,9 @@ impl Voice {
             kept,
             waiting_more,
             is_stopped,
-        } = verdict;
-        // The applied one's release would go on behind the newer one, and be refused at each pass.
+        } = update;
+        // Keep the applied revision's refusal too. Otherwise its release would resume behind the
+        // newer revision and be refused on every pass.
         self.refused
             .retain(|of, _| [observed.as_ref(), record.applied.as_ref()].contains(&Some(of)));
         if let Some(fault) = observed.as_ref().and_then(|it| self.refusal(it)) {
@@ -198,12 +206,12 @@ impl Voice {
                 ..fault.clone()
             });
         }
-        errors.extend(self.standing.iter().cloned());
-        size_limits::report(&mut holds, &mut errors);
+        errors.extend(self.persistent_errors.iter().cloned());
+        size_limits::truncate_report(&mut holds, &mut errors);
         let prune_window = Some(self.prune_window);
-        // A report has the kernel drop an override whose time is over, and tell of that.
+        // A report makes the kernel drop expired overrides and announce that.
         let is_known = record.name == self.source
-            && record.overrides.iter().all(|it| it.holds(now))
+            && record.overrides.iter().all(|it| it.is_active(now))
             && record.branch == self.branch
             && record.observed == observed
             && record.sync == sync
@@ -212,8 +220,8 @@ impl Voice {
             && record.errors == errors
             && record.kept == kept
             && record.waiting_more == waiting_more
-            && record.observed_by == makers.observed
-            && record.applied_by == makers.applied;
+            && record.observed_by == authors.observed
+            && record.applied_by == authors.applied;
         (!is_known).then(|| SourceReport {
             source: self.source.clone(),
             branch: self.branch.clone(),
@@ -225,25 +233,25 @@ impl Voice {
             prune_window,
             kept,
             waiting_more,
-            observed_by: makers.observed,
-            applied_by: makers.applied,
+            observed_by: authors.observed,
+            applied_by: authors.applied,
         })
     }
 }
 
-/// A refusal of the kernel as a fault of no file.
-pub(crate) fn refusal_fault(refusal: Refusal) -> Fault {
-    Fault::of_file(refusal.code, "", refusal.message, refusal.hint)
+/// Converts a kernel refusal to a diagnostic without a file.
+pub(crate) fn refusal_diagnostic(refusal: Refusal) -> Fault {
+    Fault::for_file(refusal.code, "", refusal.message, refusal.hint)
 }
 
-/// A source that cannot be read as a whole, as a fault of no file.
-pub(crate) fn source_fault(error: &SourceError) -> Fault {
+/// Converts an error of the whole source to a diagnostic without a file.
+pub(crate) fn source_diagnostic(error: &SourceError) -> Fault {
     unreadable(error.to_string(), "check the repository with `git fsck`")
 }
 
-/// A repository that does not even show its tip.
+/// The diagnostic for an unreadable repository.
 pub(crate) fn unreadable(message: String, hint: &str) -> Fault {
-    Fault::of_file(Code::UnreadableFile, "", message, hint)
+    Fault::for_file(Code::UnreadableFile, "", message, hint)
 }
 
 #[cfg(test)]
@@ -252,8 +260,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refusal_for_a_volume_is_tried_again_soon_and_then_about_once_an_hour() {
-        let mut voice = Voice::new("dev", Millis(0));
+    fn a_volume_refusal_is_retried_soon_and_then_about_hourly() {
+        let mut voice = StatusReporter::new("dev", Millis(0));
         let mut tries = |digit: &str, code: Code, ticks| {
             let revision: Revision = digit.repeat(40).parse().unwrap();
             let is_tried = |_: &u32| {
@@ -262,7 +270,7 @@ mod tests {
                     message: String::new(),
                     hint: String::new(),
                 };
-                voice.note_refusal(&revision, refusal);
+                voice.record_refusal(&revision, refusal);
                 voice.tick();
                 !voice.is_refused(&revision)
             };

@@ -1,26 +1,26 @@
-//! Staging: what a revision sets and takes away, in parts that fit into the kernel's log.
+//! Splits a revision's objects and deletions into parts that each fit in a log entry.
 
 use kelson_model::object::{DesiredObject, ObjectKey};
 
-/// The largest part, as JSON.
-const PART_BYTES: usize = 180 << 10;
+/// Maximum size of a part, as JSON.
+const MAX_PART_BYTES: usize = 180 << 10;
 
-/// What one part sets and takes away.
+/// The objects and deletions of one part.
 pub(crate) type Part = (Vec<DesiredObject>, Vec<ObjectKey>);
 
-/// Cuts objects, and after them the keys of those that go, into parts of at most [`PART_BYTES`], in
-/// their order; nothing at all is no parts.
+/// Splits the objects, followed by the deletions, into parts of at most [`MAX_PART_BYTES`],
+/// preserving their order. Empty input gives no parts.
 pub(crate) fn parts(objects: Vec<DesiredObject>, prune: Vec<ObjectKey>) -> Vec<Part> {
     let mut packer = Packer::default();
     for object in objects {
-        packer.make_room(object.size());
+        packer.reserve(object.size());
         packer.open.0.push(object);
     }
     for key in prune {
-        packer.make_room(serde_json::to_vec(&key).map_or(PART_BYTES, |json| json.len()));
+        packer.reserve(serde_json::to_vec(&key).map_or(MAX_PART_BYTES, |json| json.len()));
         packer.open.1.push(key);
     }
-    packer.end()
+    packer.finish()
 }
 
 #[derive(Default)]
@@ -31,17 +31,17 @@ struct Packer {
 }
 
 impl Packer {
-    /// Begins a new part where one thing more, of this size, does not fit into the open one.
-    fn make_room(&mut self, size: usize) {
+    /// Reserves space for an item, starting a new part if the current one is too full.
+    fn reserve(&mut self, size: usize) {
         let size = size.saturating_add(1);
-        if self.filled > 0 && self.filled.saturating_add(size) > PART_BYTES {
+        if self.filled > 0 && self.filled.saturating_add(size) > MAX_PART_BYTES {
             self.full.push(std::mem::take(&mut self.open));
             self.filled = 0;
         }
         self.filled = self.filled.saturating_add(size);
     }
 
-    fn end(mut self) -> Vec<Part> {
+    fn finish(mut self) -> Vec<Part> {
         if self.filled > 0 {
             self.full.push(self.open);
         }
@@ -83,7 +83,7 @@ mod tests {
         let parts = parts(objects.clone(), prune.clone());
         assert!(parts.len() > 10);
         for part in &parts {
-            assert!(serde_json::to_vec(part).unwrap().len() <= PART_BYTES + 10);
+            assert!(serde_json::to_vec(part).unwrap().len() <= MAX_PART_BYTES + 10);
         }
         let (set, gone): (Vec<_>, Vec<_>) = parts.into_iter().unzip();
         assert_eq!(set.concat(), objects);

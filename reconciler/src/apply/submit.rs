@@ -1,4 +1,4 @@
-//! Asking the kernel for changes: one at a time, and what its answers mean for the loop.
+//! Submits changes to the kernel one at a time, and classifies its answers for the sync loop.
 
 use std::sync::Arc;
 
@@ -11,54 +11,54 @@ use super::stage::parts;
 use crate::client::KernelPort;
 #[cfg(doc)]
 use crate::observed::mirror::Mirror;
-use crate::revision::tip::Lookout;
-use crate::sync::retry::Trouble;
+use crate::revision::tip::TipWatcher;
+use crate::sync::retry::PassError;
 
-/// Whether a refusal means: look again. Another revision is applied, or what was staged or
-/// stored is not there.
-fn says_look_again(refusal: &Refusal) -> bool {
+/// Whether a refusal calls for a new plan: another revision was applied, or staged objects or blobs
+/// are missing.
+fn is_conflict(refusal: &Refusal) -> bool {
     matches!(
         refusal.code.known(),
         Some(Code::StalePlan | Code::NotStaged | Code::BlobMissing)
     )
 }
 
-/// A flip that came too late this often in a row overwrites what it finds: nobody keeps git's word
-/// away by changing an object again and again.
-const MOST_OVERTAKEN: u32 = 8;
+/// After this many consecutive conflicts, a switch overwrites concurrent manual changes, so that
+/// repeated edits cannot starve a revision.
+const MAX_SWITCH_CONFLICTS: u32 = 8;
 
-/// What is flipped to.
-pub(crate) struct Flip<'a> {
+/// An atomic switch to a revision.
+pub(crate) struct RevisionSwitch<'a> {
     pub(crate) revision: &'a Revision,
     pub(crate) previous: Option<Revision>,
     pub(crate) objects: Vec<DesiredObject>,
     pub(crate) prune: Vec<ObjectKey>,
     /// The confirmations that it relies on.
     pub(crate) released: Vec<Digest>,
-    /// What of all that was changed by hand, see [`Mirror::hands`].
-    pub(crate) hands: Digest,
-    /// What the source has consent for afterwards.
+    /// The digest of the manual changes to these objects; see [`Mirror::hands`].
+    pub(crate) manual_changes: Digest,
+    /// The digest of the desired state that has passed the gates after the switch.
     pub(crate) consent: Option<Digest>,
-    /// How many of those that go are to go over to other sources.
+    /// How many of the pruned objects are transferred to other sources.
     pub(crate) transfers: usize,
-    /// Who has made the revision, where this carries it out.
+    /// The revision's author, if the switch applies their commit.
     pub(crate) author: Option<String>,
-    /// Whether a newer revision makes it void.
-    pub(crate) yields: bool,
+    /// Whether a newer revision cancels it.
+    pub(crate) is_cancellable: bool,
 }
 
-/// The way to the kernel, and what this loop has written so far.
+/// Submits requests and tracks this loop's writes.
 pub(crate) struct Submitter {
     source: String,
     port: Arc<dyn KernelPort>,
-    /// The state that the last write came to.
+    /// The log index of the last write.
     written: Index,
     /// Whether the kernel may have parts of a revision that was not accepted.
     has_leftovers: bool,
-    /// How often in a row the kernel was not where it was thought to be.
-    moved: u32,
-    /// How often in a row a flip came too late.
-    overtaken: u32,
+    /// The number of consecutive conflicts of any request.
+    conflicts: u32,
+    /// The number of consecutive conflicts of a revision switch.
+    switch_conflicts: u32,
 }
 
 impl Submitter {
@@ -68,8 +68,8 @@ impl Submitter {
             port,
             written: Index(0),
             has_leftovers: true,
-            moved: 0,
-            overtaken: 0,
+            conflicts: 0,
+            switch_conflicts: 0,
         }
     }
 
@@ -78,21 +78,22 @@ impl Submitter {
         &self.port
     }
 
-    /// The state that the last write came to.
+    /// The log index of the last write.
     pub(crate) fn written(&self) -> Index {
         self.written
     }
 
-    /// A kernel that has lost its state begins to count again.
-    pub(crate) fn forget_written(&mut self) {
+    /// Resets the index, because a kernel that has lost its state counts from the start again.
+    pub(crate) fn reset_written(&mut self) {
         self.written = Index(0);
     }
 
-    /// Changes rows: nothing is decided before the mirror shows them.
+    /// Submits a change and records its index. The loop decides nothing more until the mirror has
+    /// reached it.
     pub(crate) async fn change(
         &mut self,
         request: Request,
-    ) -> Result<Result<Index, Refusal>, Trouble> {
+    ) -> Result<Result<Index, Refusal>, PassError> {
         self.change_by(None, request).await
     }
 
@@ -100,31 +101,31 @@ impl Submitter {
         &mut self,
         author: Option<&str>,
         request: Request,
-    ) -> Result<Result<Index, Refusal>, Trouble> {
+    ) -> Result<Result<Index, Refusal>, PassError> {
         let answer = self.submit(author, request).await?;
         if let Ok(index) = &answer {
             self.written = self.written.max(*index);
-            self.moved = 0;
+            self.conflicts = 0;
         }
         Ok(answer)
     }
 
-    /// Asks the kernel; a refusal that means to look again is trouble, any other is an answer.
+    /// Submits a request. A conflict is the outer error, and any other refusal the inner one.
     async fn submit(
         &mut self,
         author: Option<&str>,
         request: Request,
-    ) -> Result<Result<Index, Refusal>, Trouble> {
-        let asked = match author {
+    ) -> Result<Result<Index, Refusal>, PassError> {
+        let response = match author {
             Some(author) => self.port.submit_by(author, request),
             None => self.port.submit(request),
         };
-        match asked.await? {
+        match response.await? {
             Answer::Done { index, .. } => Ok(Ok(index)),
-            Answer::Refused(refusal) if says_look_again(&refusal) => {
-                self.moved = self.moved.saturating_add(1);
+            Answer::Refused(refusal) if is_conflict(&refusal) => {
+                self.conflicts = self.conflicts.saturating_add(1);
                 self.has_leftovers = true;
-                Err(Trouble::Moved(refusal, self.moved))
+                Err(PassError::Conflict(refusal, self.conflicts))
             }
             Answer::Refused(refusal) => {
                 tracing::warn!(%refusal, "the kernel refused");
@@ -133,39 +134,39 @@ impl Submitter {
         }
     }
 
-    /// Stages and accepts; the refusal where the kernel refuses for good.
-    pub(crate) async fn flip(
+    /// Stages and accepts a revision. A permanent refusal is returned as the inner error.
+    pub(crate) async fn switch_revision(
         &mut self,
-        flip: Flip<'_>,
-        lookout: &mut Lookout,
-    ) -> Result<Result<(), Refusal>, Trouble> {
-        let most = Stage::MAX_OBJECTS;
-        if flip.objects.len().max(flip.prune.len()) > most {
+        switch: RevisionSwitch<'_>,
+        tip_watcher: &mut TipWatcher,
+    ) -> Result<Result<(), Refusal>, PassError> {
+        let max = Stage::MAX_OBJECTS;
+        if switch.objects.len().max(switch.prune.len()) > max {
             return Ok(Err(Refusal {
-                code: Code::TooMuchAtOnce.into(),
+                code: Code::RequestLimitExceeded.into(),
                 message: format!(
-                    "the revision sets {} objects and removes {}; the limit is {most} each",
-                    flip.objects.len(),
-                    flip.prune.len()
+                    "the revision sets {} objects and removes {}; the limit is {max} each",
+                    switch.objects.len(),
+                    switch.prune.len()
                 ),
                 hint: "split the change into several commits".to_owned(),
             }));
         }
         let count = |length: usize| u32::try_from(length).unwrap_or(u32::MAX);
-        let (objects, going) = (count(flip.objects.len()), count(flip.prune.len()));
-        let mut parts = parts(flip.objects, flip.prune);
+        let (objects, pruned_count) = (count(switch.objects.len()), count(switch.prune.len()));
+        let mut parts = parts(switch.objects, switch.prune);
         if parts.is_empty() && self.has_leftovers {
-            // An empty part drops what was staged of a revision that was overtaken.
+            // An empty part discards the staged parts of a superseded revision.
             parts.push((Vec::new(), Vec::new()));
         }
         let part_count = count(parts.len());
         for (part, (objects, prune)) in (0..).zip(parts) {
-            if flip.yields {
-                lookout.ensure_newest(flip.revision).await?;
+            if switch.is_cancellable {
+                tip_watcher.ensure_newest(switch.revision).await?;
             }
             let stage = Request::Stage(Stage {
                 source: self.source.clone(),
-                revision: flip.revision.clone(),
+                revision: switch.revision.clone(),
                 part,
                 objects,
                 prune,
@@ -175,32 +176,32 @@ impl Submitter {
                 return Ok(Err(refusal));
             }
         }
-        if flip.yields {
-            lookout.ensure_newest(flip.revision).await?;
+        if switch.is_cancellable {
+            tip_watcher.ensure_newest(switch.revision).await?;
         }
         let accept = Request::Accept(Accept {
             source: self.source.clone(),
-            revision: flip.revision.clone(),
-            previous: flip.previous,
+            revision: switch.revision.clone(),
+            previous: switch.previous,
             parts: part_count,
             prune: Vec::new(),
             objects,
-            going,
-            released: flip.released,
-            hands: (self.overtaken < MOST_OVERTAKEN).then_some(flip.hands),
-            consent: flip.consent,
-            transfers: count(flip.transfers),
+            going: pruned_count,
+            released: switch.released,
+            hands: (self.switch_conflicts < MAX_SWITCH_CONFLICTS).then_some(switch.manual_changes),
+            consent: switch.consent,
+            transfers: count(switch.transfers),
         });
-        let done = self.change_by(flip.author.as_deref(), accept).await;
-        if matches!(done, Err(Trouble::Moved(..))) {
-            self.overtaken = self.overtaken.saturating_add(1);
+        let done = self.change_by(switch.author.as_deref(), accept).await;
+        if matches!(done, Err(PassError::Conflict(..))) {
+            self.switch_conflicts = self.switch_conflicts.saturating_add(1);
         }
         Ok(match done? {
             Ok(index) => {
                 self.has_leftovers = false;
-                self.overtaken = 0;
-                let revision = flip.revision.short();
-                tracing::info!(revision, objects, pruned = going, %index, "accepted");
+                self.switch_conflicts = 0;
+                let revision = switch.revision.short();
+                tracing::info!(revision, objects, pruned = pruned_count, %index, "accepted");
                 Ok(())
             }
             Err(refusal) => Err(refusal),

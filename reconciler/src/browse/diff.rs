@@ -6,12 +6,12 @@ use std::sync::Arc;
 use kelson_model::id::Digest;
 use kelson_model::object::ObjectKey;
 use kelson_model::repository::{Commit, FileChange, ManifestChange, RevisionDiff, TextChange};
-use kelson_model::secret::Kept;
-use kelson_reconciler_core::manifest::{Loaded, LoadedObject};
+use kelson_model::secret::SecretStorage;
+use kelson_reconciler_core::manifest::{LoadedCommit, LoadedObject};
 
 use super::budget::{Budget, MAX_TEXT_BYTES};
 use super::repository::Repository;
-use crate::load::desired::{Desired, Loader, Reading};
+use crate::load::desired::{DesiredState, LoadOptions, Loader};
 use crate::load::validator::SchemaOnly;
 use crate::observed::mirror::Mirror;
 use crate::source::SourceError;
@@ -27,18 +27,18 @@ impl Repository {
         from: Option<Commit>,
         to: Commit,
     ) -> Result<RevisionDiff, SourceError> {
-        let current = cluster.reading(&self.source).unwrap_or_default();
+        let current = cluster.load_options(&self.source).unwrap_or_default();
         let mut loader = Loader::new(Arc::new(SchemaOnly));
         // The cluster's current policies would reject manifests that were valid in their time.
-        loader.read_by(Reading {
+        loader.set_options(LoadOptions {
             tenancy: current.tenancy,
             overlay: current.overlay,
-            ..Reading::default()
+            ..LoadOptions::default()
         });
         let mut load = |commit: &Commit| match loader
             .load(&self.git.at(commit.revision.clone()), cluster.kinds())
         {
-            Err(SourceError::NoManifestFolder { .. }) => Ok(Desired::default()),
+            Err(SourceError::NoManifestDirectory { .. }) => Ok(DesiredState::default()),
             loaded => loaded,
         };
         let old = from
@@ -101,7 +101,7 @@ impl Repository {
     }
 
     /// The paths and digests of the files that an object references.
-    fn files_of(&self, desired: &Desired, object: &LoadedObject) -> Vec<(String, Digest)> {
+    fn files_of(&self, desired: &DesiredState, object: &LoadedObject) -> Vec<(String, Digest)> {
         let exists = |path: &&String| {
             let ids = desired
                 .revision
@@ -111,13 +111,15 @@ impl Repository {
         };
         object
             .pinned()
-            .filter_map(|(need, digest)| Some((need.paths.iter().find(exists)?.clone(), digest)))
+            .filter_map(|(file_ref, digest)| {
+                Some((file_ref.paths.iter().find(exists)?.clone(), digest))
+            })
             .collect()
     }
 
     /// The content of a file, or `None` if it must not or cannot be shown.
     fn text(&self, commit: Option<&Commit>, path: &str) -> Option<String> {
-        if path.rsplit('.').next() == Some(Kept::Encrypted.extension()) {
+        if path.rsplit('.').next() == Some(SecretStorage::Encrypted.extension()) {
             return None;
         }
         let Some(commit) = commit else {
@@ -130,11 +132,11 @@ impl Repository {
 }
 
 /// Whether a commit may declare an object that it did not load. That is no addition or removal.
-fn is_unreadable(loaded: &Loaded, object: &LoadedObject) -> bool {
+fn is_unreadable(loaded: &LoadedCommit, object: &LoadedObject) -> bool {
     let key = &object.desired.key;
     loaded.objects.get(key).is_none()
-        && (loaded.in_bad_files.contains_key(key)
-            || loaded.bad_files.contains(&object.desired.origin.file)
+        && (loaded.in_invalid_files.contains_key(key)
+            || loaded.invalid_files.contains(&object.desired.origin.file)
             || loaded
                 .waiting
                 .binary_search_by(|it| it.key.cmp(key))

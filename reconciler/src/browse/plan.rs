@@ -8,7 +8,7 @@ use kelson_model::repository::{
 };
 use kelson_model::source::Kept;
 use kelson_reconciler_core::plan::{FieldChange, StepKind};
-use kelson_reconciler_core::render::Texts;
+use kelson_reconciler_core::render::FileContents;
 use serde_json::Value;
 
 use super::budget::{Budget, MAX_TEXT_BYTES};
@@ -17,7 +17,7 @@ use crate::dry_run::report::PlanReport;
 /// Describes the plan of `commit` for a source that is at `applied`. The kernel adds the agents.
 pub fn revision_plan(
     report: PlanReport,
-    texts: &Texts,
+    texts: &FileContents,
     commit: Commit,
     applied: Option<Revision>,
 ) -> RevisionPlan {
@@ -62,7 +62,7 @@ pub fn revision_plan(
     }
 }
 
-fn field(change: &FieldChange, texts: &Texts) -> PlannedField {
+fn field(change: &FieldChange, texts: &FileContents) -> PlannedField {
     let content = |digest: &Option<Value>| {
         let text = texts.get(digest.as_ref()?.as_str()?)?;
         (text.len() <= MAX_TEXT_BYTES).then(|| text.clone())

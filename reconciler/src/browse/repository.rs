@@ -9,12 +9,12 @@ use kelson_model::quantity::Millis;
 use kelson_model::repository::{Branch, Commit};
 use kelson_model::time::WallTime;
 
-use crate::config::Config;
-use crate::remote::{Bounds, Home, Remote, RemoteError, Verified};
+use crate::config::ReconcilerConfig;
+use crate::remote::{FetchLimits, Remote, RemoteDirectories, RemoteError, Verified};
 use crate::source::{
     GitSource, Limits, ManifestLocation, ManifestSource, SourceError, open_within,
 };
-use crate::sync::supervisor::{self, Declarations, reaches, reads};
+use crate::sync::supervisor::{self, Declarations, access_identities, inputs_of};
 
 /// The source's own fetch waits for this one, so it is short.
 const FETCH_TIMEOUT: Millis = Millis(30_000);
@@ -65,40 +65,40 @@ impl Repository {
     pub async fn open(
         source: &str,
         declarations: &Declarations,
-        home: &Home,
-        local: Option<&Config>,
+        home: &RemoteDirectories,
+        local: Option<&ReconcilerConfig>,
         known: BTreeSet<Revision>,
     ) -> Result<Self, BrowseError> {
         let missing = |why: &str| BrowseError::NoRepository(source.to_owned(), why.to_owned());
-        let (path, subpath, limits, remote) = match reads(source, declarations).map(|it| it.0) {
-            Some(supervisor::Repository::Of(owner, git, verify)) => {
-                let reach = reaches(declarations).remove(&owner);
+        let (path, subpath, limits, remote) = match inputs_of(source, declarations).map(|it| it.0) {
+            Some(supervisor::SourceRepository::Remote(owner, git, verify)) => {
+                let reach = access_identities(declarations).remove(&owner);
                 let reach = reach.ok_or_else(|| missing("its Source was removed"))??;
-                let bounds = Bounds {
-                    fetching: FETCH_TIMEOUT,
-                    ..Bounds::default()
+                let bounds = FetchLimits {
+                    fetch_timeout: FETCH_TIMEOUT,
+                    ..FetchLimits::default()
                 };
                 let remote = Remote::open_with(home, &owner, &git, bounds).await?;
-                let (path, limits) = (remote.path().to_owned(), Limits::elsewhere(&git));
+                let (path, limits) = (remote.path().to_owned(), Limits::for_remote(&git));
                 (
                     path,
                     git.path,
                     limits,
-                    Some((remote.reaching(reach), verify)),
+                    Some((remote.with_identity(reach), verify)),
                 )
             }
-            Some(supervisor::Repository::Unknown(why)) => return Err(missing(&why)),
+            Some(supervisor::SourceRepository::Unknown(why)) => return Err(missing(&why)),
             None if local.is_some_and(|it| it.source != source) => {
                 return Err(missing("it is not declared"));
             }
-            Some(supervisor::Repository::Local) | None => {
+            Some(supervisor::SourceRepository::Local) | None => {
                 let local = local.ok_or_else(|| missing("the leader has no --repo"))?;
                 let path = local.repository.clone();
                 (path, local.subpath.clone(), local.limits, None)
             }
         };
         let tracked = match &remote {
-            Some(_) => Some(Remote::FOLLOWED),
+            Some(_) => Some(Remote::TRACKING_BRANCH),
             None => local.and_then(|it| it.branch.as_deref()),
         };
         let open = move || open_within(&path, subpath.as_deref(), limits);

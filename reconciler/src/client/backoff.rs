@@ -1,13 +1,13 @@
-//! How long to wait before the next attempt.
+//! Exponential backoff with jitter for retries.
 
 use std::hash::{BuildHasher as _, Hasher as _, RandomState};
 use std::time::Duration;
 
-const FIRST: Duration = Duration::from_millis(20);
-const LONGEST: Duration = Duration::from_secs(2);
+const INITIAL_DELAY: Duration = Duration::from_millis(20);
+const MAX_DELAY: Duration = Duration::from_secs(2);
 
-/// Waits that double, each cut by chance to between a half and the whole, so that clients do not
-/// come back all at once.
+/// Doubling delays, each randomized to between half and all of its value so that clients do not
+/// retry simultaneously.
 #[derive(Debug)]
 pub(super) struct Backoff {
     next: Duration,
@@ -17,12 +17,12 @@ pub(super) struct Backoff {
 impl Backoff {
     pub(super) fn new() -> Self {
         Self {
-            next: FIRST,
+            next: INITIAL_DELAY,
             failures: 0,
         }
     }
 
-    /// It works again.
+    /// Resets the delay after a success.
     pub(super) fn reset(&mut self) {
         *self = Self::new();
     }
@@ -30,9 +30,9 @@ impl Backoff {
     /// Returns the wait before the next attempt.
     pub(super) fn next_wait(&mut self) -> Duration {
         let whole = self.next;
-        self.next = whole.saturating_mul(2).min(LONGEST);
+        self.next = whole.saturating_mul(2).min(MAX_DELAY);
         let half = whole / 2;
-        half + half.mul_f64(chance())
+        half + half.mul_f64(jitter())
     }
 
     /// Waits after a failure. A failure that persists is logged as a warning, about once a minute.
@@ -49,13 +49,13 @@ impl Backoff {
     }
 }
 
-/// A number that nobody can guess.
+/// An unpredictable random number.
 pub(super) fn random() -> u64 {
     RandomState::new().build_hasher().finish()
 }
 
-/// A number from 0 to 1.
-fn chance() -> f64 {
+/// A random number from 0 to 1.
+fn jitter() -> f64 {
     let bits = u32::try_from(random() >> 32).unwrap_or(0);
     f64::from(bits) / f64::from(u32::MAX)
 }
@@ -65,12 +65,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn waits_grow_to_a_limit_and_begin_again_after_success() {
+    fn delays_grow_to_a_limit_and_reset_after_success() {
         let mut backoff = Backoff::new();
         let waits: Vec<Duration> = (0..12).map(|_| backoff.next_wait()).collect();
-        assert!(waits.iter().all(|wait| *wait <= LONGEST));
-        assert!(waits.last() >= Some(&(LONGEST / 2)));
+        assert!(waits.iter().all(|wait| *wait <= MAX_DELAY));
+        assert!(waits.last() >= Some(&(MAX_DELAY / 2)));
         backoff.reset();
-        assert!(backoff.next_wait() <= FIRST);
+        assert!(backoff.next_wait() <= INITIAL_DELAY);
     }
 }

@@ -1,4 +1,4 @@
-//! Blobs on their way to the kernel.
+//! Finds the blobs that the kernel lacks and uploads them in chunks.
 
 use bytes::Bytes;
 use futures_util::stream;
@@ -8,15 +8,15 @@ use kelson_proto::{BLOB_CHUNK, v1};
 use tonic::Status;
 use tonic::transport::Channel;
 
-/// At most this many digests are asked for at once.
-const DIGESTS: usize = 1_000;
+/// Maximum number of digests per request.
+const MAX_DIGESTS_PER_REQUEST: usize = 1_000;
 
 pub(super) async fn missing(
     mut client: KernelClient<Channel>,
     digests: &[Digest],
 ) -> Result<Vec<Digest>, Status> {
     let mut missing = Vec::new();
-    for page in digests.chunks(DIGESTS) {
+    for page in digests.chunks(MAX_DIGESTS_PER_REQUEST) {
         let digests = page.iter().map(Digest::to_string).collect();
         let answer = client.missing_blobs(v1::BlobDigests { digests }).await?;
         for digest in answer.into_inner().digests {
@@ -30,17 +30,17 @@ pub(super) async fn put(
     mut client: KernelClient<Channel>,
     content: Bytes,
 ) -> Result<Digest, Status> {
-    let answer = client.put_blob(stream::iter(pieces(content))).await?;
+    let answer = client.put_blob(stream::iter(chunks(content))).await?;
     parse(&answer.into_inner().digest)
 }
 
-fn pieces(mut content: Bytes) -> Vec<v1::BlobChunk> {
-    let mut pieces = Vec::with_capacity(content.len() / BLOB_CHUNK + 1);
+fn chunks(mut content: Bytes) -> Vec<v1::BlobChunk> {
+    let mut chunks = Vec::with_capacity(content.len() / BLOB_CHUNK + 1);
     loop {
-        let piece = content.split_to(BLOB_CHUNK.min(content.len()));
-        pieces.push(v1::BlobChunk { data: piece });
+        let chunk = content.split_to(BLOB_CHUNK.min(content.len()));
+        chunks.push(v1::BlobChunk { data: chunk });
         if content.is_empty() {
-            return pieces;
+            return chunks;
         }
     }
 }
@@ -56,10 +56,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_blob_is_cut_into_pieces_and_an_empty_one_is_one_piece() {
+    fn a_blob_is_chunked_and_an_empty_one_has_one_chunk() {
         let sizes = |length: usize| -> Vec<usize> {
-            let pieces = pieces(Bytes::from(vec![7_u8; length]));
-            pieces.iter().map(|piece| piece.data.len()).collect()
+            let pieces = chunks(Bytes::from(vec![7_u8; length]));
+            pieces.iter().map(|chunk| chunk.data.len()).collect()
         };
         assert_eq!(sizes(0), [0]);
         assert_eq!(sizes(BLOB_CHUNK), [BLOB_CHUNK]);

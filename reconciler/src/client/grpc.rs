@@ -1,4 +1,4 @@
-//! The kernel at the other end of a connection.
+//! Implements [`KernelPort`] over gRPC.
 
 use std::time::Duration;
 
@@ -15,42 +15,43 @@ use tonic::transport::{Channel, Endpoint};
 
 use super::backoff::Backoff;
 use super::blobs;
-use super::port::{Asking, BatchStream, KernelPort, PortError, RowKind};
-use super::submitting::{Order, may_pass, run_submitting};
+use super::port::{BatchStream, KernelPort, PortError, PortFuture, RowKind};
+use super::request_stream::{PendingRequest, is_retryable, run_request_stream};
 use super::watching;
 
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
-/// A batch of a watch has 500 rows at the most, each of them below the size of an entry.
+/// A watch batch has at most 500 rows, each smaller than a log entry.
 const MAX_BATCH: usize = 128 << 20;
 
-/// The kernel over gRPC.
+/// A gRPC client of the kernel.
 ///
-/// *Guarantees*: connects when it is first asked and again whenever the connection is lost; see
-/// [`KernelPort`]. Dropping it ends what it started.
+/// *Guarantees*: connects on first use and reconnects when the connection is lost; see
+/// [`KernelPort`]. Dropping it stops its background task.
 ///
-/// *Assumes*: a tokio runtime with time and network.
+/// *Assumes*: a tokio runtime with timers and networking.
 #[derive(Debug)]
 pub struct GrpcKernel {
     address: String,
     client: KernelClient<Channel>,
     principal: Principal,
-    orders: mpsc::Sender<Order>,
-    patience: Duration,
+    requests: mpsc::Sender<PendingRequest>,
+    timeout: Duration,
 }
 
 impl GrpcKernel {
-    /// How long a question is tried before it is given up.
-    pub const PATIENCE: Duration = Duration::from_secs(10);
+    /// How long a request is retried before it fails.
+    pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 
-    /// Speaks to the kernel that `dialer` connects to, as `principal`. Nobody need be there yet.
+    /// Creates a client that acts as `principal` and connects through `dialer`. The kernel need not
+    /// be running yet.
     pub fn new(dialer: Dialer, principal: Principal) -> Self {
-        Self::with_patience(dialer, principal, Self::PATIENCE)
+        Self::with_timeout(dialer, principal, Self::DEFAULT_TIMEOUT)
     }
 
-    /// Like [`new`](Self::new), with another time after which a question is given up.
-    pub fn with_patience(dialer: Dialer, principal: Principal, patience: Duration) -> Self {
+    /// Like [`new`](Self::new), with a custom request timeout.
+    pub fn with_timeout(dialer: Dialer, principal: Principal, timeout: Duration) -> Self {
         let address = format!("{}://{}", dialer.scheme(), dialer.addresses());
-        // Where it goes is for the dialer to say.
+        // The URL is a placeholder, because the dialer chooses the address.
         let endpoint = Endpoint::from_static("http://members.kelson.internal")
             .http2_keep_alive_interval(KEEP_ALIVE)
             .keep_alive_timeout(KEEP_ALIVE)
@@ -58,19 +59,19 @@ impl GrpcKernel {
         let client = KernelClient::new(endpoint.connect_with_connector_lazy(dialer))
             .max_decoding_message_size(MAX_BATCH)
             .max_encoding_message_size(MAX_MESSAGE);
-        let (orders, inbox) = mpsc::channel(64);
-        // It ends once `orders` is gone, that is, with this value.
-        tokio::spawn(run_submitting(client.clone(), address.clone(), inbox));
+        let (requests, inbox) = mpsc::channel(64);
+        // The task stops when the sender is dropped with this client.
+        tokio::spawn(run_request_stream(client.clone(), address.clone(), inbox));
         Self {
             address,
             client,
             principal,
-            orders,
-            patience,
+            requests,
+            timeout,
         }
     }
 
-    /// Where the kernel is.
+    /// The kernel's address.
     pub fn address(&self) -> &str {
         &self.address
     }
@@ -82,28 +83,28 @@ impl GrpcKernel {
         }
     }
 
-    async fn ask(&self, principal: Principal, request: Request) -> Result<Answer, PortError> {
+    async fn send(&self, principal: Principal, request: Request) -> Result<Answer, PortError> {
         let (answer, answered) = oneshot::channel();
         let ended = || self.unreachable("its client has stopped");
-        let order = Order {
+        let pending = PendingRequest {
             principal,
             request,
             answer,
         };
-        self.orders.send(order).await.map_err(|_| ended())?;
+        self.requests.send(pending).await.map_err(|_| ended())?;
         answered.await.map_err(|_| ended())?
     }
 
-    /// Asks again for as long as it may help.
-    async fn persist<T, F: Future<Output = Result<T, Status>>>(
+    /// Retries a call while its errors are transient.
+    async fn retry<T, F: Future<Output = Result<T, Status>>>(
         &self,
-        ask: impl Fn(KernelClient<Channel>) -> F,
+        call: impl Fn(KernelClient<Channel>) -> F,
     ) -> Result<T, PortError> {
         let mut backoff = Backoff::new();
         loop {
-            match ask(self.client.clone()).await {
+            match call(self.client.clone()).await {
                 Ok(answer) => return Ok(answer),
-                Err(status) if may_pass(&status) => backoff.wait(status.message()).await,
+                Err(status) if is_retryable(&status) => backoff.wait(status.message()).await,
                 Err(status) => {
                     return Err(PortError::Protocol {
                         address: self.address.clone(),
@@ -114,47 +115,47 @@ impl GrpcKernel {
         }
     }
 
-    async fn in_time<T>(
+    async fn within_timeout<T>(
         &self,
-        patience: Duration,
-        asking: impl Future<Output = Result<T, PortError>>,
+        timeout: Duration,
+        response: impl Future<Output = Result<T, PortError>>,
     ) -> Result<T, PortError> {
-        match tokio::time::timeout(patience, asking).await {
+        match tokio::time::timeout(timeout, response).await {
             Ok(answer) => answer,
-            Err(_) => Err(self.unreachable(format!("no answer within {patience:?}"))),
+            Err(_) => Err(self.unreachable(format!("no answer within {timeout:?}"))),
         }
     }
 }
 
 impl KernelPort for GrpcKernel {
-    fn submit(&self, request: Request) -> Asking<'_, Answer> {
-        let asking = self.ask(self.principal.clone(), request);
-        Box::pin(self.in_time(self.patience, asking))
+    fn submit(&self, request: Request) -> PortFuture<'_, Answer> {
+        let response = self.send(self.principal.clone(), request);
+        Box::pin(self.within_timeout(self.timeout, response))
     }
 
-    fn submit_by(&self, author: &str, request: Request) -> Asking<'_, Answer> {
-        let asking = self.ask(Principal::new(author, "git"), request);
-        Box::pin(self.in_time(self.patience, asking))
+    fn submit_by(&self, author: &str, request: Request) -> PortFuture<'_, Answer> {
+        let response = self.send(Principal::new(author, "git"), request);
+        Box::pin(self.within_timeout(self.timeout, response))
     }
 
     fn watch(&self, kinds: &[RowKind]) -> BatchStream {
         watching::watch(self.client.clone(), kinds)
     }
 
-    fn missing_blobs(&self, digests: Vec<Digest>) -> Asking<'_, Vec<Digest>> {
+    fn missing_blobs(&self, digests: Vec<Digest>) -> PortFuture<'_, Vec<Digest>> {
         Box::pin(async move {
-            let ask = |client| blobs::missing(client, &digests);
-            self.in_time(self.patience, self.persist(ask)).await
+            let call = |client| blobs::missing(client, &digests);
+            self.within_timeout(self.timeout, self.retry(call)).await
         })
     }
 
-    fn put_blob(&self, content: Bytes) -> Asking<'_, Digest> {
+    fn put_blob(&self, content: Bytes) -> PortFuture<'_, Digest> {
         Box::pin(async move {
-            // A large one takes its time: a second more for each MiB.
+            // Allow one more second per MiB.
             let size = u64::try_from(content.len() >> 20).unwrap_or(u64::MAX);
-            let patience = self.patience.saturating_add(Duration::from_secs(size));
-            let ask = |client| blobs::put(client, content.clone());
-            self.in_time(patience, self.persist(ask)).await
+            let timeout = self.timeout.saturating_add(Duration::from_secs(size));
+            let call = |client| blobs::put(client, content.clone());
+            self.within_timeout(timeout, self.retry(call)).await
         })
     }
 }

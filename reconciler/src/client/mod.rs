@@ -1,14 +1,14 @@
-//! The way to the kernel: what the reconciler and the command line ask of it, and how that travels.
+//! The kernel client of the reconciler and the CLI.
 //!
-//! [`KernelPort`] is the port: everything above it knows nothing of gRPC. [`GrpcKernel`] is the
-//! kernel behind it. Tests put a kernel of their own there.
+//! Callers depend only on the [`KernelPort`] trait. [`GrpcKernel`] implements it over gRPC, and
+//! tests substitute a fake kernel.
 
 mod backoff;
 mod blobs;
 mod grpc;
 mod port;
-mod submitting;
+mod request_stream;
 mod watching;
 
 pub use grpc::GrpcKernel;
-pub use port::{Asking, Batch, BatchStream, KernelPort, PortError, Row, RowKind};
+pub use port::{Batch, BatchStream, KernelPort, PortError, PortFuture, Row, RowKind};

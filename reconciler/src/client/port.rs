@@ -1,4 +1,4 @@
-//! The port to the kernel.
+//! The interface to the kernel, and its row and error types.
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -6,37 +6,37 @@ use futures_util::stream::BoxStream;
 use kelson_model::id::{Digest, Index};
 use kelson_model::request::{Answer, Request};
 
-/// A question that is under way.
-pub type Asking<'a, T> = BoxFuture<'a, Result<T, PortError>>;
+/// A request in flight.
+pub type PortFuture<'a, T> = BoxFuture<'a, Result<T, PortError>>;
 
-/// Batches of rows without an end; it heals itself when the kernel is away.
+/// An endless stream of row batches that reconnects after failures.
 pub type BatchStream = BoxStream<'static, Batch>;
 
-/// Why the kernel has not answered. A refusal is an answer and no error.
+/// Why the kernel did not answer. A refusal is an answer, not an error.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PortError {
-    /// Nobody answers there, or not in time. Whether the request was carried out is not known.
+    /// The kernel is unreachable or timed out. The request may or may not have been applied.
     #[error("the kernel at {address} does not respond: {detail}")]
     Unreachable {
-        /// Where it was looked for.
+        /// The kernel's address.
         address: String,
-        /// What the connection said.
+        /// The connection error.
         detail: String,
     },
-    /// It answers, and what it says cannot be understood or says that the question cannot.
+    /// The response is invalid, or the kernel could not understand the request.
     #[error("protocol error with the kernel at {address}: {detail}")]
     Protocol {
-        /// Where it was asked.
+        /// The kernel's address.
         address: String,
-        /// What it said.
+        /// The error message.
         detail: String,
     },
 }
 
-/// What a row is about.
+/// The type of a row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RowKind {
-    /// A workload or a framework, as accepted and as it does.
+    /// A workload or framework, with its accepted specification and its status.
     Object,
     /// A task.
     Task,
@@ -46,14 +46,14 @@ pub enum RowKind {
     Source,
     /// The whole drift ledger.
     Drift,
-    /// A framework that is or should be in force.
+    /// A framework that is, or should be, active.
     Framework,
-    /// Something that happened.
+    /// An event.
     Event,
 }
 
 impl RowKind {
-    /// All of them.
+    /// All row types.
     pub const ALL: [RowKind; 7] = [
         Self::Object,
         Self::Task,
@@ -77,8 +77,8 @@ impl RowKind {
         }
     }
 
-    /// The kind of this name; `None` for a kind of row that a newer kernel has.
-    pub fn of_name(name: &str) -> Option<Self> {
+    /// Parses a wire name. Returns `None` for a type that only a newer kernel has.
+    pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|kind| kind.name() == name)
     }
 }
@@ -86,18 +86,18 @@ impl RowKind {
 /// One row of the kernel's state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Row {
-    /// What it is about.
+    /// The row's type.
     pub kind: RowKind,
-    /// Names it within its kind.
+    /// Its key, unique within the type.
     pub key: String,
-    /// The row as JSON; `None`: it is gone.
+    /// The row as JSON, or `None` if it was deleted.
     pub json: Option<String>,
 }
 
 /// Rows that have changed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Batch {
-    /// The state that they are of.
+    /// The log index that they reflect.
     pub index: Index,
     /// Whether everything that was known must be dropped first.
     pub is_restart: bool,
@@ -107,27 +107,27 @@ pub struct Batch {
     pub rows: Vec<Row>,
 }
 
-/// What a client asks of the kernel.
+/// The kernel operations that a client uses.
 ///
-/// *Guarantees*: a request that is given to [`submit`](Self::submit) is carried out once at the
-/// most, however often the connection breaks; requests are carried out in the order in which they
-/// are answered. A watch misses no row: what it cannot make up for begins again with `is_restart`.
+/// *Guarantees*: a request passed to [`submit`](Self::submit) is applied at most once, however
+/// often the connection breaks, and requests are applied in the order in which they are answered. A
+/// watch misses no row: if it cannot resume, it starts over with `is_restart`.
 pub trait KernelPort: Send + Sync + 'static {
-    /// Asks for a change. Refusals are answers.
-    fn submit(&self, request: Request) -> Asking<'_, Answer>;
+    /// Submits a change. Refusals are returned as answers.
+    fn submit(&self, request: Request) -> PortFuture<'_, Answer>;
 
-    /// Asks for a change that the author of a commit has caused, so that they are named for it.
-    fn submit_by(&self, _author: &str, request: Request) -> Asking<'_, Answer> {
+    /// Submits a change that is attributed to the author of a commit.
+    fn submit_by(&self, _author: &str, request: Request) -> PortFuture<'_, Answer> {
         self.submit(request)
     }
 
-    /// Watches rows of these kinds, all of them first. An object that is known comes again where
-    /// more of it has changed than its tasks and words, and a task where its state has.
+    /// Watches rows of these types, starting with a full snapshot. An object is sent again if more
+    /// than its tasks and status messages has changed, and a task if its state has.
     fn watch(&self, kinds: &[RowKind]) -> BatchStream;
 
-    /// Says which of these blobs the kernel does not have, in the order of the question.
-    fn missing_blobs(&self, digests: Vec<Digest>) -> Asking<'_, Vec<Digest>>;
+    /// Returns the digests that the kernel lacks, in the given order.
+    fn missing_blobs(&self, digests: Vec<Digest>) -> PortFuture<'_, Vec<Digest>>;
 
-    /// Stores a blob; done once it is durable.
-    fn put_blob(&self, content: Bytes) -> Asking<'_, Digest>;
+    /// Stores a blob, and returns once it is durable.
+    fn put_blob(&self, content: Bytes) -> PortFuture<'_, Digest>;
 }

@@ -1,4 +1,4 @@
-//! A watch that heals itself.
+//! Watches the kernel's rows, and resumes the watch after failures.
 
 use futures_util::StreamExt as _;
 use futures_util::stream;
@@ -11,50 +11,50 @@ use tonic::transport::Channel;
 use super::backoff::Backoff;
 use super::port::{Batch, BatchStream, Row, RowKind};
 
-struct Watching {
+struct WatchState {
     client: KernelClient<Channel>,
     kinds: Vec<String>,
-    /// The last state that is known as a whole; 0 while none is, since a restart has taken what
-    /// was known.
+    /// The index of the last complete state. It is 0 until a snapshot is complete, also after a
+    /// restart.
     resume: u64,
-    /// The cluster that it is of.
+    /// The cluster that the index belongs to.
     cluster: String,
     open: Option<Streaming<v1::WatchBatch>>,
     backoff: Backoff,
-    has_told: bool,
+    has_logged: bool,
 }
 
-/// Watches rows of these kinds for as long as somebody reads.
+/// Watches rows of these types until the stream is dropped.
 pub(super) fn watch(client: KernelClient<Channel>, kinds: &[RowKind]) -> BatchStream {
-    let watching = Watching {
+    let state = WatchState {
         client,
         kinds: kinds.iter().map(|kind| kind.name().to_owned()).collect(),
         resume: 0,
         cluster: String::new(),
         open: None,
         backoff: Backoff::new(),
-        has_told: false,
+        has_logged: false,
     };
-    stream::unfold(watching, |mut watching| async move {
-        let batch = watching.next().await;
-        Some((batch, watching))
+    stream::unfold(state, |mut state| async move {
+        let batch = state.next().await;
+        Some((batch, state))
     })
     .boxed()
 }
 
-impl Watching {
+impl WatchState {
     async fn next(&mut self) -> Batch {
         loop {
             match self.attempt().await {
                 Ok(batch) => {
                     self.backoff.reset();
-                    self.has_told = false;
+                    self.has_logged = false;
                     return batch;
                 }
                 Err(reason) => {
                     self.open = None;
-                    if !self.has_told {
-                        self.has_told = true;
+                    if !self.has_logged {
+                        self.has_logged = true;
                         tracing::info!(%reason, "the watch on the kernel failed; restarting it");
                     }
                     self.backoff.wait(&reason).await;
@@ -100,7 +100,7 @@ impl Watching {
 
 fn row(row: v1::WatchRow) -> Option<Row> {
     Some(Row {
-        kind: RowKind::of_name(&row.kind)?,
+        kind: RowKind::from_name(&row.kind)?,
         key: row.key,
         json: Some(row.json).filter(|json| !json.is_empty()),
     })

@@ -7,9 +7,9 @@ use kelson_model::view::FrameworkRow;
 use kelson_reconciler_core::manifest::Kinds;
 
 use crate::dry_run::overlays::check_tree;
-use crate::dry_run::prediction::{Components, Foretold, check_source};
-use crate::load::desired::Reading;
-use crate::load::kinds::of_rows;
+use crate::dry_run::prediction::{Components, PredictedSource, check_source};
+use crate::load::desired::LoadOptions;
+use crate::load::kinds::compile_kinds;
 use crate::observed::mirror::Mirror;
 use crate::source::{ManifestSource, SourceError};
 
@@ -30,23 +30,23 @@ impl ManifestChecker {
 
     /// The built-in kinds.
     pub fn kinds(&self) -> Kinds {
-        of_rows(&self.built_in).0
+        compile_kinds(&self.built_in).0
     }
 
-    /// Reads and checks all manifests of a source, those of frameworks that are in it among them.
-    /// `there`: what the kernel has that it is for, as far as that is known.
+    /// Loads and validates all manifests of a source, including those of kinds that its own
+    /// frameworks provide. `live` is the known state of the target cluster.
     ///
     /// # Errors
-    /// When the source as a whole cannot be read.
+    /// The source as a whole cannot be read.
     pub fn check(
         &self,
         source: &dyn ManifestSource,
-        there: &Mirror,
-        reading: Reading,
-    ) -> Result<Foretold, SourceError> {
-        let objects = there.changeable();
-        let there = there.frameworks().filter(|row| !row.built_in).cloned();
-        let frameworks = self.built_in.iter().cloned().chain(there).collect();
+        live: &Mirror,
+        reading: LoadOptions,
+    ) -> Result<PredictedSource, SourceError> {
+        let objects = live.changeable();
+        let live = live.frameworks().filter(|row| !row.built_in).cloned();
+        let frameworks = self.built_in.iter().cloned().chain(live).collect();
         check_source(source, frameworks, objects, &self.components, reading)
     }
 

@@ -1,108 +1,117 @@
-//! What a revision says of Sources and Environments, as far as a plan goes by it. A declaration is
-//! an object of the source that has its manifest. So it counts once that one applies it, for
-//! whichever commit the declared source is at, and waits for no promotion.
+//! Predicts how a revision's Source and Environment manifests affect a dry run. A declaration is an
+//! object of the source that contains its manifest. It takes effect as soon as that source applies
+//! it, at whichever commit the declared source is, without waiting for a promotion.
 
 use kelson_model::code::Code;
-use kelson_model::declared::{self, declares};
+use kelson_model::declared::{self, declares_source};
 use kelson_model::object::DesiredObject;
 use kelson_model::source::{Fault, SourceRecord};
-use kelson_reconciler_core::manifest::Loaded;
+use kelson_reconciler_core::manifest::LoadedCommit;
 use kelson_reconciler_core::observed::ObservedObject;
-use kelson_reconciler_core::plan::{Plan, StepKind, Why, is_ours};
+use kelson_reconciler_core::plan::{Plan, SkipReason, StepKind, is_owned_by};
 use kelson_reconciler_core::render::summary;
 
 use super::planner::Planner;
 use super::source_name::resolve_source;
 use crate::dry_run::offline::plan_source;
-use crate::dry_run::prediction::Foretold;
-use crate::load::desired::Desired;
+use crate::dry_run::prediction::PredictedSource;
+use crate::load::desired::DesiredState;
 use crate::observed::mirror::Mirror;
 use crate::planning::Lineage;
 use crate::source::{ManifestLocation, SourceError, open_repository};
 
-/// Most objects that a warning names.
-const MOST_NAMED: usize = 5;
+/// Maximum number of objects listed in a warning.
+const MAX_LISTED: usize = 5;
 
-/// The source that is planned, as those files declare it.
-pub(super) struct Declared {
-    /// The source that has its declaration.
-    by: SourceRecord,
-    /// The rows once that one has applied its declarations.
+/// The planned source, as the planned files declare it.
+pub(super) struct PlannedDeclaration {
+    /// The source that owns its declaration.
+    declarer: SourceRecord,
+    /// The rows after the declaring source has applied its declarations.
     pub(super) rows: Mirror,
-    /// Whether it has no manifest of it any more.
+    /// Whether its manifest was removed.
     is_dropped: bool,
 }
 
-/// Which manifests a source asks for.
+/// The manifests that a source selects.
 #[derive(PartialEq)]
-struct Reads {
+struct ManifestSelection {
     repository: String,
-    /// The address, and what says which commit is meant.
+    /// The URL and the commit selector.
     commits: Vec<Option<String>>,
-    folder: Option<String>,
+    directory: Option<String>,
     overlay: Option<String>,
 }
 
-impl Reads {
-    fn of(rows: &Mirror, source: &str) -> Self {
+impl ManifestSelection {
+    fn for_source(rows: &Mirror, source: &str) -> Self {
         let repository = rows.repository(source);
         let git = rows.declaration(&repository).git.unwrap_or_default();
         Self {
             repository,
             commits: vec![Some(git.url), git.branch, git.tag, git.commit, git.semver],
-            folder: git.path,
+            directory: git.path,
             overlay: rows.declaration(source).overlay,
         }
     }
 }
 
-fn declarations(loaded: &Loaded) -> impl Iterator<Item = &DesiredObject> {
+fn declarations(loaded: &LoadedCommit) -> impl Iterator<Item = &DesiredObject> {
     let objects = loaded.objects.iter().map(|it| &it.desired);
-    objects.filter(|it| declares(&it.key.kind))
+    objects.filter(|it| declares_source(&it.key.kind))
 }
 
 fn warning(message: String, hint: &str) -> Fault {
-    Fault::of_file(Code::Unlikely, "", message, hint)
+    Fault::for_file(Code::SuspiciousValue, "", message, hint)
 }
 
 impl Planner<'_> {
-    /// What these files say of a source that is there; `None`: they do not declare it.
-    pub(super) fn known(&self, record: &SourceRecord) -> Option<Declared> {
-        let key = declared::key_of(&record.name)?;
-        let owner = self.in_force.objects().get(&key)?.source.as_deref()?;
-        let by = self.in_force.source(owner)?;
-        if !self.is_beside(record, by) {
+    /// The declaration of an existing source in these files, or `None` if it is declared elsewhere.
+    pub(super) fn existing_declaration(&self, record: &SourceRecord) -> Option<PlannedDeclaration> {
+        let key = declared::source_key(&record.name)?;
+        let owner = self.live.objects().get(&key)?.source.as_deref()?;
+        let declarer = self.live.source(owner)?;
+        if !self.shares_commits(record, declarer) {
             return None;
         }
-        let is_typed = self.shares_repository(record, by);
-        let read = self.read(self.in_force, owner, self.location, is_typed);
+        let uses_given_path = self.shares_repository(record, declarer);
+        let read = self.read(self.live, owner, self.location, uses_given_path);
         let loaded = read.ok()?.desired.loaded;
-        Some(Declared {
-            by: by.clone(),
+        Some(PlannedDeclaration {
+            declarer: declarer.clone(),
             rows: self.rows_after(owner, &loaded),
             is_dropped: loaded.faults.is_empty() && loaded.object(&key).is_none(),
         })
     }
 
     /// An Environment of this repository that only these files declare.
-    pub(super) fn added(&self, typed: &str) -> Option<(SourceRecord, Declared)> {
-        let mut here = self.in_force.sources().filter(|it| self.is_here(it));
-        here.find_map(|by| {
-            let read = self.read(self.in_force, &by.name, self.location, true);
+    pub(super) fn new_declaration(
+        &self,
+        requested: &str,
+    ) -> Option<(SourceRecord, PlannedDeclaration)> {
+        let mut here = self
+            .live
+            .sources()
+            .filter(|it| self.uses_this_repository(it));
+        here.find_map(|declarer| {
+            let read = self.read(self.live, &declarer.name, self.location, true);
             let loaded = read.ok()?.desired.loaded;
             let keys = declarations(&loaded).map(|it| &it.key);
-            let keys = keys.filter(|key| !self.in_force.objects().contains_key(*key));
-            let names: Vec<String> = keys.map(declared::name_of).collect();
-            let name = resolve_source(Some(typed), names.iter().map(String::as_str)).ok()?;
-            let rows = self.rows_after(&by.name, &loaded);
-            let read_from = self.in_force.source(&rows.repository(name));
+            let keys = keys.filter(|key| !self.live.objects().contains_key(*key));
+            let names: Vec<String> = keys.map(declared::source_name).collect();
+            let name = resolve_source(Some(requested), names.iter().map(String::as_str)).ok()?;
+            let rows = self.rows_after(&declarer.name, &loaded);
+            let read_from = self.live.source(&rows.repository(name));
             let record = SourceRecord {
                 name: name.to_owned(),
-                branch: read_from.filter(|it| self.is_here(it))?.branch.clone(),
+                branch: read_from
+                    .filter(|it| self.uses_this_repository(it))?
+                    .branch
+                    .clone(),
                 ..SourceRecord::default()
             };
-            let declared = Declared {
-                by: by.clone(),
+            let declared = PlannedDeclaration {
+                declarer: declarer.clone(),
                 rows,
                 is_dropped: false,
             };
@@ -110,32 +119,38 @@ impl Planner<'_> {
         })
     }
 
-    /// In whose name the kernel is asked for a preview, which it holds to the rights in force. Who
-    /// declares a source has all of its rights, and may touch none of its objects.
-    pub(super) fn asker(&self, name: &str, declared: Option<&Declared>) -> Option<String> {
-        let rights = |rows: &Mirror| rows.reading(name).map(|it| it.tenancy);
-        let Some(declared) = declared.filter(|it| rights(&it.rows) != rights(self.in_force)) else {
+    /// The source in whose name the preview is requested. The kernel checks it against the active
+    /// permissions. A declaring source has all permissions of the declared one, but may not change
+    /// its objects.
+    pub(super) fn preview_source(
+        &self,
+        name: &str,
+        declared: Option<&PlannedDeclaration>,
+    ) -> Option<String> {
+        let permissions = |rows: &Mirror| rows.load_options(name).map(|it| it.tenancy);
+        let Some(declared) = declared.filter(|it| permissions(&it.rows) != permissions(self.live))
+        else {
             return Some(name.to_owned());
         };
-        let has_objects = self.in_force.objects().values().any(|it| is_ours(it, name));
-        (!has_objects).then(|| declared.by.name.clone())
+        let has_objects = self.live.objects().values().any(|it| is_owned_by(it, name));
+        (!has_objects).then(|| declared.declarer.name.clone())
     }
 
-    /// When a plan is carried out, and what happens beside it to this source and to those that it
+    /// Warns of when a plan takes effect, and of its side effects on this source and those that it
     /// declares.
     pub(super) fn warnings(
         &self,
         record: &SourceRecord,
-        declared: Option<&Declared>,
-        desired: &Desired,
+        declared: Option<&PlannedDeclaration>,
+        desired: &DesiredState,
         plan: &Plan,
     ) -> Vec<Fault> {
         let (name, mut warnings) = (record.name.as_str(), Vec::new());
         let then = self.rows_after(name, &desired.loaded);
-        let others = self.in_force.sources().filter(|it| it.name != name);
-        warnings.extend(others.filter_map(|it| self.at_once(it, record, &then)));
-        if let Some(Declared { by, rows, .. }) = declared {
-            warnings.extend(self.at_once(record, by, rows));
+        let others = self.live.sources().filter(|it| it.name != name);
+        warnings.extend(others.filter_map(|it| self.immediate_effect(it, record, &then)));
+        if let Some(PlannedDeclaration { declarer, rows, .. }) = declared {
+            warnings.extend(self.immediate_effect(record, declarer, rows));
         }
         if declared.is_some_and(|it| it.is_dropped) {
             let message = format!("no manifest declares {name} any more: it will not apply this");
@@ -145,39 +160,51 @@ impl Planner<'_> {
         if !plan.has_changes() {
             return warnings;
         }
-        if self.asker(name, declared).is_none() {
+        if self.preview_source(name, declared).is_none() {
             let message =
                 format!("the permissions of {name} change, so starts and stops are not shown");
             warnings.push(warning(message, "merge the change of `may` first"));
         }
-        let rows = declared.map_or(self.in_force, |it| &it.rows);
+        let rows = declared.map_or(self.live, |it| &it.rows);
         let pinned = record.pin(self.now).map(|(revision, _)| revision);
         let is_followed = pinned.is_some() && pinned == desired.revision.as_ref();
-        if let Some(before) = rows.declaration(name).before(name).filter(|_| !is_followed) {
+        if let Some(before) = rows
+            .declaration(name)
+            .preceding_environment(name)
+            .filter(|_| !is_followed)
+        {
             let message = format!("{name} gets this commit only when it is promoted");
             warnings.push(warning(message, &format!("it comes after {before}")));
         }
         warnings
     }
 
-    /// What becomes of a source that reads other manifests in the rows `then`, by a revision of the
-    /// source `by`.
-    fn at_once(&self, record: &SourceRecord, by: &SourceRecord, then: &Mirror) -> Option<Fault> {
+    /// Warns of the immediate effect on a source whose manifest selection differs in the rows
+    /// `then`, after a revision of `declarer`.
+    fn immediate_effect(
+        &self,
+        record: &SourceRecord,
+        declarer: &SourceRecord,
+        then: &Mirror,
+    ) -> Option<Fault> {
         let name = record.name.as_str();
-        let (before, after) = (Reads::of(self.in_force, name), Reads::of(then, name));
+        let (before, after) = (
+            ManifestSelection::for_source(self.live, name),
+            ManifestSelection::for_source(then, name),
+        );
         let pinned = record.pin(self.now).map(|(revision, _)| revision);
-        let stands = pinned.is_none() && then.declaration(name).after.is_some();
-        if before == after || record.applied.is_none() || stands {
+        let awaits_promotion = pinned.is_none() && then.declaration(name).after.is_some();
+        if before == after || record.applied.is_none() || awaits_promotion {
             return None;
         }
         let is_same_commit =
             before.repository == after.repository && before.commits == after.commits;
-        let mut place = self.location.clone();
+        let mut location = self.location.clone();
         let own = record.observed.as_ref();
-        let at = pinned.or_else(|| own.filter(|_| !self.is_beside(record, by)));
-        place.reference = at.map(ToString::to_string).or(place.reference);
-        let is_typed = self.shares_repository(record, by);
-        let read = is_same_commit.then(|| self.read(then, name, &place, is_typed).ok());
+        let at = pinned.or_else(|| own.filter(|_| !self.shares_commits(record, declarer)));
+        location.reference = at.map(ToString::to_string).or(location.reference);
+        let uses_given_path = self.shares_repository(record, declarer);
+        let read = is_same_commit.then(|| self.read(then, name, &location, uses_given_path).ok());
         let outcome = match read.flatten() {
             Some(read) => self.outcome(record, then, &read)?,
             None => {
@@ -197,27 +224,35 @@ impl Planner<'_> {
         ))
     }
 
-    /// What a source does about these manifests, in a line; `None`: nothing.
-    fn outcome(&self, record: &SourceRecord, then: &Mirror, read: &Foretold) -> Option<String> {
-        let Foretold { desired, kinds } = read;
+    /// Summarizes in one line what a source would do with these manifests, or `None` if nothing.
+    fn outcome(
+        &self,
+        record: &SourceRecord,
+        then: &Mirror,
+        read: &PredictedSource,
+    ) -> Option<String> {
+        let PredictedSource { desired, kinds } = read;
         if let Some(fault) = desired.errors().first() {
             return Some(format!("it would have an error: {}", fault.message));
         }
         let mut desired = desired.clone();
         super::images::pin(&mut desired, then, kinds, None);
-        let (desired, lineage, now) = (&desired, Lineage::GoesOn, self.now);
+        let (desired, lineage, now) = (&desired, Lineage::FastForward, self.now);
         let plan_by = |rows: &Mirror| plan_source(desired, rows, record, Some(kinds), lineage, now);
         let plan = match self.scope {
             Some(scope) => scope.plan((&desired.loaded, record.name.as_str()), then, plan_by),
             None => plan_by(then),
         };
         let deleted = plan.all_steps().filter(|it| it.kind == StepKind::Delete);
-        // What only may go over to another source may yet be removed.
-        let undecided = plan.report.iter().filter(|it| it.why == Why::Transferring);
+        // An object that only might be transferred may still be deleted.
+        let undecided = plan
+            .report
+            .iter()
+            .filter(|it| it.why == SkipReason::Transferring);
         let going = (deleted.map(|it| &it.object)).chain(undecided.map(|it| &it.object));
         let mut going: Vec<String> = going.map(ToString::to_string).collect();
-        if going.len() > MOST_NAMED {
-            let more = going.split_off(MOST_NAMED).len();
+        if going.len() > MAX_LISTED {
+            let more = going.split_off(MAX_LISTED).len();
             going.push(format!("{more} more"));
         }
         let removes = (!going.is_empty()).then(|| format!("it removes {}", going.join(", ")));
@@ -228,48 +263,53 @@ impl Planner<'_> {
     }
 
     /// The rows once a source has applied the declarations among its manifests.
-    fn rows_after(&self, source: &str, loaded: &Loaded) -> Mirror {
-        let is_its = |wanted: &&DesiredObject| {
-            let live = self.in_force.objects().get(&wanted.key);
-            live.is_none_or(|live| is_ours(live, source))
+    fn rows_after(&self, source: &str, loaded: &LoadedCommit) -> Mirror {
+        let is_owned = |wanted: &&DesiredObject| {
+            let live = self.live.objects().get(&wanted.key);
+            live.is_none_or(|live| is_owned_by(live, source))
         };
         let declared = declarations(loaded)
-            .filter(is_its)
+            .filter(is_owned)
             .map(|it| ObservedObject::assumed(it.key.clone(), it.spec.clone(), source));
-        let mut rows = self.in_force.clone();
+        let mut rows = self.live.clone();
         rows.assume(declared.collect());
         rows
     }
 
-    /// The manifests of a source. `is_typed`: a folder that was typed is its folder too.
+    /// Loads the manifests of a source. With `uses_given_path`, a directory given by the user also
+    /// applies to it.
     fn read(
         &self,
         rows: &Mirror,
         source: &str,
-        place: &ManifestLocation,
-        is_typed: bool,
-    ) -> Result<Foretold, SourceError> {
-        let mut place = place.clone();
-        place.path = rows.folder(source).or(place.path.filter(|_| is_typed));
-        let files = place.open_with(rows.limits(source))?;
-        let reading = rows.reading(source).unwrap_or_default();
+        location: &ManifestLocation,
+        uses_given_path: bool,
+    ) -> Result<PredictedSource, SourceError> {
+        let mut location = location.clone();
+        location.path = rows
+            .manifest_directory(source)
+            .or(location.path.filter(|_| uses_given_path));
+        let files = location.open_with(rows.limits(source))?;
+        let reading = rows.load_options(source).unwrap_or_default();
         self.checker.check(files.as_ref(), rows, reading)
     }
 
     /// Whether a source has applied a commit of this repository.
-    fn is_here(&self, record: &SourceRecord) -> bool {
+    fn uses_this_repository(&self, record: &SourceRecord) -> bool {
         let git = open_repository(&self.location.repo, None).ok();
         let applied = git.zip(record.applied.as_ref());
         applied.is_some_and(|(git, applied)| git.commit(applied).is_ok())
     }
 
     fn shares_repository(&self, one: &SourceRecord, other: &SourceRecord) -> bool {
-        self.in_force.repository(&one.name) == self.in_force.repository(&other.name)
+        self.live.repository(&one.name) == self.live.repository(&other.name)
     }
 
-    /// Whether a commit that is merged for one source is one of the other too.
-    fn is_beside(&self, one: &SourceRecord, other: &SourceRecord) -> bool {
+    /// Whether a commit merged for one source also reaches the other.
+    fn shares_commits(&self, one: &SourceRecord, other: &SourceRecord) -> bool {
         self.shares_repository(one, other)
-            || one.branch == other.branch && self.is_here(one) && self.is_here(other)
+            || one.branch == other.branch
+                && self.uses_this_repository(one)
+                && self.uses_this_repository(other)
     }
 }

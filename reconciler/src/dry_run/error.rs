@@ -1,4 +1,4 @@
-//! Why no plan can be made. Invalid manifests are not among the causes: the report lists them.
+//! The errors that prevent a dry run. Invalid manifests are not among them: the report lists those.
 
 use kelson_model::object::{Namespace, ObjectKey};
 
@@ -8,7 +8,7 @@ use crate::source::SourceError;
 /// Why no plan can be made.
 #[derive(Debug, thiserror::Error)]
 pub enum PlanError {
-    /// The repository, commit or folder cannot be read.
+    /// The repository, commit or directory cannot be read.
     #[error(transparent)]
     Source(#[from] SourceError),
     /// The source to plan is unknown or ambiguous.

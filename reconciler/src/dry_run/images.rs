@@ -10,7 +10,7 @@ use kelson_reconciler_core::manifest::{Kinds, LoadedObject};
 use kelson_reconciler_core::pinning::{Downloads, Pinning, pinned_images};
 
 use super::planner::Draft;
-use crate::load::desired::Desired;
+use crate::load::desired::DesiredState;
 use crate::observed::mirror::Mirror;
 
 /// A tag, and the namespace of its pull secret.
@@ -70,7 +70,7 @@ impl Downloads for Answers<'_> {
 
 /// Pins as the sync loop does, and returns the tags that `known` lacks.
 pub(super) fn pin(
-    desired: &mut Desired,
+    desired: &mut DesiredState,
     mirror: &Mirror,
     kinds: &Kinds,
     known: Option<&Resolutions>,
@@ -96,7 +96,7 @@ impl Draft {
         let file = |digest: &Digest| {
             let file = self
                 .files
-                .read_at(self.desired.loaded.named.path(digest)?)
+                .read_at(self.desired.loaded.referenced_files.path(digest)?)
                 .ok()?;
             Some((digest.clone(), file.bytes.to_vec()))
         };

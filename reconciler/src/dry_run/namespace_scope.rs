@@ -2,12 +2,12 @@
 //! assumed to match the manifests.
 
 use kelson_model::code::Code;
-use kelson_model::declared::{self, BY_HAND, ENVIRONMENT, RESERVED_KINDS};
+use kelson_model::declared::{self, ENVIRONMENT, MANUAL_OWNER, RESERVED_KINDS};
 use kelson_model::object::{Health, Namespace, ObjectKey};
 use kelson_model::preview::Preview;
 use kelson_model::source::Fault;
-use kelson_model::text::number;
-use kelson_reconciler_core::manifest::Loaded;
+use kelson_model::text::pluralize;
+use kelson_reconciler_core::manifest::LoadedCommit;
 use kelson_reconciler_core::observed::ObservedObject;
 use kelson_reconciler_core::plan::Plan;
 use serde_json::json;
@@ -35,13 +35,14 @@ impl NamespaceScope {
         key.namespace == self.0
     }
 
-    /// The object that declares a source, where that is not read.
-    fn unread(&self, source: &str) -> Option<ObjectKey> {
-        declared::key_of(source).filter(|key| !self.has(key))
+    /// The object that declares a source, if the caller cannot read it.
+    fn hidden_declaration(&self, source: &str) -> Option<ObjectKey> {
+        declared::source_key(source).filter(|key| !self.has(key))
     }
 
-    /// What a source has whose declaration is not there is an orphan, and so is what it declares.
-    /// Its real rights are held against the preview.
+    /// Adds permissive placeholders for hidden declarations. Without them, those sources' objects
+    /// and nested sources would look orphaned. The kernel checks the real permissions in the
+    /// preview.
     fn assume_declared(&self, mirror: &mut Mirror) {
         let kinds: Vec<&str> = RESERVED_KINDS
             .into_iter()
@@ -53,23 +54,27 @@ impl NamespaceScope {
                 false => json!([key.namespace, self.0]),
             };
             let spec = json!({"may": {"kinds": kinds, "namespaces": namespaces}});
-            ObservedObject::assumed(key, spec.into(), BY_HAND)
+            ObservedObject::assumed(key, spec.into(), MANUAL_OWNER)
         };
-        let unread = mirror.sources().filter_map(|it| self.unread(&it.name));
-        let rows: Vec<ObservedObject> = unread.map(declaration).collect();
+        let hidden = mirror
+            .sources()
+            .filter_map(|it| self.hidden_declaration(&it.name));
+        let rows: Vec<ObservedObject> = hidden.map(declaration).collect();
         mirror.assume(rows);
     }
 
     /// Why no plan of a source can be made without `--overlay`.
-    pub(super) fn wants_overlay(&self, source: &str) -> Option<PlanError> {
-        let key = self.unread(source).filter(|it| it.kind == ENVIRONMENT)?;
+    pub(super) fn missing_overlay_error(&self, source: &str) -> Option<PlanError> {
+        let key = self
+            .hidden_declaration(source)
+            .filter(|it| it.kind == ENVIRONMENT)?;
         Some(PlanError::UnreadableEnvironment(key, self.0.clone()))
     }
 
-    /// What `plan_by` makes of this namespace, where all others are as the manifests say.
+    /// Runs `plan_by` for this namespace, assuming that all others match their manifests.
     pub(super) fn plan(
         &self,
-        (loaded, source): (&Loaded, &str),
+        (loaded, source): (&LoadedCommit, &str),
         mirror: &Mirror,
         plan_by: impl Fn(&Mirror) -> Plan,
     ) -> Plan {
@@ -89,7 +94,7 @@ impl NamespaceScope {
         rows.assume(others);
         let mut plan = plan_by(&rows);
         plan.unchanged = plan.unchanged.saturating_sub(assumed);
-        // The hooks of others seem to be due.
+        // Hooks in other namespaces would appear to be due.
         plan.steps.retain(|it| self.has(&it.object));
         plan.later.retain(|it| self.has(&it.object));
         plan.report.retain(|it| self.has(&it.object));
@@ -99,16 +104,16 @@ impl NamespaceScope {
         plan
     }
 
-    /// What such a plan does not show.
+    /// Warns of what a single-namespace plan does not show.
     pub(super) fn warnings(&self, source: &str, preview: Option<&Preview>) -> Vec<Fault> {
         let warning =
-            |message: String, hint: &str| Fault::of_file(Code::Unlikely, "", message, hint);
+            |message: String, hint: &str| Fault::for_file(Code::SuspiciousValue, "", message, hint);
         let mut warnings = vec![warning(
             format!("this is the plan of namespace {} alone", self.0),
             "it assumes that other namespaces match their manifests; they or their policies may \
              block it",
         )];
-        if let Some(key) = self.unread(source) {
+        if let Some(key) = self.hidden_declaration(source) {
             warnings.push(warning(
                 format!("{key} cannot be read from there"),
                 "name its folder with --path and its overlay with --overlay; it may wait for approval or a window",
@@ -116,7 +121,10 @@ impl NamespaceScope {
         }
         if let Some(count) = preview.map(|it| it.other_stops).filter(|it| *it > 0) {
             warnings.push(warning(
-                format!("{} of other namespaces would stop", number(count, "task")),
+                format!(
+                    "{} of other namespaces would stop",
+                    pluralize(count, "task")
+                ),
                 "the details need the cluster-wide reader role",
             ));
         }
@@ -131,7 +139,7 @@ mod tests {
     use crate::client::{Batch, Row, RowKind};
 
     #[test]
-    fn a_source_whose_declarer_cannot_be_read_is_no_orphan() {
+    fn a_source_with_a_hidden_declaration_is_not_an_orphan() {
         let shop: Namespace = "shop".parse().unwrap();
         let own = ObjectKey::new("Source", shop.clone(), "own");
         let source = |name: &str| Row {
@@ -154,17 +162,21 @@ mod tests {
             is_current: true,
             rows,
         };
-        mirror.take_in(batch, Default::default());
+        mirror.apply_batch(batch, Default::default());
         mirror.assume(vec![declared]);
         let web = ObjectKey::new("Service", shop.clone(), "web");
         let objection = |mirror: &Mirror| {
-            let reading = mirror.reading("Source/shop/own").unwrap();
-            reading.tenancy.objection_to_key(&web)
+            let reading = mirror.load_options("Source/shop/own").unwrap();
+            reading.tenancy.key_denial(&web)
         };
         assert!(objection(&mirror).is_some());
         let narrowed = NamespaceScope::new(shop, &mut mirror);
         assert_eq!(objection(&mirror), None);
-        assert!(narrowed.wants_overlay("Environment/prod").is_some());
-        assert!(narrowed.wants_overlay("Environment/shop/prod").is_none());
+        assert!(narrowed.missing_overlay_error("Environment/prod").is_some());
+        assert!(
+            narrowed
+                .missing_overlay_error("Environment/shop/prod")
+                .is_none()
+        );
     }
 }

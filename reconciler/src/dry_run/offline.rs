@@ -1,20 +1,19 @@
-//! What the command line asks without changing anything: is a source valid, and what would it
-//! change?
+//! Validates and plans loaded manifests for the CLI, without changing anything.
 
-use kelson_model::guard;
+use kelson_model::prune_guard;
 use kelson_model::report::{API_VERSION, Validation};
 use kelson_model::source::SourceRecord;
 use kelson_model::time::WallTime;
-use kelson_reconciler_core::manifest::{Kinds, advice, tidy};
+use kelson_reconciler_core::manifest::{Kinds, object_warnings, sort_and_truncate};
 use kelson_reconciler_core::plan::{Comparison, Plan, Reservation};
 
-use crate::load::desired::Desired;
+use crate::load::desired::DesiredState;
 use crate::observed::mirror::Mirror;
-use crate::planning::{Circumstances, Lineage, plan_revision};
+use crate::planning::{Lineage, PlanInputs, plan_revision};
 
-/// Sums up what was loaded as `kelson validate` reports it. Objects that wait for a framework of
-/// the same source count as valid.
-pub fn validation(desired: &Desired) -> Validation {
+/// Summarizes a load as `kelson validate` reports it. Objects that wait for a framework of the same
+/// source count as valid.
+pub fn validation(desired: &DesiredState) -> Validation {
     let loaded = &desired.loaded;
     let errors = desired.errors();
     let count = |length: usize| u64::try_from(length).unwrap_or(u64::MAX);
@@ -25,21 +24,21 @@ pub fn validation(desired: &Desired) -> Validation {
         files: count(loaded.files),
         objects: count(loaded.objects.len() + loaded.waiting.len()),
         errors,
-        warnings: tidy(
+        warnings: sort_and_truncate(
             loaded
                 .objects
                 .iter()
-                .flat_map(|object| advice(object))
+                .flat_map(|object| object_warnings(object))
                 .chain(desired.warnings.iter().cloned())
                 .collect(),
         ),
     }
 }
 
-/// Plans what a source would change, by what the kernel has and keeps of it: the plan that the
-/// reconciler makes of the same revision.
+/// Plans a source against the kernel's objects and source record. The sync loop makes the same plan
+/// for the same revision.
 pub fn plan_source(
-    desired: &Desired,
+    desired: &DesiredState,
     mirror: &Mirror,
     record: &SourceRecord,
     kinds: Option<&Kinds>,
@@ -51,7 +50,7 @@ pub fn plan_source(
 
 /// Like [`plan_source`], but keeps the reserved objects.
 pub(super) fn plan_reserving(
-    desired: &Desired,
+    desired: &DesiredState,
     mirror: &Mirror,
     record: &SourceRecord,
     kinds: Option<&Kinds>,
@@ -59,17 +58,17 @@ pub(super) fn plan_reserving(
     now: WallTime,
     reservations: &[Reservation],
 ) -> Plan {
-    let circumstances = Circumstances {
+    let inputs = PlanInputs {
         record,
         kinds,
         lineage,
         earlier: &[],
         reservations,
-        prune_window: record.prune_window.unwrap_or(guard::WINDOW),
+        prune_window: record.prune_window.unwrap_or(prune_guard::DEFAULT_WINDOW),
         now,
-        is_unread: false,
+        omits_new_fields: false,
     };
-    let mut plan = plan_revision(desired, mirror, &mut Comparison::default(), circumstances);
-    plan.note_pauses(&record.kept);
+    let mut plan = plan_revision(desired, mirror, &mut Comparison::default(), inputs);
+    plan.apply_drift_pauses(&record.kept);
     plan
 }

@@ -14,14 +14,14 @@ use kelson_reconciler_core::manifest::{FRAMEWORK, Kinds};
 use kelson_reconciler_core::plan::{Plan, Reservation, StepKind};
 
 use super::checker::ManifestChecker;
-use super::declarations::Declared;
+use super::declarations::PlannedDeclaration;
 use super::error::PlanError;
 use super::images::{Lookup, Resolutions, pin};
 use super::namespace_scope::NamespaceScope;
 use super::source_name::{SourceNameError, resolve_source};
 use crate::dry_run::offline::{plan_reserving, plan_source};
-use crate::dry_run::prediction::Foretold;
-use crate::load::desired::{Desired, Reading};
+use crate::dry_run::prediction::PredictedSource;
+use crate::load::desired::{DesiredState, LoadOptions};
 use crate::observed::mirror::Mirror;
 use crate::planning::Lineage;
 use crate::reservations::{Deletions, Inventory, Selection};
@@ -33,7 +33,7 @@ use crate::source::{
 /// The inputs of a dry run. Its methods block on git and on the sandbox.
 pub struct Planner<'a> {
     /// The kernel's objects, sources and frameworks.
-    pub in_force: &'a Mirror,
+    pub live: &'a Mirror,
     /// Set if the caller can read only one namespace.
     pub scope: Option<&'a NamespaceScope>,
     /// The manifests, as the caller selected them.
@@ -62,14 +62,14 @@ pub struct Draft {
     /// The kernel's state, with the source declared as in the planned files.
     pub mirror: Mirror,
     /// The loaded manifests.
-    pub desired: Desired,
+    pub desired: DesiredState,
     /// The steps and holds.
     pub plan: Plan,
     /// The tags whose digests the kernel must look up.
     pub unresolved: BTreeSet<Lookup>,
     /// Why the check for a force-push failed. The plan then assumes that there was none.
     pub history_error: Option<SourceError>,
-    pub(super) declared: Option<Declared>,
+    pub(super) declared: Option<PlannedDeclaration>,
     pub(super) kinds: Kinds,
     pub(super) files: Arc<dyn ManifestSource>,
     /// Whether the caller named no source, and no overlay applies.
@@ -88,7 +88,7 @@ impl Draft {
             return None;
         }
         let digest: Digest = object.spec.pointer("/digest")?.as_str()?.parse().ok()?;
-        let path = self.desired.loaded.named.path(&digest)?;
+        let path = self.desired.loaded.referenced_files.path(&digest)?;
         self.files.read_at(path).ok()
     }
 }
@@ -106,8 +106,8 @@ impl Planner<'_> {
     ///
     /// # Errors
     /// The name is unknown or ambiguous.
-    pub fn source(&self, typed: Option<&str>) -> Result<SourceRecord, PlanError> {
-        Ok(record_of(typed, self.location, self.in_force)?)
+    pub fn source(&self, requested: Option<&str>) -> Result<SourceRecord, PlanError> {
+        Ok(select_source(requested, self.location, self.live)?)
     }
 
     /// Plans `files`, if given, in place of the manifests at the location.
@@ -119,41 +119,42 @@ impl Planner<'_> {
         files: Option<Arc<dyn ManifestSource>>,
         options: PlanOptions<'_>,
     ) -> Result<Draft, PlanError> {
-        let (record, declared) = match record_of(options.source, self.location, self.in_force) {
-            // A saved plan is carried out under the declaration in force.
+        let (record, declared) = match select_source(options.source, self.location, self.live) {
+            // A saved plan is applied under the active declaration.
             found if options.is_saved => (found?, None),
-            Ok(record) => (record.clone(), self.known(&record)),
+            Ok(record) => (record.clone(), self.existing_declaration(&record)),
             Err(error) => {
-                let added = options.source.and_then(|typed| self.added(typed));
+                let added = options
+                    .source
+                    .and_then(|requested| self.new_declaration(requested));
                 added.map(|(record, it)| (record, Some(it))).ok_or(error)?
             }
         };
-        let mirror = declared
-            .as_ref()
-            .map_or(self.in_force, |it| &it.rows)
-            .clone();
-        let mut reading = mirror.reading(&record.name).unwrap_or_default();
+        let mirror = declared.as_ref().map_or(self.live, |it| &it.rows).clone();
+        let mut reading = mirror.load_options(&record.name).unwrap_or_default();
         reading.overlay = self.location.overlay.clone().or(reading.overlay);
         let is_plain = reading.overlay.is_none();
         if let Some(scope) = self.scope {
             if options.is_saved {
                 return Err(PlanError::ScopedSave);
             }
-            if is_plain && let Some(error) = scope.wants_overlay(&record.name) {
+            if is_plain && let Some(error) = scope.missing_overlay_error(&record.name) {
                 return Err(error);
             }
         }
-        let mut place = self.location.clone();
-        place.path = place.path.or_else(|| mirror.folder(&record.name));
-        let files = files.map_or_else(|| place.open_with(mirror.limits(&record.name)), Ok)?;
-        let Foretold { mut desired, kinds } =
+        let mut location = self.location.clone();
+        location.path = location
+            .path
+            .or_else(|| mirror.manifest_directory(&record.name));
+        let files = files.map_or_else(|| location.open_with(mirror.limits(&record.name)), Ok)?;
+        let PredictedSource { mut desired, kinds } =
             self.checker.check(files.as_ref(), &mirror, reading)?;
         let mut unresolved = pin(&mut desired, &mirror, &kinds, options.images);
         unresolved.retain(|(of, _)| self.scope.is_none_or(|it| it.namespace() == of));
-        let rewritten = is_rewritten(&place, &desired, &record);
+        let rewritten = is_rewritten(&location, &desired, &record);
         let lineage = match rewritten {
             Ok(true) => Lineage::Rewritten,
-            Ok(false) | Err(_) => Lineage::GoesOn,
+            Ok(false) | Err(_) => Lineage::FastForward,
         };
         let plan_by =
             |rows: &Mirror| plan_source(&desired, rows, &record, Some(&kinds), lineage, self.now);
@@ -161,8 +162,9 @@ impl Planner<'_> {
             scope.plan((&desired.loaded, record.name.as_str()), &mirror, plan_by)
         } else {
             let plan = plan_by(&mirror);
-            let rows = with_claims(&plan, &record, &mirror, &place, self);
-            let reserved = reservations(&plan, &record, &desired, &mirror, &place, &*files, self);
+            let rows = with_claims(&plan, &record, &mirror, &location, self);
+            let reserved =
+                reservations(&plan, &record, &desired, &mirror, &location, &*files, self);
             if rows.is_none() && reserved.is_empty() {
                 plan
             } else {
@@ -188,9 +190,10 @@ impl Planner<'_> {
     pub fn preview_request(&self, draft: &Draft) -> Option<PlanRequest> {
         let Draft { plan, desired, .. } = draft;
         // An approver needs to see the effects of a plan that awaits approval.
-        let is_coming = !plan.is_blocked || plan.holds.iter().all(|held| held.reason.is_planned());
-        let asker = self.asker(&draft.record.name, draft.declared.as_ref());
-        let asker = asker.filter(|_| plan.has_changes() && is_coming)?;
+        let will_apply =
+            !plan.is_blocked || plan.holds.iter().all(|held| held.reason.is_intentional());
+        let preview_source = self.preview_source(&draft.record.name, draft.declared.as_ref());
+        let preview_source = preview_source.filter(|_| plan.has_changes() && will_apply)?;
         let namespace = self.scope.map(NamespaceScope::namespace);
         // The steps that wait may never run if an image cannot be pulled.
         let has_failed = desired.loaded.delayed.values().any(|it| it.is_failure);
@@ -198,9 +201,9 @@ impl Planner<'_> {
         let coming = later
             .clone()
             .filter_map(|step| desired.loaded.object(&step.object));
-        // What goes over to another source runs on.
-        let going = plan.steps.iter().chain(later);
-        let going = going.filter(|it| it.kind == StepKind::Delete && it.held.is_none());
+        // Transferred objects keep running, so only deletions count.
+        let removed = plan.steps.iter().chain(later);
+        let removed = removed.filter(|it| it.kind == StepKind::Delete && it.held.is_none());
         let objects = plan
             .to_stage(&desired.loaded)
             .chain(coming.map(|it| &it.desired))
@@ -208,30 +211,30 @@ impl Planner<'_> {
             .filter(|it| it.key.kind != FRAMEWORK || it.spec.pointer("/component/url").is_none())
             .filter(|it| namespace.is_none_or(|own| it.key.namespace == *own));
         Some(PlanRequest {
-            source: asker,
+            source: preview_source,
             objects: objects.cloned().collect(),
-            prune: going.map(|it| it.object.clone()).collect(),
+            prune: removed.map(|it| it.object.clone()).collect(),
         })
     }
 }
 
-/// The source that the manifests are for: the one that is named, or has that overlay, else the
-/// first that has applied a commit of this repository, or the only one.
-fn record_of(
-    typed: Option<&str>,
-    place: &ManifestLocation,
+/// Selects the source to plan: the named one, the one with the given overlay, the first that has
+/// applied a commit of this repository, or the only one.
+fn select_source(
+    requested: Option<&str>,
+    location: &ManifestLocation,
     mirror: &Mirror,
 ) -> Result<SourceRecord, SourceNameError> {
     let names = mirror.sources().map(|record| record.name.as_str());
-    let overlay = &place.overlay;
-    let name = match (typed, overlay) {
-        (Some(typed), _) => resolve_source(Some(typed), names)?,
+    let overlay = &location.overlay;
+    let name = match (requested, overlay) {
+        (Some(requested), _) => resolve_source(Some(requested), names)?,
         (None, Some(_)) => resolve_source(
             None,
             names.filter(|it| mirror.declaration(it).overlay == *overlay),
         )?,
         (None, None) => {
-            let here = open_repository(&place.repo, None).ok();
+            let here = open_repository(&location.repo, None).ok();
             let is_here = |name: &str| {
                 let applied = mirror.source(name).and_then(|it| it.applied.as_ref());
                 here.as_ref()
@@ -240,7 +243,7 @@ fn record_of(
             };
             let is_overlay = |name: &str| mirror.declaration(name).overlay.is_some();
             let (known, others): (Vec<&str>, Vec<&str>) = names.partition(|it| is_here(it));
-            let order = |it: &&str| (is_overlay(it), declared::key_of(it));
+            let order = |it: &&str| (is_overlay(it), declared::source_key(it));
             match known.into_iter().min_by_key(order) {
                 Some(name) => name,
                 None if others.is_empty() => "dev",
@@ -255,48 +258,48 @@ fn record_of(
     }))
 }
 
-/// The rows once the other sources of the same branch have read these files too, and said which of
-/// the objects they want that the plan lets go of; `None` where there are none of either.
+/// The rows after the other sources on this branch have also read these files and claimed the
+/// objects that the plan gives up. `None` if there are no such sources or objects.
 fn with_claims(
     plan: &Plan,
     record: &SourceRecord,
     mirror: &Mirror,
-    place: &ManifestLocation,
+    location: &ManifestLocation,
     planner: &Planner<'_>,
 ) -> Option<Mirror> {
-    let going = plan.all_steps().filter(|step| step.kind.lets_go());
-    let going: Vec<ObjectKey> = going.map(|step| step.object.clone()).collect();
-    if going.is_empty() {
+    let removed = plan.all_steps().filter(|step| step.kind.ends_ownership());
+    let removed: Vec<ObjectKey> = removed.map(|step| step.object.clone()).collect();
+    if removed.is_empty() {
         return None;
     }
-    let git = open_repository(&place.repo, None).ok()?;
-    let is_beside = |it: &&SourceRecord| {
+    let git = open_repository(&location.repo, None).ok()?;
+    let is_sibling = |it: &&SourceRecord| {
         let is_here = it
             .observed
             .as_ref()
             .is_some_and(|at| git.commit(at).is_ok());
-        let follows = it.branch == record.branch && it.pin(planner.now).is_none();
-        it.name != record.name && is_here && follows
+        let tracks_branch = it.branch == record.branch && it.pin(planner.now).is_none();
+        it.name != record.name && is_here && tracks_branch
     };
     let claims_of = |name: &str| {
-        let mut theirs = place.clone();
+        let mut theirs = location.clone();
         if mirror.repository(name) != mirror.repository(&record.name) {
-            theirs.path = mirror.folder(name);
+            theirs.path = mirror.manifest_directory(name);
         }
-        let (files, reading) = (theirs.open().ok()?, mirror.reading(name)?);
+        let (files, reading) = (theirs.open().ok()?, mirror.load_options(name)?);
         let read = planner
             .checker
             .check(files.as_ref(), mirror, reading)
             .ok()?;
-        let mut wanted = going.clone();
+        let mut wanted = removed.clone();
         wanted.retain(|key| read.desired.loaded.object(key).is_some());
         Some(wanted)
     };
     let mut rows: Option<Mirror> = None;
-    for other in mirror.sources().filter(is_beside) {
+    for other in mirror.sources().filter(is_sibling) {
         if let Some(wanted) = claims_of(&other.name) {
             let rows = rows.get_or_insert_with(|| mirror.clone());
-            rows.foresee_claims(&other.name, wanted);
+            rows.assume_claims(&other.name, wanted);
         }
     }
     rows
@@ -307,29 +310,29 @@ fn with_claims(
 fn reservations(
     plan: &Plan,
     record: &SourceRecord,
-    desired: &Desired,
+    desired: &DesiredState,
     mirror: &Mirror,
-    place: &ManifestLocation,
+    location: &ManifestLocation,
     files: &dyn ManifestSource,
     planner: &Planner<'_>,
 ) -> Vec<Reservation> {
-    let Some(deletions) = Deletions::of(plan, &record.name, desired, mirror) else {
+    let Some(deletions) = Deletions::from_plan(plan, &record.name, desired, mirror) else {
         return Vec::new();
     };
-    let git = open_repository(&place.repo, None).ok();
+    let git = open_repository(&location.repo, None).ok();
     let findings = deletions.reserve(git.as_ref(), &mut |selection: &Selection, limits| {
-        let mut theirs = place.clone();
-        if selection.folder != mirror.folder(&record.name) {
-            theirs.path.clone_from(&selection.folder);
+        let mut theirs = location.clone();
+        if selection.directory != mirror.manifest_directory(&record.name) {
+            theirs.path.clone_from(&selection.directory);
         }
-        let reading = Reading {
+        let reading = LoadOptions {
             overlay: selection.overlay.clone(),
-            ..Reading::default()
+            ..LoadOptions::default()
         };
         let files = theirs.open_with(limits).ok();
         let read = files.and_then(|it| planner.checker.check(it.as_ref(), mirror, reading).ok());
         Arc::new(
-            read.map(|it| Inventory::of(&it.desired))
+            read.map(|it| Inventory::from_desired(&it.desired))
                 .unwrap_or_default(),
         )
     });
@@ -340,24 +343,24 @@ fn reservations(
     reserved.into_iter().collect()
 }
 
-/// Whether what is planned is of the branch that is followed, and does not go on from what is
-/// applied.
+/// Whether the planned files are on the tracked branch and its tip does not descend from the
+/// applied revision.
 fn is_rewritten(
-    place: &ManifestLocation,
-    desired: &Desired,
+    location: &ManifestLocation,
+    desired: &DesiredState,
     record: &SourceRecord,
 ) -> Result<bool, SourceError> {
     let newest = || {
-        let git = GitSource::open(&place.repo, Some(&record.branch), None).ok()?;
+        let git = GitSource::open(&location.repo, Some(&record.branch), None).ok()?;
         let Tip::Commit(tip) = git.tip().ok()? else {
             return None;
         };
-        let is_followed = match &desired.revision {
+        let is_tracked = match &desired.revision {
             Some(revision) => *revision == tip,
-            None => GitSource::open(&place.repo, None, None)
+            None => GitSource::open(&location.repo, None, None)
                 .is_ok_and(|checked_out| checked_out.branch() == git.branch()),
         };
-        is_followed.then_some((git, tip))
+        is_tracked.then_some((git, tip))
     };
     let Some(((git, tip), applied)) = newest().zip(record.applied.as_ref()) else {
         return Ok(false);

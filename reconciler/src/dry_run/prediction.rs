@@ -1,45 +1,48 @@
-//! A source checked before any kernel has the components that its frameworks name: each is asked
-//! here, and the manifests are read as they will be once it is in force, or is refused.
+//! Validates a source whose framework components no kernel has loaded yet. Each component is
+//! described in a local sandbox, and the manifests are loaded as they will be once it is activated
+//! or rejected.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, PoisonError, RwLock};
 
-use kelson_model::certified::Certified;
+use kelson_model::certification::CertificationRequirement;
 use kelson_model::code::Code;
 use kelson_model::declared::Tenancy;
 use kelson_model::framework::{
-    Claim, Description, FaultCause, FrameworkSpec, KindDescription, Limits, kind_objection,
-    name_objection, serves,
+    Description, FrameworkClaim, FrameworkFailureCause, FrameworkSpec, KindDescription, Limits,
+    kind_conflict, name_conflict, serves,
 };
 use kelson_model::id::Digest;
 use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::source::Fault;
 use kelson_model::spec::Spec;
 use kelson_model::view::FrameworkRow;
-use kelson_reconciler_core::manifest::{Kinds, KindsError, Loaded, LoadedObject, doubts, fault_at};
+use kelson_reconciler_core::manifest::{
+    Kinds, KindsError, LoadedCommit, LoadedObject, commit_warnings, diagnostic_at,
+};
 use kelson_reconciler_core::observed::Observed;
 use kelson_trust::check_certified;
 use serde::Deserialize as _;
 
-use crate::load::desired::{Desired, Loader, Reading};
+use crate::load::desired::{DesiredState, LoadOptions, Loader};
 use crate::load::kinds;
 use crate::load::template_files::template_warnings;
-use crate::load::validator::{Problem, Validator, before};
+use crate::load::validator::{Problem, Validator, change_baseline};
 use crate::source::{Artifact, ManifestSource, SourceError};
 
-/// The sandbox in which components are asked about themselves.
+/// The sandbox that runs components to describe them and validate specifications.
 ///
-/// *Assumes*: pure; it may take some time, and is called where blocking is allowed.
+/// *Assumes*: calls are pure. They may be slow, and are made where blocking is allowed.
 pub trait Components: Send + Sync + 'static {
     /// Whether this sandbox runs a component. If not, its framework's active component is used.
     fn can_run(&self, _component: &Digest) -> bool {
         true
     }
 
-    /// What a component says about itself.
+    /// Returns a component's description.
     ///
     /// # Errors
-    /// Says in words why it cannot be used.
+    /// A message that explains why it cannot be used.
     fn describe(
         &self,
         component: &Digest,
@@ -47,8 +50,8 @@ pub trait Components: Send + Sync + 'static {
         limits: &Limits,
     ) -> Result<Description, String>;
 
-    /// What a component says against the specification of one object, and against the change
-    /// from the one before; nothing where it has not been described here.
+    /// Validates a specification, and its change from `before`, with a component. Returns no
+    /// problems if the component was not described here.
     fn validate(
         &self,
         component: &Digest,
@@ -58,111 +61,120 @@ pub trait Components: Send + Sync + 'static {
     ) -> Vec<Problem>;
 }
 
-/// A source as it will be read once its frameworks are heard.
+/// A source as it will be loaded once its frameworks are activated.
 #[derive(Debug)]
-pub struct Foretold {
-    /// Its objects and faults, what is wrong with its components among them.
-    pub desired: Desired,
+pub struct PredictedSource {
+    /// Its objects and errors, including those of its components.
+    pub desired: DesiredState,
     /// The kinds that it was read with.
     pub kinds: Kinds,
 }
 
-/// Reads and checks all manifests of a source. `frameworks` are those that there are; what they
-/// come to with the components of the source follows the kernel's rules: a component that cannot be
-/// used is told, and its framework's object is accepted all the same, with the component before it
-/// in force. For the objects of an overlay, the frameworks of the plain manifests count. `objects`
-/// are those that there are: changes of them are judged too. Blocks.
+/// Loads and validates all manifests of a source. Blocks.
+///
+/// `frameworks` are the existing ones, and the source's components update them by the kernel's
+/// rules: an unusable component is reported, but its Framework object is still accepted and the
+/// previous component stays active. An overlay's objects use the frameworks of the plain manifests.
+/// `objects` are the existing objects, whose changes are also validated.
 ///
 /// # Errors
-/// When the source as a whole cannot be read.
+/// The source as a whole cannot be read.
 pub fn check_source(
     source: &dyn ManifestSource,
     frameworks: Vec<FrameworkRow>,
     objects: Observed,
     components: &Arc<dyn Components>,
-    reading: Reading,
-) -> Result<Foretold, SourceError> {
-    let mut checking = Checking::new(source, objects, components);
+    reading: LoadOptions,
+) -> Result<PredictedSource, SourceError> {
+    let mut checker = SourceChecker::new(source, objects, components);
     let overlay = reading.overlay.clone();
     let frameworks = match overlay {
-        Some(_) => checking.check(frameworks, None, false)?.1,
+        Some(_) => checker.check(frameworks, None, false)?.1,
         None => frameworks,
     };
-    // The frameworks that a declared source lacks are mostly those of others.
-    let is_all = overlay.is_none() && reading.tenancy == Tenancy::default();
-    checking.loader.read_by(reading);
-    Ok(checking.check(frameworks, overlay.as_deref(), is_all)?.0)
+    // Frameworks that are missing from a declared source usually belong to other sources.
+    let prunes_frameworks = overlay.is_none() && reading.tenancy == Tenancy::default();
+    checker.loader.set_options(reading);
+    Ok(checker
+        .check(frameworks, overlay.as_deref(), prunes_frameworks)?
+        .0)
 }
 
 /// Checks one source several times, and reads each file once.
-pub(crate) struct Checking<'a> {
+pub(crate) struct SourceChecker<'a> {
     source: &'a dyn ManifestSource,
-    asked: Arc<Asked>,
+    validator: Arc<SandboxValidator>,
     loader: Loader,
 }
 
-impl<'a> Checking<'a> {
+impl<'a> SourceChecker<'a> {
     pub(crate) fn new(
         source: &'a dyn ManifestSource,
         objects: Observed,
         components: &Arc<dyn Components>,
     ) -> Self {
-        let asked = Arc::new(Asked {
+        let validator = Arc::new(SandboxValidator {
             rows: RwLock::default(),
             objects,
             components: Arc::clone(components),
         });
-        let loader = Loader::new(asked.clone());
+        let loader = Loader::new(validator.clone());
         Self {
             source,
-            asked,
+            validator,
             loader,
         }
     }
 
-    /// Checks the plain manifests or an overlay; returns what the frameworks come to with them.
-    /// `is_all`: frameworks that are not among them go.
+    /// Checks the plain manifests or an overlay, and also returns the resulting frameworks. With
+    /// `prunes_frameworks`, those without a manifest are removed.
     pub(crate) fn check(
         &mut self,
         frameworks: Vec<FrameworkRow>,
         overlay: Option<&str>,
-        is_all: bool,
-    ) -> Result<(Foretold, Vec<FrameworkRow>), SourceError> {
-        let (source, asked, loader) = (self.source, &self.asked, &mut self.loader);
-        let components = &asked.components;
-        *asked.rows.write().unwrap_or_else(PoisonError::into_inner) = frameworks.clone();
+        prunes_frameworks: bool,
+    ) -> Result<(PredictedSource, Vec<FrameworkRow>), SourceError> {
+        let (source, validator, loader) = (self.source, &self.validator, &mut self.loader);
+        let components = &validator.components;
+        *validator
+            .rows
+            .write()
+            .unwrap_or_else(PoisonError::into_inner) = frameworks.clone();
         loader.select(overlay.map(str::to_owned));
-        let (mut kinds, mut errors) = kinds::of_rows(&frameworks);
+        let (mut kinds, mut errors) = kinds::compile_kinds(&frameworks);
         let mut desired = loader.load(source, &kinds)?;
-        let mut hearing = Hearing {
+        let mut simulation = FrameworkSimulation {
             rows: frameworks.clone(),
-            heard: BTreeSet::new(),
+            described: BTreeSet::new(),
             faults: Vec::new(),
             warnings: Vec::new(),
             wanted: desired.loaded.wanted().into_iter().cloned().collect(),
-            leaving: BTreeSet::new(),
+            removed: BTreeSet::new(),
         };
-        if is_all {
-            hearing.mark_leaving(&desired.loaded);
+        if prunes_frameworks {
+            simulation.mark_removed(&desired.loaded);
         }
-        let brought = desired.loaded.frameworks.clone();
+        let declared = desired.loaded.frameworks.clone();
         let mut names = BTreeSet::new();
-        for object in &brought {
-            // A second one of the same name is told by its name.
+        for object in &declared {
+            // A duplicate name is reported by manifest validation.
             if names.insert(object.desired.key.name.as_str()) {
-                let is_good = desired.loaded.object(&object.desired.key).is_some();
-                hearing.hear(object, is_good, source, components.as_ref());
+                let is_valid = desired.loaded.object(&object.desired.key).is_some();
+                simulation.activate(object, is_valid, source, components.as_ref());
             }
         }
-        hearing.let_go();
-        if hearing.rows != frameworks || !hearing.heard.is_empty() {
-            *asked.rows.write().unwrap_or_else(PoisonError::into_inner) = hearing.rows.clone();
-            loader.forget_judgements_of(&hearing.heard);
-            (kinds, errors) = kinds::of_rows(&hearing.rows);
+        simulation.drop_unused();
+        if simulation.rows != frameworks || !simulation.described.is_empty() {
+            *validator
+                .rows
+                .write()
+                .unwrap_or_else(PoisonError::into_inner) = simulation.rows.clone();
+            loader.invalidate_components(&simulation.described);
+            (kinds, errors) = kinds::compile_kinds(&simulation.rows);
             desired = loader.load(source, &kinds)?;
         }
         let unusable = errors.iter().filter_map(|error| {
-            let object = brought
+            let object = declared
                 .iter()
                 .find(|it| it.desired.key.name == error.framework())?;
             let hint = match error {
@@ -173,19 +185,21 @@ impl<'a> Checking<'a> {
             };
             Some(unusable(object, error.to_string(), hint))
         });
-        desired.warnings.extend(doubts(&desired.loaded, &kinds));
-        let templates = template_warnings(&desired.loaded, source, asked.as_ref());
+        desired
+            .warnings
+            .extend(commit_warnings(&desired.loaded, &kinds));
+        let templates = template_warnings(&desired.loaded, source, validator.as_ref());
         desired.warnings.extend(templates);
         desired.warnings.extend(loader.empty_file_warnings());
-        desired.warnings.extend(hearing.warnings);
-        desired.components = hearing.faults;
+        desired.warnings.extend(simulation.warnings);
+        desired.components = simulation.faults;
         desired.components.extend(unusable);
-        Ok((Foretold { desired, kinds }, hearing.rows))
+        Ok((PredictedSource { desired, kinds }, simulation.rows))
     }
 
     /// Warns of manifests that the last check has skipped because of their extension.
     pub(crate) fn skipped(&self) -> Vec<Fault> {
-        crate::source::skipped_manifests(self.source, self.loader.folder())
+        crate::source::skipped_manifests(self.source, self.loader.directory())
     }
 }
 
@@ -193,7 +207,7 @@ const ANOTHER_NAME: &str =
     "only one framework can handle a kind; ask the component's author to rename it";
 
 fn unusable(object: &LoadedObject, message: String, hint: &str) -> Fault {
-    fault_at(
+    diagnostic_at(
         object,
         "/spec/component/path",
         Code::Rejected,
@@ -204,21 +218,28 @@ fn unusable(object: &LoadedObject, message: String, hint: &str) -> Fault {
 
 /// The file that a manifest names in a field.
 fn file_at(object: &LoadedObject, field: &str, source: &dyn ManifestSource) -> Option<Artifact> {
-    let need = object.needs.iter().find(|need| need.pointer == field)?;
-    need.paths.iter().find_map(|path| source.read_at(path).ok())
+    let file_ref = object
+        .file_refs
+        .iter()
+        .find(|file_ref| file_ref.pointer == field)?;
+    file_ref
+        .paths
+        .iter()
+        .find_map(|path| source.read_at(path).ok())
 }
 
-/// What keeps a component from being certified as its manifest wants.
+/// The error if a component lacks the certification that its manifest requires.
 fn uncertified(
     object: &LoadedObject,
     component: &Digest,
     source: &dyn ManifestSource,
 ) -> Option<Fault> {
     const FIELD: &str = "/spec/certified/path";
-    let wanted = Certified::deserialize(object.desired.spec.pointer("/certified")?).ok()?;
+    let wanted =
+        CertificationRequirement::deserialize(object.desired.spec.pointer("/certified")?).ok()?;
     let why = check_certified(&file_at(object, FIELD, source)?.bytes, component, &wanted).err()?;
     let hint = "have one of its signers run `kelson framework certify --sign KEY`";
-    Some(fault_at(
+    Some(diagnostic_at(
         object,
         FIELD,
         Code::Rejected,
@@ -227,25 +248,25 @@ fn uncertified(
     ))
 }
 
-/// What the frameworks come to, one after another.
+/// Simulates the kernel's activation of frameworks, one at a time.
 ///
-/// Two rules of the kernel are not asked here, since only it knows: what its operator
-/// allows, and whether a kind that would go has living tasks.
-struct Hearing {
+/// Two rules are omitted because only the kernel can check them: what its operator allows, and
+/// whether a kind that would be removed has live tasks.
+struct FrameworkSimulation {
     rows: Vec<FrameworkRow>,
-    /// The components that can be asked now.
-    heard: BTreeSet<Digest>,
+    /// The components that were described and can now validate objects.
+    described: BTreeSet<Digest>,
     faults: Vec<Fault>,
     warnings: Vec<Fault>,
-    /// What the source asks for.
+    /// The source's desired objects.
     wanted: Vec<ObjectKey>,
-    /// The frameworks that it has no more: each stays in force for the objects that nobody else
-    /// takes, as in the kernel.
-    leaving: BTreeSet<(Namespace, String)>,
+    /// The frameworks that it no longer declares. As in the kernel, each stays active for the
+    /// objects that no other takes over.
+    removed: BTreeSet<(Namespace, String)>,
 }
 
-/// Whether a framework has a kind.
-fn brings(row: &FrameworkRow, kind: &str) -> bool {
+/// Whether a framework provides a kind.
+fn provides(row: &FrameworkRow, kind: &str) -> bool {
     let described = row.description.iter().flat_map(|it| &it.kinds);
     described
         .into_iter()
@@ -262,71 +283,72 @@ fn is_served(row: &FrameworkRow, key: &ObjectKey) -> bool {
     )
 }
 
-/// What a framework has that no other may have.
-fn claim(row: &FrameworkRow) -> Claim<'_> {
-    Claim {
+/// The name and kinds that a framework holds exclusively.
+fn claim(row: &FrameworkRow) -> FrameworkClaim<'_> {
+    FrameworkClaim {
         namespace: &row.namespace,
         name: &row.name,
-        is_in_force: row.component.is_some(),
+        is_active: row.component.is_some(),
         description: row.description.as_ref(),
     }
 }
 
-impl Hearing {
-    /// Frameworks that the source has no more go with what else goes: not while a file is bad.
-    fn mark_leaving(&mut self, loaded: &Loaded) {
-        if !loaded.bad_files.is_empty() {
+impl FrameworkSimulation {
+    /// Marks the frameworks that the source no longer declares. As with all pruning, none are
+    /// removed while a file is invalid.
+    fn mark_removed(&mut self, loaded: &LoadedCommit) {
+        if !loaded.invalid_files.is_empty() {
             return;
         }
-        let is_there = |row: &&FrameworkRow| {
+        let is_declared = |row: &&FrameworkRow| {
             let mut objects = loaded.frameworks.iter().map(|it| &it.desired.key);
             objects.any(|key| key.name == row.name && key.namespace == row.namespace)
         };
         let gone = self.rows.iter().filter(|row| !row.built_in);
-        let gone = gone.filter(|row| !is_there(row));
-        self.leaving = gone
+        let gone = gone.filter(|row| !is_declared(row));
+        self.removed = gone
             .map(|row| (row.namespace.clone(), row.name.clone()))
             .collect();
     }
 
-    fn is_leaving(&self, row: &FrameworkRow) -> bool {
+    fn is_removed(&self, row: &FrameworkRow) -> bool {
         let key = (row.namespace.clone(), row.name.clone());
-        self.leaving.contains(&key)
+        self.removed.contains(&key)
     }
 
-    /// Whether a framework has a kind, and objects of it that this one does not take over.
+    /// Whether `other` provides a kind and retains it, because it stays or has objects that `by`
+    /// does not serve.
     fn keeps(&self, other: &FrameworkRow, kind: &str, by: &FrameworkRow) -> bool {
         let mut objects = self.wanted.iter().filter(|key| key.kind == kind);
-        brings(other, kind)
-            && (!self.is_leaving(other)
+        provides(other, kind)
+            && (!self.is_removed(other)
                 || objects.any(|key| is_served(other, key) && !is_served(by, key)))
     }
 
-    /// Drops the frameworks that are leaving and have no objects any more.
-    fn let_go(&mut self) {
+    /// Drops the removed frameworks that have no objects left.
+    fn drop_unused(&mut self) {
         let rows = std::mem::take(&mut self.rows);
         let is_used = |row: &FrameworkRow| {
             let mut wanted = self.wanted.iter();
-            wanted.any(|key| brings(row, &key.kind) && is_served(row, key))
+            wanted.any(|key| provides(row, &key.kind) && is_served(row, key))
         };
-        let stays = |row: &FrameworkRow| !self.is_leaving(row) || is_used(row);
+        let stays = |row: &FrameworkRow| !self.is_removed(row) || is_used(row);
         self.rows = rows.into_iter().filter(stays).collect();
     }
 
-    /// Asks the component of one framework. One in a bad file is heard for what is wrong with it,
-    /// and brings nothing yet.
-    fn hear(
+    /// Describes and activates one framework's component. One in an invalid file is checked for
+    /// errors but not activated.
+    fn activate(
         &mut self,
         object: &LoadedObject,
-        is_good: bool,
+        is_valid: bool,
         source: &dyn ManifestSource,
         components: &dyn Components,
     ) {
         let key = &object.desired.key;
         let artifact = file_at(object, "/spec/component/path", source);
-        // A name that another one has, and a component that is not there, are told with the
-        // manifests.
-        let Some(artifact) = artifact.filter(|_| !self.is_of_another(key)) else {
+        // Manifest validation reports name conflicts and missing components.
+        let Some(artifact) = artifact.filter(|_| !self.is_name_taken(key)) else {
             return;
         };
         let (limits, namespaces) = FrameworkSpec::deserialize(object.desired.spec.value())
@@ -336,10 +358,10 @@ impl Hearing {
             );
         let component = Digest::of(&artifact.bytes);
         if !components.can_run(&component) {
-            self.warnings.push(fault_at(
+            self.warnings.push(diagnostic_at(
                 object,
                 "/spec/component/path",
-                Code::Unlikely,
+                Code::SuspiciousValue,
                 format!("the new component of {key} was not used to validate this plan"),
                 "run `kelson plan` in a clone to try it".to_owned(),
             ));
@@ -347,21 +369,21 @@ impl Hearing {
         }
         let described = components.describe(&component, &artifact.bytes, &limits);
         if described.is_ok() {
-            self.heard.insert(component.clone());
+            self.described.insert(component.clone());
         }
-        let heard = match described {
+        let outcome = match described {
             Ok(_) if let Some(fault) = uncertified(object, &component, source) => {
-                Err((FaultCause::NotCertified, fault))
+                Err((FrameworkFailureCause::NotCertified, fault))
             }
-            Ok(description) => match self.taken(key, &namespaces, &description) {
+            Ok(description) => match self.kind_conflict(key, &namespaces, &description) {
                 None => Ok(description),
                 Some(taken) => Err((
-                    FaultCause::NotAllowed,
+                    FrameworkFailureCause::NotAllowed,
                     unusable(object, taken, ANOTHER_NAME),
                 )),
             },
             Err(reason) => Err((
-                FaultCause::BadComponent,
+                FrameworkFailureCause::BadComponent,
                 unusable(
                     object,
                     format!("the component cannot be used: {reason}"),
@@ -369,13 +391,13 @@ impl Hearing {
                 ),
             )),
         };
-        if let Err((_, fault)) = &heard {
+        if let Err((_, fault)) = &outcome {
             self.faults.push(fault.clone());
         }
-        if is_good {
+        if is_valid {
             let mut row = self.row(key);
             row.namespaces = namespaces;
-            match heard {
+            match outcome {
                 Ok(description) => {
                     self.take_over(&description);
                     row.component = Some(component);
@@ -392,15 +414,15 @@ impl Hearing {
     }
 
     /// Whether the name is that of another framework.
-    fn is_of_another(&self, key: &ObjectKey) -> bool {
+    fn is_name_taken(&self, key: &ObjectKey) -> bool {
         let mut rows = self.rows.iter();
-        let in_box = rows.any(|row| row.built_in && row.name == key.name);
-        let staying = self.others(key).filter(|row| !self.is_leaving(row));
-        in_box || name_objection(key, staying.map(claim)).is_some()
+        let is_built_in = rows.any(|row| row.built_in && row.name == key.name);
+        let staying = self.others(key).filter(|row| !self.is_removed(row));
+        is_built_in || name_conflict(key, staying.map(claim)).is_some()
     }
 
-    /// A kind of a description that another framework has and does not give up.
-    fn taken(
+    /// The error if another framework retains a kind of this description.
+    fn kind_conflict(
         &self,
         key: &ObjectKey,
         namespaces: &[Namespace],
@@ -414,57 +436,51 @@ impl Hearing {
             let keeping = self
                 .others(key)
                 .filter(|other| self.keeps(other, &kind.kind, &by));
-            kind_objection(std::slice::from_ref(kind), keeping.map(claim))
+            kind_conflict(std::slice::from_ref(kind), keeping.map(claim))
         };
         description.kinds.iter().find_map(taken)
     }
 
     fn others(&self, key: &ObjectKey) -> impl Iterator<Item = &FrameworkRow> {
-        let is_it = |row: &FrameworkRow| row.name == key.name && row.namespace == key.namespace;
-        self.rows.iter().filter(move |row| !is_it(row))
+        let is_match = |row: &FrameworkRow| row.name == key.name && row.namespace == key.namespace;
+        self.rows.iter().filter(move |row| !is_match(row))
     }
 
-    /// Takes the kinds that a framework brings from those that are leaving.
+    /// Takes a framework's kinds away from the removed frameworks.
     fn take_over(&mut self, by: &Description) {
         for row in &mut self.rows {
             let key = (row.namespace.clone(), row.name.clone());
             let described = row.description.as_mut();
-            if let Some(described) = described.filter(|_| self.leaving.contains(&key)) {
-                let is_brought = |kind: &str| by.kinds.iter().any(|it| it.kind == kind);
-                described.kinds.retain(|it| !is_brought(&it.kind));
+            if let Some(described) = described.filter(|_| self.removed.contains(&key)) {
+                let is_provided = |kind: &str| by.kinds.iter().any(|it| it.kind == kind);
+                described.kinds.retain(|it| !is_provided(&it.kind));
             }
         }
     }
 
-    /// Takes the row of a framework out of the others.
+    /// Removes and returns a framework's row, or a new one.
     fn row(&mut self, key: &ObjectKey) -> FrameworkRow {
-        let is_it = |row: &FrameworkRow| row.name == key.name && row.namespace == key.namespace;
-        match self.rows.iter().position(is_it) {
+        let is_match = |row: &FrameworkRow| row.name == key.name && row.namespace == key.namespace;
+        match self.rows.iter().position(is_match) {
             Some(at) => self.rows.remove(at),
             None => FrameworkRow::new(key),
         }
     }
 }
 
-/// Asks the framework of each kind.
-struct Asked {
+/// Validates each object with the component of its kind's framework.
+struct SandboxValidator {
     rows: RwLock<Vec<FrameworkRow>>,
     objects: Observed,
     components: Arc<dyn Components>,
 }
 
-impl Validator for Asked {
+impl Validator for SandboxValidator {
     fn validate(&self, key: &ObjectKey, spec: &Spec) -> Vec<Problem> {
         let known = self.objects.get(key);
         let old = known.and_then(|it| {
-            let is_by_hand = it.by_hand.is_some();
-            before(
-                spec,
-                &it.spec,
-                is_by_hand,
-                it.generation,
-                it.good_generation,
-            )
+            let is_manual = it.by_hand.is_some();
+            change_baseline(spec, &it.spec, is_manual, it.generation, it.good_generation)
         });
         // Whether it serves the namespace is checked with the manifests.
         self.component(&key.kind)

@@ -8,12 +8,12 @@ use kelson_model::id::{Digest, Revision};
 use kelson_model::overrides::{Order, Override};
 use kelson_model::preview::Preview;
 use kelson_model::report::API_VERSION;
-use kelson_model::secret::Kept;
+use kelson_model::secret::SecretStorage;
 use kelson_model::source::Fault;
 use kelson_model::view::NamespaceView;
 use kelson_reconciler_core::manifest::missing_backends;
-use kelson_reconciler_core::plan::{Plan, StepKind, left_volumes, lowered_limits};
-use kelson_reconciler_core::render::{Texts, summary};
+use kelson_reconciler_core::plan::{Plan, StepKind, lowered_limits, orphaned_volumes};
+use kelson_reconciler_core::render::{FileContents, summary};
 use kelson_reconciler_core::review::Review;
 use serde::Serialize;
 use serde_json::Value;
@@ -49,7 +49,7 @@ pub struct PlanReport {
 
 impl PlanReport {
     /// The input for a merge request comment or annotations.
-    pub fn review<'a>(&'a self, source: &'a str, texts: &'a Texts) -> Review<'a> {
+    pub fn review<'a>(&'a self, source: &'a str, texts: &'a FileContents) -> Review<'a> {
         Review {
             source,
             revision: self.revision.as_ref(),
@@ -95,7 +95,7 @@ impl Planner<'_> {
                 .object(&it.object)?
                 .desired
                 .lifecycle
-                .former(&it.object)
+                .previous_key(&it.object)
         });
         let removed = deleted.chain(renamed).collect();
         checked.warnings.extend(missing_backends(
@@ -104,10 +104,10 @@ impl Planner<'_> {
             mirror.objects(),
             &removed,
         ));
-        let left = left_volumes(&plan, &desired.loaded, mirror.objects(), &draft.kinds);
-        checked.warnings.extend(left);
-        let beside = self.warnings(&record, draft.declared.as_ref(), &desired, &plan);
-        checked.warnings.extend(beside);
+        let orphaned = orphaned_volumes(&plan, &desired.loaded, mirror.objects(), &draft.kinds);
+        checked.warnings.extend(orphaned);
+        let side_effects = self.warnings(&record, draft.declared.as_ref(), &desired, &plan);
+        checked.warnings.extend(side_effects);
         if let Some(scope) = self.scope {
             let unseen = scope.warnings(&record.name, preview.as_ref());
             checked.warnings.extend(unseen);
@@ -118,7 +118,7 @@ impl Planner<'_> {
         }
         let deployed = &desired.loaded.deployed_overlays;
         if draft.is_default && !desired.loaded.overlays.is_subset(deployed) {
-            // A change of a base or an overlay is no change of this source.
+            // Changes to bases and overlays are not part of this source's plan.
             let (all, _) = self.checker.check_all(draft.files.as_ref())?;
             let is_of_overlay =
                 |it: &Fault| it.code != Code::UnknownKind && !checked.errors.contains(it);
@@ -128,16 +128,15 @@ impl Planner<'_> {
             let hint = "`kelson plan --env NAME` shows what would change in an environment";
             checked
                 .warnings
-                .push(Fault::of_file(Code::Unlikely, "", message, hint));
+                .push(Fault::for_file(Code::SuspiciousValue, "", message, hint));
         }
-        let is_in_the_way =
-            |it: &&Override| matches!(it.order, Order::Pin(_) | Order::Suspend(None));
-        for by in record.in_force(self.now).filter(is_in_the_way) {
+        let is_blocking = |it: &&Override| matches!(it.order, Order::Pin(_) | Order::Suspend(None));
+        for by in record.active_overrides(self.now).filter(is_blocking) {
             let (message, hint) = (
                 by.to_string(),
                 "no newer revision is applied until this override ends",
             );
-            let warning = Fault::of_file(Code::Unlikely, "", message, hint);
+            let warning = Fault::for_file(Code::SuspiciousValue, "", message, hint);
             checked.warnings.push(warning);
         }
         let verify = mirror.declaration(&mirror.repository(&record.name)).verify;
@@ -145,7 +144,7 @@ impl Planner<'_> {
             let message = format!("{} accepts only signed commits", record.name);
             let hint = "a plan does not verify signatures; a commit that fails verification is \
                  held as `Unverified`";
-            let warning = Fault::of_file(Code::Unlikely, "", message, hint);
+            let warning = Fault::for_file(Code::SuspiciousValue, "", message, hint);
             checked.warnings.push(warning);
         }
         Ok(PlanReport {
@@ -162,18 +161,18 @@ impl Planner<'_> {
     }
 
     /// The old and new contents of changed files, as far as the repository has them.
-    pub fn texts(&self, draft: &Draft) -> Texts {
+    pub fn texts(&self, draft: &Draft) -> FileContents {
         let digest = |value: &Option<Value>| value.as_ref()?.as_str()?.parse::<Digest>().ok();
         let changes = draft
             .plan
             .all_steps()
             .flat_map(|step| &step.fields)
             .filter_map(|field| Some((digest(&field.before)?, digest(&field.after)?)));
-        let mut texts = Texts::new();
+        let mut texts = FileContents::new();
         let mut applied = None;
         for (before, after) in changes {
-            let ciphertext = format!(".{}", Kept::Encrypted.extension());
-            let path = draft.desired.loaded.named.path(&after);
+            let ciphertext = format!(".{}", SecretStorage::Encrypted.extension());
+            let path = draft.desired.loaded.referenced_files.path(&after);
             let Some(path) = path.filter(|path| !path.ends_with(&ciphertext)) else {
                 continue;
             };

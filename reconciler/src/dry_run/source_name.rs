@@ -21,21 +21,22 @@ pub enum SourceNameError {
 /// # Errors
 /// When none or several match.
 pub fn resolve_source<'a>(
-    typed: Option<&str>,
+    requested: Option<&str>,
     names: impl Iterator<Item = &'a str>,
 ) -> Result<&'a str, SourceNameError> {
     let names: Vec<&str> = names.collect();
-    let ends_so = |name: &&str| {
-        let (name, typed) = (name.to_lowercase(), typed.map(str::to_lowercase));
-        typed.is_none_or(|typed| name == typed || name.ends_with(&format!("/{typed}")))
+    let matches_suffix = |name: &&str| {
+        let (name, requested) = (name.to_lowercase(), requested.map(str::to_lowercase));
+        requested
+            .is_none_or(|requested| name == requested || name.ends_with(&format!("/{requested}")))
     };
-    let exact = names.iter().find(|name| Some(**name) == typed);
-    let fitting: Vec<&str> = names.iter().copied().filter(ends_so).collect();
+    let exact = names.iter().find(|name| Some(**name) == requested);
+    let matching: Vec<&str> = names.iter().copied().filter(matches_suffix).collect();
     let owned = |names: &[&str]| names.iter().map(ToString::to_string).collect();
-    match (exact, fitting.as_slice()) {
+    match (exact, matching.as_slice()) {
         (Some(name), _) | (None, [name]) => Ok(name),
         (None, []) => Err(SourceNameError::Unknown {
-            name: typed.map(str::to_owned),
+            name: requested.map(str::to_owned),
             known: owned(&names),
         }),
         (None, several) => Err(SourceNameError::Ambiguous(owned(several))),

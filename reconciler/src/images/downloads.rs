@@ -12,14 +12,14 @@ use kelson_model::image_pins::{Delay, ImageQuery, SecretFiles};
 use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::source::SourceRecord;
 use kelson_model::spec::Spec;
-use kelson_reconciler_core::manifest::{Loaded, LoadedObject};
+use kelson_reconciler_core::manifest::{LoadedCommit, LoadedObject};
 use kelson_reconciler_core::pinning::{Downloads, Pinning};
 use kelson_reconciler_core::plan::Plan;
 use tokio::sync::{Notify, Semaphore};
 
 use super::job::Job;
 use super::port::ImagePort;
-use crate::load::desired::Desired;
+use crate::load::desired::DesiredState;
 use crate::observed::mirror::Mirror;
 use crate::source::{GitSource, ManifestSource as _};
 
@@ -34,12 +34,12 @@ type Prefetch = (ObjectKey, Digest);
 pub(crate) struct Images {
     git: Arc<GitSource>,
     port: Arc<dyn ImagePort>,
-    /// Notified when a job has news.
-    pub(crate) news: Arc<Notify>,
+    /// Notified when a job's status changes.
+    pub(crate) changed: Arc<Notify>,
     pinning: Pinning,
     lookups: BTreeMap<Lookup, Job<Digest>>,
     prefetches: BTreeMap<Prefetch, Job<()>>,
-    /// What the newest and the applied revision last asked for.
+    /// The lookups and downloads that the newest and the applied revision last requested.
     wanted: BTreeMap<Revision, Wanted>,
 }
 
@@ -50,11 +50,11 @@ struct Wanted {
 }
 
 impl Images {
-    pub(crate) fn new(git: Arc<GitSource>, port: Arc<dyn ImagePort>, news: Arc<Notify>) -> Self {
+    pub(crate) fn new(git: Arc<GitSource>, port: Arc<dyn ImagePort>, changed: Arc<Notify>) -> Self {
         Self {
             git,
             port,
-            news,
+            changed,
             pinning: Pinning::default(),
             lookups: BTreeMap::new(),
             prefetches: BTreeMap::new(),
@@ -65,10 +65,10 @@ impl Images {
     /// Adds digests, delays and download errors to a revision.
     pub(crate) async fn pin(
         &mut self,
-        desired: Arc<Desired>,
+        desired: Arc<DesiredState>,
         mirror: &Mirror,
         record: &SourceRecord,
-    ) -> Arc<Desired> {
+    ) -> Arc<DesiredState> {
         let Some(revision) = &desired.revision else {
             return desired;
         };
@@ -77,7 +77,7 @@ impl Images {
         let mut pinned = self.update(revision, &desired, mirror);
         if self.start_lookups(revision) {
             for job in self.lookups.values_mut() {
-                job.settle().await;
+                job.wait_initial().await;
             }
             pinned = self.update(revision, &desired, mirror);
         }
@@ -92,11 +92,11 @@ impl Images {
     fn update(
         &mut self,
         revision: &Revision,
-        desired: &Desired,
+        desired: &DesiredState,
         mirror: &Mirror,
-    ) -> Option<Desired> {
+    ) -> Option<DesiredState> {
         let mut pinning = std::mem::take(&mut self.pinning);
-        let mut asking = Asking {
+        let mut resolver = JobResolver {
             images: self,
             revision,
             loaded: &desired.loaded,
@@ -106,15 +106,16 @@ impl Images {
             &desired.loaded,
             mirror.objects(),
             mirror.kinds(),
-            &mut asking,
+            &mut resolver,
         );
-        let wanted = asking.wanted;
+        let wanted = resolver.wanted;
         self.wanted.insert(revision.clone(), wanted);
         self.pinning = pinning;
         let (loaded, mut warnings) = pinned?;
-        // Not among the faults of files, which would block their other objects and all pruning.
+        // These are warnings, because file errors would block the file's other objects and all
+        // pruning.
         warnings.extend(desired.warnings.iter().cloned());
-        Some(Desired {
+        Some(DesiredState {
             loaded,
             warnings,
             ..desired.clone()
@@ -143,7 +144,7 @@ impl Images {
                 secrets.clone(),
                 Arc::clone(limit),
             );
-            let job = Job::start(&self.news, None, move |_| {
+            let job = Job::start(&self.changed, None, move |_| {
                 let (port, (_, namespace, query), secrets, limit) = inputs.clone();
                 async move {
                     let _turn = limit.acquire().await;
@@ -167,7 +168,7 @@ impl Images {
                 continue;
             }
             let inputs = (Arc::clone(&self.port), inputs.clone());
-            let job = Job::start(&self.news, Some(REFRESH), move |progress| {
+            let job = Job::start(&self.changed, Some(REFRESH), move |progress| {
                 let (port, (live, spec, secrets)) = inputs.clone();
                 async move {
                     let report = |text| drop(progress.send_replace(text));
@@ -180,21 +181,25 @@ impl Images {
     }
 }
 
-/// Answers from the jobs, and notes what was asked.
-struct Asking<'a> {
+/// Answers requests from the jobs' results, and records them.
+struct JobResolver<'a> {
     images: &'a Images,
     revision: &'a Revision,
-    loaded: &'a Loaded,
+    loaded: &'a LoadedCommit,
     wanted: Wanted,
 }
 
-impl Asking<'_> {
+impl JobResolver<'_> {
     fn secrets(&self, object: &LoadedObject) -> Secrets {
         let named = object
             .pinned()
-            .filter(|(need, _)| need.digest_at.ends_with("/pullSecret/digest"));
-        let paths =
-            named.filter_map(|(_, digest)| self.loaded.named.path(&digest).map(str::to_owned));
+            .filter(|(file_ref, _)| file_ref.digest_at.ends_with("/pullSecret/digest"));
+        let paths = named.filter_map(|(_, digest)| {
+            self.loaded
+                .referenced_files
+                .path(&digest)
+                .map(str::to_owned)
+        });
         Secrets {
             git: Arc::clone(&self.images.git),
             revision: self.revision.clone(),
@@ -203,7 +208,7 @@ impl Asking<'_> {
     }
 }
 
-impl Downloads for Asking<'_> {
+impl Downloads for JobResolver<'_> {
     fn digest(&mut self, object: &LoadedObject, query: &ImageQuery) -> Result<Digest, Delay> {
         let key = (
             self.revision.clone(),

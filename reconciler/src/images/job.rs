@@ -9,12 +9,12 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
 
 /// How long a pass waits for a new job, so that a commit normally applies in one step.
-const PATIENCE: Duration = Duration::from_secs(2);
+const INITIAL_WAIT: Duration = Duration::from_secs(2);
 /// Each report of progress is an entry in the kernel's log.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 const MAX_BACKOFF: Duration = Duration::from_secs(30);
 
-/// `None` before the first news.
+/// `None` before the first update.
 type Status<T> = Option<Result<T, Delay>>;
 
 pub(super) struct Job<T> {
@@ -26,14 +26,14 @@ pub(super) struct Job<T> {
 impl<T: Clone + PartialEq + Send + Sync + 'static> Job<T> {
     /// `attempt` writes its progress to its argument. A success is repeated after `refresh`.
     pub(super) fn start<F>(
-        news: &Arc<Notify>,
+        changed: &Arc<Notify>,
         refresh: Option<Duration>,
         attempt: impl Fn(watch::Sender<String>) -> F + Send + 'static,
     ) -> Self
     where
         F: Future<Output = Result<T, Delay>> + Send,
     {
-        let ((sender, status), news) = (watch::channel(None), Arc::clone(news));
+        let ((sender, status), changed) = (watch::channel(None), Arc::clone(changed));
         let mut task = JoinSet::new();
         task.spawn(async move {
             let mut backoff = Duration::from_millis(500);
@@ -42,21 +42,21 @@ impl<T: Clone + PartialEq + Send + Sync + 'static> Job<T> {
                 let running = attempt(report);
                 let result = tokio::select! {
                     result = running => result,
-                    () = relay(progress, &sender, &news) => return,
+                    () = relay(progress, &sender, &changed) => return,
                 };
                 backoff = MAX_BACKOFF.min(backoff * 2);
-                let pause = if result.is_ok() {
+                let interval = if result.is_ok() {
                     refresh
                 } else {
                     Some(backoff)
                 };
-                if publish(&sender, &news, result.clone())
+                if publish(&sender, &changed, result.clone())
                     && let Err(delay) = result
                 {
                     tracing::warn!(reason = delay.message, "a download failed; retrying");
                 }
-                let Some(pause) = pause else { return };
-                sleep(pause).await;
+                let Some(interval) = interval else { return };
+                sleep(interval).await;
             }
         });
         Self {
@@ -70,10 +70,10 @@ impl<T: Clone + PartialEq + Send + Sync + 'static> Job<T> {
         self.status.borrow().clone()
     }
 
-    /// Waits for its first news while it is young.
-    pub(super) async fn settle(&mut self) {
+    /// Waits for the first update, until [`INITIAL_WAIT`] after the job's start.
+    pub(super) async fn wait_initial(&mut self) {
         let _ = timeout_at(
-            self.started + PATIENCE,
+            self.started + INITIAL_WAIT,
             self.status.wait_for(Option::is_some),
         )
         .await;
@@ -82,12 +82,12 @@ impl<T: Clone + PartialEq + Send + Sync + 'static> Job<T> {
 
 fn publish<T: PartialEq>(
     status: &watch::Sender<Status<T>>,
-    news: &Notify,
+    changed: &Notify,
     result: Result<T, Delay>,
 ) -> bool {
     let is_new = status.send_if_modified(|it| it.replace(result) != *it);
     if is_new {
-        news.notify_one();
+        changed.notify_one();
     }
     is_new
 }
@@ -96,7 +96,7 @@ fn publish<T: PartialEq>(
 async fn relay<T: PartialEq>(
     progress: watch::Receiver<String>,
     status: &watch::Sender<Status<T>>,
-    news: &Notify,
+    changed: &Notify,
 ) {
     loop {
         sleep(PROGRESS_INTERVAL).await;
@@ -109,7 +109,7 @@ async fn relay<T: PartialEq>(
             }))
         );
         if is_open && !text.is_empty() {
-            publish(status, news, Err(Delay::transient(text)));
+            publish(status, changed, Err(Delay::transient(text)));
         }
     }
 }

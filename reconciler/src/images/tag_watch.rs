@@ -16,7 +16,7 @@ use kelson_model::image_pins::{IMAGE_DIGEST, ImageQuery, SecretFiles, TAG_MOVED,
 use kelson_model::object::{Namespace, ObjectKey};
 use kelson_reconciler_core::observed::{Observed, ObservedObject};
 use kelson_reconciler_core::pinning::tags;
-use kelson_reconciler_core::plan::is_ours;
+use kelson_reconciler_core::plan::is_owned_by;
 use serde_json::json;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
@@ -25,9 +25,9 @@ use tokio::time::{sleep, timeout};
 use super::port::ImagePort;
 use crate::observed::mirror::Mirror;
 
-const BETWEEN_REQUESTS: Duration = Duration::from_millis(500);
-const MIN_PAUSE: Duration = Duration::from_secs(1);
-const MAX_PAUSE: Duration = Duration::from_secs(60);
+const REQUEST_DELAY: Duration = Duration::from_millis(500);
+const MIN_INTERVAL: Duration = Duration::from_secs(1);
+const MAX_INTERVAL: Duration = Duration::from_secs(60);
 
 /// With the pinned digest, so that an answer from before a release does not count against it.
 type Pin = (Namespace, ImageQuery, Option<Digest>);
@@ -45,11 +45,11 @@ fn pin_of(key: &ObjectKey, tag: &TagUse) -> Pin {
 }
 
 impl TagWatch {
-    pub(crate) fn start(port: Arc<dyn ImagePort>, news: Arc<Notify>) -> Self {
-        let (pins, asked) = watch::channel(BTreeSet::new());
+    pub(crate) fn start(port: Arc<dyn ImagePort>, changed: Arc<Notify>) -> Self {
+        let (pins, watched) = watch::channel(BTreeSet::new());
         let (found, answers) = watch::channel(BTreeMap::new());
         let mut task = JoinSet::new();
-        task.spawn(check(port, asked, found, news));
+        task.spawn(check(port, watched, found, changed));
         Self {
             seen: Observed::default(),
             uses: BTreeMap::new(),
@@ -59,7 +59,7 @@ impl TagWatch {
         }
     }
 
-    pub(crate) fn has_news(&self) -> bool {
+    pub(crate) fn has_updates(&self) -> bool {
         self.answers.has_changed().unwrap_or(false)
     }
 
@@ -70,7 +70,7 @@ impl TagWatch {
         mirror: &Mirror,
         ledger: &[DriftItem],
     ) -> Vec<(ObjectKey, FieldDrift)> {
-        self.take_in(source, mirror);
+        self.update_uses(source, mirror);
         let open = ledger.iter().filter(|it| it.state == DriftState::Open);
         let fields = open.filter_map(|it| Some((&it.object, it.fields.first()?)));
         let listed: BTreeMap<_, _> = fields
@@ -111,7 +111,7 @@ impl TagWatch {
             .collect()
     }
 
-    fn take_in(&mut self, source: &str, mirror: &Mirror) {
+    fn update_uses(&mut self, source: &str, mirror: &Mirror) {
         let before = std::mem::replace(&mut self.seen, mirror.objects().clone());
         let mut has_changed = false;
         for change in before.diff(&self.seen) {
@@ -119,14 +119,15 @@ impl TagWatch {
             | DiffItem::Remove(key, _)
             | DiffItem::Update { new: (key, _), .. }) = change;
             let is_watched = |live: &&ObservedObject| {
-                is_ours(live, source) && live.spec.text().contains(IMAGE_DIGEST)
+                is_owned_by(live, source) && live.spec.text().contains(IMAGE_DIGEST)
             };
             let old = self.uses.remove(key);
             if let Some(live) = self.seen.get(key).filter(is_watched) {
                 let mut uses = tags(&key.kind, live.accepted_spec(), mirror.kinds());
-                // A digest that was changed by hand is drift of its own.
-                let in_force = |run: &String| live.spec.pointer(&format!("{run}/{IMAGE_DIGEST}"));
-                uses.retain(|it| it.runs.first().and_then(in_force) == Some(json!(it.digest)));
+                // A manually changed digest is reported as separate drift.
+                let live_digest =
+                    |run: &String| live.spec.pointer(&format!("{run}/{IMAGE_DIGEST}"));
+                uses.retain(|it| it.runs.first().and_then(live_digest) == Some(json!(it.digest)));
                 self.uses.insert(key.clone(), uses);
             }
             has_changed |= old.as_ref() != self.uses.get(key);
@@ -145,9 +146,9 @@ async fn check(
     port: Arc<dyn ImagePort>,
     mut pins: watch::Receiver<BTreeSet<Pin>>,
     answers: watch::Sender<BTreeMap<Pin, Digest>>,
-    news: Arc<Notify>,
+    changed: Arc<Notify>,
 ) {
-    let (mut pause, mut failing) = (MIN_PAUSE, BTreeSet::new());
+    let (mut interval, mut failing) = (MIN_INTERVAL, BTreeSet::new());
     while pins.wait_for(|it| !it.is_empty()).await.is_ok() {
         let round = pins.borrow_and_update().clone();
         failing.retain(|pin| round.contains(pin));
@@ -156,7 +157,7 @@ async fn check(
             false
         });
         for pin in round {
-            sleep(BETWEEN_REQUESTS).await;
+            sleep(REQUEST_DELAY).await;
             let answer = port.resolve(&pin.0, &pin.1, &SecretFiles::new()).await;
             match answer {
                 Ok(digest) => {
@@ -164,7 +165,7 @@ async fn check(
                     if answers
                         .send_if_modified(|all| all.insert(pin, digest.clone()) != Some(digest))
                     {
-                        news.notify_one();
+                        changed.notify_one();
                     }
                 }
                 Err(delay) if failing.insert(pin.clone()) => {
@@ -173,9 +174,9 @@ async fn check(
                 Err(_) => {}
             }
         }
-        pause = match timeout(pause, pins.changed()).await {
-            Ok(_) => MIN_PAUSE,
-            Err(_) => MAX_PAUSE.min(pause * 2),
+        interval = match timeout(interval, pins.changed()).await {
+            Ok(_) => MIN_INTERVAL,
+            Err(_) => MAX_INTERVAL.min(interval * 2),
         };
     }
 }

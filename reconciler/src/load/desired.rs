@@ -1,4 +1,4 @@
-//! What a revision asks for: its manifests loaded, judged, and their files pinned.
+//! Loads the desired state of a revision: parses and validates its manifests and pins their files.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,52 +13,52 @@ use kelson_model::source::Fault;
 use kelson_model::spec::Spec;
 use kelson_model::task_security::TaskSecurity;
 use kelson_reconciler_core::manifest::{
-    Checker, Kinds, Layout, LiveRoutes, Loaded, ManifestFile, Outcome, Overlays, Policies, Shelf,
-    Unreadable, check_declarations, check_frameworks, check_namespaces, check_priorities,
-    check_release, check_rights, check_routes, check_security, decode_lossy, fault_at, resolve,
-    tidy,
+    Checker, FileCache, FileOutcome, Kinds, Layout, LiveRoutes, LoadedCommit, ManifestFile,
+    OverlaySelector, Policies, UnreadableFile, check_declarations, check_frameworks,
+    check_namespaces, check_permissions, check_priorities, check_release, check_routes,
+    check_security, decode_lossy, diagnostic_at, resolve, sort_and_truncate,
 };
 
 use super::bases::Bases;
-use super::framework_validation::Judging;
+use super::framework_validation::FrameworkValidation;
 use super::links::read_links;
-use super::parallel::side_by_side;
-use super::referenced_files::ReferencedFiles;
+use super::parallel::parallel_map;
+use super::referenced_files::ReferenceReader;
 use super::secrets::check_secrets;
 use super::validator::Validator;
-use crate::source::{BlobId, Listing, ManifestSource, SourceError, TreeFault, TreeFile};
+use crate::source::{BlobId, Listing, ManifestSource, SourceError, TreeError, TreeFile};
 
-/// What a revision, or a folder, asks for.
+/// The desired state of a revision or a directory.
 #[derive(Debug, Clone, Default)]
-pub struct Desired {
-    /// The revision; absent for a folder.
+pub struct DesiredState {
+    /// The revision, or `None` for a directory.
     pub revision: Option<Revision>,
-    /// Its objects and faults.
-    pub loaded: Loaded,
-    /// Its overlays whose objects are all of one namespace, each with that.
+    /// Its objects and errors.
+    pub loaded: LoadedCommit,
+    /// The overlays that target a single namespace, each with that namespace.
     pub overlays: Vec<(String, Namespace)>,
     /// The manifest directory, and the base directories that were listed separately.
     pub directories: BTreeSet<String>,
-    /// Whether something could not be read that may be readable the next time.
-    pub is_unsure: bool,
-    /// What is wrong with components that its frameworks name, where they were asked here. Their
-    /// objects are accepted all the same, and the kernel says so of them. In a dry run, also the
-    /// images that cannot be resolved.
+    /// Whether a read failed that may succeed on retry.
+    pub has_transient_error: bool,
+    /// Errors of framework components that were checked locally. Their Framework objects are still
+    /// accepted, and the kernel reports the errors in their status. In a dry run, also the images
+    /// that cannot be resolved.
     pub components: Vec<Fault>,
-    /// What policies warn of, and what the command line doubts; it keeps nothing back.
+    /// Warnings from policies and from the CLI's checks. They block nothing.
     pub warnings: Vec<Fault>,
 }
 
-/// What the manifests of a source are read by, beside the kinds.
+/// The inputs for loading a source's manifests, besides the kinds.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Reading {
-    /// What it may touch.
+pub struct LoadOptions {
+    /// The source's permissions.
     pub tenancy: Tenancy,
-    /// The overlay whose objects it asks for; absent: the plain ones.
+    /// The overlay to deploy, or `None` for the plain objects.
     pub overlay: Option<String>,
-    /// The policies in force that other sources have set.
+    /// The active policies of other sources.
     pub policies: Vec<(ObjectKey, Spec)>,
-    /// Those that it has set itself.
+    /// The source's own active policies.
     pub own_policies: Vec<(ObjectKey, Spec)>,
     /// The security rules of the namespaces that other sources have declared.
     pub security: Vec<(Namespace, TaskSecurity)>,
@@ -66,267 +66,270 @@ pub struct Reading {
     pub routes: LiveRoutes,
 }
 
-/// What the verdict about any file may depend on, beside the file itself and the kinds.
+/// Everything that can affect the result of any file, besides the file itself and the kinds.
 #[derive(Debug, Default, PartialEq)]
-struct Terms {
+struct GlobalInputs {
     tenancy: Tenancy,
-    /// The objects of Kelson's own kinds, as they were read and as they were pinned.
+    /// The objects of Kelson's own kinds, before and after pinning.
     own: [Vec<(ObjectKey, Spec)>; 2],
     policies: u64,
     security: Vec<(Namespace, TaskSecurity)>,
-    judges: u64,
+    validator_version: u64,
     keys: Vec<KeyView>,
-    /// Without one, nothing is shelved.
+    /// Without a layout, nothing is cached.
     layout: Option<Layout>,
 }
 
-/// What the files on the desk came to.
+/// The result of checking the working set.
 struct Checked {
-    loaded: Loaded,
+    loaded: LoadedCommit,
     warnings: Vec<Fault>,
-    links: Vec<TreeFault>,
+    links: Vec<TreeError>,
     directories: BTreeSet<String>,
-    /// The digests of the files that they name, by path.
+    /// The digests of the referenced files, by path.
     pinned: BTreeMap<String, Digest>,
-    terms: Terms,
+    global_inputs: GlobalInputs,
 }
 
-/// Loads revisions one after another, at the cost of what has changed between them.
+/// Loads successive revisions at a cost proportional to their changes.
 ///
-/// *Flow*: git says which files have changed, and these come from the [`Shelf`] to the desk. All
-/// checks are made of what lies there. Where that shows other [`Terms`] than the shelved files have
-/// passed under, they are made again, of all files.
+/// *Flow*: the files that git reports as changed move from the [`FileCache`] to its working set,
+/// and all checks run on that set. If this yields other [`GlobalInputs`] than the cached files were
+/// validated with, the checks run again on all files.
 ///
-/// *Guarantees*: a load comes to what the first load of a new one would; but it remembers the bases
-/// of an overlay whose file cannot be read any more.
+/// *Guarantees*: a load gives the same result as a new loader would, except that it remembers the
+/// bases of an overlay whose file has become unreadable.
 ///
 /// *Assumes*: called where blocking is allowed.
 ///
-/// *Caveats*: bases outside the listing are not shelved.
+/// *Caveats*: bases outside the listing are not cached.
 pub struct Loader {
-    shelf: Shelf,
-    /// What was loaded last.
+    file_cache: FileCache,
+    /// The listing of the last load.
     listing: Arc<Listing>,
     revision: Option<Revision>,
-    terms: Terms,
+    global_inputs: GlobalInputs,
     tenancy: Tenancy,
-    overlays: Overlays,
-    judging: Judging,
+    overlays: OverlaySelector,
+    validation: FrameworkValidation,
     policies: Policies,
     security: Vec<(Namespace, TaskSecurity)>,
     routes: LiveRoutes,
     digests: BTreeMap<BlobId, Digest>,
     checked: u64,
-    /// Whether something could not be read in this load that may be readable the next time.
-    is_unsure: bool,
+    /// Whether a read in this load failed that may succeed on retry.
+    has_transient_error: bool,
 }
 
 impl Loader {
-    /// Makes one that remembers nothing yet.
+    /// Creates a loader with empty caches.
     pub fn new(validator: Arc<dyn Validator>) -> Self {
         Self {
-            shelf: Shelf::default(),
+            file_cache: FileCache::default(),
             listing: Arc::default(),
             revision: None,
-            terms: Terms::default(),
+            global_inputs: GlobalInputs::default(),
             tenancy: Tenancy::default(),
-            overlays: Overlays::default(),
-            judging: Judging::new(validator),
+            overlays: OverlaySelector::default(),
+            validation: FrameworkValidation::new(validator),
             policies: Policies::default(),
             security: Vec::new(),
             routes: LiveRoutes::default(),
             digests: BTreeMap::new(),
             checked: 0,
-            is_unsure: false,
+            has_transient_error: false,
         }
     }
 
-    /// Loads by these terms from now on.
-    pub fn read_by(&mut self, reading: Reading) {
-        self.tenancy = reading.tenancy;
-        self.security = reading.security;
-        self.routes = reading.routes;
-        self.select(reading.overlay);
-        self.obey(reading.policies);
-        self.recall(reading.own_policies);
+    /// Sets the options for later loads.
+    pub fn set_options(&mut self, options: LoadOptions) {
+        self.tenancy = options.tenancy;
+        self.security = options.security;
+        self.routes = options.routes;
+        self.select(options.overlay);
+        self.set_external_policies(options.policies);
+        self.set_own_policies(options.own_policies);
     }
 
-    /// Loads the objects of this overlay from now on, and no others; `None`: the plain ones.
+    /// Selects the overlay for later loads, or the plain objects with `None`.
     pub fn select(&mut self, overlay: Option<String>) {
         self.overlays.select(overlay);
     }
 
-    /// Takes the policies in force that other sources have set: later loads are held to them.
-    pub fn obey(&mut self, policies: Vec<(ObjectKey, Spec)>) {
-        self.policies.obey(policies);
+    /// Sets the active policies of other sources, which later loads must satisfy.
+    pub fn set_external_policies(&mut self, policies: Vec<(ObjectKey, Spec)>) {
+        self.policies.set_external(policies);
     }
 
-    /// Takes the policies in force that this source has set: a revision with faults, which leaves
-    /// them in force, is held to those of which it has no good version.
-    pub fn recall(&mut self, policies: Vec<(ObjectKey, Spec)>) {
-        self.policies.recall(policies);
+    /// Sets this source's active policies. A revision with errors leaves them active, so it must
+    /// satisfy those of which it has no valid version.
+    pub fn set_own_policies(&mut self, policies: Vec<(ObjectKey, Spec)>) {
+        self.policies.set_own(policies);
     }
 
-    /// How often an object was held against policies so far.
+    /// The number of policy evaluations of objects so far.
     pub fn evaluated(&self) -> u64 {
         self.policies.evaluated()
     }
 
     /// The manifest directory of the last load.
-    pub(crate) fn folder(&self) -> &str {
-        &self.listing.folder
+    pub(crate) fn directory(&self) -> &str {
+        &self.listing.directory
     }
 
     /// Warns of the manifests of the last load that are empty or have only comments.
     pub(crate) fn empty_file_warnings(&self) -> Vec<Fault> {
         let message = "this manifest is empty: any object that it used to declare is pruned";
         let hint = "restore its content, delete it, or list it in .kelsonignore";
-        let paths = self.shelf.empty_files().into_iter();
-        tidy(
+        let paths = self.file_cache.empty_files().into_iter();
+        sort_and_truncate(
             paths
-                .map(|path| Fault::of_file(Code::Unlikely, path, message, hint))
+                .map(|path| Fault::for_file(Code::SuspiciousValue, path, message, hint))
                 .collect(),
         )
     }
 
     /// How many files were parsed so far.
     pub fn parsed(&self) -> u64 {
-        self.shelf.cache.parsed()
+        self.file_cache.cache.parsed()
     }
 
-    /// How often a file went through the checks so far, parsed anew or not.
+    /// The number of file checks so far, whether or not they required parsing.
     pub fn checked(&self) -> u64 {
         self.checked
     }
 
-    /// Forgets what frameworks have said of these kinds; they are others now.
-    pub fn forget_judgements(&mut self, kinds: &BTreeSet<String>) {
-        self.judging.forget(|kind, _| kinds.contains(kind));
+    /// Discards the framework validation results for these kinds, which have changed.
+    pub fn invalidate_kinds(&mut self, kinds: &BTreeSet<String>) {
+        self.validation.invalidate(|kind, _| kinds.contains(kind));
     }
 
-    /// Forgets what these components have said, or could not say.
-    pub(crate) fn forget_judgements_of(&mut self, components: &BTreeSet<Digest>) {
-        self.judging
-            .forget(|_, by| by.is_some_and(|by| components.contains(by)));
+    /// Discards the validation results of these components, including those from before they could
+    /// be run.
+    pub(crate) fn invalidate_components(&mut self, components: &BTreeSet<Digest>) {
+        self.validation
+            .invalidate(|_, by| by.is_some_and(|by| components.contains(by)));
     }
 
-    /// Loads everything; what is wrong with files and objects is in the answer.
+    /// Loads all manifests. Errors in files and objects are part of the result.
     ///
     /// # Errors
-    /// When the source as a whole cannot be read.
+    /// The source as a whole cannot be read.
     pub fn load(
         &mut self,
         source: &dyn ManifestSource,
         kinds: &Kinds,
-    ) -> Result<Desired, SourceError> {
+    ) -> Result<DesiredState, SourceError> {
         let listing = source.files()?;
-        self.take_in(source, &listing);
-        self.judging.go_by(kinds);
+        self.invalidate_changed(source, &listing);
+        self.validation.set_kinds(kinds);
         let mut checked = self.check(source, &listing, kinds)?;
-        if checked.terms != self.terms && !self.shelf.is_empty() {
-            self.shelf.take_down_all();
+        if checked.global_inputs != self.global_inputs && !self.file_cache.is_empty() {
+            self.file_cache.invalidate_all();
             checked = self.check(source, &listing, kinds)?;
         }
-        self.terms = checked.terms;
-        let overlays = Overlays::namespaces(&self.shelf);
-        let may_rest = |key: &ObjectKey| !self.policies.has_objected(key);
-        let may_rest = self.terms.layout.is_some().then_some(may_rest);
-        let is_there = |path: &str| checked.pinned.contains_key(path);
+        self.global_inputs = checked.global_inputs;
+        let overlays = OverlaySelector::namespaces(&self.file_cache);
+        let is_cacheable = |key: &ObjectKey| !self.policies.has_violation(key);
+        let is_cacheable = self.global_inputs.layout.is_some().then_some(is_cacheable);
+        let exists = |path: &str| checked.pinned.contains_key(path);
         let mut loaded = self
-            .shelf
-            .complete(checked.loaded, kinds, may_rest, is_there);
+            .file_cache
+            .complete(checked.loaded, kinds, is_cacheable, exists);
         loaded.links = read_links(source, &checked.links);
         checked
             .warnings
-            .extend(checked.links.iter().map(tree_fault));
-        self.judging.passed = loaded.objects.clone();
-        Ok(Desired {
+            .extend(checked.links.iter().map(listing_diagnostic));
+        self.validation.passed = loaded.objects.clone();
+        Ok(DesiredState {
             revision: source.revision(),
             loaded,
             overlays,
             directories: checked.directories,
-            is_unsure: self.is_unsure,
+            has_transient_error: self.has_transient_error,
             components: Vec::new(),
             warnings: checked.warnings,
         })
     }
 
-    /// Puts on the desk the manifests that have changed, and those that name a file that has.
-    fn take_in(&mut self, source: &dyn ManifestSource, listing: &Arc<Listing>) {
+    /// Moves changed manifests, and those that reference a changed file, to the working set.
+    fn invalidate_changed(&mut self, source: &dyn ManifestSource, listing: &Arc<Listing>) {
         let before = std::mem::replace(&mut self.listing, Arc::clone(listing));
-        let (gone, come) = listing.changes_since(&before);
+        let (removed, added) = listing.changes_since(&before);
         let manifests = |files: Vec<&TreeFile>| files.into_iter().map(manifest).collect();
-        self.shelf.change(manifests(gone), manifests(come));
-        for fault in &listing.faults {
-            self.shelf.take_down(&fault.path);
+        self.file_cache.change(manifests(removed), manifests(added));
+        for fault in &listing.errors {
+            self.file_cache.invalidate(&fault.path);
         }
         let before = std::mem::replace(&mut self.revision, source.revision());
-        if self.shelf.needed() > 0 {
-            let matters = |place: &str| self.shelf.needs(place);
+        if self.file_cache.reference_count() > 0 {
+            let matters = |place: &str| self.file_cache.references(place);
             let places = before.and_then(|before| source.changed_since(&before, &matters));
             for place in places.unwrap_or_else(|| vec![String::new()]) {
-                self.shelf.take_down_needing(&place);
+                self.file_cache.invalidate_referencing(&place);
             }
         }
     }
 
-    /// Makes all checks of the files on the desk.
+    /// Runs all checks on the working set.
     fn check(
         &mut self,
         source: &dyn ManifestSource,
         listing: &Listing,
         kinds: &Kinds,
     ) -> Result<Checked, SourceError> {
-        let keys = self.judging.validator.keys();
+        let keys = self.validation.validator.keys();
         let mut errors = Vec::new();
-        self.shelf.read(kinds, |unknown, checker| {
+        self.file_cache.read(kinds, |unknown, checker| {
             let check = |file: &&ManifestFile| check(source, listing, file, checker);
-            let checked = side_by_side(unknown, check).into_iter();
-            let (outcomes, failed): (Vec<Outcome>, Vec<Option<SourceError>>) = checked.unzip();
+            let checked = parallel_map(unknown, check).into_iter();
+            let (outcomes, failed): (Vec<FileOutcome>, Vec<Option<SourceError>>) = checked.unzip();
             errors.extend(failed.into_iter().flatten());
             outcomes
         });
         let mut bases = Bases::new(source, listing);
-        let unlisted: Vec<Fault> = listing.faults.iter().map(tree_fault).collect();
+        let unlisted: Vec<Fault> = listing.errors.iter().map(listing_diagnostic).collect();
         let mut loaded = self
             .overlays
-            .gather(&mut self.shelf, kinds, &unlisted, &mut bases);
+            .assemble(&mut self.file_cache, kinds, &unlisted, &mut bases);
         self.checked += loaded.files as u64;
         errors.append(&mut bases.errors);
-        self.is_unsure = errors.iter().any(SourceError::may_pass);
+        self.has_transient_error = errors.iter().any(SourceError::is_transient);
         let is_gone = |error: &SourceError| matches!(error, SourceError::Gone { .. });
         if let Some(error) = errors.into_iter().find(is_gone) {
             return Err(error);
         }
-        for path in loaded.bad_files.clone() {
+        for path in loaded.invalid_files.clone() {
             // A file that cannot be read has been reported already.
             let text = match listing.file(&path) {
                 Some(file) => source.read(file).map(|it| decode_lossy(&it)),
-                None if listing.faults.iter().any(|it| *it.path == *path) => continue,
+                None if listing.errors.iter().any(|it| *it.path == *path) => continue,
                 None => source.read_at(&path).map(|it| decode_lossy(&it.bytes)),
             };
             let text = text.unwrap_or_default();
             loaded.find_invalid_hooks(&text);
             loaded.find_invalid_moves(&text);
         }
-        let as_read = of_own_kinds(&loaded, kinds);
+        let as_read = built_in_objects(&loaded, kinds);
         let pinned = self.pin(source, &mut loaded)?;
-        let loaded = resolve(loaded, &mut self.shelf.cache, |it| pinned.get(it).cloned());
-        let own = [as_read, of_own_kinds(&loaded, kinds)];
+        let loaded = resolve(loaded, &mut self.file_cache.cache, |it| {
+            pinned.get(it).cloned()
+        });
+        let own = [as_read, built_in_objects(&loaded, kinds)];
         let loaded = check_security(loaded, kinds, &self.security);
         let loaded = check_namespaces(check_frameworks(loaded, kinds));
         let loaded = check_declarations(check_priorities(loaded, kinds));
         let mut loaded = check_release(loaded);
-        check_rights(&mut loaded, &self.tenancy);
-        self.judging.judge(&mut loaded, kinds);
-        let warnings = self.policies.judge(&mut loaded);
+        check_permissions(&mut loaded, &self.tenancy);
+        self.validation.validate(&mut loaded, kinds);
+        let warnings = self.policies.enforce(&mut loaded);
         check_routes(&mut loaded, kinds, &self.tenancy, &self.routes);
-        let terms = Terms {
+        let global_inputs = GlobalInputs {
             tenancy: self.tenancy.clone(),
             own,
             policies: self.policies.version(),
             security: self.security.clone(),
-            judges: self.judging.version,
+            validator_version: self.validation.version,
             keys,
             layout: self.overlays.layout(&loaded),
         };
@@ -336,59 +339,59 @@ impl Loader {
             links: bases.links.into_values().collect(),
             directories: bases.directories,
             pinned,
-            terms,
+            global_inputs,
         })
     }
 
-    /// Finds the digests of the files that objects name; a file that is there and cannot be used is
-    /// a fault.
+    /// Finds the digests of referenced files. A file that exists but is unusable is an error.
     fn pin(
         &mut self,
         source: &dyn ManifestSource,
-        loaded: &mut Loaded,
+        loaded: &mut LoadedCommit,
     ) -> Result<BTreeMap<String, Digest>, SourceError> {
-        if loaded.objects.iter().all(|it| it.needs.is_empty()) {
+        if loaded.objects.iter().all(|it| it.file_refs.is_empty()) {
             return Ok(BTreeMap::new());
         }
-        let mut files = ReferencedFiles::default();
+        let mut files = ReferenceReader::default();
         files.read(source, loaded, &self.digests)?;
-        if loaded.expand_directories(|need| files.directory(source, need)) {
+        if loaded.expand_directories(|file_ref| files.directory(source, file_ref)) {
             files.read(source, loaded, &self.digests)?;
         }
-        self.is_unsure |= files.is_unsure;
-        let (known, pinned, refused) = (files.known, files.pinned, files.refused);
+        self.has_transient_error |= files.has_transient_error;
+        let (known, pinned, refused) = (files.known, files.pinned, files.unusable);
         let mut faults = Vec::new();
         for object in loaded.objects.iter() {
-            let is_there = |path: &str| pinned.contains_key(path);
-            for (fault, may_pass) in
-                check_secrets(object, is_there, source, &*self.judging.validator)
+            let exists = |path: &str| pinned.contains_key(path);
+            for (fault, is_transient) in
+                check_secrets(object, exists, source, &*self.validation.validator)
             {
-                self.is_unsure |= may_pass;
+                self.has_transient_error |= is_transient;
                 faults.push(fault);
             }
-            for need in &object.needs {
-                let is_found = need.paths.iter().any(|path| pinned.contains_key(path));
-                let error = need
+            for file_ref in &object.file_refs {
+                let is_found = file_ref.paths.iter().any(|path| pinned.contains_key(path));
+                let error = file_ref
                     .paths
                     .iter()
                     .find_map(|path| refused.get(path.as_str()));
                 if let (false, Some(error)) = (is_found, error) {
-                    faults.push(fault_at(
+                    faults.push(diagnostic_at(
                         object,
-                        &need.pointer,
+                        &file_ref.pointer,
                         Code::MissingFile,
                         error.to_string(),
-                        cure(error).to_owned(),
+                        hint_for(error).to_owned(),
                     ));
                 }
             }
         }
-        // Those of shelved files are kept too, and with them some that nobody names any more.
-        if self.digests.len() > 4 * (known.len() + self.shelf.needed()) + 256 {
+        // The map also keeps the digests of cached files, so stale ones accumulate until it is
+        // cleared.
+        if self.digests.len() > 4 * (known.len() + self.file_cache.reference_count()) + 256 {
             self.digests.clear();
         }
         self.digests.extend(known);
-        loaded.refuse(faults);
+        loaded.reject(faults);
         Ok(pinned)
     }
 }
@@ -400,21 +403,21 @@ pub(crate) fn manifest(file: &TreeFile) -> ManifestFile {
     }
 }
 
-fn of_own_kinds(loaded: &Loaded, kinds: &Kinds) -> Vec<(ObjectKey, Spec)> {
+fn built_in_objects(loaded: &LoadedCommit, kinds: &Kinds) -> Vec<(ObjectKey, Spec)> {
     let objects = loaded.objects.iter().map(|it| &it.desired);
-    // Only other Routes depend on a Route, and those are never shelved.
+    // Only other Routes depend on a Route, and those are never cached.
     let own =
         objects.filter(|it| it.key.kind != ROUTE && kinds.framework_of(&it.key.kind).is_none());
     own.map(|it| (it.key.clone(), it.spec.clone())).collect()
 }
 
-/// Reads and checks one manifest; with the error, where its source does not give its bytes.
+/// Reads and checks one manifest. Also returns the read error, if any.
 fn check(
     source: &dyn ManifestSource,
     listing: &Listing,
     file: &ManifestFile,
     checker: Checker<'_>,
-) -> (Outcome, Option<SourceError>) {
+) -> (FileOutcome, Option<SourceError>) {
     let read = listing.file(&file.path).map(|found| source.read(found));
     let (message, hint, error) = match read {
         Some(Ok(bytes)) => return (checker.check(file, Ok(&bytes)), None),
@@ -428,7 +431,7 @@ fn check(
             None,
         ),
     };
-    let unreadable = Unreadable { message, hint };
+    let unreadable = UnreadableFile { message, hint };
     (checker.check(file, Err(unreadable)), error)
 }
 
@@ -441,16 +444,16 @@ impl std::fmt::Debug for Loader {
     }
 }
 
-impl Desired {
-    /// Everything that is wrong, ordered by file and place.
+impl DesiredState {
+    /// All errors, sorted by file and position.
     pub fn errors(&self) -> Vec<Fault> {
         let faults = self.loaded.faults.iter().chain(&self.components);
-        tidy(faults.cloned().collect())
+        sort_and_truncate(faults.cloned().collect())
     }
 }
 
-/// What to do about a file that a manifest names and that cannot be used.
-fn cure(error: &SourceError) -> &'static str {
+/// The hint for an unusable referenced file.
+fn hint_for(error: &SourceError) -> &'static str {
     match error {
         SourceError::TooLarge { .. } => {
             "make it smaller: strip a component with `wasm-tools strip`, split the file, or have \
@@ -461,15 +464,15 @@ fn cure(error: &SourceError) -> &'static str {
     }
 }
 
-/// Something that stands where a manifest could stand and cannot be read as one.
-pub(crate) fn tree_fault(fault: &TreeFault) -> Fault {
+/// The diagnostic for a tree entry that could be a manifest but cannot be read as one.
+pub(crate) fn listing_diagnostic(fault: &TreeError) -> Fault {
     let (line, column) = fault.cause.position();
     Fault {
         line,
         column,
-        ..Fault::of_file(
+        ..Fault::for_file(
             match fault.is_linked_directory() {
-                true => Code::Unlikely,
+                true => Code::SuspiciousValue,
                 false => Code::UnreadableFile,
             },
             &*fault.path,

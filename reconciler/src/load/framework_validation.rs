@@ -1,4 +1,4 @@
-//! What frameworks say of objects: asked once for each version of one, on all processors.
+//! Validates objects with their frameworks, in parallel and once per version of an object.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,42 +9,42 @@ use kelson_model::object::{DesiredObject, ObjectKey};
 use kelson_model::source::Fault;
 use kelson_model::spec::Spec;
 use kelson_reconciler_core::manifest::{
-    FRAMEWORK, Kinds, Loaded, LoadedObject, Objects, fault_at, rejected,
+    FRAMEWORK, Kinds, LoadedCommit, LoadedObject, Objects, diagnostic_at, rejected,
 };
 
-use super::parallel::side_by_side;
+use super::parallel::parallel_map;
 use super::validator::{Problem, Validator};
 
-/// The largest object, as JSON.
+/// Maximum size of an object, as JSON.
 pub const MAX_OBJECT_BYTES: usize = DesiredObject::MAX_BYTES;
 
 #[derive(Debug)]
 struct Verdict {
     object: Arc<LoadedObject>,
     problems: Vec<Problem>,
-    /// What is wrong with its size, whoever judges it.
+    /// Size errors, which are independent of the framework.
     faults: Vec<Fault>,
 }
 
-/// Asks frameworks, and remembers what they have said.
-pub(crate) struct Judging {
+/// Runs framework validation and caches the results.
+pub(crate) struct FrameworkValidation {
     pub(crate) validator: Arc<dyn Validator>,
-    /// The kinds for which what is remembered stands, each with the component that has said it.
-    judges: BTreeMap<String, Option<Digest>>,
+    /// The kinds whose cached results are valid, each with the component that produced them.
+    components: BTreeMap<String, Option<Digest>>,
     kinds: Option<Kinds>,
-    /// What was judged the last time, in the order of its keys.
+    /// The results of the last run, sorted by key.
     verdicts: Vec<Verdict>,
-    /// Objects against which nothing was said.
+    /// The objects that passed validation.
     pub(crate) passed: Objects,
-    /// Grows whenever something is forgotten.
+    /// Increases whenever results are invalidated.
     pub(crate) version: u64,
 }
 
-impl Judging {
+impl FrameworkValidation {
     pub(crate) fn new(validator: Arc<dyn Validator>) -> Self {
         Self {
             validator,
-            judges: BTreeMap::new(),
+            components: BTreeMap::new(),
             kinds: None,
             verdicts: Vec::new(),
             passed: Objects::default(),
@@ -52,35 +52,37 @@ impl Judging {
         }
     }
 
-    /// Forgets what was said of some kinds, told by their name and their component.
-    pub(crate) fn forget(&mut self, is_void: impl Fn(&str, Option<&Digest>) -> bool) {
-        let count = self.judges.len();
-        self.judges.retain(|kind, by| !is_void(kind, by.as_ref()));
-        if self.judges.len() == count {
+    /// Invalidates the results of the kinds selected by name and component.
+    pub(crate) fn invalidate(&mut self, is_stale: impl Fn(&str, Option<&Digest>) -> bool) {
+        let count = self.components.len();
+        self.components
+            .retain(|kind, by| !is_stale(kind, by.as_ref()));
+        if self.components.len() == count {
             return;
         }
         self.version += 1;
-        let stands = |it: &LoadedObject| self.judges.contains_key(&it.desired.key.kind);
-        self.verdicts.retain(|verdict| stands(&verdict.object));
-        self.passed.retain(stands);
+        let is_current = |it: &LoadedObject| self.components.contains_key(&it.desired.key.kind);
+        self.verdicts.retain(|verdict| is_current(&verdict.object));
+        self.passed.retain(is_current);
     }
 
-    /// Goes by these kinds from now on, and by the components that judge them now.
-    pub(crate) fn go_by(&mut self, kinds: &Kinds) {
+    /// Switches to these kinds and their current components, invalidating stale results.
+    pub(crate) fn set_kinds(&mut self, kinds: &Kinds) {
         let before = self.kinds.replace(kinds.clone());
         let is_same = |kind: &str| before.as_ref().is_some_and(|it| it.is_same(kinds, kind));
-        let judge = |kind: &str| (kind.to_owned(), self.validator.component(kind));
-        let judges: BTreeMap<String, Option<Digest>> = kinds.names().map(judge).collect();
-        self.forget(|kind, by| {
-            judges.get(kind).map(Option::as_ref) != Some(by) || by.is_none() && !is_same(kind)
+        let component_of = |kind: &str| (kind.to_owned(), self.validator.component(kind));
+        let components: BTreeMap<String, Option<Digest>> =
+            kinds.names().map(component_of).collect();
+        self.invalidate(|kind, by| {
+            components.get(kind).map(Option::as_ref) != Some(by) || by.is_none() && !is_same(kind)
         });
-        self.judges = judges;
+        self.components = components;
     }
 
-    /// Refuses what frameworks do not take. What one says is no last word where another component
-    /// is to take its place.
-    pub(crate) fn judge(&mut self, loaded: &mut Loaded, kinds: &Kinds) {
-        self.ask(&loaded.objects);
+    /// Rejects the objects that their frameworks do not accept. If a framework's component is about
+    /// to be replaced, its objects are deferred instead.
+    pub(crate) fn validate(&mut self, loaded: &mut LoadedCommit, kinds: &Kinds) {
+        self.update_verdicts(&loaded.objects);
         let mut faults = Vec::new();
         let mut waiting: BTreeMap<&str, BTreeMap<ObjectKey, String>> = BTreeMap::new();
         for verdict in &self.verdicts {
@@ -99,15 +101,15 @@ impl Judging {
         for (framework, objects) in &waiting {
             loaded.defer(framework, objects);
         }
-        loaded.refuse(faults);
+        loaded.reject(faults);
     }
 
-    /// Finds the verdicts about those of these objects that have not passed before.
-    fn ask(&mut self, objects: &Objects) {
+    /// Validates the objects that have not passed before.
+    fn update_verdicts(&mut self, objects: &Objects) {
         let is_same = |one: &Arc<LoadedObject>, other: &Arc<LoadedObject>| {
             Arc::ptr_eq(one, other) || one.desired == other.desired
         };
-        // Both are in the order of their keys: nothing has to be searched for.
+        // Both are sorted by key, so a merge replaces lookups.
         let mut before = std::mem::take(&mut self.verdicts).into_iter().peekable();
         let mut open = Vec::new();
         for object in objects.iter() {
@@ -119,7 +121,7 @@ impl Judging {
             }
         }
         let validator = &*self.validator;
-        self.verdicts = side_by_side(&open, |(object, known)| {
+        self.verdicts = parallel_map(&open, |(object, known)| {
             let DesiredObject { key, spec, .. } = &object.desired;
             let problems = match known {
                 Some(known) => known.clone(),
@@ -137,7 +139,8 @@ impl Judging {
 
 fn oversized(object: &LoadedObject) -> Vec<Fault> {
     let key = &object.desired.key;
-    let fault = |message, hint: &str| fault_at(object, "", Code::TooBig, message, hint.to_owned());
+    let fault =
+        |message, hint: &str| diagnostic_at(object, "", Code::TooBig, message, hint.to_owned());
     let (size, depth) = (object.desired.size(), object.desired.spec.depth());
     let mut faults = Vec::new();
     if size > MAX_OBJECT_BYTES {
@@ -147,9 +150,9 @@ fn oversized(object: &LoadedObject) -> Vec<Fault> {
         ));
     }
     if depth > Spec::MAX_DEPTH {
-        let most = Spec::MAX_DEPTH;
+        let max = Spec::MAX_DEPTH;
         faults.push(fault(
-            format!("{key} is nested {depth} deep with its defaults; the limit is {most}"),
+            format!("{key} is nested {depth} deep with its defaults; the limit is {max}"),
             "reduce the nesting",
         ));
     }

@@ -1,23 +1,23 @@
-//! The same work on many things, on all processors.
+//! Maps a function over a slice in parallel, on all CPUs.
 
 use std::sync::{Mutex, PoisonError};
 
-/// How many things a thread takes at a time; for fewer, another thread is not worth its start.
-const PART: usize = 16;
+/// The number of items that a thread takes at a time. Fewer do not justify starting a thread.
+const CHUNK_SIZE: usize = 16;
 
-/// Does `work` on each of `items`; the results come in their order.
-pub(crate) fn side_by_side<T: Sync, R: Send>(items: &[T], work: impl Fn(&T) -> R + Sync) -> Vec<R> {
-    let count = items.len().div_ceil(PART);
+/// Applies `work` to each item and returns the results in order.
+pub(crate) fn parallel_map<T: Sync, R: Send>(items: &[T], work: impl Fn(&T) -> R + Sync) -> Vec<R> {
+    let count = items.len().div_ceil(CHUNK_SIZE);
     let threads = match count {
         0 | 1 => count,
-        _ => std::thread::available_parallelism().map_or(1, |most| count.min(most.get())),
+        _ => std::thread::available_parallelism().map_or(1, |cpus| count.min(cpus.get())),
     };
-    let parts = Mutex::new(items.chunks(PART).enumerate());
+    let parts = Mutex::new(items.chunks(CHUNK_SIZE).enumerate());
     let take = || parts.lock().unwrap_or_else(PoisonError::into_inner).next();
     let run = || {
         let mut done = Vec::new();
-        while let Some((place, part)) = take() {
-            done.push((place, part.iter().map(&work).collect::<Vec<R>>()));
+        while let Some((index, part)) = take() {
+            done.push((index, part.iter().map(&work).collect::<Vec<R>>()));
         }
         done
     };
@@ -32,7 +32,7 @@ pub(crate) fn side_by_side<T: Sync, R: Send>(items: &[T], work: impl Fn(&T) -> R
         }
         done
     });
-    done.sort_unstable_by_key(|(place, _)| *place);
+    done.sort_unstable_by_key(|(index, _)| *index);
     done.into_iter().flat_map(|(_, results)| results).collect()
 }
 
@@ -41,11 +41,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_thing_has_its_result_at_its_place_however_many_there_are() {
-        for count in [0, 1, PART, PART + 1, 1_000] {
+    fn results_keep_their_order_for_any_length() {
+        for count in [0, 1, CHUNK_SIZE, CHUNK_SIZE + 1, 1_000] {
             let items: Vec<usize> = (0..count).collect();
             let doubled: Vec<usize> = items.iter().map(|item| item * 2).collect();
-            assert_eq!(side_by_side(&items, |item| item * 2), doubled);
+            assert_eq!(parallel_map(&items, |item| item * 2), doubled);
         }
     }
 }

@@ -3,33 +3,33 @@
 use std::collections::BTreeMap;
 
 use kelson_model::id::Digest;
-use kelson_reconciler_core::manifest::{BlobNeed, Directory, Loaded};
+use kelson_reconciler_core::manifest::{Directory, FileReference, LoadedCommit};
 
 use crate::source::{BlobId, ManifestSource, SourceError};
 
-/// Most files and subdirectories that are listed of one directory.
+/// Maximum number of files and subdirectories listed per directory.
 const MAX_ENTRIES: usize = 4000;
 
-/// What one load has found.
+/// The referenced files found during one load.
 #[derive(Default)]
-pub(super) struct ReferencedFiles {
+pub(super) struct ReferenceReader {
     /// Digests by content.
     pub(super) known: BTreeMap<BlobId, Digest>,
     /// Digests by path.
     pub(super) pinned: BTreeMap<String, Digest>,
     /// Paths that exist and are not usable files.
-    pub(super) refused: BTreeMap<String, SourceError>,
+    pub(super) unusable: BTreeMap<String, SourceError>,
     /// Whether an error may be transient.
-    pub(super) is_unsure: bool,
+    pub(super) has_transient_error: bool,
     directories: BTreeMap<String, Directory>,
 }
 
-impl ReferencedFiles {
+impl ReferenceReader {
     /// Finds the missing digests, and reads only contents that are not `cached`.
     pub(super) fn read(
         &mut self,
         source: &dyn ManifestSource,
-        loaded: &Loaded,
+        loaded: &LoadedCommit,
         cached: &BTreeMap<BlobId, Digest>,
     ) -> Result<(), SourceError> {
         let paths = loaded.needed_paths().into_iter();
@@ -49,8 +49,8 @@ impl ReferencedFiles {
                 Err(error @ SourceError::Gone { .. }) => return Err(error),
                 Err(SourceError::NoSuchPath { .. }) => {}
                 Err(error) => {
-                    self.is_unsure |= error.may_pass();
-                    self.refused.insert(path.to_owned(), error);
+                    self.has_transient_error |= error.is_transient();
+                    self.unusable.insert(path.to_owned(), error);
                 }
             }
         }
@@ -61,13 +61,13 @@ impl ReferencedFiles {
     pub(super) fn directory(
         &mut self,
         source: &dyn ManifestSource,
-        need: &BlobNeed,
+        file_ref: &FileReference,
     ) -> Option<Directory> {
-        if need.paths.iter().any(|it| self.pinned.contains_key(it)) {
+        if file_ref.paths.iter().any(|it| self.pinned.contains_key(it)) {
             return None;
         }
-        let path = need.paths.iter().find(|path| {
-            let error = self.refused.get(*path);
+        let path = file_ref.paths.iter().find(|path| {
+            let error = self.unusable.get(*path);
             matches!(error, Some(SourceError::NotAFile { found, .. }) if *found == "a folder")
         })?;
         let directory = self.directories.entry(path.clone()).or_insert_with(|| {
@@ -76,7 +76,7 @@ impl ReferencedFiles {
                 Ok(Some(files)) => Ok(files.iter().filter_map(relative).collect()),
                 Ok(None) => Err(format!("it has more than {MAX_ENTRIES} entries")),
                 Err(error) => {
-                    self.is_unsure |= error.may_pass();
+                    self.has_transient_error |= error.is_transient();
                     Err(error.to_string())
                 }
             };

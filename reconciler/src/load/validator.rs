@@ -1,72 +1,73 @@
-//! What a framework says about a specification beyond its schema.
+//! The interface through which frameworks validate specifications beyond their schemas.
 
 use kelson_model::id::Digest;
 use kelson_model::object::ObjectKey;
 use kelson_model::secret::{KeyView, SecretName};
 use kelson_model::spec::Spec;
 
-/// Something that a framework does not accept.
+/// A validation error from a framework.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problem {
     /// A JSON pointer into the specification.
     pub pointer: String,
-    /// What is wrong and what to do.
+    /// The error and its fix.
     pub message: String,
 }
 
 /// Why a secret cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Unusable {
-    /// In words.
+pub struct UnusableSecret {
+    /// The error message.
     pub why: String,
-    /// Whether the same file may be good later.
-    pub may_pass: bool,
+    /// Whether the same file may become usable later.
+    pub is_transient: bool,
 }
 
-/// What a framework is to hold a specification against: the `newest`, where that is another, is as
-/// git has it, and its scheduler has taken it or declares no generation good. Against one that it
-/// has not taken the way back would be refused, and what is set by hand may go without a commit.
-pub fn before<'a>(
+/// The previous specification against which a framework validates a change. It is `newest`, if that
+/// differs, has no manual changes, and its scheduler has declared it good or declares no generation
+/// good. Comparing with one that is not good would reject the rollback, and a manual change can
+/// disappear without a commit.
+pub fn change_baseline<'a>(
     spec: &Spec,
     newest: &'a Spec,
-    is_by_hand: bool,
+    is_manual: bool,
     generation: u64,
     good: u64,
 ) -> Option<&'a Spec> {
-    (newest != spec && !is_by_hand && (good == 0 || good == generation)).then_some(newest)
+    (newest != spec && !is_manual && (good == 0 || good == generation)).then_some(newest)
 }
 
-/// Asks the framework that handles an object about its specification. The wiring puts the sandbox
-/// of schedulers here.
+/// Validates a specification with the object's framework. The host process implements it with the
+/// scheduler sandbox.
 ///
-/// *Assumes*: pure, but for what is [`before`] it: a verdict is kept until the object has another
-/// version, or has gone. It may take some time, and is called where blocking is allowed.
+/// *Assumes*: pure apart from the [`change_baseline`], since a result is cached until the object
+/// changes or is deleted. It may be slow, and is called where blocking is allowed.
 pub trait Validator: Send + Sync + 'static {
-    /// Checks the normalised specification of one object; no problem, or no framework that could be
-    /// asked: empty.
+    /// Validates an object's normalized specification. Empty if it is valid or no framework is
+    /// available.
     fn validate(&self, key: &ObjectKey, spec: &Spec) -> Vec<Problem>;
 
-    /// The component that judges objects of a kind, where its verdict stands for as long as it is
-    /// the same one; `None`: for as long as the kind is the same.
+    /// The component that validates a kind. Results are cached while it is unchanged or, with
+    /// `None`, while the kind is unchanged.
     fn component(&self, _kind: &str) -> Option<Digest> {
         None
     }
 
-    /// The keys that secrets are opened with: what was said of a secret stands as long as they do.
+    /// The keys that decrypt secrets. Secret checks are cached while they are unchanged.
     fn keys(&self) -> Vec<KeyView> {
         Vec::new()
     }
 
-    /// Checks the file of a secret; where there are no keys, its form alone.
+    /// Checks the file of a secret. Without keys, only its format is checked.
     ///
     /// # Errors
-    /// No task could be given its value.
-    fn check_secret(&self, _secret: &SecretName, file: &[u8]) -> Result<(), Unusable> {
-        let unusable = |error: kelson_trust::SecretError| Unusable {
+    /// Its value could not be delivered to a task.
+    fn check_secret(&self, _secret: &SecretName, file: &[u8]) -> Result<(), UnusableSecret> {
+        let unusable = |error: kelson_trust::SecretError| UnusableSecret {
             why: error.to_string(),
-            may_pass: false,
+            is_transient: false,
         };
-        kelson_trust::kept_in(file).map(drop).map_err(unusable)
+        kelson_trust::storage_of(file).map(drop).map_err(unusable)
     }
 }
 

@@ -1,4 +1,4 @@
-//! A receiver that is a program.
+//! Delivers a notification by running a command.
 
 use std::path::Path;
 use std::process::Stdio;
@@ -9,19 +9,19 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::process::{Child, Command};
 use tokio::time::timeout;
 
-use super::undelivered::Undelivered::{self, Away, Unfit};
+use super::delivery_error::DeliveryError::{self, Permanent, Transient};
 
-/// All of its environment.
+/// The command's only environment variable.
 const PATH: &str = "/usr/local/bin:/usr/bin:/bin";
-/// The exit code that asks for another try, `EX_TEMPFAIL` of sendmail.
+/// The exit code that requests a retry: sendmail's `EX_TEMPFAIL`.
 const TRY_AGAIN: i32 = 75;
 
-/// Kills a program and all that it has started, unless it has ended.
-struct Running(Child);
+/// Kills the command's process group on drop, unless the command has exited.
+struct ProcessGuard(Child);
 
-impl Drop for Running {
+impl Drop for ProcessGuard {
     fn drop(&mut self) {
-        // It has an id until it was waited for, and so long nobody else can have that.
+        // The child has an ID until it is reaped, and until then the ID cannot be reused.
         let id = self.0.id().and_then(|id| i32::try_from(id).ok());
         if let Some(group) = id.and_then(Pid::from_raw) {
             let _ = kill_process_group(group, Signal::KILL);
@@ -29,12 +29,13 @@ impl Drop for Running {
     }
 }
 
-/// Runs it in its folder, with a line on stdin. What it prints may hold secrets, and is not kept.
+/// Runs the command in its directory, with one JSON line on stdin. Its output may contain secrets
+/// and is discarded.
 pub(super) async fn run(
     program: &Path,
     json: String,
-    patience: Duration,
-) -> Result<(), Undelivered> {
+    time_limit: Duration,
+) -> Result<(), DeliveryError> {
     let started = Command::new(program)
         .current_dir(program.parent().unwrap_or(program))
         .env_clear()
@@ -44,23 +45,25 @@ pub(super) async fn run(
         .stderr(Stdio::null())
         .process_group(0)
         .spawn();
-    let unstarted = |error| Away(format!("its command cannot be started: {error}"));
-    let mut running = Running(started.map_err(unstarted)?);
+    let spawn_error = |error| Transient(format!("its command cannot be started: {error}"));
+    let mut running = ProcessGuard(started.map_err(spawn_error)?);
     let stdin = running.0.stdin.take();
-    let ending = async {
+    let exit = async {
         if let Some(mut stdin) = stdin {
-            // It need not read.
+            // The command is not required to read its input.
             let _ = stdin.write_all((json + "\n").as_bytes()).await;
         }
         running.0.wait().await
     };
-    match timeout(patience, ending).await {
+    match timeout(time_limit, exit).await {
         Ok(Ok(status)) if status.success() => Ok(()),
         Ok(Ok(status)) if status.code() == Some(TRY_AGAIN) => {
-            Err(Away("its command requested a retry".to_owned()))
+            Err(Transient("its command requested a retry".to_owned()))
         }
-        Ok(Ok(status)) => Err(Unfit(format!("its command failed with {status}"))),
-        Ok(Err(error)) => Err(Unfit(format!("cannot wait for its command: {error}"))),
-        Err(_) => Err(Unfit(format!("its command was killed after {patience:?}"))),
+        Ok(Ok(status)) => Err(Permanent(format!("its command failed with {status}"))),
+        Ok(Err(error)) => Err(Permanent(format!("cannot wait for its command: {error}"))),
+        Err(_) => Err(Permanent(format!(
+            "its command was killed after {time_limit:?}"
+        ))),
     }
 }

@@ -1,4 +1,4 @@
-//! The one comment that a pipeline has in a merge request.
+//! Creates or updates a pipeline's single comment on a merge request.
 
 use std::time::Duration;
 
@@ -7,48 +7,48 @@ use kelson_trust::Fetcher;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::forge::{Dialect, Forge, Session, id_at, says};
-use super::undelivered::Undelivered::{self, Unfit};
+use super::delivery_error::DeliveryError::{self, Permanent};
+use super::forge::{Forge, ForgeKind, Session, has_value, id_at};
 
-/// How long one request may take.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// The timeout of one request.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// The longest rate limit that a pipeline waits for, once.
 const MAX_WAIT: Duration = Duration::from_secs(60);
-/// Comments of one page.
-const PAGE: usize = 100;
-/// Pages that are looked through; behind them a comment is made anew.
-const PAGES: usize = 30;
-/// The user that the workflows of Gitea write as.
+/// Comments per page.
+const PAGE_SIZE: usize = 100;
+/// Maximum number of pages searched. If the comment is not in them, a new one is created.
+const MAX_PAGES: usize = 30;
+/// The user ID of Gitea's workflows.
 const GITEA_ACTIONS: i64 = -2;
 
-/// What was done.
+/// Whether a comment was created or updated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Posted {
     /// There was no such comment.
     Created,
-    /// It says this now.
+    /// An existing comment was replaced.
     Updated,
 }
 
 impl Forge {
-    /// Puts a comment into a merge request, in place of the one that has the same marker and is
-    /// the token's own. That of somebody else is never taken for it: they could rewrite it later.
+    /// Posts a comment to a merge request, replacing the token's own comment with the same marker.
+    /// Another user's comment is never reused, because they could edit it later.
     ///
     /// # Errors
-    /// The comment begins with no marker, or the forge does not take it.
+    /// The comment does not start with a marker, or the forge rejects it.
     pub async fn comment(
         &self,
         fetcher: &Fetcher,
         request: u64,
         comment: &str,
-    ) -> Result<Posted, Undelivered> {
+    ) -> Result<Posted, DeliveryError> {
         let posted = self.upsert(fetcher, request, comment).await;
-        match posted.as_ref().err().and_then(Undelivered::rate_limit) {
+        match posted.as_ref().err().and_then(DeliveryError::rate_limit) {
             None => posted,
             Some(wait) if wait > MAX_WAIT => {
                 let why = format!("its rate limit resets in {} s", wait.as_secs());
-                Err(Undelivered::Away(why))
+                Err(DeliveryError::Transient(why))
             }
             Some(wait) => {
                 tracing::warn!(?wait, "waiting for the forge's rate limit to reset");
@@ -63,65 +63,66 @@ impl Forge {
         fetcher: &Fetcher,
         request: u64,
         comment: &str,
-    ) -> Result<Posted, Undelivered> {
-        let unmarked = || Unfit("its first line is not a `<!-- kelson … -->` marker".to_owned());
+    ) -> Result<Posted, DeliveryError> {
+        let unmarked =
+            || Permanent("its first line is not a `<!-- kelson … -->` marker".to_owned());
         let marker = marker_of(comment).ok_or_else(unmarked)?;
         let session = Session {
             forge: self,
             fetcher,
-            patience: PATIENCE,
+            timeout: REQUEST_TIMEOUT,
         };
-        let all = match self.dialect {
-            Dialect::Github | Dialect::Gitea => format!("issues/{request}/comments"),
-            Dialect::Gitlab => format!("merge_requests/{request}/notes"),
+        let all = match self.kind {
+            ForgeKind::Github | ForgeKind::Gitea => format!("issues/{request}/comments"),
+            ForgeKind::Gitlab => format!("merge_requests/{request}/notes"),
         };
-        let (method, path, posted) = match (session.find(&all, marker).await?, self.dialect) {
+        let (method, path, posted) = match (session.find(&all, marker).await?, self.kind) {
             (None, _) => ("POST", all, Posted::Created),
-            (Some(id), Dialect::Gitlab) => ("PUT", format!("{all}/{id}"), Posted::Updated),
-            (Some(id), Dialect::Github | Dialect::Gitea) => {
+            (Some(id), ForgeKind::Gitlab) => ("PUT", format!("{all}/{id}"), Posted::Updated),
+            (Some(id), ForgeKind::Github | ForgeKind::Gitea) => {
                 ("PATCH", format!("issues/comments/{id}"), Posted::Updated)
             }
         };
         let body = json!({"body": comment});
-        session.ask(method, &path, Some(body)).await?;
+        session.request(method, &path, Some(body)).await?;
         Ok(posted)
     }
 }
 
 impl Session<'_> {
-    async fn find(self, all: &str, marker: &str) -> Result<Option<i64>, Undelivered> {
-        let (dialect, own) = (self.forge.dialect, self.user().await?);
+    async fn find(self, all: &str, marker: &str) -> Result<Option<i64>, DeliveryError> {
+        let (dialect, own) = (self.forge.kind, self.user().await?);
         let is_own = |comment: &Value| match dialect {
-            Dialect::Github if own.is_none() => says(comment, "/user/type", "Bot"),
-            Dialect::Github | Dialect::Gitea => {
+            ForgeKind::Github if own.is_none() => has_value(comment, "/user/type", "Bot"),
+            ForgeKind::Github | ForgeKind::Gitea => {
                 id_at(comment, "/user/id") == Ok(own.unwrap_or(GITEA_ACTIONS))
             }
-            Dialect::Gitlab => own.is_some_and(|own| id_at(comment, "/author/id") == Ok(own)),
+            ForgeKind::Gitlab => own.is_some_and(|own| id_at(comment, "/author/id") == Ok(own)),
         };
-        let is_it = |comment: &&Value| {
+        let is_match = |comment: &&Value| {
             let body = comment.get("body").and_then(Value::as_str);
             body.and_then(marker_of) == Some(marker) && is_own(comment)
         };
-        for page in 1..=PAGES {
-            let path = format!("{all}?per_page={PAGE}&page={page}");
-            let comments = self.ask("GET", &path, None).await?;
+        for page in 1..=MAX_PAGES {
+            let path = format!("{all}?per_page={PAGE_SIZE}&page={page}");
+            let comments = self.request("GET", &path, None).await?;
             let comments = comments.as_array().map_or(&[][..], Vec::as_slice);
-            if let Some(comment) = comments.iter().find(is_it) {
+            if let Some(comment) = comments.iter().find(is_match) {
                 return id_at(comment, "/id").map(Some);
             }
-            // Gitea gives all at once.
-            if comments.len() < PAGE || dialect == Dialect::Gitea {
+            // Gitea does not paginate comments.
+            if comments.len() < PAGE_SIZE || dialect == ForgeKind::Gitea {
                 break;
             }
         }
         Ok(None)
     }
 
-    /// Whose the token is; `None`: a workflow's, which may not ask that.
-    async fn user(self) -> Result<Option<i64>, Undelivered> {
+    /// The token's user, or `None` for a workflow token, which may not query it.
+    async fn user(self) -> Result<Option<i64>, DeliveryError> {
         let url = format!("{}/user", self.forge.api);
-        let has_workflows = self.forge.dialect != Dialect::Gitlab;
-        match self.ask_at("GET", &url, None).await {
+        let has_workflows = self.forge.kind != ForgeKind::Gitlab;
+        match self.request_url("GET", &url, None).await {
             Ok(user) => id_at(&user, "/id").map(Some),
             Err(why) if why.rate_limit().is_some() => Err(why),
             Err(why) if has_workflows && matches!(why.status(), Some(401 | 403)) => Ok(None),

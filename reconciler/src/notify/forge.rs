@@ -1,7 +1,7 @@
-//! A repository on GitHub, GitLab or Gitea: the statuses of its commits, and its deployments.
+//! Reports commit statuses and deployments to GitHub, GitLab or Gitea.
 //!
-//! Nothing is remembered here: what the forge has is asked, so that another leader goes on where
-//! this one has ended.
+//! This module is stateless and queries the forge instead, so a new leader continues where the
+//! previous one stopped.
 
 use std::str::FromStr;
 use std::time::Duration;
@@ -9,70 +9,70 @@ use std::time::Duration;
 use kelson_model::history::{Happening, Outcome};
 use kelson_model::id::Revision;
 use kelson_reconciler_core::template::fill;
-use kelson_trust::{Call, Fetcher, Secret};
+use kelson_trust::{Fetcher, OutboundRequest, Secret};
 use serde_json::{Value, json};
 
-use super::undelivered::Undelivered::{self, Away, Unfit};
+use super::delivery_error::DeliveryError::{self, Permanent, Transient};
 
-/// Most bytes of an answer: a page of long comments.
-const MAX_ANSWER: usize = 32 << 20;
-/// Most characters that GitHub takes beside a status.
+/// Maximum size of a response, enough for a page of long comments.
+const MAX_RESPONSE_BYTES: usize = 32 << 20;
+/// GitHub's limit on a status description, in characters.
 const MAX_DESCRIPTION: usize = 140;
 
-/// Whose API a forge speaks.
+/// The API that a forge implements.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Dialect {
+pub enum ForgeKind {
     /// `github`.
     Github,
     /// `gitlab`.
     Gitlab,
-    /// `gitea`, which Forgejo speaks too.
+    /// `gitea`, which also covers Forgejo.
     Gitea,
 }
 
-impl FromStr for Dialect {
-    type Err = Undelivered;
+impl FromStr for ForgeKind {
+    type Err = DeliveryError;
 
-    fn from_str(word: &str) -> Result<Self, Undelivered> {
-        match word {
+    fn from_str(value: &str) -> Result<Self, DeliveryError> {
+        match value {
             "github" => Ok(Self::Github),
             "gitlab" => Ok(Self::Gitlab),
             "gitea" => Ok(Self::Gitea),
-            _ => Err(Unfit("expected github, gitlab or gitea".to_owned())),
+            _ => Err(Permanent("expected github, gitlab or gitea".to_owned())),
         }
     }
 }
 
-/// One repository of a forge, and the token that it is spoken to with.
+/// A repository on a forge, with its API token.
 #[derive(Debug, Clone)]
 pub struct Forge {
-    pub(super) dialect: Dialect,
+    pub(super) kind: ForgeKind,
     /// The root of the API.
     pub(super) api: String,
-    /// The address of the repository in it.
+    /// The repository's API URL.
     pub(super) repository: String,
     token: Secret,
 }
 
-/// Under which names deployments are recorded.
+/// The names under which deployments are recorded.
 pub(super) struct Deployments {
-    /// A template.
+    /// A template for the environment's name.
     pub(super) environment: String,
-    /// GitLab records none without.
+    /// GitLab requires a branch for each deployment.
     pub(super) branch: String,
 }
 
-/// A forge, and the way to it.
+/// A forge and the HTTP client for it.
 #[derive(Clone, Copy)]
 pub(super) struct Session<'a> {
     pub(super) forge: &'a Forge,
     pub(super) fetcher: &'a Fetcher,
-    /// For each request.
-    pub(super) patience: Duration,
+    /// The timeout of each request.
+    pub(super) timeout: Duration,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum State {
+enum CommitState {
     Pending,
     Success,
     Failure,
@@ -80,17 +80,17 @@ enum State {
 
 impl Forge {
     /// `api` is the root, `https://api.github.com`; `repository` is `owner/name`.
-    pub fn new(dialect: Dialect, api: &str, repository: &str, token: Secret) -> Self {
+    pub fn new(kind: ForgeKind, api: &str, repository: &str, token: Secret) -> Self {
         let api = api.trim_end_matches('/').to_owned();
-        let repository = match dialect {
-            Dialect::Gitlab => format!("{api}/projects/{}", encoded(repository)),
-            Dialect::Github | Dialect::Gitea => {
-                let parts: Vec<String> = repository.split('/').map(encoded).collect();
+        let repository = match kind {
+            ForgeKind::Gitlab => format!("{api}/projects/{}", percent_encode(repository)),
+            ForgeKind::Github | ForgeKind::Gitea => {
+                let parts: Vec<String> = repository.split('/').map(percent_encode).collect();
                 format!("{api}/repos/{}", parts.join("/"))
             }
         };
         Self {
-            dialect,
+            kind,
             api,
             repository,
             token,
@@ -99,53 +99,54 @@ impl Forge {
 }
 
 impl Session<'_> {
-    /// Asks something of the repository.
-    pub(super) async fn ask(
+    /// Sends a request to a path below the repository's URL.
+    pub(super) async fn request(
         self,
         method: &'static str,
         path: &str,
         body: Option<Value>,
-    ) -> Result<Value, Undelivered> {
+    ) -> Result<Value, DeliveryError> {
         let url = format!("{}/{path}", self.forge.repository);
-        self.ask_at(method, &url, body).await
+        self.request_url(method, &url, body).await
     }
 
-    pub(super) async fn ask_at(
+    pub(super) async fn request_url(
         self,
         method: &'static str,
         url: &str,
         body: Option<Value>,
-    ) -> Result<Value, Undelivered> {
-        let scheme = match self.forge.dialect {
-            Dialect::Github | Dialect::Gitlab => "Bearer",
-            Dialect::Gitea => "token",
+    ) -> Result<Value, DeliveryError> {
+        let scheme = match self.forge.kind {
+            ForgeKind::Github | ForgeKind::Gitlab => "Bearer",
+            ForgeKind::Gitea => "token",
         };
-        let proof = Secret::new(format!("{scheme} {}", self.forge.token.expose()));
-        let call = Call {
+        let authorization = Secret::new(format!("{scheme} {}", self.forge.token.expose()));
+        let call = OutboundRequest {
             method,
             url,
-            headers: &[("authorization", proof.expose())],
+            headers: &[("authorization", authorization.expose())],
             body: body.map(|body| body.to_string()),
-            patience: self.patience,
-            most: MAX_ANSWER,
+            time_limit: self.timeout,
+            max_bytes: MAX_RESPONSE_BYTES,
         };
-        let body = Undelivered::unless_taken(self.fetcher.call(call).await?)?;
-        serde_json::from_slice(&body).map_err(|_| Away("its response is not JSON".to_owned()))
+        let body = DeliveryError::check_response(self.fetcher.call(call).await?)?;
+        serde_json::from_slice(&body).map_err(|_| Transient("its response is not JSON".to_owned()))
     }
 
-    /// Says at a commit what has become of it; of what is not about a commit, nothing.
+    /// Reports an event as a commit status and deployment. Events that are not about a commit are
+    /// ignored.
     pub(super) async fn report(
         self,
-        happening: &Happening,
+        event: &Happening,
         text: &str,
         deployments: Option<&Deployments>,
-    ) -> Result<(), Undelivered> {
-        let (state, is_deployed) = match happening.outcome {
-            Outcome::Held => (State::Pending, false),
-            Outcome::Refused => (State::Failure, false),
-            Outcome::Applied => (State::Pending, true),
-            Outcome::Healthy => (State::Success, true),
-            Outcome::Degraded => (State::Failure, true),
+    ) -> Result<(), DeliveryError> {
+        let (state, is_deployed) = match event.outcome {
+            Outcome::Held => (CommitState::Pending, false),
+            Outcome::Refused => (CommitState::Failure, false),
+            Outcome::Applied => (CommitState::Pending, true),
+            Outcome::Healthy => (CommitState::Success, true),
+            Outcome::Degraded => (CommitState::Failure, true),
             Outcome::Confirmed
             | Outcome::Restored
             | Outcome::Edited
@@ -155,24 +156,28 @@ impl Session<'_> {
                 return Ok(());
             }
         };
-        let Some(commit) = &happening.revision else {
+        let Some(commit) = &event.revision else {
             return Ok(());
         };
-        // GitHub refuses characters of four bytes here.
+        // GitHub rejects four-byte characters in a description.
         let text = text.chars().filter(|c| c.len_utf8() < 4);
         let text: String = text.take(MAX_DESCRIPTION).collect();
-        self.status(commit, &happening.source, state, &text).await?;
+        self.status(commit, &event.source, state, &text).await?;
         let Some(deployments) = deployments.filter(|_| is_deployed) else {
             return Ok(());
         };
-        let place = fill(&deployments.environment, happening, |value| value).map_err(Unfit)?;
-        match self.forge.dialect {
-            Dialect::Github => self.deployed_github(commit, &place, state, &text).await,
-            Dialect::Gitlab => {
-                let branch = &deployments.branch;
-                self.deployed_gitlab(commit, &place, state, branch).await
+        let target = fill(&deployments.environment, event, |value| value).map_err(Permanent)?;
+        match self.forge.kind {
+            ForgeKind::Github => {
+                self.record_github_deployment(commit, &target, state, &text)
+                    .await
             }
-            Dialect::Gitea => Ok(()),
+            ForgeKind::Gitlab => {
+                let branch = &deployments.branch;
+                self.record_gitlab_deployment(commit, &target, state, branch)
+                    .await
+            }
+            ForgeKind::Gitea => Ok(()),
         }
     }
 
@@ -183,17 +188,19 @@ impl Session<'_> {
         commit: &Revision,
         cause: &Happening,
         deployments: Option<&Deployments>,
-    ) -> Result<(), Undelivered> {
+    ) -> Result<(), DeliveryError> {
         self.post_status(commit, &cause.source, "canceled", "superseded")
             .await?;
         let Some(deployments) = deployments else {
             return Ok(());
         };
-        let environment = fill(&deployments.environment, cause, |it| it).map_err(Unfit)?;
+        let environment = fill(&deployments.environment, cause, |it| it).map_err(Permanent)?;
         let newest = self.newest_on_gitlab(&environment).await?;
-        if says(&newest, "/0/sha", commit.as_str()) && says(&newest, "/0/status", "running") {
+        if has_value(&newest, "/0/sha", commit.as_str())
+            && has_value(&newest, "/0/status", "running")
+        {
             let path = format!("deployments/{}", id_at(&newest, "/0/id")?);
-            self.ask("PUT", &path, Some(json!({"status": "canceled"})))
+            self.request("PUT", &path, Some(json!({"status": "canceled"})))
                 .await?;
         }
         Ok(())
@@ -203,123 +210,129 @@ impl Session<'_> {
         self,
         commit: &Revision,
         source: &str,
-        state: State,
+        state: CommitState,
         text: &str,
-    ) -> Result<(), Undelivered> {
-        let is_gitlab = self.forge.dialect == Dialect::Gitlab;
-        let word = match state {
-            State::Pending => "pending",
-            State::Success => "success",
-            State::Failure if is_gitlab => "failed",
-            State::Failure => "failure",
+    ) -> Result<(), DeliveryError> {
+        let is_gitlab = self.forge.kind == ForgeKind::Gitlab;
+        let value = match state {
+            CommitState::Pending => "pending",
+            CommitState::Success => "success",
+            CommitState::Failure if is_gitlab => "failed",
+            CommitState::Failure => "failure",
         };
-        self.post_status(commit, source, word, text).await
+        self.post_status(commit, source, value, text).await
     }
 
     async fn post_status(
         self,
         commit: &Revision,
         source: &str,
-        word: &str,
+        value: &str,
         text: &str,
-    ) -> Result<(), Undelivered> {
+    ) -> Result<(), DeliveryError> {
         let name = format!("kelson/{source}");
-        let body = json!({"state": word, "context": name, "description": text});
+        let body = json!({"state": value, "context": name, "description": text});
         let path = format!("statuses/{commit}");
-        let Err(why) = self.ask("POST", &path, Some(body)).await else {
+        let Err(why) = self.request("POST", &path, Some(body)).await else {
             return Ok(());
         };
-        if self.forge.dialect != Dialect::Gitlab || why.status() != Some(400) {
+        if self.forge.kind != ForgeKind::Gitlab || why.status() != Some(400) {
             return Err(why);
         }
-        // GitLab refuses a state that the commit has already.
-        let name = encoded(&name);
+        // GitLab rejects a state that the commit already has.
+        let name = percent_encode(&name);
         let path = format!("repository/commits/{commit}/statuses?name={name}");
-        let has = self.ask("GET", &path, None).await?;
-        says(&has, "/0/status", word).then_some(()).ok_or(why)
+        let has = self.request("GET", &path, None).await?;
+        has_value(&has, "/0/status", value).then_some(()).ok_or(why)
     }
 
-    async fn deployed_github(
+    async fn record_github_deployment(
         self,
         commit: &Revision,
         environment: &str,
-        state: State,
+        state: CommitState,
         text: &str,
-    ) -> Result<(), Undelivered> {
+    ) -> Result<(), DeliveryError> {
         let path = format!(
             "deployments?per_page=1&environment={}",
-            encoded(environment)
+            percent_encode(environment)
         );
-        let newest = self.ask("GET", &path, None).await?;
-        let id = if says(&newest, "/0/sha", commit.as_str()) {
+        let newest = self.request("GET", &path, None).await?;
+        let id = if has_value(&newest, "/0/sha", commit.as_str()) {
             id_at(&newest, "/0/id")?
         } else {
-            // It records what has happened: nothing is to be merged first, or waited for.
+            // This only records a deployment, so disable auto-merge and required checks.
             let body = json!({"ref": commit, "environment": environment,
                 "auto_merge": false, "required_contexts": []});
-            id_at(&self.ask("POST", "deployments", Some(body)).await?, "/id")?
+            id_at(
+                &self.request("POST", "deployments", Some(body)).await?,
+                "/id",
+            )?
         };
-        let word = match state {
-            State::Pending => "in_progress",
-            State::Success => "success",
-            State::Failure => "failure",
+        let value = match state {
+            CommitState::Pending => "in_progress",
+            CommitState::Success => "success",
+            CommitState::Failure => "failure",
         };
         let path = format!("deployments/{id}/statuses");
-        let body = json!({"state": word, "description": text});
-        self.ask("POST", &path, Some(body)).await.map(drop)
+        let body = json!({"state": value, "description": text});
+        self.request("POST", &path, Some(body)).await.map(drop)
     }
 
-    async fn newest_on_gitlab(self, environment: &str) -> Result<Value, Undelivered> {
-        let name = encoded(environment);
+    async fn newest_on_gitlab(self, environment: &str) -> Result<Value, DeliveryError> {
+        let name = percent_encode(environment);
         let path = format!("deployments?per_page=1&order_by=id&sort=desc&environment={name}");
-        self.ask("GET", &path, None).await
+        self.request("GET", &path, None).await
     }
 
-    async fn deployed_gitlab(
+    async fn record_gitlab_deployment(
         self,
         commit: &Revision,
         environment: &str,
-        state: State,
+        state: CommitState,
         branch: &str,
-    ) -> Result<(), Undelivered> {
-        let word = match state {
-            State::Pending => "running",
-            State::Success => "success",
-            State::Failure => "failed",
+    ) -> Result<(), DeliveryError> {
+        let value = match state {
+            CommitState::Pending => "running",
+            CommitState::Success => "success",
+            CommitState::Failure => "failed",
         };
         let newest = self.newest_on_gitlab(environment).await?;
-        let is =
-            |word| says(&newest, "/0/sha", commit.as_str()) && says(&newest, "/0/status", word);
-        if is(word) {
+        let is = |value| {
+            has_value(&newest, "/0/sha", commit.as_str()) && has_value(&newest, "/0/status", value)
+        };
+        if is(value) {
             return Ok(());
         }
         if is("running") {
             let path = format!("deployments/{}", id_at(&newest, "/0/id")?);
-            let body = json!({"status": word});
-            return self.ask("PUT", &path, Some(body)).await.map(drop);
+            let body = json!({"status": value});
+            return self.request("PUT", &path, Some(body)).await.map(drop);
         }
-        // One that has ended stays as it is.
+        // A finished deployment is not modified, so create a new one.
         let body = json!({"environment": environment, "sha": commit, "ref": branch,
-            "tag": false, "status": word});
-        self.ask("POST", "deployments", Some(body)).await.map(drop)
+            "tag": false, "status": value});
+        self.request("POST", "deployments", Some(body))
+            .await
+            .map(drop)
     }
 }
 
-/// Whether an answer has this word at a JSON pointer.
-pub(super) fn says(answer: &Value, pointer: &str, word: &str) -> bool {
-    answer.pointer(pointer).and_then(Value::as_str) == Some(word)
+/// Whether a response has this string at a JSON pointer.
+pub(super) fn has_value(answer: &Value, pointer: &str, value: &str) -> bool {
+    answer.pointer(pointer).and_then(Value::as_str) == Some(value)
 }
 
-pub(super) fn id_at(answer: &Value, pointer: &str) -> Result<i64, Undelivered> {
+pub(super) fn id_at(answer: &Value, pointer: &str) -> Result<i64, DeliveryError> {
     let id = answer.pointer(pointer).and_then(Value::as_i64);
-    id.ok_or_else(|| Unfit("its response has no id".to_owned()))
+    id.ok_or_else(|| Permanent("its response has no id".to_owned()))
 }
 
-/// A text as one part of an address.
-fn encoded(text: &str) -> String {
-    let encoded = |byte: u8| match byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
+/// Percent-encodes a URL component.
+fn percent_encode(text: &str) -> String {
+    let percent_encode = |byte: u8| match byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
         true => char::from(byte).to_string(),
         false => format!("%{byte:02X}"),
     };
-    text.bytes().map(encoded).collect()
+    text.bytes().map(percent_encode).collect()
 }

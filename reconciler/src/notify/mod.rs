@@ -1,22 +1,22 @@
-//! Telling those outside the cluster what has happened: webhooks, commands and forges.
+//! Sends notifications about revisions to webhooks, commands and forges.
 //!
-//! Git names a receiver and no more. Where it is, its secret, and which sources may use it lie in
-//! a folder of the member, so that a commit can neither run a command nor send a secret elsewhere.
+//! Git only names a receiver. Its address, its secret and the sources that may use it are in a
+//! directory on the member, so a commit can neither run a command nor redirect a secret.
 //!
-//! Read `notifier.rs` first (queues and retries), then `receiver.rs` (the folder). `webhook.rs`,
-//! `command.rs` and `forge.rs` are the ways out; `comment.rs` puts a plan into a merge request, for
-//! the command line.
+//! Read `notifier.rs` first (queues and retries), then `receiver.rs` (the directory). `webhook.rs`,
+//! `command.rs` and `forge.rs` are the transports. `comment.rs` posts a plan to a merge request,
+//! for the CLI.
 
 mod command;
 mod comment;
+mod delivery_error;
 mod forge;
 mod notifier;
 mod pending;
 mod receiver;
-mod undelivered;
 mod webhook;
 
 pub use comment::Posted;
-pub use forge::{Dialect, Forge};
-pub use notifier::{Notifier, Pace, Telling};
-pub use undelivered::Undelivered;
+pub use delivery_error::DeliveryError;
+pub use forge::{Forge, ForgeKind};
+pub use notifier::{DeliveryHandle, DeliveryLimits, Notifier};

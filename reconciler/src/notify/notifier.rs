@@ -1,12 +1,15 @@
-//! Who is told when: a queue for each receiver, and retries.
+//! Queues notifications per receiver and delivers them with retries.
 //!
-//! *Flow:* [`Notifier::tell`] puts a notice into an inbox. One task takes it from there, asks the
-//! receiver's folder whether the source may use it, and hands it to that receiver's own task, which
-//! delivers one notice after the other. *Guarantees:* telling never waits; a receiver hears things
-//! in the order in which they were told, and delays no other; a source that may not use a receiver
-//! takes no place in its queue; what is given up is logged. *Caveats:* queues are in memory, and go
-//! with the notifier, so that the next one has to be told again what had not settled; then, and
-//! where an answer is lost, a receiver hears the same twice.
+//! *Flow:* [`Notifier::notify`] puts a notification in an inbox. A dispatcher task checks in the
+//! receiver's directory that the source may use it, and passes it to that receiver's worker, which
+//! delivers one at a time.
+//!
+//! *Guarantees:* notifying never blocks. Each receiver gets its notifications in order and delays
+//! no other. An unauthorized source takes no space in a receiver's queue. Every dropped
+//! notification is logged.
+//!
+//! *Caveats:* the queues are in memory, so the next notifier must be given the unsettled events
+//! again. Then, or when a response is lost, a receiver gets a duplicate.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -16,87 +19,90 @@ use std::time::Duration;
 use kelson_model::declared::Recipient;
 use kelson_model::history::Happening;
 use kelson_model::id::Revision;
-use kelson_model::text::cut;
+use kelson_model::text::truncate;
 use kelson_reconciler_core::template::{DEFAULT, fill};
 use kelson_trust::Fetcher;
 use tokio::sync::{OnceCell, mpsc};
 use tokio::task::{AbortHandle, JoinSet, spawn_blocking};
 use tokio::time::{Instant, sleep};
 
-use super::forge::{Dialect, Session};
+use super::delivery_error::DeliveryError::{self, Permanent, Transient};
+use super::forge::{ForgeKind, Session};
 use super::pending::{Audience, Pending, Update};
-use super::receiver::{Folder, Receiver};
-use super::undelivered::Undelivered::{self, Away, Unfit};
+use super::receiver::{Receiver, ReceiverDirectory};
 use super::{command, webhook};
 
-/// Notices that wait to be handed to their receivers.
-const INBOX: usize = 4_096;
-/// Recipients of one happening.
+/// Maximum number of notifications that wait for dispatch.
+const INBOX_CAPACITY: usize = 4_096;
+/// Maximum number of recipients per event.
 const MAX_RECIPIENTS: usize = 32;
 /// The longest rate limit that is waited for. GitHub's resets hourly.
 const MAX_RATE_LIMIT: Duration = Duration::from_mins(65);
-/// Beside a commit, its source and its id need no saying.
-const OF_A_FORGE: &str = "${outcome}: ${message}";
+/// The default template for forges, where the source and the commit are already shown.
+const FORGE_TEMPLATE: &str = "${outcome}: ${message}";
 
-/// How hard it is tried to deliver.
+/// The timeouts, retries and queue size of deliveries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Pace {
+pub struct DeliveryLimits {
     /// How long one request, or a command, may take.
-    pub patience: Duration,
-    /// How often a notice is tried.
-    pub tries: u32,
-    /// The pause after the first try; each is twice the one before.
-    pub pause: Duration,
-    /// At which age a notice is tried no more.
+    pub timeout: Duration,
+    /// Maximum number of attempts per notification.
+    pub max_attempts: u32,
+    /// The delay after the first attempt. It doubles after each.
+    pub backoff: Duration,
+    /// The age after which a notification is no longer retried.
     pub lifetime: Duration,
-    /// How many notices wait for one receiver; more are dropped.
+    /// The queue capacity per receiver. Further notifications are dropped.
     pub queue: usize,
 }
 
-impl Default for Pace {
+impl Default for DeliveryLimits {
     fn default() -> Self {
         Self {
-            patience: Duration::from_secs(10),
-            tries: 8,
-            pause: Duration::from_secs(1),
+            timeout: Duration::from_secs(10),
+            max_attempts: 8,
+            backoff: Duration::from_secs(1),
             lifetime: Duration::from_mins(15),
             queue: 256,
         }
     }
 }
 
-/// Tells receivers what has happened. When it is dropped its tasks end, and its commands.
+/// Sends events to receivers. Dropping it stops its tasks and commands.
 #[derive(Debug)]
 pub struct Notifier {
     credentials: PathBuf,
-    inbox: mpsc::Sender<Notice>,
-    sorting: AbortHandle,
+    inbox: mpsc::Sender<QueuedNotification>,
+    dispatcher: AbortHandle,
     pending: Mutex<Pending>,
 }
 
 impl Notifier {
-    /// One whose receivers are the folders in `credentials`. It is made inside a runtime of tokio.
+    /// Creates a notifier whose receivers are the directories in `credentials`. Requires a tokio
+    /// runtime.
     pub fn new(credentials: PathBuf) -> Self {
-        Self::with_pace(credentials, Pace::default())
+        Self::with_limits(credentials, DeliveryLimits::default())
     }
 
-    /// The same, with other limits.
-    pub fn with_pace(credentials: PathBuf, pace: Pace) -> Self {
-        let (inbox, notices) = mpsc::channel(INBOX);
-        let sorting = tokio::spawn(run_sorting(credentials.clone(), pace, notices)).abort_handle();
+    /// Like [`new`](Self::new), with custom limits.
+    pub fn with_limits(credentials: PathBuf, limits: DeliveryLimits) -> Self {
+        let (inbox, notifications) = mpsc::channel(INBOX_CAPACITY);
+        let dispatcher =
+            tokio::spawn(run_dispatcher(credentials.clone(), limits, notifications)).abort_handle();
         Self {
             credentials,
             inbox,
-            sorting,
+            dispatcher,
             pending: Mutex::default(),
         }
     }
 
-    /// The recipients of a source that no manifest declares: each receiver whose folder names it
-    /// in full hears everything.
+    /// The recipients of a source without a manifest: each receiver that lists it by its exact name
+    /// gets all events.
     pub async fn recipients_of(&self, source: &str) -> Vec<Recipient> {
         let (credentials, source) = (self.credentials.clone(), source.to_owned());
-        let names = spawn_blocking(move || Folder::naming(&credentials, &source)).await;
+        let names =
+            spawn_blocking(move || ReceiverDirectory::listing_source(&credentials, &source)).await;
         let recipient = |to| Recipient {
             to,
             ..Recipient::default()
@@ -106,8 +112,8 @@ impl Notifier {
     }
 
     /// Replays an event that an earlier leader has delivered, to learn which commits are pending.
-    pub fn replay(&self, recipients: &[Recipient], happening: &Happening) {
-        self.record(recipients, happening);
+    pub fn replay(&self, recipients: &[Recipient], event: &Happening) {
+        self.record(recipients, event);
     }
 
     /// Cancels the held commits that are no longer the tip of their source. No event reports a
@@ -119,104 +125,105 @@ impl Notifier {
         }
     }
 
-    fn record(&self, recipients: &[Recipient], happening: &Happening) -> Vec<Update> {
+    fn record(&self, recipients: &[Recipient], event: &Happening) -> Vec<Update> {
         let mut pending = self.pending.lock().unwrap_or_else(PoisonError::into_inner);
-        pending.record(recipients, happening)
+        pending.record(recipients, event)
     }
 
-    /// Tells those of the recipients who want to hear of this outcome. It never waits or fails.
-    /// `None`: nobody wants to.
-    pub fn tell(&self, recipients: &[Recipient], happening: &Happening) -> Option<Telling> {
-        self.send(self.record(recipients, happening), happening)
+    /// Notifies the recipients that subscribe to this outcome. Never blocks or fails. Returns
+    /// `None` if there are none.
+    pub fn notify(&self, recipients: &[Recipient], event: &Happening) -> Option<DeliveryHandle> {
+        self.send(self.record(recipients, event), event)
     }
 
-    fn send(&self, updates: Vec<Update>, happening: &Happening) -> Option<Telling> {
+    fn send(&self, updates: Vec<Update>, event: &Happening) -> Option<DeliveryHandle> {
         let mut shared = None;
-        let (under_way, telling) = mpsc::unbounded_channel();
+        let (failures, failure_receiver) = mpsc::unbounded_channel();
         for (at, update) in updates.into_iter().enumerate() {
-            let notice = Notice {
+            let notification = QueuedNotification {
                 recipient: update.recipient,
                 audience: update.audience,
-                happening: Arc::clone(shared.get_or_insert_with(|| Arc::new(happening.clone()))),
+                event: Arc::clone(shared.get_or_insert_with(|| Arc::new(event.clone()))),
                 superseded: update.superseded,
-                told: Instant::now(),
+                queued_at: Instant::now(),
                 is_settled: false,
-                under_way: under_way.clone(),
+                failures: failures.clone(),
             };
             if at == MAX_RECIPIENTS {
-                notice.give_up("its source exceeds the limit on recipients");
+                notification.discard("its source exceeds the limit on recipients");
                 break;
             }
-            notice.join(&self.inbox);
+            notification.enqueue(&self.inbox);
         }
-        shared.is_some().then_some(Telling(telling))
+        shared.is_some().then_some(DeliveryHandle(failure_receiver))
     }
 }
 
-/// The notices of one happening, on their way.
+/// Tracks the deliveries of one event.
 #[derive(Debug)]
-pub struct Telling(mpsc::UnboundedReceiver<String>);
+pub struct DeliveryHandle(mpsc::UnboundedReceiver<String>);
 
-impl Telling {
-    /// Waits until each has arrived, was given up, or has gone with the notifier. `on_drop` gets a
-    /// sentence about each that has not arrived.
+impl DeliveryHandle {
+    /// Waits until each notification is delivered or dropped, also by shutdown. `on_drop` receives
+    /// a message for each undelivered one.
     pub async fn settled(mut self, on_drop: impl Fn(String)) {
-        while let Some(sentence) = self.0.recv().await {
-            on_drop(sentence);
+        while let Some(message) = self.0.recv().await {
+            on_drop(message);
         }
     }
 }
 
 impl Drop for Notifier {
     fn drop(&mut self) {
-        self.sorting.abort();
+        self.dispatcher.abort();
     }
 }
 
-/// One happening for one receiver. However it goes without having arrived, that is logged.
+/// One event for one receiver. It is logged if it is dropped undelivered for any reason.
 #[derive(Debug)]
-struct Notice {
+struct QueuedNotification {
     recipient: Recipient,
     audience: Audience,
-    happening: Arc<Happening>,
+    event: Arc<Happening>,
     /// The pending commits that will get no result because of it.
     superseded: Vec<Revision>,
-    told: Instant,
-    /// Whether it has arrived, or it was said why not.
+    queued_at: Instant,
+    /// Whether it was delivered or its failure was logged.
     is_settled: bool,
-    /// Takes why it has not arrived. Its [`Telling`] waits until all of these are dropped.
-    under_way: mpsc::UnboundedSender<String>,
+    /// Receives the failure message. The [`DeliveryHandle`] waits until all these senders are
+    /// dropped.
+    failures: mpsc::UnboundedSender<String>,
 }
 
-impl Notice {
-    fn join(self, queue: &mpsc::Sender<Self>) {
+impl QueuedNotification {
+    fn enqueue(self, queue: &mpsc::Sender<Self>) {
         if let Err(refused) = queue.try_send(self) {
-            refused.into_inner().give_up("too many wait");
+            refused.into_inner().discard("too many wait");
         }
     }
 
-    fn give_up(mut self, why: &str) {
+    fn discard(mut self, why: &str) {
         self.log(why);
     }
 
     fn log(&mut self, why: &str) {
         self.is_settled = true;
-        let (to, source) = (cut(&self.recipient.to, 100), &self.happening.source);
-        let sentence = format!("a notification of {source} to {to} is dropped: {why}");
-        // Nobody has to wait for it.
-        drop(self.under_way.send(sentence));
+        let (to, source) = (truncate(&self.recipient.to, 100), &self.event.source);
+        let message = format!("a notification of {source} to {to} is dropped: {why}");
+        // The handle may have been dropped.
+        drop(self.failures.send(message));
         tracing::warn!(
-            receiver = cut(&self.recipient.to, 100),
-            source = self.happening.source,
-            number = self.happening.number,
-            outcome = self.happening.outcome.word(),
+            receiver = truncate(&self.recipient.to, 100),
+            source = self.event.source,
+            number = self.event.number,
+            outcome = self.event.outcome.as_str(),
             why,
             "a notification is dropped"
         );
     }
 }
 
-impl Drop for Notice {
+impl Drop for QueuedNotification {
     fn drop(&mut self) {
         if !self.is_settled {
             self.log("this member has stopped sending notifications");
@@ -224,118 +231,134 @@ impl Drop for Notice {
     }
 }
 
-async fn run_sorting(credentials: PathBuf, pace: Pace, mut inbox: mpsc::Receiver<Notice>) {
-    // As many as the member has folders, whatever git names.
-    let mut queues: BTreeMap<String, mpsc::Sender<Notice>> = BTreeMap::new();
-    let mut couriers = JoinSet::new();
+async fn run_dispatcher(
+    credentials: PathBuf,
+    limits: DeliveryLimits,
+    mut inbox: mpsc::Receiver<QueuedNotification>,
+) {
+    // Bounded by the member's receiver directories, whatever names git contains.
+    let mut queues: BTreeMap<String, mpsc::Sender<QueuedNotification>> = BTreeMap::new();
+    let mut workers = JoinSet::new();
     let fetcher = Arc::new(OnceCell::new());
-    while let Some(notice) = inbox.recv().await {
-        let name = notice.recipient.to.clone();
-        let (named, happening) = (Folder::named(&credentials, &name), notice.happening.clone());
-        let admitted = reading(move || {
-            let folder = named?;
-            folder.admit(&happening.source).map(|()| folder)
+    while let Some(notification) = inbox.recv().await {
+        let name = notification.recipient.to.clone();
+        let (named, event) = (
+            ReceiverDirectory::named(&credentials, &name),
+            notification.event.clone(),
+        );
+        let admitted = run_blocking(move || {
+            let directory = named?;
+            directory.admit(&event.source).map(|()| directory)
         });
         match admitted.await {
-            Err(why) => notice.give_up(&why.to_string()),
-            Ok(folder) => notice.join(queues.entry(name).or_insert_with(|| {
-                let (queue, notices) = mpsc::channel(pace.queue.max(1));
-                let courier = Courier {
-                    folder,
-                    pace,
+            Err(why) => notification.discard(&why.to_string()),
+            Ok(directory) => notification.enqueue(queues.entry(name).or_insert_with(|| {
+                let (queue, notifications) = mpsc::channel(limits.queue.max(1));
+                let worker = DeliveryWorker {
+                    directory,
+                    limits,
                     fetcher: Arc::clone(&fetcher),
                     limited_until: None,
                 };
-                couriers.spawn(courier.run(notices));
+                workers.spawn(worker.run(notifications));
                 queue
             })),
         }
     }
 }
 
-/// Does what reads files, beside the threads of the runtime.
-async fn reading<T: Send + 'static>(
-    read: impl FnOnce() -> Result<T, Undelivered> + Send + 'static,
-) -> Result<T, Undelivered> {
+/// Runs file I/O on a blocking thread.
+async fn run_blocking<T: Send + 'static>(
+    read: impl FnOnce() -> Result<T, DeliveryError> + Send + 'static,
+) -> Result<T, DeliveryError> {
     let read = spawn_blocking(read).await;
-    read.map_err(|error| Away(error.to_string()))?
+    read.map_err(|error| Transient(error.to_string()))?
 }
 
 /// Delivers to one receiver.
-struct Courier {
-    folder: Folder,
-    pace: Pace,
-    /// Made when it is first needed: most members never read the CAs of their machine.
+struct DeliveryWorker {
+    directory: ReceiverDirectory,
+    limits: DeliveryLimits,
+    /// Created lazily, because most members never need the host's CA certificates.
     fetcher: Arc<OnceCell<Fetcher>>,
-    /// The end of the last rate limit. The age of older notices counts from there.
+    /// The end of the last rate limit. The age of older notifications counts from there.
     limited_until: Option<Instant>,
 }
 
-impl Courier {
-    async fn run(mut self, mut notices: mpsc::Receiver<Notice>) {
-        while let Some(mut notice) = notices.recv().await {
-            for commit in std::mem::take(&mut notice.superseded) {
-                if let Err(why) = self.insist(&notice, Some(&commit)).await {
-                    let receiver = &notice.recipient.to;
+impl DeliveryWorker {
+    async fn run(mut self, mut notifications: mpsc::Receiver<QueuedNotification>) {
+        while let Some(mut notification) = notifications.recv().await {
+            for commit in std::mem::take(&mut notification.superseded) {
+                if let Err(why) = self
+                    .deliver_with_retries(&notification, Some(&commit))
+                    .await
+                {
+                    let receiver = &notification.recipient.to;
                     tracing::warn!(receiver, %commit, %why, "cannot report a superseded commit");
                 }
             }
-            match self.insist(&notice, None).await {
-                Ok(()) => notice.is_settled = true,
-                Err(why) => notice.give_up(&why.to_string()),
+            match self.deliver_with_retries(&notification, None).await {
+                Ok(()) => notification.is_settled = true,
+                Err(why) => notification.discard(&why.to_string()),
             }
         }
     }
 
-    fn time_left(&self, notice: &Notice) -> Duration {
-        let since = self.limited_until.unwrap_or(notice.told).max(notice.told);
-        let deadline = since + self.pace.lifetime;
+    fn time_left(&self, notification: &QueuedNotification) -> Duration {
+        let since = self
+            .limited_until
+            .unwrap_or(notification.queued_at)
+            .max(notification.queued_at);
+        let deadline = since + self.limits.lifetime;
         deadline.saturating_duration_since(Instant::now())
     }
 
-    /// Delivers a notice with retries, or cancels a commit that it supersedes.
-    async fn insist(
+    /// Delivers a notification with retries, or cancels a commit that it supersedes.
+    async fn deliver_with_retries(
         &mut self,
-        notice: &Notice,
+        notification: &QueuedNotification,
         superseded: Option<&Revision>,
-    ) -> Result<(), Undelivered> {
-        if self.time_left(notice).is_zero() {
-            return Err(Away("it was queued for too long".to_owned()));
+    ) -> Result<(), DeliveryError> {
+        if self.time_left(notification).is_zero() {
+            return Err(Transient("it was queued for too long".to_owned()));
         }
-        let (mut tried, mut pause) = (1, self.pace.pause);
-        while let Err(why) = self.deliver(notice, superseded).await {
+        let (mut attempts, mut backoff) = (1, self.limits.backoff);
+        while let Err(why) = self.deliver(notification, superseded).await {
             if let Some(reset) = why.rate_limit().filter(|reset| *reset <= MAX_RATE_LIMIT) {
                 self.limited_until = Some(Instant::now() + reset);
             }
-            let left = self.time_left(notice);
-            let wait = why.pause().map(|least| least.max(pause));
-            let Some(wait) = wait.filter(|wait| tried < self.pace.tries && *wait < left) else {
+            let left = self.time_left(notification);
+            let wait = why.retry_delay().map(|min| min.max(backoff));
+            let Some(wait) =
+                wait.filter(|wait| attempts < self.limits.max_attempts && *wait < left)
+            else {
                 return Err(why);
             };
-            let receiver = &notice.recipient.to;
+            let receiver = &notification.recipient.to;
             tracing::info!(receiver, %why, ?wait, "a notification failed; will retry");
             sleep(wait).await;
-            (tried, pause) = (tried + 1, pause.saturating_mul(2));
+            (attempts, backoff) = (attempts + 1, backoff.saturating_mul(2));
         }
         Ok(())
     }
 
-    /// One try. The folder is read anew, so that a secret is replaced without a restart.
+    /// Makes one attempt. The directory is read each time, so that secrets rotate without a
+    /// restart.
     async fn deliver(
         &self,
-        notice: &Notice,
+        notification: &QueuedNotification,
         superseded: Option<&Revision>,
-    ) -> Result<(), Undelivered> {
-        let (happening, patience) = (&*notice.happening, self.pace.patience);
+    ) -> Result<(), DeliveryError> {
+        let (event, timeout) = (&*notification.event, self.limits.timeout);
         let text = |default, escape: fn(String) -> String| {
-            let template = notice.recipient.template.as_deref();
-            fill(template.unwrap_or(default), happening, escape).map_err(Unfit)
+            let template = notification.recipient.template.as_deref();
+            fill(template.unwrap_or(default), event, escape).map_err(Permanent)
         };
-        let folder = self.folder.clone();
-        let receiver = reading(move || folder.receiver()).await?;
+        let directory = self.directory.clone();
+        let receiver = run_blocking(move || directory.receiver()).await?;
         let can_cancel =
-            matches!(&receiver, Receiver::Forge(it, _) if it.dialect == Dialect::Gitlab);
-        let is_wanted = match (superseded, notice.audience) {
+            matches!(&receiver, Receiver::Forge(it, _) if it.kind == ForgeKind::Gitlab);
+        let is_wanted = match (superseded, notification.audience) {
             (Some(_), _) | (None, Audience::Gitlab) => can_cancel,
             (None, Audience::Any) => true,
             (None, Audience::Nobody) => false,
@@ -345,32 +368,32 @@ impl Courier {
         }
         match receiver {
             Receiver::Webhook { url, key } => {
-                let body = webhook::json(&text(DEFAULT, webhook::escaped)?, happening)?;
-                webhook::post(self.fetcher().await?, &url, key.as_ref(), body, patience).await
+                let body = webhook::json(&text(DEFAULT, webhook::escaped)?, event)?;
+                webhook::post(self.fetcher().await?, &url, key.as_ref(), body, timeout).await
             }
             Receiver::Command(program) => {
-                let body = webhook::json(&text(DEFAULT, |value| value)?, happening)?;
-                command::run(&program, body, patience).await
+                let body = webhook::json(&text(DEFAULT, |value| value)?, event)?;
+                command::run(&program, body, timeout).await
             }
             Receiver::Forge(forge, deployments) => {
                 let session = Session {
                     forge: &forge,
                     fetcher: self.fetcher().await?,
-                    patience,
+                    timeout,
                 };
                 if let Some(commit) = superseded {
                     return session
-                        .cancel_on_gitlab(commit, happening, deployments.as_ref())
+                        .cancel_on_gitlab(commit, event, deployments.as_ref())
                         .await;
                 }
-                let text = text(OF_A_FORGE, |value| value)?;
-                session.report(happening, &text, deployments.as_ref()).await
+                let text = text(FORGE_TEMPLATE, |value| value)?;
+                session.report(event, &text, deployments.as_ref()).await
             }
         }
     }
 
-    async fn fetcher(&self) -> Result<&Fetcher, Undelivered> {
-        let make = || Fetcher::of_this_machine().map_err(|error| Away(error.to_string()));
-        self.fetcher.get_or_try_init(|| reading(make)).await
+    async fn fetcher(&self) -> Result<&Fetcher, DeliveryError> {
+        let make = || Fetcher::with_system_roots().map_err(|error| Transient(error.to_string()));
+        self.fetcher.get_or_try_init(|| run_blocking(make)).await
     }
 }

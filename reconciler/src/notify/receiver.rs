@@ -1,16 +1,16 @@
-//! A receiver: a folder of the member, with a file for each thing that is known of it.
+//! Reads a receiver's configuration: a directory on the member, with one file per setting.
 
 use std::io::{ErrorKind, Read as _};
 use std::path::{Path, PathBuf};
 
 use kelson_trust::Secret;
 
+use super::delivery_error::DeliveryError::{self, Permanent};
 use super::forge::{Deployments, Forge};
-use super::undelivered::Undelivered::{self, Unfit};
 
-/// Most bytes of a file.
+/// Maximum size of a file, in bytes.
 const MAX_FILE: u64 = 16 << 10;
-/// Most characters of a name.
+/// Maximum length of a receiver's name.
 const MAX_NAME: usize = 63;
 
 /// Where a notification goes.
@@ -20,28 +20,28 @@ pub(super) enum Receiver {
     Forge(Forge, Option<Deployments>),
 }
 
-/// The folder of a receiver. Its files are called as none of the credentials of git are, so that a
-/// Source which names it as its credentials finds nothing to send.
+/// A receiver's directory. Its file names differ from those of git credentials, so a Source that
+/// names it as its credentials finds nothing to send.
 #[derive(Debug, Clone)]
-pub(super) struct Folder(PathBuf);
+pub(super) struct ReceiverDirectory(PathBuf);
 
-impl Folder {
-    /// That of a name from git.
-    pub(super) fn named(credentials: &Path, name: &str) -> Result<Self, Undelivered> {
+impl ReceiverDirectory {
+    /// The directory for a receiver name from git, which is validated.
+    pub(super) fn named(credentials: &Path, name: &str) -> Result<Self, DeliveryError> {
         let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
         let is_name = name.starts_with(|c: char| c.is_ascii_alphanumeric())
             && name.len() <= MAX_NAME
             && name.chars().all(is_plain);
         match is_name {
             true => Ok(Self(credentials.join(name))),
-            false => Err(Unfit("invalid receiver name".to_owned())),
+            false => Err(Permanent("invalid receiver name".to_owned())),
         }
     }
 
-    /// The receivers that name a source in full, in order. Reads files.
-    pub(super) fn naming(credentials: &Path, source: &str) -> Vec<String> {
+    /// The sorted names of the receivers that list a source by its exact name. Blocks.
+    pub(super) fn listing_source(credentials: &Path, source: &str) -> Vec<String> {
         let names_it = |name: &String| {
-            let sources = Self::named(credentials, name).and_then(|it| it.needed("sources"));
+            let sources = Self::named(credentials, name).and_then(|it| it.required_file("sources"));
             sources.is_ok_and(|text| text.lines().any(|line| line.trim() == source))
         };
         let entries = std::fs::read_dir(credentials).into_iter().flatten();
@@ -51,20 +51,25 @@ impl Folder {
         names
     }
 
-    /// Checks that a source may use it. Reads files.
-    pub(super) fn admit(&self, source: &str) -> Result<(), Undelivered> {
+    /// Checks that a source may use this receiver. Blocks.
+    pub(super) fn admit(&self, source: &str) -> Result<(), DeliveryError> {
         let names = |line: &str| match line.strip_suffix('*') {
             Some(first) => source.starts_with(first),
             None => source == line,
         };
-        match self.needed("sources")?.lines().map(str::trim).any(names) {
+        match self
+            .required_file("sources")?
+            .lines()
+            .map(str::trim)
+            .any(names)
+        {
             true => Ok(()),
-            false => Err(self.unfit("sources", "does not name this source")),
+            false => Err(self.config_error("sources", "does not name this source")),
         }
     }
 
-    /// What it says now. Reads files.
-    pub(super) fn receiver(&self) -> Result<Receiver, Undelivered> {
+    /// Reads the current configuration. Blocks.
+    pub(super) fn receiver(&self) -> Result<Receiver, DeliveryError> {
         let command = self.0.join("command");
         match (
             self.file("endpoint")?,
@@ -77,21 +82,21 @@ impl Folder {
             }),
             (None, true, None) => std::path::absolute(command)
                 .map(Receiver::Command)
-                .map_err(|error| self.unfit("command", &error.to_string())),
-            (None, false, Some(dialect)) => self.forge(&dialect),
-            _ => Err(self.unfit(
+                .map_err(|error| self.config_error("command", &error.to_string())),
+            (None, false, Some(kind)) => self.forge(&kind),
+            _ => Err(self.config_error(
                 "",
                 "must contain exactly one of endpoint, command and forge",
             )),
         }
     }
 
-    fn forge(&self, dialect: &str) -> Result<Receiver, Undelivered> {
+    fn forge(&self, kind: &str) -> Result<Receiver, DeliveryError> {
         let forge = Forge::new(
-            dialect.parse()?,
-            &self.needed("api")?,
-            &self.needed("repository")?,
-            Secret::new(self.needed("api-token")?),
+            kind.parse()?,
+            &self.required_file("api")?,
+            &self.required_file("repository")?,
+            Secret::new(self.required_file("api-token")?),
         );
         let branch = self.file("branch")?.unwrap_or_else(|| "main".to_owned());
         let deployments = self.file("environment")?.map(|environment| Deployments {
@@ -101,33 +106,36 @@ impl Folder {
         Ok(Receiver::Forge(forge, deployments))
     }
 
-    fn needed(&self, name: &str) -> Result<String, Undelivered> {
+    fn required_file(&self, name: &str) -> Result<String, DeliveryError> {
         let text = self.file(name)?;
-        text.ok_or_else(|| self.unfit(name, "is not there"))
+        text.ok_or_else(|| self.config_error(name, "is not there"))
     }
 
-    fn file(&self, name: &str) -> Result<Option<String>, Undelivered> {
+    fn file(&self, name: &str) -> Result<Option<String>, DeliveryError> {
         let path = self.0.join(name);
-        let unread = |error: std::io::Error| self.unfit(name, &format!("cannot be read: {error}"));
+        let read_error =
+            |error: std::io::Error| self.config_error(name, &format!("cannot be read: {error}"));
         match std::fs::metadata(&path) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(unread(error)),
-            // Opening a pipe would wait for ever.
+            Err(error) => return Err(read_error(error)),
+            // Opening a named pipe would block forever.
             Ok(found) if !found.is_file() || found.len() > MAX_FILE => {
-                return Err(self.unfit(name, "is too large or not a regular file"));
+                return Err(self.config_error(name, "is too large or not a regular file"));
             }
             Ok(_) => {}
         }
         let mut text = String::new();
-        let mut file = std::fs::File::open(&path).map_err(unread)?.take(MAX_FILE);
-        file.read_to_string(&mut text).map_err(unread)?;
+        let mut file = std::fs::File::open(&path)
+            .map_err(read_error)?
+            .take(MAX_FILE);
+        file.read_to_string(&mut text).map_err(read_error)?;
         match text.trim() {
-            "" => Err(self.unfit(name, "is empty")),
+            "" => Err(self.config_error(name, "is empty")),
             text => Ok(Some(text.to_owned())),
         }
     }
 
-    fn unfit(&self, name: &str, why: &str) -> Undelivered {
-        Unfit(format!("{} {why}", self.0.join(name).display()))
+    fn config_error(&self, name: &str, why: &str) -> DeliveryError {
+        Permanent(format!("{} {why}", self.0.join(name).display()))
     }
 }

@@ -1,16 +1,16 @@
-//! A notification as JSON, and how it is posted.
+//! Serializes a notification as JSON and posts it to a webhook.
 
 use std::time::Duration;
 
 use kelson_model::history::Happening;
 use kelson_model::report::API_VERSION;
-use kelson_trust::{Call, Fetcher, Secret};
+use kelson_trust::{Fetcher, OutboundRequest, Secret};
 use serde::Serialize;
 
-use super::undelivered::Undelivered;
+use super::delivery_error::DeliveryError;
 
-/// Most bytes of an answer, of which nothing is read but its status.
-const MAX_ANSWER: usize = 1 << 20;
+/// Maximum size of a response. Only its status matters.
+const MAX_RESPONSE_BYTES: usize = 1 << 20;
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -21,43 +21,44 @@ struct Notification<'a> {
     happening: &'a Happening,
 }
 
-/// What webhooks and commands are given.
-pub(super) fn json(text: &str, happening: &Happening) -> Result<String, Undelivered> {
+/// The payload for webhooks and commands.
+pub(super) fn json(text: &str, happening: &Happening) -> Result<String, DeliveryError> {
     let notification = Notification {
         api_version: API_VERSION,
         kind: "Notification",
         text,
         happening,
     };
-    serde_json::to_string(&notification).map_err(|error| Undelivered::Unfit(error.to_string()))
+    serde_json::to_string(&notification)
+        .map_err(|error| DeliveryError::Permanent(error.to_string()))
 }
 
-/// A value in which Slack finds no link and no `<!channel>`.
+/// Escapes a value, so that Slack finds no link or `<!channel>` in it.
 pub(super) fn escaped(value: String) -> String {
     let value = value.replace('&', "&amp;");
     value.replace('<', "&lt;").replace('>', "&gt;")
 }
 
-/// Posts it. The time is signed with it, so that a receiver can refuse what is played again.
+/// Posts a payload. The signature covers the timestamp, so that a receiver can reject replays.
 pub(super) async fn post(
     fetcher: &Fetcher,
     url: &Secret,
     key: Option<&Secret>,
     body: String,
-    patience: Duration,
-) -> Result<(), Undelivered> {
+    timeout: Duration,
+) -> Result<(), DeliveryError> {
     let now = (crate::sync::event_loop::now().0 / 1000).to_string();
     let signed = [now.as_bytes(), b".", body.as_bytes()];
     let signature = key.map(|key| format!("sha256={}", key.mac_of(&signed).expose()));
     let mut headers = vec![("x-kelson-timestamp", now.as_str())];
     headers.extend(signature.as_deref().map(|it| ("x-kelson-signature", it)));
-    let call = Call {
+    let call = OutboundRequest {
         method: "POST",
         url: url.expose(),
         headers: &headers,
         body: Some(body),
-        patience,
-        most: MAX_ANSWER,
+        time_limit: timeout,
+        max_bytes: MAX_RESPONSE_BYTES,
     };
-    Undelivered::unless_taken(fetcher.call(call).await?).map(drop)
+    DeliveryError::check_response(fetcher.call(call).await?).map(drop)
 }

@@ -1,4 +1,4 @@
-//! A mirror of the kernel's rows, as much of them as plan and drift look at.
+//! A local copy of the kernel's rows, limited to what planning and drift detection read.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
@@ -14,16 +14,16 @@ use kelson_model::namespace::NAMESPACE;
 use kelson_model::object::{Health, Namespace, ObjectKey};
 use kelson_model::reason::KeptReason;
 use kelson_model::source::{Kept, SourceRecord};
-use kelson_model::task::is_ended_by_hand;
+use kelson_model::task::is_manually_stopped;
 use kelson_model::time::WallTime;
 use kelson_model::view::FrameworkRow;
 use kelson_reconciler_core::manifest::{Kinds, LiveRoutes, security_rules};
 use kelson_reconciler_core::observed::{Observed, ObservedObject, ObservedTask};
-use kelson_reconciler_core::plan::is_ours;
+use kelson_reconciler_core::plan::is_owned_by;
 
 use super::rows::{self, RowError};
 use crate::client::{Batch, Row, RowKind};
-use crate::load::desired::Reading;
+use crate::load::desired::LoadOptions;
 use crate::load::kinds;
 use crate::source::Limits;
 
@@ -36,27 +36,27 @@ pub const MIRRORED: [RowKind; 5] = [
     RowKind::Framework,
 ];
 
-/// What a batch has changed, as far as anybody here cares.
+/// The categories of state that a batch has changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Changes {
-    /// What a plan looks at: specifications, owners, sources.
+    /// Inputs of a plan: specifications, owners and sources.
     pub objects: bool,
-    /// What says which kinds there are.
+    /// Frameworks, which define the kinds.
     pub frameworks: bool,
-    /// Tasks that somebody ended, and what came after them; the ledger.
+    /// Externally stopped tasks, their replacements, and the drift ledger.
     pub drift: bool,
-    /// How an object does.
+    /// The health of an object.
     pub health: bool,
 }
 
 impl Changes {
-    /// Whether nothing has but how objects do.
+    /// Whether nothing except health has changed.
     pub fn is_none(self) -> bool {
         !(self.objects || self.frameworks || self.drift)
     }
 }
 
-/// How often there were [`Changes`] of each sort.
+/// A counter for each category of [`Changes`].
 #[derive(Debug, Clone, Copy, Default)]
 struct Counts {
     objects: u64,
@@ -86,49 +86,49 @@ impl Counts {
 /// The frameworks, by their row's key.
 pub(crate) type Frameworks = OrdMap<String, Arc<FrameworkRow>>;
 
-/// The kernel's rows as of [`index`](Self::index). A clone costs nothing.
+/// The kernel's rows as of [`index`](Self::index). Cloning is O(1).
 ///
-/// *Guarantees*: holds nothing of before a restart of the watch. While
-/// [`is_current`](Self::is_current) is false it is not the whole, and nothing may be decided by it.
+/// *Guarantees*: it holds no rows from before a watch restart. While
+/// [`is_current`](Self::is_current) is false it is incomplete, and no decision may be based on it.
 #[derive(Debug, Clone, Default)]
 pub struct Mirror {
-    /// How often its watch was begun again at a reader's wish.
-    watch: u64,
+    /// The number of watch restarts that readers have requested.
+    watch_generation: u64,
     index: Index,
     is_current: bool,
-    /// Whether it was the whole once, so that what comes now comes as it happens.
-    has_begun: bool,
+    /// Whether it has been complete once, so that further rows are live updates.
+    has_synced: bool,
     counts: Counts,
     objects: Observed,
-    /// Those of them that are changed by hand.
-    by_hand: Observed,
-    /// Those on their way out.
-    leaving: Observed,
-    /// The objects that do not do well, by their source; the worst of each last.
-    unwell: OrdMap<Option<String>, OrdSet<(u8, ObjectKey)>>,
+    /// The manually changed objects.
+    manually_changed: Observed,
+    /// The deleted objects that are still terminating.
+    terminating: Observed,
+    /// The unhealthy objects by source, with the least healthy last.
+    unhealthy: OrdMap<Option<String>, OrdSet<(u8, ObjectKey)>>,
     /// The row's key of each object.
     object_keys: OrdMap<String, ObjectKey>,
-    /// Those of slots in which somebody has ended one: the kernel tells of no others. When one has
-    /// ended is not known where that was before this mirror began.
+    /// The tasks of slots in which one was stopped externally; the kernel sends no others. The end
+    /// time is unknown for tasks that ended before this mirror started.
     tasks: OrdMap<TaskId, ObservedTask>,
-    /// When tasks ended whose rows a restart has taken; they come again.
-    seen_to_end: OrdMap<TaskId, Option<WallTime>>,
+    /// End times preserved across a watch restart, until the tasks' rows arrive again.
+    known_end_times: OrdMap<TaskId, Option<WallTime>>,
     sources: OrdMap<String, Arc<SourceRecord>>,
     frameworks: Frameworks,
-    /// The kinds of those, compiled by whoever needs them first.
+    /// The frameworks' kinds, compiled on first use.
     kinds: Arc<OnceLock<Arc<Kinds>>>,
     ledger: Arc<Vec<DriftItem>>,
 }
 
 impl Mirror {
-    /// Takes in a batch; `now` is for tasks that end with it.
-    pub fn take_in(&mut self, batch: Batch, now: WallTime) -> Changes {
+    /// Applies a batch. `now` is the end time of tasks that terminate in it.
+    pub fn apply_batch(&mut self, batch: Batch, now: WallTime) -> Changes {
         let before = self.counts;
         if batch.is_restart {
             self.drop_rows();
         }
-        // What has ended before anybody looked has ended at a time that nobody knows.
-        let seen = self.has_begun.then_some(now);
+        // The end times of tasks in the initial snapshot are unknown.
+        let seen = self.has_synced.then_some(now);
         for row in &batch.rows {
             match self.put(row, seen) {
                 Ok(changes) => self.counts.add(changes),
@@ -139,27 +139,30 @@ impl Mirror {
         }
         self.index = batch.index;
         self.is_current = batch.is_current;
-        self.has_begun |= batch.is_current;
+        self.has_synced |= batch.is_current;
         if batch.is_current {
-            self.seen_to_end.clear();
+            self.known_end_times.clear();
         }
         self.counts.since(before)
     }
 
-    /// Drops all rows: they come from another watch from now on.
-    pub(crate) fn begin_again(&mut self) {
+    /// Drops all rows before switching to a new watch.
+    pub(crate) fn restart(&mut self) {
         self.drop_rows();
-        self.watch += 1;
+        self.watch_generation += 1;
     }
 
     fn drop_rows(&mut self) {
-        let mut seen_to_end = std::mem::take(&mut self.seen_to_end);
-        let ended = self.tasks.values().filter(|task| has_ended_by_hand(task));
-        seen_to_end.extend(ended.map(|task| (task.id, task.ended_at)));
+        let mut known_end_times = std::mem::take(&mut self.known_end_times);
+        let ended = self
+            .tasks
+            .values()
+            .filter(|task| was_stopped_externally(task));
+        known_end_times.extend(ended.map(|task| (task.id, task.ended_at)));
         *self = Self {
-            watch: self.watch,
+            watch_generation: self.watch_generation,
             counts: self.counts,
-            seen_to_end,
+            known_end_times,
             ..Self::default()
         };
         self.counts.add(Changes {
@@ -170,12 +173,12 @@ impl Mirror {
         });
     }
 
-    /// How often its watch was begun again at a reader's wish.
-    pub(crate) fn watch(&self) -> u64 {
-        self.watch
+    /// The number of watch restarts that readers have requested.
+    pub(crate) fn watch_generation(&self) -> u64 {
+        self.watch_generation
     }
 
-    /// What has changed since it was that one.
+    /// The changes since an earlier clone.
     pub(crate) fn changes_since(&self, before: &Self) -> Changes {
         self.counts.since(before.counts)
     }
@@ -244,30 +247,31 @@ impl Mirror {
             Some((object, _)) => self.object_keys.insert(row.to_owned(), object.key.clone()),
             None => self.object_keys.remove(row),
         };
-        let was_leaving = key.as_ref().and_then(|key| self.leaving.remove(key));
-        let was_ordered = (was_leaving.as_ref()).is_some_and(|it| self.goes_in_order(&it.key));
+        let was_terminating = key.as_ref().and_then(|key| self.terminating.remove(key));
+        let was_ordered =
+            (was_terminating.as_ref()).is_some_and(|it| self.has_ordered_removal(&it.key));
         let has_gone = was_ordered && object.is_none();
         let mut before = key.and_then(|key| self.remove_object(&key));
         let mut changes = Changes {
-            // A change of it that was refused is none any more.
+            // Once it is gone, a manifest that was rejected as a change to it becomes a creation.
             objects: before.is_some() || has_gone,
-            health: was_leaving.is_some(),
+            health: was_terminating.is_some(),
             ..Changes::default()
         };
-        let Some((object, is_leaving)) = object else {
+        let Some((object, is_terminating)) = object else {
             return changes;
         };
         let key = object.key.clone();
-        if is_leaving {
-            self.leaving.insert(key, object);
+        if is_terminating {
+            self.terminating.insert(key, object);
             return changes;
         }
-        if is_unwell(&object) {
-            let unwell = self.unwell.entry(object.source.clone()).or_default();
-            unwell.insert((object.health.badness(), key.clone()));
+        if is_unhealthy(&object) {
+            let unhealthy = self.unhealthy.entry(object.source.clone()).or_default();
+            unhealthy.insert((object.health.severity(), key.clone()));
         }
         if object.by_hand.is_some() {
-            self.by_hand.insert(key.clone(), object.clone());
+            self.manually_changed.insert(key.clone(), object.clone());
         }
         if let Some(before) = &mut before {
             changes.health = std::mem::replace(&mut before.health, object.health) != object.health;
@@ -281,11 +285,11 @@ impl Mirror {
 
     fn remove_object(&mut self, key: &ObjectKey) -> Option<ObservedObject> {
         let object = self.objects.remove(key)?;
-        self.by_hand.remove(key);
-        if let Some(unwell) = self.unwell.get_mut(&object.source) {
-            unwell.remove(&(object.health.badness(), key.clone()));
-            if unwell.is_empty() {
-                self.unwell.remove(&object.source);
+        self.manually_changed.remove(key);
+        if let Some(unhealthy) = self.unhealthy.get_mut(&object.source) {
+            unhealthy.remove(&(object.health.severity(), key.clone()));
+            if unhealthy.is_empty() {
+                self.unhealthy.remove(&object.source);
             }
         }
         Some(object)
@@ -301,17 +305,17 @@ impl Mirror {
             let id: TaskId = row.parse()?;
             let gone = self.tasks.remove(&id);
             return Ok(Changes {
-                drift: gone.as_ref().is_some_and(has_ended_by_hand),
+                drift: gone.as_ref().is_some_and(was_stopped_externally),
                 ..Changes::default()
             });
         };
         let mut task = rows::task(json)?;
         let before = self.tasks.get(&task.id);
         let is_changed = before.is_none_or(|before| before.state != task.state);
-        if has_ended_by_hand(&task) {
-            let known = before.filter(|before| has_ended_by_hand(before));
+        if was_stopped_externally(&task) {
+            let known = before.filter(|before| was_stopped_externally(before));
             let known = known.map(|before| before.ended_at);
-            let known = known.or_else(|| self.seen_to_end.remove(&task.id));
+            let known = known.or_else(|| self.known_end_times.remove(&task.id));
             task.ended_at = known.unwrap_or(now);
         }
         self.tasks.insert(task.id, task);
@@ -321,79 +325,83 @@ impl Mirror {
         })
     }
 
-    /// The state that the rows are of.
+    /// The log index that the rows reflect.
     pub fn index(&self) -> Index {
         self.index
     }
 
-    /// Grows with every change that plan or drift may look at; what was found for a version holds
-    /// for as long as it stays.
+    /// Increases with every change that can affect a plan or a drift scan. Their results stay valid
+    /// while it is unchanged.
     pub fn version(&self) -> u64 {
         self.counts.objects + self.counts.frameworks + self.counts.drift
     }
 
-    /// Whether the rows are the whole.
+    /// Whether the rows are complete.
     pub fn is_current(&self) -> bool {
         self.is_current
     }
 
-    /// The objects, without those on their way out.
+    /// The objects, except terminating ones.
     pub fn objects(&self) -> &Observed {
         &self.objects
     }
 
-    /// Those of them that are changed by hand.
-    pub fn by_hand(&self) -> &Observed {
-        &self.by_hand
+    /// The manually changed objects.
+    pub fn manually_changed(&self) -> &Observed {
+        &self.manually_changed
     }
 
-    /// The objects whose tasks are ending.
-    pub fn leaving(&self) -> impl Iterator<Item = &ObservedObject> {
-        self.leaving.values()
+    /// The deleted objects whose tasks are still stopping.
+    pub fn terminating(&self) -> impl Iterator<Item = &ObservedObject> {
+        self.terminating.values()
     }
 
-    /// The objects of which a manifest is a change: also those that go in order, and may stay.
+    /// The objects for which a manifest is an update. Includes those in an ordered removal, which
+    /// can still be cancelled.
     pub fn changeable(&self) -> Observed {
         let mut all = self.objects.clone();
-        for object in self.leaving().filter(|it| self.goes_in_order(&it.key)) {
+        for object in self
+            .terminating()
+            .filter(|it| self.has_ordered_removal(&it.key))
+        {
             all.insert(object.key.clone(), object.clone());
         }
         all
     }
 
-    fn goes_in_order(&self, key: &ObjectKey) -> bool {
+    fn has_ordered_removal(&self, key: &ObjectKey) -> bool {
         let described = self.frameworks().filter_map(|it| it.description.as_ref());
         let mut kinds = described.flat_map(|it| &it.kinds);
         kinds.any(|it| it.kind == key.kind && it.has_ordered_removal())
     }
 
-    /// The object of a source that does worst, where one does not do well.
-    pub(crate) fn worst(
+    /// The least healthy object of a source, if any is unhealthy.
+    pub(crate) fn least_healthy(
         &self,
         source: &str,
         except: &BTreeSet<ObjectKey>,
     ) -> Option<&ObservedObject> {
-        // What names no source may be this one's.
+        // An object without a recorded source may belong to this one.
         let owners = [Some(source.to_owned()), None];
         let worst = owners.iter().filter_map(|owner| {
-            let mut unwell = self.unwell.get(owner)?.iter().rev();
-            let (_, key) = unwell.find(|(_, key)| !except.contains(key))?;
-            self.objects.get(key).filter(|it| is_ours(it, source))
+            let mut unhealthy = self.unhealthy.get(owner)?.iter().rev();
+            let (_, key) = unhealthy.find(|(_, key)| !except.contains(key))?;
+            self.objects.get(key).filter(|it| is_owned_by(it, source))
         });
-        worst.max_by_key(|it| it.health.badness())
+        worst.max_by_key(|it| it.health.severity())
     }
 
-    /// What the object says that declares a source; of one that none declares, the defaults.
+    /// A source's declaration, or the defaults if it has none.
     pub fn declaration(&self, source: &str) -> SourceSpec {
-        let object = declared::key_of(source).and_then(|key| self.objects.get(&key));
+        let object = declared::source_key(source).and_then(|key| self.objects.get(&key));
         let spec = object.and_then(|object| SourceSpec::from_spec(&object.spec).ok());
         spec.unwrap_or_default()
     }
 
-    /// The source whose repository one reads.
+    /// The source whose repository `source` reads.
     pub fn repository(&self, source: &str) -> String {
         let (at, _) = declared::repository_of(source, |name| {
-            let object = self.objects.get(&declared::key_of(name)?)?;
+            let object = self.objects.get(&declared::source_key(name)?)?;
             Some((
                 SourceSpec::from_spec(&object.spec).ok()?,
                 object.source.clone()?,
@@ -402,20 +410,20 @@ impl Mirror {
         at
     }
 
-    /// The folder of the manifests of a declared source, where its repository names one.
-    pub fn folder(&self, source: &str) -> Option<String> {
+    /// The manifest directory of a declared source, if its repository sets one.
+    pub fn manifest_directory(&self, source: &str) -> Option<String> {
         self.declaration(&self.repository(source)).git?.path
     }
 
-    /// How much of a commit is read for a source.
+    /// The limits on reading a source's commits.
     pub fn limits(&self, source: &str) -> Limits {
         match self.declaration(&self.repository(source)).git {
-            Some(git) => Limits::elsewhere(&git),
+            Some(git) => Limits::for_remote(&git),
             None => Limits::default(),
         }
     }
 
-    /// What a source does about rewritten history. One that is signed only goes forward by itself.
+    /// A source's force-push policy. One that requires signatures always holds rewritten history.
     pub(crate) fn force_push(&self, source: &str) -> ForcePush {
         let spec = self.declaration(&self.repository(source));
         match spec.verify.mode {
@@ -424,63 +432,71 @@ impl Mirror {
         }
     }
 
-    /// What a source may ask for; `None`: it is declared no more.
+    /// A source's permissions, or `None` if it is no longer declared.
     pub(crate) fn tenancy(&self, source: &str) -> Option<Tenancy> {
-        Tenancy::of(source, |key| {
+        Tenancy::resolve(source, |key| {
             let object = self.objects.get(key)?;
             Some((&object.spec, object.source.as_deref()))
         })
     }
 
-    /// What the manifests of a source are read by; `None`: it is declared no more.
-    pub fn reading(&self, source: &str) -> Option<Reading> {
+    /// The options for loading a source's manifests, or `None` if it is no longer declared.
+    pub fn load_options(&self, source: &str) -> Option<LoadOptions> {
         let tenancy = self.tenancy(source)?;
-        let first = ObjectKey::new(POLICY, Namespace::first(), "");
+        let first = ObjectKey::new(POLICY, Namespace::lower_bound(), "");
         let policies = self.objects.range(first..).map(|(_, object)| object);
         let policies = policies.take_while(|it| it.key.kind == POLICY);
-        // Who was given rights by this source cannot refuse it anything, least of all their end.
+        // A nested source's policies cannot restrict the source that granted its permissions, or
+        // block their revocation.
         let is_below = |policy: &ObservedObject| match self
             .tenancy(policy.source.as_deref().unwrap_or_default())
         {
-            Some(owner) => owner.is_below(source),
-            None => declared::key_of(source).is_none(),
+            Some(owner) => owner.is_delegated_from(source),
+            None => declared::source_key(source).is_none(),
         };
-        let policies = policies.filter(|it| is_ours(it, source) || !is_below(it));
+        let policies = policies.filter(|it| is_owned_by(it, source) || !is_below(it));
         let policies: Vec<&ObservedObject> = policies.collect();
-        let whose = |is_own: bool| {
-            let some = policies.iter().filter(|it| is_ours(it, source) == is_own);
+        let select = |is_own: bool| {
+            let some = policies
+                .iter()
+                .filter(|it| is_owned_by(it, source) == is_own);
             some.map(|it| (it.key.clone(), it.spec.clone())).collect()
         };
-        let first = ObjectKey::new(NAMESPACE, Namespace::first(), "");
+        let first = ObjectKey::new(NAMESPACE, Namespace::lower_bound(), "");
         let namespaces = self.objects.range(first..).map(|(_, object)| object);
         let security = namespaces
             .take_while(|it| it.key.kind == NAMESPACE)
-            .filter(|it| !is_ours(it, source) && it.spec.text().contains("\"security\""))
+            .filter(|it| !is_owned_by(it, source) && it.spec.text().contains("\"security\""))
             .filter_map(|it| security_rules(&it.key, &it.spec));
-        Some(Reading {
+        Some(LoadOptions {
             tenancy,
             overlay: self.declaration(source).overlay,
-            policies: whose(false),
-            own_policies: whose(true),
+            policies: select(false),
+            own_policies: select(true),
             security: security.collect(),
-            routes: LiveRoutes::of(&self.objects, |it| is_ours(it, source)),
+            routes: LiveRoutes::from_observed(&self.objects, |it| is_owned_by(it, source)),
         })
     }
 
-    /// Names what of these objects is changed by hand, as far as these rows know.
-    pub fn hands<'a>(&self, keys: impl IntoIterator<Item = &'a ObjectKey>) -> Digest {
-        let changed = keys.into_iter().filter_map(|key| self.by_hand.get(key));
-        drift::hands(changed.map(|object| (&object.key, object.generation)))
+    /// A digest of the manual changes to these objects, as of these rows.
+    pub fn manual_changes_digest<'a>(
+        &self,
+        keys: impl IntoIterator<Item = &'a ObjectKey>,
+    ) -> Digest {
+        let changed = keys
+            .into_iter()
+            .filter_map(|key| self.manually_changed.get(key));
+        drift::manual_changes_digest(changed.map(|object| (&object.key, object.generation)))
     }
 
-    /// What the kernel keeps of a source.
+    /// The kernel's record of a source.
     pub fn source(&self, name: &str) -> Option<&SourceRecord> {
         self.sources.get(name).map(Arc::as_ref)
     }
 
-    /// Takes a source to want just these objects of others, as it will say once it has read a
-    /// commit.
-    pub fn foresee_claims(&mut self, source: &str, wanted: Vec<ObjectKey>) {
+    /// Sets a source's claims on other sources' objects to those that it will report after reading
+    /// a commit.
+    pub fn assume_claims(&mut self, source: &str, wanted: Vec<ObjectKey>) {
         let Some(mut record) = self.source(source).cloned() else {
             return;
         };
@@ -494,7 +510,7 @@ impl Mirror {
         replace(&mut self.sources, source.to_owned(), Some(record));
     }
 
-    /// What the kernel keeps of all sources.
+    /// The records of all sources.
     pub fn sources(&self) -> impl Iterator<Item = &SourceRecord> {
         self.sources.values().map(Arc::as_ref)
     }
@@ -511,31 +527,31 @@ impl Mirror {
     /// The kinds that manifests may have.
     pub(crate) fn kinds(&self) -> &Arc<Kinds> {
         self.kinds
-            .get_or_init(|| Arc::new(kinds::of_frameworks(self.frameworks())))
+            .get_or_init(|| Arc::new(kinds::from_frameworks(self.frameworks())))
     }
 
-    /// The ledger without what agents found, which is the kernel's to keep.
+    /// The drift ledger without the agents' findings, which the kernel maintains.
     pub fn ledger(&self) -> Vec<DriftItem> {
         let ours = self.ledger.iter().filter(|item| item.plane != Plane::Agent);
         ours.cloned().collect()
     }
 
-    /// The tasks that somebody ended, with the others of their slots; `now` stands for an end that
-    /// nobody saw.
+    /// The externally stopped tasks and the others in their slots. `now` substitutes for unknown
+    /// end times.
     pub fn tasks_of_interest(&self, now: WallTime) -> Vec<ObservedTask> {
         let healed = self
             .ledger
             .iter()
             .filter(|item| item.state == DriftState::Healed)
             .count();
-        // A full ledger has forgotten some, and an end that nobody saw may be one of those.
-        let unseen = if healed >= DriftItem::KEPT_HEALED {
+        // A full ledger has dropped items, and a task with an unknown end time may be one of them.
+        let unseen = if healed >= DriftItem::MAX_HEALED {
             WallTime(0)
         } else {
             now
         };
         let tasks = self.tasks.values().map(|task| {
-            let unseen = has_ended_by_hand(task).then_some(unseen);
+            let unseen = was_stopped_externally(task).then_some(unseen);
             ObservedTask {
                 ended_at: task.ended_at.or(unseen),
                 ..task.clone()
@@ -545,10 +561,10 @@ impl Mirror {
     }
 }
 
-/// Whether an object keeps its revision from counting as healthy. What is suspended is as it was
-/// asked for; a hook may have failed for an earlier one; and how a namespace does, or a source that
-/// is declared, is not its doing.
-fn is_unwell(object: &ObservedObject) -> bool {
+/// Whether an object prevents its revision from counting as healthy. A suspended object is in its
+/// desired state, a failure hook may have failed for an earlier revision, and the health of a
+/// namespace or a nested source does not depend on this revision.
+fn is_unhealthy(object: &ObservedObject) -> bool {
     let kind = &object.key.kind;
     !matches!(object.health, Health::Healthy | Health::Suspended)
         && object.lifecycle.hook != Some(Hook::OnFailure)
@@ -556,9 +572,9 @@ fn is_unwell(object: &ObservedObject) -> bool {
         && !is_for_reconciler(kind)
 }
 
-/// Whether somebody ended a task.
-fn has_ended_by_hand(task: &ObservedTask) -> bool {
-    task.state.is_terminal() && is_ended_by_hand(task.stop_reason, task.exit.as_ref())
+/// Whether a task was stopped manually or killed externally.
+fn was_stopped_externally(task: &ObservedTask) -> bool {
+    task.state.is_terminal() && is_manually_stopped(task.stop_reason, task.exit.as_ref())
 }
 
 fn replace<V>(map: &mut OrdMap<String, Arc<V>>, key: String, value: Option<V>) {
@@ -609,11 +625,11 @@ mod tests {
     #[test]
     fn a_restart_replaces_everything() {
         let mut mirror = Mirror::default();
-        mirror.take_in(
+        mirror.apply_batch(
             batch(1, true, vec![object_row("web", "Healthy", 1)]),
             WallTime(1),
         );
-        mirror.take_in(
+        mirror.apply_batch(
             batch(9, true, vec![object_row("api", "Healthy", 1)]),
             WallTime(2),
         );
@@ -623,7 +639,7 @@ mod tests {
     }
 
     #[test]
-    fn what_goes_in_order_can_be_changed_until_it_has_gone() {
+    fn an_object_in_ordered_removal_is_changeable_until_it_is_gone() {
         for is_ordered in [false, true] {
             let schema = serde_json::json!({"x-kelson-ordered-removal": is_ordered});
             let kind = serde_json::json!({"kind": "Service", "schema": schema, "templates": []});
@@ -638,38 +654,46 @@ mod tests {
             let json = gone.json.take().unwrap();
             going.json = Some(json.replacen('{', r#"{"isRemoved":true,"#, 1));
             let mut mirror = Mirror::default();
-            mirror.take_in(batch(1, true, vec![framework, going]), WallTime(1));
+            mirror.apply_batch(batch(1, true, vec![framework, going]), WallTime(1));
             assert_eq!(mirror.changeable().len(), usize::from(is_ordered));
-            let changes = mirror.take_in(batch(2, false, vec![gone]), WallTime(2));
+            let changes = mirror.apply_batch(batch(2, false, vec![gone]), WallTime(2));
             assert_eq!(changes.objects, is_ordered);
             assert!(mirror.changeable().is_empty());
         }
     }
 
     #[test]
-    fn health_alone_is_no_reason_to_plan() {
+    fn a_health_change_alone_does_not_trigger_a_plan() {
         let mut mirror = Mirror::default();
         let first = vec![object_row("web", "Healthy", 1)];
-        assert!(mirror.take_in(batch(1, true, first), WallTime(1)).objects);
+        assert!(
+            mirror
+                .apply_batch(batch(1, true, first), WallTime(1))
+                .objects
+        );
         let sicker = vec![object_row("web", "Degraded", 1)];
-        let changes = mirror.take_in(batch(2, false, sicker), WallTime(2));
+        let changes = mirror.apply_batch(batch(2, false, sicker), WallTime(2));
         assert!(changes.is_none());
         let scaled = vec![object_row("web", "Degraded", 2)];
-        assert!(mirror.take_in(batch(3, false, scaled), WallTime(3)).objects);
+        assert!(
+            mirror
+                .apply_batch(batch(3, false, scaled), WallTime(3))
+                .objects
+        );
     }
 
     #[test]
-    fn tasks_that_somebody_ended_and_their_replacements_matter() {
+    fn externally_stopped_tasks_and_their_replacements_trigger_a_drift_scan() {
         let mut mirror = Mirror::default();
-        mirror.take_in(batch(1, true, Vec::new()), WallTime(1));
+        mirror.apply_batch(batch(1, true, Vec::new()), WallTime(1));
         let killed =
             r#","exit":{"code":null,"signal":9,"oom":false,"reason":null},"exitByAgent":false"#;
-        let changes = mirror.take_in(
+        let changes = mirror.apply_batch(
             batch(2, false, vec![task_row(1, "failed", killed)]),
             WallTime(7),
         );
         assert!(changes.drift);
-        let after = mirror.take_in(
+        let after = mirror.apply_batch(
             batch(3, false, vec![task_row(2, "running", "")]),
             WallTime(8),
         );
@@ -678,9 +702,9 @@ mod tests {
         let ids: Vec<u64> = tasks.iter().map(|task| task.id.0).collect();
         assert_eq!(ids, [1, 2]);
         assert_eq!(tasks.first().unwrap().ended_at, Some(WallTime(7)));
-        // The watch begins again: that end is as old as it was.
+        // The end time survives a watch restart.
         let again = vec![task_row(1, "failed", killed), task_row(2, "running", "")];
-        mirror.take_in(batch(3, true, again), WallTime(9));
+        mirror.apply_batch(batch(3, true, again), WallTime(9));
         let tasks = mirror.tasks_of_interest(WallTime(10));
         assert_eq!(tasks.first().unwrap().ended_at, Some(WallTime(7)));
         let gone = Row {
@@ -689,7 +713,7 @@ mod tests {
         };
         assert!(
             mirror
-                .take_in(batch(4, false, vec![gone]), WallTime(9))
+                .apply_batch(batch(4, false, vec![gone]), WallTime(9))
                 .drift
         );
         let left = mirror.tasks_of_interest(WallTime(9));

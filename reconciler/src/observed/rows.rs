@@ -1,6 +1,6 @@
-//! The kernel's rows as JSON, read into what plan and drift look at.
+//! Decodes the kernel's JSON rows into observed objects and tasks.
 //!
-//! Fields that are not known here are left aside: a newer kernel may say more.
+//! Unknown fields are ignored, because a newer kernel may add some.
 
 use kelson_model::id::{AgentId, ParseIdError, TaskId};
 use kelson_model::object::{Health, RolloutState, Sync};
@@ -12,10 +12,10 @@ use kelson_reconciler_core::observed::{ObservedObject, ObservedTask};
 /// A row could not be read.
 #[derive(Debug, thiserror::Error)]
 pub enum RowError {
-    /// It is no JSON of this kind.
+    /// The JSON does not match the row's type.
     #[error(transparent)]
     Json(#[from] serde_json::Error),
-    /// An id in it is none.
+    /// It contains an invalid ID.
     #[error(transparent)]
     Id(#[from] ParseIdError),
     /// A task's name does not end in its slot.
@@ -23,16 +23,16 @@ pub enum RowError {
     Slot(String),
 }
 
-/// Reads an object, and whether it is on its way out.
+/// Decodes an object, and whether it is terminating.
 pub(crate) fn object(json: &str) -> Result<(ObservedObject, bool), RowError> {
     let row: ObjectRow = serde_json::from_str(json)?;
-    // A rollout that waits for a person has not shown yet how it does.
+    // A rollout that waits for a user has not yet shown whether it is healthy.
     let is_complete = row
         .rollout
         .is_some_and(|it| it.state == RolloutState::Complete);
-    let is_asked = || row.spec.pointer("/suspend").is_some_and(|it| it == true);
+    let is_requested = || row.spec.pointer("/suspend").is_some_and(|it| it == true);
     let health = match row.health {
-        Health::Suspended if !is_complete && !is_asked() => Health::Progressing,
+        Health::Suspended if !is_complete && !is_requested() => Health::Progressing,
         health => gating_health(&row.key.kind, health, row.reason.as_deref()),
     };
     let object = ObservedObject {
@@ -57,7 +57,7 @@ pub(crate) fn object(json: &str) -> Result<(ObservedObject, bool), RowError> {
     Ok((object, row.is_removed))
 }
 
-/// Reads a task. When it ended is for the reader to say.
+/// Decodes a task. The caller sets its end time.
 pub(crate) fn task(json: &str) -> Result<ObservedTask, RowError> {
     let row: TaskRow = serde_json::from_str(json)?;
     let slot = row
@@ -106,7 +106,7 @@ mod tests {
     use kelson_model::task::StopReason;
 
     #[test]
-    fn an_object_row_is_read_and_what_is_unknown_is_left_aside() {
+    fn an_object_row_is_decoded_and_unknown_fields_are_ignored() {
         let json = r#"{"key":{"kind":"Service","namespace":"shop","name":"web"},"labels":{"team":"shop"},
             "lifecycle":{"prune":"auto","drift":"report"},"origin":{"file":"web.yaml","line":1},"spec":{"instances":3},
             "generation":4,"revision":"00ff0123456789abcdef0123456789abcdefa0b1","source":"dev",
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn a_task_row_tells_slot_and_who_stopped_it() {
+    fn a_task_row_gives_the_slot_and_who_stopped_it() {
         let json = r#"{"id":"tsk_7","name":"web.2","workload":{"kind":"Service","namespace":"shop","name":"web"},"generation":4,
             "agent":"agt_1","state":"killed","health":"healthy","ready":false,"pid":null,"address":null,"ports":{},"startedAt":null,
             "exit":{"code":null,"signal":15,"oom":false,"reason":"asked to"},"isolation":null,"message":null,

@@ -1,4 +1,4 @@
-//! One watch on the kernel and one mirror, for any number of loops.
+//! Shares one kernel watch and one mirror among all sync loops.
 
 use std::sync::Arc;
 
@@ -9,80 +9,88 @@ use super::mirror::{MIRRORED, Mirror};
 use crate::client::KernelPort;
 use crate::sync::event_loop::now;
 
-/// The kernel's rows as they come. A clone is told of the same ones, the newest first.
+/// A subscription to mirror updates. A clone receives the same ones, starting with the newest.
 ///
-/// *Flow*: a task reads the watch and hands out a [`Mirror`] after each batch. Those share all rows
-/// that have not changed between them. The task ends with the last clone.
+/// *Flow*: a task reads the watch and publishes a [`Mirror`] after each batch. Successive mirrors
+/// share their unchanged rows. The task stops when the last clone is dropped.
 ///
-/// *Guarantees*: a loop that is busy holds up nobody, and misses nothing but mirrors in between.
+/// *Guarantees*: a busy loop blocks no other, and misses only intermediate mirrors.
 #[derive(Debug)]
-pub(crate) struct Mirroring {
+pub(crate) struct MirrorSubscription {
     mirrors: watch::Receiver<Mirror>,
-    /// The newest watch that a loop has asked for.
-    wanted: watch::Sender<u64>,
+    /// The highest watch generation that a loop has requested.
+    requested_generation: watch::Sender<u64>,
 }
 
-impl Mirroring {
-    pub(crate) fn begin(port: Arc<dyn KernelPort>) -> Self {
+impl MirrorSubscription {
+    pub(crate) fn start(port: Arc<dyn KernelPort>) -> Self {
         let (sender, mirrors) = watch::channel(Mirror::default());
-        let (wanted, asked) = watch::channel(0);
-        tokio::spawn(run_watch(port, sender, asked));
-        Self { mirrors, wanted }
+        let (requested_generation, restarts) = watch::channel(0);
+        tokio::spawn(run_watch(port, sender, restarts));
+        Self {
+            mirrors,
+            requested_generation,
+        }
     }
 
-    /// Waits for a mirror that this one has not given yet; `None`: none will come any more.
+    /// Waits for a mirror that this subscription has not seen. Returns `None` once the watch task
+    /// has stopped.
     pub(crate) async fn next(&mut self) -> Option<Mirror> {
         self.mirrors.changed().await.ok()?;
         Some(self.mirrors.borrow_and_update().clone())
     }
 
-    /// Waits for a mirror that is the whole.
-    pub(crate) async fn whole(&mut self) -> Option<Mirror> {
+    /// Waits for a complete mirror.
+    pub(crate) async fn wait_current(&mut self) -> Option<Mirror> {
         let mirror = self.mirrors.wait_for(Mirror::is_current).await.ok()?;
         Some(mirror.clone())
     }
 
-    /// Has the watch begun again, unless it has this number by now.
-    pub(crate) fn begin_again(&self, watch: u64) {
-        self.wanted.send_modify(|it| *it = watch.max(*it));
+    /// Restarts the watch, unless it has already reached this generation.
+    pub(crate) fn restart(&self, watch: u64) {
+        self.requested_generation
+            .send_modify(|it| *it = watch.max(*it));
     }
 
-    pub(crate) fn has_ended(&self) -> bool {
+    pub(crate) fn is_closed(&self) -> bool {
         self.mirrors.has_changed().is_err()
     }
 }
 
-impl Clone for Mirroring {
+impl Clone for MirrorSubscription {
     fn clone(&self) -> Self {
         let mut mirrors = self.mirrors.clone();
         mirrors.mark_changed();
-        let wanted = self.wanted.clone();
-        Self { mirrors, wanted }
+        let requested_generation = self.requested_generation.clone();
+        Self {
+            mirrors,
+            requested_generation,
+        }
     }
 }
 
 async fn run_watch(
     port: Arc<dyn KernelPort>,
     mirrors: watch::Sender<Mirror>,
-    mut asked: watch::Receiver<u64>,
+    mut restarts: watch::Receiver<u64>,
 ) {
     let mut mirror = Mirror::default();
     let mut rows = port.watch(&MIRRORED);
     loop {
         tokio::select! {
             batch = rows.next() => match batch {
-                Some(batch) => drop(mirror.take_in(batch, now())),
+                Some(batch) => drop(mirror.apply_batch(batch, now())),
                 None => {
                     tracing::warn!("the watch on the kernel ended; restarting it");
                     rows = port.watch(&MIRRORED);
                 }
             },
-            is_read = asked.changed() => {
+            is_read = restarts.changed() => {
                 if is_read.is_err() {
                     return;
                 }
-                if *asked.borrow_and_update() > mirror.watch() {
-                    mirror.begin_again();
+                if *restarts.borrow_and_update() > mirror.watch_generation() {
+                    mirror.restart();
                     rows = port.watch(&MIRRORED);
                 }
             }

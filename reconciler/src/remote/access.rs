@@ -1,9 +1,10 @@
-//! How git reaches a repository: with credentials that the member holds by name, with a secret, or
-//! as the member's own configuration says.
+//! Configures how git authenticates to a repository: with named credentials on the member, with a
+//! secret, or with the member's own git configuration.
 //!
-//! *Guarantees.* Named credentials go only to URLs that their folder names. No secret is an
-//! argument. Nobody is prompted, and an unknown host is refused. Files are read at each use, so a
-//! new token needs no restart. For a tenant, git knows nothing of the member's user.
+//! *Guarantees.* Named credentials are sent only to the URLs that their directory lists. No secret
+//! appears in an argument. There are no prompts, and unknown hosts are rejected. Files are read on
+//! each use, so a new token needs no restart. For a tenant, git sees none of the member user's
+//! configuration.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -13,50 +14,50 @@ use kelson_model::quantity::Millis;
 use kelson_reconciler_core::manifest::Location;
 use kelson_trust::{Plaintext, Secret, in_memory, path_of_open};
 
+use super::directories::{RemoteDirectories, read_credential};
 use super::error::RemoteError;
-use super::home::{Home, read_held};
-use super::mirror::Mirror;
-use super::program::{Program, Ran};
+use super::mirror::GitMirror;
+use super::subprocess::{ProcessOutput, Subprocess};
 
-/// ssh takes the first value of an option, so these go before any file of configuration.
+/// ssh uses the first value of an option, so these override any configuration file.
 const SSH_ALWAYS: &str = "-o BatchMode=yes -o StrictHostKeyChecking=yes";
-/// Nothing of the member's own counts beside the key and the hosts that are named.
+/// Use only the given key and known hosts, and none of the member's own.
 const SSH_NAMED: &str = "-o IdentitiesOnly=yes -o IdentityAgent=none \
     -o GlobalKnownHostsFile=/dev/null -o UpdateHostKeys=no";
 
-/// The last of git's credential helpers. It gives the named password. Where it is asked and has
-/// none, or is told to forget a password, it says [`DENIED`]: git's own words are for people.
+/// Git's last credential helper, which supplies the configured password. If it has none, or is told
+/// to erase one, it prints [`DENIED`], because git's own messages are not meant for parsing.
 const LAST_HELPER: &str = r#"!f() { case "$1:${KELSON_GIT_PASSWORD:+held}" in
     get:held) printf 'username=%s\npassword=%s\n' "$KELSON_GIT_USER" "$KELSON_GIT_PASSWORD";;
     get:|erase:*) echo kelson-denied >&2;; esac; }; f"#;
 const DENIED: &str = "kelson-denied";
-/// Forges want some user beside a token, and most take any.
-const USUAL_USER: &str = "git";
+/// Forges require a user name with a token, and most accept any.
+const DEFAULT_USER: &str = "git";
 
-/// In whose name a repository is reached.
+/// The identity with which a repository is accessed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Reach {
-    /// With all that the member's user has set up for git.
+pub enum AccessIdentity {
+    /// With the full git configuration of the member's user.
     AsMember,
-    /// With no more than the Source names, and only credentials that name it.
+    /// With only what the Source specifies, and only credentials that list the source.
     AsTenant,
 }
 
-/// What is needed to talk to one repository, for one fetch.
+/// The settings for accessing one repository during one fetch.
 pub(super) struct Access<'a> {
-    mirror: &'a Mirror,
+    mirror: &'a GitMirror,
     location: &'a Location,
-    reach: Reach,
-    named: Option<Named>,
-    /// `None`: the member has a program of its own in `GIT_SSH`, or none is needed.
+    identity: AccessIdentity,
+    credentials: Option<Credentials>,
+    /// The ssh command. `None` if the member sets `GIT_SSH` or ssh is not needed.
     ssh: Option<String>,
 }
 
-/// A folder of credentials, or a secret.
-struct Named {
-    /// Where git is started.
-    folder: PathBuf,
-    /// The key and the known hosts for ssh, where they are not in the folder.
+/// Credentials from a directory or a secret.
+struct Credentials {
+    /// Git's working directory.
+    directory: PathBuf,
+    /// The ssh key and known hosts, if they are not in the directory.
     in_memory: Option<[File; 2]>,
     user: Option<Secret>,
     password: Option<Secret>,
@@ -64,41 +65,43 @@ struct Named {
 
 impl<'a> Access<'a> {
     pub(super) async fn new(
-        home: &Home,
-        (source, reach): (&str, Reach),
+        home: &RemoteDirectories,
+        (source, identity): (&str, AccessIdentity),
         git: &Git,
         secret: Option<Result<Plaintext, String>>,
         location: &'a Location,
-        mirror: &'a Mirror,
+        mirror: &'a GitMirror,
     ) -> Result<Self, RemoteError> {
         let read = |name: &String| {
-            let folder = home.credentials.join(name);
-            let named = Named::read(&folder, (source, reach), &git.url, location);
+            let directory = home.credentials.join(name);
+            let credentials = Credentials::read(&directory, (source, identity), &git.url, location);
             let name = name.clone();
-            named.map_err(|problem| RemoteError::Credentials { name, problem })
+            credentials.map_err(|problem| RemoteError::Credentials { name, problem })
         };
-        let of_secret = git.auth.as_ref().zip(secret).map(|(auth, value)| {
+        let from_secret = git.auth.as_ref().zip(secret).map(|(auth, value)| {
             let value = value.map_err(|why| format!("cannot be opened: {why}"));
-            let named = value.and_then(|value| Named::of(auth, &value, location, mirror.path()));
+            let credentials = value
+                .and_then(|value| Credentials::from_secret(auth, &value, location, mirror.path()));
             let name = auth.secret_ref.clone();
-            named.map_err(|problem| RemoteError::Credentials { name, problem })
+            credentials.map_err(|problem| RemoteError::Credentials { name, problem })
         });
-        let mut named = of_secret
+        let mut credentials = from_secret
             .or(git.credentials.as_ref().map(read))
             .transpose()?;
-        if let Some(named) = named.as_mut().filter(|it| it.user.is_none()) {
-            named.user = Location::user_in(&git.url).map(Secret::new);
+        if let Some(credentials) = credentials.as_mut().filter(|it| it.user.is_none()) {
+            credentials.user = Location::user_in(&git.url).map(Secret::new);
         }
-        let ssh = match (location, &named) {
-            (Location::File(path), _) => return Self::of_file(home, path, location, mirror),
+        let ssh = match (location, &credentials) {
+            (Location::File(path), _) => return Self::for_local_path(home, path, location, mirror),
             (
                 Location::Https(_) | Location::Http(_) | Location::Git | Location::Ssh,
-                Some(named),
+                Some(credentials),
             ) => {
-                let has_own = named.folder.join("ssh_config").exists();
+                let has_own = credentials.directory.join("ssh_config").exists();
                 let config = if has_own { "ssh_config" } else { "/dev/null" };
-                // Relative to the folder, or plain: no path has to be quoted.
-                let [key, hosts] = match &named.in_memory {
+                // These paths are relative to the directory or have no special characters, so they
+                // need no quoting.
+                let [key, hosts] = match &credentials.in_memory {
                     Some(files) => files.each_ref().map(path_of_open),
                     None => ["identity", "known_hosts"].map(str::to_owned),
                 };
@@ -107,31 +110,32 @@ impl<'a> Access<'a> {
             }
             // Also for https, which the member's `insteadOf` may turn into ssh.
             (Location::Https(_) | Location::Http(_) | Location::Git | Location::Ssh, None) => {
-                own_ssh(mirror).await?
+                member_ssh_command(mirror).await?
             }
         };
         Ok(Self {
             mirror,
             location,
-            reach,
-            named,
+            identity,
+            credentials,
             ssh: ssh.map(|ssh| format!("{ssh} {SSH_ALWAYS}")),
         })
     }
 
-    /// The mirror of another source would give away what its credentials guard.
-    fn of_file(
-        home: &Home,
+    /// Rejects paths into the mirrors, which would expose what another source's credentials
+    /// protect.
+    fn for_local_path(
+        home: &RemoteDirectories,
         path: &str,
         location: &'a Location,
-        mirror: &'a Mirror,
+        mirror: &'a GitMirror,
     ) -> Result<Self, RemoteError> {
         let real = Path::new(path)
             .ancestors()
             .find_map(|it| it.canonicalize().ok());
         let both = real.zip(home.mirrors.canonicalize().ok());
         if both.is_some_and(|(real, mirrors)| real.starts_with(mirrors)) {
-            return Err(RemoteError::Declared {
+            return Err(RemoteError::InvalidDeclaration {
                 field: "url",
                 message: "it points into this member's mirrors".to_owned(),
                 hint: "name the repository itself".to_owned(),
@@ -140,40 +144,44 @@ impl<'a> Access<'a> {
         Ok(Self {
             mirror,
             location,
-            reach: Reach::AsMember,
-            named: None,
+            identity: AccessIdentity::AsMember,
+            credentials: None,
             ssh: None,
         })
     }
 
-    /// git, up to its verb.
-    pub(super) fn git(&self) -> Program {
-        let folder = self
-            .named
+    /// A git command with its options and environment, but no subcommand.
+    pub(super) fn git(&self) -> Subprocess {
+        let directory = self
+            .credentials
             .as_ref()
-            .map_or(self.mirror.path(), |it| &it.folder);
+            .map_or(self.mirror.path(), |it| &it.directory);
         let (protocols, origin) = match self.location {
             Location::Http(origin) => ("http:https:ssh:file", Some(origin)),
             Location::Https(origin) => ("https:ssh:file", Some(origin)),
             Location::Git => ("git:https:ssh:file", None),
             Location::Ssh | Location::File(_) => ("https:ssh:file", None),
         };
-        let stays = |name: &str| match self.reach {
-            Reach::AsMember => is_setting(name) && (self.named.is_none() || !is_trust(name)),
-            Reach::AsTenant => {
-                is_setting(name) && !is_trust(name) && !name.starts_with("GIT_CONFIG_")
+        let keep_env = |name: &str| match self.identity {
+            AccessIdentity::AsMember => {
+                is_transport_setting(name) && (self.credentials.is_none() || !is_auth_setting(name))
+            }
+            AccessIdentity::AsTenant => {
+                is_transport_setting(name)
+                    && !is_auth_setting(name)
+                    && !name.starts_with("GIT_CONFIG_")
             }
         };
-        let mut git = (self.mirror.git_in(folder, stays))
+        let mut git = (self.mirror.git_in(directory, keep_env))
             .env("GIT_ALLOW_PROTOCOL", protocols)
             .env("GIT_TERMINAL_PROMPT", "0")
             .env("GIT_NO_LAZY_FETCH", "1")
             .env("GCM_INTERACTIVE", "never")
             .env("SSH_ASKPASS", "")
             .env("KELSON_GIT_PASSWORD", "");
-        if self.reach == Reach::AsTenant {
-            // Not only helpers log in: so do `insteadOf`, headers, cookies, `.netrc` and tickets.
-            // A redirect would lead where `may.urls` does not say.
+        if self.identity == AccessIdentity::AsTenant {
+            // Besides helpers, `insteadOf`, headers, cookies, `.netrc` and Kerberos tickets can
+            // authenticate. A redirect could leave `may.urls`.
             git = git
                 .env("GIT_CONFIG_GLOBAL", "/dev/null")
                 .env("GIT_CONFIG_NOSYSTEM", "1")
@@ -185,8 +193,8 @@ impl<'a> Access<'a> {
         if let Some(ssh) = &self.ssh {
             git = git.env("GIT_SSH_COMMAND", ssh);
         }
-        if let Some(named) = &self.named {
-            git = named.given_to(git);
+        if let Some(credentials) = &self.credentials {
+            git = credentials.configure(git);
         }
         if let Some(origin) = origin {
             git = git.args(["-c", &format!("credential.{origin}.helper={LAST_HELPER}")]);
@@ -194,64 +202,70 @@ impl<'a> Access<'a> {
         git
     }
 
-    /// Says why a run of [`git`](Self::git) has failed.
-    pub(super) fn failure(&self, mut ran: Ran) -> RemoteError {
-        if ran.complaints.lines().any(|line| line == DENIED) {
+    /// Converts a failed run of [`git`](Self::git) to an error.
+    pub(super) fn failure(&self, mut output: ProcessOutput) -> RemoteError {
+        if output.error_output.lines().any(|line| line == DENIED) {
             return RemoteError::Denied;
         }
-        if let Some(password) = self.named.as_ref().and_then(|it| it.password.as_ref()) {
-            ran.complaints = ran.complaints.replace(password.expose(), "…");
+        if let Some(password) = self
+            .credentials
+            .as_ref()
+            .and_then(|it| it.password.as_ref())
+        {
+            output.error_output = output.error_output.replace(password.expose(), "…");
         }
-        RemoteError::Unreachable { said: ran.said() }
+        RemoteError::Unreachable {
+            detail: output.error_message(),
+        }
     }
 }
 
-/// Whether a variable of git says how to reach others, and not which repository is meant or what
-/// is traced.
-fn is_setting(name: &str) -> bool {
-    let beginnings = [
+/// Whether a git environment variable configures transport, as opposed to the repository or
+/// tracing.
+fn is_transport_setting(name: &str) -> bool {
+    let prefixes = [
         "GIT_CONFIG_",
         "GIT_SSH",
         "GIT_HTTP_",
         "GIT_SSL_",
         "GIT_PROXY_SSL_",
     ];
-    is_trust(name) || beginnings.iter().any(|it| name.starts_with(it))
+    is_auth_setting(name) || prefixes.iter().any(|it| name.starts_with(it))
 }
 
-/// Whether it says whom the member believes, or who it is.
-fn is_trust(name: &str) -> bool {
+/// Whether a variable affects the member's identity or its TLS verification.
+fn is_auth_setting(name: &str) -> bool {
     name == "GIT_ASKPASS" || name.starts_with("GIT_SSL_") && !name.starts_with("GIT_SSL_CA")
 }
 
-/// The command that the member's git would take for ssh, in git's order.
-async fn own_ssh(mirror: &Mirror) -> Result<Option<String>, RemoteError> {
+/// The ssh command that the member's git would use, following git's precedence.
+async fn member_ssh_command(mirror: &GitMirror) -> Result<Option<String>, RemoteError> {
     if let Ok(command) = std::env::var("GIT_SSH_COMMAND") {
         return Ok(Some(command));
     }
-    let ask = mirror.git_in(mirror.path(), is_setting);
-    let ask = ask.args(["config", "core.sshCommand"]);
-    let ran = ask.run("reading git's settings", Millis(30_000)).await?;
-    let usual = || {
+    let query = mirror.git_in(mirror.path(), is_transport_setting);
+    let query = query.args(["config", "core.sshCommand"]);
+    let output = query.run("reading git's settings", Millis(30_000)).await?;
+    let default = || {
         std::env::var_os("GIT_SSH")
             .is_none()
             .then(|| "ssh".to_owned())
     };
-    Ok(ran.is_ok.then(|| ran.text()).or_else(usual))
+    Ok(output.is_ok.then(|| output.text()).or_else(default))
 }
 
-impl Named {
-    /// The error is the rest of a sentence about them.
+impl Credentials {
+    /// Reads named credentials. The error continues a sentence that starts with "the credentials".
     fn read(
-        folder: &Path,
-        (source, reach): (&str, Reach),
+        directory: &Path,
+        (source, identity): (&str, AccessIdentity),
         url: &str,
         location: &Location,
     ) -> Result<Self, String> {
-        let folder = folder.canonicalize();
-        let folder = folder.map_err(|_| "are not on this member".to_owned())?;
+        let directory = directory.canonicalize();
+        let directory = directory.map_err(|_| "are not on this member".to_owned())?;
         let read = |name: &str| {
-            let held = read_held(&folder.join(name));
+            let held = read_credential(&directory.join(name));
             held.map_err(|error| format!("have a file `{name}` that cannot be read: {error}"))
         };
         let lists = |file: &Secret, name: &str| {
@@ -262,43 +276,46 @@ impl Named {
         if !lists(&urls, url) {
             return Err("are not allowed for this URL by their file `url`".to_owned());
         }
-        if !read("sources")?.map_or(reach == Reach::AsMember, |it| lists(&it, source)) {
+        if !read("sources")?.map_or(identity == AccessIdentity::AsMember, |it| {
+            lists(&it, source)
+        }) {
             return Err("are not allowed for this source by their file `sources`".to_owned());
         }
         let needed = ["identity", "known_hosts"];
-        let lacking = needed.iter().find(|name| !folder.join(name).exists());
-        if let (Location::Ssh, Some(name)) = (location, lacking) {
+        let missing = needed.iter().find(|name| !directory.join(name).exists());
+        if let (Location::Ssh, Some(name)) = (location, missing) {
             return Err(format!("have no file `{name}`, which ssh needs"));
         }
         let (user, password) = (read("username")?, read("token")?.or(read("password")?));
-        Self::of_lines(folder, user, password)
+        Self::new(directory, user, password)
     }
 
-    /// The error is the rest of a sentence about them.
-    fn of(
+    /// Builds credentials from a secret. The error continues a sentence that starts with "the
+    /// credentials".
+    fn from_secret(
         auth: &Auth,
         value: &Plaintext,
         location: &Location,
-        folder: &Path,
+        directory: &Path,
     ) -> Result<Self, String> {
         let text = Secret::new(value.as_text().ok_or("are no text")?);
         if *location != Location::Ssh {
             let user = auth.username.clone().map(Secret::new);
-            return Self::of_lines(folder.to_owned(), user, Some(text));
+            return Self::new(directory.to_owned(), user, Some(text));
         }
-        let lay = |text: &str| {
+        let to_memory_file = |text: &str| {
             let file = in_memory(Secret::new([text, "\n"].concat()).expose().as_bytes());
             file.map_err(|error| format!("cannot be given to ssh: {error}"))
         };
         let hosts = auth.known_hosts.as_deref().unwrap_or_default();
         Ok(Self {
-            in_memory: Some([lay(text.expose())?, lay(hosts)?]),
-            ..Self::of_lines(folder.to_owned(), None, None)?
+            in_memory: Some([to_memory_file(text.expose())?, to_memory_file(hosts)?]),
+            ..Self::new(directory.to_owned(), None, None)?
         })
     }
 
-    fn of_lines(
-        folder: PathBuf,
+    fn new(
+        directory: PathBuf,
         user: Option<Secret>,
         password: Option<Secret>,
     ) -> Result<Self, String> {
@@ -307,18 +324,18 @@ impl Named {
             return Err("have a user, token or password that is not one line".to_owned());
         }
         Ok(Self {
-            folder,
+            directory,
             in_memory: None,
             user,
             password,
         })
     }
 
-    fn given_to(&self, git: Program) -> Program {
-        let user = self.user.as_ref().map_or(USUAL_USER, Secret::expose);
+    fn configure(&self, git: Subprocess) -> Subprocess {
+        let user = self.user.as_ref().map_or(DEFAULT_USER, Secret::expose);
         let password = self.password.as_ref().map_or("", Secret::expose);
-        // The member's own helpers are neither asked nor told the password. After a redirect it
-        // would go where the file `url` does not say.
+        // The member's own helpers must neither supply nor store the password. A redirect would
+        // send it to a URL that the `url` file does not list.
         let settings = [
             "credential.helper=",
             "http.followRedirects=false",
@@ -328,9 +345,9 @@ impl Named {
             .args(settings.iter().flat_map(|setting| ["-c", setting]))
             .env("KELSON_GIT_USER", user)
             .env("KELSON_GIT_PASSWORD", password);
-        let authority = self.folder.join("ca.pem");
-        match authority.exists() {
-            true => git.env("GIT_SSL_CAINFO", authority),
+        let ca_file = self.directory.join("ca.pem");
+        match ca_file.exists() {
+            true => git.env("GIT_SSL_CAINFO", ca_file),
             false => git,
         }
     }

@@ -1,4 +1,4 @@
-//! Why a repository elsewhere gives no commit.
+//! The errors of fetching a remote repository, with their hold reasons and hints.
 
 use std::path::Path;
 
@@ -6,60 +6,60 @@ use kelson_model::id::Revision;
 use kelson_model::quantity::{Bytes, Millis};
 use kelson_model::reason::HoldReason;
 
-/// Why a repository elsewhere gives no commit.
+/// Why a commit cannot be fetched from a remote repository.
 ///
-/// *Guarantees*: none holds a secret, and the same failure is the same value each time.
+/// *Guarantees*: no error contains a secret, and the same failure always gives an equal value.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RemoteError {
-    /// The declaration is not one that may be followed.
+    /// The declaration is invalid or not permitted.
     #[error("git.{field}: {message}")]
-    Declared {
-        /// Of `git`.
+    InvalidDeclaration {
+        /// The field, relative to `git`.
         field: &'static str,
-        /// What is wrong.
+        /// The error message.
         message: String,
-        /// What to do.
+        /// A suggested fix.
         hint: String,
     },
-    /// It takes rights that came through a source which is gone; the sentence says which.
+    /// It needs permissions that came from a removed source, which the message names.
     #[error("{0}")]
     Orphaned(String),
-    /// What the member holds under the name cannot be used.
+    /// The named credentials cannot be used.
     #[error("the credentials `{name}` {problem}")]
     Credentials {
-        /// As the Source names them.
+        /// Their name in the Source.
         name: String,
-        /// The rest of the sentence.
+        /// The problem, as the rest of the message.
         problem: String,
     },
-    /// The server has asked for a password, and has had none or did not take it.
+    /// The server requires a password, and none was available or accepted.
     #[error(
         "the repository requires authentication, and accepted none of this member's credentials"
     )]
     Denied,
-    /// git has failed on the network, or has refused what came.
-    #[error("the repository cannot be fetched: {said}")]
+    /// git had a network error, or rejected the received objects.
+    #[error("the repository cannot be fetched: {detail}")]
     Unreachable {
-        /// By git or ssh.
-        said: String,
+        /// The message from git or ssh.
+        detail: String,
     },
-    /// A step has taken all of its time.
-    #[error("{doing} takes longer than {limit}")]
-    Slow {
-        /// The step.
-        doing: &'static str,
-        /// Its time.
+    /// An operation timed out.
+    #[error("{operation} takes longer than {limit}")]
+    TimedOut {
+        /// The operation.
+        operation: &'static str,
+        /// Its timeout.
         limit: Millis,
     },
-    /// More bytes than are allowed.
+    /// A size limit was exceeded.
     #[error("{what} is larger than {limit}")]
     TooLarge {
-        /// With its article.
+        /// The subject of the message, with its article.
         what: &'static str,
-        /// What is allowed.
+        /// The limit.
         limit: Bytes,
     },
-    /// What the repository gives is not a commit with all of its history.
+    /// The repository did not supply a commit with its complete history.
     #[error("the repository cannot be tracked: {0}")]
     Unusable(&'static str),
     /// It has the SHA-256 object format.
@@ -68,16 +68,16 @@ pub enum RemoteError {
     /// It has no branch, and the mirror has never seen one.
     #[error("the repository has no commit yet")]
     Unborn,
-    /// It lacks what is to be followed: `branch main`.
+    /// The tracked reference, such as `branch main`, does not exist.
     #[error("the repository has no {0}")]
     NoSuchRef(String),
-    /// It lacks a commit that is asked for by its id.
+    /// A commit requested by ID does not exist.
     #[error("the repository has no commit {0}")]
     NoSuchCommit(Revision),
     /// A program is not installed.
     #[error("`{0}` is not installed on this member")]
     NoProgram(&'static str),
-    /// The member's own disk or processes.
+    /// A disk or process error on the member.
     #[error("this member cannot store its mirror of the repository: {0}")]
     Local(String),
 }
@@ -90,9 +90,9 @@ impl RemoteError {
             Self::Orphaned(_) => HoldReason::Orphaned,
             Self::NoSuchRef(_) | Self::NoSuchCommit(_) => HoldReason::BranchMissing,
             Self::Credentials { .. } | Self::Denied => HoldReason::BadCredentials,
-            Self::Declared { .. }
+            Self::InvalidDeclaration { .. }
             | Self::Unreachable { .. }
-            | Self::Slow { .. }
+            | Self::TimedOut { .. }
             | Self::TooLarge { .. }
             | Self::Unusable(_)
             | Self::Sha256
@@ -101,10 +101,10 @@ impl RemoteError {
         }
     }
 
-    /// What a person can do about it.
+    /// A suggested fix.
     pub fn hint(&self) -> String {
         match self {
-            Self::Declared { hint, .. } => hint.clone(),
+            Self::InvalidDeclaration { hint, .. } => hint.clone(),
             Self::Orphaned(_) => "`kelson drift orphans` lists it".to_owned(),
             Self::Credentials { name, .. } => format!(
                 "fix credentials/{name}/ in the data directory of each member: see \
@@ -113,7 +113,7 @@ impl RemoteError {
             Self::Denied => {
                 "set git.credentials or git.auth, or renew the configured credentials".to_owned()
             }
-            Self::Unreachable { .. } | Self::Slow { .. } => {
+            Self::Unreachable { .. } | Self::TimedOut { .. } => {
                 "the fetch will be retried; to diagnose, run `git ls-remote URL` on the leader"
                     .to_owned()
             }
@@ -143,7 +143,7 @@ impl RemoteError {
         }
     }
 
-    /// For `map_err`, where a file of the member fails.
+    /// Converts an I/O error at a local path, for `map_err`.
     pub(super) fn at(path: &Path) -> impl FnOnce(std::io::Error) -> Self {
         move |error| Self::Local(format!("{}: {error}", path.display()))
     }

@@ -1,9 +1,9 @@
-//! The bare repository in which a member has what it has fetched for one source.
+//! Manages the bare repository that holds the fetched objects of one source.
 //!
-//! Its folder holds `git/`, and `incoming/` while something is fetched. Each has a lock of the
-//! system's, which ends with its holder: so whoever gets it may clear away what is half done.
+//! Its directory contains `git/`, and `incoming/` during a fetch. Each has a file lock that is
+//! released when its holder exits, so the next holder may clean up partial work.
 //!
-//! *Guarantees.* A commit that is in `git/` has all of its history and files there.
+//! *Guarantees.* Every commit in `git/` has its complete history and files there.
 
 use std::collections::BTreeSet;
 use std::fs::{DirBuilder, File, TryLockError};
@@ -14,23 +14,23 @@ use std::time::Duration;
 use kelson_model::id::Revision;
 use kelson_model::quantity::Millis;
 
+use super::directories::entries;
 use super::error::RemoteError;
-use super::home::entries;
-use super::program::Program;
+use super::subprocess::Subprocess;
 use crate::source::READABLE_FORMATS;
 
-/// The branch of a mirror that shows the commit which its source means.
-pub const FOLLOWED: &str = "followed";
+/// The mirror's branch that points to the selected commit.
+pub const TRACKING_BRANCH: &str = "followed";
 
-const KEPT: &str = "refs/keep/";
+const KEEP_REFS: &str = "refs/keep/";
 const MAX_KEPT: usize = 100;
 /// Each fetch adds a pack, and each pack makes reading slower.
 const MAX_PACKS: usize = 50;
-const LOCAL_TIME: Millis = Millis(600_000);
-const LOCK_PAUSE: Duration = Duration::from_millis(10);
+const LOCAL_TIMEOUT: Millis = Millis(600_000);
+const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Holds for every git that is started, whatever the member's configuration says.
-const ALWAYS: [&str; 5] = [
+/// Applied to every git invocation, overriding the member's configuration.
+const BASE_CONFIG: [&str; 5] = [
     "core.hooksPath=/dev/null",
     "core.fsync=all",
     "gc.auto=0",
@@ -39,23 +39,24 @@ const ALWAYS: [&str; 5] = [
 ];
 
 #[derive(Debug)]
-pub(super) struct Mirror {
-    folder: PathBuf,
+pub(super) struct GitMirror {
+    directory: PathBuf,
     git_dir: PathBuf,
 }
 
-/// The right to fetch; what was fetched and not admitted goes with it.
-pub(super) struct Incoming {
+/// The fetch lock and its temporary object directory. Objects that were not admitted are deleted on
+/// drop.
+pub(super) struct Quarantine {
     objects: PathBuf,
     _lock: File,
 }
 
-impl Mirror {
-    pub(super) async fn open(folder: &Path) -> Result<Self, RemoteError> {
-        let folder = std::path::absolute(folder).map_err(RemoteError::at(folder))?;
-        let git_dir = folder.join("git");
-        let mirror = Self { folder, git_dir };
-        mirror.write().await?;
+impl GitMirror {
+    pub(super) async fn open(directory: &Path) -> Result<Self, RemoteError> {
+        let directory = std::path::absolute(directory).map_err(RemoteError::at(directory))?;
+        let git_dir = directory.join("git");
+        let mirror = Self { directory, git_dir };
+        mirror.lock_for_write().await?;
         Ok(mirror)
     }
 
@@ -63,28 +64,31 @@ impl Mirror {
         &self.git_dir
     }
 
-    /// git in `folder`, for this repository; of the member's `GIT_…` it sees those that `stays`.
-    pub(super) fn git_in(&self, folder: &Path, stays: impl Fn(&str) -> bool) -> Program {
-        Program::new("git", folder)
-            .without_env(|name| name.starts_with("GIT_") && name != "GIT_EXEC_PATH" && !stays(name))
+    /// A git command for this repository, run in `directory`. It inherits only the `GIT_…`
+    /// variables that `keep_env` accepts.
+    pub(super) fn git_in(&self, directory: &Path, keep_env: impl Fn(&str) -> bool) -> Subprocess {
+        Subprocess::new("git", directory)
+            .without_env(|name| {
+                name.starts_with("GIT_") && name != "GIT_EXEC_PATH" && !keep_env(name)
+            })
             .env("GIT_DIR", &self.git_dir)
             .env("GIT_NO_REPLACE_OBJECTS", "1")
-            .args(ALWAYS.iter().flat_map(|setting| ["-c", setting]))
+            .args(BASE_CONFIG.iter().flat_map(|setting| ["-c", setting]))
     }
 
-    /// git without the network and without the member's configuration.
-    pub(super) fn git(&self) -> Program {
-        self.git_in(&self.folder, |_| false)
+    /// A git command for local work, without the member's configuration.
+    pub(super) fn git(&self) -> Subprocess {
+        self.git_in(&self.directory, |_| false)
             .env("GIT_CONFIG_GLOBAL", "/dev/null")
             .env("GIT_CONFIG_NOSYSTEM", "1")
     }
 
-    /// Runs it, and returns what it prints.
-    pub(super) async fn output_of(git: Program) -> Result<Vec<u8>, RemoteError> {
-        let ran = git.run("work on the mirror", LOCAL_TIME).await?;
-        match ran.is_ok {
-            true => Ok(ran.output),
-            false => Err(RemoteError::Local(ran.said())),
+    /// Runs a git command and returns its stdout.
+    pub(super) async fn output_of(git: Subprocess) -> Result<Vec<u8>, RemoteError> {
+        let result = git.run("work on the mirror", LOCAL_TIMEOUT).await?;
+        match result.is_ok {
+            true => Ok(result.output),
+            false => Err(RemoteError::Local(result.error_message())),
         }
     }
 
@@ -92,27 +96,27 @@ impl Mirror {
         let made = DirBuilder::new()
             .recursive(true)
             .mode(0o700)
-            .create(&self.folder);
-        made.map_err(RemoteError::at(&self.folder))?;
-        let path = self.folder.join(name);
+            .create(&self.directory);
+        made.map_err(RemoteError::at(&self.directory))?;
+        let path = self.directory.join(name);
         let file = File::create(&path).map_err(RemoteError::at(&path))?;
-        // Whoever holds it runs programs that are bounded in time.
+        // The wait is bounded, because the holder's subprocesses have timeouts.
         loop {
             match file.try_lock() {
                 Ok(()) => return Ok(file),
-                Err(TryLockError::WouldBlock) => tokio::time::sleep(LOCK_PAUSE).await,
+                Err(TryLockError::WouldBlock) => tokio::time::sleep(LOCK_POLL_INTERVAL).await,
                 Err(TryLockError::Error(error)) => return Err(RemoteError::at(&path)(error)),
             }
         }
     }
 
-    /// Takes the right to change `git/`, which is whole afterwards.
-    async fn write(&self) -> Result<File, RemoteError> {
+    /// Takes the write lock of `git/`, and creates or repairs the repository.
+    async fn lock_for_write(&self) -> Result<File, RemoteError> {
         let lock = self.lock("writing").await?;
         let parts = ["HEAD", "config", "objects/pack", "refs/heads"];
         let is_complete = parts.iter().all(|part| self.git_dir.join(part).exists());
         if !is_complete || self.has_unreadable_format() {
-            let new = self.folder.join("new");
+            let new = self.directory.join("new");
             for half_made in [&new, &self.git_dir] {
                 let _ = std::fs::remove_dir_all(half_made);
             }
@@ -121,7 +125,7 @@ impl Mirror {
                 "--bare",
                 "--template=",
                 "--initial-branch",
-                FOLLOWED,
+                TRACKING_BRANCH,
             ];
             let git = self.git().env("GIT_DIR", &new).args(init);
             let git = READABLE_FORMATS
@@ -130,11 +134,11 @@ impl Mirror {
             Self::output_of(git).await?;
             std::fs::rename(&new, &self.git_dir).map_err(RemoteError::at(&new))?;
         }
-        let folders = ["", "refs/heads", KEPT, "objects/pack"];
-        let files = folders
+        let directories = ["", "refs/heads", KEEP_REFS, "objects/pack"];
+        let files = directories
             .iter()
             .flat_map(|it| entries(&self.git_dir.join(it)));
-        for path in files.filter(|path| is_left_over(path)) {
+        for path in files.filter(|path| is_stale(path)) {
             std::fs::remove_file(&path).map_err(RemoteError::at(&path))?;
         }
         Ok(lock)
@@ -146,25 +150,26 @@ impl Mirror {
         config.contains("refstorage = reftable") || config.contains("objectformat = sha256")
     }
 
-    /// Takes the right to fetch. A slow fetch keeps nobody from reading or from keeping a commit.
-    pub(super) async fn incoming(&self) -> Result<Incoming, RemoteError> {
+    /// Takes the fetch lock. A slow fetch blocks neither reading nor retaining a commit.
+    pub(super) async fn quarantine(&self) -> Result<Quarantine, RemoteError> {
         let lock = self.lock("fetching").await?;
-        self.write().await?;
-        Ok(Incoming {
-            objects: self.folder.join("incoming"),
+        self.lock_for_write().await?;
+        Ok(Quarantine {
+            objects: self.directory.join("incoming"),
             _lock: lock,
         })
     }
 
-    /// What [`FOLLOWED`] shows. References are never packed here, so it is a file.
-    pub(super) fn followed(&self) -> Option<Revision> {
-        let text = std::fs::read_to_string(self.git_dir.join("refs/heads").join(FOLLOWED));
+    /// The commit of [`TRACKING_BRANCH`]. References are never packed here, so it is read from a
+    /// file.
+    pub(super) fn tracked(&self) -> Option<Revision> {
+        let text = std::fs::read_to_string(self.git_dir.join("refs/heads").join(TRACKING_BRANCH));
         text.ok()?.trim().parse().ok()
     }
 
-    pub(super) async fn follow(&self, revision: &Revision) -> Result<(), RemoteError> {
-        let _lock = self.write().await?;
-        let branch = format!("refs/heads/{FOLLOWED}");
+    pub(super) async fn set_tracked(&self, revision: &Revision) -> Result<(), RemoteError> {
+        let _lock = self.lock_for_write().await?;
+        let branch = format!("refs/heads/{TRACKING_BRANCH}");
         let update = self.git().args(["update-ref", &branch, revision.as_str()]);
         Self::output_of(update).await.map(drop)
     }
@@ -198,10 +203,14 @@ impl Mirror {
         first.map_err(|_| RemoteError::Unusable("its tags do not point to commits"))
     }
 
-    /// Makes a commit the newest of those that are kept: `refs/keep/<number>`.
+    /// Retains a commit as the newest `refs/keep/<number>`.
     pub(super) async fn keep(&self, revision: &Revision) -> Result<(), RemoteError> {
-        let _lock = self.write().await?;
-        let list = ["for-each-ref", "--format=%(objectname) %(refname)", KEPT];
+        let _lock = self.lock_for_write().await?;
+        let list = [
+            "for-each-ref",
+            "--format=%(objectname) %(refname)",
+            KEEP_REFS,
+        ];
         let listed = Self::output_of(self.git().args(list)).await?;
         let listed = String::from_utf8_lossy(&listed);
         let newest_first = listed.lines().rev().filter_map(|it| it.split_once(' '));
@@ -212,42 +221,46 @@ impl Mirror {
         if !self.has(revision).await? {
             return Err(RemoteError::NoSuchCommit(revision.clone()));
         }
-        let number_of = |(_, name): &(&str, &str)| name.strip_prefix(KEPT)?.parse::<u64>().ok();
+        let number_of =
+            |(_, name): &(&str, &str)| name.strip_prefix(KEEP_REFS)?.parse::<u64>().ok();
         let last = kept.iter().find_map(number_of).unwrap_or(0);
-        let mut orders = format!("create {KEPT}{:012} {revision}\n", last.saturating_add(1));
+        let mut commands = format!(
+            "create {KEEP_REFS}{:012} {revision}\n",
+            last.saturating_add(1)
+        );
         let (same, others): (Vec<_>, Vec<_>) =
             kept.iter().partition(|(id, _)| *id == revision.as_str());
         for (_, name) in same
             .into_iter()
             .chain(others.into_iter().skip(MAX_KEPT - 1))
         {
-            orders.push_str(&format!("delete {name}\n"));
+            commands.push_str(&format!("delete {name}\n"));
         }
-        let update = self.git().args(["update-ref", "--stdin"]).input(orders);
+        let update = self.git().args(["update-ref", "--stdin"]).input(commands);
         Self::output_of(update).await.map(drop)
     }
 
     fn packs(&self) -> usize {
         let files = entries(&self.git_dir.join("objects/pack"));
-        files.filter(|path| has_ending(path, "pack")).count()
+        files.filter(|path| has_extension(path, "pack")).count()
     }
 
-    /// The bytes of its objects and of those that are coming.
-    pub(super) fn bytes_with(&self, incoming: &Incoming) -> u64 {
-        let tops = [&self.git_dir.join("objects"), &incoming.objects].map(|it| entries(it));
+    /// The total size of its objects and the quarantined ones.
+    pub(super) fn bytes_with(&self, quarantine: &Quarantine) -> u64 {
+        let tops = [&self.git_dir.join("objects"), &quarantine.objects].map(|it| entries(it));
         let files = tops.into_iter().flatten().flat_map(|it| entries(&it));
         let sizes = files.filter_map(|path| Some(path.metadata().ok()?.len()));
         sizes.fold(0, u64::saturating_add)
     }
 
-    /// Makes one pack of many, without what is neither followed nor kept, if that is due or room is
-    /// wanted. Returns whether it has done so.
-    pub(super) async fn tidy(&self, wants_room: bool) -> bool {
-        if self.packs() <= if wants_room { 1 } else { MAX_PACKS } {
+    /// Repacks into one pack, dropping objects that are neither tracked nor retained, if there are
+    /// too many packs or space is needed. Returns whether it did.
+    pub(super) async fn repack(&self, needs_space: bool) -> bool {
+        if self.packs() <= if needs_space { 1 } else { MAX_PACKS } {
             return false;
         }
         let repacked = async {
-            let _lock = self.write().await?;
+            let _lock = self.lock_for_write().await?;
             Self::output_of(self.git().args(["repack", "-a", "-d", "-n", "-q"])).await
         };
         let repacked = repacked.await;
@@ -257,46 +270,47 @@ impl Mirror {
         repacked.is_ok()
     }
 
-    /// Takes in what has come, if that has this commit. Returns whether it has.
+    /// Moves the quarantined objects into the mirror if they include this commit. Returns whether
+    /// they do.
     pub(super) async fn admit(
         &self,
-        incoming: &Incoming,
+        quarantine: &Quarantine,
         revision: &Revision,
     ) -> Result<bool, RemoteError> {
-        let pack = incoming.objects.join("pack");
-        // Only a server of plain files makes git write anything else, and nothing checks that.
-        if entries(&incoming.objects).any(|path| path != pack && !path.ends_with("info")) {
+        let pack = quarantine.objects.join("pack");
+        // Only the dumb protocol writes other files, and those are not checked.
+        if entries(&quarantine.objects).any(|path| path != pack && !path.ends_with("info")) {
             let why = "it is served as plain files (the dumb protocol)";
             return Err(RemoteError::Unusable(why));
         }
-        if !is_commit(incoming.shown_to(self.git()), revision).await? {
+        if !is_commit(quarantine.configure(self.git()), revision).await? {
             return Ok(false);
         }
         let walk = ["rev-list", "--objects", "--quiet", revision.as_str()];
-        let walk = incoming.shown_to(self.git()).args(walk);
+        let walk = quarantine.configure(self.git()).args(walk);
         let walk = walk.args(["--not", "--all"]);
-        if !walk.run("checking the history", LOCAL_TIME).await?.is_ok {
+        if !walk.run("checking the history", LOCAL_TIMEOUT).await?.is_ok {
             return Err(RemoteError::Unusable("a part of its history is missing"));
         }
-        let _lock = self.write().await?;
-        // A pack counts once its index is there.
-        for ending in ["pack", "idx"] {
-            for path in entries(&pack).filter(|path| has_ending(path, ending)) {
+        let _lock = self.lock_for_write().await?;
+        // Move the index last, because it makes the pack visible.
+        for extension in ["pack", "idx"] {
+            for path in entries(&pack).filter(|path| has_extension(path, extension)) {
                 let name = path.file_name().unwrap_or_default();
                 let to = self.git_dir.join("objects/pack").join(name);
                 std::fs::rename(&path, &to).map_err(RemoteError::at(&to))?;
             }
         }
-        // No reference may reach the disk before what it names.
-        let folder = self.git_dir.join("objects/pack");
-        let synced = async { tokio::fs::File::open(&folder).await?.sync_all().await };
-        synced.await.map_err(RemoteError::at(&folder))?;
+        // The objects must be durable before any reference to them.
+        let directory = self.git_dir.join("objects/pack");
+        let synced = async { tokio::fs::File::open(&directory).await?.sync_all().await };
+        synced.await.map_err(RemoteError::at(&directory))?;
         Ok(true)
     }
 }
 
-impl Incoming {
-    /// Makes it empty, and able to see what the mirror has.
+impl Quarantine {
+    /// Empties the directory and adds the mirror as its alternate.
     pub(super) fn clear(&self) -> Result<(), RemoteError> {
         let _ = std::fs::remove_dir_all(&self.objects);
         let made = ["pack", "info"]
@@ -309,20 +323,20 @@ impl Incoming {
     }
 
     /// Makes git read these objects as well, and write new ones here.
-    pub(super) fn shown_to(&self, git: Program) -> Program {
+    pub(super) fn configure(&self, git: Subprocess) -> Subprocess {
         git.env("GIT_OBJECT_DIRECTORY", &self.objects)
     }
 }
 
-impl Drop for Incoming {
+impl Drop for Quarantine {
     fn drop(&mut self) {
         let _ = std::fs::remove_dir_all(&self.objects);
     }
 }
 
-async fn is_commit(git: Program, revision: &Revision) -> Result<bool, RemoteError> {
-    let ask = git.args(["cat-file", "--batch-check=%(objecttype)"]);
-    let kind = Mirror::output_of(ask.input(format!("{revision}\n"))).await?;
+async fn is_commit(git: Subprocess, revision: &Revision) -> Result<bool, RemoteError> {
+    let query = git.args(["cat-file", "--batch-check=%(objecttype)"]);
+    let kind = GitMirror::output_of(query.input(format!("{revision}\n"))).await?;
     Ok(kind == b"commit\n")
 }
 
@@ -334,20 +348,20 @@ fn one_per_line(commits: &[Revision]) -> String {
         .collect()
 }
 
-fn has_ending(path: &Path, ending: &str) -> bool {
-    path.extension().is_some_and(|it| it == ending)
+fn has_extension(path: &Path, extension: &str) -> bool {
+    path.extension().is_some_and(|it| it == extension)
 }
 
-/// What a git that was killed leaves, or a machine that has lost its power.
-fn is_left_over(path: &Path) -> bool {
+/// Whether a file was left behind by a killed git or a power loss.
+fn is_stale(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let is_empty = || {
         path.metadata()
             .is_ok_and(|it| it.is_file() && it.len() == 0)
     };
-    has_ending(path, "lock")
-        || has_ending(path, "new")
+    has_extension(path, "lock")
+        || has_extension(path, "new")
         || name.trim_start_matches('.').starts_with("tmp")
-        || has_ending(path, "pack") && !path.with_extension("idx").exists()
+        || has_extension(path, "pack") && !path.with_extension("idx").exists()
         || is_empty()
 }

@@ -1,40 +1,42 @@
-//! Repositories elsewhere: a mirror of each on the member, whose signatures count, and webhooks.
+//! Fetches remote repositories into mirrors on the member, verifies signatures, and receives
+//! webhooks.
 //!
-//! This room decides how a repository is reached, what of it is let onto the member, and whether a
-//! commit is signed by somebody who may. It never decides whether a commit is applied, and reads no
-//! file of one: [`source`](crate::source) reads the mirror like any local repository.
+//! This module decides how a repository is accessed, which objects are admitted, and whether a
+//! commit has a trusted signature. It never decides whether a commit is applied and reads none of
+//! its files: [`source`](crate::source) reads the mirror like any local repository.
 //!
-//! *Flow.* [`Remote::fetch`] asks which commit is meant, brings it if it is new, and moves the
-//! branch [`FOLLOWED`] of the mirror. [`pause`] says when to ask again, and [`serve_webhooks`] when
-//! to ask at once. [`Remote::verify`] comes before a revision is applied, [`Remote::keep`] with it.
+//! *Flow.* [`Remote::fetch`] resolves the selected commit, fetches it if it is new, and moves the
+//! mirror's [`TRACKING_BRANCH`]. [`next_fetch_delay`] schedules the next poll, and
+//! [`serve_webhooks`] triggers an immediate one. [`Remote::verify`] is called before a revision is
+//! applied, and [`Remote::keep`] when it is.
 //!
-//! *Guarantees.* A failure leaves the mirror as it was. Every program that is started is bounded in
-//! time, memory and output, asks nobody anything, and ends with the future that waits for it, or
-//! with the member.
+//! *Guarantees.* A failure leaves the mirror unchanged. Every subprocess is bounded in time, memory
+//! and output, never prompts, and is killed when its future is dropped or the member exits.
 //!
-//! *Assumes.* `sh` and `git` on the member; `ssh`, `ssh-keygen` and `gpg` where they are asked for.
+//! *Assumes.* `sh` and `git` on the member; `ssh`, `ssh-keygen` and `gpg` where a source needs
+//! them.
 //!
-//! Read next: `following.rs`, then `mirror.rs` (the disk) and `access.rs` (the network). Why it is
-//! the system's git is in docs/decisions/0038-the-systems-git.md.
+//! Read next: `fetch.rs`, then `mirror.rs` (storage) and `access.rs` (network).
+//! docs/decisions/0038-the-systems-git.md explains why the system's git is used.
 
 mod access;
-mod delivery;
+mod directories;
 mod error;
-mod following;
-mod home;
+mod fetch;
 mod mirror;
-mod pace;
-mod program;
+mod poll_interval;
 mod signatures;
+mod subprocess;
+mod webhook_auth;
 mod webhooks;
 
-pub use access::Reach;
-pub use delivery::{Proof, Seen, prove};
+pub use access::AccessIdentity;
+pub use directories::{RemoteDirectories, SourceSecretOpener, remove_unused_mirrors};
 pub use error::RemoteError;
-pub use following::{Bounds, Fetched, Remote};
-pub use home::{Home, Opener, sweep};
+pub use fetch::{FetchLimits, Fetched, Remote};
 pub use kelson_reconciler_core::manifest::{check_git, check_verify};
-pub use mirror::FOLLOWED;
-pub use pace::pause;
+pub use mirror::TRACKING_BRANCH;
+pub use poll_interval::next_fetch_delay;
 pub use signatures::Verified;
-pub use webhooks::{Hooked, serve_webhooks};
+pub use webhook_auth::{ReplayCache, WebhookProof, authenticate_webhook};
+pub use webhooks::{WebhookSources, serve_webhooks};

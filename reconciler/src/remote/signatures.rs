@@ -1,7 +1,7 @@
-//! Whether commits are signed by somebody who may.
+//! Verifies that commits are signed by a trusted key.
 //!
-//! `ssh-keygen` and `gpg` judge, in a folder of their own that has the Source's keys and nothing
-//! else. git only hands out the commits, so none of its settings has a say.
+//! `ssh-keygen` and `gpg` run in a temporary directory that has only the Source's keys. git only
+//! supplies the commits, so none of its settings affects the result.
 
 use std::path::Path;
 
@@ -12,32 +12,32 @@ use kelson_reconciler_core::manifest::{PublicKey, SignedCommit};
 use tempfile::TempDir;
 
 use super::error::RemoteError;
-use super::mirror::Mirror;
-use super::program::{Program, Ran};
+use super::mirror::GitMirror;
+use super::subprocess::{ProcessOutput, Subprocess};
 
-/// The commits that `strict` looks at for one revision.
+/// Maximum number of commits that `strict` verifies for one revision.
 const MAX_COMMITS: usize = 1_000;
-const CHECKING: Millis = Millis(30_000);
-const STRANGER: &str = "is signed with a key that is not among the signers";
-const BROKEN: &str = "has an invalid signature";
+const VERIFY_TIMEOUT: Millis = Millis(30_000);
+const UNKNOWN_SIGNER: &str = "is signed with a key that is not among the signers";
+const INVALID_SIGNATURE: &str = "has an invalid signature";
 
-/// What the signatures of a revision come to.
+/// The result of verifying a revision's signatures.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Verified {
-    /// None is asked for.
+    /// Verification is disabled.
     Off,
-    /// They hold; this is who has signed the revision itself, for people.
+    /// They are valid. Holds the display name of the revision's signer.
     By(String),
-    /// They do not: a sentence that names the oldest commit which fails, and why.
+    /// Verification failed. The message names the oldest failing commit and the reason.
     Not(String),
 }
 
-/// Who has signed a commit, or the rest of a sentence about it.
-type Judged = Result<String, &'static str>;
+/// A commit's signer, or a reason that continues a sentence about the commit.
+type SignerResult = Result<String, &'static str>;
 
-/// Returns the answer, and whether it would be the same if it were asked for again.
+/// Returns the result and whether it can be cached.
 pub(super) async fn verify_commits(
-    mirror: &Mirror,
+    mirror: &GitMirror,
     verify: &Verify,
     revision: &Revision,
     since: Option<&Revision>,
@@ -65,7 +65,7 @@ pub(super) async fn verify_commits(
             return Ok((Verified::Not(why), true));
         }
     }
-    // Also where it is not new: a way back leads to signed commits only.
+    // Verify the revision even if it is not new, so that a rollback can reach only signed commits.
     commits.retain(|commit| commit != revision);
     commits.push(revision.clone());
 
@@ -74,7 +74,7 @@ pub(super) async fn verify_commits(
     for commit in commits {
         let read = mirror.git().args(["cat-file", "commit", commit.as_str()]);
         let not = |why: &str| Verified::Not(format!("commit {} {why}", commit.short()));
-        match keyring.judge(&Mirror::output_of(read).await?).await {
+        match keyring.verify(&GitMirror::output_of(read).await?).await {
             Ok(Ok(name)) => signer = name,
             Ok(Err(why)) => return Ok((not(why), true)),
             Err(error @ RemoteError::NoProgram(_)) => {
@@ -86,16 +86,16 @@ pub(super) async fn verify_commits(
     Ok((Verified::By(signer), true))
 }
 
-/// What `revision` has and `since` has not, parents first; one more than is allowed at the most.
+/// The commits in `since..revision`, parents first, up to one more than the limit.
 async fn between(
-    mirror: &Mirror,
+    mirror: &GitMirror,
     since: &Revision,
     revision: &Revision,
 ) -> Result<Vec<Revision>, RemoteError> {
-    let most = format!("--max-count={}", MAX_COMMITS + 1);
+    let max_count = format!("--max-count={}", MAX_COMMITS + 1);
     let range = format!("{since}..{revision}");
-    let list = ["rev-list", "--topo-order", "--reverse", &most, &range];
-    let listed = Mirror::output_of(mirror.git().args(list)).await?;
+    let list = ["rev-list", "--topo-order", "--reverse", &max_count, &range];
+    let listed = GitMirror::output_of(mirror.git().args(list)).await?;
     let listed = String::from_utf8_lossy(&listed);
     let commits: Result<_, _> = listed.lines().map(str::parse).collect();
     commits.map_err(|_| {
@@ -103,19 +103,19 @@ async fn between(
     })
 }
 
-/// The signers of one source, where the programs find them.
+/// A source's signer keys, stored where `ssh-keygen` and `gpg` can read them.
 struct Keyring {
-    folder: TempDir,
-    /// For people, by the number that stands for each in the file `signers`.
+    directory: TempDir,
+    /// Display names, indexed by the numeric principals in the `signers` file.
     ssh_names: Vec<String>,
-    /// Those that gpg has not been given yet.
+    /// The keys that are not yet imported into gpg.
     open_pgp: Vec<String>,
     has_open_pgp: bool,
 }
 
 impl Keyring {
     fn new(signers: &[String]) -> Result<Self, RemoteError> {
-        let folder = tempfile::tempdir().map_err(|error| unwritten(&error))?;
+        let directory = tempfile::tempdir().map_err(|error| write_error(&error))?;
         let (mut ssh_names, mut open_pgp, mut lines) = (Vec::new(), Vec::new(), String::new());
         for signer in signers.iter().filter_map(|text| PublicKey::parse(text)) {
             match signer {
@@ -126,33 +126,33 @@ impl Keyring {
                 PublicKey::OpenPgp(block) => open_pgp.push(block),
             }
         }
-        write(folder.path(), "signers", lines.as_bytes())?;
+        write(directory.path(), "signers", lines.as_bytes())?;
         Ok(Self {
-            folder,
+            directory,
             ssh_names,
             has_open_pgp: !open_pgp.is_empty(),
             open_pgp,
         })
     }
 
-    async fn judge(&mut self, commit: &[u8]) -> Result<Judged, RemoteError> {
+    async fn verify(&mut self, commit: &[u8]) -> Result<SignerResult, RemoteError> {
         let Some(SignedCommit { payload, signature }) = SignedCommit::parse(commit) else {
             return Ok(Err("is not signed"));
         };
-        write(self.folder.path(), "signature", &signature)?;
+        write(self.directory.path(), "signature", &signature)?;
         if signature.starts_with(b"-----BEGIN SSH SIGNATURE-----") {
-            self.judge_ssh(payload).await
+            self.verify_ssh(payload).await
         } else if signature.starts_with(b"-----BEGIN PGP SIGNATURE-----") {
-            self.judge_open_pgp(payload).await
+            self.verify_open_pgp(payload).await
         } else {
             Ok(Err("has a signature that is neither SSH nor OpenPGP"))
         }
     }
 
-    async fn judge_ssh(&self, payload: Vec<u8>) -> Result<Judged, RemoteError> {
-        let keygen = |verb| {
-            let program = Program::new("ssh-keygen", self.folder.path());
-            program.args(["-Y", verb, "-f", "signers", "-s", "signature"])
+    async fn verify_ssh(&self, payload: Vec<u8>) -> Result<SignerResult, RemoteError> {
+        let keygen = |operation| {
+            let program = Subprocess::new("ssh-keygen", self.directory.path());
+            program.args(["-Y", operation, "-f", "signers", "-s", "signature"])
         };
         let found = check(keygen("find-principals")).await?.text();
         let number = found.lines().next().unwrap_or_default();
@@ -161,66 +161,66 @@ impl Keyring {
             .ok()
             .and_then(|it: usize| self.ssh_names.get(it));
         let Some(name) = name else {
-            return Ok(Err(STRANGER));
+            return Ok(Err(UNKNOWN_SIGNER));
         };
         let verify = keygen("verify").args(["-n", "git", "-I", number]);
-        let holds = check(verify.input(payload)).await?.is_ok;
-        Ok(holds.then(|| name.clone()).ok_or(BROKEN))
+        let is_valid = check(verify.input(payload)).await?.is_ok;
+        Ok(is_valid.then(|| name.clone()).ok_or(INVALID_SIGNATURE))
     }
 
-    async fn judge_open_pgp(&mut self, payload: Vec<u8>) -> Result<Judged, RemoteError> {
+    async fn verify_open_pgp(&mut self, payload: Vec<u8>) -> Result<SignerResult, RemoteError> {
         if !self.has_open_pgp {
-            return Ok(Err(STRANGER));
+            return Ok(Err(UNKNOWN_SIGNER));
         }
-        // One by one: a key that cannot be imported counts for nothing, and takes no other along.
+        // Import them separately, so that an invalid key is ignored without affecting the others.
         for block in std::mem::take(&mut self.open_pgp) {
             check(self.gpg().args(["--import"]).input(block)).await?;
         }
         let verify = ["--status-fd=1", "--verify", "signature", "-"];
-        let ran = check(self.gpg().args(verify).input(payload)).await?;
-        // These lines are gpg's interface for programs. It exits with 0 for a revoked key too.
-        let status = ran.text();
-        let told = |word: &str| {
+        let output = check(self.gpg().args(verify).input(payload)).await?;
+        // Parse gpg's machine-readable status, because it also exits with 0 for a revoked key.
+        let status = output.text();
+        let status_of = |word: &str| {
             let beginning = format!("[GNUPG:] {word} ");
             let mut lines = status.lines();
             lines.find_map(|line| line.strip_prefix(&beginning).map(str::to_owned))
         };
         let failures = [
-            ("NO_PUBKEY", STRANGER),
+            ("NO_PUBKEY", UNKNOWN_SIGNER),
             ("REVKEYSIG", "is signed with a key that is revoked"),
             ("EXPKEYSIG", "is signed with a key that has expired"),
             ("EXPSIG", "has a signature that has expired"),
         ];
-        if let Some((_, why)) = failures.iter().find(|(word, _)| told(word).is_some()) {
+        if let Some((_, why)) = failures.iter().find(|(word, _)| status_of(word).is_some()) {
             return Ok(Err(why));
         }
-        let good = told("GOODSIG").filter(|_| ran.is_ok && told("VALIDSIG").is_some());
+        let good = status_of("GOODSIG").filter(|_| output.is_ok && status_of("VALIDSIG").is_some());
         let name = good.map(|good| {
             let (_key, name) = good.split_once(' ').unwrap_or(("", &good));
             name.chars().filter(|c| !c.is_control()).take(80).collect()
         });
-        Ok(name.ok_or(BROKEN))
+        Ok(name.ok_or(INVALID_SIGNATURE))
     }
 
-    fn gpg(&self) -> Program {
-        Program::new("gpg", self.folder.path())
-            .env("GNUPGHOME", self.folder.path())
+    fn gpg(&self) -> Subprocess {
+        Subprocess::new("gpg", self.directory.path())
+            .env("GNUPGHOME", self.directory.path())
             .args(["--batch", "--no-tty", "--no-options", "--no-autostart"])
             .args(["--no-auto-key-retrieve", "--trust-model=always"])
             .args(["--weak-digest=SHA1"])
     }
 }
 
-async fn check(program: Program) -> Result<Ran, RemoteError> {
-    program.run("checking a signature", CHECKING).await
+async fn check(program: Subprocess) -> Result<ProcessOutput, RemoteError> {
+    program.run("checking a signature", VERIFY_TIMEOUT).await
 }
 
-fn write(folder: &Path, name: &str, bytes: &[u8]) -> Result<(), RemoteError> {
-    std::fs::write(folder.join(name), bytes).map_err(|error| unwritten(&error))
+fn write(directory: &Path, name: &str, bytes: &[u8]) -> Result<(), RemoteError> {
+    std::fs::write(directory.join(name), bytes).map_err(|error| write_error(&error))
 }
 
-/// Without the path, which is another each time.
-fn unwritten(error: &std::io::Error) -> RemoteError {
+/// Omits the path, which differs on each attempt.
+fn write_error(error: &std::io::Error) -> RemoteError {
     let kind = error.kind();
     RemoteError::Local(format!("cannot write to the temporary directory: {kind}"))
 }

@@ -1,15 +1,15 @@
-//! The listener that forges tell of a push.
+//! Serves the webhook endpoint through which forges announce a push.
 //!
-//! *Flow.* `POST /hooks/<source>` is read, held against the source's secret, and rings.
+//! *Flow.* `POST /hooks/<source>` is authenticated with the source's secret and triggers a fetch.
 //!
-//! *Guarantees.* The payload is ignored: all that a request can cause is a fetch from the URL
-//! that the Source names. A stranger gets the same answer whether or not a source is there.
-//! Connections are bounded in number, bytes and time.
+//! *Guarantees.* The payload is ignored, so a request can only cause a fetch from the Source's own
+//! URL. An unauthenticated client gets the same response whether or not a source exists.
+//! Connections are limited in number, size and time.
 //!
-//! *Assumes.* Rings are coalesced by whoever hears them. TLS is a proxy's.
+//! *Assumes.* The receiver coalesces triggers, and a proxy terminates TLS.
 //!
-//! *Caveats.* An answer for which a `webhookSecret` is opened takes longer, which may tell that its
-//! source is there.
+//! *Caveats.* Decrypting a `webhookSecret` slows the response, which may reveal that its source
+//! exists.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -26,84 +26,89 @@ use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use kelson_model::declared::Git;
 use kelson_model::secret::SecretRef;
-use kelson_reconciler_core::manifest::is_held_name;
-use kelson_trust::{Secret, Strangers};
+use kelson_reconciler_core::manifest::is_credential_name;
+use kelson_trust::{ConnectionLimiter, Secret};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
-use super::delivery::{Seen, prove};
-use super::home::{Home, read_held};
+use super::directories::{RemoteDirectories, read_credential};
+use super::webhook_auth::{ReplayCache, authenticate_webhook};
 
 const MAX_CONNECTIONS: usize = 64;
 const MAX_HEAD_BYTES: usize = 16 << 10;
 const MAX_BODY_BYTES: usize = 1 << 20;
-/// For all of a connection, which carries one request.
-const TIME: Duration = Duration::from_secs(10);
-/// After the system has had no room for a connection.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// The timeout of a whole connection, which carries one request.
+const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
+/// The delay after `accept` fails for lack of resources.
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 const MIN_SECRET_BYTES: usize = 16;
-/// Seconds for which a secret is not opened again: that decrypts or runs a program, and anybody
-/// can send a request.
-const KEPT_OPEN: u64 = 10;
+/// How long a secret is cached. Opening one decrypts it or runs a command, and anyone can send a
+/// request.
+const SECRET_CACHE_SECONDS: u64 = 10;
 
 type Answer = (StatusCode, &'static str);
 const TOO_LARGE: Answer = (StatusCode::PAYLOAD_TOO_LARGE, "the body is over 1 MiB\n");
 const REFUSED: Answer = (StatusCode::FORBIDDEN, "rejected; see the member's log\n");
 
-/// Whoever knows the sources, and wants to hear of a push. Neither call may block.
-pub trait Hooked: Send + Sync {
-    /// The repository of a source, which names its secret; `None`: there is no such source.
+/// Looks up sources and receives push events. Neither method may block.
+pub trait WebhookSources: Send + Sync {
+    /// A source's git settings, which name its secret, or `None` if it does not exist.
     fn git_of(&self, source: &str) -> Option<Git>;
 
-    /// Says that the repository of a source may have changed.
-    fn ring(&self, source: &str);
+    /// Signals that a source's repository may have changed.
+    fn trigger_fetch(&self, source: &str);
 }
 
-/// Answers webhooks, and never returns. Its connections end when it is dropped.
-pub async fn serve_webhooks(listener: TcpListener, home: Home, hooked: Arc<dyn Hooked>) {
-    let door = Arc::new(Door {
-        home,
-        hooked,
+/// Serves webhooks forever. Dropping the future closes its connections.
+pub async fn serve_webhooks(
+    listener: TcpListener,
+    directories: RemoteDirectories,
+    sources: Arc<dyn WebhookSources>,
+) {
+    let server = Arc::new(WebhookServer {
+        directories,
+        sources,
         seen: Mutex::default(),
-        opened: Mutex::default(),
+        secret_cache: Mutex::default(),
         logged_at: AtomicU64::new(0),
     });
-    let strangers = Strangers::new(MAX_CONNECTIONS);
+    let limiter = ConnectionLimiter::new(MAX_CONNECTIONS);
     let mut connections = JoinSet::new();
     loop {
         let Ok((stream, from)) = listener.accept().await else {
-            tokio::time::sleep(ACCEPT_PAUSE).await;
+            tokio::time::sleep(ACCEPT_BACKOFF).await;
             continue;
         };
         while connections.try_join_next().is_some() {}
-        if let Some(place) = strangers.take(from.ip()) {
-            let door = Arc::clone(&door);
+        if let Some(permit) = limiter.try_acquire(from.ip()) {
+            let server = Arc::clone(&server);
             connections.spawn(async move {
-                door.serve(stream).await;
-                drop(place);
+                server.serve(stream).await;
+                drop(permit);
             });
         }
     }
 }
 
-struct Door {
-    home: Home,
-    hooked: Arc<dyn Hooked>,
-    seen: Mutex<Seen>,
-    /// By the name of the source.
-    opened: Mutex<BTreeMap<String, Opened>>,
-    /// The second in which a refusal was last logged: strangers do not fill the log.
+struct WebhookServer {
+    directories: RemoteDirectories,
+    sources: Arc<dyn WebhookSources>,
+    seen: Mutex<ReplayCache>,
+    /// Keyed by source name.
+    secret_cache: Mutex<BTreeMap<String, CachedSecret>>,
+    /// The second in which a rejection was last logged, so that unauthenticated clients cannot
+    /// flood the log.
     logged_at: AtomicU64,
 }
 
-/// What came of opening the secret of a source, and in which second.
-struct Opened {
-    named: SecretRef,
+/// The result of opening a source's secret, with its time in seconds.
+struct CachedSecret {
+    secret_ref: SecretRef,
     at: u64,
     value: Option<Secret>,
 }
 
-impl Door {
+impl WebhookServer {
     async fn serve(&self, stream: TcpStream) {
         let service = service_fn(|request| async {
             let (status, text) = self.answer(request).await;
@@ -114,8 +119,8 @@ impl Door {
         let mut http = http1::Builder::new();
         http.keep_alive(false).max_buf_size(MAX_HEAD_BYTES);
         let connection = http.serve_connection(TokioIo::new(stream), service);
-        // Who is slow or speaks nonsense is hung up on.
-        let _ = tokio::time::timeout(TIME, connection).await;
+        // Slow or malformed connections are closed.
+        let _ = tokio::time::timeout(CONNECTION_TIMEOUT, connection).await;
     }
 
     async fn answer(&self, request: Request<Incoming>) -> Answer {
@@ -137,9 +142,10 @@ impl Door {
         };
         let now = crate::sync::event_loop::now().0 / 1000;
         let secret = self.secret_of(source, now).await;
-        // Without a secret the same work is done, and thrown away.
+        // Do the same work without a secret, to keep the timing uniform.
         let none = Secret::new("");
-        let proof = prove(secret.as_ref().unwrap_or(&none), &head.headers, &body, now);
+        let proof =
+            authenticate_webhook(secret.as_ref().unwrap_or(&none), &head.headers, &body, now);
         let proof = match secret.and(proof) {
             Ok(proof) => proof,
             Err(why) => {
@@ -155,18 +161,18 @@ impl Door {
             return (StatusCode::OK, "duplicate delivery\n");
         }
         drop(seen);
-        self.hooked.ring(source);
+        self.sources.trigger_fetch(source);
         (StatusCode::ACCEPTED, "the repository will be fetched\n")
     }
 
     async fn secret_of(&self, source: &str, now: u64) -> Result<Secret, &'static str> {
-        let git = self.hooked.git_of(source).unwrap_or_default();
+        let git = self.sources.git_of(source).unwrap_or_default();
         let secret = match git.webhook_secret {
-            Some(named) => {
-                let value = self.open(source, named, now).await;
+            Some(secret_ref) => {
+                let value = self.open(source, secret_ref, now).await;
                 value.ok_or("this member cannot open its secret")?
             }
-            None => self.held(git.webhook)?,
+            None => self.stored_secret(git.webhook)?,
         };
         let is_long = secret.expose().len() >= MIN_SECRET_BYTES;
         is_long
@@ -174,41 +180,55 @@ impl Door {
             .ok_or("its secret is shorter than 16 characters")
     }
 
-    fn held(&self, name: Option<String>) -> Result<Secret, &'static str> {
-        let name = name.filter(|it| is_held_name(it));
-        // A file is looked for in any case, so that the time says little.
-        let held = read_held(&self.home.credentials.join(name.as_deref().unwrap_or("-")));
+    fn stored_secret(&self, name: Option<String>) -> Result<Secret, &'static str> {
+        let name = name.filter(|it| is_credential_name(it));
+        // Always attempt a file read, so that timing reveals little.
+        let stored = read_credential(
+            &self
+                .directories
+                .credentials
+                .join(name.as_deref().unwrap_or("-")),
+        );
         name.ok_or("no source of this name has git.webhook or git.webhookSecret")?;
-        let secret = held.ok().flatten();
+        let secret = stored.ok().flatten();
         secret.ok_or("this member cannot read the file of its secret")
     }
 
-    async fn open(&self, source: &str, named: SecretRef, at: u64) -> Option<Secret> {
-        if let Some(known) = self.kept(source, &named, at) {
+    async fn open(&self, source: &str, secret_ref: SecretRef, at: u64) -> Option<Secret> {
+        if let Some(known) = self.cached_secret(source, &secret_ref, at) {
             return known;
         }
-        let (name, file) = (&named.secret_ref, named.digest.as_ref());
-        let plain = self.home.open(source, name, file).await.ok();
+        let (name, file) = (&secret_ref.secret_ref, secret_ref.digest.as_ref());
+        let plain = self.directories.open_secret(source, name, file).await.ok();
         let text = plain.as_ref().and_then(|plain| plain.as_text());
         let value = text.map(|text| Secret::new(text.trim()));
-        let opened = Opened {
-            named,
+        let cached = CachedSecret {
+            secret_ref,
             at,
             value: value.clone(),
         };
-        self.opened().insert(source.to_owned(), opened);
+        self.secret_cache().insert(source.to_owned(), cached);
         value
     }
 
-    /// What came of opening this secret, where that is not long ago.
-    fn kept(&self, source: &str, named: &SecretRef, now: u64) -> Option<Option<Secret>> {
-        let mut opened = self.opened();
-        opened.retain(|_, it| now.abs_diff(it.at) < KEPT_OPEN);
-        let known = opened.get(source).filter(|it| it.named == *named)?;
+    /// The cached result of opening this secret, if it has not expired.
+    fn cached_secret(
+        &self,
+        source: &str,
+        secret_ref: &SecretRef,
+        now: u64,
+    ) -> Option<Option<Secret>> {
+        let mut cached = self.secret_cache();
+        cached.retain(|_, it| now.abs_diff(it.at) < SECRET_CACHE_SECONDS);
+        let known = cached
+            .get(source)
+            .filter(|it| it.secret_ref == *secret_ref)?;
         Some(known.value.clone())
     }
 
-    fn opened(&self) -> MutexGuard<'_, BTreeMap<String, Opened>> {
-        self.opened.lock().unwrap_or_else(PoisonError::into_inner)
+    fn secret_cache(&self) -> MutexGuard<'_, BTreeMap<String, CachedSecret>> {
+        self.secret_cache
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 }

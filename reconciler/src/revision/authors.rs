@@ -1,28 +1,28 @@
-//! Who made the commits that a source is at, as git says; nobody vouches for it.
+//! Looks up and caches the authors of commits. They come from git and are not verified.
 
 use std::sync::Arc;
 
 use kelson_model::id::Revision;
 
 use crate::source::GitSource;
-use crate::sync::retry::{Trouble, blocking};
+use crate::sync::retry::{PassError, blocking};
 
-/// How many commits are remembered: the newest and the applied one.
-const REMEMBERED: usize = 2;
+/// The number of cached commits: the newest and the applied one.
+const CACHE_SIZE: usize = 2;
 
-/// The authors of the commits that were asked about last.
+/// The authors of the most recently requested commits.
 #[derive(Debug, Default)]
 pub(crate) struct Authors {
     known: Vec<(Revision, String)>,
 }
 
 impl Authors {
-    /// Who made a commit; nothing while it cannot be read.
-    pub(crate) async fn of(
+    /// A commit's author, or `None` while it cannot be read.
+    pub(crate) async fn author_of(
         &mut self,
         git: &Arc<GitSource>,
         revision: Option<&Revision>,
-    ) -> Result<Option<String>, Trouble> {
+    ) -> Result<Option<String>, PassError> {
         let Some(revision) = revision else {
             return Ok(None);
         };
@@ -42,7 +42,7 @@ impl Authors {
         } else {
             commit.author
         };
-        if self.known.len() >= REMEMBERED {
+        if self.known.len() >= CACHE_SIZE {
             self.known.remove(0);
         }
         self.known.push((revision.clone(), author.clone()));

@@ -1,5 +1,5 @@
-//! Holds without a revision to speak of: why there is nothing to apply although nothing is at
-//! fault. What a revision itself is held for is in its plan.
+//! Builds the holds for a source that has no usable revision, although no manifest is invalid.
+//! Holds on a revision itself are part of its plan.
 
 use std::path::Path;
 
@@ -26,7 +26,7 @@ pub(crate) fn unborn(branch: &str) -> Held {
     )
 }
 
-/// The branch was there and is not there now.
+/// The branch no longer exists.
 pub(crate) fn branch_missing(branch: &str) -> Held {
     held(
         HoldReason::BranchMissing,
@@ -34,7 +34,7 @@ pub(crate) fn branch_missing(branch: &str) -> Held {
     )
 }
 
-/// The repository was there and is not there now.
+/// The repository no longer exists.
 pub(crate) fn repository_missing(path: &Path) -> Held {
     held(
         HoldReason::RepositoryMissing,
@@ -45,23 +45,23 @@ pub(crate) fn repository_missing(path: &Path) -> Held {
     )
 }
 
-/// The folder that `--path` names is not in the revision: that is no wish to have nothing.
-pub(crate) fn no_folder(message: String) -> Held {
+/// The revision lacks the `--path` directory. That is not treated as an empty desired state.
+pub(crate) fn no_directory(message: String) -> Held {
     held(HoldReason::EmptyTree, message)
 }
 
-/// The repository elsewhere does not give what is asked for.
-pub(crate) fn unfetched(error: &RemoteError) -> Held {
+/// The selected commit cannot be fetched from the remote repository.
+pub(crate) fn fetch_failed(error: &RemoteError) -> Held {
     held(
         error.reason(),
         format!("{error}; the applied revision is kept; {}", error.hint()),
     )
 }
 
-/// What is said in place of a hold under `forcePush: warn`.
+/// The warning that replaces the hold under `forcePush: warn`.
 pub(crate) fn rewritten(revision: &Revision) -> Fault {
     let message = format!("{} has rewritten history", revision.short());
     let hint =
         "`kelson history` shows what was applied before; the next commit clears this warning";
-    Fault::of_file(Code::Unlikely, "", message, hint)
+    Fault::for_file(Code::SuspiciousValue, "", message, hint)
 }

@@ -1,4 +1,4 @@
-//! The fate of the applied revision: how its objects do, told when that changes.
+//! Derives the health of the applied revision from its objects, and reports changes to the kernel.
 
 use std::collections::BTreeSet;
 
@@ -9,41 +9,41 @@ use kelson_model::overrides::Order;
 use kelson_model::request::{RecordFate, Request};
 use kelson_model::source::SourceRecord;
 use kelson_model::time::WallTime;
-use kelson_reconciler_core::plan::{Plan, Why, is_ours};
+use kelson_reconciler_core::plan::{Plan, SkipReason, is_owned_by};
 
-use super::store::Revisions;
-use super::tip::Look;
+use super::store::RevisionStore;
+use super::tip::TipState;
 use crate::apply::submit::Submitter;
 use crate::observed::mirror::Mirror;
 use crate::planning::Lineage;
-use crate::sync::retry::Trouble;
+use crate::sync::retry::PassError;
 
-/// How long after a refusal the kernel is asked again, in milliseconds.
-const AGAIN: u64 = 30_000;
+/// The retry delay after a refusal.
+const RETRY_DELAY_MILLIS: u64 = 30_000;
 
-/// How far a revision has got.
+/// The progress of a revision's release.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Progress {
-    /// Something of it waits.
-    UnderWay,
-    /// Something of it has a fault, and never will be released.
-    Faulty,
+    /// Some steps are still waiting.
+    InProgress,
+    /// Part of it has an error and will never be released.
+    Invalid,
     /// All of it is released.
     Released,
 }
 
-/// What a pass has seen of the branch.
-pub(crate) struct Branch<'a> {
-    pub(crate) revisions: &'a mut Revisions,
-    pub(crate) look: &'a Look,
-    /// Whether that is what the repository shows, and not only a mirror that may be old.
+/// The state of the branch in one pass.
+pub(crate) struct BranchView<'a> {
+    pub(crate) revisions: &'a mut RevisionStore,
+    pub(crate) tip_state: &'a TipState,
+    /// Whether it reflects the remote repository, and not just a possibly stale mirror.
     pub(crate) is_fetched: bool,
 }
 
-/// What the loop knows of the applied revision.
+/// Tracks and reports the health of the applied revision.
 #[derive(Debug, Default)]
-pub(crate) struct Fates {
-    /// What its last plan said; a newer revision that is held does not change that.
+pub(crate) struct HealthReporter {
+    /// The progress according to its last plan. A newer, held revision does not affect it.
     pub(crate) progress: Option<(Revision, Progress)>,
     /// The objects that are only kept for another source. Their health must not block the
     /// promotion that they wait for.
@@ -51,49 +51,54 @@ pub(crate) struct Fates {
     not_before: WallTime,
 }
 
-impl Fates {
+impl HealthReporter {
     /// Notes which objects the plan of the applied revision keeps for other sources.
     pub(crate) fn note_transfers(&mut self, plan: &Plan) {
-        let lines = plan.report.iter().filter(|it| it.why == Why::Transferring);
+        let lines = plan
+            .report
+            .iter()
+            .filter(|it| it.why == SkipReason::Transferring);
         self.transferring = lines.map(|it| it.object.clone()).collect();
     }
 
     /// The health of the revision's least healthy object; `None` if all are healthy.
     pub(crate) fn health(&self, source: &str, mirror: &Mirror) -> Option<Health> {
-        mirror.worst(source, &self.transferring).map(|it| it.health)
+        mirror
+            .least_healthy(source, &self.transferring)
+            .map(|it| it.health)
     }
 
-    /// Tells the kernel how the applied revision does, unless it knows.
+    /// Reports the applied revision's health to the kernel if it has changed.
     pub(crate) async fn record(
         &mut self,
         source: &str,
         mirror: &Mirror,
-        branch: Branch<'_>,
+        branch: BranchView<'_>,
         submitter: &mut Submitter,
         now: WallTime,
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), PassError> {
         let record = mirror.source(source).filter(|_| self.not_before <= now);
         let Some((record, applied)) = record.and_then(|it| Some((it, it.applied.as_ref()?))) else {
             return Ok(());
         };
         if self.progress.as_ref().is_none_or(|(of, _)| of != applied) {
-            // Another leader has planned it; what was healthy once was released.
+            // Another leader planned it. If it was ever healthy, it was fully released.
             if record
                 .fate
-                .is_none_or(|fate| fate.settled != Health::Healthy)
+                .is_none_or(|revision_health| revision_health.settled != Health::Healthy)
             {
                 return Ok(());
             }
             self.progress = Some((applied.clone(), Progress::Released));
         }
         let progress = self.progress.as_ref().map(|(_, progress)| *progress);
-        let (health, message) = match (progress, mirror.worst(source, &self.transferring)) {
+        let (health, message) = match (progress, mirror.least_healthy(source, &self.transferring)) {
             (_, Some(worst)) if worst.health == Health::Degraded => {
                 (Health::Degraded, format!("{} is Degraded", worst.key))
             }
-            (Some(Progress::Faulty), _) => (Health::Degraded, "it has errors".to_owned()),
+            (Some(Progress::Invalid), _) => (Health::Degraded, "it has errors".to_owned()),
             (Some(Progress::Released), None) => {
-                match off_trial(record, applied, mirror, branch, now).await? {
+                match soak_blocker(record, applied, mirror, branch, now).await? {
                     Some(why) => (
                         Health::Suspended,
                         format!("all its objects are healthy, {why}"),
@@ -101,74 +106,84 @@ impl Fates {
                     None => (Health::Healthy, "all its objects are healthy".to_owned()),
                 }
             }
-            (Some(Progress::UnderWay | Progress::Released) | None, _) => {
+            (Some(Progress::InProgress | Progress::Released) | None, _) => {
                 (Health::Progressing, String::new())
             }
         };
-        if health == record.fate.map_or(Health::Progressing, |fate| fate.health) {
+        if health
+            == record.fate.map_or(Health::Progressing, |revision_health| {
+                revision_health.health
+            })
+        {
             return Ok(());
         }
-        let fate = RecordFate {
+        let revision_health = RecordFate {
             source: source.to_owned(),
             revision: applied.clone(),
             health,
             message,
         };
-        if submitter.change(Request::RecordFate(fate)).await?.is_err() {
-            self.not_before = WallTime(now.0.saturating_add(AGAIN));
+        if submitter
+            .change(Request::RecordFate(revision_health))
+            .await?
+            .is_err()
+        {
+            self.not_before = WallTime(now.0.saturating_add(RETRY_DELAY_MILLIS));
         }
         Ok(())
     }
 }
 
-/// How an environment runs something else than its branch asks for, where it does. Then nothing
-/// soaks: a mend by hand says nothing of the revision, a pin is no release, and who suspends it has
-/// doubts. That holds also while none comes after it: one that is declared would promote at once
-/// what has soaked.
-async fn off_trial(
+/// Why an environment is not running what its branch specifies, if so. It then does not soak: a
+/// manual fix proves nothing about the revision, a pin is not a release, and a suspension signals
+/// doubt. This applies even without a downstream environment, because a newly declared one would
+/// immediately promote what has soaked.
+async fn soak_blocker(
     record: &SourceRecord,
     applied: &Revision,
     mirror: &Mirror,
-    branch: Branch<'_>,
+    branch: BranchView<'_>,
     now: WallTime,
-) -> Result<Option<&'static str>, Trouble> {
-    if declared::key_of(&record.name).is_none_or(|key| key.kind != ENVIRONMENT) {
+) -> Result<Option<&'static str>, PassError> {
+    if declared::source_key(&record.name).is_none_or(|key| key.kind != ENVIRONMENT) {
         return Ok(None);
     }
-    let is_stopped =
-        (record.in_force(now)).any(|it| matches!(it.order, Order::Pin(_) | Order::Suspend(None)));
-    let is_changed = (mirror.by_hand().values()).any(|it| is_ours(it, &record.name));
+    let is_stopped = (record.active_overrides(now))
+        .any(|it| matches!(it.order, Order::Pin(_) | Order::Suspend(None)));
+    let is_changed = (mirror.manually_changed().values()).any(|it| is_owned_by(it, &record.name));
     if is_stopped || is_changed {
         return Ok(Some("pinned, suspended or changed manually"));
     }
     let off = Some("at a commit that is not known to be on its branch");
     let soaks = record.healthy().is_some();
     let is_promoted = mirror.declaration(&record.name).after.is_some();
-    // The commit of a pin stays after the pin, for as long as the next one is held or not known.
+    // A pinned commit stays applied after the pin ends, while the next one is held or unknown.
     if is_promoted && !soaks {
         let Some((promoted, _)) = record.pin(now) else {
             return Ok(off);
         };
-        if branch.revisions.between(applied, promoted).await? != Some(Lineage::GoesOn) {
+        if branch.revisions.between(applied, promoted).await? != Some(Lineage::FastForward) {
             return Ok(off);
         }
     }
-    // A soak that has begun ends only where the repository shows a branch without its commit. That
-    // may be a replica which lags; it may as well be somebody who has taken the commit back.
-    if soaks && !branch.is_fetched || is_promoted && !reads_as_the_first(&record.name, mirror) {
+    // A running soak ends only if the remote shows a branch without its commit. That may be a
+    // lagging replica, but the commit may also have been withdrawn.
+    if soaks && !branch.is_fetched || is_promoted && !shares_first_repository(&record.name, mirror)
+    {
         return Ok(None);
     }
-    let lineage = match branch.look {
-        Look::Commit(tip) => branch.revisions.between(applied, tip).await?,
-        Look::Unborn | Look::Missing | Look::Gone | Look::Broken(_) => None,
+    let lineage = match branch.tip_state {
+        TipState::Commit(tip) => branch.revisions.between(applied, tip).await?,
+        TipState::Unborn | TipState::Missing | TipState::Gone | TipState::Broken(_) => None,
     };
-    let is_followed = lineage.map_or(soaks, |it| it == Lineage::GoesOn);
-    Ok(off.filter(|_| !is_followed))
+    let is_on_branch = lineage.map_or(soaks, |it| it == Lineage::FastForward);
+    Ok(off.filter(|_| !is_on_branch))
 }
 
-/// Whether an environment sees the branch from which its promotions come: that of the first one.
-fn reads_as_the_first(source: &str, mirror: &Mirror) -> bool {
-    let before = |it: &String| mirror.declaration(it).before(it);
+/// Whether an environment reads the same repository as the first of its promotion chain, and so
+/// sees that branch.
+fn shares_first_repository(source: &str, mirror: &Mirror) -> bool {
+    let before = |it: &String| mirror.declaration(it).preceding_environment(it);
     let chain = std::iter::successors(Some(source.to_owned()), before);
     let first = chain.take(MAX_SOURCES).last();
     first.is_some_and(|first| mirror.repository(&first) == mirror.repository(source))

@@ -1,4 +1,4 @@
-//! Revisions as git has them: loaded with the kinds that there are, and how they follow each other.
+//! Loads and caches revisions with the current kinds, and determines their ancestry.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -7,42 +7,43 @@ use kelson_model::id::Revision;
 use kelson_model::object::ObjectKey;
 use kelson_model::secret::KeyView;
 use kelson_model::source::SourceRecord;
-use kelson_reconciler_core::manifest::{Loaded, Selector};
+use kelson_reconciler_core::manifest::{LoadedCommit, Selector};
 
 use super::target_revision::Upstream;
-use crate::config::{HasApplied, Hooks};
-use crate::load::desired::{Desired, Loader, Reading};
+use crate::config::{HasApplied, ReconcilerHooks};
+use crate::load::desired::{DesiredState, LoadOptions, Loader};
 use crate::load::validator::Validator;
 use crate::observed::mirror::{Frameworks, Mirror};
 use crate::planning::Lineage;
 use crate::source::{GitSource, SourceError};
-use crate::sync::retry::{Trouble, blocking};
+use crate::sync::retry::{PassError, blocking};
 
-/// Reads revisions, and remembers the last ones.
-pub(crate) struct Revisions {
+/// Loads revisions and caches the most recent ones.
+pub(crate) struct RevisionStore {
     git: Arc<GitSource>,
     validator: Arc<dyn Validator>,
     has_applied: HasApplied,
     loader: Option<Loader>,
-    /// The frameworks that what is remembered was read with.
+    /// The frameworks that the cached revisions were loaded with.
     frameworks: Frameworks,
-    desired: Option<Arc<Desired>>,
-    /// The applied revision, where it is not the newest; `None` where git cannot show it.
-    places: Option<(Revision, Option<Arc<Desired>>)>,
-    /// The revision of another branch that was applied when this began; going on from there is no
-    /// rewriting of history.
+    desired: Option<Arc<DesiredState>>,
+    /// The applied revision, if it is not the newest. The inner value is `None` if git cannot read
+    /// it.
+    applied_state: Option<(Revision, Option<Arc<DesiredState>>)>,
+    /// The revision of another branch that was applied at startup. Moving on from it does not count
+    /// as rewritten history.
     switched_from: Option<Option<Revision>>,
-    /// The last answer of git about two revisions.
+    /// The result of the last ancestry query.
     lineage: Option<(Revision, Revision, Lineage)>,
-    reading: Reading,
-    /// The keys that the secrets of `desired` were tried with.
+    options: LoadOptions,
+    /// The keys with which the secrets of `desired` were checked.
     keys: Vec<KeyView>,
-    /// The objects in bad files of `desired` that the kernel had when that was loaded.
-    unchanged: Vec<ObjectKey>,
+    /// The objects in invalid files of `desired` that existed in the kernel when it was loaded.
+    rejected_updates: Vec<ObjectKey>,
 }
 
-impl Revisions {
-    pub(crate) fn new(git: Arc<GitSource>, hooks: &Hooks) -> Self {
+impl RevisionStore {
+    pub(crate) fn new(git: Arc<GitSource>, hooks: &ReconcilerHooks) -> Self {
         Self {
             git,
             validator: Arc::clone(&hooks.validator),
@@ -50,128 +51,130 @@ impl Revisions {
             loader: None,
             frameworks: Frameworks::default(),
             desired: None,
-            places: None,
+            applied_state: None,
             switched_from: None,
             lineage: None,
-            reading: Reading::default(),
+            options: LoadOptions::default(),
             keys: Vec::new(),
-            unchanged: Vec::new(),
+            rejected_updates: Vec::new(),
         }
     }
 
-    /// Reads with the frameworks of a mirror from now on, and forgets what those have said that are
-    /// others now.
-    pub(crate) fn read_with(&mut self, mirror: &Mirror) {
+    /// Switches to a mirror's frameworks, and invalidates the results of those that changed.
+    pub(crate) fn set_frameworks(&mut self, mirror: &Mirror) {
         let now = mirror.framework_rows();
         if self.frameworks.ptr_eq(now) {
             return;
         }
         let before = std::mem::replace(&mut self.frameworks, now.clone());
-        let gone = before
+        let removed = before
             .iter()
             .filter(|(key, row)| now.get(*key) != Some(row));
-        let come = now
+        let added = now
             .iter()
             .filter(|(key, row)| before.get(*key) != Some(row));
         let mut kinds = BTreeSet::new();
-        for (_, row) in gone.chain(come) {
-            (self.desired, self.places) = (None, None);
+        for (_, row) in removed.chain(added) {
+            (self.desired, self.applied_state) = (None, None);
             let described = row.description.iter().flat_map(|it| &it.kinds);
             kinds.extend(described.map(|it| it.kind.clone()));
         }
         if let Some(loader) = &mut self.loader {
-            loader.forget_judgements(&kinds);
+            loader.invalidate_kinds(&kinds);
         }
     }
 
-    /// Reads by these terms from now on; says whether they are others.
-    pub(crate) fn read_by(&mut self, reading: Reading) -> bool {
-        let is_other = self.reading != reading;
+    /// Sets the load options. Returns whether they changed.
+    pub(crate) fn set_options(&mut self, options: LoadOptions) -> bool {
+        let is_other = self.options != options;
         if is_other {
-            (self.reading, self.desired, self.places) = (reading, None, None);
+            (self.options, self.desired, self.applied_state) = (options, None, None);
         }
         is_other
     }
 
-    /// Loads a revision, or gives what was loaded of it.
+    /// Loads a revision, or returns it from the cache.
     pub(crate) async fn desired(
         &mut self,
         revision: &Revision,
         mirror: &Mirror,
-    ) -> Result<Result<Arc<Desired>, SourceError>, Trouble> {
+    ) -> Result<Result<Arc<DesiredState>, SourceError>, PassError> {
         let keys = self.validator.keys();
         if self.keys != keys {
             (self.keys, self.desired) = (keys, None);
         }
-        let there = mirror.changeable();
-        let is_there = |key: &ObjectKey| there.contains_key(key);
-        // A change of one that has gone since may have been refused, and is no change any more.
-        let gone = self.unchanged.iter().filter(|key| !is_there(key));
-        let kinds: BTreeSet<String> = gone.map(|key| key.kind.clone()).collect();
+        let existing = mirror.changeable();
+        let exists = |key: &ObjectKey| existing.contains_key(key);
+        // If such an object is gone, a manifest that was rejected as a change to it is now a
+        // creation.
+        let removed = self.rejected_updates.iter().filter(|key| !exists(key));
+        let kinds: BTreeSet<String> = removed.map(|key| key.kind.clone()).collect();
         if let Some(loader) = self.loader.as_mut().filter(|_| !kinds.is_empty()) {
-            loader.forget_judgements(&kinds);
-            (self.desired, self.unchanged) = (None, Vec::new());
+            loader.invalidate_kinds(&kinds);
+            (self.desired, self.rejected_updates) = (None, Vec::new());
         }
         if let Some(desired) = &self.desired
             && desired.revision.as_ref() == Some(revision)
-            && !desired.is_unsure
+            && !desired.has_transient_error
         {
             return Ok(Ok(Arc::clone(desired)));
         }
         let loaded = self.load(revision, mirror).await?.map(Arc::new);
         if let Ok(desired) = &loaded {
-            let bad = desired.loaded.in_bad_files.keys();
-            self.unchanged = bad.filter(|key| is_there(key)).cloned().collect();
+            let bad = desired.loaded.in_invalid_files.keys();
+            self.rejected_updates = bad.filter(|key| exists(key)).cloned().collect();
             self.desired = Some(Arc::clone(desired));
         }
         Ok(loaded)
     }
 
-    /// The applied revision, for the places of what it asks; `None` where git cannot show it.
-    pub(crate) async fn places(
+    /// Loads the applied revision, for its file positions. `None` if git cannot read it.
+    pub(crate) async fn applied_state(
         &mut self,
         applied: &Revision,
         mirror: &Mirror,
-    ) -> Result<Option<Arc<Desired>>, Trouble> {
+    ) -> Result<Option<Arc<DesiredState>>, PassError> {
         if let Some(desired) = &self.desired
             && desired.revision.as_ref() == Some(applied)
-            && !desired.is_unsure
+            && !desired.has_transient_error
         {
             return Ok(Some(Arc::clone(desired)));
         }
-        if let Some((known, places)) = &self.places
+        if let Some((known, applied_state)) = &self.applied_state
             && known == applied
-            && !places.as_ref().is_some_and(|it| it.is_unsure)
+            && !applied_state
+                .as_ref()
+                .is_some_and(|it| it.has_transient_error)
         {
-            return Ok(places.clone());
+            return Ok(applied_state.clone());
         }
-        let places = match self.load(applied, mirror).await? {
+        let applied_state = match self.load(applied, mirror).await? {
             Ok(desired) => Some(Arc::new(desired)),
             Err(error) => {
                 let applied = applied.short();
                 tracing::info!(%error, applied, "cannot read the applied revision from git");
-                // The mirror of a new leader may be about to get it.
-                if error.may_pass() || matches!(error, SourceError::NoSuchRevision { .. }) {
+                // Do not cache the failure: a new leader's mirror may be about to fetch the commit.
+                if error.is_transient() || matches!(error, SourceError::NoSuchRevision { .. }) {
                     return Ok(None);
                 }
                 None
             }
         };
-        self.places = Some((applied.clone(), places.clone()));
-        Ok(places)
+        self.applied_state = Some((applied.clone(), applied_state.clone()));
+        Ok(applied_state)
     }
 
     async fn load(
         &mut self,
         revision: &Revision,
         mirror: &Mirror,
-    ) -> Result<Result<Desired, SourceError>, Trouble> {
+    ) -> Result<Result<DesiredState, SourceError>, PassError> {
         let kinds = Arc::clone(mirror.kinds());
         let mut loader = self
             .loader
             .take()
             .unwrap_or_else(|| Loader::new(Arc::clone(&self.validator)));
-        loader.read_by(self.reading.clone());
+        loader.set_options(self.options.clone());
         let files = self.git.at(revision.clone());
         let (loader, loaded) = blocking(move || {
             let loaded = loader.load(&files, &kinds);
@@ -182,8 +185,9 @@ impl Revisions {
         Ok(loaded)
     }
 
-    /// Notes from which branch what is applied came, the first time that this is known. All tags of
-    /// a range are one branch, and a signed source never goes back by itself.
+    /// Records, once, whether the applied revision came from another branch. All tags in a range
+    /// count as one branch, and a source that requires signatures never moves backwards
+    /// automatically.
     pub(crate) fn note_branch(
         &mut self,
         record: &SourceRecord,
@@ -198,58 +202,58 @@ impl Revisions {
         }
     }
 
-    /// How the commit of a branch or tag stands to the applied one. Going on from another branch is
-    /// no rewriting of history, and a tag that need not be signed may lead anywhere but back.
-    /// Without the applied commit nobody can tell which way it leads.
+    /// The relation of a branch's or tag's commit to the applied one. Switching from another branch
+    /// is not rewritten history, and a tag that needs no signature may move anywhere except
+    /// backwards. Without the applied commit, the direction is unknown.
     pub(crate) async fn lineage(
         &mut self,
         (revision, label): (&Revision, &str),
         record: &SourceRecord,
         upstream: Option<&Upstream>,
-    ) -> Result<Lineage, Trouble> {
+    ) -> Result<Lineage, PassError> {
         let Some(applied) = &record.applied else {
-            return Ok(Lineage::GoesOn);
+            return Ok(Lineage::FastForward);
         };
         if applied == revision {
-            // It is of this branch now.
+            // The applied revision is now on this branch.
             self.switched_from = Some(None);
         }
         if self.switched_from.as_ref() == Some(&record.applied) {
-            return Ok(Lineage::GoesOn);
+            return Ok(Lineage::FastForward);
         }
         let lineage = self.between(applied, revision).await?;
-        if lineage == Some(Lineage::GoesOn) {
-            return Ok(Lineage::GoesOn);
+        if lineage == Some(Lineage::FastForward) {
+            return Ok(Lineage::FastForward);
         }
-        // Only a repository elsewhere may be a replica.
+        // Only a remote repository can be a lagging replica.
         let Some(upstream) = upstream else {
             return Ok(Lineage::Rewritten);
         };
-        // The mirror of a new leader has only what that replica has.
+        // A new leader's mirror has only what that replica has.
         let (git, old) = (Arc::clone(&self.git), applied.clone());
         let lacks_applied = blocking(move || git.commit(&old).is_err()).await?;
         let is_before =
             lineage == Some(Lineage::Behind) || lacks_applied && (self.has_applied)(revision);
-        let is_free = !upstream.is_branch && !upstream.is_signed();
+        let may_jump = !upstream.is_branch && !upstream.is_signed();
         let is_lower = matches!(selector(upstream), Some(Selector::Semver(range))
             if range.highest([label, record.branch.as_str()].into_iter()) != Some(label));
         Ok(match selector(upstream) {
-            Some(Selector::Commit(_)) if is_free => Lineage::GoesOn,
-            Some(_) | None if is_before || is_free && is_lower => Lineage::Behind,
-            Some(_) | None if is_free && !lacks_applied => Lineage::GoesOn,
+            Some(Selector::Commit(_)) if may_jump => Lineage::FastForward,
+            Some(_) | None if is_before || may_jump && is_lower => Lineage::Behind,
+            Some(_) | None if may_jump && !lacks_applied => Lineage::FastForward,
             Some(_) | None => Lineage::Rewritten,
         })
     }
 
-    /// How a revision stands to the applied one in git, for holds and soaks alike; `None`: the
-    /// history cannot be read.
+    /// A revision's git ancestry relative to the applied one, used for both holds and soaks. `None`
+    /// if the history cannot be read.
     pub(crate) async fn between(
         &mut self,
         applied: &Revision,
         revision: &Revision,
-    ) -> Result<Option<Lineage>, Trouble> {
+    ) -> Result<Option<Lineage>, PassError> {
         if applied == revision {
-            return Ok(Some(Lineage::GoesOn));
+            return Ok(Some(Lineage::FastForward));
         }
         if let Some((old, new, lineage)) = &self.lineage
             && old == applied
@@ -258,12 +262,12 @@ impl Revisions {
             return Ok(Some(*lineage));
         }
         let (git, old, new) = (Arc::clone(&self.git), applied.clone(), revision.clone());
-        let asked = blocking(move || {
-            // Of a commit that a mirror is still to get, no answer would last.
+        let query = blocking(move || {
+            // Fail if the mirror has not fetched the commit yet, so that no result is cached.
             git.commit(&new)?;
             let has_old = git.commit(&old).is_ok();
             let lineage = if git.is_ancestor(&old, &new)? {
-                Lineage::GoesOn
+                Lineage::FastForward
             } else if has_old && git.is_ancestor(&new, &old)? {
                 Lineage::Behind
             } else {
@@ -271,9 +275,9 @@ impl Revisions {
             };
             Ok::<_, SourceError>((lineage, has_old))
         });
-        match asked.await? {
-            Ok((lineage, lasts)) => {
-                self.lineage = lasts.then(|| (applied.clone(), revision.clone(), lineage));
+        match query.await? {
+            Ok((lineage, is_cacheable)) => {
+                self.lineage = is_cacheable.then(|| (applied.clone(), revision.clone(), lineage));
                 Ok(Some(lineage))
             }
             Err(SourceError::NoSuchRevision { .. }) => Ok(None),
@@ -285,13 +289,13 @@ impl Revisions {
     }
 }
 
-/// Which commit of a repository elsewhere is meant.
+/// The commit selector of a remote repository.
 fn selector(upstream: &Upstream) -> Option<Selector> {
-    let remote = upstream.news.borrow().remote.clone()?;
+    let remote = upstream.fetch_status.borrow().remote.clone()?;
     Some(remote.selector().clone())
 }
 
-/// The manifests of a revision that was read, for places.
-pub(crate) fn loaded(desired: Option<&Arc<Desired>>) -> Option<&Loaded> {
+/// The manifests of a loaded revision, for file positions.
+pub(crate) fn loaded(desired: Option<&Arc<DesiredState>>) -> Option<&LoadedCommit> {
     desired.map(|desired| &desired.loaded)
 }

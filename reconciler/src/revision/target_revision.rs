@@ -1,7 +1,7 @@
-//! The aim of a pass: which revision is followed, or why none is.
+//! Selects the revision that a sync pass applies, or the reason why there is none.
 //!
-//! A suspension goes before a pin, a pin before a promotion, and that before the tip. Whichever it
-//! is has to be in the repository, and signed as the source demands.
+//! In order of precedence: a suspension, a pin, a promotion, the tip. The selected commit must be
+//! in the repository and signed as the source requires.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,188 +18,198 @@ use kelson_model::time::WallTime;
 use tokio::sync::watch;
 
 use super::hold::{self, held};
-use super::tip::Look;
-use crate::apply::source_status::{Verdict, unreadable};
+use super::tip::TipState;
+use crate::apply::source_status::{StatusUpdate, unreadable};
 use crate::observed::mirror::Mirror;
 use crate::remote::{Remote, RemoteError, Verified};
 use crate::source::GitSource;
-use crate::sync::fetcher::News;
-use crate::sync::retry::{Trouble, blocking};
+use crate::sync::fetcher::FetchStatus;
+use crate::sync::retry::{PassError, blocking};
 
-/// After so many revisions that have each cut a release short, the one under way ends first.
-const MOST_PREEMPTED: u32 = 3;
-/// It has this long for each of its steps: a wave that is slow looks like one that never ends, and
-/// the newer revision may be what mends it.
-const PATIENCE: Millis = Millis(5 * 60_000);
-/// That doubles each time it was not enough, up to this.
-const MOST_PATIENCE: Millis = Millis(60 * 60_000);
+/// After this many consecutive releases were superseded, the current one is allowed to finish
+/// first.
+const MAX_SUPERSEDED: u32 = 3;
+/// The time that it gets for each step. A slow wave is indistinguishable from a stuck one, and the
+/// newer revision may be the fix.
+const STEP_TIMEOUT: Millis = Millis(5 * 60_000);
+/// The step timeout doubles each time it expires, up to this limit.
+const MAX_STEP_TIMEOUT: Millis = Millis(60 * 60_000);
 
-/// The repository elsewhere that a source reads.
+/// The remote repository that a source reads.
 #[derive(Clone)]
 pub(crate) struct Upstream {
-    pub(crate) news: watch::Receiver<News>,
+    pub(crate) fetch_status: watch::Receiver<FetchStatus>,
     pub(crate) verify: Verify,
-    /// Whether a branch is followed: a tag or a range may lead anywhere.
+    /// Whether a branch is tracked. A tag or a range may move to any commit.
     pub(crate) is_branch: bool,
 }
 
 impl Upstream {
-    /// Whether signatures decide. Who cannot sign can still name an old commit, by a tag or by the
-    /// branch that `HEAD` names, so that such a source only ever goes forward by itself.
+    /// Whether signatures are enforced. Someone who cannot sign can still select an old commit
+    /// through a tag or the default branch, so such a source only moves forward automatically.
     pub(crate) fn is_signed(&self) -> bool {
         matches!(self.verify.mode, VerifyMode::Head | VerifyMode::Strict)
     }
 }
 
-/// What a pass is to do.
-pub(crate) enum Aim {
-    /// To bring the kernel to a revision.
-    Follow(Box<Target>),
-    /// To keep what is accepted, and say this.
-    Stand(Verdict),
-    /// To keep what is accepted; nothing is known yet that could be said.
+/// The action of a sync pass.
+pub(crate) enum TargetDecision {
+    /// Apply a revision.
+    Apply(Box<Target>),
+    /// Keep the accepted state and report this status.
+    Hold(StatusUpdate),
+    /// Keep the accepted state. There is nothing to report yet.
     Wait,
 }
 
-/// A revision that is followed.
+/// The revision to apply.
 pub(crate) struct Target {
     pub(crate) revision: Revision,
-    /// Whether it was chosen in place of the tip, which does not make it void when it moves.
-    pub(crate) is_chosen: bool,
-    /// Why no newer one is followed.
+    /// Whether it was chosen instead of the tip, so that a new tip does not cancel it.
+    pub(crate) overrides_tip: bool,
+    /// Why no newer revision is applied.
     pub(crate) held: Option<Held>,
-    /// What is wrong with it, and keeps nothing back.
+    /// A non-blocking problem with it.
     pub(crate) warning: Option<Fault>,
 }
 
-/// The last step that a release has taken.
-struct Advance {
+/// The most recent progress of a release.
+struct ReleaseProgress {
     revision: Option<Revision>,
-    /// How many objects have waited since.
-    left: usize,
+    /// The number of objects that were still waiting.
+    waiting: usize,
     at: WallTime,
 }
 
-/// Finds the aim, and remembers what was dear to find out.
-pub(crate) struct Aiming {
+/// Selects the target revision and caches expensive lookups.
+pub(crate) struct TargetSelector {
     git: Arc<GitSource>,
     pub(crate) upstream: Option<Upstream>,
-    /// The revisions that could not be had, until time has gone by.
-    lacking: BTreeMap<Revision, RemoteError>,
-    /// Those that the repository does not have, until there is news. No promotion asks for them
-    /// again: a rollback would wait behind git each time.
+    /// The revisions that could not be fetched, until the next tick.
+    fetch_errors: BTreeMap<Revision, RemoteError>,
+    /// The revisions that the remote lacks, until the next fetch update. Promotions do not request
+    /// them again, because a rollback would have to wait for git each time.
     absent: BTreeSet<Revision>,
-    /// What was found of a revision that comes after another.
+    /// The last verification: the revision, its predecessor and the result.
     verified: Option<(Revision, Option<Revision>, Verified)>,
-    /// How many releases in a row were cut short.
-    preempted: u32,
-    /// For how long after its last step the release under way then goes before newer revisions.
-    patience: Millis,
-    advance: Option<Advance>,
-    /// Why the revision that soaks in the environment before will not be promoted by itself.
-    pub(crate) passed_over: Option<Fault>,
-    /// When the aim may be another although nothing has changed.
+    /// The number of consecutive releases that were superseded.
+    superseded: u32,
+    /// How long after its last progress the current release then takes precedence over newer
+    /// revisions.
+    step_timeout: Millis,
+    progress: Option<ReleaseProgress>,
+    /// Why the revision that is soaking upstream will not be promoted automatically.
+    pub(crate) skipped_promotion: Option<Fault>,
+    /// When the target may change through time alone.
     pub(crate) wake: Option<WallTime>,
 }
 
-impl Aiming {
+impl TargetSelector {
     pub(crate) fn new(git: Arc<GitSource>, upstream: Option<Upstream>) -> Self {
         Self {
             git,
             upstream,
-            lacking: BTreeMap::new(),
+            fetch_errors: BTreeMap::new(),
             absent: BTreeSet::new(),
             verified: None,
-            preempted: 0,
-            patience: PATIENCE,
-            advance: None,
-            passed_over: None,
+            superseded: 0,
+            step_timeout: STEP_TIMEOUT,
+            progress: None,
+            skipped_promotion: None,
             wake: None,
         }
     }
 
-    /// There is news: all that has failed is tried again.
-    pub(crate) fn forget_failures(&mut self) {
+    /// Allows all failed lookups to be retried, after a fetch update.
+    pub(crate) fn clear_failures(&mut self) {
         self.absent.clear();
         self.tick();
     }
 
-    /// Time has gone by: what could not be had, or verified, is tried again.
+    /// Allows failed fetches and verifications to be retried.
     pub(crate) fn tick(&mut self) {
-        self.lacking.clear();
+        self.fetch_errors.clear();
         self.verified
             .take_if(|(.., it)| matches!(it, Verified::Not(_)));
     }
 
-    /// Has another pass come at a time, at the latest.
+    /// Schedules another pass no later than `time`.
     pub(crate) fn wake_at(&mut self, time: WallTime) {
         self.wake = Some(self.wake.map_or(time, |wake| wake.min(time)));
     }
 
-    /// A revision has taken the place of one whose release had not ended.
-    pub(crate) fn note_preemption(&mut self) {
-        self.preempted = self.preempted.saturating_add(1);
+    /// Records that a revision has superseded an unfinished release.
+    pub(crate) fn record_superseded(&mut self) {
+        self.superseded = self.superseded.saturating_add(1);
     }
 
-    /// All of the applied revision is released.
-    pub(crate) fn note_release(&mut self) {
-        (self.preempted, self.patience) = (0, PATIENCE);
+    /// Records that the applied revision is fully released.
+    pub(crate) fn record_release(&mut self) {
+        (self.superseded, self.step_timeout) = (0, STEP_TIMEOUT);
     }
 
-    /// What people call the followed branch or tag; absent while that is not known.
+    /// The display name of the tracked branch or tag, once it is known.
     pub(crate) fn label(&self) -> Option<String> {
         match &self.upstream {
             None => Some(self.git.branch().to_owned()),
-            Some(upstream) => Some(upstream.news.borrow().fetched.clone()?.ok()?.label),
+            Some(upstream) => Some(upstream.fetch_status.borrow().fetched.clone()?.ok()?.label),
         }
     }
 
-    /// The label that the source shows. A tag keeps its place until the commit of the next one is
-    /// applied: by it, any later pass tells a range that was changed from one that has gone down.
+    /// The label for the source's status. A tag stays until the next one's commit is applied, so
+    /// that later passes can distinguish an edited range from one whose highest tag has decreased.
     pub(crate) fn shown_label(&self, record: &SourceRecord) -> String {
         let Some(upstream) = &self.upstream else {
             return self.git.branch().to_owned();
         };
         let is_kept = !upstream.is_branch && !record.branch.is_empty();
         let applied = record.applied.as_ref().filter(|_| is_kept);
-        let fetched = upstream.news.borrow().fetched.clone();
+        let fetched = upstream.fetch_status.borrow().fetched.clone();
         match fetched {
             Some(Ok(fetched)) if applied.is_none_or(|it| *it == fetched.revision) => fetched.label,
             Some(_) | None => record.branch.clone(),
         }
     }
 
-    /// Whether what is read is what the repository has: a mirror may be empty, or old.
+    /// Whether the local copy reflects the repository. A mirror may be empty or stale.
     pub(crate) fn is_fetched(&self) -> bool {
         let upstream = self.upstream.as_ref();
-        upstream.is_none_or(|it| matches!(it.news.borrow().fetched, Some(Ok(_))))
+        upstream.is_none_or(|it| matches!(it.fetch_status.borrow().fetched, Some(Ok(_))))
     }
 
     fn remote(&self) -> Option<Arc<Remote>> {
         let upstream = self.upstream.as_ref();
-        upstream.and_then(|it| it.news.borrow().remote.clone())
+        upstream.and_then(|it| it.fetch_status.borrow().remote.clone())
     }
 
-    /// Whether a commit can be read here.
-    pub(crate) async fn has(&self, revision: &Revision) -> Result<bool, Trouble> {
+    /// Whether a commit is available locally.
+    pub(crate) async fn has(&self, revision: &Revision) -> Result<bool, PassError> {
         let (git, wanted) = (Arc::clone(&self.git), revision.clone());
         blocking(move || git.commit(&wanted).is_ok()).await
     }
 
-    /// Brings a commit that the mirror lacks.
-    async fn bring(&mut self, remote: &Remote, revision: &Revision) -> Result<(), RemoteError> {
-        if let Some(error) = self.lacking.get(revision) {
+    /// Fetches a commit that the mirror lacks.
+    async fn fetch_commit(
+        &mut self,
+        remote: &Remote,
+        revision: &Revision,
+    ) -> Result<(), RemoteError> {
+        if let Some(error) = self.fetch_errors.get(revision) {
             return Err(error.clone());
         }
-        let brought = remote.ensure(revision).await;
-        if let Err(error) = &brought {
-            self.lacking.insert(revision.clone(), error.clone());
+        let fetched = remote.ensure(revision).await;
+        if let Err(error) = &fetched {
+            self.fetch_errors.insert(revision.clone(), error.clone());
         }
-        brought
+        fetched
     }
 
-    /// Whether a commit is here, or can be brought; `None`: the news of a fetch has to come first.
-    pub(crate) async fn finds(&mut self, revision: &Revision) -> Option<Result<(), RemoteError>> {
+    /// Ensures that a commit is available, fetching it if necessary. Returns `None` if a regular
+    /// fetch must succeed first.
+    pub(crate) async fn ensure_commit(
+        &mut self,
+        revision: &Revision,
+    ) -> Option<Result<(), RemoteError>> {
         if self.has(revision).await.ok()? {
             return Some(Ok(()));
         }
@@ -209,14 +219,14 @@ impl Aiming {
         if !self.is_fetched() {
             return None;
         }
-        let brought = self.bring(&remote, revision).await;
-        if matches!(brought, Err(RemoteError::NoSuchCommit(_))) {
+        let fetched = self.fetch_commit(&remote, revision).await;
+        if matches!(fetched, Err(RemoteError::NoSuchCommit(_))) {
             self.absent.insert(revision.clone());
         }
-        Some(brought)
+        Some(fetched)
     }
 
-    /// Who has signed a revision, where that was looked at.
+    /// The signer of a revision, if it was verified.
     pub(crate) fn signer(&self, revision: Option<&Revision>) -> Option<&str> {
         match self
             .verified
@@ -228,7 +238,8 @@ impl Aiming {
         }
     }
 
-    /// The promotion that is due, where one is. None leads to a commit that may be an older one.
+    /// The promotion that is due, if any. A commit that may be older is never promoted
+    /// automatically.
     pub(crate) async fn promotion(
         &mut self,
         record: &SourceRecord,
@@ -236,31 +247,32 @@ impl Aiming {
         mirror: &Mirror,
         now: WallTime,
     ) -> Option<SetOverride> {
-        self.passed_over = None;
-        let before = spec.before(&record.name)?;
+        self.skipped_promotion = None;
+        let before = spec.preceding_environment(&record.name)?;
         let soak = spec.soak.unwrap_or(Millis(0));
         let (revision, due) = mirror.source(&before)?.soaked(soak)?;
         let order = Order::Promote(revision.clone());
-        if record.in_force(now).any(|it| it.order == order) {
+        if record.active_overrides(now).any(|it| it.order == order) {
             return None;
         }
-        let last = record.in_force(now).find_map(|it| match &it.order {
+        let last = record.active_overrides(now).find_map(|it| match &it.order {
             Order::Promote(last) => Some((last, it.at)),
             Order::Suspend(_) | Order::Pin(_) | Order::Approve(_) => None,
         });
-        let doubt = if let Err(error) = self.finds(revision).await? {
+        let obstacle = if let Err(error) = self.ensure_commit(revision).await? {
             Some(match matches!(error, RemoteError::NoSuchCommit(_)) {
                 true => "is not in the repository".to_owned(),
                 false => format!("cannot be looked up ({error})"),
             })
         } else if let Some((last, at)) = last {
-            let has_last = self.finds(last).await?.is_ok();
+            let has_last = self.ensure_commit(last).await?.is_ok();
             let (git, next, newer) = (Arc::clone(&self.git), revision.clone(), last.clone());
             let is_older = blocking(move || {
                 if has_last {
                     return git.is_ancestor(&next, &newer);
                 }
-                // It may be gone for good. What was made after it was promoted is not before it.
+                // The last promoted commit may be gone for good. A commit made after that promotion
+                // cannot be its ancestor.
                 let made = git.commit(&next).map(|it| u64::try_from(it.time));
                 made.map(|seconds| seconds.unwrap_or(0) <= at.0 / 1000)
             });
@@ -273,12 +285,14 @@ impl Aiming {
         } else {
             None
         };
-        if let Some(doubt) = doubt {
+        if let Some(obstacle) = obstacle {
             let next = revision.short();
-            let message = format!("{next} of {before} {doubt}, and is not promoted automatically");
+            let message =
+                format!("{next} of {before} {obstacle}, and is not promoted automatically");
             let hint =
                 "run `kelson promote` to apply it; newer commits are still promoted automatically";
-            self.passed_over = Some(Fault::of_file(Code::OlderNotPromoted, "", message, hint));
+            self.skipped_promotion =
+                Some(Fault::for_file(Code::OlderNotPromoted, "", message, hint));
             return None;
         }
         if now < due {
@@ -295,26 +309,28 @@ impl Aiming {
         })
     }
 
-    /// Finds what a pass is to do.
-    pub(crate) async fn aim(
+    /// Selects the action of a pass.
+    pub(crate) async fn select(
         &mut self,
-        look: &Look,
+        tip_state: &TipState,
         record: &SourceRecord,
         (spec, mirror): (&SourceSpec, &Mirror),
         now: WallTime,
-    ) -> Result<Aim, Trouble> {
-        let ends = record.in_force(now).filter_map(|it| it.until());
+    ) -> Result<TargetDecision, PassError> {
+        let ends = record.active_overrides(now).filter_map(|it| it.until());
         ends.for_each(|until| self.wake_at(until));
-        self.note_advance(record, now);
+        self.record_progress(record, now);
         let fetched = self
             .upstream
             .as_ref()
-            .map(|it| it.news.borrow().fetched.clone());
-        let tip = match (&fetched, look) {
-            // The mirror may have been looked at before that fetch ended.
+            .map(|it| it.fetch_status.borrow().fetched.clone());
+        let tip = match (&fetched, tip_state) {
+            // The mirror's tip may have been read before that fetch finished.
             (Some(Some(Ok(fetched))), _) => Some(fetched.revision.clone()),
-            (_, Look::Commit(tip)) => Some(tip.clone()),
-            (_, Look::Unborn | Look::Missing | Look::Gone | Look::Broken(_)) => None,
+            (_, TipState::Commit(tip)) => Some(tip.clone()),
+            (_, TipState::Unborn | TipState::Missing | TipState::Gone | TipState::Broken(_)) => {
+                None
+            }
         };
         if let Some(suspension) = record.suspension(None, now) {
             let hint = format!(
@@ -322,23 +338,30 @@ impl Aiming {
                 record.name
             );
             let observed = tip.or_else(|| record.observed.clone());
-            return Ok(stand(
+            return Ok(hold_with(
                 observed,
                 Sync::OutOfSync,
                 held(HoldReason::Suspended, hint),
             ));
         }
-        let away = match &fetched {
-            Some(Some(Err(error))) => Some(hold::unfetched(error)),
+        let fetch_hold = match &fetched {
+            Some(Some(Err(error))) => Some(hold::fetch_failed(error)),
             Some(Some(Ok(_)) | None) | None => None,
         };
-        if let Some(why) = mirror.tenancy(&record.name).and_then(|it| it.orphaned()) {
-            return Ok(stand(None, Sync::Unknown, held(HoldReason::Orphaned, why)));
+        if let Some(why) = mirror
+            .tenancy(&record.name)
+            .and_then(|it| it.orphan_denial())
+        {
+            return Ok(hold_with(
+                None,
+                Sync::Unknown,
+                held(HoldReason::Orphaned, why),
+            ));
         }
         let is_missing = |before: &&String| {
-            declared::key_of(before).is_some_and(|key| !mirror.objects().contains_key(&key))
+            declared::source_key(before).is_some_and(|key| !mirror.objects().contains_key(&key))
         };
-        let before = spec.before(&record.name);
+        let before = spec.preceding_environment(&record.name);
         let missing = before.as_ref().filter(is_missing).map(|before| {
             held(
                 HoldReason::EnvironmentMissing,
@@ -347,7 +370,7 @@ impl Aiming {
         });
         let chosen = |revision: &Revision, held| Target {
             revision: revision.clone(),
-            is_chosen: true,
+            overrides_tip: true,
             held,
             warning: None,
         };
@@ -357,8 +380,8 @@ impl Aiming {
                 true => self.finishing(pinned, record, now),
                 false => None,
             };
-            let target = first.unwrap_or_else(|| chosen(pinned, missing.or(away)));
-            return self.vouch(target, record).await;
+            let target = first.unwrap_or_else(|| chosen(pinned, missing.or(fetch_hold)));
+            return self.verify_target(target, record).await;
         }
         if let Some(before) = before {
             let mut message = format!("no revision has been healthy in {before} for long enough");
@@ -367,45 +390,56 @@ impl Aiming {
                 message = format!("no promotion is active, so it stays at {applied}: {message}");
             }
             let held = missing.unwrap_or(held(HoldReason::Promotion, message));
-            return Ok(stand(None, Sync::Unknown, held));
+            return Ok(hold_with(None, Sync::Unknown, held));
         }
-        // What a new leader has in its mirror may be old.
+        // A new leader's mirror may be stale.
         if matches!(fetched, Some(None)) {
-            return Ok(Aim::Wait);
+            return Ok(TargetDecision::Wait);
         }
-        let revision = match (tip, away) {
+        let revision = match (tip, fetch_hold) {
             (Some(tip), None) => tip,
-            // A release that is under way goes on.
-            (Some(tip), away) if record.applied.as_ref() == Some(&tip) => {
-                return self.vouch(chosen(&tip, away), record).await;
+            // A release in progress continues.
+            (Some(tip), fetch_hold) if record.applied.as_ref() == Some(&tip) => {
+                return self.verify_target(chosen(&tip, fetch_hold), record).await;
             }
-            (_, Some(away)) => return Ok(stand(record.observed.clone(), Sync::Unknown, away)),
-            (None, None) => return Ok(self.without_tip(look, record)),
+            (_, Some(fetch_hold)) => {
+                return Ok(hold_with(
+                    record.observed.clone(),
+                    Sync::Unknown,
+                    fetch_hold,
+                ));
+            }
+            (None, None) => return Ok(self.without_tip(tip_state, record)),
         };
         let first = self.finishing(&revision, record, now);
         let target = first.unwrap_or_else(|| Target {
-            is_chosen: false,
+            overrides_tip: false,
             ..chosen(&revision, None)
         });
-        self.vouch(target, record).await
+        self.verify_target(target, record).await
     }
 
-    /// Notes when a release has begun, or has fewer objects that wait than ever.
-    fn note_advance(&mut self, record: &SourceRecord, now: WallTime) {
-        let listed = record.kept.iter().filter(|it| it.reason.waits()).count();
-        let left = listed.saturating_add(usize::try_from(record.waiting_more).unwrap_or(0));
-        let has_advanced = |last: &Advance| last.revision != record.applied || left < last.left;
-        if self.advance.as_ref().is_none_or(has_advanced) {
-            self.advance = Some(Advance {
+    /// Records when a release starts or its number of waiting objects reaches a new low.
+    fn record_progress(&mut self, record: &SourceRecord, now: WallTime) {
+        let listed = record
+            .kept
+            .iter()
+            .filter(|it| it.reason.is_waiting())
+            .count();
+        let waiting = listed.saturating_add(usize::try_from(record.waiting_more).unwrap_or(0));
+        let has_advanced =
+            |last: &ReleaseProgress| last.revision != record.applied || waiting < last.waiting;
+        if self.progress.as_ref().is_none_or(has_advanced) {
+            self.progress = Some(ReleaseProgress {
                 revision: record.applied.clone(),
-                left,
+                waiting,
                 at: now,
             });
         }
     }
 
-    /// The applied revision, where its release ends before that of `next` begins, so that steady
-    /// commits do not starve its last waves. A mend of what has failed never waits.
+    /// The applied revision, if its release must finish before `next` starts, so that frequent
+    /// commits do not starve its last waves. The fix for a degraded revision never waits.
     fn finishing(
         &mut self,
         next: &Revision,
@@ -413,65 +447,82 @@ impl Aiming {
         now: WallTime,
     ) -> Option<Target> {
         let applied = record.applied.as_ref().filter(|applied| *applied != next)?;
-        if self.preempted < MOST_PREEMPTED || record.health() == Health::Degraded {
+        if self.superseded < MAX_SUPERSEDED || record.health() == Health::Degraded {
             return None;
         }
-        let until = WallTime(self.advance.as_ref()?.at.0.saturating_add(self.patience.0));
+        let until = WallTime(
+            self.progress
+                .as_ref()?
+                .at
+                .0
+                .saturating_add(self.step_timeout.0),
+        );
         if until <= now {
-            self.preempted = 0;
-            self.patience = Millis(self.patience.0.saturating_mul(2).min(MOST_PATIENCE.0));
+            self.superseded = 0;
+            self.step_timeout = Millis(
+                self.step_timeout
+                    .0
+                    .saturating_mul(2)
+                    .min(MAX_STEP_TIMEOUT.0),
+            );
             return None;
         }
         self.wake_at(until);
         let message = format!(
-            "{} waits for the release of {}: {MOST_PREEMPTED} releases in a row were superseded",
+            "{} waits for the release of {}: {MAX_SUPERSEDED} releases in a row were superseded",
             next.short(),
             applied.short()
         );
         Some(Target {
             revision: applied.clone(),
-            is_chosen: true,
+            overrides_tip: true,
             held: Some(held(HoldReason::Finishing, message)),
             warning: None,
         })
     }
 
-    fn without_tip(&self, look: &Look, record: &SourceRecord) -> Aim {
+    fn without_tip(&self, tip_state: &TipState, record: &SourceRecord) -> TargetDecision {
         let (observed, git) = (record.observed.clone(), &self.git);
-        match look {
-            Look::Unborn => stand(None, Sync::Unknown, hold::unborn(git.branch())),
-            Look::Missing => stand(observed, Sync::Unknown, hold::branch_missing(git.branch())),
-            Look::Gone => stand(
+        match tip_state {
+            TipState::Unborn => hold_with(None, Sync::Unknown, hold::unborn(git.branch())),
+            TipState::Missing => {
+                hold_with(observed, Sync::Unknown, hold::branch_missing(git.branch()))
+            }
+            TipState::Gone => hold_with(
                 observed,
                 Sync::Unknown,
                 hold::repository_missing(git.path()),
             ),
-            Look::Broken(message) => {
+            TipState::Broken(message) => {
                 let hint = "check the repository with `git fsck`";
-                Aim::Stand(Verdict {
+                TargetDecision::Hold(StatusUpdate {
                     observed,
                     errors: vec![unreadable(message.clone(), hint)],
-                    ..Verdict::default()
+                    ..StatusUpdate::default()
                 })
             }
-            Look::Commit(_) => Aim::Wait,
+            TipState::Commit(_) => TargetDecision::Wait,
         }
     }
 
-    /// Follows a target once the mirror has its commit, and that is signed as it has to be.
-    async fn vouch(&mut self, mut target: Target, record: &SourceRecord) -> Result<Aim, Trouble> {
+    /// Accepts a target once the mirror has its commit and it is signed as required.
+    async fn verify_target(
+        &mut self,
+        mut target: Target,
+        record: &SourceRecord,
+    ) -> Result<TargetDecision, PassError> {
         let Some(verify) = self.upstream.as_ref().map(|it| it.verify.clone()) else {
-            return Ok(Aim::Follow(Box::new(target)));
+            return Ok(TargetDecision::Apply(Box::new(target)));
         };
         let Some(remote) = self.remote() else {
-            return Ok(Aim::Wait);
+            return Ok(TargetDecision::Wait);
         };
         let revision = target.revision.clone();
-        let stop = |held| Ok(stand(Some(revision.clone()), Sync::OutOfSync, held));
+        let stop = |held| Ok(hold_with(Some(revision.clone()), Sync::OutOfSync, held));
         if !self.has(&revision).await?
-            && let Err(error) = self.bring(&remote, &revision).await
+            && let Err(error) = self.fetch_commit(&remote, &revision).await
         {
-            return stop(hold::unfetched(&error));
+            return stop(hold::fetch_failed(&error));
         }
         let is_applied = record.applied.as_ref() == Some(&revision);
         let since = record.applied.clone().filter(|_| !is_applied);
@@ -487,17 +538,17 @@ impl Aiming {
         };
         self.verified = Some((revision.clone(), since, verified.clone()));
         if let Verified::Not(why) = verified {
-            // What is applied stays in force, whoever may sign now.
+            // An applied revision stays active even if the signers have changed.
             if verify.mode != VerifyMode::Warn && !is_applied {
                 return stop(held(HoldReason::Unverified, why));
             }
             let hint = "sign the next commit with a key from `spec.verify.signers`";
-            target.warning = Some(Fault::of_file(Code::Unsigned, "", why, hint));
+            target.warning = Some(Fault::for_file(Code::Unsigned, "", why, hint));
         }
-        Ok(Aim::Follow(Box::new(target)))
+        Ok(TargetDecision::Apply(Box::new(target)))
     }
 
-    /// Keeps a revision that is applied in the mirror, whatever becomes of its branch.
+    /// Retains an applied revision in the mirror, regardless of its branch.
     pub(crate) async fn keep(&self, revision: &Revision) {
         if let Some(remote) = self.remote()
             && let Err(error) = remote.keep(revision).await
@@ -507,6 +558,6 @@ impl Aiming {
     }
 }
 
-fn stand(observed: Option<Revision>, sync: Sync, held: Held) -> Aim {
-    Aim::Stand(Verdict::held(observed, sync, held))
+fn hold_with(observed: Option<Revision>, sync: Sync, held: Held) -> TargetDecision {
+    TargetDecision::Hold(StatusUpdate::held(observed, sync, held))
 }

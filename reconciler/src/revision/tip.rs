@@ -1,17 +1,17 @@
-//! The tip of the branch: what it shows now, and whether that is still so.
+//! Reads the tip of the branch and detects when it moves during a pass.
 
 use std::sync::Arc;
 
 use kelson_model::id::Revision;
 use tokio::sync::watch;
 
-use crate::source::{Beat, GitSource, SourceError, Tip};
-use crate::sync::fetcher::News;
-use crate::sync::retry::{Trouble, blocking};
+use crate::source::{GitSource, RefWakeup, SourceError, Tip};
+use crate::sync::fetcher::FetchStatus;
+use crate::sync::retry::{PassError, blocking};
 
-/// What the source shows.
+/// The state of a source's branch.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Look {
+pub(crate) enum TipState {
     /// This commit.
     Commit(Revision),
     /// A branch without a commit.
@@ -20,67 +20,69 @@ pub(crate) enum Look {
     Missing,
     /// No such repository.
     Gone,
-    /// Something that cannot be read.
+    /// The repository cannot be read.
     Broken(String),
 }
 
-/// Who says that the tip may have moved.
-pub(crate) enum Beats {
-    /// The watcher of a repository that people commit to.
-    Refs(watch::Receiver<Beat>),
-    /// The fetcher of a mirror, which nobody else moves.
-    Fetches(watch::Receiver<News>),
+/// The channel that signals that the tip may have moved.
+pub(crate) enum ChangeSignal {
+    /// The reference watcher of a local repository.
+    Refs(watch::Receiver<RefWakeup>),
+    /// The fetcher of a mirror, which is its only writer.
+    Fetches(watch::Receiver<FetchStatus>),
 }
 
-/// Looks at the tip, and hears when it may have moved.
-pub(crate) struct Lookout {
+/// Reads the tip and tracks whether it may have moved.
+pub(crate) struct TipWatcher {
     git: Arc<GitSource>,
-    beats: Beats,
-    /// Whether another revision is followed than the tip.
-    pub(crate) is_elsewhere: bool,
+    signal: ChangeSignal,
+    /// Whether the target is a revision other than the tip.
+    pub(crate) ignores_tip: bool,
 }
 
-impl Lookout {
-    pub(crate) fn new(git: Arc<GitSource>, beats: Beats) -> Self {
+impl TipWatcher {
+    pub(crate) fn new(git: Arc<GitSource>, signal: ChangeSignal) -> Self {
         Self {
             git,
-            beats,
-            is_elsewhere: false,
+            signal,
+            ignores_tip: false,
         }
     }
 
-    /// What the source shows now.
-    pub(crate) async fn look(&mut self) -> Result<Look, Trouble> {
-        match &mut self.beats {
-            Beats::Refs(beats) => beats.mark_unchanged(),
-            Beats::Fetches(news) => news.mark_unchanged(),
+    /// Reads the current tip.
+    pub(crate) async fn read_tip(&mut self) -> Result<TipState, PassError> {
+        match &mut self.signal {
+            ChangeSignal::Refs(signal) => signal.mark_unchanged(),
+            ChangeSignal::Fetches(status) => status.mark_unchanged(),
         }
         let git = Arc::clone(&self.git);
         let tip = blocking(move || git.tip()).await?;
         Ok(match tip {
-            Ok(Tip::Commit(revision)) => Look::Commit(revision),
-            Ok(Tip::Unborn) => Look::Unborn,
-            Ok(Tip::Missing) => Look::Missing,
-            Err(SourceError::Gone { .. } | SourceError::NotFound { .. }) => Look::Gone,
-            Err(error) => Look::Broken(error.to_string()),
+            Ok(Tip::Commit(revision)) => TipState::Commit(revision),
+            Ok(Tip::Unborn) => TipState::Unborn,
+            Ok(Tip::Missing) => TipState::Missing,
+            Err(SourceError::Gone { .. } | SourceError::NotFound { .. }) => TipState::Gone,
+            Err(error) => TipState::Broken(error.to_string()),
         })
     }
 
-    /// Fails where the branch has moved on from `revision`.
-    pub(crate) async fn ensure_newest(&mut self, revision: &Revision) -> Result<(), Trouble> {
-        let may_have_moved = match &self.beats {
-            Beats::Refs(beats) => beats.has_changed(),
-            Beats::Fetches(news) => news.has_changed(),
+    /// Fails if the branch has moved away from `revision`.
+    pub(crate) async fn ensure_newest(&mut self, revision: &Revision) -> Result<(), PassError> {
+        let may_have_moved = match &self.signal {
+            ChangeSignal::Refs(signal) => signal.has_changed(),
+            ChangeSignal::Fetches(status) => status.has_changed(),
         };
-        // A watcher that is gone says nothing, so that one looks.
-        if self.is_elsewhere || !may_have_moved.unwrap_or(true) {
+        // A stopped watcher sends no signals, so assume that the tip has moved.
+        if self.ignores_tip || !may_have_moved.unwrap_or(true) {
             return Ok(());
         }
-        match self.look().await? {
-            Look::Commit(newest) if newest == *revision => Ok(()),
-            Look::Commit(_) | Look::Unborn | Look::Missing | Look::Gone | Look::Broken(_) => {
-                Err(Trouble::Preempted)
-            }
+        match self.read_tip().await? {
+            TipState::Commit(newest) if newest == *revision => Ok(()),
+            TipState::Commit(_)
+            | TipState::Unborn
+            | TipState::Missing
+            | TipState::Gone
+            | TipState::Broken(_) => Err(PassError::Superseded),
         }
     }
 }

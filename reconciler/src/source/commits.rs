@@ -1,23 +1,23 @@
-//! Finding commits and their trees, and what people call them.
+//! Looks up commits and their trees.
 
 use git2::{ErrorCode, Oid, Repository};
 use kelson_model::id::{ParseIdError, Revision};
 
-use super::error::{SourceError, commit_place};
+use super::error::{SourceError, commit_location};
 use super::object_id::oid_of;
 
-/// Most bytes of a text that names a commit.
-pub(super) const SPEC_BYTES: usize = 1024;
+/// Maximum size of a revision specifier, in bytes.
+pub(super) const MAX_SPEC_BYTES: usize = 1024;
 
-/// The first line of a commit's message is cut here, in characters.
-const SUMMARY_CHARS: usize = 200;
+/// Maximum length of a commit's subject line, in characters.
+const MAX_SUMMARY_CHARS: usize = 200;
 
-/// Cuts what a person wrote, for an error or a report.
-pub(super) fn shortened(text: &str) -> String {
-    text.chars().take(SUMMARY_CHARS).collect()
+/// Truncates user-supplied text for an error or a report.
+pub(super) fn truncate_summary(text: &str) -> String {
+    text.chars().take(MAX_SUMMARY_CHARS).collect()
 }
 
-/// Returns the revision that git names.
+/// Converts a git object ID to a revision.
 pub(super) fn revision_of(oid: Oid) -> Result<Revision, SourceError> {
     let damaged = |cause: ParseIdError| SourceError::Damaged {
         what: format!("commit {oid}"),
@@ -36,7 +36,7 @@ pub(super) fn find_commit<'r>(
             ErrorCode::NotFound => SourceError::NoSuchRevision {
                 spec: revision.to_string(),
             },
-            _ => SourceError::damaged(commit_place(revision))(cause),
+            _ => SourceError::damaged(commit_location(revision))(cause),
         })
 }
 

@@ -1,4 +1,4 @@
-//! The bytes of a commit's files.
+//! Reads the contents of a commit's files.
 
 use std::path::Path;
 
@@ -7,7 +7,7 @@ use git2::{ErrorCode, ObjectType, Odb, Oid, Repository};
 use kelson_model::id::Revision;
 
 use super::commits::tree_of;
-use super::error::{SourceError, commit_place};
+use super::error::{SourceError, commit_location};
 use super::git::GitSource;
 use super::listing::{Artifact, TreeFile, is_lfs_pointer};
 use super::object_id::BlobId;
@@ -15,7 +15,7 @@ use super::path::normalised;
 use super::tree::{file_mode, not_a_file};
 
 impl GitSource {
-    /// Reads a manifest of a listing, which has held its size to the limit.
+    /// Reads a manifest from a listing, which has already checked its size.
     ///
     /// # Errors
     /// `NoSuchBlob`, `Damaged`, `Gone`.
@@ -45,7 +45,7 @@ impl GitSource {
                 .map_err(|cause| match cause.code() {
                     ErrorCode::NotFound => SourceError::NoSuchPath {
                         path: path.clone(),
-                        place: commit_place(revision),
+                        location: commit_location(revision),
                     },
                     _ => SourceError::damaged(format!("the path `{path}` of commit {revision}"))(
                         cause,
@@ -71,7 +71,7 @@ impl GitSource {
         })
     }
 
-    /// Names the contents of files of a commit; `None` for what is no plain path to a file of it.
+    /// The blob IDs of files in a commit, with `None` for each path that is not a regular file.
     ///
     /// # Errors
     /// `NoSuchRevision`, `Damaged`, `Gone`.
@@ -92,7 +92,7 @@ impl GitSource {
         })
     }
 
-    /// Holds a content to the limit of artifacts before it is read.
+    /// Checks a blob against the artifact size limit before it is read.
     fn check_size(&self, repository: &Repository, oid: Oid, name: &str) -> Result<(), SourceError> {
         let header = store(repository)?.read_header(oid);
         let (size, _) = header.map_err(|cause| unreadable(oid, name, cause))?;

@@ -1,4 +1,4 @@
-//! Where two commits differ: tree against tree, by object id.
+//! Finds the paths that differ between two commits by comparing their trees' object IDs.
 
 use std::collections::BTreeMap;
 
@@ -10,47 +10,47 @@ use super::error::SourceError;
 use super::git::GitSource;
 use super::path::joined;
 
-/// What stands under a name: an object, with its kind and mode.
+/// A tree entry: its object ID, type and mode.
 type Entry = (Oid, Option<ObjectType>, i32);
 
 impl GitSource {
-    /// Finds the places at which two commits differ: files, and folders that only one of them has.
-    /// Only places that `matters` are told, or looked into.
+    /// Finds the files that differ between two commits, and the directories that only one has. Only
+    /// paths accepted by `is_relevant` are reported or entered.
     ///
     /// # Errors
     /// `NoSuchRevision`, `Damaged`, `Gone`.
     pub fn differences(
         &self,
         (one, other): (&Revision, &Revision),
-        matters: &dyn Fn(&str) -> bool,
+        is_relevant: &dyn Fn(&str) -> bool,
     ) -> Result<Vec<String>, SourceError> {
         self.read(|repository| {
             let top = |revision| tree_of(repository, revision).map(|tree| tree.id());
             let mut waiting = vec![(String::new(), top(one)?, top(other)?)];
-            let mut places = Vec::new();
-            while let Some((folder, one, other)) = waiting.pop() {
+            let mut changed = Vec::new();
+            while let Some((directory, one, other)) = waiting.pop() {
                 let (one, other) = (entries(repository, one)?, entries(repository, other)?);
                 let (Some(one), Some(other)) = (one, other) else {
-                    places.push(folder);
+                    changed.push(directory);
                     continue;
                 };
-                let come = other.keys().filter(|name| !one.contains_key(*name));
-                for name in one.keys().chain(come) {
+                let added = other.keys().filter(|name| !one.contains_key(*name));
+                for name in one.keys().chain(added) {
                     let sides = (one.get(name), other.get(name));
-                    let place = (sides.0 != sides.1).then(|| joined(&folder, name));
-                    let Some(place) = place.filter(|place| matters(place)) else {
+                    let path = (sides.0 != sides.1).then(|| joined(&directory, name));
+                    let Some(path) = path.filter(|path| is_relevant(path)) else {
                         continue;
                     };
                     match sides {
                         (
                             Some((one, Some(ObjectType::Tree), _)),
                             Some((other, Some(ObjectType::Tree), _)),
-                        ) => waiting.push((place, *one, *other)),
-                        _ => places.push(place),
+                        ) => waiting.push((path, *one, *other)),
+                        _ => changed.push(path),
                     }
                 }
             }
-            Ok(places)
+            Ok(changed)
         })
     }
 
@@ -60,7 +60,7 @@ impl GitSource {
         old: &Revision,
         new: Option<&Revision>,
     ) -> Result<Vec<String>, SourceError> {
-        self.read_aside(|repository| {
+        self.read_unlocked(|repository| {
             let old = tree_of(repository, old)?;
             let mut options = DiffOptions::new();
             options
@@ -84,7 +84,7 @@ impl GitSource {
     }
 }
 
-/// What a folder has, by name; `None` where one name stands for several things.
+/// A tree's entries by name, or `None` if a name is duplicated.
 fn entries(
     repository: &Repository,
     id: Oid,

@@ -10,8 +10,8 @@ use super::error::SourceError;
 use super::ignore::{FILE_NAME, IgnoreFile, IgnoreStack};
 use super::listing::{Artifact, FileMode, Listing, ManifestSource, TreeFile};
 use super::object_id::BlobId;
-use super::path::{below, folders_down_to, joined, normalised};
-use super::selection::{is_manifest_name, is_skipped_folder};
+use super::path::{below, directories_down_to, joined, normalised};
+use super::selection::{is_manifest_name, is_skipped_directory};
 use super::work_tree::blob_id;
 
 const PLACE: &str = "the repository";
@@ -25,37 +25,38 @@ pub type Edits = BTreeMap<String, Option<Bytes>>;
 /// *Caveats.* An edited `.kelsonignore` applies only to edited files.
 pub struct EditedSource {
     original: Option<Arc<dyn ManifestSource>>,
-    folder: String,
+    dir: String,
     edits: Edits,
 }
 
 impl EditedSource {
-    /// `folder` is the manifest directory, which need not exist in `original`.
-    pub fn new(original: Option<Arc<dyn ManifestSource>>, folder: &str, edits: Edits) -> Self {
+    /// `dir` is the manifest directory, which need not exist in `original`.
+    pub fn new(original: Option<Arc<dyn ManifestSource>>, dir: &str, edits: Edits) -> Self {
         Self {
             original,
-            folder: folder.to_owned(),
+            dir: dir.to_owned(),
             edits,
         }
     }
 
-    fn written_below<'a>(&'a self, folder: &'a str) -> impl Iterator<Item = (&'a str, &'a Bytes)> {
+    fn written_below<'a>(&'a self, dir: &'a str) -> impl Iterator<Item = (&'a str, &'a Bytes)> {
         let edits = self.edits.iter();
-        let edits = edits.filter(move |(path, _)| below(path, folder).is_some());
+        let edits = edits.filter(move |(path, _)| below(path, dir).is_some());
         edits.filter_map(|(path, bytes)| Some((path.as_str(), bytes.as_ref()?)))
     }
 
-    /// Whether the rule of selection lists a file below `folder`.
-    fn is_selected(&self, path: &str, folder: &str) -> bool {
+    /// Whether the selection rules include this file below `dir`.
+    fn is_selected(&self, path: &str, dir: &str) -> bool {
         let (parent, name) = path.rsplit_once('/').unwrap_or(("", path));
         if !is_manifest_name(name.as_bytes()) {
             return false;
         }
         let mut stack = IgnoreStack::default();
-        for directory in folders_down_to(parent) {
+        for directory in directories_down_to(parent) {
             let last = directory.rsplit('/').next().unwrap_or_default();
-            let is_skipped = is_skipped_folder(last.as_bytes()) || stack.ignores(directory, true);
-            if is_skipped && directory.len() > folder.len() {
+            let is_skipped =
+                is_skipped_directory(last.as_bytes()) || stack.ignores(directory, true);
+            if is_skipped && directory.len() > dir.len() {
                 return false;
             }
             if let Ok(file) = self.read_at(&joined(directory, FILE_NAME))
@@ -67,14 +68,14 @@ impl EditedSource {
         !stack.ignores(path, false)
     }
 
-    fn has_original_folder(&self, folder: &str) -> Option<&dyn ManifestSource> {
+    fn original_with_directory(&self, dir: &str) -> Option<&dyn ManifestSource> {
         let original = self.original.as_deref()?;
-        let is_folder = folder.is_empty()
+        let is_directory = dir.is_empty()
             || matches!(
-                original.read_at(folder),
+                original.read_at(dir),
                 Err(SourceError::NotAFile { found: FOLDER, .. })
             );
-        is_folder.then_some(original)
+        is_directory.then_some(original)
     }
 }
 
@@ -92,21 +93,24 @@ impl ManifestSource for EditedSource {
     }
 
     fn files(&self) -> Result<Arc<Listing>, SourceError> {
-        self.files_in(&self.folder)
+        self.files_in(&self.dir)
     }
 
-    fn files_in(&self, folder: &str) -> Result<Arc<Listing>, SourceError> {
-        let folder = normalised(folder)?;
-        let is_new = folder == self.folder || self.written_below(&folder).next().is_some();
-        let mut listing = match self.has_original_folder(&folder) {
-            Some(original) => Listing::clone(&*original.files_in(&folder)?),
+    fn files_in(&self, dir: &str) -> Result<Arc<Listing>, SourceError> {
+        let dir = normalised(dir)?;
+        let is_new = dir == self.dir || self.written_below(&dir).next().is_some();
+        let mut listing = match self.original_with_directory(&dir) {
+            Some(original) => Listing::clone(&*original.files_in(&dir)?),
             None if is_new => Listing {
-                folder: folder.as_str().into(),
+                directory: dir.as_str().into(),
                 ..Listing::default()
             },
             None => {
-                let (path, place) = (folder, PLACE.to_owned());
-                return Err(SourceError::NoManifestFolder { path, place });
+                let (path, place) = (dir, PLACE.to_owned());
+                return Err(SourceError::NoManifestDirectory {
+                    path,
+                    location: place,
+                });
             }
         };
         for path in self.edits.keys() {
@@ -114,8 +118,8 @@ impl ManifestSource for EditedSource {
                 listing.files.remove(&file);
             }
         }
-        for (path, bytes) in self.written_below(&folder) {
-            if self.is_selected(path, &folder) {
+        for (path, bytes) in self.written_below(&dir) {
+            if self.is_selected(path, &dir) {
                 listing.files.insert(TreeFile {
                     path: path.into(),
                     blob: artifact(bytes).blob,
@@ -127,16 +131,16 @@ impl ManifestSource for EditedSource {
         Ok(Arc::new(listing))
     }
 
-    fn paths_below(&self, folder: &str, limit: usize) -> Result<Option<Vec<String>>, SourceError> {
-        let folder = normalised(folder)?;
+    fn paths_below(&self, dir: &str, limit: usize) -> Result<Option<Vec<String>>, SourceError> {
+        let dir = normalised(dir)?;
         let mut paths = BTreeSet::new();
-        if let Some(original) = self.has_original_folder(&folder) {
-            let Some(listed) = original.paths_below(&folder, limit)? else {
+        if let Some(original) = self.original_with_directory(&dir) {
+            let Some(listed) = original.paths_below(&dir, limit)? else {
                 return Ok(None);
             };
             paths.extend(listed.into_iter().filter(|it| !self.edits.contains_key(it)));
         }
-        paths.extend(self.written_below(&folder).map(|(path, _)| path.to_owned()));
+        paths.extend(self.written_below(&dir).map(|(path, _)| path.to_owned()));
         Ok((paths.len() <= limit).then(|| paths.into_iter().collect()))
     }
 
@@ -159,7 +163,10 @@ impl ManifestSource for EditedSource {
             (None, Some(original)) => original.read_at(&path),
             (Some(None), _) | (None, None) => {
                 let place = PLACE.to_owned();
-                Err(SourceError::NoSuchPath { path, place })
+                Err(SourceError::NoSuchPath {
+                    path,
+                    location: place,
+                })
             }
         }
     }
@@ -168,7 +175,7 @@ impl ManifestSource for EditedSource {
 impl std::fmt::Debug for EditedSource {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         out.debug_struct("EditedSource")
-            .field("folder", &self.folder)
+            .field("folder", &self.dir)
             .field("edits", &self.edits.keys())
             .finish()
     }

@@ -6,20 +6,20 @@ use git2::{ObjectType, Repository, Tree};
 
 use super::error::SourceError;
 use super::limits::Limits;
-use super::listing::{FaultCause, TreeFault, shown};
+use super::listing::{TreeError, TreeErrorKind, display_name};
 use super::path::joined;
 use super::selection::is_manifest_name;
 
-/// Most steps in resolving one link; it ends cycles.
+/// Maximum number of steps in resolving a link, which breaks cycles.
 const MAX_STEPS: usize = 256;
-/// Longest path or link target, in bytes.
+/// Maximum length of a path or link target, in bytes.
 const MAX_PATH: usize = 4096;
 
-/// What is at a path.
+/// The type of a directory entry.
 pub(super) enum Entry {
     Directory,
     File,
-    /// With its target.
+    /// A symbolic link and its target.
     Link(String),
 }
 
@@ -45,7 +45,7 @@ impl Entries for CommitTree<'_> {
                 let blob = (size <= MAX_PATH)
                     .then(|| self.0.find_blob(entry.id()))?
                     .ok()?;
-                Some(Entry::Link(shown(blob.content())))
+                Some(Entry::Link(display_name(blob.content())))
             }
             ObjectType::Blob => Some(Entry::File),
             _ => None,
@@ -60,7 +60,7 @@ impl Entries for CommitTree<'_> {
         let tree = id.and_then(|id| self.0.find_tree(id));
         let tree = tree.map_err(SourceError::damaged(format!("the folder `{directory}`")))?;
         let children = tree.iter().map(|entry| {
-            let path = joined(directory, &shown(entry.name_bytes()));
+            let path = joined(directory, &display_name(entry.name_bytes()));
             (path, entry.kind() == Some(ObjectType::Tree))
         });
         Ok(children.collect())
@@ -91,13 +91,13 @@ pub(super) fn paths_below(
     Ok(Some(paths))
 }
 
-/// Drops the [`FaultCause::LinkedDirectory`] of each link that hides no manifests. This follows the
-/// walk, because a target can change while the cached directory of its link does not.
+/// Drops the [`TreeErrorKind::LinkedDirectory`] of each link that hides no manifests. This follows
+/// the walk, because a target can change while the cached directory of its link does not.
 pub(super) fn drop_harmless_links(
     tree: &dyn Entries,
-    folder: &str,
+    manifest_dir: &str,
     limits: &Limits,
-    faults: &mut Vec<TreeFault>,
+    faults: &mut Vec<TreeError>,
 ) {
     let mut budget = limits.entries;
     faults.retain_mut(|fault| {
@@ -108,18 +108,18 @@ pub(super) fn drop_harmless_links(
             Some((_, false)) => false,
             Some((target, true)) => {
                 let paths = paths_below(tree, &target, &mut budget).ok().flatten();
-                fault.cause = FaultCause::LinkedDirectory {
+                fault.cause = TreeErrorKind::LinkedDirectory {
                     target: Some(target),
                 };
                 paths.is_none_or(|all| all.iter().any(|it| is_manifest_name(it.as_bytes())))
             }
             // The target is unknown. In a dedicated manifest directory, go by the link's name.
-            None => !folder.is_empty() && Path::new(&*fault.path).extension().is_none(),
+            None => !manifest_dir.is_empty() && Path::new(&*fault.path).extension().is_none(),
         }
     });
 }
 
-/// Where a path leads within the repository, and whether that is a directory.
+/// Resolves a path's links within the repository. Also returns whether it is a directory.
 fn resolve(tree: &dyn Entries, path: &str, budget: &mut usize) -> Option<(String, bool)> {
     let mut pending: Vec<String> = path.rsplit('/').map(str::to_owned).collect();
     let mut resolved: Vec<String> = Vec::new();

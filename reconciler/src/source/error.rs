@@ -1,5 +1,5 @@
-//! What can go wrong with a source as a whole. What is wrong with one file is a
-//! [`TreeFault`](super::TreeFault).
+//! Errors that affect a source as a whole. An error in a single file is a
+//! [`TreeError`](super::TreeError).
 
 use std::path::{Path, PathBuf};
 
@@ -7,20 +7,20 @@ use kelson_model::id::Revision;
 
 use super::object_id::BlobId;
 
-/// Says why a source could not be read.
+/// Why a source could not be read.
 ///
-/// A caller can tell apart what a person has to mend before anything works (`NotFound`, `NotOwned`,
-/// `DetachedHead`, `Unsupported`, ...), what may pass by itself (`Gone`, `Damaged`, `Io`), and what
-/// is wrong with a question (`NoSuchRevision`, `NoSuchPath`, `TooLarge`, ...).
+/// The variants distinguish setup errors that a user must fix (`NotFound`, `NotOwned`,
+/// `DetachedHead`, `Unsupported`, ...), possibly transient errors (`Gone`, `Damaged`, `Io`), and
+/// invalid requests (`NoSuchRevision`, `NoSuchPath`, `TooLarge`, ...).
 #[derive(Debug, thiserror::Error)]
 pub enum SourceError {
-    /// There is no repository at a path or in any folder above it.
+    /// There is no repository at a path or in any parent directory.
     #[error("no git repository at `{}` or in any parent directory; create one with `git init`", path.display())]
     NotFound {
         /// Where the search started.
         path: PathBuf,
     },
-    /// The repository was there when the source was opened and is not there now. It may come back.
+    /// The repository has disappeared since the source was opened. It may return.
     #[error("the git repository `{}` is gone", path.display())]
     Gone {
         /// The repository's git directory.
@@ -32,19 +32,18 @@ pub enum SourceError {
         path.display(), quoted(path)
     )]
     NotOwned {
-        /// What `safe.directory` has to name.
+        /// The path to add to `safe.directory`.
         path: PathBuf,
     },
-    /// The repository is of a form that cannot be read here, such as one with reftables or SHA-256
-    /// ids.
+    /// The repository has an unsupported format, such as reftables or SHA-256 IDs.
     #[error("the git repository `{}` has a format that kelson cannot read: {reason}", path.display())]
     Unsupported {
         /// The repository.
         path: PathBuf,
-        /// What is not understood.
+        /// The unsupported feature.
         reason: String,
     },
-    /// No branch was asked for and none is checked out.
+    /// No branch was specified and none is checked out.
     #[error(
         "`{}` has no branch checked out (HEAD is detached at {head}); name the branch to follow with --branch",
         path.display()
@@ -52,56 +51,56 @@ pub enum SourceError {
     DetachedHead {
         /// The repository.
         path: PathBuf,
-        /// What HEAD is instead of a branch.
+        /// The target of HEAD.
         head: String,
     },
-    /// A text that cannot be the name of a branch.
+    /// An invalid branch name.
     #[error("`{name}` is not a valid branch name")]
     BadBranch {
-        /// The text.
+        /// The given name.
         name: String,
     },
-    /// A text that names no commit of this repository.
+    /// A revision specifier matches no commit.
     #[error("`{spec}` names no commit in this repository")]
     NoSuchRevision {
-        /// The text.
+        /// The specifier.
         spec: String,
     },
-    /// A text that names more than one object.
+    /// A revision specifier matches several objects.
     #[error("`{spec}` is ambiguous in this repository; give more digits of the commit")]
     AmbiguousRevision {
-        /// The text.
+        /// The specifier.
         spec: String,
     },
-    /// The folder that was asked for by `--path` is not there. A caller holds: it is not an empty
-    /// wish.
-    #[error("there is no folder `{path}` in {place}")]
-    NoManifestFolder {
-        /// The folder, from the top of the repository.
+    /// The `--path` directory does not exist. Callers hold the source instead of treating it as
+    /// empty.
+    #[error("there is no folder `{path}` in {location}")]
+    NoManifestDirectory {
+        /// The directory, from the repository root.
         path: String,
         /// The commit or work tree.
-        place: String,
+        location: String,
     },
-    /// A file that something names is not there.
-    #[error("there is no file `{path}` in {place}")]
+    /// A referenced file does not exist.
+    #[error("there is no file `{path}` in {location}")]
     NoSuchPath {
-        /// The file, from the top of the repository.
+        /// The file, from the repository root.
         path: String,
         /// The commit or work tree.
-        place: String,
+        location: String,
     },
-    /// A content that is not in this repository.
+    /// The repository lacks a blob.
     #[error("there is no file content {id} in this repository")]
     NoSuchBlob {
-        /// The content.
+        /// The blob's ID.
         id: BlobId,
     },
     /// A path that does not lead to a file.
     #[error("`{path}` is {found}, not a file")]
     NotAFile {
-        /// The path, from the top of the repository.
+        /// The path, from the repository root.
         path: String,
-        /// What is there, with its article: "a folder", "a symbolic link".
+        /// The entry's type, with its article: "a folder", "a symbolic link".
         found: &'static str,
     },
     /// A file that is larger than its limit.
@@ -114,7 +113,7 @@ pub enum SourceError {
         /// The limit in bytes.
         limit: u64,
     },
-    /// A file whose content is elsewhere.
+    /// A Git LFS pointer, whose content is not in the repository.
     #[error(
         "`{path}` is a Git LFS pointer, whose content is not in the repository; commit the \
          file itself"
@@ -123,12 +122,12 @@ pub enum SourceError {
         /// The file.
         path: String,
     },
-    /// A text that cannot be a path within a repository.
+    /// An invalid repository path.
     #[error("`{path}` is not a path within the repository: {reason}")]
     BadPath {
-        /// The text.
+        /// The given path.
         path: String,
-        /// Why.
+        /// Why it is invalid.
         reason: &'static str,
     },
     /// A commit names objects that cannot be read: the repository is damaged, shallow or partial.
@@ -136,31 +135,31 @@ pub enum SourceError {
     Damaged {
         /// The object.
         what: String,
-        /// What git says.
+        /// Git's error message.
         detail: String,
     },
-    /// The file system refused.
+    /// A file system error.
     #[error("`{}` cannot be read", path.display())]
     Io {
         /// What was being read.
         path: PathBuf,
-        /// What the system says.
+        /// The underlying error.
         #[source]
         cause: std::io::Error,
     },
-    /// Git refused for a reason that no other variant names.
-    #[error("git failed {doing}: {detail}")]
+    /// Any other git error.
+    #[error("git failed {operation}: {detail}")]
     Git {
-        /// What was being done, after "failed".
-        doing: &'static str,
-        /// What git says.
+        /// The operation, phrased to follow "failed".
+        operation: &'static str,
+        /// Git's error message.
         detail: String,
     },
 }
 
 impl SourceError {
-    /// Tells whether the same question may be answered later without anybody mending anything.
-    pub fn may_pass(&self) -> bool {
+    /// Whether a retry may succeed without intervention.
+    pub fn is_transient(&self) -> bool {
         match self {
             Self::Gone { .. } | Self::Damaged { .. } | Self::Io { .. } | Self::Git { .. } => true,
             Self::NotFound { .. }
@@ -170,7 +169,7 @@ impl SourceError {
             | Self::BadBranch { .. }
             | Self::NoSuchRevision { .. }
             | Self::AmbiguousRevision { .. }
-            | Self::NoManifestFolder { .. }
+            | Self::NoManifestDirectory { .. }
             | Self::NoSuchPath { .. }
             | Self::NoSuchBlob { .. }
             | Self::NotAFile { .. }
@@ -180,9 +179,9 @@ impl SourceError {
         }
     }
 
-    pub(super) fn git(doing: &'static str) -> impl FnOnce(git2::Error) -> Self {
+    pub(super) fn git(operation: &'static str) -> impl FnOnce(git2::Error) -> Self {
         move |cause| Self::Git {
-            doing,
+            operation,
             detail: cause.message().to_owned(),
         }
     }
@@ -201,7 +200,7 @@ impl SourceError {
 }
 
 /// Names a commit in an error.
-pub(super) fn commit_place(revision: &Revision) -> String {
+pub(super) fn commit_location(revision: &Revision) -> String {
     format!("commit {revision}")
 }
 
@@ -221,7 +220,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_cure_for_a_foreign_repository_can_be_pasted() {
+    fn the_safe_directory_fix_is_shell_quoted() {
         let plain = SourceError::NotOwned {
             path: PathBuf::from("/srv/a.git/"),
         };

@@ -1,4 +1,4 @@
-//! A branch of a local repository, read from its object database.
+//! Reads a branch of a local repository from its object database.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -7,26 +7,27 @@ use bytes::Bytes;
 use git2::{ErrorCode, ObjectType, Repository};
 use kelson_model::id::Revision;
 
-use super::commits::{SPEC_BYTES, revision_of, shortened, tree_of};
+use super::commits::{MAX_SPEC_BYTES, revision_of, tree_of, truncate_summary};
 use super::entries::{CommitTree, paths_below};
-use super::error::{SourceError, commit_place};
+use super::error::{SourceError, commit_location};
 use super::limits::Limits;
 use super::listing::{Artifact, Listing, ManifestSource, TreeFile};
 use super::object_id::BlobId;
 use super::path::normalised;
-use super::repository::{Identity, discover, identity, is_there, reopen};
-use super::selection::USUAL_FOLDER;
+use super::repository::{Identity, discover, identity, reopen, repository_exists};
+use super::selection::DEFAULT_DIRECTORY;
 use super::tree::{TreeCache, list};
 use super::watch::WatchPaths;
 
 const BRANCHES: &str = "refs/heads/";
 
-/// Says what a branch has now.
+/// The current state of a branch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Tip {
     /// The branch is checked out and has no commit yet: wait.
     Unborn,
-    /// The branch is not there: deleted, or never made. Never a wish to have nothing; hold.
+    /// The branch was deleted or never existed. Callers hold the source instead of treating it as
+    /// empty.
     Missing,
     /// This commit.
     Commit(Revision),
@@ -34,19 +35,19 @@ pub enum Tip {
 
 /// Reads one branch of one local repository.
 ///
-/// *Guarantees.* It looks at references and objects only, never at the working tree (but for
-/// [`uncommitted`](Self::uncommitted)). The branch is fixed when it is opened; checking out another
-/// one changes nothing. A repository that is deleted is [`SourceError::Gone`] until there is one at
-/// the same path again, which is then followed.
+/// *Guarantees.* It reads only references and objects, never the working tree, except in
+/// [`uncommitted`](Self::uncommitted). The branch is fixed on opening, so checking out another has
+/// no effect. A deleted repository gives [`SourceError::Gone`] until one appears at the same path,
+/// which is then used.
 ///
-/// *Assumes.* Callers that may not block use `spawn_blocking`. Calls take turns.
+/// *Assumes.* Async callers use `spawn_blocking`. Calls are serialized.
 pub struct GitSource {
     git_dir: PathBuf,
     common_dir: PathBuf,
     work_dir: Option<PathBuf>,
-    /// With `refs/heads/`.
+    /// The full name, with `refs/heads/`.
     reference: String,
-    /// What `--path` said.
+    /// The value of `--path`.
     subpath: Option<String>,
     limits: Limits,
     state: Mutex<State>,
@@ -60,13 +61,12 @@ struct State {
 }
 
 impl GitSource {
-    /// Opens the repository that holds `path` and follows `branch`, or the one that is checked out
-    /// (which may have no commit yet). `subpath` is the folder of the manifests, from the top of
-    /// the repository.
+    /// Opens the repository that contains `path` and tracks `branch`, or else the checked-out one,
+    /// which may be unborn. `subpath` is the manifest directory, from the repository root.
     ///
     /// # Errors
-    /// `NotFound`, `NotOwned`, `Unsupported`, `DetachedHead`, `BadBranch`, `BadPath`. A branch that
-    /// is not there is no error but [`Tip::Missing`].
+    /// `NotFound`, `NotOwned`, `Unsupported`, `DetachedHead`, `BadBranch`, `BadPath`. A missing
+    /// branch is not an error but [`Tip::Missing`].
     pub fn open(
         path: &Path,
         branch: Option<&str>,
@@ -123,17 +123,18 @@ impl GitSource {
             .unwrap_or(&self.reference)
     }
 
-    /// Returns what a person calls the repository's path: its work tree, or itself if it is bare.
+    /// Returns the repository's path for display: its work tree, or its git directory if it is
+    /// bare.
     pub fn path(&self) -> &Path {
         self.work_dir.as_deref().unwrap_or(&self.git_dir)
     }
 
-    /// Returns the folder that all work trees of the repository share: what makes it one.
+    /// Returns the directory that all work trees share, which identifies the repository.
     pub fn common_dir(&self) -> &Path {
         &self.common_dir
     }
 
-    /// Returns the top of the work tree; a bare repository has none.
+    /// Returns the root of the work tree. A bare repository has none.
     pub fn work_dir(&self) -> Option<&Path> {
         self.work_dir.as_deref()
     }
@@ -143,7 +144,7 @@ impl GitSource {
         &self.limits
     }
 
-    /// Returns what `--path` said, in its one form.
+    /// Returns the normalized value of `--path`.
     pub fn subpath(&self) -> Option<&str> {
         self.subpath.as_deref()
     }
@@ -156,23 +157,23 @@ impl GitSource {
         }
     }
 
-    /// Returns what the branch has now.
+    /// Returns the branch's current tip.
     ///
     /// # Errors
-    /// `Gone` while the repository is not there, `Damaged` when the branch names what cannot be
-    /// read.
+    /// `Gone` while the repository is missing, `Damaged` if the branch points to an unreadable
+    /// object.
     pub fn tip(&self) -> Result<Tip, SourceError> {
         let mut state = self.state();
-        if let Some(found) = self.with(&mut state, |repository, _| {
+        if let Some(found) = self.with_repository(&mut state, |repository, _| {
             self.commit_of_branch(repository)
         })? {
             state.seen = true;
             return Ok(Tip::Commit(found));
         }
-        // A missing branch stops things, so it is looked for once more with nothing remembered.
+        // A missing branch holds the source, so check again with a fresh handle.
         state.open = None;
         let seen = state.seen;
-        let (found, unborn) = self.with(&mut state, |repository, _| {
+        let (found, unborn) = self.with_repository(&mut state, |repository, _| {
             let found = self.commit_of_branch(repository)?;
             Ok((
                 found,
@@ -189,35 +190,35 @@ impl GitSource {
 
     /// Lists the manifests of a commit.
     ///
-    /// It costs what has changed since the listing before; the same commit again costs nothing.
+    /// The cost is proportional to the changes since the previous listing.
     ///
     /// # Errors
-    /// `NoManifestFolder` if `--path` names what the commit does not have, `NoSuchRevision`,
+    /// `NoManifestDirectory` if the commit lacks the `--path` directory, `NoSuchRevision`,
     /// `Damaged`, `Gone`.
     pub fn tree(&self, revision: &Revision) -> Result<Arc<Listing>, SourceError> {
         let mut state = self.state();
-        self.with(&mut state, |repository, cache| {
+        self.with_repository(&mut state, |repository, cache| {
             let tree = tree_of(repository, revision)?;
-            let usual = || {
-                tree.get_name(USUAL_FOLDER)
+            let has_default = || {
+                tree.get_name(DEFAULT_DIRECTORY)
                     .is_some_and(|entry| entry.kind() == Some(ObjectType::Tree))
             };
-            let folder = match &self.subpath {
+            let directory = match &self.subpath {
                 Some(path) => path.as_str(),
-                None if usual() => USUAL_FOLDER,
+                None if has_default() => DEFAULT_DIRECTORY,
                 None => "",
             };
-            list(repository, cache, &self.limits, &tree, folder).map_err(|error| match error {
-                SourceError::NoManifestFolder { path, .. } => SourceError::NoManifestFolder {
+            list(repository, cache, &self.limits, &tree, directory).map_err(|error| match error {
+                SourceError::NoManifestDirectory { path, .. } => SourceError::NoManifestDirectory {
                     path,
-                    place: commit_place(revision),
+                    location: commit_location(revision),
                 },
                 other => other,
             })
         })
     }
 
-    /// Shows one commit as a source of manifests.
+    /// Returns one commit as a [`ManifestSource`].
     pub fn at(self: &Arc<Self>, revision: Revision) -> CommitFiles {
         CommitFiles {
             source: Arc::clone(self),
@@ -225,32 +226,32 @@ impl GitSource {
         }
     }
 
-    /// Gives the repository to a reader of this room.
+    /// Runs an operation on the shared repository handle.
     pub(super) fn read<T>(
         &self,
-        ask: impl FnOnce(&Repository) -> Result<T, SourceError>,
+        operation: impl FnOnce(&Repository) -> Result<T, SourceError>,
     ) -> Result<T, SourceError> {
         let mut state = self.state();
-        self.with(&mut state, |repository, _| ask(repository))
+        self.with_repository(&mut state, |repository, _| operation(repository))
     }
 
-    /// The same for a reader that takes long: it has a handle of its own, and nobody waits for it.
-    pub(super) fn read_aside<T>(
+    /// Runs a slow operation on a separate handle, so that it blocks no other caller.
+    pub(super) fn read_unlocked<T>(
         &self,
-        ask: impl FnOnce(&Repository) -> Result<T, SourceError>,
+        operation: impl FnOnce(&Repository) -> Result<T, SourceError>,
     ) -> Result<T, SourceError> {
-        ask(&reopen(&self.git_dir)?)
+        operation(&reopen(&self.git_dir)?)
     }
 
-    /// Tells whether the branch that is followed is the one that is checked out.
+    /// Whether the tracked branch is checked out.
     pub(super) fn is_checked_out(&self, repository: &Repository) -> bool {
         checked_out(repository).is_ok_and(|head| head == self.reference)
     }
 
-    /// Folders and sizes that are remembered.
+    /// The numbers of cached directories and blob sizes.
     #[cfg(test)]
-    pub(super) fn remembered(&self) -> (usize, usize) {
-        self.state().cache.remembered()
+    pub(super) fn cache_sizes(&self) -> (usize, usize) {
+        self.state().cache.cache_sizes()
     }
 
     #[cfg(test)]
@@ -262,16 +263,16 @@ impl GitSource {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Asks the repository that is there now, opening it again if it is another one than before.
-    fn with<T>(
+    /// Runs an operation on the repository, reopening it first if it was replaced.
+    fn with_repository<T>(
         &self,
         state: &mut State,
-        ask: impl FnOnce(&Repository, &mut TreeCache) -> Result<T, SourceError>,
+        operation: impl FnOnce(&Repository, &mut TreeCache) -> Result<T, SourceError>,
     ) -> Result<T, SourceError> {
         let gone = || SourceError::Gone {
             path: self.git_dir.clone(),
         };
-        let now = identity(&self.git_dir).filter(|_| is_there(&self.git_dir));
+        let now = identity(&self.git_dir).filter(|_| repository_exists(&self.git_dir));
         let known = state.open.as_ref().map(|(identity, _)| *identity);
         match now {
             None => {
@@ -288,12 +289,12 @@ impl GitSource {
         let Some((_, repository)) = &state.open else {
             return Err(gone());
         };
-        let answer = ask(repository, &mut state.cache);
-        if answer.is_err() && !is_there(&self.git_dir) {
+        let result = operation(repository, &mut state.cache);
+        if result.is_err() && !repository_exists(&self.git_dir) {
             state.open = None;
             return Err(gone());
         }
-        answer
+        result
     }
 
     fn commit_of_branch(&self, repository: &Repository) -> Result<Option<Revision>, SourceError> {
@@ -318,7 +319,7 @@ impl std::fmt::Debug for GitSource {
     }
 }
 
-/// Shows one commit of a [`GitSource`].
+/// The files of one commit of a [`GitSource`].
 #[derive(Debug, Clone)]
 pub struct CommitFiles {
     source: Arc<GitSource>,
@@ -334,33 +335,38 @@ impl ManifestSource for CommitFiles {
         self.source.tree(&self.revision)
     }
 
-    fn files_in(&self, folder: &str) -> Result<Arc<Listing>, SourceError> {
-        let folder = normalised(folder)?;
+    fn files_in(&self, directory: &str) -> Result<Arc<Listing>, SourceError> {
+        let directory = normalised(directory)?;
         let listed = self.source.read(|repository| {
             let (tree, limits) = (tree_of(repository, &self.revision)?, &self.source.limits);
-            // The source's own cache is swept by what was listed last.
+            // Use a separate cache, because the source's own is evicted according to the last
+            // listing.
             list(
                 repository,
                 &mut TreeCache::default(),
                 limits,
                 &tree,
-                &folder,
+                &directory,
             )
         });
         listed.map_err(|error| match error {
-            SourceError::NoManifestFolder { path, .. } => {
-                let place = commit_place(&self.revision);
-                SourceError::NoManifestFolder { path, place }
+            SourceError::NoManifestDirectory { path, .. } => {
+                let location = commit_location(&self.revision);
+                SourceError::NoManifestDirectory { path, location }
             }
             other => other,
         })
     }
 
-    fn paths_below(&self, folder: &str, limit: usize) -> Result<Option<Vec<String>>, SourceError> {
-        let folder = normalised(folder)?;
+    fn paths_below(
+        &self,
+        directory: &str,
+        limit: usize,
+    ) -> Result<Option<Vec<String>>, SourceError> {
+        let directory = normalised(directory)?;
         self.source.read(|repository| {
             let (tree, mut budget) = (tree_of(repository, &self.revision)?, limit);
-            paths_below(&CommitTree(repository, &tree), &folder, &mut budget)
+            paths_below(&CommitTree(repository, &tree), &directory, &mut budget)
         })
     }
 
@@ -379,21 +385,21 @@ impl ManifestSource for CommitFiles {
     fn changed_since(
         &self,
         other: &Revision,
-        matters: &dyn Fn(&str) -> bool,
+        is_relevant: &dyn Fn(&str) -> bool,
     ) -> Option<Vec<String>> {
         let commits = (other, &self.revision);
-        self.source.differences(commits, matters).ok()
+        self.source.differences(commits, is_relevant).ok()
     }
 }
 
-/// Completes the name of a branch.
+/// Expands a branch name to a full reference, and validates it.
 fn reference_of(name: &str) -> Result<String, SourceError> {
     let reference = format!("{BRANCHES}{}", name.strip_prefix(BRANCHES).unwrap_or(name));
-    if name.len() <= SPEC_BYTES && git2::Reference::is_valid_name(&reference) {
+    if name.len() <= MAX_SPEC_BYTES && git2::Reference::is_valid_name(&reference) {
         Ok(reference)
     } else {
         Err(SourceError::BadBranch {
-            name: shortened(name),
+            name: truncate_summary(name),
         })
     }
 }
@@ -413,7 +419,7 @@ fn checked_out(repository: &Repository) -> Result<String, SourceError> {
     match head.symbolic_target_bytes() {
         Some(target) => match std::str::from_utf8(target) {
             Ok(name) if name.starts_with(BRANCHES) => Ok(name.to_owned()),
-            _ => Err(detached(shortened(&String::from_utf8_lossy(target)))),
+            _ => Err(detached(truncate_summary(&String::from_utf8_lossy(target)))),
         },
         None => Err(detached(
             head.target().map(|oid| oid.to_string()).unwrap_or_default(),

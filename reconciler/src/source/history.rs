@@ -1,4 +1,4 @@
-//! Commits: how they stand to each other, who made them, and what people call them.
+//! Queries commit history: ancestry, metadata and revision specifiers.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -6,12 +6,12 @@ use std::path::Path;
 use git2::{BranchType, Commit, ErrorCode, ObjectType};
 use kelson_model::id::Revision;
 
-use super::commits::{SPEC_BYTES, find_commit, revision_of, shortened};
+use super::commits::{MAX_SPEC_BYTES, find_commit, revision_of, truncate_summary};
 use super::error::SourceError;
 use super::git::GitSource;
 use super::object_id::oid_of;
 
-/// Describes a commit to people. Names come from whoever made it; nothing here is verified.
+/// A commit's metadata, for display. It is supplied by the committer and not verified.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CommitInfo {
     /// The commit.
@@ -22,17 +22,16 @@ pub struct CommitInfo {
     pub email: String,
     /// The first line of the message, at most 200 characters.
     pub summary: String,
-    /// When it was committed: seconds since 1970-01-01 UTC, by the clock of whoever committed.
+    /// The commit time in Unix seconds, by the committer's clock.
     pub time: i64,
     /// Its parents.
     pub parents: Vec<Revision>,
 }
 
 impl GitSource {
-    /// Tells whether one commit is another or comes before it: whether going from `older` to
-    /// `newer` is a fast-forward.
+    /// Whether `older` is `newer` or one of its ancestors, so that the move is a fast-forward.
     ///
-    /// A commit that the repository no longer has comes before nothing.
+    /// A commit that the repository lacks is not an ancestor.
     ///
     /// # Errors
     /// `Damaged`, `Gone`.
@@ -53,12 +52,12 @@ impl GitSource {
         })
     }
 
-    /// Names the local branches that a commit is on, at most a few of them.
+    /// Lists up to three local branches that contain a commit.
     ///
     /// # Errors
     /// `Damaged`, `Gone`.
     pub fn branches_with(&self, revision: &Revision) -> Result<Vec<String>, SourceError> {
-        const MOST: usize = 3;
+        const MAX_BRANCHES: usize = 3;
         self.read(|repository| {
             let what = || SourceError::damaged(format!("the branches with commit {revision}"));
             let wanted = oid_of(revision).map_err(what())?;
@@ -82,7 +81,7 @@ impl GitSource {
                     continue;
                 }
                 names.extend(branch.name().ok().flatten().map(str::to_owned));
-                if names.len() >= MOST {
+                if names.len() >= MAX_BRANCHES {
                     break;
                 }
             }
@@ -120,9 +119,9 @@ impl GitSource {
             let summary = message.trim_start().lines().next().unwrap_or_default();
             Ok(CommitInfo {
                 revision: revision.clone(),
-                author: shortened(&String::from_utf8_lossy(author.name_bytes())),
-                email: shortened(&String::from_utf8_lossy(author.email_bytes())),
-                summary: shortened(summary),
+                author: truncate_summary(&String::from_utf8_lossy(author.name_bytes())),
+                email: truncate_summary(&String::from_utf8_lossy(author.email_bytes())),
+                summary: truncate_summary(summary),
                 time: commit.time().seconds(),
                 parents: commit
                     .parent_ids()
@@ -132,9 +131,9 @@ impl GitSource {
         })
     }
 
-    /// Finds the commit that has given a file the content which it has in `revision`, also behind a
-    /// merge. `None`: the file is not there, it has the same content in `before`, or the history of
-    /// a shallow clone ends first.
+    /// Finds the commit that gave a file its content in `revision`, following merges. Returns
+    /// `None` if the file is missing, is unchanged since `before`, or the history of a shallow
+    /// clone ends first.
     ///
     /// # Errors
     /// `NoSuchRevision`, `Damaged`, `Gone`.
@@ -169,17 +168,16 @@ impl GitSource {
         })
     }
 
-    /// Finds the commit that a person means: a branch, a tag, `HEAD`, `HEAD~2`, some first digits
-    /// of a commit.
+    /// Resolves a revision specifier: a branch, a tag, `HEAD`, `HEAD~2` or an abbreviated hash.
     ///
     /// # Errors
     /// `NoSuchRevision`, also for `HEAD` of a repository without commits; `AmbiguousRevision`,
     /// `Gone`.
     pub fn resolve(&self, spec: &str) -> Result<Revision, SourceError> {
         let no_such = || SourceError::NoSuchRevision {
-            spec: shortened(spec),
+            spec: truncate_summary(spec),
         };
-        if spec.is_empty() || spec.len() > SPEC_BYTES {
+        if spec.is_empty() || spec.len() > MAX_SPEC_BYTES {
             return Err(no_such());
         }
         self.read(|repository| {
@@ -190,7 +188,7 @@ impl GitSource {
                 Ok(commit) => revision_of(commit.id()),
                 Err(cause) if cause.code() == ErrorCode::Ambiguous => {
                     Err(SourceError::AmbiguousRevision {
-                        spec: shortened(spec),
+                        spec: truncate_summary(spec),
                     })
                 }
                 Err(_) => Err(no_such()),

@@ -1,8 +1,9 @@
-//! `.kelsonignore`: the syntax and meaning of `.gitignore`, and nothing of git's own ignore files.
+//! Parses and matches `.kelsonignore` files, which have the syntax and semantics of `.gitignore`.
+//! Git's own ignore files are not read.
 //!
-//! The `ignore` crate matches it. git2 would consult the `.gitignore` files of the working tree,
-//! and a commit must mean the same wherever it is read. A test compares the results with
-//! `git check-ignore`.
+//! The `ignore` crate does the matching. git2 would consult the working tree's `.gitignore` files,
+//! but a commit must mean the same wherever it is read. A test compares the results with `git
+//! check-ignore`.
 
 use std::sync::Arc;
 
@@ -10,34 +11,34 @@ use ignore::gitignore::{Gitignore, GitignoreBuilder};
 use kelson_reconciler_core::manifest::Utf16;
 
 use super::ignore_syntax::{is_pattern, translate};
-use super::limits::IGNORE_PATTERNS;
-use super::listing::FaultCause;
+use super::limits::MAX_IGNORE_PATTERNS;
+use super::listing::TreeErrorKind;
 use super::object_id::BlobId;
 use super::path::below;
 
-/// The name of such a file.
+/// The name of an ignore file.
 pub(super) const FILE_NAME: &str = ".kelsonignore";
 
-/// Holds the patterns of one file.
+/// The patterns of one ignore file.
 #[derive(Debug, Clone)]
 pub(super) struct IgnoreFile {
     patterns: Gitignore,
 }
 
-/// Why a file cannot be used, and where in it.
+/// Why an ignore file is unusable, and the position of the error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct BadIgnore {
-    /// Why.
+pub(super) struct IgnoreFileError {
+    /// The error message.
     pub(super) reason: &'static str,
-    /// Begins at 1; 0 where the whole file is at fault.
+    /// The line, from 1, or 0 for the whole file.
     pub(super) line: u32,
-    /// Begins at 1, in characters; 0 where the whole file is at fault.
+    /// The column in characters, from 1, or 0 for the whole file.
     pub(super) column: u32,
 }
 
-impl BadIgnore {
-    /// The whole file is at fault.
-    pub(super) fn whole(reason: &'static str) -> Self {
+impl IgnoreFileError {
+    /// An error about the whole file.
+    pub(super) fn whole_file(reason: &'static str) -> Self {
         Self {
             reason,
             line: 0,
@@ -45,7 +46,7 @@ impl BadIgnore {
         }
     }
 
-    /// The byte after these is at fault.
+    /// An error at the byte after the valid prefix `good`.
     fn after(reason: &'static str, good: &[u8]) -> Self {
         let number = |count: usize| u32::try_from(count + 1).unwrap_or(u32::MAX);
         let line_start = good
@@ -60,14 +61,14 @@ impl BadIgnore {
         }
     }
 
-    /// As what is wrong with a listing.
-    pub(super) fn cause(self) -> FaultCause {
+    /// Converts to the cause of a listing error.
+    pub(super) fn cause(self) -> TreeErrorKind {
         let Self {
             reason,
             line,
             column,
         } = self;
-        FaultCause::BadIgnoreFile {
+        TreeErrorKind::BadIgnoreFile {
             reason,
             line,
             column,
@@ -76,15 +77,15 @@ impl BadIgnore {
 }
 
 impl IgnoreFile {
-    /// Reads a file; the error says why and where it cannot be used.
-    pub(super) fn parse(bytes: &[u8]) -> Result<Self, BadIgnore> {
+    /// Parses an ignore file.
+    pub(super) fn parse(bytes: &[u8]) -> Result<Self, IgnoreFileError> {
         let decoded = Utf16::detect(bytes).map(|it| it.decode(bytes)).transpose();
-        let decoded =
-            decoded.map_err(|good| BadIgnore::after("it is not valid UTF-16", good.as_bytes()))?;
+        let decoded = decoded
+            .map_err(|good| IgnoreFileError::after("it is not valid UTF-16", good.as_bytes()))?;
         let bytes = decoded.as_ref().map_or(bytes, String::as_bytes);
         let text = std::str::from_utf8(bytes).map_err(|error| {
             let good = bytes.get(..error.valid_up_to()).unwrap_or_default();
-            BadIgnore::after("it is not UTF-8", good)
+            IgnoreFileError::after("it is not UTF-8", good)
         })?;
         let text = text.strip_prefix('\u{feff}').unwrap_or(text);
         let lines = text
@@ -93,12 +94,12 @@ impl IgnoreFile {
         let lines = (1..).zip(lines).filter(|(_, it)| is_pattern(it));
         let mut builder = GitignoreBuilder::new(".");
         for (count, (line, pattern)) in lines.enumerate() {
-            let bad = |reason| BadIgnore {
+            let bad = |reason| IgnoreFileError {
                 reason,
                 line,
                 column: 1,
             };
-            if count == IGNORE_PATTERNS {
+            if count == MAX_IGNORE_PATTERNS {
                 return Err(bad("it has more than 1000 patterns"));
             }
             if let Some(pattern) = translate(pattern) {
@@ -107,18 +108,19 @@ impl IgnoreFile {
             }
         }
         let patterns = builder.build();
-        let patterns = patterns.map_err(|_| BadIgnore::whole("its patterns are too complex"))?;
+        let patterns =
+            patterns.map_err(|_| IgnoreFileError::whole_file("its patterns are too complex"))?;
         Ok(Self { patterns })
     }
 
-    /// Says whether a path is ignored, if any pattern speaks of it; the last one that does wins.
-    pub(super) fn verdict(&self, path: &str, is_folder: bool) -> Option<bool> {
-        let found = self.patterns.matched(path, is_folder);
+    /// Whether a path is ignored, or `None` if no pattern matches. The last match wins.
+    pub(super) fn is_ignored(&self, path: &str, is_directory: bool) -> Option<bool> {
+        let found = self.patterns.matched(path, is_directory);
         (!found.is_none()).then(|| found.is_ignore())
     }
 }
 
-/// Holds the ignore files that speak of one folder: its own, and those of the folders above.
+/// The ignore files that apply to a directory: its own and those of its ancestors.
 #[derive(Debug, Clone, Default)]
 pub(super) struct IgnoreStack {
     levels: Vec<Level>,
@@ -126,36 +128,40 @@ pub(super) struct IgnoreStack {
 
 #[derive(Debug, Clone)]
 struct Level {
-    folder: Arc<str>,
+    directory: Arc<str>,
     blob: BlobId,
     file: Arc<IgnoreFile>,
 }
 
 impl IgnoreStack {
-    /// Adds the file of a deeper folder.
-    pub(super) fn with(&self, folder: &str, blob: BlobId, file: Arc<IgnoreFile>) -> Self {
+    /// Adds the file of a subdirectory.
+    pub(super) fn with(&self, directory: &str, blob: BlobId, file: Arc<IgnoreFile>) -> Self {
         let mut levels = self.levels.clone();
         levels.push(Level {
-            folder: Arc::from(folder),
+            directory: Arc::from(directory),
             blob,
             file,
         });
         Self { levels }
     }
 
-    /// Tells whether something is ignored whose folder is not. The deepest file that speaks of it
+    /// Whether a path is ignored, given that its directory is not. The deepest file with a match
     /// wins.
-    pub(super) fn ignores(&self, path: &str, is_folder: bool) -> bool {
+    pub(super) fn ignores(&self, path: &str, is_directory: bool) -> bool {
         self.levels
             .iter()
             .rev()
-            .find_map(|level| level.file.verdict(below(path, &level.folder)?, is_folder))
+            .find_map(|level| {
+                level
+                    .file
+                    .is_ignored(below(path, &level.directory)?, is_directory)
+            })
             .unwrap_or(false)
     }
 
-    /// Names the files that speak; together with a folder's path and content, it fixes what the
-    /// folder lists.
-    pub(super) fn names(&self) -> Vec<BlobId> {
+    /// The IDs of the ignore files. With a directory's path and content, they determine its
+    /// listing.
+    pub(super) fn blob_ids(&self) -> Vec<BlobId> {
         self.levels.iter().map(|level| level.blob).collect()
     }
 }
@@ -168,9 +174,9 @@ mod tests {
     fn stack(files: &[(&str, &str)]) -> IgnoreStack {
         files
             .iter()
-            .fold(IgnoreStack::default(), |stack, (folder, text)| {
+            .fold(IgnoreStack::default(), |stack, (directory, text)| {
                 stack.with(
-                    folder,
+                    directory,
                     BlobId::from_bytes([0; 20]),
                     Arc::new(IgnoreFile::parse(text.as_bytes()).unwrap()),
                 )
@@ -178,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_pattern_that_speaks_wins() {
+    fn the_last_matching_pattern_wins() {
         let stack = stack(&[("", "*.yaml\n!keep.yaml\n")]);
         assert!(stack.ignores("a/b.yaml", false));
         assert!(!stack.ignores("a/keep.yaml", false));
@@ -204,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_used_says_why() {
+    fn an_unusable_file_reports_the_reason() {
         let wrong = |bytes: &[u8]| {
             let wrong = IgnoreFile::parse(bytes).unwrap_err();
             (wrong.reason, wrong.line, wrong.column)

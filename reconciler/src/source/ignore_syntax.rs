@@ -99,11 +99,11 @@ mod tests {
 
     fn matches(pattern: &str, path: &str) -> bool {
         let file = IgnoreFile::parse(format!("/{pattern}").as_bytes()).unwrap();
-        file.verdict(path, false) == Some(true)
+        file.is_ignored(path, false) == Some(true)
     }
 
     #[test]
-    fn wildcards_match_as_git_says() {
+    fn wildcards_match_as_in_git() {
         for (pattern, text, wanted) in [
             ("foo", "foo", true),
             ("foo", "fooo", false),
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pattern_made_to_be_slow_is_not() {
+    fn a_pathological_pattern_matches_quickly() {
         let pattern = "*a**/".repeat(100);
         assert!(!matches(&format!("{pattern}b"), &"a".repeat(4000)));
     }

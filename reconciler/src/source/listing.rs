@@ -1,4 +1,4 @@
-//! What a source shows: manifests, faults, and the bytes behind them.
+//! Defines the [`ManifestSource`] trait and its listing of manifests and unreadable entries.
 
 use std::fmt;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use super::error::SourceError;
 use super::limits::Limits;
 use super::object_id::BlobId;
 
-/// Says whether a file may be run.
+/// Whether a file is executable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum FileMode {
     /// An ordinary file (git's 100644).
@@ -21,12 +21,12 @@ pub enum FileMode {
     Executable,
 }
 
-/// Names one manifest of a listing.
+/// A manifest in a listing.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TreeFile {
-    /// From the top of the repository, `/` between names.
+    /// The path from the repository root, with `/` as the separator.
     pub path: Arc<str>,
-    /// Its content.
+    /// The ID of its content.
     pub blob: BlobId,
     /// In bytes.
     pub size: u64,
@@ -34,25 +34,25 @@ pub struct TreeFile {
     pub mode: FileMode,
 }
 
-/// Names something that stands where a manifest could stand and cannot be read as one.
+/// An entry that could be a manifest but cannot be read as one.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct TreeFault {
-    /// From the top of the repository; bytes that are not UTF-8 are shown as `\xNN`.
+pub struct TreeError {
+    /// The path from the repository root. Bytes that are not UTF-8 are shown as `\xNN`.
     pub path: Arc<str>,
-    /// Why.
-    pub cause: FaultCause,
+    /// The reason.
+    pub cause: TreeErrorKind,
 }
 
-impl TreeFault {
+impl TreeError {
     /// Whether it is a link to a directory, which is a warning and not an error.
     pub fn is_linked_directory(&self) -> bool {
-        matches!(self.cause, FaultCause::LinkedDirectory { .. })
+        matches!(self.cause, TreeErrorKind::LinkedDirectory { .. })
     }
 }
 
-/// Says why something in a listing cannot be read.
+/// Why an entry of a listing cannot be read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum FaultCause {
+pub enum TreeErrorKind {
     /// A symbolic link that is named like a manifest.
     #[error("it is a symbolic link, which is not followed")]
     Symlink,
@@ -62,18 +62,18 @@ pub enum FaultCause {
         /// From the repository root, if the link resolves within the repository.
         target: Option<String>,
     },
-    /// Another repository.
+    /// A submodule or a nested repository.
     #[error("it is a separate git repository: its manifests are not part of this one")]
     OtherRepository,
     /// A device, a socket or a pipe; only on disk.
     #[error("it is not a regular file")]
     NotAFile,
-    /// A name that is not text.
+    /// A name that is not UTF-8.
     #[error("its name is not UTF-8")]
     NameNotUtf8,
     /// A name that git itself never writes.
     #[error("its name contains a slash, or appears twice in its directory")]
-    NameNotOfGit,
+    MalformedName,
     /// A manifest that is larger than its limit.
     #[error("it has {size} bytes; a manifest has at most {limit}")]
     TooLarge {
@@ -88,51 +88,51 @@ pub enum FaultCause {
         /// The limit.
         limit: usize,
     },
-    /// The manifests are too much together; those after the limit are not in the listing.
+    /// The total size of the manifests exceeds the limit. Those after it are not listed.
     #[error("the manifests have more than {limit} bytes together")]
     TooManyBytes {
         /// In bytes.
         limit: u64,
     },
-    /// Too many files and folders of any kind; those after the limit are not in the listing.
+    /// Too many entries of any type. Those after the limit are not listed.
     #[error("there are more than {limit} files and folders")]
     TooManyEntries {
         /// The limit.
         limit: usize,
     },
-    /// Folders within folders beyond the limit.
+    /// A directory that is nested too deeply.
     #[error("it is more than {limit} folders deep")]
     TooDeep {
         /// The limit.
         limit: usize,
     },
-    /// A `.kelsonignore` that cannot be used. What it would have left out is not known, so nothing
-    /// of its folder is listed.
+    /// An unusable `.kelsonignore`. Its exclusions are unknown, so nothing in its directory is
+    /// listed.
     #[error("it cannot be used, so its directory is not read: {reason}")]
     BadIgnoreFile {
-        /// Why.
+        /// The error message.
         reason: &'static str,
-        /// Begins at 1; 0 where the whole file is at fault.
+        /// The line, from 1, or 0 for the whole file.
         line: u32,
-        /// Begins at 1, in characters; 0 where the whole file is at fault.
+        /// The column in characters, from 1, or 0 for the whole file.
         column: u32,
     },
-    /// Something on disk that the system did not let be read.
+    /// An entry on disk that could not be read.
     #[error("it cannot be read: {reason}")]
     Unreadable {
-        /// What the system says.
+        /// The operating system's error.
         reason: String,
     },
-    /// More faults than are listed.
+    /// There are more errors than are listed.
     #[error("there are more than {limit} errors; the others are not listed")]
-    TooManyFaults {
+    TooManyErrors {
         /// The limit.
         limit: usize,
     },
 }
 
-impl FaultCause {
-    /// The line and column in the file, both from 1; 0 where no place in it is at fault.
+impl TreeErrorKind {
+    /// The line and column of the error, both from 1, or 0 if it has no position.
     pub fn position(&self) -> (u32, u32) {
         match self {
             Self::BadIgnoreFile { line, column, .. } => (*line, *column),
@@ -141,18 +141,18 @@ impl FaultCause {
             | Self::OtherRepository
             | Self::NotAFile
             | Self::NameNotUtf8
-            | Self::NameNotOfGit
+            | Self::MalformedName
             | Self::TooLarge { .. }
             | Self::TooManyFiles { .. }
             | Self::TooManyBytes { .. }
             | Self::TooManyEntries { .. }
             | Self::TooDeep { .. }
             | Self::Unreadable { .. }
-            | Self::TooManyFaults { .. } => (0, 0),
+            | Self::TooManyErrors { .. } => (0, 0),
         }
     }
 
-    /// Says what a person can do about it.
+    /// A suggested fix.
     pub fn hint(&self) -> &'static str {
         match self {
             Self::Symlink => "commit the file itself, or list the link in .kelsonignore",
@@ -165,7 +165,7 @@ impl FaultCause {
             }
             Self::NotAFile => "remove it, or list it in .kelsonignore",
             Self::NameNotUtf8 => "rename it with UTF-8 text",
-            Self::NameNotOfGit => "commit its directory again; run `git fsck` for details",
+            Self::MalformedName => "commit its directory again; run `git fsck` for details",
             Self::TooLarge { .. } => {
                 "split it, or list it in .kelsonignore if it is not a manifest"
             }
@@ -178,24 +178,23 @@ impl FaultCause {
             Self::TooDeep { .. } => "move it up, or list a parent directory in .kelsonignore",
             Self::BadIgnoreFile { .. } => "it has the syntax of .gitignore, in UTF-8 or UTF-16",
             Self::Unreadable { .. } => "fix its permissions, or list it in .kelsonignore",
-            Self::TooManyFaults { .. } => "fix the listed errors first",
+            Self::TooManyErrors { .. } => "fix the listed errors first",
         }
     }
 }
 
-/// Lists the manifests of one commit or folder, with everything that is wrong with its files.
+/// The manifests of one commit or directory, and the errors of its unreadable entries.
 ///
-/// While [`faults`](Self::faults) is not empty, the listing may be short of objects that somebody
-/// wants, so nothing may be pruned by it.
+/// If [`errors`](Self::errors) is not empty, desired objects may be missing, so nothing may be
+/// pruned on the basis of this listing.
 #[derive(Clone, PartialEq, Eq, Default)]
 pub struct Listing {
-    /// The folder that holds the manifests, from the top of the repository; empty for the top
-    /// itself.
-    pub folder: Arc<str>,
-    /// The manifests, ordered by path, each path once. Those of two commits share what is the same.
+    /// The manifest directory, from the repository root. Empty for the root itself.
+    pub directory: Arc<str>,
+    /// The manifests, sorted by their unique paths. Listings of successive commits share structure.
     pub files: OrdSet<TreeFile>,
-    /// What cannot be read, ordered by path.
-    pub faults: Vec<TreeFault>,
+    /// The unreadable entries, sorted by path.
+    pub errors: Vec<TreeError>,
 }
 
 impl Listing {
@@ -204,14 +203,14 @@ impl Listing {
         self.first_from(path).filter(|file| *file.path == *path)
     }
 
-    /// Whether a manifest stands at this path, or below it.
-    pub(crate) fn has_any_at(&self, place: &str) -> bool {
-        let folder = match place {
+    /// Whether there is a manifest at or below this path.
+    pub(crate) fn has_any_at(&self, location: &str) -> bool {
+        let directory = match location {
             "" => String::new(),
-            _ => format!("{place}/"),
+            _ => format!("{location}/"),
         };
-        let first = self.first_from(&folder);
-        first.is_some_and(|it| it.path.starts_with(&folder)) || self.file(place).is_some()
+        let first = self.first_from(&directory);
+        first.is_some_and(|it| it.path.starts_with(&directory)) || self.file(location).is_some()
     }
 
     fn first_from(&self, path: &str) -> Option<&TreeFile> {
@@ -224,33 +223,32 @@ impl Listing {
         self.files.range(first..).next()
     }
 
-    /// The manifests that another listing has and this one has not, and the other way round. What
-    /// the two share is not looked at.
+    /// The manifests removed and added since another listing. Shared structure is skipped.
     pub fn changes_since<'a>(&'a self, before: &'a Self) -> (Vec<&'a TreeFile>, Vec<&'a TreeFile>) {
-        let (mut gone, mut come) = (Vec::new(), Vec::new());
+        let (mut removed, mut added) = (Vec::new(), Vec::new());
         for item in before.files.diff(&self.files) {
             match item {
-                DiffItem::Remove(file) => gone.push(file),
-                DiffItem::Add(file) => come.push(file),
+                DiffItem::Remove(file) => removed.push(file),
+                DiffItem::Add(file) => added.push(file),
             }
         }
-        (gone, come)
+        (removed, added)
     }
 
-    /// Cuts a listing at the limits that are about the whole, with a fault for each that was
-    /// passed. `bytes` is what its files have together.
+    /// Truncates a listing to the overall limits, with an error for each that is exceeded. `bytes`
+    /// is the total size of its files.
     pub(super) fn bounded(
-        folder: &str,
+        directory: &str,
         (mut files, bytes): (OrdSet<TreeFile>, u64),
-        mut faults: Vec<TreeFault>,
+        mut errors: Vec<TreeError>,
         limits: &Limits,
     ) -> Self {
-        let place: Arc<str> = Arc::from(folder);
+        let location: Arc<str> = Arc::from(directory);
         if files.len() > limits.files {
             files = files.iter().take(limits.files).cloned().collect();
-            faults.push(TreeFault {
-                path: Arc::clone(&place),
-                cause: FaultCause::TooManyFiles {
+            errors.push(TreeError {
+                path: Arc::clone(&location),
+                cause: TreeErrorKind::TooManyFiles {
                     limit: limits.files,
                 },
             });
@@ -262,28 +260,28 @@ impl Listing {
                 total <= limits.total_bytes
             });
             files = fitting.cloned().collect();
-            faults.extend((total > limits.total_bytes).then(|| TreeFault {
-                path: Arc::clone(&place),
-                cause: FaultCause::TooManyBytes {
+            errors.extend((total > limits.total_bytes).then(|| TreeError {
+                path: Arc::clone(&location),
+                cause: TreeErrorKind::TooManyBytes {
                     limit: limits.total_bytes,
                 },
             }));
         }
-        faults.sort_by(|a, b| a.path.cmp(&b.path));
-        if faults.len() > limits.faults {
-            faults.truncate(limits.faults);
-            let cause = FaultCause::TooManyFaults {
-                limit: limits.faults,
+        errors.sort_by(|a, b| a.path.cmp(&b.path));
+        if errors.len() > limits.errors {
+            errors.truncate(limits.errors);
+            let cause = TreeErrorKind::TooManyErrors {
+                limit: limits.errors,
             };
-            faults.push(TreeFault {
-                path: Arc::clone(&place),
+            errors.push(TreeError {
+                path: Arc::clone(&location),
                 cause,
             });
         }
         Self {
-            folder: place,
+            directory: location,
             files,
-            faults,
+            errors,
         }
     }
 }
@@ -291,17 +289,17 @@ impl Listing {
 impl fmt::Debug for Listing {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.debug_struct("Listing")
-            .field("folder", &self.folder)
+            .field("folder", &self.directory)
             .field("files", &self.files.len())
-            .field("faults", &self.faults)
+            .field("faults", &self.errors)
             .finish()
     }
 }
 
-/// Holds a file that a manifest names.
+/// A file that a manifest references.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Artifact {
-    /// Its content's name.
+    /// The ID of its content.
     pub blob: BlobId,
     /// Its mode.
     pub mode: FileMode,
@@ -319,69 +317,72 @@ impl fmt::Debug for Artifact {
     }
 }
 
-/// Shows manifests and the files that they name, of one commit or of the working tree.
+/// Provides the manifests and referenced files of one commit or of the working tree.
 ///
-/// All methods block, on a disk.
+/// All methods block on disk I/O.
 pub trait ManifestSource: Send + Sync {
-    /// Returns the commit, or nothing where files may change at any time.
+    /// Returns the commit, or `None` if the files can change at any time.
     fn revision(&self) -> Option<Revision>;
 
     /// Lists the manifests.
     ///
     /// # Errors
-    /// When the source as a whole cannot be read; what is wrong with one file is in the listing.
+    /// The source as a whole cannot be read. Errors of single files are in the listing.
     fn files(&self) -> Result<Arc<Listing>, SourceError>;
 
-    /// Lists the manifests below any folder, as if it were the one that holds them.
-    /// [`read`](Self::read) reads these, too.
+    /// Lists the manifests below any directory as if it were the manifest directory.
+    /// [`read`](Self::read) can read these too.
     ///
     /// # Errors
-    /// `NoManifestFolder`, and when the source as a whole cannot be read.
-    fn files_in(&self, folder: &str) -> Result<Arc<Listing>, SourceError>;
+    /// `NoManifestDirectory`, or the source as a whole cannot be read.
+    fn files_in(&self, directory: &str) -> Result<Arc<Listing>, SourceError>;
 
     /// Lists the sorted paths of all files and links below a directory, also those that a
     /// `.kelsonignore` names; `None` if it has more than `limit` entries.
     ///
     /// # Errors
     /// When the directory cannot be read.
-    fn paths_below(&self, folder: &str, limit: usize) -> Result<Option<Vec<String>>, SourceError>;
+    fn paths_below(
+        &self,
+        directory: &str,
+        limit: usize,
+    ) -> Result<Option<Vec<String>>, SourceError>;
 
     /// Reads a manifest of the listing.
     ///
     /// # Errors
-    /// `NoSuchBlob` for a file that is not of this source's listing, and whatever the disk refuses.
+    /// `NoSuchBlob` for a file that is not in this source's listing, and I/O errors.
     fn read(&self, file: &TreeFile) -> Result<Bytes, SourceError>;
 
-    /// Reads any file, by its path from the top of the repository; `.` and `..` are resolved, and
-    /// cannot leave it.
+    /// Reads any file by its path from the repository root. `.` and `..` are resolved and cannot
+    /// leave the repository.
     ///
     /// # Errors
-    /// `BadPath`, `NoSuchPath`, `NotAFile`, `TooLarge`, `LfsPointer`, and whatever the disk
-    /// refuses.
+    /// `BadPath`, `NoSuchPath`, `NotAFile`, `TooLarge`, `LfsPointer`, and I/O errors.
     fn read_at(&self, path: &str) -> Result<Artifact, SourceError>;
 
-    /// Names the contents of files without reading them, in the order of the question; `None` where
-    /// that cannot be told so, and [`read_at`](Self::read_at) says why.
+    /// Returns the blob IDs of files without reading them, in the given order. If one is `None`,
+    /// [`read_at`](Self::read_at) gives the content or the reason.
     ///
     /// # Errors
-    /// When the source as a whole cannot be read.
+    /// The source as a whole cannot be read.
     fn blob_ids(&self, paths: &[&str]) -> Result<Vec<Option<BlobId>>, SourceError> {
         Ok(vec![None; paths.len()])
     }
 
-    /// Finds the files and folders that are not as in another commit, of those that `matters`;
-    /// `None` where that cannot be told, so that any may have changed.
+    /// Finds the relevant files and directories that differ from another commit. `None` means
+    /// unknown, so any may have changed.
     fn changed_since(
         &self,
         _other: &Revision,
-        _matters: &dyn Fn(&str) -> bool,
+        _is_relevant: &dyn Fn(&str) -> bool,
     ) -> Option<Vec<String>> {
         None
     }
 }
 
-/// Shows a name that is not text.
-pub(super) fn shown(name: &[u8]) -> String {
+/// Formats a file name, escaping bytes that are not UTF-8.
+pub(super) fn display_name(name: &[u8]) -> String {
     let mut text = String::new();
     for chunk in name.utf8_chunks() {
         text.push_str(chunk.valid());
@@ -392,7 +393,7 @@ pub(super) fn shown(name: &[u8]) -> String {
     text
 }
 
-/// Tells whether a content is what git-lfs leaves in place of a file.
+/// Whether the content is a Git LFS pointer.
 pub(super) fn is_lfs_pointer(bytes: &[u8]) -> bool {
     bytes.len() <= 1024 && bytes.starts_with(b"version https://git-lfs.github.com/spec/")
 }

@@ -8,26 +8,26 @@ use super::{GitSource, Limits, ManifestSource, SourceError, WorkTree};
 /// Selects the manifests to validate or plan.
 #[derive(Debug, Clone)]
 pub struct ManifestLocation {
-    /// The repository, or a folder in it.
+    /// The repository, or a directory in it.
     pub repo: PathBuf,
     /// A commit, branch or tag; `None` for the working tree.
     pub reference: Option<String>,
-    /// The manifest folder, relative to the repository root; `None` for the default.
+    /// The manifest directory, relative to the repository root; `None` for the default.
     pub path: Option<String>,
     /// The Overlay to apply.
     pub overlay: Option<String>,
 }
 
 impl ManifestLocation {
-    /// Opens what is meant.
+    /// Opens the selected manifests.
     ///
     /// # Errors
-    /// When there is no such folder, repository or commit.
+    /// The directory, repository or commit does not exist.
     pub fn open(&self) -> Result<Arc<dyn ManifestSource>, SourceError> {
         self.open_with(Limits::default())
     }
 
-    /// The same within other limits.
+    /// Like [`open`](Self::open), with custom limits.
     ///
     /// # Errors
     /// Those of [`open`](Self::open).
@@ -58,7 +58,7 @@ pub(crate) fn open_within(
     limits: Limits,
 ) -> Result<GitSource, SourceError> {
     match GitSource::open_with(repo, None, path, limits) {
-        // Which branch it would follow does not matter here.
+        // The tracked branch is irrelevant here.
         Err(SourceError::DetachedHead { .. }) => {
             GitSource::open_with(repo, Some("main"), path, limits)
         }

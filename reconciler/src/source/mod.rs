@@ -1,20 +1,19 @@
-//! Where manifests come from: a branch of a local git repository, or a folder of files.
+//! Reads manifests from a branch of a local git repository or from a directory.
 //!
-//! This room decides which files of a commit are manifests, what the newest commit of a branch is,
-//! and when somebody should look again. It never decides what a manifest means (that is
-//! `kelson-reconciler-core`) and never writes: not to the repository, not to its references, not to
-//! its index.
+//! This module decides which files of a commit are manifests, which commit is a branch's tip, and
+//! when to check again. It never interprets a manifest (that is `kelson-reconciler-core`) and never
+//! writes to the repository, its references or its index.
 //!
 //! It is the only user of `git2` and `notify`, and neither appears in its signatures.
 //!
-//! *Flow.* [`RefWatcher`] says "look again"; [`GitSource::tip`] says which commit the branch has
-//! now; [`GitSource::tree`] lists that commit's manifests by object id, so that a manifest parsed
-//! once is never parsed again; [`GitSource::blob`] and [`GitSource::blob_at`] read bytes. The
-//! newest commit wins: whoever is late just asks for the tip.
+//! *Flow.* [`RefWatcher`] signals a possible change, and [`GitSource::tip`] returns the branch's
+//! current commit. [`GitSource::tree`] lists that commit's manifests by object ID, so that each is
+//! parsed only once. [`GitSource::blob`] and [`GitSource::blob_at`] read contents. The newest
+//! commit wins: a late caller simply reads the tip.
 //!
-//! *Guarantees.* A listing is of one commit, whatever happens to the branch meanwhile. What is
-//! wrong with single files is a value in the listing ([`TreeFault`]), so that the good files can go
-//! ahead. The working tree is read by [`WorkTree`] and [`GitSource::uncommitted`] only.
+//! *Guarantees.* A listing reflects one commit, even if the branch moves meanwhile. Errors in
+//! individual files are part of the listing ([`TreeError`]), so that the valid files can proceed.
+//! Only [`WorkTree`] and [`GitSource::uncommitted`] read the working tree.
 //!
 //! *Assumes.* Everything here blocks: an async caller uses `spawn_blocking`, and holds nothing
 //! across an await.
@@ -52,12 +51,14 @@ pub use error::SourceError;
 pub use git::{CommitFiles, GitSource, Tip};
 pub use history::CommitInfo;
 pub use limits::Limits;
-pub use listing::{Artifact, FaultCause, FileMode, Listing, ManifestSource, TreeFault, TreeFile};
+pub use listing::{
+    Artifact, FileMode, Listing, ManifestSource, TreeError, TreeErrorKind, TreeFile,
+};
 pub(crate) use location::open_within;
 pub use location::{ManifestLocation, open_repository};
 pub use object_id::{BlobId, ParseObjectIdError};
 pub use repository::READABLE_FORMATS;
 pub(crate) use skipped::{Search, skipped_files, skipped_manifests};
 pub use uncommitted::{Change, Uncommitted};
-pub use watch::{Beat, BeatCause, RefWatcher, WatchMode, WatchPaths};
+pub use watch::{RefWakeup, RefWatcher, WakeupCause, WatchMode, WatchPaths};
 pub use work_tree::WorkTree;

@@ -1,4 +1,4 @@
-//! The names that git gives to contents and commits.
+//! Git object IDs of blobs and commits.
 
 use std::fmt;
 use std::str::FromStr;
@@ -8,7 +8,7 @@ use kelson_model::id::Revision;
 
 const BYTES: usize = 20;
 
-/// Reports a text that is not an object id of 40 hexadecimal digits.
+/// A string is not an object ID of 40 hexadecimal digits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("an object id has 40 hexadecimal digits")]
 pub struct ParseObjectIdError;
@@ -21,8 +21,8 @@ fn write(raw: &[u8], out: &mut fmt::Formatter<'_>) -> fmt::Result {
     out.write_str(&hex::encode(raw))
 }
 
-/// Names the content of a file: two files with one `BlobId` have the same bytes, in any commit and
-/// any repository. It prints as 40 hexadecimal digits.
+/// The ID of a file's content. Files with equal IDs have equal bytes, in any commit and repository.
+/// It prints as 40 hexadecimal digits.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct BlobId([u8; BYTES]);
 
@@ -70,7 +70,7 @@ impl fmt::Debug for BlobId {
     }
 }
 
-/// Returns git's name of a revision.
+/// Converts a revision to a git object ID.
 pub(super) fn oid_of(revision: &Revision) -> Result<Oid, git2::Error> {
     Oid::from_str(revision.as_str())
 }
@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_forty_hex_digits_is_refused() {
+    fn anything_but_forty_hex_digits_is_rejected() {
         for text in [
             "",
             "00ff",

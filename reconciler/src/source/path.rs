@@ -1,18 +1,18 @@
-//! Paths within a repository: relative to its top, `/` between names, UTF-8, no `.` and no `..`.
+//! Normalizes and joins repository paths. They are UTF-8, relative to the root, separated by `/`,
+//! and free of `.` and `..`.
 
 use super::error::SourceError;
 
-/// Longer ones are refused; it is the longest that Linux can open.
-const LONGEST: usize = 4096;
+/// The longest path that Linux can open.
+const MAX_PATH_BYTES: usize = 4096;
 
-/// Brings a path that a person wrote into the one form that is used here; the top itself is the
-/// empty text.
+/// Normalizes a user-supplied path. The root is the empty string.
 pub(super) fn normalised(path: &str) -> Result<String, SourceError> {
     let bad = |reason| SourceError::BadPath {
-        path: shortened(path),
+        path: truncate(path),
         reason,
     };
-    if path.len() > LONGEST {
+    if path.len() > MAX_PATH_BYTES {
         return Err(bad("it is longer than 4096 bytes"));
     }
     if path.starts_with('/') {
@@ -36,34 +36,34 @@ pub(super) fn normalised(path: &str) -> Result<String, SourceError> {
     Ok(names.join("/"))
 }
 
-/// Joins a folder, which may be the top, and a name in it.
-pub(super) fn joined(folder: &str, name: &str) -> String {
-    if folder.is_empty() {
+/// Joins a directory, which may be the root, and a name.
+pub(super) fn joined(directory: &str, name: &str) -> String {
+    if directory.is_empty() {
         name.to_owned()
     } else {
-        format!("{folder}/{name}")
+        format!("{directory}/{name}")
     }
 }
 
-/// Returns `path` as seen from `folder`, if it is below it.
-pub(super) fn below<'a>(path: &'a str, folder: &str) -> Option<&'a str> {
-    if folder.is_empty() {
+/// Returns `path` relative to `directory`, if it is below it.
+pub(super) fn below<'a>(path: &'a str, directory: &str) -> Option<&'a str> {
+    if directory.is_empty() {
         return Some(path);
     }
-    path.strip_prefix(folder)?.strip_prefix('/')
+    path.strip_prefix(directory)?.strip_prefix('/')
 }
 
-/// The folders from the top down to `folder` and including both.
-pub(super) fn folders_down_to(folder: &str) -> impl Iterator<Item = &str> {
-    let inner = folder
+/// The directories from the root down to `directory`, inclusive.
+pub(super) fn directories_down_to(directory: &str) -> impl Iterator<Item = &str> {
+    let inner = directory
         .match_indices('/')
-        .map(|(at, _)| folder.split_at(at).0);
+        .map(|(at, _)| directory.split_at(at).0);
     std::iter::once("")
         .chain(inner)
-        .chain((!folder.is_empty()).then_some(folder))
+        .chain((!directory.is_empty()).then_some(directory))
 }
 
-fn shortened(text: &str) -> String {
+fn truncate(text: &str) -> String {
     text.chars().take(200).collect()
 }
 
@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_path_has_one_form() {
+    fn paths_are_normalized() {
         for (written, wanted) in [
             ("", ""),
             (".", ""),
@@ -101,16 +101,16 @@ mod tests {
     }
 
     #[test]
-    fn folders_are_listed_from_the_top_down() {
-        assert_eq!(folders_down_to("").collect::<Vec<_>>(), [""]);
+    fn directories_are_listed_from_the_root_down() {
+        assert_eq!(directories_down_to("").collect::<Vec<_>>(), [""]);
         assert_eq!(
-            folders_down_to("a/b/c").collect::<Vec<_>>(),
+            directories_down_to("a/b/c").collect::<Vec<_>>(),
             ["", "a", "a/b", "a/b/c"]
         );
     }
 
     #[test]
-    fn below_is_about_whole_names() {
+    fn below_matches_whole_segments() {
         assert_eq!(below("kelson/a.yaml", "kelson"), Some("a.yaml"));
         assert_eq!(below("kelson2/a.yaml", "kelson"), None);
         assert_eq!(below("kelson", "kelson"), None);

@@ -1,4 +1,4 @@
-//! A handle on a repository that may go away and come back.
+//! Opens repositories and detects when one is deleted or replaced.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -15,26 +15,26 @@ pub const READABLE_FORMATS: [(&str, &str); 2] = [
     ("GIT_DEFAULT_REF_FORMAT", "files"),
 ];
 
-/// Tells one folder from another that was made later at the same path.
+/// Distinguishes a directory from one created later at the same path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Identity {
     device: u64,
     inode: u64,
-    /// File systems reuse inode numbers at once, so the birth time decides, where there is one.
-    born: Option<SystemTime>,
+    /// File systems reuse inode numbers immediately, so the creation time is compared if available.
+    created: Option<SystemTime>,
 }
 
-/// Returns who is at a path, or nothing where nobody is.
+/// The identity of a path, or `None` if it does not exist.
 pub(super) fn identity(path: &Path) -> Option<Identity> {
     let found = std::fs::metadata(path).ok()?;
     Some(Identity {
         device: found.dev(),
         inode: found.ino(),
-        born: found.created().ok(),
+        created: found.created().ok(),
     })
 }
 
-/// Opens the repository that holds a path: a work tree, a folder in it, a linked work tree, or a
+/// Opens the repository that contains a path: a work tree, a subdirectory, a linked work tree or a
 /// bare repository.
 pub(super) fn discover(path: &Path) -> Result<Repository, SourceError> {
     let none: [&Path; 0] = [];
@@ -44,7 +44,7 @@ pub(super) fn discover(path: &Path) -> Result<Repository, SourceError> {
 
 /// Opens exactly this repository and never one above it.
 pub(super) fn reopen(git_dir: &Path) -> Result<Repository, SourceError> {
-    if !is_there(git_dir) {
+    if !repository_exists(git_dir) {
         return Err(SourceError::Gone {
             path: git_dir.to_owned(),
         });
@@ -61,8 +61,8 @@ pub(super) fn reopen(git_dir: &Path) -> Result<Repository, SourceError> {
     })
 }
 
-/// Tells whether there is a repository, by what every one has.
-pub(super) fn is_there(git_dir: &Path) -> bool {
+/// Whether a repository exists, judging by its `HEAD`.
+pub(super) fn repository_exists(git_dir: &Path) -> bool {
     git_dir.join("HEAD").symlink_metadata().is_ok()
 }
 
@@ -91,14 +91,14 @@ fn open_error(path: &Path, cause: &git2::Error) -> SourceError {
             unsupported(&format!("{detail}; use a clone without that feature"))
         }
         _ => SourceError::Git {
-            doing: "to open the repository",
+            operation: "to open the repository",
             detail: detail.to_owned(),
         },
     }
 }
 
-/// Finds the folder that `safe.directory` has to name: the one that git complains about, which may
-/// be above `path`.
+/// The directory to add to `safe.directory`: the one in git's error, which may be an ancestor of
+/// `path`.
 fn owned_path(path: &Path, detail: &str) -> PathBuf {
     let named = detail
         .split('\'')

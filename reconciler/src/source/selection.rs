@@ -1,37 +1,37 @@
-//! Which files are manifests: the one rule, for commits and folders alike.
+//! Defines which files are manifests, for both commits and directories.
 //!
-//! Below `--path` if one is given, else below `kelson/` if it is there, else everywhere; `.yaml`
-//! and `.yml`. Folders whose name starts with a dot are skipped, and so is what a `.kelsonignore`
-//! names. The folder that holds the manifests is itself neither: it was chosen.
+//! Manifests are the `.yaml` and `.yml` files below `--path`, or else below `kelson/` if it exists,
+//! or else anywhere. Dot directories and paths in a `.kelsonignore` are skipped. The manifest
+//! directory itself is never skipped, because it was chosen explicitly.
 
 use super::ignore::IgnoreStack;
-use super::listing::FaultCause;
+use super::listing::TreeErrorKind;
 
-/// The folder that is used where there is one.
-pub(super) const USUAL_FOLDER: &str = "kelson";
+/// The default manifest directory, if it exists.
+pub(super) const DEFAULT_DIRECTORY: &str = "kelson";
 
-/// Tells whether a name is that of a manifest.
+/// Whether a file name has a manifest extension.
 pub(super) fn is_manifest_name(name: &[u8]) -> bool {
     [&b".yaml"[..], b".yml"]
         .iter()
-        .any(|ending| name.len() > ending.len() && name.ends_with(ending))
+        .any(|extension| name.len() > extension.len() && name.ends_with(extension))
 }
 
-/// Tells whether an entry that is no folder matters: a manifest, or a link that may hide some.
-pub(super) fn is_looked_at(name: &[u8], is_link: bool) -> bool {
-    is_manifest_name(name) || is_link && !is_skipped_folder(name) && str::from_utf8(name).is_ok()
+/// Whether a non-directory entry is relevant: a manifest, or a link that may hide some.
+pub(super) fn is_candidate(name: &[u8], is_link: bool) -> bool {
+    is_manifest_name(name) || is_link && !is_skipped_directory(name) && str::from_utf8(name).is_ok()
 }
 
 /// The error for a link, unless it is ignored as a directory.
-pub(super) fn link_fault(path: &str, stack: &IgnoreStack) -> Option<FaultCause> {
-    if is_manifest_name(path.as_bytes()) || path == USUAL_FOLDER {
-        return Some(FaultCause::Symlink);
+pub(super) fn link_error(path: &str, stack: &IgnoreStack) -> Option<TreeErrorKind> {
+    if is_manifest_name(path.as_bytes()) || path == DEFAULT_DIRECTORY {
+        return Some(TreeErrorKind::Symlink);
     }
-    (!stack.ignores(path, true)).then_some(FaultCause::LinkedDirectory { target: None })
+    (!stack.ignores(path, true)).then_some(TreeErrorKind::LinkedDirectory { target: None })
 }
 
-/// Tells whether a folder is skipped by its name.
-pub(super) fn is_skipped_folder(name: &[u8]) -> bool {
+/// Whether a directory is skipped because of its name.
+pub(super) fn is_skipped_directory(name: &[u8]) -> bool {
     name.starts_with(b".")
 }
 
@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn manifests_are_told_by_their_ending() {
+    fn manifests_are_recognized_by_extension() {
         for (name, wanted) in [
             ("a.yaml", true),
             ("a.yml", true),

@@ -15,12 +15,12 @@ use kelson_reconciler_core::manifest::{
 use super::git::GitSource;
 use super::ignore::{FILE_NAME, IgnoreFile, IgnoreStack};
 use super::listing::ManifestSource;
-use super::path::{below, folders_down_to, joined};
-use super::selection::{is_manifest_name, is_skipped_folder};
+use super::path::{below, directories_down_to, joined};
+use super::selection::{is_manifest_name, is_skipped_directory};
 
-/// Most files and directories that are searched.
+/// Maximum number of files and directories searched.
 const MAX_ENTRIES: usize = 200_000;
-/// Most files, and bytes, that [`skipped_files`] examines in one search.
+/// Maximum number of files and bytes that [`skipped_files`] examines in one search.
 const MAX_FILES: usize = 10_000;
 const MAX_BYTES: usize = 32 << 20;
 
@@ -30,31 +30,36 @@ const SUSPECT: [&str; 9] = [
 ];
 
 /// One warning for each such file in the manifest directory.
-pub(crate) fn skipped_manifests(source: &dyn ManifestSource, folder: &str) -> Vec<Fault> {
-    let paths = match list(source, folder) {
+pub(crate) fn skipped_manifests(source: &dyn ManifestSource, directory: &str) -> Vec<Fault> {
+    let paths = match list(source, directory) {
         Ok(paths) => paths,
         Err(why) => {
             let message = format!("cannot search for manifests with other extensions: {why}");
             let hint = "keep manifests in a directory of their own";
-            return vec![Fault::of_file(Code::Unlikely, folder, message, hint)];
+            return vec![Fault::for_file(
+                Code::SuspiciousValue,
+                directory,
+                message,
+                hint,
+            )];
         }
     };
     let skipped = paths.iter().filter(|path| {
         let name = path.rsplit('/').next().unwrap_or_default();
         let is_suspect = match name.rsplit_once('.') {
             Some((_, end)) => SUSPECT.contains(&end.trim().to_ascii_lowercase().as_str()),
-            None => !folder.is_empty(),
+            None => !directory.is_empty(),
         };
         is_suspect
             && !is_manifest_name(name.as_bytes())
-            && !is_in_dot_directory(folder, path)
+            && !is_in_dot_directory(directory, path)
             && source.read_at(path).is_ok_and(|it| has_manifest(&it.bytes))
-            && !is_ignored(source, folder, path)
+            && !is_ignored(source, directory, path)
     });
     let message = "this manifest is skipped: only .yaml and .yml files are read";
     let hint = "give it the extension .yaml (JSON is valid YAML), or list it in .kelsonignore";
     skipped
-        .map(|path| Fault::of_file(Code::Unlikely, path.as_str(), message, hint))
+        .map(|path| Fault::for_file(Code::SuspiciousValue, path.as_str(), message, hint))
         .collect()
 }
 
@@ -80,8 +85,8 @@ pub(crate) fn skipped_files(
     git: Option<&GitSource>,
     search: &Search,
 ) -> Vec<SkippedPath> {
-    let (folder, paths) = match search {
-        Search::Below(folder) => (folder.as_str(), list(source, folder)),
+    let (directory, paths) = match search {
+        Search::Below(directory) => (directory.as_str(), list(source, directory)),
         Search::Outside { since, .. } => {
             let added = git.map(|it| it.added_since(since, source.revision().as_ref()));
             let added = added.unwrap_or_else(|| Ok(Vec::new()));
@@ -89,13 +94,13 @@ pub(crate) fn skipped_files(
         }
     };
     let mut paths = paths.unwrap_or_else(|error| {
-        tracing::warn!(%error, folder, "cannot search for skipped manifests");
+        tracing::warn!(%error, folder = directory, "cannot search for skipped manifests");
         Vec::new()
     });
     paths.retain(|path| match search {
         Search::Below(_) => {
             let name = path.rsplit('/').next().unwrap_or_default();
-            !is_manifest_name(name.as_bytes()) || is_in_dot_directory(folder, path)
+            !is_manifest_name(name.as_bytes()) || is_in_dot_directory(directory, path)
         }
         Search::Outside { directories, .. } => !directories.iter().any(|it| is_within(path, it)),
     });
@@ -109,7 +114,7 @@ pub(crate) fn skipped_files(
     for (count, path) in paths.iter().enumerate() {
         if count == MAX_FILES || bytes > MAX_BYTES {
             tracing::warn!(
-                folder,
+                folder = directory,
                 count,
                 "the search for skipped manifests reached its limit"
             );
@@ -121,27 +126,28 @@ pub(crate) fn skipped_files(
         };
         bytes += file.bytes.len().min(MAX_FILE_BYTES);
         let text = (file.bytes.len() <= MAX_FILE_BYTES).then(|| decode_lossy(&file.bytes));
-        let text = text.filter(|it| it.contains(API_VERSION) && !is_ignored(source, folder, path));
+        let text =
+            text.filter(|it| it.contains(API_VERSION) && !is_ignored(source, directory, path));
         found.extend(text.map(|it| SkippedPath::new(path, [it])));
     }
     found
 }
 
-fn list(source: &dyn ManifestSource, folder: &str) -> Result<Vec<String>, String> {
-    let paths = source.paths_below(folder, MAX_ENTRIES);
+fn list(source: &dyn ManifestSource, directory: &str) -> Result<Vec<String>, String> {
+    let paths = source.paths_below(directory, MAX_ENTRIES);
     let paths = paths.map_err(|error| error.to_string())?;
     paths.ok_or_else(|| "too many files".to_owned())
 }
 
-fn is_in_dot_directory(folder: &str, path: &str) -> bool {
-    let mut parents = below(path, folder).unwrap_or(path).rsplit('/').skip(1);
-    parents.any(|it| is_skipped_folder(it.as_bytes()))
+fn is_in_dot_directory(directory: &str, path: &str) -> bool {
+    let mut parents = below(path, directory).unwrap_or(path).rsplit('/').skip(1);
+    parents.any(|it| is_skipped_directory(it.as_bytes()))
 }
 
-fn is_ignored(source: &dyn ManifestSource, folder: &str, path: &str) -> bool {
+fn is_ignored(source: &dyn ManifestSource, directory: &str, path: &str) -> bool {
     let mut stack = IgnoreStack::default();
-    for parent in folders_down_to(path).filter(|it| *it != path) {
-        let is_inside = parent != folder && below(parent, folder).is_some();
+    for parent in directories_down_to(path).filter(|it| *it != path) {
+        let is_inside = parent != directory && below(parent, directory).is_some();
         if is_inside && stack.ignores(parent, true) {
             return true;
         }

@@ -1,4 +1,4 @@
-//! The manifests of one commit, at the cost of what has changed since the last one.
+//! Lists the manifests of a commit incrementally, reading only the trees that changed.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -8,80 +8,82 @@ use imbl::OrdSet;
 
 use super::entries::{CommitTree, drop_harmless_links};
 use super::error::SourceError;
-use super::ignore::{BadIgnore, FILE_NAME, IgnoreFile, IgnoreStack};
+use super::ignore::{FILE_NAME, IgnoreFile, IgnoreFileError, IgnoreStack};
 use super::limits::Limits;
-use super::listing::{FaultCause, FileMode, Listing, TreeFault, TreeFile, shown};
+use super::listing::{FileMode, Listing, TreeError, TreeErrorKind, TreeFile, display_name};
 use super::object_id::BlobId;
-use super::path::{folders_down_to, joined};
-use super::selection::{is_looked_at, is_skipped_folder, link_fault};
+use super::path::{directories_down_to, joined};
+use super::selection::{is_candidate, is_skipped_directory, link_error};
 
 const LINK: i32 = 0o120_000;
-/// A commit of another repository: a submodule, or one within this one that was added like a file.
+/// A gitlink: a submodule, or a nested repository that was added like a file.
 const REPOSITORY: i32 = 0o160_000;
-const FOLDER: i32 = 0o040_000;
+const DIRECTORY: i32 = 0o040_000;
 const EXECUTABLE: i32 = 0o100_755;
 
-/// Fixes what a folder lists: its content, where it is, and the ignore files that speak of it.
+/// The cache key of a directory's listing: its tree, its path and the applicable ignore files.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-struct FolderKey {
+struct DirectoryKey {
     tree: Oid,
     path: Arc<str>,
     ignores: Vec<BlobId>,
 }
 
-/// Holds what one folder lists, with the folders in it.
+/// The listing of one directory, including its subdirectories.
 #[derive(Debug)]
-struct Folder {
-    key: FolderKey,
-    /// In order.
+struct DirectoryListing {
+    key: DirectoryKey,
+    /// Sorted by path.
     files: Vec<TreeFile>,
-    faults: Vec<TreeFault>,
-    /// In the order of their paths.
-    folders: Vec<Arc<Folder>>,
-    /// Files and folders of any kind, here and below.
+    errors: Vec<TreeError>,
+    /// Sorted by path.
+    directories: Vec<Arc<DirectoryListing>>,
+    /// The number of entries of any type, recursively.
     entries: usize,
-    /// Folders below it, at any depth.
-    below: usize,
-    /// The bytes of the manifests, here and below.
+    /// The number of subdirectories, recursively.
+    descendants: usize,
+    /// The total size of the manifests, recursively.
     bytes: u64,
-    /// Whether there is a fault below it.
-    has_faults_below: bool,
+    /// Whether any subdirectory has an error.
+    has_errors_below: bool,
 }
 
-impl Folder {
-    fn child(&self, path: &str) -> Option<&Arc<Folder>> {
-        let at = self.folders.binary_search_by(|it| (*it.key.path).cmp(path));
-        self.folders.get(at.ok()?)
+impl DirectoryListing {
+    fn child(&self, path: &str) -> Option<&Arc<DirectoryListing>> {
+        let at = self
+            .directories
+            .binary_search_by(|it| (*it.key.path).cmp(path));
+        self.directories.get(at.ok()?)
     }
 
-    fn has_faults(&self) -> bool {
-        self.has_faults_below || !self.faults.is_empty()
+    fn has_errors(&self) -> bool {
+        self.has_errors_below || !self.errors.is_empty()
     }
 }
 
-/// Remembers folders and sizes, so that a listing reads what is new.
+/// Caches directory listings and blob sizes, so that a listing reads only new objects.
 ///
-/// *Guarantees.* It holds little more than what the last listing needed: it is swept when it has
-/// grown to several times that.
+/// *Guarantees.* Its size is proportional to the last listing: unused entries are evicted when it
+/// reaches several times that.
 #[derive(Debug, Default)]
 pub(super) struct TreeCache {
-    folders: HashMap<FolderKey, Arc<Folder>>,
+    directories: HashMap<DirectoryKey, Arc<DirectoryListing>>,
     sizes: HashMap<Oid, u64>,
-    last: Option<(FolderKey, Arc<Listing>)>,
-    /// The folder that was listed last, and all manifests in and below it.
-    root: Option<Arc<Folder>>,
+    last: Option<(DirectoryKey, Arc<Listing>)>,
+    /// The directory that was listed last, and all manifests below it.
+    root: Option<Arc<DirectoryListing>>,
     files: OrdSet<TreeFile>,
-    /// Trees read so far: what a test looks at.
+    /// The number of trees read so far, for tests.
     pub(super) trees_read: u64,
 }
 
-/// Lists the manifests below one folder of a commit.
+/// Lists the manifests below one directory of a commit.
 pub(super) fn list(
     repository: &Repository,
     cache: &mut TreeCache,
     limits: &Limits,
     top: &Tree<'_>,
-    folder: &str,
+    directory: &str,
 ) -> Result<Arc<Listing>, SourceError> {
     let odb = repository
         .odb()
@@ -95,60 +97,60 @@ pub(super) fn list(
     };
     let mut stack = IgnoreStack::default();
     let mut start = top.clone();
-    let mut faults = Vec::new();
-    for path in folders_down_to(folder) {
+    let mut errors = Vec::new();
+    for path in directories_down_to(directory) {
         if !path.is_empty() {
             let name = path.rsplit('/').next().unwrap_or(path);
             start = walk.subtree(&start, name, path)?;
         }
-        if path != folder {
-            match walk.stack_of(&start, path, &stack, &mut faults)? {
+        if path != directory {
+            match walk.stack_of(&start, path, &stack, &mut errors)? {
                 Some(with) => stack = with,
                 None => {
                     return Ok(Arc::new(Listing::bounded(
-                        folder,
+                        directory,
                         (OrdSet::new(), 0),
-                        faults,
+                        errors,
                         limits,
                     )));
                 }
             }
         }
     }
-    let key = FolderKey {
+    let key = DirectoryKey {
         tree: start.id(),
-        path: Arc::from(folder),
-        ignores: stack.names(),
+        path: Arc::from(directory),
+        ignores: stack.blob_ids(),
     };
     if let Some((last, listing)) = &walk.cache.last
         && *last == key
-        && faults.is_empty()
-        && walk.cache.root.as_ref().is_some_and(|it| !it.has_faults())
+        && errors.is_empty()
+        && walk.cache.root.as_ref().is_some_and(|it| !it.has_errors())
     {
         return Ok(Arc::clone(listing));
     }
-    let root = walk.folder(&start, folder, &stack, 0)?;
+    let root = walk.directory(&start, directory, &stack, 0)?;
     if root.entries > limits.entries {
-        let cause = FaultCause::TooManyEntries {
+        let cause = TreeErrorKind::TooManyEntries {
             limit: limits.entries,
         };
-        faults.push(TreeFault {
-            path: Arc::from(folder),
+        errors.push(TreeError {
+            path: Arc::from(directory),
             cause,
         });
     }
     drop(walk);
     let before = cache.root.replace(Arc::clone(&root));
-    // Where the folder is another one, so are the paths of all that is in it.
+    // If the manifest directory has changed, so have all paths.
     let before = before.filter(|before| before.key.path == root.key.path);
     if before.is_none() {
         cache.files.clear();
     }
-    follow(&mut cache.files, before.as_ref(), Some(&root));
-    add_faults(&root, &mut faults);
-    drop_harmless_links(&CommitTree(repository, top), folder, limits, &mut faults);
+    apply_diff(&mut cache.files, before.as_ref(), Some(&root));
+    collect_errors(&root, &mut errors);
+    drop_harmless_links(&CommitTree(repository, top), directory, limits, &mut errors);
     let files = (cache.files.clone(), root.bytes);
-    let listing = Arc::new(Listing::bounded(folder, files, faults, limits));
+    let listing = Arc::new(Listing::bounded(directory, files, errors, limits));
     cache.sweep(&root, &listing);
     cache.last = Some((key, Arc::clone(&listing)));
     Ok(listing)
@@ -156,17 +158,18 @@ pub(super) fn list(
 
 impl TreeCache {
     #[cfg(test)]
-    pub(super) fn remembered(&self) -> (usize, usize) {
-        (self.folders.len(), self.sizes.len())
+    pub(super) fn cache_sizes(&self) -> (usize, usize) {
+        (self.directories.len(), self.sizes.len())
     }
 
-    fn sweep(&mut self, root: &Arc<Folder>, listing: &Listing) {
-        if self.folders.len() > 4 * root.below + 256 {
-            self.folders.clear();
+    fn sweep(&mut self, root: &Arc<DirectoryListing>, listing: &Listing) {
+        if self.directories.len() > 4 * root.descendants + 256 {
+            self.directories.clear();
             let mut waiting = vec![root];
-            while let Some(folder) = waiting.pop() {
-                self.folders.insert(folder.key.clone(), Arc::clone(folder));
-                waiting.extend(&folder.folders);
+            while let Some(directory) = waiting.pop() {
+                self.directories
+                    .insert(directory.key.clone(), Arc::clone(directory));
+                waiting.extend(&directory.directories);
             }
         }
         if self.sizes.len() > 4 * listing.files.len() + 256 {
@@ -196,11 +199,11 @@ impl<'r> Walk<'r, '_> {
     ) -> Result<Tree<'r>, SourceError> {
         let found = tree
             .get_name(name)
-            .filter(|entry| entry.filemode() == FOLDER)
+            .filter(|entry| entry.filemode() == DIRECTORY)
             .map(|entry| entry.id());
-        let id = found.ok_or_else(|| SourceError::NoManifestFolder {
+        let id = found.ok_or_else(|| SourceError::NoManifestDirectory {
             path: path.to_owned(),
-            place: "the commit".to_owned(),
+            location: "the commit".to_owned(),
         })?;
         self.tree(id, path)
     }
@@ -224,22 +227,22 @@ impl<'r> Walk<'r, '_> {
         Ok(size)
     }
 
-    /// Adds the folder's own ignore file, if it has one; `None` where that cannot be used.
+    /// Adds the directory's own ignore file, if any. Returns `None` if that is unusable.
     fn stack_of(
         &mut self,
         tree: &Tree<'r>,
         path: &str,
         above: &IgnoreStack,
-        faults: &mut Vec<TreeFault>,
+        errors: &mut Vec<TreeError>,
     ) -> Result<Option<IgnoreStack>, SourceError> {
         let Some(entry) = tree.get_name(FILE_NAME) else {
             return Ok(Some(above.clone()));
         };
         let file = joined(path, FILE_NAME);
         let parsed = if entry.kind() != Some(ObjectType::Blob) || entry.filemode() == LINK {
-            Err(BadIgnore::whole("it is not a file"))
+            Err(IgnoreFileError::whole_file("it is not a file"))
         } else if self.size(entry.id(), &file)? > self.limits.ignore_bytes {
-            Err(BadIgnore::whole("it is larger than 64 KiB"))
+            Err(IgnoreFileError::whole_file("it is larger than 64 KiB"))
         } else {
             let object = self.odb.read(entry.id());
             let object = object.map_err(SourceError::damaged(format!("the file `{file}`")))?;
@@ -250,41 +253,41 @@ impl<'r> Walk<'r, '_> {
                 let blob = BlobId::from_oid(entry.id());
                 Ok(Some(above.with(path, blob, Arc::new(parsed))))
             }
-            Err(wrong) => {
-                faults.push(TreeFault {
+            Err(invalid) => {
+                errors.push(TreeError {
                     path: Arc::from(file),
-                    cause: wrong.cause(),
+                    cause: invalid.cause(),
                 });
                 Ok(None)
             }
         }
     }
 
-    fn folder(
+    fn directory(
         &mut self,
         tree: &Tree<'r>,
         path: &str,
         above: &IgnoreStack,
         depth: usize,
-    ) -> Result<Arc<Folder>, SourceError> {
-        let mut folder = Folder {
-            key: FolderKey {
+    ) -> Result<Arc<DirectoryListing>, SourceError> {
+        let mut directory = DirectoryListing {
+            key: DirectoryKey {
                 tree: tree.id(),
                 path: Arc::from(path),
-                ignores: above.names(),
+                ignores: above.blob_ids(),
             },
             files: Vec::new(),
-            faults: Vec::new(),
-            folders: Vec::new(),
+            errors: Vec::new(),
+            directories: Vec::new(),
             entries: tree.len(),
-            below: 0,
+            descendants: 0,
             bytes: 0,
-            has_faults_below: false,
+            has_errors_below: false,
         };
         self.entries += tree.len();
-        let Some(stack) = self.stack_of(tree, path, above, &mut folder.faults)? else {
-            // What it would have left out is not known: nothing in here is read.
-            return Ok(Arc::new(folder));
+        let Some(stack) = self.stack_of(tree, path, above, &mut directory.errors)? else {
+            // The exclusions are unknown, so nothing in this directory is read.
+            return Ok(Arc::new(directory));
         };
         let mut names = HashSet::new();
         for entry in tree {
@@ -293,54 +296,54 @@ impl<'r> Walk<'r, '_> {
             }
             let mode = entry.filemode();
             let skipped = match mode {
-                FOLDER => is_skipped_folder(entry.name_bytes()),
+                DIRECTORY => is_skipped_directory(entry.name_bytes()),
                 REPOSITORY => false,
-                mode => !is_looked_at(entry.name_bytes(), mode == LINK),
+                mode => !is_candidate(entry.name_bytes(), mode == LINK),
             };
             if skipped {
                 continue;
             }
             let Ok(name) = std::str::from_utf8(entry.name_bytes()) else {
-                let path = joined(path, &shown(entry.name_bytes()));
-                folder.faults.push(TreeFault {
+                let path = joined(path, &display_name(entry.name_bytes()));
+                directory.errors.push(TreeError {
                     path: Arc::from(path),
-                    cause: FaultCause::NameNotUtf8,
+                    cause: TreeErrorKind::NameNotUtf8,
                 });
                 continue;
             };
             let inner = joined(path, name);
-            if stack.ignores(&inner, mode == FOLDER || mode == REPOSITORY) {
+            if stack.ignores(&inner, mode == DIRECTORY || mode == REPOSITORY) {
                 continue;
             }
-            let fault = match mode {
-                // So each path leads to one thing, for whoever reads the commit.
+            let error = match mode {
+                // Each path must resolve to the same single entry for every reader of the commit.
                 _ if name.contains('/') || !names.insert(name.to_owned()) => {
-                    Some(FaultCause::NameNotOfGit)
+                    Some(TreeErrorKind::MalformedName)
                 }
-                FOLDER if depth >= self.limits.depth => Some(FaultCause::TooDeep {
+                DIRECTORY if depth >= self.limits.depth => Some(TreeErrorKind::TooDeep {
                     limit: self.limits.depth,
                 }),
-                FOLDER => {
+                DIRECTORY => {
                     let child = self.child(entry.id(), &inner, &stack, depth + 1)?;
-                    folder.entries = folder.entries.saturating_add(child.entries);
-                    folder.below += child.below + 1;
-                    folder.bytes = folder.bytes.saturating_add(child.bytes);
-                    folder.has_faults_below |= child.has_faults();
-                    folder.folders.push(child);
+                    directory.entries = directory.entries.saturating_add(child.entries);
+                    directory.descendants += child.descendants + 1;
+                    directory.bytes = directory.bytes.saturating_add(child.bytes);
+                    directory.has_errors_below |= child.has_errors();
+                    directory.directories.push(child);
                     None
                 }
-                REPOSITORY => Some(FaultCause::OtherRepository),
-                LINK => link_fault(&inner, &stack),
+                REPOSITORY => Some(TreeErrorKind::OtherRepository),
+                LINK => link_error(&inner, &stack),
                 mode => {
                     let size = self.size(entry.id(), &inner)?;
                     if size > self.limits.manifest_bytes {
-                        Some(FaultCause::TooLarge {
+                        Some(TreeErrorKind::TooLarge {
                             size,
                             limit: self.limits.manifest_bytes,
                         })
                     } else {
-                        folder.bytes = folder.bytes.saturating_add(size);
-                        folder.files.push(TreeFile {
+                        directory.bytes = directory.bytes.saturating_add(size);
+                        directory.files.push(TreeFile {
                             path: Arc::from(inner.as_str()),
                             blob: BlobId::from_oid(entry.id()),
                             size,
@@ -350,22 +353,24 @@ impl<'r> Walk<'r, '_> {
                     }
                 }
             };
-            if let Some(cause) = fault {
-                folder.faults.push(TreeFault {
+            if let Some(cause) = error {
+                directory.errors.push(TreeError {
                     path: Arc::from(inner),
                     cause,
                 });
             }
         }
-        folder.files.sort_unstable();
-        folder.folders.sort_by(|a, b| a.key.path.cmp(&b.key.path));
-        let folder = Arc::new(folder);
+        directory.files.sort_unstable();
+        directory
+            .directories
+            .sort_by(|a, b| a.key.path.cmp(&b.key.path));
+        let directory = Arc::new(directory);
         if self.entries <= self.limits.entries {
             self.cache
-                .folders
-                .insert(folder.key.clone(), Arc::clone(&folder));
+                .directories
+                .insert(directory.key.clone(), Arc::clone(&directory));
         }
-        Ok(folder)
+        Ok(directory)
     }
 
     fn child(
@@ -374,23 +379,23 @@ impl<'r> Walk<'r, '_> {
         path: &str,
         stack: &IgnoreStack,
         depth: usize,
-    ) -> Result<Arc<Folder>, SourceError> {
-        let key = FolderKey {
+    ) -> Result<Arc<DirectoryListing>, SourceError> {
+        let key = DirectoryKey {
             tree: id,
             path: Arc::from(path),
-            ignores: stack.names(),
+            ignores: stack.blob_ids(),
         };
-        if let Some(known) = self.cache.folders.get(&key) {
+        if let Some(known) = self.cache.directories.get(&key) {
             let known = Arc::clone(known);
             self.entries = self.entries.saturating_add(known.entries);
             return Ok(known);
         }
         let tree = self.tree(id, path)?;
-        self.folder(&tree, path, stack, depth)
+        self.directory(&tree, path, stack, depth)
     }
 }
 
-/// Says what a file's mode in a tree means.
+/// Converts a tree entry's mode.
 pub(super) fn file_mode(mode: i32) -> FileMode {
     if mode == EXECUTABLE {
         FileMode::Executable
@@ -399,47 +404,51 @@ pub(super) fn file_mode(mode: i32) -> FileMode {
     }
 }
 
-/// Says why an entry of a tree is no file, if it is none.
+/// Describes a tree entry that is not a regular file.
 pub(super) fn not_a_file(mode: i32) -> Option<&'static str> {
     match mode {
-        FOLDER => Some("a folder"),
+        DIRECTORY => Some("a folder"),
         LINK => Some("a symbolic link"),
         REPOSITORY => Some("another git repository"),
         _ => None,
     }
 }
 
-/// Turns the manifests of one folder into those of another at the same path. It goes only where the
-/// two differ, and no deeper than folders are listed.
-fn follow(files: &mut OrdSet<TreeFile>, from: Option<&Arc<Folder>>, to: Option<&Arc<Folder>>) {
+/// Updates `files` from one listing of a directory to another. It visits only subtrees that differ,
+/// and recursion is bounded by the listing's depth limit.
+fn apply_diff(
+    files: &mut OrdSet<TreeFile>,
+    from: Option<&Arc<DirectoryListing>>,
+    to: Option<&Arc<DirectoryListing>>,
+) {
     if from.zip(to).is_some_and(|(from, to)| Arc::ptr_eq(from, to)) {
         return;
     }
-    let has = |side: Option<&Arc<Folder>>, file| {
-        side.is_some_and(|folder| folder.files.binary_search(file).is_ok())
+    let has = |side: Option<&Arc<DirectoryListing>>, file| {
+        side.is_some_and(|directory| directory.files.binary_search(file).is_ok())
     };
     if let Some(from) = from {
         for file in from.files.iter().filter(|file| !has(to, file)) {
             files.remove(file);
         }
-        for folder in &from.folders {
-            let other = to.and_then(|to| to.child(&folder.key.path));
-            follow(files, Some(folder), other);
+        for directory in &from.directories {
+            let other = to.and_then(|to| to.child(&directory.key.path));
+            apply_diff(files, Some(directory), other);
         }
     }
     if let Some(to) = to {
         files.extend(to.files.iter().filter(|file| !has(from, file)).cloned());
-        for folder in &to.folders {
-            if from.is_none_or(|from| from.child(&folder.key.path).is_none()) {
-                follow(files, None, Some(folder));
+        for directory in &to.directories {
+            if from.is_none_or(|from| from.child(&directory.key.path).is_none()) {
+                apply_diff(files, None, Some(directory));
             }
         }
     }
 }
 
-fn add_faults(folder: &Folder, faults: &mut Vec<TreeFault>) {
-    faults.extend_from_slice(&folder.faults);
-    for folder in folder.folders.iter().filter(|it| it.has_faults()) {
-        add_faults(folder, faults);
+fn collect_errors(directory: &DirectoryListing, errors: &mut Vec<TreeError>) {
+    errors.extend_from_slice(&directory.errors);
+    for directory in directory.directories.iter().filter(|it| it.has_errors()) {
+        collect_errors(directory, errors);
     }
 }

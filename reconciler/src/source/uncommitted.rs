@@ -1,4 +1,4 @@
-//! Manifests that somebody has edited and not committed: what `dev` mentions, once.
+//! Finds manifests with uncommitted changes, which `kelson dev` reports once.
 
 use std::path::Path;
 
@@ -6,39 +6,38 @@ use git2::{Status, StatusOptions};
 
 use super::error::SourceError;
 use super::git::GitSource;
-use super::path::{below, folders_down_to};
-use super::selection::{is_manifest_name, is_skipped_folder};
+use super::path::{below, directories_down_to};
+use super::selection::{is_manifest_name, is_skipped_directory};
 use super::work_tree::WorkTree;
 
-/// More paths than that are not listed.
-const LISTED: usize = 1_000;
+/// Maximum number of paths listed.
+const MAX_LISTED: usize = 1_000;
 
-/// Says what happened to a file since the last commit.
+/// How a file has changed since the last commit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Change {
     /// It is not in the commit.
     Added,
-    /// It is not what it is in the commit.
+    /// It differs from the commit.
     Modified,
     /// It is in the commit only.
     Deleted,
 }
 
-/// Names a manifest of the working tree that differs from the commit that is checked out.
+/// A manifest in the working tree that differs from the checked-out commit.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Uncommitted {
-    /// From the top of the repository.
+    /// The path from the repository root.
     pub path: String,
-    /// What happened to it.
+    /// The type of change.
     pub change: Change,
 }
 
 impl GitSource {
-    /// Lists the manifests whose state in the working tree or the index is not committed, ordered
-    /// by path, at most 1,000. A bare repository has none; neither has a work tree that has another
-    /// branch checked out.
+    /// Lists up to 1,000 manifests with uncommitted changes in the working tree or the index,
+    /// sorted by path. Empty for a bare repository, or if another branch is checked out.
     ///
-    /// This is the one look at the working tree; nothing that runs depends on it.
+    /// This is purely informational: nothing that is applied depends on the working tree.
     ///
     /// # Errors
     /// `Gone`, `Git`, and those of [`WorkTree::open`].
@@ -46,7 +45,7 @@ impl GitSource {
         let Some(top) = self.work_dir() else {
             return Ok(Vec::new());
         };
-        let changed = self.read_aside(|repository| {
+        let changed = self.read_unlocked(|repository| {
             if !self.is_checked_out(repository) {
                 return Ok(Vec::new());
             }
@@ -55,8 +54,8 @@ impl GitSource {
                 .include_untracked(true)
                 .recurse_untracked_dirs(true)
                 .exclude_submodules(true);
-            if let Some(folder) = self.subpath().filter(|folder| !folder.is_empty()) {
-                options.disable_pathspec_match(true).pathspec(folder);
+            if let Some(directory) = self.subpath().filter(|directory| !directory.is_empty()) {
+                options.disable_pathspec_match(true).pathspec(directory);
             }
             let statuses = repository
                 .statuses(Some(&mut options))
@@ -82,7 +81,7 @@ impl GitSource {
             .map(|(path, change)| Uncommitted { path, change })
             .collect();
         listed.sort_unstable();
-        listed.truncate(LISTED);
+        listed.truncate(MAX_LISTED);
         Ok(listed)
     }
 }
@@ -101,35 +100,35 @@ fn change(status: Status) -> Option<Change> {
     }
 }
 
-/// Applies the rule of selection to one path of the work tree, which may be gone.
+/// Applies the selection rules to a work tree path, which may have been deleted.
 fn is_selected(tree: &WorkTree, path: &str) -> bool {
-    let Some(inner) = below(path, tree.folder()) else {
+    let Some(inner) = below(path, tree.directory()) else {
         return false;
     };
-    let Some((folders, _)) = inner.rsplit_once('/') else {
+    let Some((directories, _)) = inner.rsplit_once('/') else {
         return !ignored_below(tree, path);
     };
-    !folders
+    !directories
         .split('/')
-        .any(|name| is_skipped_folder(name.as_bytes()))
+        .any(|name| is_skipped_directory(name.as_bytes()))
         && !ignored_below(tree, path)
 }
 
 fn ignored_below(tree: &WorkTree, path: &str) -> bool {
-    let mut faults = Vec::new();
+    let mut errors = Vec::new();
     let parent = Path::new(path)
         .parent()
         .and_then(Path::to_str)
         .unwrap_or_default();
-    let Some(mut above) = tree.stack_down_to("", &mut faults) else {
+    let Some(mut above) = tree.stack_down_to("", &mut errors) else {
         return true;
     };
-    for folder in folders_down_to(parent).skip(1) {
-        let chosen = below(folder, tree.folder()).is_none();
-        if !chosen && above.ignores(folder, true) {
+    for directory in directories_down_to(parent).skip(1) {
+        let chosen = below(directory, tree.directory()).is_none();
+        if !chosen && above.ignores(directory, true) {
             return true;
         }
-        match tree.stack_down_to(folder, &mut faults) {
+        match tree.stack_down_to(directory, &mut errors) {
             Some(stack) => above = stack,
             None => return true,
         }

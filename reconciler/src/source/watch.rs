@@ -1,4 +1,4 @@
-//! When to look at a branch again.
+//! Watches a repository's references with file notifications and polling.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -14,62 +14,61 @@ use tokio::sync::watch;
 use super::error::SourceError;
 use super::repository::{Identity, identity};
 
-/// Names the folders of a repository in which references live.
+/// The directories that hold a repository's references.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WatchPaths {
-    /// Holds HEAD; that of a linked work tree is its own.
+    /// Contains HEAD. A linked work tree has its own.
     pub git_dir: PathBuf,
     /// Holds `refs/` and `packed-refs`, shared by all work trees.
     pub common_dir: PathBuf,
 }
 
-/// Says why it is time to look.
+/// The reason for a wakeup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum BeatCause {
+pub enum WakeupCause {
     /// The watcher has just started or has found the repository again.
     Start,
-    /// The file system said that something changed.
+    /// The file system reported a change.
     Change,
     /// The interval has passed.
     Poll,
 }
 
-/// Says how changes are noticed.
+/// How changes are detected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WatchMode {
-    /// At once, and by polling for what slips through.
+    /// By notification, with polling as a fallback for missed events.
     Notify,
-    /// By polling only: the repository is not there now, or the system gives no notifications.
+    /// By polling only, because the repository is missing or notifications are unavailable.
     Polling,
 }
 
-/// Says that it is time to look at the branch again. Several that were not waited for count as one.
+/// A signal to check the branch again. Unreceived wakeups are coalesced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Beat {
-    /// Grows with each beat.
+pub struct RefWakeup {
+    /// Increases with each wakeup.
     pub count: u64,
-    /// Why.
-    pub cause: BeatCause,
+    /// The reason.
+    pub cause: WakeupCause,
     /// How the next change will be noticed.
     pub mode: WatchMode,
 }
 
-/// Tells when references of a repository may have changed.
+/// Signals when a repository's references may have changed.
 ///
-/// *Flow.* A thread of its own holds the notifications and a timer, and publishes beats; a beat
-/// only says "look", [`GitSource::tip`](super::GitSource::tip) says what is there.
+/// *Flow.* A dedicated thread handles notifications and a timer, and publishes wakeups. A wakeup
+/// carries no state; [`GitSource::tip`](super::GitSource::tip) reads that.
 ///
-/// *Guarantees.* The first beat comes when the watch is in place, so that whoever looks after each
-/// beat misses nothing. A change is told within one interval even where the system notifies nobody.
-/// A repository that is deleted and made again is watched again within one interval. Dropping it
-/// stops the thread.
+/// *Guarantees.* The first wakeup comes after the watch is in place, so a caller that checks after
+/// each one misses nothing. A change is signalled within one interval even without notifications. A
+/// recreated repository is watched again within one interval. Dropping the watcher stops the
+/// thread.
 ///
-/// *Caveats.* Beats come without a change too, at each interval and for branches that nobody
-/// follows.
+/// *Caveats.* Spurious wakeups occur at each interval and for untracked branches.
 #[derive(Debug)]
 pub struct RefWatcher {
-    beats: watch::Receiver<Beat>,
-    orders: Sender<Order>,
+    wakeups: watch::Receiver<RefWakeup>,
+    commands: Sender<WorkerCommand>,
     worker: Option<JoinHandle<()>>,
 }
 
@@ -77,40 +76,39 @@ impl RefWatcher {
     /// The interval that `kelson dev` uses.
     pub const INTERVAL: Duration = Duration::from_secs(2);
 
-    /// Starts to watch, looking by itself each `interval`.
+    /// Starts watching, and also polls at each `interval`.
     ///
     /// # Errors
-    /// `Io` when no thread can be started. That notifications cannot be had is no error: polling
-    /// goes on, and the log says so once.
+    /// `Io` if the thread cannot be started. Unavailable notifications are not an error: they are
+    /// logged once, and polling continues.
     pub fn spawn(paths: WatchPaths, interval: Duration) -> Result<Self, SourceError> {
         Self::spawn_with(paths, interval, arm)
     }
 
-    /// Waits for the next beat; false once the watcher has stopped. Dropping the future loses
-    /// nothing.
-    pub async fn look_again(&mut self) -> bool {
-        self.beats.changed().await.is_ok()
+    /// Waits for the next wakeup. Returns false once the watcher has stopped. Cancellation-safe.
+    pub async fn changed(&mut self) -> bool {
+        self.wakeups.changed().await.is_ok()
     }
 
-    /// Returns a receiver of its own for somebody else who waits.
-    pub fn subscribe(&self) -> watch::Receiver<Beat> {
-        self.beats.clone()
+    /// Returns an independent receiver of wakeups.
+    pub fn subscribe(&self) -> watch::Receiver<RefWakeup> {
+        self.wakeups.clone()
     }
 
-    /// Stops the thread and waits for its end, which takes no longer than what it does just now.
+    /// Stops the thread and waits for it to finish its current operation.
     pub fn stop(self) {
         drop(self);
     }
 
     fn spawn_with(paths: WatchPaths, interval: Duration, arm: Arm) -> Result<Self, SourceError> {
-        let (orders, inbox) = channel();
-        let (sender, mut beats) = watch::channel(Beat {
+        let (commands, inbox) = channel();
+        let (sender, mut wakeups) = watch::channel(RefWakeup {
             count: 0,
-            cause: BeatCause::Start,
+            cause: WakeupCause::Start,
             mode: WatchMode::Polling,
         });
-        beats.mark_unchanged();
-        let place = paths.common_dir.clone();
+        wakeups.mark_unchanged();
+        let path = paths.common_dir.clone();
         let worker = Worker {
             signal: Arc::new(Signal {
                 pending: AtomicBool::new(false),
@@ -119,19 +117,19 @@ impl RefWatcher {
             paths,
             interval: interval.max(Duration::from_millis(1)),
             arm,
-            orders: orders.clone(),
+            commands: commands.clone(),
             inbox,
-            beats: sender,
+            wakeups: sender,
             armed: None,
             warned: false,
         };
         let thread = std::thread::Builder::new()
             .name("kelson-refs".to_owned())
             .spawn(move || worker.run_watch());
-        let worker = Some(thread.map_err(SourceError::io(&place))?);
+        let worker = Some(thread.map_err(SourceError::io(&path))?);
         Ok(Self {
-            beats,
-            orders,
+            wakeups,
+            commands,
             worker,
         })
     }
@@ -139,37 +137,37 @@ impl RefWatcher {
 
 impl Drop for RefWatcher {
     fn drop(&mut self) {
-        // A worker that is gone already has nothing left to stop.
-        let _ = self.orders.send(Order::Stop);
+        // The worker may already have exited.
+        let _ = self.commands.send(WorkerCommand::Stop);
         if let Some(worker) = self.worker.take() {
             let _ = worker.join();
         }
     }
 }
 
-enum Order {
-    Look,
+enum WorkerCommand {
+    Check,
     Stop,
 }
 
-/// What the notification thread leaves for the worker; many notifications make one order.
+/// Flags from the notification thread to the worker, which coalesce many events into one command.
 struct Signal {
     pending: AtomicBool,
-    /// A watched folder is gone, and its watch with it, or the system has lost count.
+    /// A watched directory was removed along with its watch, or events were dropped.
     lost: AtomicBool,
 }
 
 type Armed = (RecommendedWatcher, Vec<Option<Identity>>);
-type Arm = fn(&WatchPaths, Arc<Signal>, Sender<Order>) -> notify::Result<Armed>;
+type Arm = fn(&WatchPaths, Arc<Signal>, Sender<WorkerCommand>) -> notify::Result<Armed>;
 
 struct Worker {
     paths: WatchPaths,
     interval: Duration,
     arm: Arm,
     signal: Arc<Signal>,
-    orders: Sender<Order>,
-    inbox: Receiver<Order>,
-    beats: watch::Sender<Beat>,
+    commands: Sender<WorkerCommand>,
+    inbox: Receiver<WorkerCommand>,
+    wakeups: watch::Sender<RefWakeup>,
     armed: Option<Armed>,
     warned: bool,
 }
@@ -177,54 +175,53 @@ struct Worker {
 impl Worker {
     fn run_watch(mut self) {
         self.ensure_armed();
-        self.beat(BeatCause::Start);
+        self.publish(WakeupCause::Start);
         let mut next = Instant::now() + self.interval;
         loop {
             match self
                 .inbox
                 .recv_timeout(next.saturating_duration_since(Instant::now()))
             {
-                Ok(Order::Look) => {
-                    // Cleared before anybody looks, so that what changes from here on makes a new
-                    // order.
+                Ok(WorkerCommand::Check) => {
+                    // Clear it before publishing, so that any later change sends a new command.
                     self.signal.pending.store(false, Ordering::SeqCst);
                     if self.signal.lost.swap(false, Ordering::SeqCst) {
                         self.armed = None;
                         self.ensure_armed();
                     }
-                    self.beat(BeatCause::Change);
+                    self.publish(WakeupCause::Change);
                 }
-                Ok(Order::Stop) | Err(RecvTimeoutError::Disconnected) => return,
+                Ok(WorkerCommand::Stop) | Err(RecvTimeoutError::Disconnected) => return,
                 Err(RecvTimeoutError::Timeout) => {
                     let cause = if self.ensure_armed() {
-                        BeatCause::Start
+                        WakeupCause::Start
                     } else {
-                        BeatCause::Poll
+                        WakeupCause::Poll
                     };
-                    self.beat(cause);
+                    self.publish(cause);
                     next = Instant::now() + self.interval;
                 }
             }
         }
     }
 
-    fn beat(&self, cause: BeatCause) {
+    fn publish(&self, cause: WakeupCause) {
         let mode = if self.armed.is_some() {
             WatchMode::Notify
         } else {
             WatchMode::Polling
         };
-        self.beats.send_modify(|beat| {
-            *beat = Beat {
-                count: beat.count.wrapping_add(1),
+        self.wakeups.send_modify(|wakeup| {
+            *wakeup = RefWakeup {
+                count: wakeup.count.wrapping_add(1),
                 cause,
                 mode,
             }
         });
     }
 
-    /// Puts the watch in place if it is not, or if the folders are others than those watched; true
-    /// if it did.
+    /// Installs the watch if there is none or the directories were replaced. Returns whether it
+    /// did.
     fn ensure_armed(&mut self) -> bool {
         let now = identities(&self.paths);
         if self.armed.as_ref().is_some_and(|(_, then)| *then == now) {
@@ -234,14 +231,14 @@ impl Worker {
         if now.iter().any(Option::is_none) {
             return false;
         }
-        match (self.arm)(&self.paths, Arc::clone(&self.signal), self.orders.clone()) {
+        match (self.arm)(&self.paths, Arc::clone(&self.signal), self.commands.clone()) {
             Ok(armed) => {
                 self.armed = Some(armed);
                 true
             }
             Err(cause) => {
-                let there = identities(&self.paths).iter().all(Option::is_some);
-                if there && !self.warned {
+                let exists = identities(&self.paths).iter().all(Option::is_some);
+                if exists && !self.warned {
                     self.warned = true;
                     let interval = self.interval;
                     tracing::warn!(%cause, repository = %self.paths.common_dir.display(), ?interval,
@@ -257,17 +254,17 @@ fn branches(paths: &WatchPaths) -> PathBuf {
     paths.common_dir.join("refs").join("heads")
 }
 
-/// Returns what is watched: each folder, and whether what is in its folders is watched too.
+/// The directories to watch, each with its recursion mode.
 fn watched(paths: &WatchPaths) -> Vec<(PathBuf, RecursiveMode)> {
-    let mut folders = vec![
+    let mut directories = vec![
         (paths.common_dir.clone(), RecursiveMode::NonRecursive),
         (paths.common_dir.join("refs"), RecursiveMode::NonRecursive),
         (branches(paths), RecursiveMode::Recursive),
     ];
     if paths.git_dir != paths.common_dir {
-        folders.push((paths.git_dir.clone(), RecursiveMode::NonRecursive));
+        directories.push((paths.git_dir.clone(), RecursiveMode::NonRecursive));
     }
-    folders
+    directories
 }
 
 fn identities(paths: &WatchPaths) -> Vec<Option<Identity>> {
@@ -277,63 +274,67 @@ fn identities(paths: &WatchPaths) -> Vec<Option<Identity>> {
         .collect()
 }
 
-fn arm(paths: &WatchPaths, signal: Arc<Signal>, orders: Sender<Order>) -> notify::Result<Armed> {
-    // Taken before the watches, so that a folder replaced meanwhile is noticed at the next
-    // interval.
+fn arm(
+    paths: &WatchPaths,
+    signal: Arc<Signal>,
+    commands: Sender<WorkerCommand>,
+) -> notify::Result<Armed> {
+    // Read these before adding the watches, so that a concurrently replaced directory is detected
+    // at the next interval.
     let identities = identities(paths);
-    let folders = watched(paths);
+    let directories = watched(paths);
     let filter = Filter {
         paths: paths.clone(),
-        roots: folders.iter().map(|(path, _)| path.clone()).collect(),
+        roots: directories.iter().map(|(path, _)| path.clone()).collect(),
     };
     let mut watcher = notify::recommended_watcher(move |event: notify::Result<notify::Event>| {
-        let heard = match &event {
-            Ok(event) => filter.heard(event),
-            Err(_) => Heard {
+        let effect = match &event {
+            Ok(event) => filter.classify(event),
+            Err(_) => EventEffect {
                 relevant: true,
                 lost: false,
             },
         };
-        if heard.lost {
+        if effect.lost {
             signal.lost.store(true, Ordering::SeqCst);
         }
-        if heard.relevant && !signal.pending.swap(true, Ordering::SeqCst) {
-            // Only a worker that has stopped does not hear.
-            let _ = orders.send(Order::Look);
+        if effect.relevant && !signal.pending.swap(true, Ordering::SeqCst) {
+            // This fails only if the worker has stopped.
+            let _ = commands.send(WorkerCommand::Check);
         }
     })?;
-    for (folder, mode) in folders {
-        watcher.watch(&folder, mode)?;
+    for (directory, mode) in directories {
+        watcher.watch(&directory, mode)?;
     }
     Ok((watcher, identities))
 }
 
 #[derive(Debug, PartialEq, Eq)]
-struct Heard {
+struct EventEffect {
     relevant: bool,
     lost: bool,
 }
 
-/// Tells references from the rest that happens in a git directory.
+/// Separates reference changes from other events in a git directory.
 struct Filter {
     paths: WatchPaths,
     roots: Vec<PathBuf>,
 }
 
 impl Filter {
-    fn heard(&self, event: &notify::Event) -> Heard {
+    fn classify(&self, event: &notify::Event) -> EventEffect {
         if event.need_rescan() {
-            // The system dropped notifications, perhaps that of a new folder, which is then not
+            // Events were dropped, possibly the creation of a directory that is therefore not
             // watched.
-            return Heard {
+            return EventEffect {
                 relevant: true,
                 lost: true,
             };
         }
-        // Reading is an event too, and whoever looks reads.
+        // Ignore reads, because checking the tip causes them.
         let reading = matches!(event.kind, EventKind::Access(kind) if kind != AccessKind::Close(AccessMode::Write));
         if reading {
-            return Heard {
+            return EventEffect {
                 relevant: false,
                 lost: false,
             };
@@ -343,7 +344,7 @@ impl Filter {
             EventKind::Remove(_) | EventKind::Modify(notify::event::ModifyKind::Name(_))
         );
         let lost = removed && event.paths.iter().any(|path| self.roots.contains(path));
-        Heard {
+        EventEffect {
             relevant: lost || event.paths.iter().any(|path| self.is_reference(path)),
             lost,
         }
@@ -356,8 +357,8 @@ impl Filter {
         {
             return false;
         }
-        let is = |folder: &Path, name: &str| {
-            path.strip_prefix(folder)
+        let is = |directory: &Path, name: &str| {
+            path.strip_prefix(directory)
                 .is_ok_and(|rest| rest == Path::new(name))
         };
         is(&self.paths.common_dir, "packed-refs")
@@ -384,17 +385,17 @@ mod tests {
         }
     }
 
-    fn heard(kind: EventKind, path: &str) -> (bool, bool) {
-        let heard = filter().heard(&notify::Event::new(kind).add_path(PathBuf::from(path)));
-        (heard.relevant, heard.lost)
+    fn classify(kind: EventKind, path: &str) -> (bool, bool) {
+        let effect = filter().classify(&notify::Event::new(kind).add_path(PathBuf::from(path)));
+        (effect.relevant, effect.lost)
     }
 
     #[test]
-    fn only_references_are_worth_a_look() {
+    fn only_reference_changes_are_relevant() {
         let renamed = EventKind::Modify(ModifyKind::Name(RenameMode::To));
-        assert_eq!(heard(renamed, "/r/.git/refs/heads/main"), (true, false));
-        assert_eq!(heard(renamed, "/r/.git/packed-refs"), (true, false));
-        assert_eq!(heard(renamed, "/r/.git/HEAD"), (true, false));
+        assert_eq!(classify(renamed, "/r/.git/refs/heads/main"), (true, false));
+        assert_eq!(classify(renamed, "/r/.git/packed-refs"), (true, false));
+        assert_eq!(classify(renamed, "/r/.git/HEAD"), (true, false));
         let created = EventKind::Create(CreateKind::File);
         for path in [
             "/r/.git/refs/heads/main.lock",
@@ -402,26 +403,26 @@ mod tests {
             "/r/.git/COMMIT_EDITMSG",
             "/r/.git/packed-refs.lock",
         ] {
-            assert_eq!(heard(created, path), (false, false), "{path}");
+            assert_eq!(classify(created, path), (false, false), "{path}");
         }
     }
 
     #[test]
-    fn reading_a_reference_is_no_reason_to_read_it_again() {
+    fn reading_a_reference_causes_no_wakeup() {
         let opened = EventKind::Access(AccessKind::Open(AccessMode::Any));
-        assert_eq!(heard(opened, "/r/.git/refs/heads/main"), (false, false));
+        assert_eq!(classify(opened, "/r/.git/refs/heads/main"), (false, false));
         let written = EventKind::Access(AccessKind::Close(AccessMode::Write));
-        assert_eq!(heard(written, "/r/.git/refs/heads/main"), (true, false));
+        assert_eq!(classify(written, "/r/.git/refs/heads/main"), (true, false));
     }
 
     #[test]
-    fn a_removed_folder_takes_its_watch_with_it() {
+    fn removing_a_directory_loses_its_watch() {
         assert_eq!(
-            heard(EventKind::Remove(RemoveKind::Folder), "/r/.git/refs/heads"),
+            classify(EventKind::Remove(RemoveKind::Folder), "/r/.git/refs/heads"),
             (true, true)
         );
         assert_eq!(
-            heard(
+            classify(
                 EventKind::Remove(RemoveKind::Folder),
                 "/r/.git/refs/heads/feature"
             ),
@@ -430,33 +431,33 @@ mod tests {
     }
 
     #[test]
-    fn notifications_that_were_dropped_are_made_up_for() {
+    fn dropped_notifications_trigger_a_rescan() {
         let dropped = notify::Event::new(EventKind::Other).set_flag(notify::event::Flag::Rescan);
-        let wanted = Heard {
+        let wanted = EventEffect {
             relevant: true,
             lost: true,
         };
-        assert_eq!(filter().heard(&dropped), wanted);
+        assert_eq!(filter().classify(&dropped), wanted);
     }
 
     #[tokio::test]
-    async fn without_notifications_polling_goes_on() {
-        let folder = tempfile::tempdir().unwrap();
+    async fn polling_continues_without_notifications() {
+        let directory = tempfile::tempdir().unwrap();
         let paths = WatchPaths {
-            git_dir: folder.path().into(),
-            common_dir: folder.path().into(),
+            git_dir: directory.path().into(),
+            common_dir: directory.path().into(),
         };
         std::fs::create_dir_all(branches(&paths)).unwrap();
         let refuse: Arm = |_, _, _| Err(notify::Error::generic("no watches left"));
         let mut watcher = RefWatcher::spawn_with(paths, Duration::from_millis(5), refuse).unwrap();
         for _ in 0..3 {
             assert!(
-                tokio::time::timeout(Duration::from_secs(20), watcher.look_again())
+                tokio::time::timeout(Duration::from_secs(20), watcher.changed())
                     .await
                     .unwrap()
             );
         }
-        assert_eq!(watcher.beats.borrow().mode, WatchMode::Polling);
+        assert_eq!(watcher.wakeups.borrow().mode, WatchMode::Polling);
         watcher.stop();
     }
 }

@@ -1,4 +1,4 @@
-//! A folder of files as they are on disk: what `validate` and `plan` look at.
+//! Reads manifests from a directory on disk, for `kelson validate` and `kelson plan`.
 
 use std::collections::HashMap;
 use std::ffi::OsStr;
@@ -15,28 +15,28 @@ use kelson_model::id::Revision;
 
 use super::entries::{Entries, Entry, drop_harmless_links, paths_below};
 use super::error::SourceError;
-use super::ignore::{BadIgnore, FILE_NAME, IgnoreFile, IgnoreStack};
+use super::ignore::{FILE_NAME, IgnoreFile, IgnoreFileError, IgnoreStack};
 use super::limits::Limits;
 use super::listing::{
-    Artifact, FaultCause, FileMode, Listing, ManifestSource, TreeFault, TreeFile, is_lfs_pointer,
-    shown,
+    Artifact, FileMode, Listing, ManifestSource, TreeError, TreeErrorKind, TreeFile, display_name,
+    is_lfs_pointer,
 };
 use super::object_id::BlobId;
-use super::path::{folders_down_to, joined, normalised};
+use super::path::{directories_down_to, joined, normalised};
 use super::repository::discover;
-use super::selection::{USUAL_FOLDER, is_looked_at, is_skipped_folder, link_fault};
+use super::selection::{DEFAULT_DIRECTORY, is_candidate, is_skipped_directory, link_error};
 
-/// Reads the working tree of a repository, or any folder.
+/// Reads the working tree of a repository, or any directory.
 ///
-/// *Guarantees.* It shows what a commit of everything would show: the same rule of selection, the
-/// same limits, links not followed; what git ignores is left out unless git tracks it.
-/// [`ManifestSource::read`] returns what the latest listing saw, also when the file has changed
+/// *Guarantees.* It lists what a commit of all changes would: the same selection rules and limits
+/// apply, links are not followed, and git-ignored files are excluded unless they are tracked.
+/// [`ManifestSource::read`] returns the content at the latest listing, even if the file has changed
 /// since.
 ///
-/// *Caveats.* The content is that on disk: where git converts line ends, its blob ids differ from
-/// those of the commit.
+/// *Caveats.* The content is that on disk, so blob IDs differ from the commit's if git converts
+/// line endings.
 pub struct WorkTree {
-    top: PathBuf,
+    root: PathBuf,
     repository: Option<Mutex<Repository>>,
     subpath: Option<String>,
     limits: Limits,
@@ -44,12 +44,12 @@ pub struct WorkTree {
 }
 
 impl WorkTree {
-    /// Opens the work tree that holds `path`, or `path` itself where there is no repository.
-    /// `subpath` is the folder of the manifests, from the top.
+    /// Opens the work tree that contains `path`, or `path` itself if there is no repository.
+    /// `subpath` is the manifest directory, from the root.
     ///
     /// # Errors
     /// `BadPath`, `NotOwned`, `Unsupported`; `NotAFile` for a bare repository, which has no work
-    /// tree; `Io` if there is no such folder.
+    /// tree; `Io` if the directory does not exist.
     pub fn open(path: &Path, subpath: Option<&str>) -> Result<Self, SourceError> {
         Self::open_with(path, subpath, Limits::default())
     }
@@ -64,9 +64,9 @@ impl WorkTree {
         limits: Limits,
     ) -> Result<Self, SourceError> {
         let subpath = subpath.map(normalised).transpose()?;
-        let (top, repository) = match discover(path) {
+        let (root, repository) = match discover(path) {
             Ok(repository) => match repository.workdir().map(Path::to_owned) {
-                Some(top) => (top, Some(Mutex::new(repository))),
+                Some(root) => (root, Some(Mutex::new(repository))),
                 None => {
                     let path = path.display().to_string();
                     return Err(SourceError::NotAFile {
@@ -81,7 +81,7 @@ impl WorkTree {
             Err(error) => return Err(error),
         };
         Ok(Self {
-            top,
+            root,
             repository,
             subpath,
             limits,
@@ -89,116 +89,119 @@ impl WorkTree {
         })
     }
 
-    /// Returns the top: what paths are relative to.
-    pub fn top(&self) -> &Path {
-        &self.top
+    /// Returns the root that paths are relative to.
+    pub fn root(&self) -> &Path {
+        &self.root
     }
 
-    /// Returns the folder that holds the manifests, from the top.
-    pub(super) fn folder(&self) -> &str {
+    /// Returns the manifest directory, from the root.
+    pub(super) fn directory(&self) -> &str {
         match &self.subpath {
             Some(path) => path,
-            None if is_folder(&self.top.join(USUAL_FOLDER)) => USUAL_FOLDER,
+            None if is_directory(&self.root.join(DEFAULT_DIRECTORY)) => DEFAULT_DIRECTORY,
             None => "",
         }
     }
 
-    /// Collects the ignore files from the top down to a folder; `None` where one of them cannot be
-    /// used.
+    /// Collects the ignore files from the root down to a directory. Returns `None` if one is
+    /// unusable.
     pub(super) fn stack_down_to(
         &self,
-        folder: &str,
-        faults: &mut Vec<TreeFault>,
+        directory: &str,
+        errors: &mut Vec<TreeError>,
     ) -> Option<IgnoreStack> {
-        folders_down_to(folder).try_fold(IgnoreStack::default(), |stack, folder| {
-            self.stack_of(folder, &stack, faults)
+        directories_down_to(directory).try_fold(IgnoreStack::default(), |stack, directory| {
+            self.stack_of(directory, &stack, errors)
         })
     }
 
     fn stack_of(
         &self,
-        folder: &str,
+        directory: &str,
         above: &IgnoreStack,
-        faults: &mut Vec<TreeFault>,
+        errors: &mut Vec<TreeError>,
     ) -> Option<IgnoreStack> {
-        let path = joined(folder, FILE_NAME);
-        let on_disk = self.top.join(&path);
+        let path = joined(directory, FILE_NAME);
+        let on_disk = self.root.join(&path);
         let parsed = match fs::symlink_metadata(&on_disk) {
             Err(cause) if cause.kind() == std::io::ErrorKind::NotFound => {
                 return Some(above.clone());
             }
-            Err(_) => Err(BadIgnore::whole("it cannot be read")),
-            Ok(found) if !found.is_file() => Err(BadIgnore::whole("it is not a file")),
+            Err(_) => Err(IgnoreFileError::whole_file("it cannot be read")),
+            Ok(found) if !found.is_file() => Err(IgnoreFileError::whole_file("it is not a file")),
             Ok(found) if found.len() > self.limits.ignore_bytes => {
-                Err(BadIgnore::whole("it is larger than 64 KiB"))
+                Err(IgnoreFileError::whole_file("it is larger than 64 KiB"))
             }
             Ok(_) => match read_bounded(&on_disk, self.limits.ignore_bytes) {
                 Ok(bytes) => IgnoreFile::parse(&bytes).map(|file| (blob_id(&bytes), file)),
-                Err(_) => Err(BadIgnore::whole("it cannot be read")),
+                Err(_) => Err(IgnoreFileError::whole_file("it cannot be read")),
             },
         };
         match parsed {
-            Ok((Some(blob), file)) => Some(above.with(folder, blob, Arc::new(file))),
+            Ok((Some(blob), file)) => Some(above.with(directory, blob, Arc::new(file))),
             Ok((None, _)) => Some(above.clone()),
-            Err(wrong) => {
-                faults.push(TreeFault {
+            Err(invalid) => {
+                errors.push(TreeError {
                     path: Arc::from(path),
-                    cause: wrong.cause(),
+                    cause: invalid.cause(),
                 });
                 None
             }
         }
     }
 
-    /// Lists the manifests below a folder, and returns their contents with them.
-    fn list(&self, folder: String) -> Result<(Arc<Listing>, HashMap<BlobId, Bytes>), SourceError> {
-        // Links are not followed, at no level.
-        if !folders_down_to(&folder).all(|it| is_folder(&self.top.join(it))) {
-            let place = format!("`{}`", self.top.display());
-            return Err(SourceError::NoManifestFolder {
-                path: folder,
-                place,
+    /// Lists the manifests below a directory, with their contents.
+    fn list(
+        &self,
+        directory: String,
+    ) -> Result<(Arc<Listing>, HashMap<BlobId, Bytes>), SourceError> {
+        // Links are not followed at any level.
+        if !directories_down_to(&directory).all(|it| is_directory(&self.root.join(it))) {
+            let location = format!("`{}`", self.root.display());
+            return Err(SourceError::NoManifestDirectory {
+                path: directory,
+                location,
             });
         }
         let mut walk = Walk {
             tree: self,
             files: Vec::new(),
-            faults: Vec::new(),
+            errors: Vec::new(),
             contents: HashMap::new(),
             entries: 0,
             total: 0,
         };
-        let above = match folder.rsplit_once('/') {
-            Some((above, _)) => self.stack_down_to(above, &mut walk.faults),
-            None if folder.is_empty() => Some(IgnoreStack::default()),
-            None => self.stack_down_to("", &mut walk.faults),
+        let above = match directory.rsplit_once('/') {
+            Some((above, _)) => self.stack_down_to(above, &mut walk.errors),
+            None if directory.is_empty() => Some(IgnoreStack::default()),
+            None => self.stack_down_to("", &mut walk.errors),
         };
         if let Some(above) = above {
-            walk.folder(&folder, &above, 0);
+            walk.visit_directory(&directory, &above, 0);
         }
-        drop_harmless_links(self, &folder, &self.limits, &mut walk.faults);
+        drop_harmless_links(self, &directory, &self.limits, &mut walk.errors);
         let files = (walk.files.into_iter().collect(), walk.total);
-        let listing = Listing::bounded(&folder, files, walk.faults, &self.limits);
+        let listing = Listing::bounded(&directory, files, walk.errors, &self.limits);
         Ok((Arc::new(listing), walk.contents))
     }
 
-    /// Tells whether git would leave this out of a commit of everything.
-    fn is_left_out(&self, path: &str, is_folder: bool) -> bool {
+    /// Whether a path is git-ignored and untracked.
+    fn is_git_ignored(&self, path: &str, is_directory: bool) -> bool {
         let Some(repository) = &self.repository else {
             return false;
         };
         let repository = repository.lock().unwrap_or_else(PoisonError::into_inner);
-        let asked = if is_folder {
+        let query = if is_directory {
             format!("{path}/")
         } else {
             path.to_owned()
         };
-        if !repository.is_path_ignored(&asked).unwrap_or(false) {
+        if !repository.is_path_ignored(&query).unwrap_or(false) {
             return false;
         }
         let tracked = repository.index().is_ok_and(|index| {
-            if is_folder {
-                index.find_prefix(&asked).is_ok()
+            if is_directory {
+                index.find_prefix(&query).is_ok()
             } else {
                 index.get_path(Path::new(path), 0).is_some()
             }
@@ -210,7 +213,7 @@ impl WorkTree {
 impl std::fmt::Debug for WorkTree {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         out.debug_struct("WorkTree")
-            .field("top", &self.top)
+            .field("top", &self.root)
             .field("subpath", &self.subpath)
             .finish()
     }
@@ -218,13 +221,13 @@ impl std::fmt::Debug for WorkTree {
 
 impl Entries for WorkTree {
     fn entry(&self, path: &str) -> Option<Entry> {
-        let on_disk = self.top.join(path);
+        let on_disk = self.root.join(path);
         let found = fs::symlink_metadata(&on_disk).ok()?;
-        if self.is_left_out(path, found.is_dir()) {
+        if self.is_git_ignored(path, found.is_dir()) {
             None
         } else if found.is_symlink() {
             let target = fs::read_link(on_disk).ok()?;
-            Some(Entry::Link(shown(target.as_os_str().as_bytes())))
+            Some(Entry::Link(display_name(target.as_os_str().as_bytes())))
         } else if found.is_dir() {
             (!on_disk.join(".git").exists()).then_some(Entry::Directory)
         } else {
@@ -233,13 +236,13 @@ impl Entries for WorkTree {
     }
 
     fn children(&self, directory: &str) -> Result<Vec<(String, bool)>, SourceError> {
-        let on_disk = self.top.join(directory);
+        let on_disk = self.root.join(directory);
         let mut children = Vec::new();
         for entry in fs::read_dir(&on_disk).map_err(SourceError::io(&on_disk))? {
             let entry = entry.map_err(SourceError::io(&on_disk))?;
-            let path = joined(directory, &shown(entry.file_name().as_bytes()));
+            let path = joined(directory, &display_name(entry.file_name().as_bytes()));
             let is_directory = entry.file_type().is_ok_and(|kind| kind.is_dir());
-            if entry.file_name() != ".git" && !self.is_left_out(&path, is_directory) {
+            if entry.file_name() != ".git" && !self.is_git_ignored(&path, is_directory) {
                 children.push((path, is_directory && !entry.path().join(".git").exists()));
             }
         }
@@ -253,13 +256,13 @@ impl ManifestSource for WorkTree {
     }
 
     fn files(&self) -> Result<Arc<Listing>, SourceError> {
-        let (listing, contents) = self.list(self.folder().to_owned())?;
+        let (listing, contents) = self.list(self.directory().to_owned())?;
         *self.contents.lock().unwrap_or_else(PoisonError::into_inner) = contents;
         Ok(listing)
     }
 
-    fn files_in(&self, folder: &str) -> Result<Arc<Listing>, SourceError> {
-        let (listing, more) = self.list(normalised(folder)?)?;
+    fn files_in(&self, directory: &str) -> Result<Arc<Listing>, SourceError> {
+        let (listing, more) = self.list(normalised(directory)?)?;
         let mut contents = self.contents.lock().unwrap_or_else(PoisonError::into_inner);
         contents.extend(more);
         Ok(listing)
@@ -267,10 +270,10 @@ impl ManifestSource for WorkTree {
 
     fn paths_below(
         &self,
-        folder: &str,
+        directory: &str,
         mut limit: usize,
     ) -> Result<Option<Vec<String>>, SourceError> {
-        paths_below(self, &normalised(folder)?, &mut limit)
+        paths_below(self, &normalised(directory)?, &mut limit)
     }
 
     fn read(&self, file: &TreeFile) -> Result<Bytes, SourceError> {
@@ -285,9 +288,9 @@ impl ManifestSource for WorkTree {
         let path = normalised(path)?;
         let no_such = || SourceError::NoSuchPath {
             path: path.clone(),
-            place: format!("`{}`", self.top.display()),
+            location: format!("`{}`", self.root.display()),
         };
-        let mut on_disk = self.top.clone();
+        let mut on_disk = self.root.clone();
         let mut found = fs::symlink_metadata(&on_disk).map_err(SourceError::io(&on_disk))?;
         for name in path.split('/').filter(|name| !name.is_empty()) {
             if !found.is_dir() {
@@ -330,37 +333,37 @@ impl ManifestSource for WorkTree {
 struct Walk<'a> {
     tree: &'a WorkTree,
     files: Vec<TreeFile>,
-    faults: Vec<TreeFault>,
+    errors: Vec<TreeError>,
     contents: HashMap<BlobId, Bytes>,
     entries: usize,
     total: u64,
 }
 
 impl Walk<'_> {
-    fn fault(&mut self, path: &str, cause: FaultCause) {
-        self.faults.push(TreeFault {
+    fn report(&mut self, path: &str, cause: TreeErrorKind) {
+        self.errors.push(TreeError {
             path: Arc::from(path),
             cause,
         });
     }
 
     fn unreadable(&mut self, path: &str, cause: &std::io::Error) {
-        self.fault(
+        self.report(
             path,
-            FaultCause::Unreadable {
+            TreeErrorKind::Unreadable {
                 reason: cause.to_string(),
             },
         );
     }
 
-    fn folder(&mut self, folder: &str, above: &IgnoreStack, depth: usize) {
-        let Some(stack) = self.tree.stack_of(folder, above, &mut self.faults) else {
-            // What it would have left out is not known: nothing in here is read.
+    fn visit_directory(&mut self, directory: &str, above: &IgnoreStack, depth: usize) {
+        let Some(stack) = self.tree.stack_of(directory, above, &mut self.errors) else {
+            // The exclusions are unknown, so nothing in this directory is read.
             return;
         };
-        let entries = match fs::read_dir(self.tree.top.join(folder)) {
+        let entries = match fs::read_dir(self.tree.root.join(directory)) {
             Ok(entries) => entries,
-            Err(cause) => return self.unreadable(folder, &cause),
+            Err(cause) => return self.unreadable(directory, &cause),
         };
         for entry in entries {
             if self.is_full() {
@@ -368,23 +371,23 @@ impl Walk<'_> {
             }
             self.entries += 1;
             if self.entries > self.tree.limits.entries {
-                return self.fault(
-                    folder,
-                    FaultCause::TooManyEntries {
+                return self.report(
+                    directory,
+                    TreeErrorKind::TooManyEntries {
                         limit: self.tree.limits.entries,
                     },
                 );
             }
             match entry.and_then(|entry| Ok((entry.file_name(), entry.file_type()?))) {
-                Ok((name, kind)) => self.entry(folder, &name, kind, &stack, depth),
-                // Gone since the folder was opened.
+                Ok((name, kind)) => self.entry(directory, &name, kind, &stack, depth),
+                // It was deleted after the directory was opened.
                 Err(cause) if cause.kind() == std::io::ErrorKind::NotFound => {}
-                Err(cause) => self.unreadable(folder, &cause),
+                Err(cause) => self.unreadable(directory, &cause),
             }
         }
     }
 
-    /// Tells whether a limit on the whole is passed, so that more would only be thrown away.
+    /// Whether an overall limit is exceeded, so that further entries would be discarded.
     fn is_full(&self) -> bool {
         let limits = &self.tree.limits;
         self.entries > limits.entries
@@ -394,54 +397,54 @@ impl Walk<'_> {
 
     fn entry(
         &mut self,
-        folder: &str,
+        directory: &str,
         name: &OsStr,
         kind: fs::FileType,
         stack: &IgnoreStack,
         depth: usize,
     ) {
         let skipped = if kind.is_dir() {
-            is_skipped_folder(name.as_bytes())
+            is_skipped_directory(name.as_bytes())
         } else {
-            !is_looked_at(name.as_bytes(), kind.is_symlink())
+            !is_candidate(name.as_bytes(), kind.is_symlink())
         };
         if skipped {
             return;
         }
         let Some(name) = name.to_str() else {
-            return self.fault(
-                &joined(folder, &shown(name.as_bytes())),
-                FaultCause::NameNotUtf8,
+            return self.report(
+                &joined(directory, &display_name(name.as_bytes())),
+                TreeErrorKind::NameNotUtf8,
             );
         };
-        let path = joined(folder, name);
-        if stack.ignores(&path, kind.is_dir()) || self.tree.is_left_out(&path, kind.is_dir()) {
+        let path = joined(directory, name);
+        if stack.ignores(&path, kind.is_dir()) || self.tree.is_git_ignored(&path, kind.is_dir()) {
             return;
         }
         if kind.is_symlink() {
-            if let Some(cause) = link_fault(&path, stack) {
-                self.fault(&path, cause);
+            if let Some(cause) = link_error(&path, stack) {
+                self.report(&path, cause);
             }
         } else if kind.is_file() {
             self.file(&path);
         } else if !kind.is_dir() {
-            self.fault(&path, FaultCause::NotAFile);
-        } else if self.tree.top.join(&path).join(".git").exists() {
-            self.fault(&path, FaultCause::OtherRepository);
+            self.report(&path, TreeErrorKind::NotAFile);
+        } else if self.tree.root.join(&path).join(".git").exists() {
+            self.report(&path, TreeErrorKind::OtherRepository);
         } else if depth >= self.tree.limits.depth {
-            self.fault(
+            self.report(
                 &path,
-                FaultCause::TooDeep {
+                TreeErrorKind::TooDeep {
                     limit: self.tree.limits.depth,
                 },
             );
         } else {
-            self.folder(&path, stack, depth + 1);
+            self.visit_directory(&path, stack, depth + 1);
         }
     }
 
     fn file(&mut self, path: &str) {
-        let on_disk = self.tree.top.join(path);
+        let on_disk = self.tree.root.join(path);
         let limit = self.tree.limits.manifest_bytes;
         let read = fs::symlink_metadata(&on_disk)
             .and_then(|found| Ok((mode_of(&found), found.len(), read_bounded(&on_disk, limit)?)));
@@ -451,7 +454,7 @@ impl Walk<'_> {
             Ok((mode, size, bytes)) => {
                 let size = size.max(bytes.len() as u64);
                 if size > limit {
-                    return self.fault(path, FaultCause::TooLarge { size, limit });
+                    return self.report(path, TreeErrorKind::TooLarge { size, limit });
                 }
                 if let Some(blob) = blob_id(&bytes) {
                     let size = bytes.len() as u64;
@@ -469,7 +472,7 @@ impl Walk<'_> {
     }
 }
 
-fn is_folder(path: &Path) -> bool {
+fn is_directory(path: &Path) -> bool {
     fs::symlink_metadata(path).is_ok_and(|found| found.is_dir())
 }
 
@@ -490,7 +493,7 @@ fn read_bounded(path: &Path, limit: u64) -> std::io::Result<Bytes> {
     Ok(Bytes::from(bytes))
 }
 
-/// Names a content as git does; git refuses none.
+/// Computes the git blob ID of any content.
 pub(super) fn blob_id(bytes: &[u8]) -> Option<BlobId> {
     Oid::hash_object(ObjectType::Blob, bytes)
         .ok()

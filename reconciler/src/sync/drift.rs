@@ -1,8 +1,8 @@
-//! Drift in the loop: found in the kernel's facts, recorded, and put back.
+//! Detects, records and reverts drift in the sync loop.
 //!
-//! What was accepted stands in the kernel's own objects, so that none of this needs git: it goes on
-//! while a newer revision is refused or held, while the repository is away, and when git has lost
-//! the applied revision. Git is asked for places only.
+//! The kernel's objects contain their accepted state, so none of this needs git. It continues while
+//! a newer revision is refused or held, while the repository is unavailable, and after git has lost
+//! the applied revision. Git only supplies file positions.
 
 use std::collections::BTreeMap;
 
@@ -14,152 +14,155 @@ use kelson_model::reason::KeptReason;
 use kelson_model::request::{DriftReportUpdate, Request};
 use kelson_model::source::{Fault, Kept, SourceRecord};
 use kelson_model::time::WallTime;
-use kelson_reconciler_core::drift::{Scan, Sight, Unlisted, scan};
-use kelson_reconciler_core::manifest::{Kinds, Loaded};
+use kelson_reconciler_core::drift::{ScanInput, ScanResult, Unlisted, scan};
+use kelson_reconciler_core::manifest::{Kinds, LoadedCommit};
 use kelson_reconciler_core::observed::ObservedObject;
-use kelson_reconciler_core::plan::{Plan, is_ours};
+use kelson_reconciler_core::plan::{Plan, is_owned_by};
 
-use super::retry::Trouble;
-use super::revert_backoff::Reverts;
+use super::retry::PassError;
+use super::revert_backoff::RevertBackoff;
 use crate::apply::size_limits;
-use crate::apply::source_status::Verdict;
-use crate::apply::submit::{Flip, Submitter};
+use crate::apply::source_status::StatusUpdate;
+use crate::apply::submit::{RevisionSwitch, Submitter};
 use crate::images::tag_watch::TagWatch;
 use crate::observed::mirror::Mirror;
-use crate::revision::tip::Lookout;
+use crate::revision::tip::TipWatcher;
 
-/// Most objects of which the source says that they are put back later.
-const MOST_WARNED: usize = 20;
+/// Maximum number of objects with a paused revert that the source's status lists.
+const MAX_PAUSE_WARNINGS: usize = 20;
 
-/// What the loop remembers of drift.
+/// The drift state of one sync loop.
 #[derive(Debug, Default)]
-pub(crate) struct Drifting {
-    /// The version of the mirror that was last looked through, without news.
+pub(crate) struct DriftController {
+    /// The mirror version of the last scan that left nothing to record.
     scanned: Option<u64>,
-    /// The version of the mirror of which the kernel refused to put something back.
+    /// The mirror version at which the kernel refused a revert.
     refused: Option<u64>,
-    reverts: Reverts,
-    /// What is not put back in this pass, and until when.
+    reverts: RevertBackoff,
+    /// The objects whose revert is paused, and until when.
     paused: BTreeMap<ObjectKey, WallTime>,
 }
 
-impl Drifting {
-    /// All rows are read anew.
-    pub(crate) fn forget(&mut self) {
+impl DriftController {
+    /// Clears the recorded versions when all rows are reloaded.
+    pub(crate) fn reset(&mut self) {
         (self.scanned, self.refused) = (None, None);
     }
 
-    /// Finds what this pass does not put back, since that was done too often; says when the first
-    /// of it is due.
-    pub(crate) fn pause(
+    /// Finds the objects whose reverts are backing off. Returns when the first is due.
+    pub(crate) fn update_pauses(
         &mut self,
         mirror: &Mirror,
         record: &SourceRecord,
         now: WallTime,
     ) -> Option<WallTime> {
-        self.reverts.forget_quiet(now);
+        self.reverts.expire(now);
         let paused = enforced(record, mirror, now)
             .into_iter()
-            .filter_map(|live| Some((live.key.clone(), self.reverts.pause(&live.key, now)?)));
+            .filter_map(|live| {
+                Some((live.key.clone(), self.reverts.paused_until(&live.key, now)?))
+            });
         self.paused = paused.collect();
         self.paused.values().min().copied()
     }
 
-    /// Whether something is put back only later.
+    /// Whether any revert is paused.
     pub(crate) fn is_pausing(&self) -> bool {
         !self.paused.is_empty()
     }
 
-    /// Takes out of a plan what is put back only later. What a commit changes never waits.
+    /// Removes paused reverts from a plan. Changes from a commit never wait.
     pub(crate) fn without_paused(&self, mut plan: Plan) -> Plan {
         plan.steps
             .retain(|step| !(step.is_drift && self.paused.contains_key(&step.object)));
         plan
     }
 
-    /// Notes what a plan that was carried out has put back.
-    pub(crate) fn note_carried_out(&mut self, plan: &Plan, now: WallTime) {
+    /// Records the reverts of an executed plan.
+    pub(crate) fn record_reverts(&mut self, plan: &Plan, now: WallTime) {
         for step in plan.steps.iter().filter(|step| step.is_drift) {
-            self.reverts.note(&step.object, now);
+            self.reverts.record(&step.object, now);
         }
     }
 
-    /// Adds what the source says of the objects that are put back only later. No plan has it: a
-    /// pause holds also where there is none.
-    pub(crate) fn tell_pauses(&self, mirror: &Mirror, verdict: &mut Verdict) {
-        for (key, due) in self.paused.iter().take(MOST_WARNED) {
-            let live = mirror.by_hand().get(key);
-            verdict
+    /// Adds the paused reverts to the source's status. They are not part of a plan, because a pause
+    /// also applies when there is none.
+    pub(crate) fn report_pauses(&self, mirror: &Mirror, status: &mut StatusUpdate) {
+        for (key, due) in self.paused.iter().take(MAX_PAUSE_WARNINGS) {
+            let live = mirror.manually_changed().get(key);
+            status
                 .errors
                 .extend(live.map(|live| keeps_drifting(live, *due)));
-            verdict.kept.push(Kept {
+            status.kept.push(Kept {
                 object: key.clone(),
                 reason: KeptReason::DriftPaused,
                 message: format!("it keeps being changed, so it is not reverted before {due}"),
             });
         }
-        verdict.kept.truncate(SourceRecord::MAX_KEPT);
+        status.kept.truncate(SourceRecord::MAX_KEPT);
     }
 
-    /// Whether these rows were looked through already.
+    /// Whether these rows have already been scanned.
     pub(crate) fn has_scanned(&self, mirror: &Mirror) -> bool {
         self.scanned == Some(mirror.version())
     }
 
-    /// Records what has drifted and what has healed, if that is news. Returns what is wrong with
-    /// the record itself.
+    /// Records new and healed drift in the kernel. Returns diagnostics for items that could not be
+    /// recorded.
     pub(crate) async fn record(
         &mut self,
         source: &str,
         mirror: &Mirror,
-        (places, kinds): (Option<&Loaded>, &Kinds),
+        (manifests, kinds): (Option<&LoadedCommit>, &Kinds),
         tags: &mut TagWatch,
         submitter: &mut Submitter,
         now: WallTime,
-    ) -> Result<Vec<Fault>, Trouble> {
+    ) -> Result<Vec<Fault>, PassError> {
         let ledger = mirror.ledger();
         let tasks = mirror.tasks_of_interest(now);
-        let Scan { news, unlisted, .. } = scan(Sight {
+        let ScanResult {
+            updates, unlisted, ..
+        } = scan(ScanInput {
             source,
-            places,
+            manifests,
             kinds: Some(kinds),
             observed: mirror.objects(),
-            by_hand: mirror.by_hand(),
+            manually_changed: mirror.manually_changed(),
             tasks: &tasks,
             agents: &[],
             moved_tags: &tags.moved(source, mirror, &ledger),
             ledger: &ledger,
             now,
         });
-        self.scanned = news.is_empty().then(|| mirror.version());
-        let mut wrong = too_many(unlisted);
-        for items in size_limits::pages(news) {
+        self.scanned = updates.is_empty().then(|| mirror.version());
+        let mut errors = overflow_warnings(unlisted);
+        for items in size_limits::pages(updates) {
             let update = Request::RecordDrift(DriftReportUpdate {
                 source: source.to_owned(),
                 items,
                 is_delta: true,
             });
             if let Err(refusal) = submitter.change(update).await? {
-                // These rows will not be taken otherwise; the other pages may be.
+                // A retry with the same rows would be refused again, but other pages may be
+                // accepted.
                 self.scanned = Some(mirror.version());
-                let fault = Fault::of_file(Code::TooMuchDrift, "", refusal.message, refusal.hint);
-                if !wrong.contains(&fault) {
-                    wrong.push(fault);
+                let fault = Fault::for_file(Code::TooMuchDrift, "", refusal.message, refusal.hint);
+                if !errors.contains(&fault) {
+                    errors.push(fault);
                 }
             }
         }
-        Ok(wrong)
+        Ok(errors)
     }
 
-    /// Puts objects that were changed by hand back to what was accepted from git; says whether
-    /// there were any.
+    /// Reverts manually changed objects to their accepted state. Returns whether there were any.
     pub(crate) async fn enforce(
         &mut self,
         mirror: &Mirror,
         record: &SourceRecord,
-        (submitter, lookout): (&mut Submitter, &mut Lookout),
+        (submitter, tip_watcher): (&mut Submitter, &mut TipWatcher),
         now: WallTime,
-    ) -> Result<bool, Trouble> {
+    ) -> Result<bool, PassError> {
         let version = mirror.version();
         let Some(applied) = record
             .applied
@@ -175,37 +178,45 @@ impl Drifting {
             return Ok(false);
         }
         tracing::info!(objects = objects.len(), "reverting manual changes");
-        let flip = Flip {
+        let switch = RevisionSwitch {
             consent: record.consent.clone(),
-            ..back(applied, objects, mirror)
+            ..revert_switch(applied, objects, mirror)
         };
-        if submitter.flip(flip, lookout).await?.is_err() {
+        if submitter
+            .switch_revision(switch, tip_watcher)
+            .await?
+            .is_err()
+        {
             self.refused = Some(version);
             return Ok(false);
         }
         for live in due {
-            self.reverts.note(&live.key, now);
+            self.reverts.record(&live.key, now);
         }
         Ok(true)
     }
 }
 
-fn back<'a>(applied: &'a Revision, objects: Vec<DesiredObject>, mirror: &Mirror) -> Flip<'a> {
-    Flip {
+fn revert_switch<'a>(
+    applied: &'a Revision,
+    objects: Vec<DesiredObject>,
+    mirror: &Mirror,
+) -> RevisionSwitch<'a> {
+    RevisionSwitch {
         revision: applied,
         previous: Some(applied.clone()),
-        hands: mirror.hands(objects.iter().map(|object| &object.key)),
+        manual_changes: mirror.manual_changes_digest(objects.iter().map(|object| &object.key)),
         objects,
         prune: Vec::new(),
         released: Vec::new(),
         consent: None,
         transfers: 0,
         author: None,
-        yields: false,
+        is_cancellable: false,
     }
 }
 
-/// What was changed by hand, and is this source's to put back.
+/// The manually changed objects that this source must revert.
 fn enforced<'a>(
     record: &SourceRecord,
     mirror: &'a Mirror,
@@ -218,11 +229,17 @@ fn enforced<'a>(
     let is_enforced = |live: &&ObservedObject| {
         !live.is_word_unknown
             && live.lifecycle.drift == DriftPolicy::Enforce
-            && is_ours(live, &record.name)
+            && is_owned_by(live, &record.name)
             && record.suspension(Some(&live.key), now).is_none()
-            && tenancy.objection(&live.key, live.accepted_spec()).is_none()
+            && tenancy
+                .object_denial(&live.key, live.accepted_spec())
+                .is_none()
     };
-    mirror.by_hand().values().filter(is_enforced).collect()
+    mirror
+        .manually_changed()
+        .values()
+        .filter(is_enforced)
+        .collect()
 }
 
 fn keeps_drifting(live: &ObservedObject, due: WallTime) -> Fault {
@@ -232,19 +249,19 @@ fn keeps_drifting(live: &ObservedObject, due: WallTime) -> Fault {
     let message = format!("{key} keeps being changed, last by {by}; it is next reverted at {due}");
     let hint = "assign the field to its writer with `lifecycle.ignore` and an `owner`, or keep the \
          change temporarily with `kelson suspend`; `kelson drift revert` reverts it now";
-    Fault::of_file(Code::KeepsDrifting, "", message, hint)
+    Fault::for_file(Code::RepeatedDrift, "", message, hint)
 }
 
-/// What is not listed, by the limit that it is beyond.
-fn too_many(unlisted: Unlisted) -> Vec<Fault> {
-    let by_number = format!("has at most {} items", DriftItem::KEPT_OPEN);
-    let by_size = format!("holds at most {} bytes", DriftItem::KEPT_OPEN_BYTES);
-    let limits = [(unlisted.by_number, by_number), (unlisted.by_size, by_size)];
+/// Diagnostics for the items that exceed each limit of the ledger.
+fn overflow_warnings(unlisted: Unlisted) -> Vec<Fault> {
+    let by_number = format!("has at most {} items", DriftItem::MAX_OPEN);
+    let by_size = format!("holds at most {} bytes", DriftItem::MAX_OPEN_BYTES);
+    let limits = [(unlisted.by_count, by_number), (unlisted.by_size, by_size)];
     let beyond = limits.into_iter().filter(|(count, _)| *count > 0);
     let fault = |(count, limit): (usize, String)| {
         let message = format!("{count} more drift items are not listed; the list {limit}");
         let hint = "`kelson status` shows every object that is out of sync";
-        Fault::of_file(Code::TooMuchDrift, "", message, hint)
+        Fault::for_file(Code::TooMuchDrift, "", message, hint)
     };
     beyond.map(fault).collect()
 }

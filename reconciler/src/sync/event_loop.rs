@@ -1,4 +1,4 @@
-//! The sync loop: from a commit to what the kernel has accepted, for ever.
+//! The event loop that decides when a source's sync pass runs.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,89 +7,90 @@ use kelson_model::time::WallTime;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::fetcher::News;
+use super::fetcher::FetchStatus;
 use super::pass::Reconciler;
-use super::retry::Trouble;
-use super::uncommitted::Notes;
+use super::retry::PassError;
+use super::uncommitted::UncommittedScanner;
 use crate::client::KernelPort;
-use crate::config::{Config, Hooks};
-use crate::observed::watch::Mirroring;
+use crate::config::{ReconcilerConfig, ReconcilerHooks};
+use crate::observed::watch::MirrorSubscription;
 use crate::revision::target_revision::Upstream;
-use crate::revision::tip::Beats;
-use crate::source::{BeatCause, RefWatcher, SourceError};
+use crate::revision::tip::ChangeSignal;
+use crate::source::{RefWatcher, SourceError, WakeupCause};
 
-/// What the kernel has done is known so soon after it was done, or the watch is begun again.
-const CATCH_UP: Duration = Duration::from_secs(5);
-/// How long one pass may take before somebody should look.
-const PASS: Duration = Duration::from_secs(120);
+/// The watch is restarted if it does not show this loop's own write within this time.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a pass may take before the watchdog reports it.
+const PASS_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Keeps the kernel at what the branch says, until `shutdown`.
+/// Syncs the kernel with a branch until `shutdown`.
 ///
-/// *Flow*: it wakes when a reference or a row of the kernel has moved, and then holds the tip of
-/// the branch against what the kernel has, at the cost of what has changed in either. What differs
-/// is staged and accepted; what is wrong, held or drifted is reported. A pass that has applied
-/// something is followed by one that plans again, and says what came of it. While all is as git
-/// says, time alone has it look at the reference; and, where the repository has a work tree, at
-/// what is not committed there, for at most a fiftieth of the time.
+/// *Flow*: the loop wakes when a reference or a kernel row changes, and incrementally compares the
+/// branch's tip with the kernel's objects. Differences are staged and accepted; errors, holds and
+/// drift are reported. A pass that applied something is followed by one that plans again and
+/// reports the result. While in sync, timers only poll the reference and, if there is a work tree,
+/// check it for uncommitted manifests for at most 2% of the time.
 ///
-/// *Guarantees*: level-based, so that a lost wake-up costs time and nothing else; a pass that finds
-/// nothing to do writes nothing. The newest revision wins, also while an older one is being staged.
-/// Nothing is decided by rows that are older than this loop's own last write.
+/// *Guarantees*: it is level-triggered, so a lost wakeup only causes a delay, and a pass with
+/// nothing to do writes nothing. The newest revision wins, even while an older one is being staged.
+/// No decision uses rows older than this loop's own last write.
 ///
-/// *Assumes*: it is the only one for its source.
+/// *Assumes*: it is the only loop for its source.
 ///
-/// *Caveats*: while the kernel is away, the loop waits for it; while the repository is away, the
-/// last accepted revision is enforced.
+/// *Caveats*: while the kernel is unavailable, the loop waits for it. While the repository is
+/// unavailable, the last accepted revision is enforced.
 ///
 /// # Errors
-/// Only at the start: when the source cannot be opened, or its references cannot be watched.
+/// Only at startup, if the source cannot be opened or its references cannot be watched.
 pub async fn run_reconciler(
-    config: Config,
+    config: ReconcilerConfig,
     port: Arc<dyn KernelPort>,
-    hooks: Hooks,
+    hooks: ReconcilerHooks,
     shutdown: impl Future<Output = ()> + Send,
 ) -> Result<(), SourceError> {
-    let rows = Mirroring::begin(Arc::clone(&port));
+    let rows = MirrorSubscription::start(Arc::clone(&port));
     run_loop(config, None, (port, rows), hooks, shutdown).await
 }
 
-/// The same for a repository that may be the mirror of one elsewhere.
+/// Runs the loop for a local repository or the mirror of a remote one.
 pub(crate) async fn run_loop(
-    config: Config,
+    config: ReconcilerConfig,
     upstream: Option<Upstream>,
-    (port, mut rows): (Arc<dyn KernelPort>, Mirroring),
-    hooks: Hooks,
+    (port, mut rows): (Arc<dyn KernelPort>, MirrorSubscription),
+    hooks: ReconcilerHooks,
     shutdown: impl Future<Output = ()> + Send,
 ) -> Result<(), SourceError> {
-    let mut news = upstream.as_ref().map(|upstream| upstream.news.clone());
+    let mut fetch_status = upstream
+        .as_ref()
+        .map(|upstream| upstream.fetch_status.clone());
     let opening = config.clone();
     let git = match tokio::task::spawn_blocking(move || opening.open()).await {
         Ok(git) => Arc::new(git?),
-        // The runtime is going down.
+        // The runtime is shutting down.
         Err(_) => return Ok(()),
     };
-    let (mut refs, beats) = match &news {
-        Some(news) => (None, Beats::Fetches(news.clone())),
+    let (mut refs, signal) = match &fetch_status {
+        Some(fetch_status) => (None, ChangeSignal::Fetches(fetch_status.clone())),
         None => {
             let refs = RefWatcher::spawn(git.watch_paths(), config.poll)?;
-            let beats = Beats::Refs(refs.subscribe());
-            (Some(refs), beats)
+            let signal = ChangeSignal::Refs(refs.subscribe());
+            (Some(refs), signal)
         }
     };
     let mut reconciler =
-        Reconciler::new(&config, (Arc::clone(&git), upstream), port, &hooks, beats);
+        Reconciler::new(&config, (Arc::clone(&git), upstream), port, &hooks, signal);
     let downloads = reconciler.downloads();
     let mut timer = tokio::time::interval(config.interval);
-    let mut notes = Notes::default();
+    let mut uncommitted = UncommittedScanner::default();
     let mut is_due = true;
     let mut not_before: Option<Instant> = None;
     let mut catch_up: Option<Instant> = None;
-    // While references cannot be watched, the timer looks at them.
+    // While references cannot be watched, the timer polls them.
     let mut watch_again: Option<Instant> = None;
     tokio::pin!(shutdown);
     loop {
-        (hooks.on_beat)("waits for a change", config.interval * 2);
-        // The timer comes before one that is far off.
+        (hooks.on_heartbeat)("waits for a change", config.interval * 2);
+        // A wake time beyond the next timer tick needs no timer of its own.
         let left = reconciler
             .wake()
             .map(|wake| Duration::from_millis(wake.0.saturating_sub(now().0)));
@@ -99,10 +100,10 @@ pub(crate) async fn run_loop(
         tokio::select! {
             () = &mut shutdown => return Ok(()),
             mirror = rows.next() => match mirror {
-                Some(mirror) => is_due |= reconciler.take_in(mirror),
+                Some(mirror) => is_due |= reconciler.update_mirror(mirror),
                 None => return Ok(()),
             },
-            cause = beat(refs.as_mut()), if watch_again.is_none() => {
+            cause = next_wakeup(refs.as_mut()), if watch_again.is_none() => {
                 if cause.is_none() {
                     tracing::error!("the watch on git references stopped; restarting it");
                     match RefWatcher::spawn(git.watch_paths(), config.poll) {
@@ -113,13 +114,13 @@ pub(crate) async fn run_loop(
                         }
                     }
                 }
-                // Of one repository it is said once, and not while a commit is on its way.
-                if config.overlay.is_none() && cause != Some(BeatCause::Change) {
-                    notes.look(&git);
+                // Only one loop per repository reports this, and not while a commit is being made.
+                if config.overlay.is_none() && cause != Some(WakeupCause::Change) {
+                    uncommitted.start(&git);
                 }
                 is_due = true;
             }
-            note = notes.looked() => if let Some(note) = note {
+            note = uncommitted.finished() => if let Some(note) = note {
                 tracing::info!(%note);
                 (hooks.on_note)(note);
             },
@@ -127,28 +128,28 @@ pub(crate) async fn run_loop(
                 reconciler.tick();
                 is_due = true;
             }
-            () = changed(news.as_mut()) => {
-                reconciler.try_again();
+            () = changed(fetch_status.as_mut()) => {
+                reconciler.on_fetch_update();
                 is_due = true;
             }
-            () = at(wake.filter(|_| !is_due)) => {
-                reconciler.stir();
+            () = sleep_until(wake.filter(|_| !is_due)) => {
+                reconciler.mark_dirty();
                 is_due = true;
             }
             () = downloads.notified() => {
-                reconciler.stir();
+                reconciler.mark_dirty();
                 is_due = true;
             }
-            () = at(watch_again) => watch_again = None,
-            () = at(not_before) => not_before = None,
-            () = at(catch_up) => {
+            () = sleep_until(watch_again) => watch_again = None,
+            () = sleep_until(not_before) => not_before = None,
+            () = sleep_until(catch_up) => {
                 tracing::info!("the watch is stale; restarting it");
-                rows.begin_again(reconciler.forget_rows());
+                rows.restart(reconciler.reset_rows());
                 catch_up = None;
             }
         }
         if reconciler.is_behind() {
-            catch_up.get_or_insert_with(|| Instant::now() + CATCH_UP);
+            catch_up.get_or_insert_with(|| Instant::now() + CATCH_UP_TIMEOUT);
         } else {
             catch_up = None;
         }
@@ -156,64 +157,64 @@ pub(crate) async fn run_loop(
             continue;
         }
         is_due = false;
-        (hooks.on_beat)("applies a revision", PASS);
-        let passed = tokio::select! {
+        (hooks.on_heartbeat)("applies a revision", PASS_TIMEOUT);
+        let result = tokio::select! {
             () = &mut shutdown => return Ok(()),
-            passed = reconciler.pass(now()) => passed,
+            result = reconciler.pass(now()) => result,
         };
-        if let Err(trouble) = passed {
+        if let Err(failure) = result {
             is_due = true;
-            reconciler.stir();
-            not_before = trouble.wait().map(|wait| Instant::now() + wait);
-            match trouble {
-                Trouble::Preempted => tracing::debug!("a newer revision is available"),
-                Trouble::Unreadable(error) => {
+            reconciler.mark_dirty();
+            not_before = failure.retry_delay().map(|wait| Instant::now() + wait);
+            match failure {
+                PassError::Superseded => tracing::debug!("a newer revision is available"),
+                PassError::Unreadable(error) => {
                     tracing::warn!(%error, "cannot upload a file; retrying")
                 }
                 // A few conflicts in a row are ordinary races.
-                Trouble::Moved(refusal, times) if times >= 5 => {
+                PassError::Conflict(refusal, times) if times >= 5 => {
                     tracing::warn!(%refusal, times, "the kernel keeps rejecting the plan; retrying");
                 }
-                Trouble::Moved(refusal, times) => {
+                PassError::Conflict(refusal, times) => {
                     tracing::debug!(%refusal, times, "the kernel's state has changed");
                 }
-                Trouble::Port(error) => tracing::warn!(%error, "waiting for the kernel"),
-                Trouble::Stopped => return Ok(()),
+                PassError::Port(error) => tracing::warn!(%error, "waiting for the kernel"),
+                PassError::Stopped => return Ok(()),
             }
         }
         if reconciler.is_behind() {
-            catch_up = Some(Instant::now() + CATCH_UP);
+            catch_up = Some(Instant::now() + CATCH_UP_TIMEOUT);
             is_due = true;
         }
     }
 }
 
-/// Waits for the next beat, and says why it came; `None`: the watcher has stopped.
-async fn beat(refs: Option<&mut RefWatcher>) -> Option<BeatCause> {
+/// Waits for the next wakeup and returns its cause, or `None` if the watcher has stopped.
+async fn next_wakeup(refs: Option<&mut RefWatcher>) -> Option<WakeupCause> {
     let Some(refs) = refs else {
         return std::future::pending().await;
     };
-    let is_alive = refs.look_again().await;
+    let is_alive = refs.changed().await;
     is_alive.then(|| refs.subscribe().borrow().cause)
 }
 
-async fn changed(news: Option<&mut watch::Receiver<News>>) {
-    if let Some(news) = news
-        && news.changed().await.is_ok()
+async fn changed(fetch_status: Option<&mut watch::Receiver<FetchStatus>>) {
+    if let Some(fetch_status) = fetch_status
+        && fetch_status.changed().await.is_ok()
     {
         return;
     }
     std::future::pending().await
 }
 
-async fn at(time: Option<Instant>) {
+async fn sleep_until(time: Option<Instant>) {
     match time {
         Some(time) => tokio::time::sleep_until(time).await,
         None => std::future::pending().await,
     }
 }
 
-/// The wall clock, for people.
+/// The current wall-clock time.
 pub(crate) fn now() -> WallTime {
     let since = std::time::SystemTime::now()
         .duration_since(std::time::UNIX_EPOCH)

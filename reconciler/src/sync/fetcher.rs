@@ -1,4 +1,4 @@
-//! Fetching: keeps the mirror of one repository current, for all loops that read it.
+//! Keeps the mirror of one repository up to date, for all loops that read it.
 
 use std::sync::Arc;
 
@@ -6,53 +6,57 @@ use kelson_model::declared::Git;
 use kelson_model::id::Revision;
 use tokio::sync::{Notify, watch};
 
-use crate::remote::{Fetched, Home, Reach, Remote, RemoteError, pause};
+use crate::remote::{
+    AccessIdentity, Fetched, Remote, RemoteDirectories, RemoteError, next_fetch_delay,
+};
 
-/// Is given the commit that a fetch has found, or why it has found none.
+/// Receives the result of a fetch: the commit or an error message.
 pub type FetchEnd = Box<dyn FnOnce(Result<Revision, String>) + Send>;
 
-/// Is given the name of a source whose fetch begins.
+/// Receives the name of a source when its fetch starts.
 pub(crate) type OnFetch = Arc<dyn Fn(&str) -> FetchEnd + Send + Sync>;
 
-/// What is known of a repository elsewhere.
+/// The fetch state of a remote repository.
 #[derive(Clone, Default)]
-pub(crate) struct News {
-    /// Its mirror; absent while that cannot be made.
+pub(crate) struct FetchStatus {
+    /// Its mirror, once that has been opened.
     pub(crate) remote: Option<Arc<Remote>>,
-    /// What came of the last fetch; absent before the first has ended.
+    /// The result of the last fetch, once one has finished.
     pub(crate) fetched: Option<Result<Fetched, RemoteError>>,
 }
 
-/// Fetches for ever: at the interval, and at once when the bell rings. However often it rings
-/// during a fetch, one more follows. Where there is an objection, that is all that comes of each,
-/// and the mirror is not opened.
+/// Fetches at the source's interval, and immediately when triggered. Triggers during a fetch are
+/// coalesced into one more. If access is denied, each attempt reports that without opening the
+/// mirror.
 pub(crate) async fn run_fetches(
-    home: Home,
+    directories: RemoteDirectories,
     source: String,
-    (git, reach): (Git, Result<Reach, RemoteError>),
-    bell: Arc<Notify>,
-    news: watch::Sender<News>,
+    (git, identity): (Git, Result<AccessIdentity, RemoteError>),
+    trigger: Arc<Notify>,
+    status: watch::Sender<FetchStatus>,
     on_fetch: OnFetch,
 ) {
     let mut failures = 0_u32;
     let mut known: Option<Arc<Remote>> = None;
     loop {
         let on_end = on_fetch(&source);
-        let opened = match (reach.clone(), known.take()) {
-            (Err(objection), _) => Err(objection),
+        let opened = match (identity.clone(), known.take()) {
+            (Err(denial), _) => Err(denial),
             (Ok(_), Some(remote)) => Ok(remote),
-            (Ok(reach), None) => {
-                let opened = Remote::open(&home, &source, &git).await;
-                opened.map(|remote| Arc::new(remote.reaching(reach)))
+            (Ok(identity), None) => {
+                let opened = Remote::open(&directories, &source, &git).await;
+                opened.map(|remote| Arc::new(remote.with_identity(identity)))
             }
         };
         let fetched = match opened {
             Ok(remote) => {
-                news.send_if_modified(|news| news.remote.replace(Arc::clone(&remote)).is_none());
+                status.send_if_modified(|status| {
+                    status.remote.replace(Arc::clone(&remote)).is_none()
+                });
                 let fetched = remote.fetch().await;
-                // A mirror that was deleted or damaged is made anew.
-                let is_sound = !matches!(fetched, Err(RemoteError::Local(_)));
-                known = (is_sound && remote.path().exists()).then_some(remote);
+                // Recreate a deleted or damaged mirror.
+                let is_intact = !matches!(fetched, Err(RemoteError::Local(_)));
+                known = (is_intact && remote.path().exists()).then_some(remote);
                 fetched
             }
             Err(error) => Err(error),
@@ -69,10 +73,12 @@ pub(crate) async fn run_fetches(
             }
         };
         let fetched = Some(fetched);
-        news.send_if_modified(|news| std::mem::replace(&mut news.fetched, fetched) != news.fetched);
+        status.send_if_modified(|status| {
+            std::mem::replace(&mut status.fetched, fetched) != status.fetched
+        });
         tokio::select! {
-            () = bell.notified() => {}
-            () = tokio::time::sleep(pause(git.interval, failures)) => {}
+            () = trigger.notified() => {}
+            () = tokio::time::sleep(next_fetch_delay(git.interval, failures)) => {}
         }
     }
 }

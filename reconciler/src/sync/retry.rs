@@ -1,4 +1,4 @@
-//! Why a pass does not end, and when it is tried again.
+//! The errors that abort a sync pass, and their retry delays.
 
 use std::time::Duration;
 
@@ -7,46 +7,46 @@ use kelson_model::request::Refusal;
 use crate::client::PortError;
 use crate::source::SourceError;
 
-/// Why a pass did not end.
+/// Why a pass was aborted.
 #[derive(Debug)]
-pub(crate) enum Trouble {
+pub(crate) enum PassError {
     /// There is a newer revision.
-    Preempted,
-    /// The kernel is not where the plan was made from, for this many times in a row.
-    Moved(Refusal, u32),
-    /// The kernel cannot be asked.
+    Superseded,
+    /// The kernel's state has changed since planning. Includes the number of consecutive conflicts.
+    Conflict(Refusal, u32),
+    /// The kernel did not answer.
     Port(PortError),
     /// A file that was loaded cannot be read for its upload.
     Unreadable(Box<SourceError>),
-    /// The runtime is going down.
+    /// The runtime is shutting down.
     Stopped,
 }
 
-impl Trouble {
+impl PassError {
     /// How long to wait before the next pass.
-    pub(crate) fn wait(&self) -> Option<Duration> {
+    pub(crate) fn retry_delay(&self) -> Option<Duration> {
         match self {
-            Self::Preempted | Self::Stopped => None,
-            Self::Moved(_, times) => Some(Duration::from_millis(25 << (*times).min(8))),
+            Self::Superseded | Self::Stopped => None,
+            Self::Conflict(_, times) => Some(Duration::from_millis(25 << (*times).min(8))),
             Self::Port(_) | Self::Unreadable(_) => Some(Duration::from_secs(1)),
         }
     }
 }
 
-impl From<PortError> for Trouble {
+impl From<PortError> for PassError {
     fn from(error: PortError) -> Self {
         Self::Port(error)
     }
 }
 
-/// Does what blocks elsewhere.
+/// Runs work on a blocking thread.
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
-) -> Result<T, Trouble> {
+) -> Result<T, PassError> {
     tokio::task::spawn_blocking(work).await.map_err(|error| {
         if error.is_panic() {
             tracing::error!(%error, "the sync loop stops");
         }
-        Trouble::Stopped
+        PassError::Stopped
     })
 }

@@ -7,8 +7,8 @@ use kelson_model::id::Revision;
 use kelson_reconciler_core::manifest::{Kinds, SkippedPath};
 use kelson_reconciler_core::plan::{Plan, Reservation};
 
-use super::retry::{Trouble, blocking};
-use crate::load::desired::{Desired, Loader};
+use super::retry::{PassError, blocking};
+use crate::load::desired::{DesiredState, Loader};
 use crate::load::validator::SchemaOnly;
 use crate::observed::mirror::Mirror;
 use crate::reservations::{Deletions, Inventory, Selection};
@@ -45,11 +45,11 @@ impl SiblingManifests {
         &mut self,
         plan: &Plan,
         source: &str,
-        desired: &Desired,
+        desired: &DesiredState,
         mirror: &Mirror,
-    ) -> Result<Vec<Reservation>, Trouble> {
+    ) -> Result<Vec<Reservation>, PassError> {
         let cache = self.cache.take();
-        let deletions = Deletions::of(plan, source, desired, mirror);
+        let deletions = Deletions::from_plan(plan, source, desired, mirror);
         let Some((deletions, revision)) = deletions.zip(desired.revision.clone()) else {
             return Ok(Vec::new());
         };
@@ -57,7 +57,7 @@ impl SiblingManifests {
         let (git, reads_tip) = (Arc::clone(&self.git), self.reads_tip);
         let mut reader = CachingReader {
             git: Arc::clone(&git),
-            folder: mirror.folder(source),
+            directory: mirror.manifest_directory(source),
             kinds: Arc::clone(mirror.kinds()),
             loader: None,
             previous: cache.map(|(_, cache)| cache).unwrap_or_default(),
@@ -91,10 +91,10 @@ impl SiblingManifests {
 
 struct CachingReader {
     git: Arc<GitSource>,
-    /// The folder that `git` reads.
-    folder: Option<String>,
+    /// The directory that `git` reads.
+    directory: Option<String>,
     kinds: Arc<Kinds>,
-    /// Shared by the overlays of that folder, so that each file is parsed once.
+    /// Shared by the overlays of that directory, so that each file is parsed once.
     loader: Option<Loader>,
     previous: Cache,
     used: Cache,
@@ -117,10 +117,13 @@ impl CachingReader {
         let (found, is_transient) = match known {
             Some(known) => (known, false),
             None => match self.load(revision, selection, limits) {
-                Ok(desired) => (Arc::new(Inventory::of(&desired)), desired.is_unsure),
+                Ok(desired) => (
+                    Arc::new(Inventory::from_desired(&desired)),
+                    desired.has_transient_error,
+                ),
                 Err(error) => {
                     tracing::info!(%error, ?selection, "cannot read another source's manifests");
-                    (Arc::default(), error.may_pass())
+                    (Arc::default(), error.is_transient())
                 }
             },
         };
@@ -146,13 +149,13 @@ impl CachingReader {
         revision: &Revision,
         selection: &Selection,
         limits: Limits,
-    ) -> Result<Desired, SourceError> {
+    ) -> Result<DesiredState, SourceError> {
         let mut separate = None;
-        let (git, loader) = if selection.folder == self.folder {
+        let (git, loader) = if selection.directory == self.directory {
             (Arc::clone(&self.git), &mut self.loader)
         } else {
-            let (branch, folder) = (Some(self.git.branch()), selection.folder.as_deref());
-            let git = GitSource::open_with(self.git.path(), branch, folder, limits)?;
+            let (branch, directory) = (Some(self.git.branch()), selection.directory.as_deref());
+            let git = GitSource::open_with(self.git.path(), branch, directory, limits)?;
             (Arc::new(git), &mut separate)
         };
         let loader = loader.get_or_insert_with(|| Loader::new(Arc::new(SchemaOnly)));

@@ -1,4 +1,4 @@
-//! Declared sources: one sync loop for each, and one fetcher for each repository.
+//! Supervises one sync loop per declared source and one fetcher per repository.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -13,70 +13,72 @@ use kelson_model::reason::HoldReason;
 use kelson_model::request::{Answer, RecordFate, Request, SourceReport};
 use kelson_model::source::{Held, SourceRecord};
 use kelson_model::spec::Spec;
-use kelson_reconciler_core::manifest::objection_to_fetching;
+use kelson_reconciler_core::manifest::fetch_denial;
 use serde_json::json;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
 
 use super::event_loop::{now, run_loop};
-use super::fetcher::{News, OnFetch, run_fetches};
-use crate::apply::source_status::Verdict;
+use super::fetcher::{FetchStatus, OnFetch, run_fetches};
+use crate::apply::source_status::StatusUpdate;
 use crate::client::{KernelPort, RowKind};
-use crate::config::{Config, Hooks};
+use crate::config::{ReconcilerConfig, ReconcilerHooks};
 use crate::observed::mirror::Mirror;
-use crate::observed::watch::Mirroring;
-use crate::remote::{Home, Reach, Remote, RemoteError, sweep};
+use crate::observed::watch::MirrorSubscription;
+use crate::remote::{
+    AccessIdentity, Remote, RemoteDirectories, RemoteError, remove_unused_mirrors,
+};
 use crate::revision::hold::{self, held};
 use crate::revision::target_revision::Upstream;
 use crate::source::Limits;
 
-/// How often it is looked whether all loops go on, and how long after its end one begins again.
-const AGAIN: Duration = Duration::from_secs(5);
+/// How often stopped loops are detected, and the delay before a restart.
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
-/// What the kernel has of a declared source.
+/// The kernel's declaration of a source.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Declaration {
-    /// What its object says.
+    /// Its specification.
     pub spec: SourceSpec,
-    /// The source that has that object.
+    /// The source that owns the declaration.
     pub owner: String,
-    /// The entry that last asked for a fetch.
-    pub asked: Index,
+    /// The log index of the last fetch request.
+    pub fetch_requested: Index,
 }
 
 /// All declared sources, by name.
 pub type Declarations = BTreeMap<String, Declaration>;
 
-/// What a member has for the declared sources.
+/// The member's resources for running declared sources.
 #[derive(Clone)]
-pub struct Means {
-    /// Where mirrors and credentials lie.
-    pub home: Home,
-    /// The repository that it was started with.
-    pub local: Option<Config>,
-    /// Makes a way to the kernel; each loop has its own.
+pub struct SupervisorContext {
+    /// The directories of mirrors and credentials.
+    pub directories: RemoteDirectories,
+    /// The repository that the member was started with.
+    pub local: Option<ReconcilerConfig>,
+    /// Creates a kernel client. Each loop has its own.
     pub port: Arc<dyn Fn() -> Arc<dyn KernelPort> + Send + Sync>,
-    /// Makes the hooks of the loop of a source.
-    pub hooks: Arc<dyn Fn(&str) -> Hooks + Send + Sync>,
-    /// Hears of each fetch that begins, and gives what is to hear of its end.
+    /// Creates the hooks for a source's loop.
+    pub hooks: Arc<dyn Fn(&str) -> ReconcilerHooks + Send + Sync>,
+    /// Called when a fetch starts. Returns the callback for its result.
     pub on_fetch: OnFetch,
 }
 
 /// The repository that a source reads.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Repository {
-    /// That of the Source with this name.
-    Of(String, Box<Git>, Verify),
+pub(crate) enum SourceRepository {
+    /// The remote repository of the named Source.
+    Remote(String, Box<Git>, Verify),
     /// The one that members are started with.
     Local,
-    /// None, and why.
+    /// There is none, for this reason.
     Unknown(String),
 }
 
-/// A task that ends with its owner.
-struct Owned(JoinHandle<()>);
+/// A task that is aborted when its owner is dropped.
+struct AbortOnDrop(JoinHandle<()>);
 
-impl Drop for Owned {
+impl Drop for AbortOnDrop {
     fn drop(&mut self) {
         self.0.abort();
     }
@@ -84,125 +86,141 @@ impl Drop for Owned {
 
 struct Fetcher {
     git: Git,
-    reach: Result<Reach, RemoteError>,
-    bell: Arc<Notify>,
-    news: watch::Receiver<News>,
-    task: Owned,
+    identity: Result<AccessIdentity, RemoteError>,
+    trigger: Arc<Notify>,
+    status: watch::Receiver<FetchStatus>,
+    task: AbortOnDrop,
 }
 
-struct Follower {
-    reads: (Repository, Option<String>),
-    asked: Index,
-    task: Owned,
+struct SyncLoop {
+    inputs: (SourceRepository, Option<String>),
+    fetch_requested: Index,
+    task: AbortOnDrop,
 }
 
-/// Follows the declared sources for as long as they are told.
+/// Runs the declared sources until the `declarations` channel closes.
 ///
-/// *Flow*: a loop begins with its declaration, begins anew when that names another repository or
-/// overlay, and ends with it. *Guarantees*: no source waits for another's repository; none is
-/// fetched, or read, beyond the rights that its declarer has now; a loop that cannot begin says
-/// why, and is tried again; none promotes what has soaked before this began. All loops share one
-/// copy of the kernel's rows, and of its kinds.
-pub async fn run_sources(means: Means, mut declarations: watch::Receiver<Declarations>) {
-    end_soaks(&*(means.port)(), &(means.hooks)("startup")).await;
+/// *Flow*: a loop starts with its declaration, restarts when that changes its repository or
+/// overlay, and stops when it is removed.
+///
+/// *Guarantees*: no source waits for another's repository. None is fetched or read beyond its
+/// declarer's current permissions. A loop that cannot start reports why and is retried. No soak
+/// time from before this call counts towards a promotion. All loops share one copy of the kernel's
+/// rows and kinds.
+pub async fn run_sources(
+    context: SupervisorContext,
+    mut declarations: watch::Receiver<Declarations>,
+) {
+    end_soaks(&*(context.port)(), &(context.hooks)("startup")).await;
     let mut fetchers: BTreeMap<String, Fetcher> = BTreeMap::new();
-    let mut followers: BTreeMap<String, Follower> = BTreeMap::new();
+    let mut sync_loops: BTreeMap<String, SyncLoop> = BTreeMap::new();
     let mut swept = None;
-    let mut rows: Option<Mirroring> = None;
+    let mut rows: Option<MirrorSubscription> = None;
     loop {
         let all = declarations.borrow_and_update().clone();
-        rows.take_if(|rows| all.is_empty() || rows.has_ended());
+        rows.take_if(|rows| all.is_empty() || rows.is_closed());
         let git_of = |name: &str| all.get(name)?.spec.git.as_ref();
-        let reaches = reaches(&all);
+        let identities = access_identities(&all);
         let fetching = fetchers.iter().map(|(name, it)| (name, "fetch", &it.task));
-        let syncing = followers.iter().map(|(name, it)| (name, "sync", &it.task));
+        let syncing = sync_loops.iter().map(|(name, it)| (name, "sync", &it.task));
         for (source, kind, _) in fetching.chain(syncing).filter(|it| it.2.0.is_finished()) {
             tracing::error!(source, "the {kind} loop stopped; restarting it");
         }
         fetchers.retain(|name, it| {
             git_of(name) == Some(&it.git)
-                && reaches.get(name) == Some(&it.reach)
+                && identities.get(name) == Some(&it.identity)
                 && !it.task.0.is_finished()
         });
-        followers.retain(|name, follower| {
-            let is_fed = match &follower.reads.0 {
-                Repository::Of(source, ..) => fetchers.contains_key(source),
-                Repository::Local | Repository::Unknown(_) => true,
+        sync_loops.retain(|name, sync_loop| {
+            let has_fetcher = match &sync_loop.inputs.0 {
+                SourceRepository::Remote(source, ..) => fetchers.contains_key(source),
+                SourceRepository::Local | SourceRepository::Unknown(_) => true,
             };
-            is_fed
-                && !follower.task.0.is_finished()
-                && reads(name, &all).as_ref() == Some(&follower.reads)
+            has_fetcher
+                && !sync_loop.task.0.is_finished()
+                && inputs_of(name, &all).as_ref() == Some(&sync_loop.inputs)
         });
         let kept = all
             .keys()
             .filter_map(|name| Some((name.clone(), git_of(name)?.clone())));
         let kept: Vec<(String, Git)> = kept.collect();
         if swept.as_ref() != Some(&kept) {
-            let (home, keep) = (means.home.clone(), kept.clone());
-            if let Err(error) = tokio::task::spawn_blocking(move || sweep(&home, &keep)).await {
+            let (directories, keep) = (context.directories.clone(), kept.clone());
+            if let Err(error) =
+                tokio::task::spawn_blocking(move || remove_unused_mirrors(&directories, &keep))
+                    .await
+            {
                 tracing::warn!(%error, "cannot remove unused mirrors");
             }
             swept = Some(kept.clone());
         }
         for (name, git) in kept {
-            let Some(reach) = reaches.get(&name) else {
+            let Some(identity) = identities.get(&name) else {
                 continue;
             };
-            let begin = |name: &String| fetcher(&means, name, git, reach.clone());
+            let begin = |name: &String| spawn_fetcher(&context, name, git, identity.clone());
             fetchers.entry(name).or_insert_with_key(begin);
         }
         for (name, declaration) in &all {
-            let Some(reads) = reads(name, &all) else {
+            let Some(inputs) = inputs_of(name, &all) else {
                 continue;
             };
-            let fetcher = match &reads.0 {
-                Repository::Of(source, ..) => fetchers.get(source),
-                Repository::Local | Repository::Unknown(_) => None,
+            let fetcher = match &inputs.0 {
+                SourceRepository::Remote(source, ..) => fetchers.get(source),
+                SourceRepository::Local | SourceRepository::Unknown(_) => None,
             };
-            let follower = followers.entry(name.clone()).or_insert_with(|| {
-                let news = fetcher.map(|fetcher| fetcher.news.clone());
-                let rows = rows.get_or_insert_with(|| Mirroring::begin((means.port)()));
-                let following = follow(
-                    means.clone(),
+            let sync_loop = sync_loops.entry(name.clone()).or_insert_with(|| {
+                let status = fetcher.map(|fetcher| fetcher.status.clone());
+                let rows = rows.get_or_insert_with(|| MirrorSubscription::start((context.port)()));
+                let running = run_source(
+                    context.clone(),
                     name.clone(),
-                    reads.clone(),
-                    news,
+                    inputs.clone(),
+                    status,
                     rows.clone(),
                 );
-                let task = Owned(tokio::spawn(following));
-                Follower {
-                    reads,
-                    asked: declaration.asked,
+                let task = AbortOnDrop(tokio::spawn(running));
+                SyncLoop {
+                    inputs,
+                    fetch_requested: declaration.fetch_requested,
                     task,
                 }
             });
-            let is_asked =
-                std::mem::replace(&mut follower.asked, declaration.asked) != follower.asked;
-            if let Some(fetcher) = fetcher.filter(|_| is_asked) {
-                fetcher.bell.notify_one();
+            let is_requested =
+                std::mem::replace(&mut sync_loop.fetch_requested, declaration.fetch_requested)
+                    != sync_loop.fetch_requested;
+            if let Some(fetcher) = fetcher.filter(|_| is_requested) {
+                fetcher.trigger.notify_one();
             }
         }
-        if let Ok(Err(_)) = tokio::time::timeout(AGAIN, declarations.changed()).await {
+        if let Ok(Err(_)) = tokio::time::timeout(RETRY_INTERVAL, declarations.changed()).await {
             return;
         }
     }
 }
 
-/// Ends the soak of every environment; its loop begins the next. Nobody knows for how long nobody
-/// has looked, and agents have yet to tell what has died meanwhile.
-pub(crate) async fn end_soaks(port: &dyn KernelPort, hooks: &Hooks) {
-    // A single beat: if this takes longer, the watchdog reports it in the cluster's status.
-    (hooks.on_beat)(
+/// Resets the soak of every environment; its loop then starts a new one. Health has gone unobserved
+/// for an unknown time, and agents have yet to report the tasks that died meanwhile.
+pub(crate) async fn end_soaks(port: &dyn KernelPort, hooks: &ReconcilerHooks) {
+    // A single heartbeat: if this takes longer, the watchdog reports it in the cluster's status.
+    (hooks.on_heartbeat)(
         "resets soak timers, and no declared source syncs until then",
-        AGAIN * 6,
+        RETRY_INTERVAL * 6,
     );
     let mirror = source_rows(port).await;
     let mut ends: Vec<RecordFate> = mirror.sources().filter_map(end_of_soak).collect();
-    ends.retain(|it| declared::key_of(&it.source).is_some_and(|key| key.kind == ENVIRONMENT));
-    for fate in ends {
-        let request = Request::RecordFate(fate.clone());
-        while !submit(port, &fate.source, "reset the soak timer", request.clone()).await {
-            tokio::time::sleep(AGAIN).await;
+    ends.retain(|it| declared::source_key(&it.source).is_some_and(|key| key.kind == ENVIRONMENT));
+    for update in ends {
+        let request = Request::RecordFate(update.clone());
+        while !submit(
+            port,
+            &update.source,
+            "reset the soak timer",
+            request.clone(),
+        )
+        .await
+        {
+            tokio::time::sleep(RETRY_INTERVAL).await;
         }
     }
 }
@@ -218,10 +236,10 @@ pub async fn read_rows(port: &dyn KernelPort, kinds: &[RowKind]) -> Mirror {
     let mut rows = port.watch(kinds);
     while !mirror.is_current() {
         if let Some(batch) = rows.next().await {
-            mirror.take_in(batch, now());
+            mirror.apply_batch(batch, now());
         } else {
             tracing::warn!(?kinds, "the watch ended; retrying");
-            tokio::time::sleep(AGAIN).await;
+            tokio::time::sleep(RETRY_INTERVAL).await;
             rows = port.watch(kinds);
         }
     }
@@ -248,24 +266,24 @@ pub async fn report_blocked(port: &dyn KernelPort, source: &str, message: String
 }
 
 async fn report_hold(port: &dyn KernelPort, source: &str, record: SourceRecord, held: Held) {
-    // Without a loop nobody sees how its objects do, so that nothing may soak.
-    if let Some(fate) = end_of_soak(&record) {
+    // Without a loop its objects' health is unobserved, so nothing may soak.
+    if let Some(update) = end_of_soak(&record) {
         submit(
             port,
             source,
             "reset the soak timer",
-            Request::RecordFate(fate),
+            Request::RecordFate(update),
         )
         .await;
     }
     if record.sync != object::Sync::Unknown || record.held.as_ref() != Some(&held) {
         tracing::warn!(source, reason = held.message, "the source is blocked");
-        let report = Request::ReportSource(failure(source, record, held));
+        let report = Request::ReportSource(blocked_report(source, record, held));
         submit(port, source, "report that the source is blocked", report).await;
     }
 }
 
-/// What ends the soak of a source, where it has one.
+/// The update that ends a source's soak, if one is running.
 fn end_of_soak(record: &SourceRecord) -> Option<RecordFate> {
     let (applied, _) = record.healthy()?;
     Some(RecordFate {
@@ -276,93 +294,109 @@ fn end_of_soak(record: &SourceRecord) -> Option<RecordFate> {
     })
 }
 
-/// How repositories are fetched, or why not, by their Source. That its manifest has passed is not
-/// enough: the kernel keeps fields that a later one ignores, and rights are taken away.
-pub(crate) fn reaches(all: &Declarations) -> BTreeMap<String, Result<Reach, RemoteError>> {
-    let rights = all.iter().filter_map(|(name, it)| {
+/// The identity with which each Source is fetched, or why it is denied. Manifest validation is not
+/// enough: the kernel retains fields that a later manifest ignores, and permissions can be revoked.
+pub(crate) fn access_identities(
+    all: &Declarations,
+) -> BTreeMap<String, Result<AccessIdentity, RemoteError>> {
+    let permissions = all.iter().filter_map(|(name, it)| {
         let given = Spec::from(json!({"may": it.spec.may}));
-        Some((declared::key_of(name)?, (given, it.owner.as_str())))
+        Some((declared::source_key(name)?, (given, it.owner.as_str())))
     });
-    let rights: BTreeMap<ObjectKey, (Spec, &str)> = rights.collect();
-    let find = |key: &ObjectKey| rights.get(key).map(|(given, owner)| (given, Some(*owner)));
-    let reach = |name: &str, git: &Git, owner: &str| {
-        // What bounded its address has gone with the source that said it.
-        if let Some(why) = Tenancy::of(name, find).and_then(|own| own.orphaned()) {
+    let permissions: BTreeMap<ObjectKey, (Spec, &str)> = permissions.collect();
+    let find = |key: &ObjectKey| {
+        permissions
+            .get(key)
+            .map(|(given, owner)| (given, Some(*owner)))
+    };
+    let identity = |name: &str, git: &Git, owner: &str| {
+        // The restrictions on its URL disappeared with the source that set them.
+        if let Some(why) = Tenancy::resolve(name, find).and_then(|own| own.orphan_denial()) {
             return Err(RemoteError::Orphaned(why));
         }
-        let declarer = Tenancy::of(owner, find);
-        match objection_to_fetching(git, declarer.as_ref()) {
-            Some((message, hint)) => Err(RemoteError::Declared {
+        let declarer = Tenancy::resolve(owner, find);
+        match fetch_denial(git, declarer.as_ref()) {
+            Some((message, hint)) => Err(RemoteError::InvalidDeclaration {
                 field: "url",
                 message,
                 hint: hint.to_owned(),
             }),
             None if declarer.as_ref().is_some_and(Tenancy::has_every_namespace) => {
-                Ok(Reach::AsMember)
+                Ok(AccessIdentity::AsMember)
             }
-            None => Ok(Reach::AsTenant),
+            None => Ok(AccessIdentity::AsTenant),
         }
     };
-    let reaches = all.iter().filter_map(|(name, it)| {
+    let identities = all.iter().filter_map(|(name, it)| {
         let git = it.spec.git.as_ref()?;
-        Some((name.clone(), reach(name, git, &it.owner)))
+        Some((name.clone(), identity(name, git, &it.owner)))
     });
-    reaches.collect()
+    identities.collect()
 }
 
-fn fetcher(means: &Means, name: &str, git: Git, reach: Result<Reach, RemoteError>) -> Fetcher {
-    let on_fetch = Arc::clone(&means.on_fetch);
-    let bell = Arc::new(Notify::new());
-    let (sender, news) = watch::channel(News::default());
+fn spawn_fetcher(
+    context: &SupervisorContext,
+    name: &str,
+    git: Git,
+    identity: Result<AccessIdentity, RemoteError>,
+) -> Fetcher {
+    let on_fetch = Arc::clone(&context.on_fetch);
+    let trigger = Arc::new(Notify::new());
+    let (sender, status) = watch::channel(FetchStatus::default());
     let fetches = run_fetches(
-        means.home.clone(),
+        context.directories.clone(),
         name.to_owned(),
-        (git.clone(), reach.clone()),
-        Arc::clone(&bell),
+        (git.clone(), identity.clone()),
+        Arc::clone(&trigger),
         sender,
         on_fetch,
     );
-    let task = Owned(tokio::spawn(fetches));
+    let task = AbortOnDrop(tokio::spawn(fetches));
     Fetcher {
         git,
-        reach,
-        bell,
-        news,
+        identity,
+        trigger,
+        status,
         task,
     }
 }
 
 /// The repository and the overlay that a source reads.
-pub(crate) fn reads(name: &str, all: &Declarations) -> Option<(Repository, Option<String>)> {
+pub(crate) fn inputs_of(
+    name: &str,
+    all: &Declarations,
+) -> Option<(SourceRepository, Option<String>)> {
     let overlay = all.get(name)?.spec.overlay.clone();
     let find = |name: &str| all.get(name).map(|it| (it.spec.clone(), it.owner.clone()));
     let (at, spec) = declared::repository_of(name, find);
     let repository = match spec.and_then(|spec| Some((spec.git?, spec.verify))) {
-        Some((git, verify)) => Repository::Of(at, Box::new(git), verify),
-        None if declared::key_of(&at).is_none() && at != declared::BY_HAND => Repository::Local,
-        None => Repository::Unknown(format!(
+        Some((git, verify)) => SourceRepository::Remote(at, Box::new(git), verify),
+        None if declared::source_key(&at).is_none() && at != declared::MANUAL_OWNER => {
+            SourceRepository::Local
+        }
+        None => SourceRepository::Unknown(format!(
             "it reads the repository of {at}, which does not exist"
         )),
     };
     Some((repository, overlay))
 }
 
-/// Runs the loop of one source; where that cannot begin, says why.
-async fn follow(
-    means: Means,
+/// Runs the loop of one source, and reports the reason while it cannot start.
+async fn run_source(
+    context: SupervisorContext,
     source: String,
-    (repository, overlay): (Repository, Option<String>),
-    news: Option<watch::Receiver<News>>,
-    mut rows: Mirroring,
+    (repository, overlay): (SourceRepository, Option<String>),
+    status: Option<watch::Receiver<FetchStatus>>,
+    mut rows: MirrorSubscription,
 ) {
-    let (port, hooks) = ((means.port)(), (means.hooks)(&source));
+    let (port, hooks) = ((context.port)(), (context.hooks)(&source));
     let missing = |message: String| held(HoldReason::RepositoryMissing, message);
     loop {
-        (hooks.on_beat)("waits for its repository", AGAIN * 60);
-        let held = match open(&means, &repository, news.clone()).await {
+        (hooks.on_heartbeat)("waits for its repository", RETRY_INTERVAL * 60);
+        let held = match open(&context, &repository, status.clone()).await {
             Ok((config, upstream)) => {
                 let (source, overlay) = (source.clone(), overlay.clone());
-                let config = Config {
+                let config = ReconcilerConfig {
                     source,
                     overlay,
                     ..config
@@ -376,71 +410,71 @@ async fn follow(
             }
             Err(held) => held,
         };
-        let Some(mirror) = rows.whole().await else {
+        let Some(mirror) = rows.wait_current().await else {
             return;
         };
         let record = mirror.source(&source).cloned().unwrap_or_default();
         drop(mirror);
         report_hold(&*port, &source, record, held).await;
-        tokio::time::sleep(AGAIN).await;
+        tokio::time::sleep(RETRY_INTERVAL).await;
     }
 }
 
-/// What is said of a source whose loop cannot begin: why, and what was known of it.
-pub(crate) fn failure(source: &str, record: SourceRecord, held: Held) -> SourceReport {
-    let verdict = Verdict::held(record.observed.clone(), object::Sync::Unknown, held);
-    let verdict = verdict.still_wanting(&record, false);
+/// The report for a source whose loop cannot start: the hold and its last known status.
+pub(crate) fn blocked_report(source: &str, record: SourceRecord, held: Held) -> SourceReport {
+    let update = StatusUpdate::held(record.observed.clone(), object::Sync::Unknown, held);
+    let update = update.retaining_claims(&record, false);
     SourceReport {
         source: source.to_owned(),
         branch: record.branch,
-        observed: verdict.observed,
-        sync: verdict.sync,
-        holds: verdict.holds,
-        errors: verdict.errors,
-        kept: verdict.kept,
-        waiting_more: verdict.waiting_more,
+        observed: update.observed,
+        sync: update.sync,
+        holds: update.holds,
+        errors: update.errors,
+        kept: update.kept,
+        waiting_more: update.waiting_more,
         observed_by: record.observed_by,
         applied_by: record.applied_by,
         ..SourceReport::default()
     }
 }
 
-/// Where the loop of a source reads, once it can.
+/// Waits for a source's repository and returns the configuration of its loop.
 async fn open(
-    means: &Means,
-    repository: &Repository,
-    news: Option<watch::Receiver<News>>,
-) -> Result<(Config, Option<Upstream>), Held> {
+    context: &SupervisorContext,
+    repository: &SourceRepository,
+    status: Option<watch::Receiver<FetchStatus>>,
+) -> Result<(ReconcilerConfig, Option<Upstream>), Held> {
     let missing = |message: &str| held(HoldReason::RepositoryMissing, message.to_owned());
-    let (git, verify, mut news) = match (repository, news) {
-        (Repository::Of(_, git, verify), Some(news)) => (git, verify.clone(), news),
-        (Repository::Unknown(why), _) => return Err(missing(why)),
-        (Repository::Local | Repository::Of(..), _) => {
+    let (git, verify, mut status) = match (repository, status) {
+        (SourceRepository::Remote(_, git, verify), Some(status)) => (git, verify.clone(), status),
+        (SourceRepository::Unknown(why), _) => return Err(missing(why)),
+        (SourceRepository::Local | SourceRepository::Remote(..), _) => {
             let why = "the leader was started without --repo";
-            return Ok((means.local.clone().ok_or_else(|| missing(why))?, None));
+            return Ok((context.local.clone().ok_or_else(|| missing(why))?, None));
         }
     };
-    let first = news
+    let first = status
         .wait_for(|it| it.remote.is_some() || it.fetched.is_some())
         .await;
     let first = first.map(|it| it.clone()).unwrap_or_default();
     let mirror: PathBuf = match (first.remote, first.fetched) {
         (Some(remote), _) => remote.path().to_owned(),
-        (None, Some(Err(error))) => return Err(hold::unfetched(&error)),
+        (None, Some(Err(error))) => return Err(hold::fetch_failed(&error)),
         (None, Some(Ok(_)) | None) => return Err(missing("its mirror is being created")),
     };
-    let mut config = Config::dev(mirror);
-    config.branch = Some(Remote::FOLLOWED.to_owned());
+    let mut config = ReconcilerConfig::dev(mirror);
+    config.branch = Some(Remote::TRACKING_BRANCH.to_owned());
     config.subpath.clone_from(&git.path);
-    config.limits = Limits::elsewhere(git);
-    if let Some(local) = &means.local {
+    config.limits = Limits::for_remote(git);
+    if let Some(local) = &context.local {
         config.prune_window = local.prune_window;
     }
     let is_branch = git.tag.is_none() && git.commit.is_none() && git.semver.is_none();
     Ok((
         config,
         Some(Upstream {
-            news,
+            fetch_status: status,
             verify,
             is_branch,
         }),

@@ -1,5 +1,4 @@
-//! Manifests that somebody has edited and not committed: mentioned once, since nothing happens
-//! before the commit.
+//! Reports each uncommitted manifest once, because nothing is applied until it is committed.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -9,42 +8,42 @@ use tokio::task::JoinHandle;
 
 use crate::source::{GitSource, SourceError, Uncommitted};
 
-/// At most this many paths are named.
-const NAMED: usize = 3;
+/// Maximum number of paths in a message.
+const MAX_LISTED: usize = 3;
 
-/// Looks at the work tree now and then, at no more than a fiftieth of the time.
+/// Scans the work tree periodically, for at most 2% of the time.
 #[derive(Debug, Default)]
-pub(crate) struct Notes {
-    mentioned: BTreeSet<String>,
+pub(crate) struct UncommittedScanner {
+    reported: BTreeSet<String>,
     not_before: Option<Instant>,
-    looking: Option<JoinHandle<Looked>>,
+    scan: Option<JoinHandle<ScanOutcome>>,
 }
 
-type Looked = (Duration, Result<Vec<Uncommitted>, SourceError>);
+type ScanOutcome = (Duration, Result<Vec<Uncommitted>, SourceError>);
 
-impl Notes {
-    /// Begins to look, unless that is under way or was just done.
-    pub(crate) fn look(&mut self, source: &Arc<GitSource>) {
+impl UncommittedScanner {
+    /// Starts a scan, unless one is running or has just finished.
+    pub(crate) fn start(&mut self, source: &Arc<GitSource>) {
         let is_early = self.not_before.is_some_and(|then| Instant::now() < then);
-        if is_early || self.looking.is_some() || source.work_dir().is_none() {
+        if is_early || self.scan.is_some() || source.work_dir().is_none() {
             return;
         }
         let source = Arc::clone(source);
-        self.looking = Some(tokio::task::spawn_blocking(move || {
+        self.scan = Some(tokio::task::spawn_blocking(move || {
             let start = Instant::now();
             let found = source.uncommitted();
             (start.elapsed(), found)
         }));
     }
 
-    /// Waits for the look that is under way; for ever where none is.
-    pub(crate) async fn looked(&mut self) -> Option<String> {
-        let Some(looking) = &mut self.looking else {
+    /// Waits for the running scan. Never completes if there is none.
+    pub(crate) async fn finished(&mut self) -> Option<String> {
+        let Some(scan) = &mut self.scan else {
             return std::future::pending().await;
         };
-        let looked = looking.await;
-        self.looking = None;
-        let (took, found) = looked.ok()?;
+        let outcome = scan.await;
+        self.scan = None;
+        let (took, found) = outcome.ok()?;
         self.not_before = Some(Instant::now() + took * 50);
         match found {
             Ok(found) => self.note(found.into_iter().map(|it| it.path)),
@@ -57,9 +56,13 @@ impl Notes {
 
     fn note(&mut self, paths: impl IntoIterator<Item = String>) -> Option<String> {
         let now: BTreeSet<String> = paths.into_iter().collect();
-        let new: Vec<&String> = now.difference(&self.mentioned).collect();
+        let new: Vec<&String> = now.difference(&self.reported).collect();
         let note = (!new.is_empty()).then(|| {
-            let named: Vec<&str> = new.iter().take(NAMED).map(|path| path.as_str()).collect();
+            let named: Vec<&str> = new
+                .iter()
+                .take(MAX_LISTED)
+                .map(|path| path.as_str())
+                .collect();
             let more = match new.len().saturating_sub(named.len()) {
                 0 => String::new(),
                 more => format!(" and {more} more"),
@@ -70,7 +73,7 @@ impl Notes {
                 named.join(", ")
             )
         });
-        self.mentioned = now;
+        self.reported = now;
         note
     }
 }
@@ -81,8 +84,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_is_mentioned_once_until_it_was_committed() {
-        let mut notes = Notes::default();
+    fn a_file_is_reported_once_until_it_is_committed() {
+        let mut notes = UncommittedScanner::default();
         let mut note = |paths: &[&str]| notes.note(paths.iter().map(|path| (*path).to_owned()));
         assert!(note(&["a.yaml"]).unwrap().starts_with("a.yaml is changed"));
         assert_eq!(note(&["a.yaml"]), None);
@@ -96,8 +99,8 @@ mod tests {
     }
 
     #[test]
-    fn many_files_are_not_all_named() {
-        let mut notes = Notes::default();
+    fn a_long_file_list_is_truncated() {
+        let mut notes = UncommittedScanner::default();
         let note = notes.note((0..9).map(|n| format!("{n}.yaml"))).unwrap();
         assert!(note.contains("2.yaml and 6 more are changed"), "{note}");
     }

@@ -4,45 +4,48 @@ use std::sync::Arc;
 
 use kelson_model::object::{Health, Sync};
 
-use super::clocked::Clocked;
-use super::kernel::Mishap;
-use crate::config::Hooks;
+use super::fake_kernel::InjectedFailure;
+use super::stepped_loop::SteppedLoop;
+use crate::config::ReconcilerHooks;
 use crate::sync::supervisor::{end_soaks, report_blocked};
 
 #[tokio::test]
 async fn a_blocked_source_is_reported_once_and_recovers() {
-    let mut it = Clocked::new().await;
+    let mut it = SteppedLoop::new().await;
     let kernel = it.stand.kernel.clone();
-    let before = kernel.look(|state| state.count("report"));
-    kernel.mishap("report", Mishap::Lost);
+    let before = kernel.inspect(|state| state.count("report"));
+    kernel.inject_failure("report", InjectedFailure::Lost);
     for _ in 0..3 {
         report_blocked(&kernel, "dev", "not mounted".to_owned()).await;
     }
-    kernel.look(|state| {
+    kernel.inspect(|state| {
         assert_eq!(state.source.sync, Sync::Unknown);
         assert_eq!(state.held(), Some("RepositoryMissing"));
         assert_eq!(state.count("report"), before + 1);
     });
-    it.begin_anew();
+    it.restart();
     it.after(0).await;
-    assert_eq!(kernel.look(|state| state.source.sync), Sync::Synced);
+    assert_eq!(kernel.inspect(|state| state.source.sync), Sync::Synced);
 }
 
 #[tokio::test]
 async fn retrying_a_soak_reset_does_not_feed_the_watchdog() {
-    let it = Clocked::of_environment().await;
+    let it = SteppedLoop::for_environment().await;
     let (kernel, notes) = (&it.stand.kernel, it.stand.kernel.clone());
-    let hooks = Hooks {
-        on_beat: Arc::new(move |doing, _| notes.note(doing.to_owned())),
-        ..Hooks::default()
+    let hooks = ReconcilerHooks {
+        on_heartbeat: Arc::new(move |doing, _| notes.note(doing.to_owned())),
+        ..ReconcilerHooks::default()
     };
-    assert_eq!(kernel.look(|state| state.source.health()), Health::Healthy);
+    assert_eq!(
+        kernel.inspect(|state| state.source.health()),
+        Health::Healthy
+    );
     for _ in 0..10 {
-        kernel.mishap("fate", Mishap::Lost);
+        kernel.inject_failure("fate", InjectedFailure::Lost);
     }
     tokio::time::pause();
     end_soaks(kernel, &hooks).await;
-    kernel.look(|state| {
+    kernel.inspect(|state| {
         assert_eq!(state.notes.len(), 1);
         assert_eq!(state.source.health(), Health::Progressing);
     });

@@ -1,13 +1,13 @@
-//! A kernel that comes and goes.
+//! Tests of lost requests and lost answers between the loop and the kernel.
 
 use tokio::time::timeout;
 
-use super::kernel::Mishap;
-use super::stand::{DEADLINE, Stand, service};
+use super::fake_kernel::InjectedFailure;
+use super::harness::{DEADLINE, Harness, service};
 
 #[tokio::test]
-async fn a_kernel_that_is_lost_in_the_middle_of_staging_is_staged_to_again() {
-    let stand = Stand::with(&["web"]).await;
+async fn staging_is_repeated_after_a_lost_connection() {
+    let harness = Harness::with(&["web"]).await;
     // Several parts: a hundred objects of some kilobytes each.
     let padding = format!("command: web, env: {{A: \"{}\"}}", "x".repeat(6_000));
     let files: Vec<(String, String)> = (0..100)
@@ -17,12 +17,14 @@ async fn a_kernel_that_is_lost_in_the_middle_of_staging_is_staged_to_again() {
             (format!("{name}.yaml"), content)
         })
         .collect();
-    stand.kernel.mishap("stage", Mishap::AnswerLost);
-    let kernel = stand.kernel.clone();
-    stand.kernel.on("stage", move || kernel.break_watches());
-    let commit = stand.commit(&files);
-    stand.settled(&commit).await;
-    stand.kernel.look(|state| {
+    harness
+        .kernel
+        .inject_failure("stage", InjectedFailure::AnswerLost);
+    let kernel = harness.kernel.clone();
+    harness.kernel.on("stage", move || kernel.break_watches());
+    let commit = harness.commit(&files);
+    harness.settled(&commit).await;
+    harness.kernel.inspect(|state| {
         assert_eq!(state.objects.len(), 101);
         assert!(state.count("stage") > 4, "{:?}", state.requests);
     });
@@ -30,40 +32,46 @@ async fn a_kernel_that_is_lost_in_the_middle_of_staging_is_staged_to_again() {
 
 #[tokio::test]
 async fn an_accept_whose_answer_is_lost_is_not_accepted_twice() {
-    let stand = Stand::with(&["web"]).await;
-    let accepts = stand.kernel.look(|state| state.count("accept"));
-    stand.kernel.mishap("accept", Mishap::AnswerLost);
-    let commit = stand.commit(&[("web.yaml", service("web", 2))]);
-    stand.settled(&commit).await;
-    stand.kernel.look(|state| {
+    let harness = Harness::with(&["web"]).await;
+    let accepts = harness.kernel.inspect(|state| state.count("accept"));
+    harness
+        .kernel
+        .inject_failure("accept", InjectedFailure::AnswerLost);
+    let commit = harness.commit(&[("web.yaml", service("web", 2))]);
+    harness.settled(&commit).await;
+    harness.kernel.inspect(|state| {
         assert_eq!(state.count("accept"), accepts + 1);
         assert!(state.ledger.is_empty(), "it was taken for drift");
     });
 }
 
 #[tokio::test]
-async fn a_report_that_is_lost_is_made_again() {
-    let stand = Stand::with(&["web"]).await;
-    stand.kernel.mishap("report", Mishap::Lost);
-    let commit = stand.commit(&[("web.yaml", service("web", 2))]);
-    stand.settled(&commit).await;
+async fn a_lost_report_is_resent() {
+    let harness = Harness::with(&["web"]).await;
+    harness
+        .kernel
+        .inject_failure("report", InjectedFailure::Lost);
+    let commit = harness.commit(&[("web.yaml", service("web", 2))]);
+    harness.settled(&commit).await;
 }
 
 #[tokio::test]
 async fn a_loop_that_ends_between_staging_and_accepting_leaves_the_pruning_to_the_next() {
-    let mut stand = Stand::with(&["web", "api", "old"]).await;
+    let mut harness = Harness::with(&["web", "api", "old"]).await;
     let (told, staged) = tokio::sync::oneshot::channel();
-    stand.kernel.on("accept", move || told.send(()).unwrap());
-    stand.kernel.mishap("accept", Mishap::Lost);
-    let commit = stand.remove(&["old.yaml"]);
-    timeout(DEADLINE, staged).await.unwrap().unwrap();
-    stand.stop().await;
-    stand
+    harness.kernel.on("accept", move || told.send(()).unwrap());
+    harness
         .kernel
-        .look(|state| assert_eq!(state.names(), ["api", "old", "web"]));
-    stand.start();
-    stand.settled(&commit).await;
-    stand.kernel.look(|state| {
+        .inject_failure("accept", InjectedFailure::Lost);
+    let commit = harness.remove(&["old.yaml"]);
+    timeout(DEADLINE, staged).await.unwrap().unwrap();
+    harness.stop().await;
+    harness
+        .kernel
+        .inspect(|state| assert_eq!(state.names(), ["api", "old", "web"]));
+    harness.start();
+    harness.settled(&commit).await;
+    harness.kernel.inspect(|state| {
         assert_eq!(state.names(), ["api", "web"]);
         assert!(state.objects.values().all(|it| it.generation == 1));
     });

@@ -1,31 +1,31 @@
-//! Drift over any history of commits, hands and crashes of the loop.
+//! A property test of drift over random sequences of commits, manual changes and loop crashes.
 
 use kelson_model::drift::DriftState;
 use kelson_model::time::WallTime;
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
-use super::clocked::Clocked;
-use super::kernel::Mishap;
-use super::stand::manifest;
-use crate::sync::retry::Trouble;
+use super::fake_kernel::InjectedFailure;
+use super::harness::manifest;
+use super::stepped_loop::SteppedLoop;
+use crate::sync::retry::PassError;
 
-/// The Services, with what their manifests say of drift.
+/// The Services, with their drift policies.
 const SERVICES: [(&str, &str); 2] = [("web", ""), ("api", ", lifecycle: {drift: report}")];
 
 #[derive(Debug, Clone)]
 enum Event {
     Commit(usize),
     Hand(usize),
-    /// So many passes are made, and one more, in which the loop may die at a request. It is dropped
-    /// either way; if it has made no such request, a later one dies there.
-    Crash(usize, &'static str, Mishap),
+    /// Runs this many passes, then one in which the loop may crash at a request. The loop is
+    /// dropped either way. If it made no such request, a later loop crashes there.
+    Crash(usize, &'static str, InjectedFailure),
     Rest,
 }
 
 fn event() -> impl Strategy<Value = Event> {
     let request = prop::sample::select(vec!["drift", "stage", "accept", "report"]);
-    let mishap = prop::sample::select(vec![Mishap::Lost, Mishap::AnswerLost]);
+    let mishap = prop::sample::select(vec![InjectedFailure::Lost, InjectedFailure::AnswerLost]);
     let crash = (0..3_usize, request, mishap);
     prop_oneof![
         2 => (0..2_usize).prop_map(Event::Commit),
@@ -35,26 +35,26 @@ fn event() -> impl Strategy<Value = Event> {
     ]
 }
 
-/// No number of instances comes twice, so that each tells where it is from.
+/// Instance counts are unique, so each identifies the change that set it.
 struct History {
-    it: Clocked,
+    it: SteppedLoop,
     committed: [u32; 2],
-    /// What a hand has set, as long as the kernel has it.
+    /// The manual values that the kernel still has.
     standing: [Option<u32>; 2],
-    /// All that hands have set.
+    /// All values that were ever set manually.
     set: Vec<(&'static str, Value)>,
 }
 
 impl History {
     async fn new() -> Self {
         let mut history = Self {
-            it: Clocked::new().await,
+            it: SteppedLoop::new().await,
             committed: [1, 1],
             standing: [None, None],
             set: Vec::new(),
         };
         history.commit(1, 2);
-        history.rest().await;
+        history.settle().await;
         history
     }
 
@@ -65,7 +65,7 @@ impl History {
         self.committed[which] = instances;
     }
 
-    fn hand(&mut self, which: usize, instances: u32) {
+    fn change_manually(&mut self, which: usize, instances: u32) {
         let (name, _) = SERVICES[which];
         self.it
             .stand
@@ -75,19 +75,20 @@ impl History {
         self.set.push((name, json!(instances)));
     }
 
-    /// One pass, and what holds after any, also one that is cut off. Says whether more is to do.
+    /// Runs one pass and checks the invariants, even if it is interrupted. Returns whether work
+    /// remains.
     async fn pass(&mut self) -> bool {
-        // So late that nothing is put back only after a pause.
+        // Advance far enough that no revert is backing off.
         self.it.now = WallTime(self.it.now.0 + 3_600_000);
         let goes_on = match self.it.pass().await {
             Ok(has_written) => has_written,
             Err(trouble) => {
-                assert!(matches!(trouble, Trouble::Port(_)), "{trouble:?}");
-                self.it.begin_anew();
+                assert!(matches!(trouble, PassError::Port(_)), "{trouble:?}");
+                self.it.restart();
                 true
             }
         };
-        let ledger = self.it.stand.kernel.look(|state| state.ledger.clone());
+        let ledger = self.it.stand.kernel.inspect(|state| state.ledger.clone());
         let mut told: Vec<(&str, Value)> = Vec::new();
         for item in &ledger {
             let one = (&*item.object.name, item.fields[0].live.clone());
@@ -105,41 +106,43 @@ impl History {
         goes_on
     }
 
-    /// Passes until nothing is to do. Then git's word is in force, but for what is only reported.
-    async fn rest(&mut self) {
+    /// Runs passes until idle. The cluster then matches git, except for drift that is only
+    /// reported.
+    async fn settle(&mut self) {
         let mut passes = 0;
         while self.pass().await {
             passes += 1;
             assert!(passes < 60, "the loop does not come to rest");
         }
-        let ([web, api], hand) = (self.committed, self.standing[1]);
-        assert!(self.it.has("web", web) && self.it.has("api", hand.unwrap_or(api)));
-        let ledger = self.it.stand.kernel.look(|state| state.ledger.clone());
+        let ([web, api], change_manually) = (self.committed, self.standing[1]);
+        assert!(self.it.has("web", web) && self.it.has("api", change_manually.unwrap_or(api)));
+        let ledger = self.it.stand.kernel.inspect(|state| state.ledger.clone());
         let open = ledger.iter().filter(|it| it.state == DriftState::Open);
         let open = open.map(|it| json!([it.fields[0].desired, it.fields[0].live]));
-        let expected = Vec::from_iter(hand.map(|hand| json!([api, hand])));
+        let expected =
+            Vec::from_iter(change_manually.map(|change_manually| json!([api, change_manually])));
         assert_eq!(open.collect::<Vec<_>>(), expected);
     }
 }
 
-async fn live_through(events: Vec<Event>) {
+async fn run_events(events: Vec<Event>) {
     let mut history = History::new().await;
     for (instances, event) in (3_u32..).zip(events) {
         match event {
             Event::Commit(which) => history.commit(which, instances),
-            Event::Hand(which) => history.hand(which, instances),
+            Event::Hand(which) => history.change_manually(which, instances),
             Event::Crash(passes, request, mishap) => {
                 for _ in 0..passes {
                     history.pass().await;
                 }
-                history.it.stand.kernel.mishap(request, mishap);
+                history.it.stand.kernel.inject_failure(request, mishap);
                 history.pass().await;
-                history.it.begin_anew();
+                history.it.restart();
             }
-            Event::Rest => history.rest().await,
+            Event::Rest => history.settle().await,
         }
     }
-    history.rest().await;
+    history.settle().await;
 }
 
 proptest! {
@@ -151,10 +154,10 @@ proptest! {
     })]
 
     #[test]
-    fn wherever_the_loop_dies_no_drift_is_false_and_none_is_missed_or_told_twice(
+    fn drift_is_never_false_missed_or_duplicated_across_crashes(
         events in prop::collection::vec(event(), 8..20),
     ) {
         let mut runtime = tokio::runtime::Builder::new_current_thread();
-        runtime.enable_all().build().unwrap().block_on(live_through(events));
+        runtime.enable_all().build().unwrap().block_on(run_events(events));
     }
 }

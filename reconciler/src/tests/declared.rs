@@ -1,4 +1,4 @@
-//! What is fetched for the sources that the kernel has accepted.
+//! Tests of fetch permissions and supervision of declared sources.
 
 use std::sync::Arc;
 
@@ -6,23 +6,25 @@ use kelson_model::id::{Index, Revision};
 use serde_json::{Value, json};
 use tokio::sync::{mpsc, watch};
 
-use super::clocked::Clocked;
-use super::kernel::State;
-use super::stand::{DEADLINE, Stand};
+use super::fake_kernel::State;
+use super::harness::{DEADLINE, Harness};
+use super::stepped_loop::SteppedLoop;
 use crate::client::KernelPort;
-use crate::config::{Config, Hooks};
-use crate::remote::{Home, Reach, RemoteError};
+use crate::config::{ReconcilerConfig, ReconcilerHooks};
+use crate::remote::{AccessIdentity, RemoteDirectories, RemoteError};
 use crate::source::Limits;
 use crate::sync::fetcher::FetchEnd;
-use crate::sync::supervisor::{Declaration, Declarations, Means, reaches, run_sources};
+use crate::sync::supervisor::{
+    Declaration, Declarations, SupervisorContext, access_identities, run_sources,
+};
 
-/// A Source with this address, declared by an Environment with these rights; without any, that one
-/// is gone.
+/// A Source with this URL, declared by an Environment with these permissions. With `None`, the
+/// Environment was removed.
 fn declared(url: &str, may: Option<Value>) -> Declarations {
     let declaration = |spec: Value, owner: &str| Declaration {
         spec: serde_json::from_value(spec).unwrap(),
         owner: owner.to_owned(),
-        asked: Index(0),
+        fetch_requested: Index(0),
     };
     let own = declaration(json!({"git": {"url": url}}), "Environment/above");
     let mut all = Declarations::from([("Source/shop/own".to_owned(), own)]);
@@ -34,32 +36,41 @@ fn declared(url: &str, may: Option<Value>) -> Declarations {
 }
 
 #[test]
-fn a_tenant_is_who_lacks_a_namespace_and_its_addresses_do_not_open_when_it_goes() {
-    let reach = |all: Declarations| reaches(&all).remove("Source/shop/own").unwrap();
+fn a_restricted_declarer_fetches_as_a_tenant_and_its_removal_lifts_no_url_restriction() {
+    let reach = |all: Declarations| access_identities(&all).remove("Source/shop/own").unwrap();
     let (url, narrow) = ("https://forge/shop", json!({"namespaces": ["shop"]}));
     for owner in ["dev", "hand"] {
         let mut all = declared(url, None);
         all.get_mut("Source/shop/own").unwrap().owner = owner.to_owned();
-        assert_eq!(reach(all), Ok(Reach::AsMember));
+        assert_eq!(reach(all), Ok(AccessIdentity::AsMember));
     }
-    assert_eq!(reach(declared(url, Some(json!({})))), Ok(Reach::AsMember));
-    assert_eq!(reach(declared(url, Some(narrow))), Ok(Reach::AsTenant));
+    assert_eq!(
+        reach(declared(url, Some(json!({})))),
+        Ok(AccessIdentity::AsMember)
+    );
+    assert_eq!(
+        reach(declared(url, Some(narrow))),
+        Ok(AccessIdentity::AsTenant)
+    );
     let elsewhere = reach(declared(url, Some(json!({"urls": ["https://other"]}))));
-    assert!(matches!(elsewhere, Err(RemoteError::Declared { .. })));
+    assert!(matches!(
+        elsewhere,
+        Err(RemoteError::InvalidDeclaration { .. })
+    ));
     let orphan = reach(declared(url, None));
     assert!(matches!(orphan, Err(RemoteError::Orphaned(_))));
 }
 
 #[test]
-fn a_source_is_given_more_bytes_up_to_those_of_any_commit_and_by_no_tenant() {
+fn max_bytes_is_capped_and_cannot_be_set_by_a_tenant() {
     let given = |most: &str, may: Value| {
         let mut all = declared("https://forge/shop", Some(may));
         let own = all.get_mut("Source/shop/own").unwrap();
         let git = own.spec.git.as_mut().unwrap();
-        assert_eq!(Limits::elsewhere(git).total_bytes, 16 << 20);
+        assert_eq!(Limits::for_remote(git).total_bytes, 16 << 20);
         git.max_bytes = Some(most.parse().unwrap());
-        let bytes = Limits::elsewhere(git).total_bytes;
-        let reach = reaches(&all).remove("Source/shop/own").unwrap();
+        let bytes = Limits::for_remote(git).total_bytes;
+        let reach = access_identities(&all).remove("Source/shop/own").unwrap();
         reach.ok().map(|_| bytes)
     };
     assert_eq!(given("64Mi", json!({})), Some(64 << 20));
@@ -68,20 +79,20 @@ fn a_source_is_given_more_bytes_up_to_those_of_any_commit_and_by_no_tenant() {
 }
 
 #[tokio::test]
-async fn what_is_the_members_own_is_fetched_only_while_who_declares_it_has_every_namespace() {
-    let (stand, folder) = (Stand::new(), tempfile::tempdir().unwrap());
-    let commit = stand.commit(&[("a.txt", "a")]);
-    let on_disk = format!("file://{}", stand.repository.path.display());
-    let (kernel, (ended, mut fetches)) = (stand.kernel.clone(), mpsc::unbounded_channel());
-    let means = Means {
-        home: Home {
+async fn member_local_repositories_are_fetched_only_while_the_declarer_has_every_namespace() {
+    let (harness, folder) = (Harness::new(), tempfile::tempdir().unwrap());
+    let commit = harness.commit(&[("a.txt", "a")]);
+    let on_disk = format!("file://{}", harness.repository.path.display());
+    let (kernel, (ended, mut fetches)) = (harness.kernel.clone(), mpsc::unbounded_channel());
+    let means = SupervisorContext {
+        directories: RemoteDirectories {
             mirrors: folder.path().join("sources"),
             credentials: folder.path().join("credentials"),
             secrets: None,
         },
-        local: Some(Config::dev(stand.repository.path.clone())),
+        local: Some(ReconcilerConfig::dev(harness.repository.path.clone())),
         port: Arc::new(move || -> Arc<dyn KernelPort> { Arc::new(kernel.clone()) }),
-        hooks: Arc::new(|_: &str| Hooks::default()),
+        hooks: Arc::new(|_: &str| ReconcilerHooks::default()),
         on_fetch: Arc::new(move |_: &str| -> FetchEnd {
             let ended = ended.clone();
             Box::new(move |found: Result<Revision, String>| drop(ended.send(found)))
@@ -99,7 +110,7 @@ async fn what_is_the_members_own_is_fetched_only_while_who_declares_it_has_every
             (None, "Orphaned", "is an orphan"),
         ] {
             sender.send_replace(declared(&on_disk, may));
-            let held = stand.kernel.until(why, |state| {
+            let held = harness.kernel.until(why, |state| {
                 let held = state.source.held.clone();
                 held.filter(|it| it.message.contains(why))
             });
@@ -113,28 +124,28 @@ async fn what_is_the_members_own_is_fetched_only_while_who_declares_it_has_every
 }
 
 #[tokio::test]
-async fn a_new_leader_ends_a_soak_and_so_does_a_loop_that_cannot_begin() {
+async fn a_new_leader_or_a_loop_that_cannot_start_resets_the_soak() {
     let (mut it, folder) = (
-        Clocked::of_environment().await,
+        SteppedLoop::for_environment().await,
         tempfile::tempdir().unwrap(),
     );
     let kernel = it.stand.kernel.clone();
-    assert!(kernel.look(|state| state.source.healthy().is_some()));
-    let means = Means {
-        home: Home {
+    assert!(kernel.inspect(|state| state.source.healthy().is_some()));
+    let means = SupervisorContext {
+        directories: RemoteDirectories {
             mirrors: folder.path().join("sources"),
             credentials: folder.path().join("credentials"),
             secrets: None,
         },
         local: None,
         port: Arc::new(move || -> Arc<dyn KernelPort> { Arc::new(kernel.clone()) }),
-        hooks: Arc::new(|_: &str| Hooks::default()),
+        hooks: Arc::new(|_: &str| ReconcilerHooks::default()),
         on_fetch: Arc::new(|_: &str| -> FetchEnd { Box::new(|_: Result<Revision, String>| ()) }),
     };
     let staging = Declaration {
         spec: serde_json::from_value(json!({})).unwrap(),
         owner: "dev".to_owned(),
-        asked: Index(0),
+        fetch_requested: Index(0),
     };
     let all = Declarations::from([("Environment/staging".to_owned(), staging)]);
     let (sender, declarations) = watch::channel(Declarations::new());
@@ -143,7 +154,7 @@ async fn a_new_leader_ends_a_soak_and_so_does_a_loop_that_cannot_begin() {
     let ended = async {
         kernel.until("its end before any loop", is_over).await;
         it.after(0).await;
-        assert_eq!(kernel.look(is_over), None, "its loop begins it anew");
+        assert_eq!(kernel.inspect(is_over), None, "its loop begins it anew");
         sender.send_replace(all);
         kernel.until("its end without a loop", is_over).await;
     };

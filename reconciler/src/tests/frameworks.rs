@@ -1,11 +1,11 @@
-//! Frameworks that come with the objects of their kinds, and files that manifests name.
+//! Tests of frameworks committed together with their objects, and of referenced files.
 
 use kelson_model::code::Code;
 use kelson_model::id::{Digest, Revision};
 use serde_json::json;
 
-use super::kernel::framework;
-use super::stand::{Stand, service};
+use super::fake_kernel::framework;
+use super::harness::{Harness, service};
 
 const BIRDS: &str = "apiVersion: kelson/v1\nkind: Framework\nmetadata: {name: birds, namespace: data}\nspec:\n  component: {path: frameworks/birds.wasm}\n";
 
@@ -24,14 +24,14 @@ fn birds(kinds: &[&str]) -> serde_json::Value {
 
 #[tokio::test]
 async fn objects_of_a_new_framework_wait_for_it_and_follow() {
-    let mut stand = Stand::new();
-    let commit = stand.commit(&[
+    let mut harness = Harness::new();
+    let commit = harness.commit(&[
         ("birds.yaml", BIRDS),
         ("robin.yaml", &bird()),
         ("frameworks/birds.wasm", "a component"),
     ]);
-    stand.start();
-    stand
+    harness.start();
+    harness
         .kernel
         .until("the framework is accepted and the rest waits", |state| {
             let source = &state.source;
@@ -41,41 +41,41 @@ async fn objects_of_a_new_framework_wait_for_it_and_follow() {
             waits.then_some(())
         })
         .await;
-    stand.kernel.look(|state| {
+    harness.kernel.inspect(|state| {
         assert!(state.source.errors.is_empty(), "{:?}", state.source.errors);
         let digest = Digest::of(b"a component");
         assert_eq!(state.spec("birds").unwrap()["digest"], digest.to_string());
         assert!(state.blobs.contains_key(&digest), "the blob came too late");
     });
-    stand.kernel.put_framework("birds", birds(&["Bird"]));
-    stand.settled(&commit).await;
-    stand
+    harness.kernel.put_framework("birds", birds(&["Bird"]));
+    harness.settled(&commit).await;
+    harness
         .kernel
-        .look(|state| assert_eq!(state.names(), ["robin", "birds"]));
+        .inspect(|state| assert_eq!(state.names(), ["robin", "birds"]));
 }
 
 #[tokio::test]
-async fn objects_of_a_framework_that_cannot_be_loaded_are_faults() {
-    let mut stand = Stand::new();
-    let commit = stand.commit(&[
+async fn objects_of_a_framework_that_cannot_be_loaded_are_errors() {
+    let mut harness = Harness::new();
+    let commit = harness.commit(&[
         ("birds.yaml", BIRDS),
         ("robin.yaml", &bird()),
         ("frameworks/birds.wasm", "no component"),
     ]);
-    stand.start();
-    stand
+    harness.start();
+    harness
         .kernel
         .until("the framework is accepted", |state| {
             (state.names() == ["birds"]).then_some(())
         })
         .await;
-    stand.kernel.put_framework(
+    harness.kernel.put_framework(
         "birds",
         json!({"name": "birds", "namespace": "data", "builtIn": false, "component": null, "fault": "it is no component",
             "faultOf": Digest::of(b"no component"), "namespaces": [], "description": null}),
     );
-    stand.reported(&commit).await;
-    stand.kernel.look(|state| {
+    harness.reported(&commit).await;
+    harness.kernel.inspect(|state| {
         let fault = &state.source.errors[0];
         assert_eq!(
             (fault.code.known(), &*fault.file),
@@ -83,22 +83,22 @@ async fn objects_of_a_framework_that_cannot_be_loaded_are_faults() {
         );
     });
     // A component that can be loaded: its objects wait again, and follow.
-    let mended = stand.commit(&[("frameworks/birds.wasm", "a component")]);
-    stand
+    let mended = harness.commit(&[("frameworks/birds.wasm", "a component")]);
+    harness
         .kernel
         .until("nothing is at fault any more", |state| {
             let source = &state.source;
             (source.observed.as_ref() == Some(&mended) && source.errors.is_empty()).then_some(())
         })
         .await;
-    stand.kernel.put_framework("birds", birds(&["Bird"]));
-    stand.settled(&mended).await;
+    harness.kernel.put_framework("birds", birds(&["Bird"]));
+    harness.settled(&mended).await;
 }
 
 #[tokio::test]
-async fn an_object_of_a_kind_that_an_upgrade_brings_waits_for_it() {
-    let mut stand = Stand::new();
-    let first = stand.commit(&[
+async fn an_object_of_a_kind_added_by_an_upgrade_waits_for_it() {
+    let mut harness = Harness::new();
+    let first = harness.commit(&[
         ("birds.yaml", BIRDS),
         ("robin.yaml", &bird()),
         ("frameworks/birds.wasm", "version 1"),
@@ -108,16 +108,16 @@ async fn an_object_of_a_kind_that_an_upgrade_brings_waits_for_it() {
         row["component"] = json!(Digest::of(component));
         row
     };
-    stand
+    harness
         .kernel
         .put_framework("birds", row(&["Bird"], b"version 1"));
-    stand.start();
-    stand.settled(&first).await;
+    harness.start();
+    harness.settled(&first).await;
     let nest = bird()
         .replace("robin", "nest")
         .replace("kind: Bird", "kind: Nest");
-    let second = stand.commit(&[("frameworks/birds.wasm", "version 2"), ("nest.yaml", &nest)]);
-    stand
+    let second = harness.commit(&[("frameworks/birds.wasm", "version 2"), ("nest.yaml", &nest)]);
+    harness
         .kernel
         .until("the upgrade is accepted and reported", |state| {
             let source = &state.source;
@@ -125,20 +125,20 @@ async fn an_object_of_a_kind_that_an_upgrade_brings_waits_for_it() {
                 .then_some(())
         })
         .await;
-    stand.kernel.look(|state| {
+    harness.kernel.inspect(|state| {
         assert!(state.source.errors.is_empty(), "{:?}", state.source.errors);
         assert_eq!(state.names(), ["robin", "birds"]);
     });
-    stand
+    harness
         .kernel
         .put_framework("birds", row(&["Bird", "Nest"], b"version 2"));
-    stand.settled(&second).await;
-    stand
+    harness.settled(&second).await;
+    harness
         .kernel
-        .look(|state| assert_eq!(state.names(), ["robin", "birds", "nest"]));
+        .inspect(|state| assert_eq!(state.names(), ["robin", "birds", "nest"]));
 }
 
-/// The kernel's row once this component is in force, whose birds take these fields besides.
+/// The kernel's row once this component is active. Its birds accept these additional fields.
 fn birds_with(component: &[u8], fields: &[&str]) -> serde_json::Value {
     let mut row = birds(&["Bird"]);
     row["component"] = json!(Digest::of(component));
@@ -149,38 +149,38 @@ fn birds_with(component: &[u8], fields: &[&str]) -> serde_json::Value {
 }
 
 /// Version 1 with one bird, and then a commit that pins version 2 and has this robin.
-async fn upgraded_with(robin: &str) -> (Stand, Revision) {
-    let mut stand = Stand::new();
-    let first = stand.commit(&[
+async fn upgraded_with(robin: &str) -> (Harness, Revision) {
+    let mut harness = Harness::new();
+    let first = harness.commit(&[
         ("birds.yaml", BIRDS),
         ("robin.yaml", &bird()),
         ("frameworks/birds.wasm", "version 1"),
     ]);
-    stand
+    harness
         .kernel
         .put_framework("birds", birds_with(b"version 1", &[]));
-    stand.start();
-    stand.settled(&first).await;
-    let second = stand.commit(&[
+    harness.start();
+    harness.settled(&first).await;
+    let second = harness.commit(&[
         ("frameworks/birds.wasm", "version 2"),
         ("robin.yaml", robin),
     ]);
-    stand
+    harness
         .kernel
         .until("the upgrade is accepted", |state| {
             (state.source.applied.as_ref() == Some(&second)).then_some(())
         })
         .await;
-    (stand, second)
+    (harness, second)
 }
 
 #[tokio::test]
-async fn an_upgrade_and_the_use_of_its_new_field_are_one_good_commit() {
+async fn an_upgrade_and_the_use_of_its_new_field_are_one_valid_commit() {
     let sings = bird().replace("  instances: 1\n", "  instances: 2\n  song: hello\n");
-    let (stand, second) = upgraded_with(&sings).await;
-    stand.kernel.look(|state| {
+    let (harness, second) = upgraded_with(&sings).await;
+    harness.kernel.inspect(|state| {
         assert!(state.source.errors.is_empty(), "{:?}", state.source.errors);
-        // Whoever sees the revision applied sees what waits, too.
+        // A client that sees the revision as applied also sees the waiting objects.
         let kept = &state.source.kept[0];
         assert_eq!(
             (&*kept.object.name, kept.reason.word()),
@@ -191,11 +191,11 @@ async fn an_upgrade_and_the_use_of_its_new_field_are_one_good_commit() {
         let digest = Digest::of(b"version 2");
         assert_eq!(state.spec("birds").unwrap()["digest"], digest.to_string());
     });
-    stand
+    harness
         .kernel
         .put_framework("birds", birds_with(b"version 2", &["song"]));
-    stand.settled(&second).await;
-    stand.kernel.look(|state| {
+    harness.settled(&second).await;
+    harness.kernel.inspect(|state| {
         let robin = state.spec("robin").unwrap();
         assert_eq!(
             (&robin["instances"], &robin["song"]),
@@ -205,30 +205,30 @@ async fn an_upgrade_and_the_use_of_its_new_field_are_one_good_commit() {
 }
 
 #[tokio::test]
-async fn what_the_new_version_does_not_take_either_is_a_fault_then() {
+async fn an_object_that_the_new_version_also_rejects_becomes_an_error() {
     let slip = bird().replace("  instances: 1\n", "  instances: 1\n  sogn: hello\n");
-    let (stand, _) = upgraded_with(&slip).await;
-    // An upgrade that is held only waits, and so does what it may take.
+    let (harness, _) = upgraded_with(&slip).await;
+    // While the upgrade is held, the objects that it may accept keep waiting.
     let mut held = birds_with(b"version 1", &[]);
     held["fault"] = json!("kind Nest has living tasks");
     held["faultOf"] = json!(Digest::of(b"version 2"));
     held["faultCause"] = json!("held");
-    stand.kernel.put_framework("birds", held);
-    let third = stand.commit(&[("README.md", "a word")]);
-    stand
+    harness.kernel.put_framework("birds", held);
+    let third = harness.commit(&[("README.md", "a word")]);
+    harness
         .kernel
         .until("the next commit is looked at", |state| {
             (state.source.observed.as_ref() == Some(&third)).then_some(())
         })
         .await;
-    stand
+    harness
         .kernel
-        .look(|state| assert!(state.source.errors.is_empty()));
-    stand
+        .inspect(|state| assert!(state.source.errors.is_empty()));
+    harness
         .kernel
         .put_framework("birds", birds_with(b"version 2", &["song"]));
-    stand.reported(&third).await;
-    stand.kernel.look(|state| {
+    harness.reported(&third).await;
+    harness.kernel.inspect(|state| {
         let fault = &state.source.errors[0];
         assert_eq!(
             (fault.code.id(), &*fault.file, fault.line),
@@ -239,7 +239,7 @@ async fn what_the_new_version_does_not_take_either_is_a_fault_then() {
 }
 
 #[tokio::test]
-async fn what_a_version_that_goes_says_is_not_the_last_word() {
+async fn a_rejection_by_the_outgoing_version_is_not_final() {
     struct Mute;
     impl crate::Validator for Mute {
         fn validate(
@@ -255,12 +255,12 @@ async fn what_a_version_that_goes_says_is_not_the_last_word() {
             is_bad.then_some(problem).into_iter().collect()
         }
     }
-    let mut stand = Stand::new();
-    stand.validator = std::sync::Arc::new(Mute);
-    stand
+    let mut harness = Harness::new();
+    harness.validator = std::sync::Arc::new(Mute);
+    harness
         .kernel
         .put_framework("birds", birds_with(b"version 1", &[]));
-    let commit = stand.commit(&[
+    let commit = harness.commit(&[
         ("birds.yaml", BIRDS),
         (
             "robin.yaml",
@@ -268,43 +268,43 @@ async fn what_a_version_that_goes_says_is_not_the_last_word() {
         ),
         ("frameworks/birds.wasm", "version 2"),
     ]);
-    stand.start();
-    stand
+    harness.start();
+    harness
         .kernel
         .until("what waits is told", |state| {
             let kept = state.source.kept.first()?;
             (state.source.applied.as_ref() == Some(&commit)).then(|| kept.message.clone())
         })
         .await;
-    stand.kernel.look(|state| {
+    harness.kernel.inspect(|state| {
         assert!(state.source.errors.is_empty());
         assert!(state.source.kept[0].message.contains("too many"));
         assert_eq!(state.names(), ["birds"]);
     });
-    stand
+    harness
         .kernel
         .put_framework("birds", birds_with(b"version 2", &[]));
-    stand.reported(&commit).await;
-    stand.kernel.look(|state| {
+    harness.reported(&commit).await;
+    harness.kernel.inspect(|state| {
         let fault = &state.source.errors[0];
         assert_eq!((fault.code.id(), fault.line), (Code::Rejected.id(), 5));
     });
 }
 
 #[tokio::test]
-async fn a_file_that_the_kernel_has_lost_is_given_again_without_a_commit() {
-    let mut stand = Stand::new();
+async fn a_file_that_the_kernel_has_lost_is_uploaded_again_without_a_commit() {
+    let mut harness = Harness::new();
     let with_file = service("web", 1).replace(
         "command: web",
         "command: web, files: [{path: index.html, source: site/index.html}]",
     );
-    let commit = stand.commit(&[("web.yaml", &*with_file), ("site/index.html", "one")]);
-    stand.start();
-    stand.settled(&commit).await;
-    stand.stop().await;
-    stand.kernel.lose_blobs();
-    stand.start();
-    stand
+    let commit = harness.commit(&[("web.yaml", &*with_file), ("site/index.html", "one")]);
+    harness.start();
+    harness.settled(&commit).await;
+    harness.stop().await;
+    harness.kernel.lose_blobs();
+    harness.start();
+    harness
         .kernel
         .until("it is there again", |state| {
             state.blobs.get(&Digest::of(b"one")).map(drop)
@@ -314,32 +314,32 @@ async fn a_file_that_the_kernel_has_lost_is_given_again_without_a_commit() {
 
 #[tokio::test]
 async fn files_are_pinned_stored_before_they_are_needed_and_stored_once() {
-    let mut stand = Stand::new();
+    let mut harness = Harness::new();
     let with_file = service("web", 1).replace(
         "command: web",
         "command: web, files: [{path: index.html, source: site/index.html}]",
     );
-    let first = stand.commit(&[("web.yaml", &*with_file), ("site/index.html", "one")]);
-    stand.start();
-    stand.settled(&first).await;
+    let first = harness.commit(&[("web.yaml", &*with_file), ("site/index.html", "one")]);
+    harness.start();
+    harness.settled(&first).await;
     let pinned = || {
-        stand
+        harness
             .kernel
-            .look(|state| state.spec("web").unwrap()["run"]["files"][0]["digest"].clone())
+            .inspect(|state| state.spec("web").unwrap()["run"]["files"][0]["digest"].clone())
     };
     assert_eq!(pinned(), Digest::of(b"one").to_string());
-    let second = stand.commit(&[("site/index.html", "two")]);
-    stand.settled(&second).await;
+    let second = harness.commit(&[("site/index.html", "two")]);
+    harness.settled(&second).await;
     assert_eq!(pinned(), Digest::of(b"two").to_string());
-    stand.kernel.look(|state| {
+    harness.kernel.inspect(|state| {
         assert_eq!(state.count("blob"), 2);
         let blob = state.requests.iter().position(|it| *it == "blob");
         let accept = state.requests.iter().position(|it| *it == "accept");
         assert!(blob < accept, "{:?}", state.requests);
     });
-    let third = stand.remove(&["site/index.html"]);
-    stand.reported(&third).await;
-    stand.kernel.look(|state| {
+    let third = harness.remove(&["site/index.html"]);
+    harness.reported(&third).await;
+    harness.kernel.inspect(|state| {
         let fault = &state.source.errors[0];
         assert_eq!(
             (fault.code.known(), &*fault.file),

@@ -1,4 +1,4 @@
-//! The cost of a change follows the change.
+//! Tests that the cost of a load is proportional to the change.
 
 use std::sync::Arc;
 
@@ -7,24 +7,24 @@ use kelson_model::source::SourceRecord;
 use kelson_model::time::WallTime;
 use kelson_model::view::FrameworkRow;
 use kelson_reconciler_core::manifest::Kinds;
-use kelson_reconciler_core::plan::Why;
+use kelson_reconciler_core::plan::SkipReason;
 use serde_json::json;
 
-use super::kernel::service_framework;
-use super::stand::{Stand, service};
+use super::fake_kernel::service_framework;
+use super::harness::{Harness, service};
 use crate::client::{Batch, Row, RowKind};
 use crate::load::validator::{Problem, SchemaOnly, Validator};
-use crate::{Loader, Mirror, of_rows, plan_source, validation};
+use crate::{Loader, Mirror, compile_kinds, plan_source, validation};
 
 fn kinds() -> Kinds {
     let row: FrameworkRow = serde_json::from_value(service_framework()).unwrap();
-    let (kinds, errors) = of_rows([&row]);
+    let (kinds, errors) = compile_kinds([&row]);
     assert_eq!(errors, []);
     kinds
 }
 
 #[test]
-fn of_many_files_only_the_changed_one_is_read_parsed_and_judged() {
+fn only_the_changed_file_is_read_parsed_and_validated() {
     use std::sync::atomic::{AtomicUsize, Ordering};
     #[derive(Default)]
     struct Counting(AtomicUsize);
@@ -38,13 +38,13 @@ fn of_many_files_only_the_changed_one_is_read_parsed_and_judged() {
             Vec::new()
         }
     }
-    let stand = Stand::new();
+    let harness = Harness::new();
     let files: Vec<(String, String)> = (0..300)
         .map(|n| (format!("s{n}.yaml"), service(&format!("s{n}"), 1)))
         .collect();
-    let first = stand.commit(&files);
-    let second = stand.commit(&[("s7.yaml", service("s7", 2))]);
-    let git = stand.repository.open();
+    let first = harness.commit(&files);
+    let second = harness.commit(&[("s7.yaml", service("s7", 2))]);
+    let git = harness.repository.open();
     let counting = Arc::new(Counting::default());
     let mut loader = Loader::new(counting.clone());
     let kinds = kinds();
@@ -63,11 +63,11 @@ fn of_many_files_only_the_changed_one_is_read_parsed_and_judged() {
 }
 
 #[test]
-fn a_folder_is_validated_and_planned_without_a_commit() {
-    let stand = Stand::new();
-    stand.commit(&[("web.yaml", service("web", 1))]);
-    stand.repository.write("api.yaml", service("api", 2));
-    let tree = crate::source::WorkTree::open(&stand.repository.path, None).unwrap();
+fn a_directory_is_validated_and_planned_without_a_commit() {
+    let harness = Harness::new();
+    harness.commit(&[("web.yaml", service("web", 1))]);
+    harness.repository.write("api.yaml", service("api", 2));
+    let tree = crate::source::WorkTree::open(&harness.repository.path, None).unwrap();
     let desired = Loader::new(Arc::new(SchemaOnly))
         .load(&tree, &kinds())
         .unwrap();
@@ -83,15 +83,14 @@ fn a_folder_is_validated_and_planned_without_a_commit() {
             if is_rewritten {
                 crate::Lineage::Rewritten
             } else {
-                crate::Lineage::GoesOn
+                crate::Lineage::FastForward
             },
             WallTime(0),
         )
     };
     let plan = plan_with(&Mirror::default(), false);
     assert_eq!(plan.steps.len(), 2);
-    // What the kernel says of an object is read as the loop reads it: one that was rolled back is
-    // no work.
+    // Rows are interpreted as in the sync loop: a rolled-back object needs no step.
     let web = desired
         .loaded
         .objects
@@ -111,14 +110,14 @@ fn a_folder_is_validated_and_planned_without_a_commit() {
             json: Some(row.to_string()),
         }],
     };
-    mirror.take_in(batch, WallTime(1));
+    mirror.apply_batch(batch, WallTime(1));
     let plan = plan_with(&mirror, false);
     assert_eq!((plan.steps.len(), plan.report.len()), (1, 1));
-    assert_eq!(plan.report[0].why, Why::RolledBack);
+    assert_eq!(plan.report[0].why, SkipReason::RolledBack);
     let plan = plan_with(&mirror, true);
     assert!(plan.is_blocked);
     assert_eq!(plan.held.unwrap().reason.word(), "ForcePush");
-    stand.repository.write("api.yaml", "kind: Servise\n");
+    harness.repository.write("api.yaml", "kind: Servise\n");
     let desired = Loader::new(Arc::new(SchemaOnly))
         .load(&tree, &kinds())
         .unwrap();

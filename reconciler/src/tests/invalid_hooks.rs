@@ -1,8 +1,8 @@
 //! A new `before` hook blocks the release however its file is broken.
 
-use super::clocked::Clocked;
-use super::kernel::framework;
-use super::stand::service;
+use super::fake_kernel::framework;
+use super::harness::service;
+use super::stepped_loop::SteppedLoop;
 
 const HOOK: &str = "apiVersion: kelson/v1
 kind: Job
@@ -11,7 +11,7 @@ spec: {run: {command: migrate}}
 ";
 
 async fn is_released_with(hook: &str) -> bool {
-    let mut it = Clocked::new().await;
+    let mut it = SteppedLoop::new().await;
     it.stand
         .kernel
         .put_framework("batch", framework("batch", &["Job"]));
@@ -21,7 +21,7 @@ async fn is_released_with(hook: &str) -> bool {
     assert!(
         it.stand
             .kernel
-            .look(|state| !state.source.errors.is_empty())
+            .inspect(|state| !state.source.errors.is_empty())
     );
     let is_released = it.has("web", 2);
     it.stand.commit(&[("migrate.yaml", HOOK)]);

@@ -1,4 +1,4 @@
-//! A repository elsewhere that shows less than is applied, also to a leader that is new.
+//! Tests of a remote repository that is behind the applied revision, also after a leader change.
 
 use std::sync::Arc;
 
@@ -10,28 +10,28 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::sync::watch;
 
-use super::clocked::Clocked;
-use super::stand::service;
-use crate::config::{Config, Hooks};
-use crate::remote::{FOLLOWED, Home, Remote};
+use super::harness::service;
+use super::stepped_loop::SteppedLoop;
+use crate::config::{ReconcilerConfig, ReconcilerHooks};
+use crate::remote::{Remote, RemoteDirectories, TRACKING_BRANCH};
 use crate::revision::target_revision::Upstream;
-use crate::revision::tip::Beats;
+use crate::revision::tip::ChangeSignal;
 use crate::source::tests::Repository;
-use crate::sync::fetcher::News;
+use crate::sync::fetcher::FetchStatus;
 use crate::sync::pass::Reconciler;
 
-/// What a leader has of the repository.
+/// A leader's mirror of the repository.
 struct Leader {
     remote: Arc<Remote>,
-    news: watch::Sender<News>,
+    news: watch::Sender<FetchStatus>,
     _folder: TempDir,
 }
 
 impl Leader {
     /// Takes the loop over with an empty mirror, and fetches by these fields of `spec.git`.
-    async fn new(it: &mut Clocked, fields: Value) -> Self {
+    async fn new(it: &mut SteppedLoop, fields: Value) -> Self {
         let folder = tempfile::tempdir().unwrap();
-        let home = Home {
+        let home = RemoteDirectories {
             mirrors: folder.path().join("sources"),
             credentials: folder.path().join("credentials"),
             secrets: None,
@@ -39,32 +39,32 @@ impl Leader {
         let mut git: Git = serde_json::from_value(fields).unwrap();
         git.url = format!("file://{}", it.stand.repository.path.display());
         let remote = Arc::new(Remote::open(&home, "dev", &git).await.unwrap());
-        let (news, heard) = watch::channel(News {
+        let (news, heard) = watch::channel(FetchStatus {
             remote: Some(Arc::clone(&remote)),
             fetched: None,
         });
         let upstream = Upstream {
-            news: heard.clone(),
+            fetch_status: heard.clone(),
             verify: Verify::default(),
             is_branch: git.branch.is_some(),
         };
-        let config = Config {
-            branch: Some(FOLLOWED.to_owned()),
-            ..Config::dev(remote.path().to_owned())
+        let config = ReconcilerConfig {
+            branch: Some(TRACKING_BRANCH.to_owned()),
+            ..ReconcilerConfig::dev(remote.path().to_owned())
         };
         let kernel = it.stand.kernel.clone();
-        let hooks = Hooks {
+        let hooks = ReconcilerHooks {
             has_applied: Arc::new(move |revision: &Revision| {
-                kernel.look(|state| state.accepted.contains(revision))
+                kernel.inspect(|state| state.accepted.contains(revision))
             }),
-            ..Hooks::default()
+            ..ReconcilerHooks::default()
         };
         it.reconciler = Reconciler::new(
             &config,
             (Arc::new(config.open().unwrap()), Some(upstream)),
             Arc::new(it.stand.kernel.clone()),
             &hooks,
-            Beats::Fetches(heard),
+            ChangeSignal::Fetches(heard),
         );
         let leader = Self {
             remote,
@@ -75,27 +75,27 @@ impl Leader {
         leader
     }
 
-    async fn fetch(&self, it: &mut Clocked) {
+    async fn fetch(&self, it: &mut SteppedLoop) {
         let fetched = Some(Ok(self.remote.fetch().await.unwrap()));
         self.news.send_modify(|news| news.fetched = fetched);
-        it.reconciler.try_again();
+        it.reconciler.on_fetch_update();
         it.after(0).await;
     }
 }
 
-fn git(it: &Clocked, line: &str) {
+fn git(it: &SteppedLoop, line: &str) {
     it.stand.repository.git(line.split(' '));
 }
 
-fn assert_at(it: &Clocked, applied: &Revision, held: Option<&str>) {
-    let source = it.stand.kernel.look(|state| state.source.clone());
+fn assert_at(it: &SteppedLoop, applied: &Revision, held: Option<&str>) {
+    let source = it.stand.kernel.inspect(|state| state.source.clone());
     let reason = source.held.as_ref().map(|held| held.reason.word());
     assert_eq!((source.applied.as_ref(), reason), (Some(applied), held));
 }
 
 #[tokio::test]
-async fn a_range_goes_back_when_it_is_changed_and_not_when_its_highest_tag_goes() {
-    let mut it = Clocked::new().await;
+async fn a_range_moves_back_when_it_is_edited_but_not_when_its_highest_tag_is_deleted() {
+    let mut it = SteppedLoop::new().await;
     git(&it, "tag v1.2.0");
     let leader = Leader::new(&mut it, json!({"semver": "^1"})).await;
     let newer = it.stand.commit(&[("new.yaml", service("new", 1))]);
@@ -116,8 +116,8 @@ async fn a_range_goes_back_when_it_is_changed_and_not_when_its_highest_tag_goes(
 }
 
 #[tokio::test]
-async fn a_range_that_goes_down_during_a_suspension_waits_for_a_person_after_it() {
-    let mut it = Clocked::new().await;
+async fn a_range_that_decreases_during_a_suspension_needs_confirmation_afterwards() {
+    let mut it = SteppedLoop::new().await;
     let newer = it.stand.commit(&[("new.yaml", service("new", 1))]);
     git(&it, "tag v1.3.0");
     let leader = Leader::new(&mut it, json!({"semver": "^1"})).await;
@@ -136,7 +136,7 @@ async fn a_range_that_goes_down_during_a_suspension_waits_for_a_person_after_it(
         it.stand.kernel.change(|state| {
             state.index += 1;
             state.source.overrides = overrides;
-            state.tell_source();
+            state.publish_source();
         });
         leader.fetch(&mut it).await;
         assert_at(&it, &newer, Some(held));
@@ -144,8 +144,8 @@ async fn a_range_that_goes_down_during_a_suspension_waits_for_a_person_after_it(
 }
 
 #[tokio::test]
-async fn a_new_leader_follows_a_tag_forward_and_not_back_to_what_was_never_applied() {
-    let mut it = Clocked::new().await;
+async fn a_new_leader_tracks_a_tag_forward_but_not_back_to_an_unapplied_commit() {
+    let mut it = SteppedLoop::new().await;
     it.stand.commit(&[("web.yaml", service("web", 2))]);
     let third = it.stand.commit(&[("web.yaml", service("web", 3))]);
     git(&it, "tag prod");
@@ -167,8 +167,8 @@ async fn a_new_leader_follows_a_tag_forward_and_not_back_to_what_was_never_appli
 }
 
 #[tokio::test]
-async fn a_tag_that_is_moved_back_waits_for_a_person_and_one_that_is_moved_aside_does_not() {
-    let mut it = Clocked::new().await;
+async fn a_tag_moved_back_needs_confirmation_and_one_moved_sideways_does_not() {
+    let mut it = SteppedLoop::new().await;
     let first = it.stand.repository.head();
     git(&it, "tag prod");
     let leader = Leader::new(&mut it, json!({"tag": "prod"})).await;
@@ -189,8 +189,8 @@ async fn a_tag_that_is_moved_back_waits_for_a_person_and_one_that_is_moved_aside
 }
 
 #[tokio::test]
-async fn a_new_leader_keeps_the_applied_commit_and_without_it_knows_a_replica_that_lags() {
-    let mut it = Clocked::new().await;
+async fn a_new_leader_retains_the_applied_commit_and_detects_a_lagging_replica_without_it() {
+    let mut it = SteppedLoop::new().await;
     let second = it.stand.commit(&[("web.yaml", service("web", 2))]);
     it.after(0).await;
     let leader = Leader::new(&mut it, json!({"branch": "main"})).await;

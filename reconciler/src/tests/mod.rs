@@ -1,4 +1,4 @@
-//! The loop against real repositories and a kernel of the tests' own.
+//! Tests of the sync loop against real repositories and a fake kernel.
 #![expect(
     clippy::unwrap_used,
     clippy::panic,
@@ -6,26 +6,26 @@
     reason = "tests"
 )]
 
-mod bad_commits;
 mod blocked;
 mod branches;
-mod clocked;
 mod connection;
 mod crashing;
 mod declared;
-mod drifting;
-mod foretold;
+mod drift;
+mod fake_kernel;
 mod frameworks;
-mod guarding;
+mod grpc_client;
+mod harness;
 mod incremental;
+mod invalid_commits;
 mod invalid_hooks;
-mod kernel;
 mod lagging;
-mod loops;
-mod others;
+mod prediction;
 mod promotions;
+mod prune_guard;
 mod releases;
 mod reservations;
 mod reverts;
-mod stand;
-mod wire;
+mod sibling_sources;
+mod stepped_loop;
+mod sync_loop;

@@ -1,4 +1,4 @@
-//! What soaks in an environment, and what is promoted to the next by a leader that is new.
+//! Tests of soaks and promotions between environments, also after a leader change.
 
 use std::sync::Arc;
 
@@ -9,34 +9,34 @@ use kelson_model::object::Health;
 use kelson_model::overrides::{Order, Override};
 use kelson_model::principal::Principal;
 use kelson_model::quantity::Millis;
-use kelson_model::source::{Fate, SourceRecord};
+use kelson_model::source::{RevisionHealth, SourceRecord};
 use kelson_model::time::WallTime;
 use serde_json::json;
 use tempfile::TempDir;
 use tokio::sync::watch;
 
-use super::clocked::Clocked;
+use super::stepped_loop::SteppedLoop;
 use crate::client::{Batch, Row, RowKind};
 use crate::observed::mirror::Mirror;
-use crate::remote::{FOLLOWED, Home, Remote};
-use crate::revision::target_revision::{Aiming, Upstream};
+use crate::remote::{Remote, RemoteDirectories, TRACKING_BRANCH};
+use crate::revision::target_revision::{TargetSelector, Upstream};
 use crate::source::GitSource;
 use crate::source::tests::Repository;
 use crate::sync::event_loop::now;
-use crate::sync::fetcher::News;
+use crate::sync::fetcher::FetchStatus;
 
-/// What finds the aim of prod, on a mirror that is empty at first.
+/// The target selector of prod, with an initially empty mirror.
 struct Leader {
-    aiming: Aiming,
+    aiming: TargetSelector,
     remote: Arc<Remote>,
-    news: watch::Sender<News>,
+    news: watch::Sender<FetchStatus>,
     _folder: TempDir,
 }
 
 impl Leader {
     async fn new(origin: &Repository) -> Self {
         let folder = tempfile::tempdir().unwrap();
-        let home = Home {
+        let home = RemoteDirectories {
             mirrors: folder.path().join("sources"),
             credentials: folder.path().join("credentials"),
             secrets: None,
@@ -46,18 +46,18 @@ impl Leader {
             ..Git::default()
         };
         let remote = Arc::new(Remote::open(&home, "Source/shop", &git).await.unwrap());
-        let (news, heard) = watch::channel(News {
+        let (news, heard) = watch::channel(FetchStatus {
             remote: Some(Arc::clone(&remote)),
             fetched: None,
         });
         let upstream = Upstream {
-            news: heard,
+            fetch_status: heard,
             verify: Verify::default(),
             is_branch: true,
         };
-        let mirror = GitSource::open(remote.path(), Some(FOLLOWED), None).unwrap();
+        let mirror = GitSource::open(remote.path(), Some(TRACKING_BRANCH), None).unwrap();
         Self {
-            aiming: Aiming::new(Arc::new(mirror), Some(upstream)),
+            aiming: TargetSelector::new(Arc::new(mirror), Some(upstream)),
             remote,
             news,
             _folder: folder,
@@ -67,15 +67,16 @@ impl Leader {
     async fn fetch(&mut self) {
         let fetched = Some(Ok(self.remote.fetch().await.unwrap()));
         self.news.send_modify(|news| news.fetched = fetched);
-        self.aiming.forget_failures();
+        self.aiming.clear_failures();
     }
 
-    /// Whether what has soaked in staging is promoted, where `last` was at a time.
+    /// Whether the revision that soaked in staging is promoted, given that `last` was promoted at
+    /// `at`.
     async fn promotes(&mut self, soaked: &Revision, last: &Revision, at: WallTime) -> bool {
         let staging = SourceRecord {
             name: "Environment/staging".to_owned(),
             applied: Some(soaked.clone()),
-            fate: Some(Fate {
+            fate: Some(RevisionHealth {
                 health: Health::Healthy,
                 since: WallTime(0),
                 settled: Health::Healthy,
@@ -94,7 +95,7 @@ impl Leader {
             rows: vec![row],
         };
         let mut rows = Mirror::default();
-        rows.take_in(batch, at);
+        rows.apply_batch(batch, at);
         let prod = SourceRecord {
             name: "Environment/prod".to_owned(),
             overrides: vec![Override {
@@ -115,7 +116,7 @@ impl Leader {
     }
 
     fn warning(&self) -> &str {
-        let warning = self.aiming.passed_over.as_ref().unwrap();
+        let warning = self.aiming.skipped_promotion.as_ref().unwrap();
         assert_eq!(warning.code, Code::OlderNotPromoted);
         &warning.message
     }
@@ -137,17 +138,17 @@ async fn a_new_leader_promotes_no_older_commit_before_its_first_fetch_or_after()
     origin.git(["reset", "--quiet", "--hard", older.as_str()]);
     let mut leader = Leader::new(&origin).await;
     assert!(!leader.promotes(&older, &last, EARLY).await);
-    // That brings the branch, on which the last one is no more.
+    // This fetches the branch, which no longer contains the last promoted commit.
     leader.fetch().await;
     assert!(!leader.promotes(&older, &last, EARLY).await);
     assert!(leader.warning().contains("is older than"));
-    // One that the mirror lacks is asked for.
+    // A commit that the mirror lacks is fetched.
     let newer = origin.commit(&[("a.txt", "a")]);
     assert!(leader.promotes(&newer, &last, EARLY).await);
 }
 
 #[tokio::test]
-async fn where_the_last_promoted_commit_is_gone_only_one_that_was_made_since_is_promoted() {
+async fn if_the_last_promoted_commit_is_gone_only_a_later_one_is_promoted() {
     let origin = Repository::new();
     let next = origin.commit(&[]);
     let gone: Revision = "f".repeat(40).parse().unwrap();
@@ -158,20 +159,21 @@ async fn where_the_last_promoted_commit_is_gone_only_one_that_was_made_since_is_
     assert!(leader.promotes(&next, &gone, EARLY).await);
     assert!(!leader.promotes(&gone, &next, EARLY).await);
     assert!(leader.warning().contains("is not in the repository"));
-    // It is not asked for again until there is news; then a failure is not taken for an answer.
+    // It is not requested again until the next fetch update. A failure then does not count as proof
+    // that it is absent.
     std::fs::remove_dir_all(&origin.path).unwrap();
     leader.aiming.tick();
     assert!(!leader.promotes(&gone, &next, EARLY).await);
     assert!(leader.warning().contains("is not in the repository"));
-    leader.aiming.forget_failures();
+    leader.aiming.clear_failures();
     assert!(!leader.promotes(&gone, &next, EARLY).await);
     assert!(leader.warning().contains("cannot be looked up"));
 }
 
 #[tokio::test]
-async fn a_soak_ends_when_its_commit_is_pushed_off_the_branch_and_not_when_that_is_away() {
-    let mut it = Clocked::of_environment().await;
-    let soaks = |it: &Clocked| it.stand.kernel.look(|it| it.source.healthy().is_some());
+async fn a_soak_ends_when_its_commit_leaves_the_branch_but_not_when_the_branch_is_unavailable() {
+    let mut it = SteppedLoop::for_environment().await;
+    let soaks = |it: &SteppedLoop| it.stand.kernel.inspect(|it| it.source.healthy().is_some());
     let applied = it.stand.repository.head();
     let put_back = ["update-ref", "refs/heads/main", applied.as_str()];
     assert!(soaks(&it));
@@ -192,9 +194,9 @@ async fn a_soak_ends_when_its_commit_is_pushed_off_the_branch_and_not_when_that_
 }
 
 #[tokio::test]
-async fn what_was_promoted_soaks_only_while_it_is_on_the_branch() {
-    let mut it = Clocked::of_environment().await;
-    let soaks = |it: &Clocked| it.stand.kernel.look(|it| it.source.healthy().is_some());
+async fn a_promoted_commit_soaks_only_while_it_is_on_the_branch() {
+    let mut it = SteppedLoop::for_environment().await;
+    let soaks = |it: &SteppedLoop| it.stand.kernel.inspect(|it| it.source.healthy().is_some());
     let promoted = it.stand.repository.head();
     it.stand.kernel.put_after("staging", "test");
     let newer = it.stand.repository.commit(&[("a.txt", "a")]);
@@ -213,17 +215,17 @@ async fn what_was_promoted_soaks_only_while_it_is_on_the_branch() {
 }
 
 #[tokio::test]
-async fn an_environment_whose_promotion_has_ended_says_where_it_stays() {
-    let mut it = Clocked::of_environment().await;
+async fn an_environment_whose_promotion_has_ended_reports_its_revision() {
+    let mut it = SteppedLoop::for_environment().await;
     let promoted = it.stand.repository.head();
     it.stand.kernel.put_after("staging", "test");
     it.stand.kernel.change(|state| {
         state.index += 1;
         state.source.overrides[0].lasts = Some(Millis(1000));
-        state.tell_source();
+        state.publish_source();
     });
     it.after(0).await;
-    let held = it.stand.kernel.look(|state| state.source.held.clone());
+    let held = it.stand.kernel.inspect(|state| state.source.held.clone());
     let message = held.unwrap().message;
     let stays = format!("it stays at {}", promoted.short());
     assert!(message.contains(&stays), "{message}");
@@ -231,7 +233,7 @@ async fn an_environment_whose_promotion_has_ended_says_where_it_stays() {
 
 #[tokio::test]
 async fn nothing_soaks_while_an_environment_is_suspended() {
-    let mut it = Clocked::of_environment().await;
+    let mut it = SteppedLoop::for_environment().await;
     let suspension = Override {
         order: Order::Suspend(None),
         by: Principal::new("alice", "cli"),
@@ -242,19 +244,22 @@ async fn nothing_soaks_while_an_environment_is_suspended() {
     it.stand.kernel.change(|state| {
         state.index += 1;
         state.source.overrides = vec![suspension];
-        state.tell_source();
+        state.publish_source();
     });
     it.after(999).await;
-    let record = it.stand.kernel.look(|state| state.source.clone());
-    assert!(record.is_off_trial());
-    assert_eq!(SourceRecord::off_trial(&record.overrides), "is suspended");
+    let record = it.stand.kernel.inspect(|state| state.source.clone());
+    assert!(record.deviates_from_branch());
+    assert_eq!(
+        SourceRecord::deviation_reason(&record.overrides),
+        "is suspended"
+    );
     it.after(1).await;
-    assert!(it.stand.kernel.look(|it| it.source.healthy().is_some()));
+    assert!(it.stand.kernel.inspect(|it| it.source.healthy().is_some()));
 }
 
 #[tokio::test]
-async fn the_end_of_an_override_is_reported_though_nothing_else_comes_of_it() {
-    let mut it = Clocked::new().await;
+async fn an_expired_override_is_reported_even_without_other_changes() {
+    let mut it = SteppedLoop::new().await;
     let approval = Override {
         order: Order::Approve(Digest::of(b"plan")),
         by: Principal::new("alice", "cli"),
@@ -265,10 +270,10 @@ async fn the_end_of_an_override_is_reported_though_nothing_else_comes_of_it() {
     it.stand.kernel.change(|state| {
         state.index += 1;
         state.source.overrides = vec![approval];
-        state.tell_source();
+        state.publish_source();
     });
     it.after(999).await;
-    let before = it.stand.kernel.look(|state| state.count("report"));
+    let before = it.stand.kernel.inspect(|state| state.count("report"));
     it.after(1).await;
-    assert!(it.stand.kernel.look(|state| state.count("report")) > before);
+    assert!(it.stand.kernel.inspect(|state| state.count("report")) > before);
 }

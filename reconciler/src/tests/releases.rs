@@ -1,4 +1,4 @@
-//! What the loop adds to a release: when it plans again, and for which revision.
+//! Tests of how the loop drives a release: when it plans again, and for which revision.
 
 use kelson_model::code::Code;
 use kelson_model::declared::SourceSpec;
@@ -8,17 +8,17 @@ use kelson_model::principal::Principal;
 use kelson_model::source::SourceRecord;
 use kelson_model::time::WallTime;
 
-use super::clocked::Clocked;
-use super::kernel::{Mishap, framework, service_key};
-use super::stand::{manifest, service};
+use super::fake_kernel::{InjectedFailure, framework, service_key};
+use super::harness::{manifest, service};
+use super::stepped_loop::SteppedLoop;
 use crate::observed::mirror::Mirror;
-use crate::revision::target_revision::{Aim, Aiming};
-use crate::revision::tip::Look;
+use crate::revision::target_revision::{TargetDecision, TargetSelector};
+use crate::revision::tip::TipState;
 use crate::source::tests::Repository;
 
-/// With the hook for failures `alarm` in the revision that is applied.
-async fn with_alarm() -> Clocked {
-    let mut it = Clocked::new().await;
+/// A loop whose applied revision has the `onFailure` hook `alarm`.
+async fn with_alarm() -> SteppedLoop {
+    let mut it = SteppedLoop::new().await;
     let mut batch = framework("batch", &["Job"]);
     batch["builtIn"] = true.into();
     it.stand.kernel.put_framework("batch", batch);
@@ -31,67 +31,69 @@ async fn with_alarm() -> Clocked {
     it
 }
 
-fn has_run(it: &Clocked) -> bool {
-    it.stand.kernel.look(|state| state.spec("alarm").is_some())
+fn has_run(it: &SteppedLoop) -> bool {
+    it.stand
+        .kernel
+        .inspect(|state| state.spec("alarm").is_some())
 }
 
-/// Lets `api` fail. A kernel that keeps fates stirs the loop with the one that follows.
-async fn fail(it: &mut Clocked) {
+/// Makes `api` fail. If the kernel records revision health, the resulting update wakes the loop.
+async fn fail(it: &mut SteppedLoop) {
     it.stand.kernel.set_health("api", Health::Degraded);
-    it.reconciler.stir();
+    it.reconciler.mark_dirty();
     it.after(0).await;
 }
 
 /// Commits a change of `web`, which the kernel refuses once.
-async fn be_refused(it: &mut Clocked) {
-    let refusal = Mishap::Refused(Code::AgentRefused);
-    it.stand.kernel.mishap("accept", refusal);
+async fn commit_refused(it: &mut SteppedLoop) {
+    let refusal = InjectedFailure::Refused(Code::AgentRefused);
+    it.stand.kernel.inject_failure("accept", refusal);
     it.stand.commit(&[("web.yaml", service("web", 2))]);
     it.after(0).await;
     assert_refused(it);
 }
 
-fn assert_refused(it: &Clocked) {
-    let source = it.stand.kernel.look(|state| state.source.clone());
+fn assert_refused(it: &SteppedLoop) {
+    let source = it.stand.kernel.inspect(|state| state.source.clone());
     assert_eq!(source.observed, Some(it.stand.repository.head()));
     assert_eq!(source.errors[0].code, Code::AgentRefused);
     assert!(it.has("web", 1));
 }
 
 #[tokio::test]
-async fn the_hook_for_failures_runs_behind_a_revision_that_the_kernel_refuses() {
+async fn the_failure_hook_runs_while_a_newer_revision_is_refused() {
     let mut it = with_alarm().await;
-    be_refused(&mut it).await;
+    commit_refused(&mut it).await;
     fail(&mut it).await;
     assert!(has_run(&it));
     assert_refused(&it);
 }
 
 #[tokio::test]
-async fn the_hook_for_failures_runs_once_the_rest_of_the_wave_has_come_to_rest() {
+async fn the_failure_hook_runs_once_the_rest_of_the_wave_has_settled() {
     let mut it = with_alarm().await;
     it.stand.kernel.set_health("web", Health::Progressing);
     fail(&mut it).await;
     assert!(!has_run(&it));
-    // The fate is Degraded before and after.
+    // The revision is Degraded before and after.
     it.stand.kernel.set_health("web", Health::Healthy);
     it.after(0).await;
     assert!(has_run(&it));
 }
 
 #[tokio::test]
-async fn a_hook_that_is_refused_too_does_not_have_the_newer_revision_tried_again() {
+async fn a_refused_hook_does_not_cause_a_retry_of_the_newer_revision() {
     let mut it = with_alarm().await;
-    be_refused(&mut it).await;
-    let refusal = Mishap::Refused(Code::TooBig);
-    it.stand.kernel.mishap("accept", refusal);
+    commit_refused(&mut it).await;
+    let refusal = InjectedFailure::Refused(Code::TooBig);
+    it.stand.kernel.inject_failure("accept", refusal);
     fail(&mut it).await;
     assert!(!has_run(&it));
     assert_refused(&it);
 }
 
 #[tokio::test]
-async fn the_hook_for_failures_runs_behind_a_revision_that_is_held() {
+async fn the_failure_hook_runs_while_a_newer_revision_is_held() {
     let mut it = with_alarm().await;
     let amend = ["commit", "--quiet", "--amend", "--message", "other"];
     it.stand.repository.git(amend);
@@ -103,7 +105,7 @@ async fn the_hook_for_failures_runs_behind_a_revision_that_is_held() {
 }
 
 #[tokio::test]
-async fn the_hook_for_failures_runs_while_the_branch_is_missing() {
+async fn the_failure_hook_runs_while_the_branch_is_missing() {
     let mut it = with_alarm().await;
     let delete = ["update-ref", "-d", "refs/heads/main"];
     it.stand.repository.git(delete);
@@ -115,9 +117,9 @@ async fn the_hook_for_failures_runs_while_the_branch_is_missing() {
 }
 
 #[tokio::test]
-async fn what_waits_is_told_while_the_branch_is_missing_until_the_release_has_ended() {
-    let mut it = Clocked::new().await;
-    let waits = |it: &Clocked| it.stand.kernel.look(|state| state.source.kept.len());
+async fn waiting_objects_are_reported_while_the_branch_is_missing_until_the_release_ends() {
+    let mut it = SteppedLoop::new().await;
+    let waits = |it: &SteppedLoop| it.stand.kernel.inspect(|state| state.source.kept.len());
     it.stand.kernel.set_health("api", Health::Progressing);
     let web = manifest("web", 2, ", lifecycle: {wave: 1}");
     let api = service("api", 2);
@@ -135,23 +137,23 @@ async fn what_waits_is_told_while_the_branch_is_missing_until_the_release_has_en
 }
 
 #[tokio::test]
-async fn a_hook_that_is_refused_behind_a_newer_revision_is_told_until_that_one_may_go() {
+async fn a_refused_hook_is_reported_until_the_newer_revision_can_proceed() {
     let mut it = with_alarm().await;
     let applied = it.stand.repository.head();
     let amend = ["commit", "--quiet", "--amend", "--message", "other"];
     it.stand.repository.git(amend);
     it.after(0).await;
-    let refusal = Mishap::Refused(Code::TooBig);
-    it.stand.kernel.mishap("accept", refusal);
+    let refusal = InjectedFailure::Refused(Code::TooBig);
+    it.stand.kernel.inject_failure("accept", refusal);
     fail(&mut it).await;
-    let errors = it.stand.kernel.look(|state| state.source.errors.clone());
+    let errors = it.stand.kernel.inspect(|state| state.source.errors.clone());
     assert_eq!(errors.len(), 1);
     assert_eq!(errors[0].code, Code::TooBig);
     assert!(errors[0].message.contains(applied.short()));
-    // Whoever waits for the newer one would take it for refused.
+    // A client that waits for the newer revision would consider it refused.
     let (kernel, (told, meanwhile)) = (it.stand.kernel.clone(), std::sync::mpsc::channel());
     it.stand.kernel.on("accept", move || {
-        told.send(kernel.look(|state| state.source.errors.len()))
+        told.send(kernel.inspect(|state| state.source.errors.len()))
             .unwrap();
     });
     it.stand.kernel.confirm("ForcePush");
@@ -160,11 +162,11 @@ async fn a_hook_that_is_refused_behind_a_newer_revision_is_told_until_that_one_m
 }
 
 #[tokio::test]
-async fn steady_commits_let_a_release_reach_its_last_wave_and_wait_five_minutes_at_most() {
+async fn frequent_commits_let_a_release_finish_and_wait_at_most_five_minutes() {
     for gets_well in [true, false] {
-        let mut it = Clocked::new().await;
+        let mut it = SteppedLoop::new().await;
         it.stand.kernel.set_health("api", Health::Progressing);
-        // The first begins a release, three cut one short, and the last waits.
+        // The first starts a release, three supersede one, and the last waits.
         for instances in 2..=6 {
             let web = manifest("web", instances, ", lifecycle: {wave: 1}");
             let api = service("api", instances);
@@ -177,7 +179,10 @@ async fn steady_commits_let_a_release_reach_its_last_wave_and_wait_five_minutes_
             it.stand.kernel.set_health("api", Health::Healthy);
             it.after(0).await;
             let web = service_key("web");
-            let generation = it.stand.kernel.look(|state| state.objects[&web].generation);
+            let generation = it
+                .stand
+                .kernel
+                .inspect(|state| state.objects[&web].generation);
             assert_eq!(generation, 3, "it has had 1, 5 and 6 instances");
         } else {
             it.after(5 * 60_000 - 1).await;
@@ -189,7 +194,7 @@ async fn steady_commits_let_a_release_reach_its_last_wave_and_wait_five_minutes_
 }
 
 /// Commits each of these numbers of instances for `api`, `web` and `cache`, a wave each.
-async fn commit_in_waves(it: &mut Clocked, numbers: std::ops::RangeInclusive<u32>) {
+async fn commit_in_waves(it: &mut SteppedLoop, numbers: std::ops::RangeInclusive<u32>) {
     for instances in numbers {
         let in_wave = |name: &str, wave: u32| {
             manifest(name, instances, &format!(", lifecycle: {{wave: {wave}}}"))
@@ -204,9 +209,9 @@ async fn commit_in_waves(it: &mut Clocked, numbers: std::ops::RangeInclusive<u32
 }
 
 #[tokio::test]
-async fn a_wave_for_which_the_time_was_too_short_has_twice_as_long_and_so_has_the_next_wave() {
+async fn an_expired_step_timeout_doubles_for_that_wave_and_the_next() {
     const MINUTE: u64 = 60_000;
-    let mut it = Clocked::new().await;
+    let mut it = SteppedLoop::new().await;
     it.stand.kernel.set_health("api", Health::Progressing);
     it.stand.kernel.set_health("web", Health::Progressing);
     commit_in_waves(&mut it, 2..=6).await;
@@ -218,7 +223,7 @@ async fn a_wave_for_which_the_time_was_too_short_has_twice_as_long_and_so_has_th
     it.after(0).await;
     it.after(10 * MINUTE - 1).await;
     assert!(it.has("api", 8) && it.has("web", 8));
-    // That one never gets well, and the newest commit may be what mends it.
+    // That wave never becomes healthy, and the newest commit may be the fix.
     it.after(1).await;
     assert!(it.has("api", 9));
 }
@@ -227,14 +232,14 @@ async fn a_wave_for_which_the_time_was_too_short_has_twice_as_long_and_so_has_th
 async fn a_promotion_waits_for_a_release_as_a_commit_does_and_a_pin_does_not() {
     let repository = Repository::new();
     let (applied, next) = (repository.commit(&[]), repository.commit(&[]));
-    let (look, now) = (Look::Commit(next.clone()), WallTime(1));
+    let (look, now) = (TipState::Commit(next.clone()), WallTime(1));
     let (spec, mirror) = (SourceSpec::default(), Mirror::default());
     for (order, followed) in [
         (Order::Promote(next.clone()), &applied),
         (Order::Pin(next.clone()), &next),
     ] {
-        let mut aiming = Aiming::new(repository.open(), None);
-        (0..3).for_each(|_| aiming.note_preemption());
+        let mut aiming = TargetSelector::new(repository.open(), None);
+        (0..3).for_each(|_| aiming.record_superseded());
         let record = SourceRecord {
             name: "dev".to_owned(),
             applied: Some(applied.clone()),
@@ -247,23 +252,23 @@ async fn a_promotion_waits_for_a_release_as_a_commit_does_and_a_pin_does_not() {
             }],
             ..SourceRecord::default()
         };
-        let aim = aiming.aim(&look, &record, (&spec, &mirror), now).await;
-        assert!(matches!(aim, Ok(Aim::Follow(target)) if target.revision == *followed));
+        let aim = aiming.select(&look, &record, (&spec, &mirror), now).await;
+        assert!(matches!(aim, Ok(TargetDecision::Apply(target)) if target.revision == *followed));
     }
 }
 
 #[tokio::test]
-async fn a_rename_that_is_refused_keeps_back_its_own_file_and_is_tried_again() {
-    let mut it = Clocked::new().await;
-    let refusal = Mishap::Refused(Code::VolumeOwned);
-    it.stand.kernel.mishap("accept", refusal);
+async fn a_refused_rename_blocks_its_own_file_and_is_retried() {
+    let mut it = SteppedLoop::new().await;
+    let refusal = InjectedFailure::Refused(Code::VolumeOwned);
+    it.stand.kernel.inject_failure("accept", refusal);
     let www = manifest("www", 1, ", lifecycle: {movedFrom: {name: web}}");
     let api = service("api", 2);
     it.stand.commit(&[("web.yaml", www), ("api.yaml", api)]);
     it.after(0).await;
     assert!(it.has("api", 2) && it.has("web", 1));
-    assert!(it.stand.kernel.look(|state| state.spec("www").is_none()));
-    let errors = |it: &Clocked| it.stand.kernel.look(|state| state.source.errors.clone());
+    assert!(it.stand.kernel.inspect(|state| state.spec("www").is_none()));
+    let errors = |it: &SteppedLoop| it.stand.kernel.inspect(|state| state.source.errors.clone());
     let told = errors(&it);
     assert_eq!(told.len(), 1);
     assert_eq!(told[0].code, Code::VolumeOwned);
@@ -274,16 +279,16 @@ async fn a_rename_that_is_refused_keeps_back_its_own_file_and_is_tried_again() {
 }
 
 #[tokio::test]
-async fn a_rename_that_is_refused_keeps_back_all_of_a_revision_with_a_hook() {
+async fn a_refused_rename_blocks_a_whole_revision_that_has_a_hook() {
     let mut it = with_alarm().await;
-    let refusal = Mishap::Refused(Code::VolumeOwned);
-    it.stand.kernel.mishap("accept", refusal);
+    let refusal = InjectedFailure::Refused(Code::VolumeOwned);
+    it.stand.kernel.inject_failure("accept", refusal);
     let www = manifest("www", 1, ", lifecycle: {movedFrom: {name: web}}");
     let api = service("api", 2);
     it.stand.commit(&[("web.yaml", www), ("api.yaml", api)]);
     it.after(0).await;
     assert!(it.has("api", 1));
-    let told = it.stand.kernel.look(|state| state.source.errors.clone());
+    let told = it.stand.kernel.inspect(|state| state.source.errors.clone());
     assert_eq!(told.len(), 1);
     assert!(told[0].code == Code::VolumeOwned && told[0].file.is_empty());
 }

@@ -6,15 +6,15 @@ use kelson_model::overrides::{Order, Override};
 use kelson_model::principal::Principal;
 use kelson_model::reason::KeptReason;
 
-use super::clocked::Clocked;
-use super::stand::service;
+use super::harness::service;
+use super::stepped_loop::SteppedLoop;
 
 fn object(kind: &str, spec: &str) -> String {
     format!("apiVersion: kelson/v1\nkind: {kind}\nmetadata: {{name: prod}}\nspec: {{{spec}}}\n")
 }
 
 /// Removes `web` and, in the same commit, declares the Environment `prod` with this base.
-fn reorganize(it: &Clocked, base: &str, overlay: &str, environment: &str) -> Revision {
+fn reorganize(it: &SteppedLoop, base: &str, overlay: &str, environment: &str) -> Revision {
     let repository = &it.stand.repository;
     repository.write("base/app.yaml", base);
     repository.write(
@@ -28,7 +28,7 @@ fn reorganize(it: &Clocked, base: &str, overlay: &str, environment: &str) -> Rev
     it.stand.remove(&["web.yaml"])
 }
 
-fn pin(it: &Clocked, revision: Revision) {
+fn pin(it: &SteppedLoop, revision: Revision) {
     it.stand.kernel.change(|state| {
         state.index += 1;
         state.source.overrides = vec![Override {
@@ -38,13 +38,13 @@ fn pin(it: &Clocked, revision: Revision) {
             at: it.now,
             lasts: None,
         }];
-        state.tell_source();
+        state.publish_source();
     });
 }
 
-async fn keeps_web(it: &mut Clocked) -> bool {
+async fn keeps_web(it: &mut SteppedLoop) -> bool {
     it.after(0).await;
-    it.stand.kernel.look(|state| {
+    it.stand.kernel.inspect(|state| {
         assert_eq!(state.source.errors, []);
         let is_kept = (state.source.kept.iter()).any(|it| it.reason == KeptReason::Transferring);
         assert_eq!(is_kept, state.spec("web").is_some(), "{:?}", state.source);
@@ -67,7 +67,7 @@ async fn an_object_stays_only_if_a_permitted_environment_declares_it_or_is_unrea
         ("kind: [", "", "", true),
         ("kind: [", "namespace: bank", "", false),
     ] {
-        let mut it = Clocked::new().await;
+        let mut it = SteppedLoop::new().await;
         reorganize(&it, base, overlay, environment);
         assert_eq!(
             keeps_web(&mut it).await,
@@ -87,7 +87,7 @@ async fn a_pinned_source_reads_both_its_revision_and_the_tip() {
         (other, broken, false),
         (broken, other, false),
     ] {
-        let mut it = Clocked::new().await;
+        let mut it = SteppedLoop::new().await;
         pin(&it, reorganize(&it, pinned, "", ""));
         it.stand.commit(&[("base/app.yaml", tip)]);
         assert_eq!(keeps_web(&mut it).await, stays, "{pinned} then {tip}");
@@ -96,7 +96,7 @@ async fn a_pinned_source_reads_both_its_revision_and_the_tip() {
 
 #[tokio::test]
 async fn a_deletion_waits_for_the_first_fetch_of_a_new_source() {
-    let mut it = Clocked::new().await;
+    let mut it = SteppedLoop::new().await;
     let source = object("Source", "git: {url: 'file:///elsewhere'}");
     it.stand.repository.write("source.yaml", source);
     it.stand.remove(&["web.yaml"]);
@@ -105,7 +105,7 @@ async fn a_deletion_waits_for_the_first_fetch_of_a_new_source() {
 
 #[tokio::test]
 async fn a_failed_object_that_awaits_a_promotion_does_not_block_it() {
-    let mut it = Clocked::new().await;
+    let mut it = SteppedLoop::new().await;
     it.stand.kernel.put_environment("staging");
     let staging = object("Environment", "overlay: prod").replacen("prod", "staging", 1);
     it.stand.repository.write("staging.yaml", staging);
@@ -114,14 +114,14 @@ async fn a_failed_object_that_awaits_a_promotion_does_not_block_it() {
     assert!(keeps_web(&mut it).await);
     it.after(60_000).await;
     assert_eq!(
-        it.stand.kernel.look(|state| state.source.health()),
+        it.stand.kernel.inspect(|state| state.source.health()),
         Health::Healthy
     );
 }
 
 #[tokio::test]
 async fn an_object_stays_while_another_source_renames_it() {
-    let mut it = Clocked::new().await;
+    let mut it = SteppedLoop::new().await;
     let renamed = "apiVersion: kelson/v1\nkind: Service\nspec: {run: {command: serve}}\n\
         metadata: {name: site, namespace: shop, lifecycle: {movedFrom: {name: web}}}\n";
     reorganize(&it, renamed, "", "");
@@ -129,6 +129,6 @@ async fn an_object_stays_while_another_source_renames_it() {
     let kept = it
         .stand
         .kernel
-        .look(|state| format!("{:?}", state.source.kept));
+        .inspect(|state| format!("{:?}", state.source.kept));
     assert!(kept.contains("movedFrom"), "{kept}");
 }

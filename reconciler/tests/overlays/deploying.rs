@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use kelson_model::code::Code;
 use kelson_reconciler::source::{GitSource, ManifestSource};
-use kelson_reconciler::{Components, check_tree, of_rows};
+use kelson_reconciler::{Components, check_tree, compile_kinds};
 use kelson_reconciler_core::manifest::amended;
 use serde_json::json;
 
@@ -75,7 +75,7 @@ fn an_error_blocks_only_its_own_objects_and_is_always_reported() {
         repo.write("apps/a.yaml", &instance("a", "").replace(right, wrong));
         let desired = repo.commit(None);
         assert_eq!(names(&desired), ["default/b", "default/web"], "{wrong}");
-        let files = Vec::from_iter(&desired.loaded.bad_files);
+        let files = Vec::from_iter(&desired.loaded.invalid_files);
         assert_eq!(files, ["apps/a.yaml"], "{wrong}");
     }
 }
@@ -199,7 +199,7 @@ fn a_vendored_base_finds_its_files_its_component_and_the_secrets_above_it() {
     let mut rows = frameworks();
     let schema = &mut rows[0].description.as_mut().unwrap().kinds[0].schema;
     schema["properties"]["run"]["properties"]["env"] = json!({"type": "object"});
-    let kinds = of_rows(&rows).0;
+    let kinds = compile_kinds(&rows).0;
     repo.commit(None);
     let git = Arc::new(GitSource::open(repo.path(), None, None).unwrap());
     let sources: [&dyn ManifestSource; 2] = [&repo.tree(), &git.at(git.resolve("main").unwrap())];

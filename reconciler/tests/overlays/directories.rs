@@ -38,7 +38,7 @@ fn a_directory_expands_to_its_files_and_follows_later_commits() {
     let before = repo.commit(None);
     assert_eq!(manifest(&before)["spec"]["run"]["files"], json!(wanted));
     assert_eq!(
-        before.loaded.named.path(&Digest::of(b"d")),
+        before.loaded.referenced_files.path(&Digest::of(b"d")),
         Some("site/css/d")
     );
     repo.git(&["mv", "site/css/d", "site/css/e"]);
@@ -76,12 +76,12 @@ fn a_link_is_a_warning_once_manifests_are_behind_it() {
     good(&repo.commit(None));
     let git = Arc::new(GitSource::open(repo.path(), None, None).unwrap());
     let cached = || git.at(git.resolve("main").unwrap()).files().unwrap();
-    assert_eq!(cached().faults, []);
+    assert_eq!(cached().errors, []);
     repo.write("shared/deep/web.yaml", &service("web"));
     for desired in [repo.load(None), repo.commit(None)] {
         assert_warns_of_link(&desired);
     }
-    assert_eq!(cached().faults.len(), 1);
+    assert_eq!(cached().errors.len(), 1);
     repo.write("kelson/.kelsonignore", "apps/\n");
     assert_eq!(repo.commit(None).warnings, []);
 }
@@ -97,9 +97,9 @@ fn a_link_that_cannot_be_resolved_is_a_warning() {
 }
 
 #[track_caller]
-fn assert_warns_of_link(desired: &kelson_reconciler::Desired) {
+fn assert_warns_of_link(desired: &kelson_reconciler::DesiredState) {
     assert_eq!(good(desired), ["default/a"]);
     assert_eq!(desired.warnings[0].file, "kelson/apps");
-    assert!(!desired.warnings[0].keeps_back());
+    assert!(!desired.warnings[0].is_blocking());
     assert_eq!(desired.loaded.links.len(), 1);
 }

@@ -31,7 +31,10 @@ fn assert_explained(sorts: &[Sort<'_>]) {
     }
     let loaded = repo.commit(None).loaded;
     let files: usize = counts.iter().sum();
-    assert_eq!((loaded.objects.len(), loaded.bad_files.len()), (0, files));
+    assert_eq!(
+        (loaded.objects.len(), loaded.invalid_files.len()),
+        (0, files)
+    );
     let mut faults = loaded.faults;
     for ((what, ..), count) in sorts.iter().zip(counts) {
         let (lines, words) = match count {

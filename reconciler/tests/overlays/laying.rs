@@ -4,20 +4,20 @@ use std::sync::Arc;
 
 use kelson_model::code::Code;
 use kelson_model::id::Digest;
-use kelson_reconciler::Desired;
+use kelson_reconciler::DesiredState;
 use kelson_reconciler_core::manifest::amended;
 use serde_json::{Value, json};
 
 use crate::support::*;
 
 /// One Service under one overlay, whose own lines begin at 6.
-fn laid(spec: &str, over: &str) -> Desired {
+fn laid(spec: &str, over: &str) -> DesiredState {
     let base = document("Service", "web", spec);
     let over = overlay("prod", &format!("bases: [base]\n{over}"));
     Repo::with(&[("base/web.yaml", &base), ("prod.yaml", &over)]).load(Some("prod"))
 }
 
-fn patched(spec: &str, patch: &str) -> Desired {
+fn patched(spec: &str, patch: &str) -> DesiredState {
     laid(
         spec,
         &format!("patches:\n- target: {{name: web}}\n  {patch}"),
@@ -294,7 +294,7 @@ fn what_was_set_by_hand_becomes_the_last_patch_however_the_overlay_is_written() 
             ("base/other.yaml", &other),
             ("prod.yaml", &over),
         ]);
-        let specs = |desired: &Desired| -> Vec<Value> {
+        let specs = |desired: &DesiredState| -> Vec<Value> {
             good(desired);
             let objects = desired.loaded.objects.iter();
             objects.map(|it| it.desired.spec.value()).collect()

@@ -119,7 +119,7 @@ fn a_policy_holds_in_its_namespace_and_below_for_what_it_matches() {
             format!("match: {about}"),
         );
         repo.write("p.yaml", &policy(&metadata, "false", &about));
-        let bad = repo.load(None).loaded.bad_files.into_iter();
+        let bad = repo.load(None).loaded.invalid_files.into_iter();
         assert_eq!(
             bad.collect::<String>().replace(".yaml", ""),
             denied,
@@ -143,7 +143,7 @@ fn a_policy_of_another_source_cannot_be_overridden_and_locks_out_no_repair() {
     let mut repo = web();
     repo.write("p.yaml", &policy("p", "true", ""));
     repo.write("e.yaml", &document("Environment", "e", "overlay: e"));
-    repo.loader.obey(in_force("false"));
+    repo.loader.set_external_policies(in_force("false"));
     let desired = repo.load(None);
     assert_eq!(only_fault(&desired, Code::PolicyDenies).file, "web.yaml");
     assert_eq!(names(&desired), ["default/e", "default/p"]);
@@ -152,7 +152,7 @@ fn a_policy_of_another_source_cannot_be_overridden_and_locks_out_no_repair() {
 #[test]
 fn a_slip_in_a_policy_does_not_lift_it_and_a_repair_or_a_removal_does() {
     let mut repo = web();
-    repo.loader.recall(in_force("false"));
+    repo.loader.set_own_policies(in_force("false"));
     assert!(said(&mut repo, "fals").contains("denies"));
     assert_eq!(said(&mut repo, "true"), "");
     repo.write("p.yaml", "");

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use kelson_model::code::Code;
 use kelson_model::report::Validation;
-use kelson_reconciler::{Components, NoOverlay, check_source, check_tree, overlay_of};
+use kelson_reconciler::{Components, OverlayLookupError, check_source, check_tree, overlay_of};
 
 use crate::policies::policy;
 use crate::support::*;
@@ -155,14 +155,17 @@ fn the_example_is_valid_in_each_environment_until_it_breaks_its_policy() {
     assert_eq!((checked.errors, checked.objects), (Vec::new(), 5));
 
     let plain = repo.load(None).loaded;
-    assert_eq!(overlay_of(&plain, "x"), Err(NoOverlay::Unknown("x".into())));
+    assert_eq!(
+        overlay_of(&plain, "x"),
+        Err(OverlayLookupError::Unknown("x".into()))
+    );
     let name = overlay_of(&plain, "prod").unwrap();
     let prod = check_source(
         &repo.tree(),
         frameworks(),
         Default::default(),
         &sandbox,
-        kelson_reconciler::Reading {
+        kelson_reconciler::LoadOptions {
             overlay: name,
             ..Default::default()
         },

@@ -1,13 +1,13 @@
 //! Alternative spellings load to the same specification as the canonical ones.
 
 use kelson_model::code::Code;
-use kelson_reconciler::{Desired, of_rows};
+use kelson_reconciler::{DesiredState, compile_kinds};
 use kelson_reconciler_core::manifest::fix;
 use serde_json::{Value, json};
 
 use crate::support::*;
 
-fn load(spec: &str) -> Desired {
+fn load(spec: &str) -> DesiredState {
     Repo::with(&[("web.yaml", &document("Service", "web", spec))]).load(None)
 }
 
@@ -113,7 +113,7 @@ fn explicit_keys_override_merged_ones_and_earlier_mappings_later_ones() {
 #[test]
 fn utf16_is_read_and_keeps_its_encoding_when_fixed() {
     let text = document("Service", "web", "run: {command: é𝄞}\ninstances: 2");
-    let (mut repo, kinds) = (Repo::with(&[]), of_rows(&frameworks()).0);
+    let (mut repo, kinds) = (Repo::with(&[]), compile_kinds(&frameworks()).0);
     for order in [u16::to_le_bytes, u16::to_be_bytes] {
         for mark in ["", "\u{feff}"] {
             let encode = |text: &str| -> Vec<u8> {

@@ -12,7 +12,7 @@ use kelson_model::source::Fault;
 use kelson_model::spec::Spec;
 use kelson_model::view::FrameworkRow;
 use kelson_reconciler::source::{GitSource, WorkTree};
-use kelson_reconciler::{Components, Desired, Loader, Problem, SchemaOnly, of_rows};
+use kelson_reconciler::{Components, DesiredState, Loader, Problem, SchemaOnly, compile_kinds};
 use kelson_reconciler_core::manifest::Kinds;
 use serde_json::Value;
 use tempfile::TempDir;
@@ -38,7 +38,7 @@ pub(crate) fn frameworks() -> Vec<FrameworkRow> {
     }]
 }
 
-static KINDS: LazyLock<Kinds> = LazyLock::new(|| of_rows(&frameworks()).0);
+static KINDS: LazyLock<Kinds> = LazyLock::new(|| compile_kinds(&frameworks()).0);
 
 pub(crate) struct NoComponents;
 
@@ -91,14 +91,14 @@ impl Repo {
     }
 
     /// Loads the working tree.
-    pub(crate) fn load(&mut self, overlay: Option<&str>) -> Desired {
+    pub(crate) fn load(&mut self, overlay: Option<&str>) -> DesiredState {
         self.loader.select(overlay.map(str::to_owned));
         let tree = self.tree();
         self.loader.load(&tree, &KINDS).unwrap()
     }
 
     /// Commits everything, and loads that.
-    pub(crate) fn commit(&mut self, overlay: Option<&str>) -> Desired {
+    pub(crate) fn commit(&mut self, overlay: Option<&str>) -> DesiredState {
         self.git(&["add", "-A"]);
         self.git(&["commit", "-q", "--allow-empty", "-m", "more"]);
         let git = Arc::new(GitSource::open(self.path(), None, None).unwrap());
@@ -128,7 +128,7 @@ pub(crate) fn overlay(name: &str, spec: &str) -> String {
     document("Overlay", name, spec)
 }
 
-pub(crate) fn names(desired: &Desired) -> Vec<String> {
+pub(crate) fn names(desired: &DesiredState) -> Vec<String> {
     let keys = desired.loaded.objects.iter().map(|it| &it.desired.key);
     keys.map(|it| format!("{}/{}", it.namespace, it.name))
         .collect()
@@ -136,20 +136,20 @@ pub(crate) fn names(desired: &Desired) -> Vec<String> {
 
 /// The names of the objects, where nothing is at fault.
 #[track_caller]
-pub(crate) fn good(desired: &Desired) -> Vec<String> {
+pub(crate) fn good(desired: &DesiredState) -> Vec<String> {
     assert_eq!(desired.loaded.faults, []);
     names(desired)
 }
 
 /// The manifest of the first object, where nothing is at fault.
 #[track_caller]
-pub(crate) fn manifest(desired: &Desired) -> Value {
+pub(crate) fn manifest(desired: &DesiredState) -> Value {
     good(desired);
     desired.loaded.objects.first().unwrap().manifest()
 }
 
 #[track_caller]
-pub(crate) fn only_fault(desired: &Desired, code: Code) -> &Fault {
+pub(crate) fn only_fault(desired: &DesiredState, code: Code) -> &Fault {
     let faults = &desired.loaded.faults;
     assert!(faults.len() == 1 && faults[0].code == code, "{faults:#?}");
     &faults[0]

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use kelson_model::quantity::Millis;
-use kelson_reconciler::remote::{Remote, RemoteError, check_git, pause};
+use kelson_reconciler::remote::{Remote, RemoteError, check_git, next_fetch_delay};
 use kelson_reconciler_core::manifest::Selector;
 use proptest::prelude::*;
 use serde_json::{Value, json};
@@ -70,7 +70,7 @@ async fn a_url_can_neither_run_a_program_nor_hold_a_secret() {
         "file://forge/shop",
     ] {
         let error = Remote::open(&home, SOURCE, &of_url(url)).await.unwrap_err();
-        let is_url = matches!(error, RemoteError::Declared { field: "url", .. });
+        let is_url = matches!(error, RemoteError::InvalidDeclaration { field: "url", .. });
         assert!(is_url && !format!("{error:?}").contains("canary"), "{url}");
     }
     assert!(!home.mirrors.exists());
@@ -120,7 +120,7 @@ fn ranges_are_read_in_the_syntax_of_cargo_npm_and_flux() {
         (">=3.0.0-0", "v3.0.0-rc.1"),
     ] {
         let git = serde_json::from_value(json!({"url": "", "semver": text})).unwrap();
-        let is_right = matches!(Selector::of(&git), Ok(Selector::Semver(range))
+        let is_right = matches!(Selector::from_git(&git), Ok(Selector::Semver(range))
             if range.highest(tags.into_iter()) == Some(highest));
         assert!(is_right, "{text}");
     }
@@ -136,7 +136,9 @@ fn failures_never_make_a_repository_be_asked_more_often() {
         (Some(Millis(3_600_000)), 9, 3_600),
     ] {
         let whole = Duration::from_secs(seconds);
-        let pauses: Vec<Duration> = (0..20).map(|_| pause(interval, failures)).collect();
+        let pauses: Vec<Duration> = (0..20)
+            .map(|_| next_fetch_delay(interval, failures))
+            .collect();
         assert!(
             pauses
                 .iter()

@@ -4,8 +4,10 @@ use kelson_model::declared::{Git, Verify};
 use kelson_model::id::{Digest, Revision};
 use kelson_model::quantity::Bytes;
 use kelson_model::reason::HoldReason;
-use kelson_reconciler::remote::{Bounds, FOLLOWED, Remote, RemoteError, Verified, sweep};
-use kelson_reconciler::source::{FaultCause, GitSource, Tip};
+use kelson_reconciler::remote::{
+    FetchLimits, Remote, RemoteError, TRACKING_BRANCH, Verified, remove_unused_mirrors,
+};
+use kelson_reconciler::source::{GitSource, Tip, TreeErrorKind};
 use serde_json::json;
 
 use crate::origin::{Origin, SOURCE, git_at, of_url, run, tip};
@@ -34,7 +36,7 @@ async fn each_selector_leads_to_its_commit_with_all_of_its_history() {
         ("semver", "^1.2", &second, "v1.10.0", "2"),
         ("commit", first.as_str(), &first, first.short(), "1"),
     ] {
-        sweep(&origin.home(), &[]);
+        remove_unused_mirrors(&origin.home(), &[]);
         let git = json!({"url": origin.by_file().url, field: value});
         let remote = origin.open(&serde_json::from_value(git).unwrap()).await;
         let fetched = remote.fetch().await.unwrap();
@@ -84,7 +86,7 @@ async fn a_rewritten_branch_is_followed_and_what_was_kept_outlives_it() {
     std::fs::remove_dir_all(origin.path("shop")).unwrap();
     in_mirror(&remote, "repack -a -d");
     remote.ensure(&applied).await.unwrap();
-    let source = GitSource::open(remote.path(), Some(FOLLOWED), None).unwrap();
+    let source = GitSource::open(remote.path(), Some(TRACKING_BRANCH), None).unwrap();
     assert!(source.tree(&applied).is_ok());
     assert!(!source.is_ancestor(&applied, &other).unwrap());
 }
@@ -129,9 +131,9 @@ async fn the_last_hundred_are_kept_and_packs_do_not_pile_up() {
 async fn a_huge_commit_is_refused_with_the_number_and_leaves_nothing_behind() {
     let origin = Origin::new();
     let small = origin.commit("1");
-    let bounds = Bounds {
+    let bounds = FetchLimits {
         bytes: Bytes(64 << 10),
-        ..Bounds::default()
+        ..FetchLimits::default()
     };
     let (home, git) = (origin.home(), origin.by_file());
     let remote = Remote::open_with(&home, SOURCE, &git, bounds).await;
@@ -197,10 +199,13 @@ async fn submodules_links_and_lfs_pointers_arrive_as_they_are_and_are_not_follow
     origin.git("commit -m lib");
     let remote = origin.open(&origin.by_file()).await;
     let revision = remote.fetch().await.unwrap().revision;
-    let source = GitSource::open(remote.path(), Some(FOLLOWED), None).unwrap();
+    let source = GitSource::open(remote.path(), Some(TRACKING_BRANCH), None).unwrap();
     let listing = source.tree(&revision).unwrap();
-    let causes: Vec<_> = listing.faults.iter().map(|it| it.cause.clone()).collect();
-    assert_eq!(causes, [FaultCause::OtherRepository, FaultCause::Symlink]);
+    let causes: Vec<_> = listing.errors.iter().map(|it| it.cause.clone()).collect();
+    assert_eq!(
+        causes,
+        [TreeErrorKind::OtherRepository, TreeErrorKind::Symlink]
+    );
     let error = source.blob_at(&revision, "web.yaml").unwrap_err();
     assert!(error.to_string().contains("Git LFS"), "{error}");
 }
@@ -233,7 +238,7 @@ async fn a_mirror_is_one_sources_own_and_goes_with_it() {
     let (home, git) = (origin.home(), origin.by_file());
     let web = origin.open(&git).await;
     let other = Remote::open(&home, "Source/shop-web", &git).await.unwrap();
-    sweep(&home, &[(SOURCE.to_owned(), git)]);
+    remove_unused_mirrors(&home, &[(SOURCE.to_owned(), git)]);
     assert!(web.path().exists() && !other.path().exists());
 
     std::os::unix::fs::symlink(web.path(), origin.path("peek")).unwrap();
@@ -332,7 +337,7 @@ async fn a_local_repository_is_fetched_by_any_spelling_and_a_mirror_by_none() {
         assert_eq!(fetch("shop").await.unwrap().revision, commit);
         assert!(matches!(
             fetch("mirror").await,
-            Err(RemoteError::Declared { .. })
+            Err(RemoteError::InvalidDeclaration { .. })
         ));
     }
 }

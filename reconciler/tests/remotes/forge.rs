@@ -18,7 +18,7 @@ use kelson_model::access::Role;
 use kelson_model::quantity::Millis;
 use kelson_model::time::WallTime;
 use kelson_testkit::programs::{Package, build_preload};
-use kelson_trust::{Authority, Identity, Limits, Listener, ServerTls};
+use kelson_trust::{CertificateAuthority, Identity, Listener, ListenerLimits, ServerTls};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpListener;
 
@@ -43,7 +43,7 @@ impl Forge {
         let address = format!("{scheme}://localhost:{}", tcp.local_addr().unwrap().port());
         let now = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs();
         let now = WallTime(now * 1000);
-        let authority = Authority::found("forge", now).unwrap();
+        let authority = CertificateAuthority::generate("forge", now).unwrap();
         let bundle = authority.bundle().unwrap();
         let mut listener = if scheme == "https" {
             let identity = Identity {
@@ -54,7 +54,7 @@ impl Forge {
             let hosts = ["localhost".to_owned()];
             let keyed = authority.issue(&identity, &hosts, now, Millis(3_600_000));
             let tls = ServerTls::new(&keyed.unwrap(), &bundle).unwrap();
-            Listener::secure(tcp, tls, Limits::default())
+            Listener::secure(tcp, tls, ListenerLimits::default())
         } else {
             Listener::plain(tcp).unwrap()
         };

@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 
 use kelson_model::declared::{Git, Verify};
 use kelson_model::id::Revision;
-use kelson_reconciler::remote::{FOLLOWED, Home, Reach, Remote};
+use kelson_reconciler::remote::{AccessIdentity, Remote, RemoteDirectories, TRACKING_BRANCH};
 use kelson_reconciler::source::{GitSource, Tip};
 use serde_json::json;
 use tempfile::TempDir;
@@ -39,7 +39,7 @@ pub(crate) fn of_url(url: impl Into<String>) -> Git {
 
 /// What the reconciler sees in a mirror.
 pub(crate) fn tip(remote: &Remote) -> Tip {
-    let source = GitSource::open(remote.path(), Some(FOLLOWED), None);
+    let source = GitSource::open(remote.path(), Some(TRACKING_BRANCH), None);
     source.unwrap().tip().unwrap()
 }
 
@@ -83,7 +83,7 @@ impl Origin {
         of_url(format!("file://{}", self.path("shop").display()))
     }
 
-    pub(crate) fn home(&self) -> Home {
+    pub(crate) fn home(&self) -> RemoteDirectories {
         home_in(self.folder.path())
     }
 
@@ -116,10 +116,10 @@ pub(crate) async fn told(member: &mut tokio::process::Command) -> String {
 
 const ORDER: &str = "KELSON_TEST_MEMBER";
 
-fn home_in(folder: &Path) -> Home {
+fn home_in(folder: &Path) -> RemoteDirectories {
     // A blank, and what ssh and sh would expand.
     let data = folder.join("data %h $x");
-    Home {
+    RemoteDirectories {
         mirrors: data.join("sources"),
         credentials: data.join("credentials"),
         secrets: None,
@@ -134,9 +134,9 @@ async fn a_member() {
     };
     let (folder, git, verify): (PathBuf, Git, Verify) = serde_json::from_str(&order).unwrap();
     let remote = Remote::open(&home_in(&folder), SOURCE, &git).await.unwrap();
-    let remote = remote.reaching(match std::env::var_os("KELSON_TEST_TENANT") {
-        Some(_) => Reach::AsTenant,
-        None => Reach::AsMember,
+    let remote = remote.with_identity(match std::env::var_os("KELSON_TEST_TENANT") {
+        Some(_) => AccessIdentity::AsTenant,
+        None => AccessIdentity::AsMember,
     });
     match remote.fetch().await {
         Ok(it) => eprint!("{:?}", remote.verify(&verify, &it.revision, None).await),

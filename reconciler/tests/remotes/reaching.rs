@@ -8,7 +8,7 @@ use kelson_model::id::Digest;
 use kelson_model::quantity::Millis;
 use kelson_model::reason::HoldReason;
 use kelson_model::secret::SecretName;
-use kelson_reconciler::remote::{Bounds, Fetched, Opener, Remote, RemoteError};
+use kelson_reconciler::remote::{FetchLimits, Fetched, Remote, RemoteError, SourceSecretOpener};
 use kelson_trust::Plaintext;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, copy_bidirectional};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
@@ -27,7 +27,7 @@ fn with_credentials(url: String) -> Git {
 #[derive(Debug)]
 struct Holds(Plaintext);
 
-impl Opener for Holds {
+impl SourceSecretOpener for Holds {
     fn open(&self, secret: SecretName, _: Digest) -> BoxFuture<'_, Result<Plaintext, String>> {
         assert_eq!(secret.to_string(), "shop/login");
         Box::pin(async { Ok(self.0.clone()) })
@@ -403,9 +403,9 @@ async fn a_silent_repository_is_given_up_and_no_git_outlasts_its_future_or_its_m
     member.kill().await.unwrap();
     hung_up(stream).await;
 
-    let bounds = Bounds {
-        asking: Millis(100),
-        ..Bounds::default()
+    let bounds = FetchLimits {
+        list_timeout: Millis(100),
+        ..FetchLimits::default()
     };
     let remote = Remote::open_with(&origin.home(), SOURCE, &git, bounds).await;
     let error = remote.unwrap().fetch().await.unwrap_err().to_string();

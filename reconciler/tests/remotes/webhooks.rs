@@ -8,7 +8,9 @@ use futures_util::future::BoxFuture;
 use kelson_model::declared::Git;
 use kelson_model::id::Digest;
 use kelson_model::secret::{SecretName, SecretRef};
-use kelson_reconciler::remote::{Home, Hooked, Opener, serve_webhooks};
+use kelson_reconciler::remote::{
+    RemoteDirectories, SourceSecretOpener, WebhookSources, serve_webhooks,
+};
 use kelson_trust::{Plaintext, Secret};
 use proptest::prelude::*;
 use tempfile::TempDir;
@@ -34,7 +36,7 @@ struct Bell {
 #[derive(Debug)]
 struct Keys;
 
-impl Opener for Keys {
+impl SourceSecretOpener for Keys {
     fn open(&self, secret: SecretName, file: Digest) -> BoxFuture<'_, Result<Plaintext, String>> {
         let value = match file == Digest::of(b"") {
             true => format!("{SECRET}\n"),
@@ -48,7 +50,7 @@ impl Opener for Keys {
     }
 }
 
-impl Hooked for Bell {
+impl WebhookSources for Bell {
     fn git_of(&self, source: &str) -> Option<Git> {
         if source.ends_with("/sealed") {
             let named = SecretRef {
@@ -73,7 +75,7 @@ impl Hooked for Bell {
         })
     }
 
-    fn ring(&self, source: &str) {
+    fn trigger_fetch(&self, source: &str) {
         self.rings.lock().unwrap().push(source.to_owned());
     }
 }
@@ -89,7 +91,7 @@ impl Listening {
         let folder = tempfile::tempdir().unwrap();
         std::fs::write(folder.path().join("hook"), format!("{SECRET}\n")).unwrap();
         std::fs::write(folder.path().join("empty"), "").unwrap();
-        let home = Home {
+        let home = RemoteDirectories {
             mirrors: folder.path().join("sources"),
             credentials: folder.path().to_owned(),
             secrets: Some(Arc::new(Keys)),

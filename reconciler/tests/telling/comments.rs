@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
-use kelson_reconciler::notify::{Dialect, Forge, Posted, Undelivered};
+use kelson_reconciler::notify::{DeliveryError, Forge, ForgeKind, Posted};
 use kelson_reconciler_core::manifest::read_value;
 use kelson_trust::{Fetcher, Secret};
 use serde_json::{Value, json};
@@ -14,14 +14,14 @@ use crate::server::Server;
 const OLD: &str = "<!-- kelson plan dev -->\r\nold";
 const NEW: &str = "<!-- kelson plan dev -->\nnew";
 
-async fn post(dialect: Dialect, server: &Server, comment: &str) -> Result<Posted, Undelivered> {
+async fn post(dialect: ForgeKind, server: &Server, comment: &str) -> Result<Posted, DeliveryError> {
     let forge = Forge::new(dialect, &server.url, "acme/shop", Secret::new("SECRET"));
-    let fetcher = Fetcher::believing([]).unwrap();
+    let fetcher = Fetcher::with_roots([]).unwrap();
     forge.comment(&fetcher, 5, comment).await
 }
 
-fn comment(dialect: Dialect, id: u64, user: i64, body: &str) -> Value {
-    let by = if dialect == Dialect::Gitlab {
+fn comment(dialect: ForgeKind, id: u64, user: i64, body: &str) -> Value {
+    let by = if dialect == ForgeKind::Gitlab {
         "author"
     } else {
         "user"
@@ -38,11 +38,11 @@ async fn a_pipeline_updates_its_own_comment_and_never_one_that_only_looks_like_i
     let put = format!("PUT {notes}/3");
     // The token of a workflow is not told whose it is.
     for (dialect, all, update, told, own) in [
-        (Dialect::Github, issue, patch, 200, 1),
-        (Dialect::Github, issue, patch, 403, -2),
-        (Dialect::Gitea, issue, patch, 200, 1),
-        (Dialect::Gitea, issue, patch, 401, -2),
-        (Dialect::Gitlab, notes, &put, 200, 1),
+        (ForgeKind::Github, issue, patch, 200, 1),
+        (ForgeKind::Github, issue, patch, 403, -2),
+        (ForgeKind::Gitea, issue, patch, 200, 1),
+        (ForgeKind::Gitea, issue, patch, 401, -2),
+        (ForgeKind::Gitlab, notes, &put, 200, 1),
     ] {
         let server = Server::start().await;
         let mut comments = vec![
@@ -66,10 +66,10 @@ async fn a_pipeline_updates_its_own_comment_and_never_one_that_only_looks_like_i
 
 #[tokio::test]
 async fn a_comment_is_found_behind_a_long_talk_and_what_is_no_plan_is_not_posted() {
-    let (dialect, server) = (Dialect::Github, Server::start().await);
+    let (dialect, server) = (ForgeKind::Github, Server::start().await);
     assert!(matches!(
         post(dialect, &server, "").await,
-        Err(Undelivered::Unfit(_))
+        Err(DeliveryError::Permanent(_))
     ));
     let serving = async {
         server.serve("GET /user", 200, json!({"id": 1})).await;

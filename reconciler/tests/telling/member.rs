@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use kelson_model::declared::Recipient;
 use kelson_model::history::{Happening, Outcome};
-use kelson_reconciler::notify::{Notifier, Pace};
+use kelson_reconciler::notify::{DeliveryLimits, Notifier};
 use serde_json::json;
 use tempfile::TempDir;
 use tokio::sync::mpsc;
@@ -41,12 +41,12 @@ impl std::io::Write for Log {
 }
 
 /// Pauses that no test notices, and a patience that none outlasts.
-pub(crate) fn brisk() -> Pace {
-    Pace {
-        patience: DEADLINE * 2,
-        pause: Duration::from_millis(1),
-        tries: 3,
-        ..Pace::default()
+pub(crate) fn brisk() -> DeliveryLimits {
+    DeliveryLimits {
+        timeout: DEADLINE * 2,
+        backoff: Duration::from_millis(1),
+        max_attempts: 3,
+        ..DeliveryLimits::default()
     }
 }
 
@@ -65,7 +65,7 @@ pub(crate) fn to(name: &str) -> Recipient {
 }
 
 impl Member {
-    pub(crate) fn start(pace: Pace) -> Self {
+    pub(crate) fn start(pace: DeliveryLimits) -> Self {
         // While there is only one, tracing lets a thread that has none silence a line for all.
         static SECOND: OnceLock<Dispatch> = OnceLock::new();
         SECOND.get_or_init(|| Dispatch::new(NoSubscriber::new()));
@@ -74,7 +74,7 @@ impl Member {
         let logging = tracing_subscriber::fmt().with_ansi(false);
         let logging = logging.with_writer(move || Log(lines.clone())).finish();
         Self {
-            notifier: Some(Notifier::with_pace(top.path().join("credentials"), pace)),
+            notifier: Some(Notifier::with_limits(top.path().join("credentials"), pace)),
             top,
             log,
             _logging: set_default(logging),
@@ -94,7 +94,10 @@ impl Member {
     }
 
     pub(crate) fn tell(&self, recipients: &[Recipient], happening: &Happening) {
-        self.notifier.as_ref().unwrap().tell(recipients, happening);
+        self.notifier
+            .as_ref()
+            .unwrap()
+            .notify(recipients, happening);
     }
 
     pub(crate) fn applied(&self, name: &str, number: u64) {

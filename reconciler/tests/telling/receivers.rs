@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use kelson_model::declared::Recipient;
 use kelson_model::history::Outcome;
-use kelson_reconciler::notify::Pace;
+use kelson_reconciler::notify::DeliveryLimits;
 use kelson_trust::Secret;
 use serde_json::Value;
 use tokio::io::AsyncReadExt as _;
@@ -77,7 +77,7 @@ async fn what_may_pass_is_tried_again_in_order_and_within_a_limit() {
 
 #[tokio::test]
 async fn a_receiver_that_hangs_delays_no_other_and_its_queue_has_an_end() {
-    let mut member = Member::start(Pace {
+    let mut member = Member::start(DeliveryLimits {
         queue: 2,
         ..brisk()
     });
@@ -142,8 +142,8 @@ async fn git_reaches_no_receiver_but_those_that_the_member_holds_for_its_source(
 
 #[tokio::test]
 async fn a_command_reads_json_in_a_clean_environment_and_may_ask_for_another_try() {
-    let mut member = Member::start(Pace {
-        tries: 12,
+    let mut member = Member::start(DeliveryLimits {
+        max_attempts: 12,
         ..brisk()
     });
     let script = "#!/bin/sh\n[ -e env ] || { env > env; exit 75; }\ncat > json\nexit 3";
@@ -167,8 +167,8 @@ fn lingering(member: &Member) -> pipe::Receiver {
 
 #[tokio::test]
 async fn a_command_ends_with_the_notifier_and_so_does_all_that_it_has_started() {
-    let mut member = Member::start(Pace {
-        tries: 12,
+    let mut member = Member::start(DeliveryLimits {
+        max_attempts: 12,
         ..brisk()
     });
     let mut pipe = lingering(&member);
@@ -181,9 +181,9 @@ async fn a_command_ends_with_the_notifier_and_so_does_all_that_it_has_started() 
 
 #[tokio::test]
 async fn whoever_takes_too_long_is_given_up() {
-    let mut member = Member::start(Pace {
-        patience: Duration::from_millis(20),
-        tries: 8,
+    let mut member = Member::start(DeliveryLimits {
+        timeout: Duration::from_millis(20),
+        max_attempts: 8,
         ..brisk()
     });
     let _pipe = lingering(&member);
@@ -202,8 +202,8 @@ async fn a_telling_has_settled_once_each_receiver_has_answered() {
         member.notifier.as_ref().unwrap(),
         happening(1, Outcome::Applied),
     );
-    assert!(notifier.tell(&[], &row).is_none());
-    let telling = notifier.tell(&[to("slow"), to("quick")], &row).unwrap();
+    assert!(notifier.notify(&[], &row).is_none());
+    let telling = notifier.notify(&[to("slow"), to("quick")], &row).unwrap();
     let mut settled = Box::pin(telling.settled(drop));
     assert_eq!(quick.hear(200).await, 1);
     let hanging = slow.next().await;
@@ -227,7 +227,7 @@ async fn a_telling_says_what_is_dropped_and_why() {
     let member = Member::start(brisk());
     member.holds("chat", &[("sources", "shop")]);
     let notifier = member.notifier.as_ref().unwrap();
-    let telling = notifier.tell(&[to("chat")], &happening(1, Outcome::Applied));
+    let telling = notifier.notify(&[to("chat")], &happening(1, Outcome::Applied));
     let said = std::cell::RefCell::new(String::new());
     let settled = telling
         .unwrap()

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use kelson_reconciler_core::manifest::MAX_FAULTS;
+use kelson_reconciler_core::manifest::MAX_DIAGNOSTICS;
 use serde_json::json;
 
 use crate::world::{Follower, World, document};
@@ -93,7 +93,7 @@ fn another_kind_or_namespace_has_nothing_parsed_or_judged_again() {
 #[test]
 fn more_foreign_files_than_faults_are_told_come_to_one_line_for_each_sort_and_are_read_once() {
     let mut world = World::new();
-    for app in 0..MAX_FAULTS {
+    for app in 0..MAX_DIAGNOSTICS {
         for version in ["argoproj.io/v1alpha1", "helm.toolkit.fluxcd.io/v2"] {
             let path = format!("apps/{}/{app}-{}.yaml", app % 10, version.len());
             world.files.insert(path, format!("apiVersion: {version}\n"));

@@ -271,16 +271,19 @@ fn follow(first: Vec<Event>, history: Vec<(Event, bool)>) -> Result<(), TestCase
         let (a, b) = (&kept.loaded, &made.loaded);
         prop_assert_eq!((&a.faults, &kept.warnings), (&b.faults, &made.warnings));
         prop_assert_eq!(
-            (&a.bad_files, &a.in_bad_files),
-            (&b.bad_files, &b.in_bad_files)
+            (&a.invalid_files, &a.in_invalid_files),
+            (&b.invalid_files, &b.in_invalid_files)
         );
         prop_assert_eq!((&a.waiting, &a.awaited), (&b.waiting, &b.awaited));
         prop_assert_eq!(
-            (a.files, &a.named, &a.overlays),
-            (b.files, &b.named, &b.overlays)
+            (a.files, &a.referenced_files, &a.overlays),
+            (b.files, &b.referenced_files, &b.overlays)
         );
         prop_assert!(a.objects.iter().eq(b.objects.iter()) && a.frameworks == b.frameworks);
-        prop_assert_eq!(follower.mirror.by_hand(), new.mirror.by_hand());
+        prop_assert_eq!(
+            follower.mirror.manually_changed(),
+            new.mirror.manually_changed()
+        );
         prop_assert_eq!(&plan, &new_plan);
         if is_carried_out {
             world.carry_out(&kept, &plan);

@@ -14,7 +14,8 @@ use kelson_model::view::FrameworkRow;
 use kelson_reconciler::client::{Batch, Row, RowKind};
 use kelson_reconciler::source::GitSource;
 use kelson_reconciler::{
-    Circumstances, Desired, Lineage, Loader, Mirror, Problem, Validator, of_rows, plan_revision,
+    DesiredState, Lineage, Loader, Mirror, PlanInputs, Problem, Validator, compile_kinds,
+    plan_revision,
 };
 use kelson_reconciler_core::manifest::Kinds;
 use kelson_reconciler_core::plan::{Comparison, Plan};
@@ -41,7 +42,7 @@ pub(crate) static KINDS: LazyLock<[Kinds; 3]> = LazyLock::new(|| {
         row("birds", &["Bird"], 1),
     );
     let other = row("box", &["Service", "Job"], 2);
-    [vec![&boxed], vec![&boxed, &birds], vec![&other, &birds]].map(|rows| of_rows(rows).0)
+    [vec![&boxed], vec![&boxed, &birds], vec![&other, &birds]].map(|rows| compile_kinds(rows).0)
 });
 
 /// A framework that takes any number of instances but one.
@@ -118,7 +119,7 @@ impl World {
     }
 
     /// Does what a kernel does with a plan, whatever holds it.
-    pub(crate) fn carry_out(&mut self, desired: &Desired, plan: &Plan) {
+    pub(crate) fn carry_out(&mut self, desired: &DesiredState, plan: &Plan) {
         for it in plan.to_stage(&desired.loaded) {
             let row = json!({"key": it.key, "labels": it.labels, "lifecycle": it.lifecycle,
                 "origin": it.origin, "spec": it.spec, "source": SOURCE, "sync": "Synced",
@@ -151,7 +152,7 @@ impl Follower {
         }
     }
 
-    pub(crate) fn plan(&mut self, world: &World, revision: &Revision) -> (Desired, Plan) {
+    pub(crate) fn plan(&mut self, world: &World, revision: &Revision) -> (DesiredState, Plan) {
         let gone = self.told.keys().filter(|it| !world.rows.contains_key(*it));
         let keys = gone.chain(world.rows.keys());
         let changed = keys.filter(|key| self.told.get(*key) != world.rows.get(*key));
@@ -166,23 +167,24 @@ impl Follower {
             is_current: true,
             rows: rows.collect(),
         };
-        self.mirror.take_in(batch, WallTime(1));
+        self.mirror.apply_batch(batch, WallTime(1));
         self.told = world.rows.clone();
-        self.loader.read_by(self.mirror.reading(SOURCE).unwrap());
+        self.loader
+            .set_options(self.mirror.load_options(SOURCE).unwrap());
         let (files, kinds) = (self.git.at(revision.clone()), &KINDS[world.kinds]);
         let desired = self.loader.load(&files, kinds).unwrap();
-        let circumstances = Circumstances {
+        let circumstances = PlanInputs {
             record: &SourceRecord {
                 name: SOURCE.to_owned(),
                 ..SourceRecord::default()
             },
             kinds: Some(kinds),
-            lineage: Lineage::GoesOn,
+            lineage: Lineage::FastForward,
             earlier: &[],
             reservations: &[],
             prune_window: Millis(0),
             now: WallTime(1),
-            is_unread: false,
+            omits_new_fields: false,
         };
         let plan = plan_revision(&desired, &self.mirror, &mut self.compared, circumstances);
         (desired, plan)

@@ -1,4 +1,4 @@
-//! `kelson doctor`: examines the data directory of a kernel that does not run.
+//! `kelson doctor`: checks the data directory of a stopped kernel.
 
 use std::path::PathBuf;
 
@@ -6,7 +6,7 @@ use anyhow::Result;
 use clap::Args;
 use kelson_kernel::examine_directory;
 use kelson_model::doctor::DoctorReport;
-use kelson_model::text::number;
+use kelson_model::text::pluralize;
 
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
@@ -36,7 +36,11 @@ pub(crate) fn run(doctor: &Doctor, context: &Context) -> Result<Exit> {
         .with_hint("pass the data directory of a stopped kernel")
     })?;
     print(context.format(), &report, |_| show(&report))?;
-    Ok(if report.healthy { Exit::Done } else { Exit::No })
+    Ok(if report.healthy {
+        Exit::Success
+    } else {
+        Exit::CheckFailed
+    })
 }
 
 fn show(report: &DoctorReport) -> String {
@@ -68,10 +72,10 @@ fn show(report: &DoctorReport) -> String {
     lines.push(format!(
         "state at entry {}: {}, {}, {}, {}",
         state.index.0,
-        number(state.objects, "object"),
-        number(state.tasks, "task"),
-        number(state.agents, "agent"),
-        number(state.sources, "source")
+        pluralize(state.objects, "object"),
+        pluralize(state.tasks, "task"),
+        pluralize(state.agents, "agent"),
+        pluralize(state.sources, "source")
     ));
     lines.push(format!("blobs: {}", report.blobs));
     lines.extend(report.notes.iter().map(|note| format!("note: {note}")));

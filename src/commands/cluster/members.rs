@@ -1,4 +1,4 @@
-//! `kelson members`.
+//! `kelson members`: lists and changes the kernel's Raft members.
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
@@ -12,7 +12,7 @@ use kelson_model::principal::Principal;
 use crate::commands::options::stale::Freshness;
 use crate::context::Context;
 use crate::exit::Exit;
-use crate::output::{Cell, Palette, Table, Tint, plain, print, say};
+use crate::output::{Cell, Palette, Table, Tint, eprint_line, print, sanitize};
 
 /// What may be typed behind `members`.
 #[derive(Debug, Args)]
@@ -53,14 +53,14 @@ enum Change {
 
 pub(crate) async fn run(arguments: &Members, context: &Context) -> Result<Exit> {
     const PATH: &str = "/v1/members";
-    let client = arguments.freshness.of(context.client().await?);
+    let client = arguments.freshness.apply(context.client().await?);
     let Some(change) = &arguments.change else {
         let list: MemberList = client.get_as(PATH, &[]).await?;
         let palette = context.palette();
         print(context.format(), &list, |is_wide| {
             table(&list.items, is_wide, palette)
         })?;
-        return Ok(Exit::Done);
+        return Ok(Exit::Success);
     };
     let (change, done) = match change {
         Change::Add { address, name } => {
@@ -83,21 +83,21 @@ pub(crate) async fn run(arguments: &Members, context: &Context) -> Result<Exit> 
         format!("{} {done}\n", answer.member)
     })?;
     if let MemberChange::Remove { .. } = request.change {
-        say(
+        eprint_line(
             "its node still has the cluster's CA key and could issue certificates; rotate the CA \
              with `kelson access ca begin`",
         );
     }
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
 /// The members as a table.
 pub(crate) fn table(members: &[MemberRow], is_wide: bool, palette: Palette) -> String {
-    let mut heads = vec!["ID", "NAME", "ROLE", "STATE", "LAG", "ADDRESS"];
+    let mut headers = vec!["ID", "NAME", "ROLE", "STATE", "LAG", "ADDRESS"];
     if is_wide {
-        heads.extend(["INDEX", "VERSION"]);
+        headers.extend(["INDEX", "VERSION"]);
     }
-    let mut table = Table::new(heads);
+    let mut table = Table::new(headers);
     for member in members {
         table.push(cells(member, is_wide));
     }
@@ -117,16 +117,16 @@ fn cells(member: &MemberRow, is_wide: bool) -> Vec<Cell> {
     };
     let mut cells: Vec<Cell> = vec![
         member.id.as_str().into(),
-        plain(&member.name).into(),
+        sanitize(&member.name).into(),
         role.into(),
         state,
         number(member.lag).into(),
-        plain(&member.address).into(),
+        sanitize(&member.address).into(),
     ];
     if is_wide {
         cells.push(number(member.index).into());
         let version = member.version.as_deref().unwrap_or("-");
-        cells.push(plain(version).into());
+        cells.push(sanitize(version).into());
     }
     cells
 }

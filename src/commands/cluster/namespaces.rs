@@ -1,4 +1,4 @@
-//! `kelson namespaces`: the tree of namespaces, with what each holds and may hold.
+//! `kelson namespaces`: shows the namespace tree with usage and quotas.
 
 use anyhow::Result;
 use clap::Args;
@@ -10,7 +10,7 @@ use kelson_model::view::{AgentView, List, NamespaceView};
 use crate::commands::options::stale::Freshness;
 use crate::context::Context;
 use crate::exit::Exit;
-use crate::output::{Cell, Format, Palette, Table, Tint, plain, print, say};
+use crate::output::{Cell, Format, Palette, Table, Tint, eprint_line, print, sanitize};
 
 /// What may be typed behind `namespaces`.
 #[derive(Debug, Args)]
@@ -20,25 +20,25 @@ pub(crate) struct Namespaces {
 }
 
 pub(crate) async fn run(arguments: &Namespaces, context: &Context) -> Result<Exit> {
-    let client = arguments.freshness.of(context.client().await?);
-    let within = context.explicit_limit()?;
+    let client = arguments.freshness.apply(context.client().await?);
+    let within = context.explicit_namespace_filter()?;
     let within = within.as_ref().map(|namespace| namespace.as_str());
-    let asked: Vec<(&str, &str)> = within.map(|it| ("namespace", it)).into_iter().collect();
-    let list: List<NamespaceView> = client.get_as("/v1/namespaces", &asked).await?;
-    let kept = match context.format() {
+    let query: Vec<(&str, &str)> = within.map(|it| ("namespace", it)).into_iter().collect();
+    let list: List<NamespaceView> = client.get_as("/v1/namespaces", &query).await?;
+    let all_reservations = match context.format() {
         Format::Wide => reservations(&client).await,
         Format::Table | Format::Json | Format::Yaml => Vec::new(),
     };
     print(context.format(), &list, |_| {
-        table(&list, &kept, context.palette())
+        table(&list, &all_reservations, context.palette())
     })?;
     if list.items.is_empty() {
-        say("no namespaces; commit an object or a Namespace manifest to create one");
+        eprint_line("no namespaces; commit an object or a Namespace manifest to create one");
     }
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
-/// All that agents keep. Whoever has a role in some namespaces only may not know that.
+/// The reservations of all agents. A user with only namespace roles may not read them.
 async fn reservations(client: &Client) -> Vec<Reservation> {
     match client.get_as::<List<AgentView>>("/v1/agents", &[]).await {
         Ok(agents) => {
@@ -46,15 +46,15 @@ async fn reservations(client: &Client) -> Vec<Reservation> {
             agents.flat_map(|agent| agent.reservations).collect()
         }
         Err(failure) => {
-            say(&plain(&format!("cannot show reservations: {failure}")));
+            eprint_line(&sanitize(&format!("cannot show reservations: {failure}")));
             Vec::new()
         }
     }
 }
 
-/// The tree: each namespace below the one that it is in, by its last name.
-fn table(list: &List<NamespaceView>, kept: &[Reservation], palette: Palette) -> String {
-    let mut heads = vec![
+/// Renders the tree: each namespace by its last segment, indented below its parent.
+fn table(list: &List<NamespaceView>, all_reservations: &[Reservation], palette: Palette) -> String {
+    let mut headers = vec![
         "NAMESPACE",
         "WEIGHT",
         "USED",
@@ -62,15 +62,15 @@ fn table(list: &List<NamespaceView>, kept: &[Reservation], palette: Palette) -> 
         "LIMIT",
         "PRIORITY",
     ];
-    if !kept.is_empty() {
-        heads.push("RESERVED");
+    if !all_reservations.is_empty() {
+        headers.push("RESERVED");
     }
-    let mut table = Table::new(heads);
+    let mut table = Table::new(headers);
     for namespace in &list.items {
         let path = namespace.name.as_str();
-        let (around, name) = path.rsplit_once('/').unwrap_or(("", path));
+        let (parent, name) = path.rsplit_once('/').unwrap_or(("", path));
         let depth = path.matches('/').count();
-        let is_shown = |other: &NamespaceView| other.name.as_str() == around;
+        let is_shown = |other: &NamespaceView| other.name.as_str() == parent;
         let shown = if list.items.iter().any(is_shown) {
             format!("{}{name}", "  ".repeat(depth))
         } else {
@@ -90,17 +90,19 @@ fn table(list: &List<NamespaceView>, kept: &[Reservation], palette: Palette) -> 
             namespace.limit.to_string().into(),
             priority(namespace).into(),
         ];
-        if !kept.is_empty() {
-            row.push(reserved(namespace, kept).into());
+        if !all_reservations.is_empty() {
+            row.push(reserved(namespace, all_reservations).into());
         }
         table.push(row);
     }
     table.render(palette)
 }
 
-/// What all agents together keep for it.
-fn reserved(namespace: &NamespaceView, kept: &[Reservation]) -> String {
-    let own = kept.iter().filter(|one| one.namespace == namespace.name);
+/// A namespace's total reservations on all agents.
+fn reserved(namespace: &NamespaceView, all_reservations: &[Reservation]) -> String {
+    let own = all_reservations
+        .iter()
+        .filter(|one| one.namespace == namespace.name);
     let sum: Resources = own.map(|one| &one.resources).sum();
     if sum == Resources::default() {
         return String::new();
@@ -108,12 +110,12 @@ fn reserved(namespace: &NamespaceView, kept: &[Reservation]) -> String {
     sum.to_string()
 }
 
-/// How high a priority may be there, and whether others give way to it.
+/// A namespace's maximum priority, and whether it may preempt.
 fn priority(namespace: &NamespaceView) -> String {
     match (namespace.max_priority, namespace.preempts) {
-        (most, false) if most.is_default() => String::new(),
-        (most, false) => format!("up to {most}"),
-        (most, true) => format!("up to {most}, preempts"),
+        (max, false) if max.is_default() => String::new(),
+        (max, false) => format!("up to {max}"),
+        (max, true) => format!("up to {max}, preempts"),
     }
 }
 
@@ -124,7 +126,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn namespaces_stand_below_the_one_that_they_are_in() {
+    fn namespaces_are_indented_below_their_parent() {
         let none = json!({"cpus": "0", "memory": "0", "disk": "0"});
         let some = json!({"cpus": "3", "memory": "1Gi", "disk": "0"});
         let answer = json!({"apiVersion": "kelson/v1", "kind": "NamespaceList", "items": [
@@ -142,8 +144,8 @@ shop        3       3 cpus, 1Gi memory, 0 disk  10 cpus    50 cpus, 1Ti memory  
 "
         );
         let one = json!({"namespace": "data", "name": "db", "resources": some, "used": none});
-        let kept: Vec<Reservation> = serde_json::from_value(json!([one, one])).unwrap();
-        let wide = table(&list, &kept, Palette::plain());
+        let all_reservations: Vec<Reservation> = serde_json::from_value(json!([one, one])).unwrap();
+        let wide = table(&list, &all_reservations, Palette::plain());
         let last = wide.lines().filter_map(|line| line.rsplit("  ").next());
         let last: Vec<&str> = last.collect();
         assert_eq!(last, ["RESERVED", "6 cpus, 2Gi memory, 0 disk", "-", "-"]);

@@ -1,4 +1,4 @@
-//! `kelson snapshot`: what a cluster holds, as one file, and a new cluster out of one.
+//! `kelson snapshot`: backs up a cluster to one file, and restores a new cluster from it.
 
 use std::fs::{File, OpenOptions};
 use std::io::{BufWriter, Write as _};
@@ -7,22 +7,22 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
 use clap::{Args, Subcommand};
-use kelson_kernel::archive::{
-    ArchiveError, begin_cluster, check_archive, inspect_archive, save_directory,
+use kelson_kernel::backup::{
+    BackupError, inspect_backup, restore_cluster, save_directory, verify_backup,
 };
-use kelson_model::archive::{ArchiveReport, ArchiveRestored, ArchiveSaved};
+use kelson_model::backup::{BackupReport, BackupRestored, BackupSaved};
 use kelson_model::report::API_VERSION;
 use kelson_model::request::{FinishRestore, Request};
-use kelson_model::text::number;
+use kelson_model::text::pluralize;
 use kelson_node::renewal::now as wall;
 use kelson_trust::PinnedSigner;
 
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
-use crate::output::{Progress, print, say};
-use crate::processes::founding::Founding;
+use crate::output::{Progress, eprint_line, print};
+use crate::processes::bootstrap::Bootstrap;
 use crate::processes::log;
-use crate::processes::whereabouts::Typed;
+use crate::processes::member_endpoint::Typed;
 
 /// What may be typed behind `snapshot`.
 #[derive(Debug, Args)]
@@ -72,23 +72,23 @@ enum SnapshotVerb {
 pub(crate) async fn run(arguments: &Snapshot, context: &Context) -> Result<Exit> {
     match &arguments.verb {
         SnapshotVerb::Save { file, data_dir } => {
-            let part = unfinished(file);
+            let part = partial_path(file);
             let saved = match data_dir {
                 Some(data_dir) => save_offline(data_dir, &part),
                 None => save(&part, context).await,
             };
             if saved.is_err() {
-                // Half of it is of no use to anybody.
+                // A partial file is useless.
                 drop(std::fs::remove_file(&part));
             }
             let saved = saved?;
             kelson_durable::rename(&part, file)
                 .with_context(|| format!("cannot write {}", file.display()))?;
             for digest in &saved.missing {
-                say(&format!("cannot fetch {digest}; the snapshot omits it"));
+                eprint_line(&format!("cannot fetch {digest}; the snapshot omits it"));
             }
             if saved.unsure > 0 {
-                say(&format!(
+                eprint_line(&format!(
                     "the snapshot includes {} entries that this member did not know to be \
                      committed",
                     saved.unsure
@@ -114,7 +114,7 @@ pub(crate) async fn run(arguments: &Snapshot, context: &Context) -> Result<Exit>
             })?;
         }
         SnapshotVerb::Inspect { file } => {
-            let report = inspect_archive(file).map_err(refused)?;
+            let report = inspect_backup(file).map_err(to_failure)?;
             print(context.format(), &report, |_| show(&report))?;
         }
         SnapshotVerb::Restore {
@@ -126,19 +126,19 @@ pub(crate) async fn run(arguments: &Snapshot, context: &Context) -> Result<Exit>
         } => {
             let restored = restore(file, data_dir, whereabouts, signer.as_ref(), *strict).await?;
             if *strict && restored.before.cluster_version < 3 {
-                say(
+                eprint_line(
                     "warning: --strict has no effect on a snapshot below cluster version 3; \
                      rejoin the agents that were added after the backup first",
                 );
             }
-            say("once every agent has rejoined or is down, run `kelson snapshot finish`");
+            eprint_line("once every agent has rejoined or is down, run `kelson snapshot finish`");
             for digest in &restored.missing {
-                say(&format!(
+                eprint_line(&format!(
                     "{digest} is not in the snapshot; git may still have it"
                 ));
             }
             print(context.format(), &restored, |_| {
-                let ArchiveRestored {
+                let BackupRestored {
                     cluster, before, ..
                 } = &restored;
                 format!(
@@ -148,26 +148,26 @@ pub(crate) async fn run(arguments: &Snapshot, context: &Context) -> Result<Exit>
             })?;
         }
     }
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
-/// A file that cannot be used is refused; anything else is a matter of this machine.
-fn refused(error: ArchiveError) -> anyhow::Error {
+/// An unusable file or data directory is a refusal; anything else is a local setup error.
+fn to_failure(error: BackupError) -> anyhow::Error {
     let exit = match &error {
-        ArchiveError::Damaged { .. } | ArchiveError::Directory(_) => Exit::Refused,
+        BackupError::Damaged { .. } | BackupError::Directory(_) => Exit::Refused,
         _ => Exit::Usage,
     };
     Failure::new(exit, error.to_string()).into()
 }
 
-/// Beside the file that it becomes once it is whole.
-fn unfinished(file: &Path) -> PathBuf {
+/// The temporary path of a snapshot until it is complete.
+fn partial_path(file: &Path) -> PathBuf {
     let mut name = file.file_name().unwrap_or_default().to_owned();
     name.push(".part");
     file.with_file_name(name)
 }
 
-/// Opens a file for its owner alone: specifications may hold what is nobody else's business.
+/// Creates a file that only its owner can read, since specifications may be confidential.
 fn create(path: &Path) -> Result<File> {
     let mut options = OpenOptions::new();
     let opened = options
@@ -179,40 +179,40 @@ fn create(path: &Path) -> Result<File> {
     opened.with_context(|| format!("cannot write {}", path.display()))
 }
 
-async fn save(part: &Path, context: &Context) -> Result<ArchiveSaved> {
+async fn save(part: &Path, context: &Context) -> Result<BackupSaved> {
     let client = context.client().await?;
     let (progress, mut received) = (Progress::start("Saving the snapshot"), 0);
-    let mut pieces = client.stream("/v1/snapshot", &[]).await?;
+    let mut chunks = client.stream("/v1/snapshot", &[]).await?;
     let failed = || format!("cannot write {}", part.display());
     let mut out = BufWriter::new(create(part)?);
-    while let Some(piece) = pieces.chunk().await? {
-        out.write_all(&piece).with_context(failed)?;
-        received += piece.len();
+    while let Some(chunk) = chunks.chunk().await? {
+        out.write_all(&chunk).with_context(failed)?;
+        received += chunk.len();
         progress.set(format!("Saving the snapshot: {} MiB", received >> 20));
     }
     let out = out.into_inner().with_context(failed)?;
     out.sync_all().with_context(failed)?;
-    let (head, end) = check_archive(part).map_err(refused)?;
-    Ok(ArchiveSaved::new(head, end.missing, 0))
+    let (head, end) = verify_backup(part).map_err(to_failure)?;
+    Ok(BackupSaved::new(head, end.missing, 0))
 }
 
-fn save_offline(data_dir: &Path, part: &Path) -> Result<ArchiveSaved> {
-    save_directory(data_dir, wall(), create(part)?).map_err(refused)
+fn save_offline(data_dir: &Path, part: &Path) -> Result<BackupSaved> {
+    save_directory(data_dir, wall(), create(part)?).map_err(to_failure)
 }
 
 async fn restore(
     file: &Path,
     data_dir: &Path,
-    typed: &Typed,
+    flags: &Typed,
     signer: Option<&PinnedSigner>,
     is_strict: bool,
-) -> Result<ArchiveRestored> {
+) -> Result<BackupRestored> {
     log::start()?;
-    let founding = Founding::begin(data_dir, typed, "snapshot restore")?;
-    let begun =
-        begin_cluster(file, data_dir, founding.address(), wall(), is_strict).map_err(refused)?;
-    founding.finish(signer).await?;
-    Ok(ArchiveRestored {
+    let bootstrap = Bootstrap::begin(data_dir, flags, "snapshot restore")?;
+    let begun = restore_cluster(file, data_dir, bootstrap.address(), wall(), is_strict)
+        .map_err(to_failure)?;
+    bootstrap.finish(signer).await?;
+    Ok(BackupRestored {
         api_version: API_VERSION.to_owned(),
         kind: "ArchiveRestored".to_owned(),
         cluster: begun.cluster.to_string(),
@@ -222,8 +222,8 @@ async fn restore(
     })
 }
 
-fn show(report: &ArchiveReport) -> String {
-    let ArchiveReport { head, .. } = report;
+fn show(report: &BackupReport) -> String {
+    let BackupReport { head, .. } = report;
     let mut lines = vec![
         format!("cluster {}, up to entry {}", head.cluster, head.index),
         format!(
@@ -232,10 +232,10 @@ fn show(report: &ArchiveReport) -> String {
         ),
         format!(
             "{}, {}, {}, {}",
-            number(report.objects, "object"),
-            number(report.tasks, "task"),
-            number(report.agents, "agent"),
-            number(report.sources, "source")
+            pluralize(report.objects, "object"),
+            pluralize(report.tasks, "task"),
+            pluralize(report.agents, "agent"),
+            pluralize(report.sources, "source")
         ),
         format!("files and components: {}", report.blobs),
     ];

@@ -1,4 +1,4 @@
-//! `kelson cluster`: the programs that a Cluster names are signed, and given to the members.
+//! `kelson cluster`: signs and uploads the binaries that a Cluster manifest names.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -8,23 +8,23 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result};
 use clap::{Args, Parser as _, Subcommand};
 use kelson_client::{Client, user};
-use kelson_kernel::SUPPORTS;
+use kelson_kernel::SUPPORTED_VERSIONS;
 use kelson_model::cluster::{ClusterChange, ClusterRequest, Program, ProgramName, SignedProgram};
 use kelson_model::id::Digester;
 use kelson_model::principal::Principal;
 use kelson_node::files;
 use kelson_node::renewal::now;
-use kelson_node::upgrade::{Abilities, digest_of};
+use kelson_node::upgrade::{BinaryInfo, digest_of};
 use kelson_trust::Signer;
 use serde_json::json;
 
 use crate::arguments::Arguments;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
-use crate::output::{Progress, emit, print, say};
+use crate::output::{Progress, emit, eprint_line, print};
 
-/// Most bytes of a signature's file.
-const SIGNED_BYTES: u64 = 4 << 10;
+/// Maximum size of a signature file.
+const MAX_SIGNATURE_BYTES: u64 = 4 << 10;
 
 /// What may be typed behind `cluster`.
 #[derive(Debug, Args)]
@@ -69,7 +69,7 @@ enum ClusterVerb {
 pub(crate) async fn run(arguments: &Cluster, context: &Context) -> Result<Exit> {
     match &arguments.verb {
         ClusterVerb::Key { file } => {
-            let signer = Signer::read_or_make(file)?.name();
+            let signer = Signer::read_or_create(file)?.name();
             let answer = json!({"signer": signer});
             print(context.format(), &answer, |_| format!("{signer}\n"))?;
         }
@@ -77,65 +77,67 @@ pub(crate) async fn run(arguments: &Cluster, context: &Context) -> Result<Exit> 
             let (digest, size) = digest_of(file).with_context(|| unreadable(file))?;
             let version = version.clone();
             let name = ProgramName { version, digest };
-            let signed = Signer::read(key)?.sign_program(name, size, now());
-            files::replace(&beside(file), &serde_json::to_vec_pretty(&signed)?)?;
-            print(context.format(), &signed, |_| as_in_manifest(&signed))?;
+            let signed = Signer::read(key)?.sign_binary(name, size, now());
+            files::replace(&signature_path(file), &serde_json::to_vec_pretty(&signed)?)?;
+            print(context.format(), &signed, |_| manifest_snippet(&signed))?;
         }
         ClusterVerb::Upload { file } => {
             let client = context.client().await?;
             let _progress = Progress::start("Uploading the binary");
-            let program = store(&client, file).await?;
+            let program = upload(&client, file).await?;
             let signed = program.signed.clone();
-            ask(&client, ClusterChange::Upload(program)).await?;
-            print(context.format(), &signed, |_| as_in_manifest(&signed))?;
+            submit(&client, ClusterChange::Upload(program)).await?;
+            print(context.format(), &signed, |_| manifest_snippet(&signed))?;
         }
         ClusterVerb::Retry => {
-            ask(&context.client().await?, ClusterChange::Retry).await?;
-            say("the upgrade is resumed");
+            submit(&context.client().await?, ClusterChange::Retry).await?;
+            eprint_line("the upgrade is resumed");
         }
         ClusterVerb::Try { arguments } => {
             Arguments::try_parse_from(arguments)?;
-            emit(&serde_json::to_string(&Abilities {
+            emit(&serde_json::to_string(&BinaryInfo {
                 version: kelson_kernel::version().to_owned(),
-                supports: SUPPORTS,
+                supports: SUPPORTED_VERSIONS,
             })?)?;
         }
     }
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
 fn unreadable(file: &Path) -> String {
     format!("cannot read {}", file.display())
 }
 
-/// Where the signature of a program stands.
-fn beside(file: &Path) -> PathBuf {
+/// The path of a binary's signature.
+fn signature_path(file: &Path) -> PathBuf {
     file.with_added_extension("signed")
 }
 
-fn as_in_manifest(signed: &SignedProgram) -> String {
+fn manifest_snippet(signed: &SignedProgram) -> String {
     let ProgramName { version, digest } = &signed.name;
     format!("{{version: \"{version}\", digest: \"{digest}\"}}\n")
 }
 
-async fn ask(client: &Client, change: ClusterChange) -> Result<()> {
+async fn submit(client: &Client, change: ClusterChange) -> Result<()> {
     let principal = Principal::new(&user(), "cli");
     let request = ClusterRequest { principal, change };
     let _same: ClusterChange = client.post_as("/v1/cluster", &request).await?;
     Ok(())
 }
 
-/// Stores a program part by part.
-async fn store(client: &Client, path: &Path) -> Result<Program> {
+/// Uploads a binary in parts.
+async fn upload(client: &Client, path: &Path) -> Result<Program> {
     let unsigned = |why: String| {
         Failure::usage(why).with_hint("sign it with `kelson cluster sign FILE VERSION --key FILE`")
     };
-    let signed = files::read_bounded(&beside(path), SIGNED_BYTES);
+    let signed = files::read_bounded(&signature_path(path), MAX_SIGNATURE_BYTES);
     let signed = signed.and_then(|bytes| Ok(serde_json::from_slice::<SignedProgram>(&bytes)?));
     let signed = signed.map_err(|error| unsigned(format!("{error:#}")))?;
-    if signed.size > Program::MOST_BYTES {
-        let most = Program::MOST_BYTES >> 20;
-        return Err(Failure::usage(format!("the binary exceeds the limit of {most} MiB")).into());
+    if signed.size > Program::MAX_BYTES {
+        let max_mib = Program::MAX_BYTES >> 20;
+        return Err(
+            Failure::usage(format!("the binary exceeds the limit of {max_mib} MiB")).into(),
+        );
     }
     let file = File::open(path).with_context(|| unreadable(path))?;
     let (mut digester, mut parts) = (Digester::default(), Vec::new());

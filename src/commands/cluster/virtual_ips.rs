@@ -12,7 +12,7 @@ use crate::commands::options::stale::Freshness;
 use crate::commands::options::target::scope;
 use crate::context::Context;
 use crate::exit::Exit;
-use crate::output::{Cell, Table, print, say};
+use crate::output::{Cell, Table, eprint_line, print};
 
 /// The arguments of `virtual-ips`.
 #[derive(Debug, Args)]
@@ -37,11 +37,11 @@ enum Command {
 }
 
 pub(crate) async fn run(arguments: &VirtualIps, context: &Context) -> Result<Exit> {
-    let client = arguments.freshness.of(context.client().await?);
+    let client = arguments.freshness.apply(context.client().await?);
     if let Some(Command::SetRange { range, yes }) = arguments.command {
         return set_range(&client, context, range, yes).await;
     }
-    let limit = context.limit()?;
+    let limit = context.namespace_filter()?;
     let report: VirtualIpReport = client
         .get_as("/v1/virtual-ips", &scope(limit.as_ref()))
         .await?;
@@ -59,7 +59,7 @@ pub(crate) async fn run(arguments: &VirtualIps, context: &Context) -> Result<Exi
             table.render(context.palette())
         )
     })?;
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
 async fn set_range(
@@ -76,7 +76,7 @@ async fn set_range(
         .filter(|it| !range.is_assignable(it.address))
         .count();
     if changed > 0 {
-        say(&format!(
+        eprint_line(&format!(
             "{range} has {size} addresses and changes {changed} of {all} virtual IPs; clients that cached one fail until they resolve its name again"
         ));
     }
@@ -86,12 +86,16 @@ async fn set_range(
             .submit(Request::SetVirtualIpRange(SetVirtualIpRange { range }))
             .await?;
     } else {
-        say("nothing was changed; add --yes to confirm");
+        eprint_line("nothing was changed; add --yes to confirm");
     }
     let answer = json!({"range": range, "changed": changed, "done": done});
     print(context.format(), &answer, |_| match done {
         true => format!("virtual IPs are allocated from {range}\n"),
         false => String::new(),
     })?;
-    Ok(if done { Exit::Done } else { Exit::No })
+    Ok(if done {
+        Exit::Success
+    } else {
+        Exit::CheckFailed
+    })
 }

@@ -103,12 +103,12 @@ async fn print_output(mut receiver: TunnelReceiver) -> Result<Exit> {
         let (file, data) = match message {
             Message::Output(data) => (&mut output, data),
             Message::ErrorOutput(data) => (&mut errors, data),
-            Message::Exit(status) => return Ok(Exit::OfCommand(status)),
+            Message::Exit(status) => return Ok(Exit::RemoteStatus(status)),
             Message::Input(_) | Message::Resize { .. } | Message::Failure(_) => continue,
         };
         file.write_all(&data).await?;
         file.flush().await?;
     }
     let message = "the connection was closed before the command exited";
-    Err(Failure::new(Exit::NothingListens, message).into())
+    Err(Failure::new(Exit::CannotConnect, message).into())
 }

@@ -19,15 +19,15 @@ use tokio::net::{TcpListener, TcpStream};
 
 use super::running_task::running_task;
 use crate::context::Context;
-use crate::exit::{Exit, Failure, failure_of};
-use crate::output::{Format, emit, json_line, plain, say};
+use crate::exit::{Exit, Failure, find_failure};
+use crate::output::{Format, emit, eprint_line, json_line, sanitize};
 
 /// Errors that every later connection would get too.
 const FATAL: [Code; 5] = [
-    Code::NotKnown,
+    Code::Unauthenticated,
     Code::Denied,
     Code::LockedOut,
-    Code::NotKnownYet,
+    Code::ClusterVersionTooLow,
     Code::AgentUnsupported,
 ];
 
@@ -109,7 +109,7 @@ pub(crate) async fn run(arguments: &PortForward, context: &Context) -> Result<Ex
             .map(|(listener, port)| forwarder.serve(listener, port)),
     )
     .await?;
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
 fn check_port(task: &TaskRow, port: &str) -> Result<(), Failure> {
@@ -150,11 +150,11 @@ impl Forwarder<'_> {
                     connections.push(self.forward(socket, port));
                 }
                 Some(outcome) = connections.next() => if let Err(error) = outcome {
-                    let code = failure_of(&error).and_then(|it| it.code);
+                    let code = find_failure(&error).and_then(|it| it.code);
                     if code.is_some_and(|code| FATAL.iter().any(|it| code == *it)) {
                         return Err(error);
                     }
-                    say(&plain(&format!("a connection to port {port} failed: {error:#}")));
+                    eprint_line(&sanitize(&format!("a connection to port {port} failed: {error:#}")));
                 }
             }
         }
@@ -178,7 +178,7 @@ impl Forwarder<'_> {
         if task.id == known {
             return Err(error.into());
         }
-        say(&format!(
+        eprint_line(&format!(
             "forwarding to {} ({}) instead of {known}",
             task.name, task.id
         ));

@@ -12,7 +12,7 @@ use kelson_model::task::TaskState;
 use crate::commands::options::target::{Target, newest_task, tasks};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
-use crate::output::say;
+use crate::output::eprint_line;
 
 /// The named task, or an object's running task in its lowest slot, which puts main tasks before
 /// sidecars. During a rollout, a ready task comes before a newer one.
@@ -43,7 +43,7 @@ pub(super) async fn running_task(
             .with_hint(format!("see `kelson why {what} -n {}`", key.namespace))
     })?;
     if count > 1 {
-        say(&format!(
+        eprint_line(&format!(
             "using {} ({}), one of {count} running tasks",
             chosen.name, chosen.id
         ));

@@ -1,5 +1,5 @@
-//! `kelson framework new`, `build`, `test`, `inspect` and `certify`: for who writes a framework.
-//! None of them needs a kernel; `dev` and `replay`, which do, have files of their own.
+//! `kelson framework new`, `build`, `test`, `inspect` and `certify`: offline commands for framework
+//! authors. `dev` and `replay` need a kernel and have their own files.
 
 use std::fmt::Write as _;
 use std::io::BufReader;
@@ -9,29 +9,29 @@ use std::sync::Arc;
 use anyhow::{Context as _, Result};
 use clap::builder::PossibleValuesParser;
 use clap::{Args, Subcommand};
-use kelson_model::certified::Level;
+use kelson_model::certification::Level;
 use kelson_model::quantity::Bytes;
-use kelson_model::text::number;
+use kelson_model::text::pluralize;
 use kelson_node::files;
 use kelson_plugin_host::{HostConfig, WasmHost, command_cache_dir};
 use kelson_reconciler::source::Limits;
 use kelson_trust::Signer;
 use kelson_workbench::{
-    Certificate, Check, Inspection, Project, Scenario, Subject, TEMPLATES, Terms, Verdict,
+    Certificate, CertifyOptions, Check, Inspection, Project, Scenario, Subject, TEMPLATES, Verdict,
 };
 use serde_json::{Value, json};
 
 use super::dev;
 use super::replay::{self, Replay};
-use crate::commands::manifests::init::make_repository;
+use crate::commands::manifests::init::init_repository;
 use crate::commands::manifests::local::open_checker;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
-use crate::output::{Format, Palette, Progress, Tint, emit, plain_lines, print, say};
+use crate::output::{Format, Palette, Progress, Tint, emit, eprint_line, print, sanitize_lines};
 use crate::processes::compile::compiler;
 
-/// Lines of a transcript that are shown before its failure.
-const LAST_LINES: usize = 20;
+/// The number of transcript lines shown before a failure.
+const TRANSCRIPT_TAIL_LINES: usize = 20;
 
 /// What the author of a framework does.
 #[derive(Debug, Subcommand)]
@@ -125,47 +125,49 @@ pub(crate) struct Certify {
     sign: Option<PathBuf>,
 }
 
-pub(crate) fn run(verb: &Authoring, context: &Context) -> Result<Exit> {
+pub(crate) fn run(command: &Authoring, context: &Context) -> Result<Exit> {
     let config = HostConfig {
         compiler: compiler(),
         ..HostConfig::new(command_cache_dir()?)
     };
-    let host = Arc::new(WasmHost::new(config.patient())?);
-    match verb {
+    let host = Arc::new(WasmHost::new(config.with_relaxed_cpu_limits())?);
+    match command {
         Authoring::New { name, lang } => new(name, lang),
-        Authoring::Build { sdk: true } => Project::open(Path::new(".")).map(|_| Exit::Done),
-        Authoring::Build { sdk: false } => build(&host).map(|_| Exit::Done),
+        Authoring::Build { sdk: true } => Project::open(Path::new(".")).map(|_| Exit::Success),
+        Authoring::Build { sdk: false } => build(&host).map(|_| Exit::Success),
         Authoring::Test(arguments) if arguments.serve => {
             let component = arguments.tried.component.as_deref();
             let component = component.map(|file| load(&host, file)).transpose()?;
             let subject = component.as_ref().map(|(subject, _)| subject);
             let (input, output) = (BufReader::new(std::io::stdin()), std::io::stdout());
             kelson_workbench::serve(&host, subject, input, output).map_err(Failure::usage)?;
-            Ok(Exit::Done)
+            Ok(Exit::Success)
         }
         Authoring::Test(arguments) => test(arguments, &host, context),
         Authoring::Inspect { file } => {
-            let (subject, bytes) = meant(&host, file.as_deref())?;
-            let found = kelson_workbench::inspect(&subject, &bytes).map_err(no)?;
-            print(context.format(), &found, |is_wide| page(&found, is_wide))?;
-            Ok(Exit::Done)
+            let (subject, bytes) = load_or_build(&host, file.as_deref())?;
+            let found = kelson_workbench::inspect(&subject, &bytes).map_err(check_failure)?;
+            print(context.format(), &found, |is_wide| {
+                render_inspection(&found, is_wide)
+            })?;
+            Ok(Exit::Success)
         }
         Authoring::Certify(arguments) => certify(arguments, &host, context),
         Authoring::Signer { key } => {
-            emit(&format!("{}\n", Signer::read_or_make(key)?.name()))?;
-            Ok(Exit::Done)
+            emit(&format!("{}\n", Signer::read_or_create(key)?.name()))?;
+            Ok(Exit::Success)
         }
         Authoring::Dev => dev::run(host, context),
         Authoring::Replay(arguments) => replay::run(arguments, &host, context),
     }
 }
 
-pub(crate) fn no(message: String) -> Failure {
-    Failure::new(Exit::No, message)
+pub(crate) fn check_failure(message: String) -> Failure {
+    Failure::new(Exit::CheckFailed, message)
 }
 
-/// Says of a word whether a kind or a framework in the box has it as its name.
-fn in_the_box() -> Result<impl Fn(&str) -> bool> {
+/// Returns a predicate for names that a built-in kind or framework uses.
+fn built_in_name_check() -> Result<impl Fn(&str) -> bool> {
     let kinds = open_checker()?.kinds();
     Ok(move |word: &str| {
         kinds.schema(word).is_some() || kelson_plugins_bundle::component(word).is_some()
@@ -173,23 +175,24 @@ fn in_the_box() -> Result<impl Fn(&str) -> bool> {
 }
 
 fn new(name: &str, template: &str) -> Result<Exit> {
-    let project = kelson_workbench::scaffold(Path::new(name), name, template, in_the_box()?)?;
-    make_repository(Path::new(name))?;
+    let project =
+        kelson_workbench::scaffold(Path::new(name), name, template, built_in_name_check()?)?;
+    init_repository(Path::new(name))?;
     let mut next = vec![format!("cd {name}")];
     next.extend(project.missing().iter().map(|(_, it)| (*it).to_owned()));
     next.dedup();
-    say(&format!(
+    eprint_line(&format!(
         "created {name}; next, run\n  {}\n  kelson framework test",
         next.join("\n  ")
     ));
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
-/// A component as a kernel would take it from a commit, and its bytes.
+/// Loads a component as a kernel would, and also returns its bytes.
 fn load(host: &Arc<WasmHost>, file: &Path) -> Result<(Subject, Vec<u8>)> {
     let bytes = files::read_bounded(file, Limits::default().artifact_bytes)?;
     let subject = Subject::load(host, &bytes);
-    let subject = subject.map_err(|why| no(format!("{}: {why}", file.display())))?;
+    let subject = subject.map_err(|why| check_failure(format!("{}: {why}", file.display())))?;
     Ok((subject, bytes))
 }
 
@@ -200,7 +203,8 @@ enum Existing {
     Keep,
 }
 
-/// Builds the project in this folder. What a kernel would not load is not kept.
+/// Builds the project in the current directory. A component that a kernel would reject is not
+/// saved.
 pub(crate) fn build(host: &Arc<WasmHost>) -> Result<(Subject, Vec<u8>)> {
     build_with(host, Existing::Replace)
 }
@@ -208,36 +212,42 @@ pub(crate) fn build(host: &Arc<WasmHost>) -> Result<(Subject, Vec<u8>)> {
 fn build_with(host: &Arc<WasmHost>, existing: Existing) -> Result<(Subject, Vec<u8>)> {
     let project = Project::open(Path::new("."))?;
     let bytes = project.build()?;
-    let subject =
-        Subject::load(host, &bytes).map_err(|why| no(format!("invalid build output: {why}")))?;
-    let (described, is_taken) = (subject.description(), in_the_box()?);
+    let subject = Subject::load(host, &bytes)
+        .map_err(|why| check_failure(format!("invalid build output: {why}")))?;
+    let (described, is_taken) = (subject.description(), built_in_name_check()?);
     let kinds = described.kinds.iter().map(|it| &it.kind);
     if let Some(word) = kinds.chain([&described.name]).find(|word| is_taken(word)) {
-        return Err(no(format!("{word:?} is a built-in name; choose another")).into());
+        return Err(check_failure(format!("{word:?} is a built-in name; choose another")).into());
     }
-    let (name, size) = (&described.name, size(bytes.len()));
+    let (name, size) = (&described.name, format_size(bytes.len()));
     if existing == Existing::Keep
-        && let Some(file) = project.keep_aside(name, &bytes)?
+        && let Some(file) = project.save_aside(name, &bytes)?
     {
-        say(&format!(
+        eprint_line(&format!(
             "built {file}, {size}; `kelson framework build` updates frameworks/{name}.wasm"
         ));
     } else {
-        say(&format!("built {}, {size}", project.keep(name, &bytes)?));
+        eprint_line(&format!(
+            "built {}, {size}",
+            project.save_component(name, &bytes)?
+        ));
     }
     Ok((subject, bytes))
 }
 
-pub(crate) fn meant(host: &Arc<WasmHost>, file: Option<&Path>) -> Result<(Subject, Vec<u8>)> {
+pub(crate) fn load_or_build(
+    host: &Arc<WasmHost>,
+    file: Option<&Path>,
+) -> Result<(Subject, Vec<u8>)> {
     file.map_or_else(|| build_with(host, Existing::Keep), |file| load(host, file))
 }
 
-fn size(bytes: usize) -> String {
-    Bytes(u64::try_from(bytes).unwrap_or(u64::MAX)).for_people()
+fn format_size(bytes: usize) -> String {
+    Bytes(u64::try_from(bytes).unwrap_or(u64::MAX)).humanize()
 }
 
 impl Tried {
-    /// Reads the scenarios before anything is built: that may take a minute.
+    /// Reads the scenarios before the build, which may take a minute.
     fn open(&self, host: &Arc<WasmHost>, existing: Existing) -> Result<(Subject, Vec<Scenario>)> {
         let mut files = self.scenarios.clone();
         if files.is_empty() {
@@ -255,7 +265,9 @@ impl Tried {
                 .with_hint(hint)
                 .into());
         }
-        let scenarios = files.iter().map(|file| Scenario::read(file).map_err(no));
+        let scenarios = files
+            .iter()
+            .map(|file| Scenario::read(file).map_err(check_failure));
         let scenarios = scenarios.collect::<Result<_, _>>()?;
         let (subject, _) = match &self.component {
             Some(file) => load(host, file)?,
@@ -278,28 +290,32 @@ fn test(arguments: &Test, host: &Arc<WasmHost>, context: &Context) -> Result<Exi
         }
         verdict = verdict.against_golden(scenario);
         failed += u64::from(!verdict.passed);
-        if is_for_people(format) {
-            emit(&told(file, &verdict, arguments.show, palette))?;
+        if is_human_readable(format) {
+            emit(&render_verdict(file, &verdict, arguments.show, palette))?;
         }
         let mut item = json!(verdict);
         let fields = item.as_object_mut().into_iter();
         fields.for_each(|fields| drop(fields.insert("file".to_owned(), json!(file))));
         items.push(item);
     }
-    let all = number(u64::try_from(items.len())?, "scenario");
+    let all = pluralize(u64::try_from(items.len())?, "scenario");
     let answer = json!({"passed": failed == 0, "items": Value::Array(items)});
     print(format, &answer, |_| match failed {
         0 => format!("{all} passed\n"),
         _ => format!("{failed} of {all} failed\n"),
     })?;
-    Ok(if failed == 0 { Exit::Done } else { Exit::No })
+    Ok(if failed == 0 {
+        Exit::Success
+    } else {
+        Exit::CheckFailed
+    })
 }
 
-pub(crate) fn is_for_people(format: Format) -> bool {
+pub(crate) fn is_human_readable(format: Format) -> bool {
     matches!(format, Format::Table | Format::Wide)
 }
 
-fn told(file: &Path, verdict: &Verdict, shows_all: bool, palette: Palette) -> String {
+fn render_verdict(file: &Path, verdict: &Verdict, shows_all: bool, palette: Palette) -> String {
     let mark = match verdict.passed {
         true => palette.paint(Tint::Good, "ok    "),
         false => palette.paint(Tint::Bad, "FAILED"),
@@ -307,7 +323,7 @@ fn told(file: &Path, verdict: &Verdict, shows_all: bool, palette: Palette) -> St
     let shown = match (shows_all, verdict.passed) {
         (true, _) => usize::MAX,
         (false, true) => 0,
-        (false, false) => LAST_LINES,
+        (false, false) => TRANSCRIPT_TAIL_LINES,
     };
     let lines = verdict.transcript.lines();
     let lines = lines.clone().skip(lines.count().saturating_sub(shown));
@@ -315,7 +331,7 @@ fn told(file: &Path, verdict: &Verdict, shows_all: bool, palette: Palette) -> St
     let lines: String = lines.map(|line| format!("    {line}\n")).collect();
     format!(
         "{mark} {}",
-        plain_lines(&format!("{}\n{lines}", file.display()))
+        sanitize_lines(&format!("{}\n{lines}", file.display()))
     )
 }
 
@@ -325,7 +341,7 @@ fn certify(arguments: &Certify, host: &Arc<WasmHost>, context: &Context) -> Resu
         Failure::usage(error.to_string())
             .with_hint("create a key with `kelson framework signer KEY`")
     })?;
-    // First, since the build may write over it.
+    // Load it first, since the build may overwrite it.
     let previous = arguments.previous.as_deref();
     let previous = previous.map(|file| load(host, file)).transpose()?;
     // A certificate is valid only for the exact bytes, and not every build is reproducible.
@@ -333,7 +349,7 @@ fn certify(arguments: &Certify, host: &Arc<WasmHost>, context: &Context) -> Resu
         .as_ref()
         .map_or(Existing::Keep, |_| Existing::Replace);
     let (subject, scenarios) = arguments.tried.open(host, existing)?;
-    let terms = Terms {
+    let terms = CertifyOptions {
         scenarios: &scenarios,
         level: arguments.level.unwrap_or(Level::Production),
         only: arguments.only.as_deref(),
@@ -343,18 +359,22 @@ fn certify(arguments: &Certify, host: &Arc<WasmHost>, context: &Context) -> Resu
     let (format, palette) = (context.format(), context.palette());
     let _progress = Progress::start("Certifying");
     let certificate = kelson_workbench::certify(&subject, terms, |check| {
-        if is_for_people(format) {
-            // The end is printed too, and says so where nobody reads.
-            let _is_read = emit(&line(check, palette));
+        if is_human_readable(format) {
+            // A closed pipe is reported when the summary is printed.
+            let _is_read = emit(&render_check(check, palette));
         }
     });
     print(format, &certificate, |_| match terms.only {
         Some(_) => String::new(),
-        None => award(&certificate),
+        None => render_certificate(&certificate),
     })?;
     if terms.only.is_some() {
         let holds = certificate.checks.iter().all(|it| it.holds == Some(true));
-        return Ok(if holds { Exit::Done } else { Exit::No });
+        return Ok(if holds {
+            Exit::Success
+        } else {
+            Exit::CheckFailed
+        });
     }
     let fails = |it: &Check| it.name == Check::UPGRADE && it.holds == Some(false);
     let is_reached = certificate.level >= arguments.level.or(Some(Level::Alpha))
@@ -364,26 +384,30 @@ fn certify(arguments: &Certify, host: &Arc<WasmHost>, context: &Context) -> Resu
         std::fs::create_dir_all("frameworks").context("cannot create frameworks/")?;
         let signed = signer.sign(json!(certificate));
         files::replace(&std::path::absolute(&file)?, signed.as_bytes())?;
-        say(&format!("{file} is signed by {}", signer.name()));
+        eprint_line(&format!("{file} is signed by {}", signer.name()));
     }
-    Ok(if is_reached { Exit::Done } else { Exit::No })
+    Ok(if is_reached {
+        Exit::Success
+    } else {
+        Exit::CheckFailed
+    })
 }
 
-fn line(check: &Check, palette: Palette) -> String {
+fn render_check(check: &Check, palette: Palette) -> String {
     let mark = match check.holds {
         Some(true) => palette.paint(Tint::Good, "passed"),
         Some(false) => palette.paint(Tint::Bad, "FAILED"),
         None => palette.paint(Tint::Warn, "not checked"),
     };
     let why = check.why.as_ref().map(|why| format!(": {why}"));
-    let why = plain_lines(&why.unwrap_or_default());
+    let why = sanitize_lines(&why.unwrap_or_default());
     format!("{:<10}  {:<18}  {mark}{why}\n", check.level, check.name)
 }
 
-fn award(certificate: &Certificate) -> String {
+fn render_certificate(certificate: &Certificate) -> String {
     let mut text = "\n".to_owned();
     if let Some(cost) = certificate.cost {
-        let (rows, fuel, memory) = (cost.rows, cost.fuel_per_task, cost.memory.for_people());
+        let (rows, fuel, memory) = (cost.rows, cost.fuel_per_task, cost.memory.humanize());
         let _ = writeln!(
             text,
             "{rows} rows: {fuel} fuel per task (at least {} tasks per turn), {memory} of memory",
@@ -398,20 +422,20 @@ fn award(certificate: &Certificate) -> String {
         component,
         ..
     } = certificate;
-    plain_lines(&format!(
+    sanitize_lines(&format!(
         "{text}{framework} {version} ({component}): {level}\n"
     ))
 }
 
-fn page(found: &Inspection, is_wide: bool) -> String {
+fn render_inspection(found: &Inspection, is_wide: bool) -> String {
     let described = &found.description;
-    let memory = found.memory.map(Bytes::for_people);
+    let memory = found.memory.map(Bytes::humanize);
     let mut text = format!(
         "framework  {} {}\ndigest     {}\nsize       {}\nmemory     {} at startup\n",
         described.name,
         described.version,
         found.digest,
-        size(found.bytes),
+        format_size(found.bytes),
         memory.as_deref().unwrap_or("over the limit"),
     );
     let limits = &found.limits;
@@ -434,9 +458,9 @@ fn page(found: &Inspection, is_wide: bool) -> String {
     for (interface, functions) in &found.imports {
         let functions = match is_wide {
             true => functions.join(", "),
-            false => number(u64::try_from(functions.len()).unwrap_or(0), "function"),
+            false => pluralize(u64::try_from(functions.len()).unwrap_or(0), "function"),
         };
         let _ = writeln!(text, "imports    {interface}: {functions}");
     }
-    plain_lines(&text)
+    sanitize_lines(&text)
 }

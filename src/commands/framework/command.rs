@@ -1,4 +1,4 @@
-//! `kelson frameworks`: schedulers and their seats.
+//! `kelson frameworks`: lists, inspects and calls schedulers and their seats.
 
 use std::time::Duration;
 
@@ -19,14 +19,14 @@ use super::authoring::{self, Authoring};
 use crate::commands::options::stale::Freshness;
 use crate::commands::options::target::Target;
 use crate::commands::options::watch::Watching;
-use crate::connect::Patience;
+use crate::connect::OutageRetry;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
-use crate::output::{Cell, Palette, Table, Tint, emit, plain, print, say};
+use crate::output::{Cell, Palette, Table, Tint, emit, eprint_line, print, sanitize};
 use crate::runtime;
 
-/// How long the answer of a framework in the box is waited for.
-const PATIENCE: Millis = Millis(30_000);
+/// How long to wait for a built-in framework's response.
+const CALL_TIMEOUT: Millis = Millis(30_000);
 
 /// What may be typed behind `frameworks`.
 #[derive(Debug, Args)]
@@ -119,12 +119,14 @@ enum FrameworkVerb {
 pub(crate) fn run(arguments: &Frameworks, context: &Context) -> Result<Exit> {
     match &arguments.verb {
         Some(Verb::Authoring(verb)) => authoring::run(verb, context),
-        Some(Verb::OfCluster(verb)) => runtime::of_verb(ask(arguments, Some(verb), context)),
-        None => runtime::of_verb(ask(arguments, None, context)),
+        Some(Verb::OfCluster(verb)) => {
+            runtime::run_command(run_on_cluster(arguments, Some(verb), context))
+        }
+        None => runtime::run_command(run_on_cluster(arguments, None, context)),
     }
 }
 
-async fn ask(
+async fn run_on_cluster(
     arguments: &Frameworks,
     verb: Option<&FrameworkVerb>,
     context: &Context,
@@ -133,46 +135,44 @@ async fn ask(
     let listing = match verb {
         Some(FrameworkVerb::Reset { framework }) => {
             let namespace = context.namespace()?;
-            let question = ResetRequest {
+            let body = ResetRequest {
                 framework: framework.clone(),
                 namespace: Some(namespace.clone()),
             };
-            let _: ResetReport = client.post_as("/v1/frameworks/reset", &question).await?;
-            say(&format!(
+            let _: ResetReport = client.post_as("/v1/frameworks/reset", &body).await?;
+            eprint_line(&format!(
                 "framework {framework} will retry in namespace {namespace}"
             ));
-            return Ok(Exit::Done);
+            return Ok(Exit::Success);
         }
         Some(FrameworkVerb::Skip { object, undo }) => {
             let (object, skips) = (object.find(&client, context).await?, !undo);
-            let said = match skips {
+            let message = match skips {
                 true => format!("{object} is skipped until it changes; its tasks keep running"),
                 false => format!("{object} is scheduled again"),
             };
             let skip = SkipWorkload { object, skips };
             client.submit(Request::SkipWorkload(skip)).await?;
-            say(&said);
-            return Ok(Exit::Done);
+            eprint_line(&message);
+            return Ok(Exit::Success);
         }
         Some(FrameworkVerb::Record { framework, stop }) => {
-            let question = RecordRequest {
+            let body = RecordRequest {
                 framework: framework.clone(),
                 namespace: context.namespace()?,
                 records: !stop,
             };
-            let _: RecordRequest = client
-                .post_as("/v1/frameworks/recording", &question)
-                .await?;
+            let _: RecordRequest = client.post_as("/v1/frameworks/recording", &body).await?;
             let how = if *stop {
                 "stopped"
             } else {
                 "starts at its next turn and lasts until the leader changes"
             };
-            say(&format!(
+            eprint_line(&format!(
                 "recording of {framework}@{} {how}",
-                question.namespace
+                body.namespace
             ));
-            return Ok(Exit::Done);
+            return Ok(Exit::Success);
         }
         Some(FrameworkVerb::Logs { framework, tail }) => {
             return logs(&client, context, framework, *tail).await;
@@ -182,7 +182,7 @@ async fn ask(
             print(context.format(), &list, |_| {
                 top(&list.items, context.palette())
             })?;
-            return Ok(Exit::Done);
+            return Ok(Exit::Success);
         }
         Some(FrameworkVerb::Query {
             framework,
@@ -192,7 +192,7 @@ async fn ask(
             let arguments = parse_arguments(arguments)?;
             let answer = query(&client, context, framework, verb, arguments).await?;
             emit(&format!("{answer}\n"))?;
-            return Ok(Exit::Done);
+            return Ok(Exit::Success);
         }
         Some(FrameworkVerb::Call {
             framework,
@@ -207,12 +207,12 @@ async fn ask(
                 arguments: parse_arguments(arguments)?,
             };
             emit(&format!("{}\n", call(&client, request, *timeout).await?))?;
-            return Ok(Exit::Done);
+            return Ok(Exit::Success);
         }
         Some(FrameworkVerb::List(listing)) => *listing,
         None => arguments.listing,
     };
-    let client = listing.freshness.of(client);
+    let client = listing.freshness.apply(client);
     let palette = context.palette();
     let fetch = async || {
         let list: List<FrameworkView> = client.get_as("/v1/frameworks", &[]).await?;
@@ -224,29 +224,29 @@ async fn ask(
             table(list, is_wide, palette)
         })
         .await?;
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
 async fn logs(client: &Client, context: &Context, framework: &str, tail: usize) -> Result<Exit> {
     let tail = tail.to_string();
-    let mut asked = vec![("name", framework), ("tail", tail.as_str())];
-    let namespace = context.explicit_limit()?;
+    let mut parameters = vec![("name", framework), ("tail", tail.as_str())];
+    let namespace = context.explicit_namespace_filter()?;
     let namespace = namespace.map(|namespace| namespace.to_string());
     if let Some(namespace) = &namespace {
-        asked.push(("namespace", namespace));
+        parameters.push(("namespace", namespace));
     }
-    let answer: List<LogLineView> = client.get_as("/v1/frameworks/logs", &asked).await?;
+    let answer: List<LogLineView> = client.get_as("/v1/frameworks/logs", &parameters).await?;
     print(context.format(), &answer, |_| {
         answer.items.iter().map(log_line).collect()
     })?;
     if answer.items.is_empty() {
         let place = namespace.map_or_else(String::new, |it| format!(" in namespace {it}"));
-        say(&format!(
+        eprint_line(&format!(
             "no log lines: the schedulers of {framework}{place} have logged nothing since the \
              kernel started"
         ));
     }
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
 fn top(seats: &[SeatUsage], palette: Palette) -> String {
@@ -257,10 +257,10 @@ fn top(seats: &[SeatUsage], palette: Palette) -> String {
         let cells = [
             usage.seat.clone(),
             usage.turns.to_string(),
-            Millis(usage.micros.div_ceil(1000)).for_people().to_string(),
+            Millis(usage.micros.div_ceil(1000)).rounded().to_string(),
             usage.fuel.to_string(),
             usage.most_fuel.to_string(),
-            Bytes(usage.memory).for_people(),
+            Bytes(usage.memory).humanize(),
             usage.restores.to_string(),
             usage.void.to_string(),
             usage.refusals.to_string(),
@@ -271,14 +271,14 @@ fn top(seats: &[SeatUsage], palette: Palette) -> String {
 }
 
 fn log_line(line: &LogLineView) -> String {
-    let level = line.level.word();
+    let level = line.level.as_str();
     format!(
         "{} {} turn {} {level} {}\n",
         line.at, line.namespace, line.turn_no, line.text
     )
 }
 
-/// Asks a scheduler a verb that only reads.
+/// Sends a read-only query to a scheduler.
 pub(crate) async fn query(
     client: &Client,
     context: &Context,
@@ -287,13 +287,13 @@ pub(crate) async fn query(
     arguments: Value,
 ) -> Result<Value> {
     let namespace = context.namespace()?;
-    let question = QueryRequest {
+    let body = QueryRequest {
         framework: framework.to_owned(),
         namespace,
         verb: verb.to_owned(),
         arguments,
     };
-    let QueryReport { answer } = client.post_as("/v1/frameworks/query", &question).await?;
+    let QueryReport { answer } = client.post_as("/v1/frameworks/query", &body).await?;
     Ok(answer)
 }
 
@@ -302,15 +302,16 @@ fn parse_arguments(text: &str) -> Result<Value, Failure> {
         .map_err(|error| Failure::usage(format!("the arguments are not JSON: {error}")))
 }
 
-/// Calls a verb of a framework in the box about the workload that the argument `name` names, and
-/// prints the sentence that it answers with.
-pub(crate) async fn call_about(
+/// Calls a built-in framework's command for the workload in the `name` argument, and prints the
+/// response message.
+pub(crate) async fn call_for_workload(
     context: &Context,
     framework: &str,
     verb: &str,
     arguments: Value,
 ) -> Result<Exit> {
-    let word = |of: &Value, field: &str| plain(of.get(field).and_then(Value::as_str).unwrap_or(""));
+    let word =
+        |of: &Value, field: &str| sanitize(of.get(field).and_then(Value::as_str).unwrap_or(""));
     let name = word(&arguments, "name");
     let request = CallFramework {
         framework: framework.to_owned(),
@@ -318,26 +319,29 @@ pub(crate) async fn call_about(
         verb: verb.to_owned(),
         arguments,
     };
-    let answer = call(&context.client().await?, request, PATIENCE).await?;
+    let answer = call(&context.client().await?, request, CALL_TIMEOUT).await?;
     print(context.format(), &answer, |_| {
         format!("{name} {}\n", word(&answer, "message"))
     })?;
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
-/// Has a call recorded, once, and waits for its answer, whichever member is there to tell it.
-async fn call(client: &Client, request: CallFramework, patience: Millis) -> Result<Value> {
+/// Submits a call once, then waits for its response from any available member.
+async fn call(client: &Client, request: CallFramework, wait: Millis) -> Result<Value> {
     let (framework, namespace) = (request.framework.clone(), request.namespace.to_string());
     let recorded = client.submit(Request::CallFramework(request)).await?;
     let call = recorded.index.to_string();
-    let asked = [
+    let parameters = [
         ("framework", framework.as_str()),
         ("namespace", &namespace),
         ("call", &call),
     ];
-    let answer = timeout(Duration::from_millis(patience.0), answer_to(client, &asked));
+    let answer = timeout(
+        Duration::from_millis(wait.0),
+        await_response(client, &parameters),
+    );
     let Ok(answer) = answer.await else {
-        let message = format!("framework {framework} did not respond within {patience}");
+        let message = format!("framework {framework} did not respond within {wait}");
         let late = Failure::new(Exit::TimedOut, message);
         return Err(late
             .with_hint(
@@ -349,28 +353,28 @@ async fn call(client: &Client, request: CallFramework, patience: Millis) -> Resu
     answer
 }
 
-async fn answer_to(client: &Client, asked: &[(&str, &str)]) -> Result<Value> {
-    let mut patience = Patience::default();
-    patience.hear();
+async fn await_response(client: &Client, parameters: &[(&str, &str)]) -> Result<Value> {
+    let mut wait = OutageRetry::default();
+    wait.reset();
     loop {
-        match client.get_as("/v1/frameworks/call", asked).await {
+        match client.get_as("/v1/frameworks/call", parameters).await {
             Ok(CallReport {
                 is_waiting: false,
                 answer,
             }) => return Ok(answer),
-            Ok(_) => patience.hear(),
-            Err(failure) => patience.rest(failure.into()).await?,
+            Ok(_) => wait.reset(),
+            Err(failure) => wait.backoff(failure.into()).await?,
         }
     }
 }
 
 fn table(list: &List<FrameworkView>, is_wide: bool, palette: Palette) -> String {
-    let mut heads = vec!["FRAMEWORK", "FROM", "KINDS", "VERSION"];
+    let mut headers = vec!["FRAMEWORK", "FROM", "KINDS", "VERSION"];
     if is_wide {
-        heads.push("COMPONENT");
+        headers.push("COMPONENT");
     }
-    heads.push("STATE");
-    let mut frameworks = Table::new(heads);
+    headers.push("STATE");
+    let mut frameworks = Table::new(headers);
     let mut seats = Table::new(["SEAT", "STATE", "TURNS", "DEMAND", "MESSAGE"]);
     for framework in &list.items {
         let mut row: Vec<Cell> = vec![
@@ -381,10 +385,10 @@ fn table(list: &List<FrameworkView>, is_wide: bool, palette: Palette) -> String 
                 framework.namespace.as_str().into()
             },
             framework.kinds.join(",").into(),
-            Cell::maybe(framework.version.as_deref()),
+            Cell::optional(framework.version.as_deref()),
         ];
         if is_wide {
-            row.push(Cell::maybe(
+            row.push(Cell::optional(
                 framework.component.as_ref().map(ToString::to_string),
             ));
         }
@@ -396,10 +400,10 @@ fn table(list: &List<FrameworkView>, is_wide: bool, palette: Palette) -> String 
         for seat in &framework.seats {
             seats.push([
                 format!("{}@{}", framework.name, seat.namespace).into(),
-                Cell::new(seat.state.word(), tint_of_seat(seat)),
+                Cell::new(seat.state.as_str(), seat_tint(seat)),
                 seat.turn_no.to_string().into(),
                 seat.demand.to_string().into(),
-                Cell::plain(remark(seat)),
+                Cell::plain(seat_message(seat)),
             ]);
         }
     }
@@ -411,7 +415,7 @@ fn table(list: &List<FrameworkView>, is_wide: bool, palette: Palette) -> String 
     text
 }
 
-fn tint_of_seat(seat: &SeatView) -> Tint {
+fn seat_tint(seat: &SeatView) -> Tint {
     match seat.state {
         _ if seat.fault.is_some() => Tint::Bad,
         SeatState::Paused => Tint::Bad,
@@ -420,7 +424,7 @@ fn tint_of_seat(seat: &SeatView) -> Tint {
     }
 }
 
-fn remark(seat: &SeatView) -> String {
+fn seat_message(seat: &SeatView) -> String {
     let Some(fault) = &seat.fault else {
         return String::new();
     };
@@ -441,7 +445,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn a_seat_with_a_fault_is_explained() {
+    fn a_failed_seat_shows_its_error() {
         let none = json!({"cpus": "0", "memory": "0", "disk": "0"});
         let answer = json!({"apiVersion": "kelson/v1", "kind": "FrameworkList", "items": [
             {"name": "service", "namespace": "kelson", "component": null, "version": "0.1.0", "kinds": ["Service"], "builtIn": true,

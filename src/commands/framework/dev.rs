@@ -1,7 +1,8 @@
-//! `kelson framework dev`: what is saved stands in for the component that is committed.
+//! `kelson framework dev`: rebuilds on every save and runs the result in place of the committed
+//! component.
 //!
-//! *Flow:* build, store the component, and set the Framework's digest by hand; that is an upgrade
-//! like any other, and drift with its author. At the end git's digest is put back.
+//! *Flow:* build, upload the component, and set the Framework's digest manually. That is an
+//! ordinary upgrade, and shows as drift by its author. On exit, the digest from git is restored.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -20,22 +21,22 @@ use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use super::authoring::build;
-use crate::commands::options::target::query_of;
+use crate::commands::options::target::object_query;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
-use crate::output::{self, Palette, plain, say};
-use crate::processes::ending::Endings;
+use crate::output::{self, Palette, eprint_line, sanitize};
+use crate::processes::shutdown::ShutdownSignals;
 use crate::runtime;
 
-/// How often files and framework are looked at.
-const LOOK: Duration = Duration::from_millis(250);
+/// The polling interval for source files and the framework's status.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 pub(crate) fn run(host: Arc<WasmHost>, context: &Context) -> Result<Exit> {
     let project = Project::open(Path::new("."))?;
-    runtime::of_process(async {
-        let mut endings = Endings::watch(false)?;
+    runtime::run_daemon(async {
+        let mut signals = ShutdownSignals::watch(false)?;
         let client = context.client().await?;
-        // Only `kelson dev` is spoken to in plain.
+        // Only `kelson dev` serves plain HTTP.
         if client.address().dialer().scheme() != "http" {
             let message = format!(
                 "{} is not a `kelson dev` cluster; refusing to upgrade its framework on save",
@@ -45,36 +46,36 @@ pub(crate) fn run(host: Arc<WasmHost>, context: &Context) -> Result<Exit> {
                 .with_hint("start `kelson dev` in this folder")
                 .into());
         }
-        let mut desk = Desk {
+        let mut session = DevSession {
             client,
             host,
             key: None,
             committed: None,
-            said: String::new(),
+            last_status: String::new(),
         };
         let ended = tokio::select! {
-            ended = desk.follow(&project) => ended,
-            _ = endings.next() => Ok(()),
+            ended = session.watch(&project) => ended,
+            _ = signals.next() => Ok(()),
         };
-        desk.put_back().await?;
-        ended.map(|()| Exit::Done)
+        session.revert().await?;
+        ended.map(|()| Exit::Success)
     })
 }
 
-struct Desk {
+struct DevSession {
     client: Client,
     host: Arc<WasmHost>,
-    /// The Framework, once something stands in for its component.
+    /// The Framework, once its component is overridden.
     key: Option<ObjectKey>,
     /// The digest that git names, as last seen.
     committed: Option<Value>,
-    /// What was said last of how it does.
-    said: String,
+    /// The status line printed last.
+    last_status: String,
 }
 
-impl Desk {
-    /// Goes on for ever, once the first component has reached the cluster.
-    async fn follow(&mut self, project: &Project) -> Result<()> {
+impl DevSession {
+    /// Rebuilds on changes. Runs indefinitely once the first component has reached the cluster.
+    async fn watch(&mut self, project: &Project) -> Result<()> {
         let mut built = Vec::new();
         loop {
             let sources = project.sources();
@@ -86,31 +87,31 @@ impl Desk {
                     Ok::<_, anyhow::Error>((subject.description().name.clone(), bytes))
                 });
                 let failure = match made.await? {
-                    Ok((name, bytes)) => match self.stand_in(&name, bytes).await {
+                    Ok((name, bytes)) => match self.override_component(&name, bytes).await {
                         Err(error) if self.key.is_none() => return Err(error),
                         put => put.err(),
                     },
                     Err(error) => Some(error),
                 };
                 if let Some(error) = failure {
-                    say(output::failure(&error, Palette::of_stderr()).trim_end());
-                    say("save a file to try again");
+                    eprint_line(output::render_error(&error, Palette::for_stderr()).trim_end());
+                    eprint_line("save a file to try again");
                 }
             }
-            self.tell().await;
-            sleep(LOOK).await;
+            self.report_status().await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
     async fn object(&mut self, key: &ObjectKey) -> Result<ObjectView> {
-        let object: ObjectView = self.client.get_as("/v1/object", &query_of(key)).await?;
+        let object: ObjectView = self.client.get_as("/v1/object", &object_query(key)).await?;
         if object.status.sync == Sync::Synced {
             self.committed = object.spec.pointer("/digest");
         }
         Ok(object)
     }
 
-    async fn stand_in(&mut self, name: &str, component: Vec<u8>) -> Result<()> {
+    async fn override_component(&mut self, name: &str, component: Vec<u8>) -> Result<()> {
         let all: List<FrameworkView> = self.client.get_as("/v1/frameworks", &[]).await?;
         let Some(known) = all.items.into_iter().find(|it| it.name == name) else {
             let missing = Failure::new(
@@ -131,7 +132,7 @@ impl Desk {
         let digest: Digest = self.client.store(component.into()).await?;
         self.set(&key, json!(digest)).await?;
         self.key = Some(key);
-        self.said.clear();
+        self.last_status.clear();
         Ok(())
     }
 
@@ -145,8 +146,8 @@ impl Desk {
         Ok(())
     }
 
-    /// Says how the framework does, where that is news.
-    async fn tell(&mut self) {
+    /// Prints the framework's status if it has changed.
+    async fn report_status(&mut self) {
         let Some(key) = self.key.clone() else { return };
         let now = match self.object(&key).await {
             Ok(ObjectView { status, .. }) => {
@@ -163,13 +164,13 @@ impl Desk {
             }
             Err(error) => error.to_string(),
         };
-        if now != self.said {
-            say(&plain(&now));
-            self.said = now;
+        if now != self.last_status {
+            eprint_line(&sanitize(&now));
+            self.last_status = now;
         }
     }
 
-    async fn put_back(&mut self) -> Result<()> {
+    async fn revert(&mut self) -> Result<()> {
         let Some(key) = self.key.take() else {
             return Ok(());
         };
@@ -179,9 +180,9 @@ impl Desk {
         match self.committed.take() {
             Some(digest) => {
                 self.set(&key, digest).await?;
-                say(&format!("reverting {key} to the committed component"));
+                eprint_line(&format!("reverting {key} to the committed component"));
             }
-            None => say(&format!(
+            None => eprint_line(&format!(
                 "{key} keeps the last saved component until a commit changes it"
             )),
         }

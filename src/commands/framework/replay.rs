@@ -1,24 +1,24 @@
-//! `kelson framework replay`: the recorded turns of a live framework, on this machine.
+//! `kelson framework replay`: replays the recorded turns of a live framework locally.
 
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::Result;
 use clap::Args;
-use kelson_model::text::number;
+use kelson_model::text::pluralize;
 use kelson_node::files;
 use kelson_plugin_host::WasmHost;
 use kelson_workbench::{Replayed, Subject};
 use serde_json::json;
 
-use super::authoring::{is_for_people, meant, no};
+use super::authoring::{check_failure, is_human_readable, load_or_build};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
-use crate::output::{Format, Palette, Tint, emit, plain, plain_lines, print, say};
+use crate::output::{Format, Palette, Tint, emit, eprint_line, print, sanitize, sanitize_lines};
 use crate::runtime;
 
-/// Most bytes of a recording.
-const MOST_BYTES: usize = 512 << 20;
+/// Maximum size of a recording.
+const MAX_RECORDING_BYTES: usize = 512 << 20;
 
 /// What may be typed behind `replay`.
 #[derive(Debug, Args)]
@@ -40,20 +40,20 @@ pub(crate) struct Replay {
 }
 
 pub(crate) fn run(arguments: &Replay, host: &Arc<WasmHost>, context: &Context) -> Result<Exit> {
-    let boxed = arguments
+    let built_in = arguments
         .framework
         .as_deref()
         .and_then(kelson_plugins_bundle::component);
-    let subject = match boxed.filter(|_| arguments.component.is_none()) {
-        Some(bytes) => Subject::load(host, bytes).map_err(no)?,
-        None => meant(host, arguments.component.as_deref())?.0,
+    let subject = match built_in.filter(|_| arguments.component.is_none()) {
+        Some(bytes) => Subject::load(host, bytes).map_err(check_failure)?,
+        None => load_or_build(host, arguments.component.as_deref())?.0,
     };
     let name = arguments.framework.as_ref();
     let name = name.unwrap_or(&subject.description().name);
     let mut recording = Vec::new();
     match &arguments.from {
-        Some(file) => recording = files::read_bounded(file, u64::try_from(MOST_BYTES)?)?,
-        None => drop(runtime::of_verb(fetch(name, context, &mut recording))?),
+        Some(file) => recording = files::read_bounded(file, u64::try_from(MAX_RECORDING_BYTES)?)?,
+        None => drop(runtime::run_command(fetch(name, context, &mut recording))?),
     }
     if let Some(file) = &arguments.save {
         files::replace(&std::path::absolute(file)?, &recording)?;
@@ -62,25 +62,25 @@ pub(crate) fn run(arguments: &Replay, host: &Arc<WasmHost>, context: &Context) -
     let turns =
         turns.map_err(|why| Failure::usage(format!("the recording cannot be read: {why}")))?;
     if let Some(other) = turns.framework().filter(|it| *it != name.as_str()) {
-        let other = plain(other);
+        let other = sanitize(other);
         let message = format!("the recording is of framework {other}, not of {name}");
         let hint = format!("to replay it with this component, run: replay {other}");
         return Err(Failure::usage(message).with_hint(hint).into());
     }
     let (format, mut items) = (context.format(), Vec::new());
     for turn in turns {
-        if is_for_people(format) {
+        if is_human_readable(format) {
             let shows_all = arguments.step || format == Format::Wide;
-            emit(&told(&turn, shows_all, context.palette()))?;
+            emit(&render_turn(&turn, shows_all, context.palette()))?;
         }
         if arguments.step && turn.difference.is_none() {
-            say("press Enter for the next turn");
+            eprint_line("press Enter for the next turn");
             std::io::stdin().read_line(&mut String::new())?;
         }
         items.push(turn);
     }
     if items.is_empty() {
-        say("the seat has had no turn since the recording began");
+        eprint_line("the seat has had no turn since the recording began");
     }
     let is_same = items.iter().all(|turn| turn.difference.is_none());
     let same = u64::try_from(items.len() - usize::from(!is_same))?;
@@ -91,33 +91,38 @@ pub(crate) fn run(arguments: &Replay, host: &Arc<WasmHost>, context: &Context) -
         } else {
             "; the next turn differs"
         };
-        format!("{} as recorded{end}\n", number(same, "turn"))
+        format!("{} as recorded{end}\n", pluralize(same, "turn"))
     })?;
-    Ok(if is_same { Exit::Done } else { Exit::No })
+    Ok(if is_same {
+        Exit::Success
+    } else {
+        Exit::CheckFailed
+    })
 }
 
 async fn fetch(framework: &str, context: &Context, recording: &mut Vec<u8>) -> Result<Exit> {
     let (client, namespace) = (context.client().await?, context.namespace()?);
-    let asked = [("framework", framework), ("namespace", namespace.as_str())];
-    let mut stream = client.stream("/v1/frameworks/recording", &asked).await?;
+    let query = [("framework", framework), ("namespace", namespace.as_str())];
+    let mut stream = client.stream("/v1/frameworks/recording", &query).await?;
     while let Some(chunk) = stream.chunk().await? {
         recording.extend_from_slice(&chunk);
-        if recording.len() > MOST_BYTES {
-            return Err(
-                Failure::usage(format!("the recording has over {MOST_BYTES} bytes")).into(),
-            );
+        if recording.len() > MAX_RECORDING_BYTES {
+            return Err(Failure::usage(format!(
+                "the recording has over {MAX_RECORDING_BYTES} bytes"
+            ))
+            .into());
         }
     }
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
-fn told(turn: &Replayed, shows_all: bool, palette: Palette) -> String {
+fn render_turn(turn: &Replayed, shows_all: bool, palette: Palette) -> String {
     let mark = match turn.difference {
         Some(_) => palette.paint(Tint::Bad, "DIFFERS"),
         None => palette.paint(Tint::Good, "same   "),
     };
-    let wishes = turn.wishes.iter().filter(|_| shows_all).map(String::as_str);
-    let lines = turn.lines.iter().map(String::as_str).chain(wishes);
+    let actions = turn.wishes.iter().filter(|_| shows_all).map(String::as_str);
+    let lines = turn.lines.iter().map(String::as_str).chain(actions);
     let lines = lines.chain(turn.difference.iter().flat_map(|it| it.lines()));
     let lines: String = lines.map(|line| format!("    {line}\n")).collect();
     let Replayed {
@@ -125,6 +130,6 @@ fn told(turn: &Replayed, shows_all: bool, palette: Palette) -> String {
     } = turn;
     format!(
         "{mark} {}",
-        plain_lines(&format!("turn {turn_no} at {at}: {shown}\n{lines}"))
+        sanitize_lines(&format!("turn {turn_no} at {at}: {shown}\n{lines}"))
     )
 }

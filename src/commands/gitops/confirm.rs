@@ -6,15 +6,15 @@ use anyhow::Result;
 use clap::Args;
 use kelson_model::request::{Confirm as ConfirmRequest, Request};
 use kelson_model::source::Held;
-use kelson_model::view::ConfirmAnswer;
+use kelson_model::view::ConfirmResult;
 use kelson_reconciler::source::{GitSource, SourceError, open_repository};
 
-use crate::commands::inspect::status::short;
+use crate::commands::inspect::status::short_revision;
 use crate::commands::options::target::status;
-use crate::connect::dev_here;
+use crate::connect::local_dev_at;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
-use crate::output::{plain, print, say};
+use crate::output::{eprint_line, print, sanitize};
 
 /// What may be typed behind `confirm`.
 #[derive(Debug, Args)]
@@ -31,32 +31,34 @@ pub(crate) struct Confirm {
 
 pub(crate) async fn run(arguments: &Confirm, context: &Context) -> Result<Exit> {
     let client = context.client().await?;
-    let revision = meant(&arguments.revision, || match dev_here(client.address()) {
-        Some(dev) => GitSource::open(&dev.repository, Some(&dev.branch), None),
-        None => open_repository(Path::new("."), None),
+    let revision = resolve_revision(&arguments.revision, || {
+        match local_dev_at(client.address()) {
+            Some(dev) => GitSource::open(&dev.repository, Some(&dev.branch), None),
+            None => open_repository(Path::new("."), None),
+        }
     })?;
     let mut sources = status(&client, None).await?.sources;
     let names = sources.iter().map(|source| &*source.name);
     let source = match arguments.source.as_deref() {
-        Some(typed) => super::source::meant(Some(typed), names)?.to_owned(),
+        Some(typed) => super::source::resolve_name(Some(typed), names)?.to_owned(),
         None => String::new(),
     };
     sources.retain(|it| {
-        let is_there = it
+        let is_at_revision = it
             .observed
             .as_ref()
             .is_some_and(|it| it.starts_with(&revision));
-        is_there && it.held.is_some() && (source.is_empty() || it.name == source)
+        is_at_revision && it.held.is_some() && (source.is_empty() || it.name == source)
     });
     let holds = sources
         .pop()
         .filter(|_| sources.is_empty())
         .map(|it| it.holds)
         .unwrap_or_default();
-    let hold = chosen(&holds, arguments.hold.as_deref());
-    // What goes is shown before it goes, and nothing but what was shown is released.
+    let hold = select_hold(&holds, arguments.hold.as_deref());
+    // Show the affected objects first, and release only the hold that was shown.
     if let Some(held) = hold {
-        say(&what_goes(held));
+        eprint_line(&describe_hold(held));
     }
     let digest = hold.and_then(|held| held.digest.as_ref());
     client
@@ -70,18 +72,19 @@ pub(crate) async fn run(arguments: &Confirm, context: &Context) -> Result<Exit> 
         }))
         .await?;
     let left: Vec<&Held> = holds.iter().filter(|held| Some(*held) != hold).collect();
-    let answer = ConfirmAnswer {
+    let answer = ConfirmResult {
         revision: revision.clone(),
         hold: hold.map(|held| held.reason.clone()),
         left: left.iter().map(|held| held.reason.clone()).collect(),
     };
-    print(context.format(), &answer, |_| page(&revision, hold, &left))?;
-    Ok(Exit::Done)
+    print(context.format(), &answer, |_| {
+        render(&revision, hold, &left)
+    })?;
+    Ok(Exit::Success)
 }
 
-/// The digits of the revision that is meant: these, or those of what `repository` knows by this
-/// name.
-fn meant(
+/// Returns a hash prefix as given, or resolves a reference in `repository`.
+fn resolve_revision(
     text: &str,
     repository: impl FnOnce() -> Result<GitSource, SourceError>,
 ) -> Result<String, Failure> {
@@ -99,9 +102,9 @@ fn meant(
     }
 }
 
-/// The hold that is meant: the one that is named, or the only one that a confirmation releases.
-/// `None` where the kernel has to say what is wrong with the question.
-fn chosen<'a>(holds: &'a [Held], reason: Option<&str>) -> Option<&'a Held> {
+/// Selects the named hold, or the only releasable one. With `None`, the kernel explains what is
+/// wrong with the request.
+fn select_hold<'a>(holds: &'a [Held], reason: Option<&str>) -> Option<&'a Held> {
     let mut releasable = holds.iter().filter(|held| held.digest.is_some());
     match reason {
         Some(reason) => releasable.find(|held| held.reason.word().eq_ignore_ascii_case(reason)),
@@ -112,34 +115,34 @@ fn chosen<'a>(holds: &'a [Held], reason: Option<&str>) -> Option<&'a Held> {
     }
 }
 
-/// What a hold keeps from going, with the number of what is not named.
-fn what_goes(held: &Held) -> String {
+/// Lists the objects that a hold blocks, with a count of the omitted ones.
+fn describe_hold(held: &Held) -> String {
     let mut lines = vec![format!(
         "{}: {}",
-        plain(held.reason.word()),
-        plain(&held.message)
+        sanitize(held.reason.word()),
+        sanitize(&held.message)
     )];
     let names = held.objects.iter();
-    lines.extend(names.map(|object| plain(&format!("  - {object}"))));
+    lines.extend(names.map(|object| sanitize(&format!("  - {object}"))));
     if held.more > 0 {
         lines.push(format!("  and {} more", held.more));
     }
     lines.join("\n")
 }
 
-fn page(revision: &str, hold: Option<&Held>, left: &[&Held]) -> String {
+fn render(revision: &str, hold: Option<&Held>, left: &[&Held]) -> String {
     let from = hold.map_or_else(String::new, |held| {
-        format!(" from {}", plain(held.reason.word()))
+        format!(" from {}", sanitize(held.reason.word()))
     });
-    let mut text = format!("revision {} is released{from}\n", short(revision));
+    let mut text = format!("revision {} is released{from}\n", short_revision(revision));
     for held in left {
         text.push_str(&format!(
             "it is still held: {}: {}\n",
-            plain(held.reason.word()),
-            plain(&held.message)
+            sanitize(held.reason.word()),
+            sanitize(&held.message)
         ));
         if let Some(confirm) = &held.confirm {
-            text.push_str(&format!("  {}\n", plain(confirm)));
+            text.push_str(&format!("  {}\n", sanitize(confirm)));
         }
     }
     text
@@ -165,56 +168,59 @@ mod tests {
     }
 
     #[test]
-    fn a_revision_is_named_by_its_digits_or_by_what_the_repository_knows() {
+    fn a_revision_is_a_hash_prefix_or_a_local_reference() {
         let repo = TestRepo::init().unwrap();
         repo.write("kelson/web.yaml", "").unwrap();
         let commit = repo.commit("first").unwrap();
         let open = || GitSource::open(repo.path(), Some("main"), None);
-        let of = |text: &str| meant(text, open).map_err(|error| error.to_string());
+        let of = |text: &str| resolve_revision(text, open).map_err(|error| error.to_string());
         assert_eq!(of("HEAD"), Ok(commit.clone()));
         assert_eq!(of("main"), Ok(commit.clone()));
-        let digits = short(&commit);
+        let digits = short_revision(&commit);
         assert_eq!(of(&digits.to_uppercase()), Ok(digits.to_owned()));
-        // Seven digits are the kernel's to find, whatever is known here.
+        // The kernel resolves a seven-digit prefix, regardless of the local repository.
         assert_eq!(of("1234567"), Ok("1234567".to_owned()));
         let told = of("HAED").unwrap_err();
         assert!(told.contains("cannot resolve revision 'HAED'"), "{told}");
     }
 
     #[test]
-    fn the_only_hold_needs_no_name_and_of_several_one_has_to_be_named() {
+    fn a_hold_must_be_named_only_if_there_are_several() {
         let one = [hold("BranchMissing", false), hold("PruneGuard", true)];
-        assert_eq!(chosen(&one, None).unwrap().reason, HoldReason::PruneGuard);
-        let two = [hold("ForcePush", true), hold("PruneGuard", true)];
-        assert_eq!(chosen(&two, None), None);
         assert_eq!(
-            chosen(&two, Some("pruneguard")).unwrap().reason,
+            select_hold(&one, None).unwrap().reason,
             HoldReason::PruneGuard
         );
-        assert_eq!(chosen(&two, Some("PruneConfirm")), None);
+        let two = [hold("ForcePush", true), hold("PruneGuard", true)];
+        assert_eq!(select_hold(&two, None), None);
+        assert_eq!(
+            select_hold(&two, Some("pruneguard")).unwrap().reason,
+            HoldReason::PruneGuard
+        );
+        assert_eq!(select_hold(&two, Some("PruneConfirm")), None);
     }
 
     #[test]
-    fn what_goes_is_told_with_the_number_of_those_that_are_not_named() {
+    fn blocked_objects_are_listed_with_a_count_of_the_rest() {
         let guard = Held {
             objects: vec![ObjectKey::new("Service", "shop".parse().unwrap(), "a")],
             more: 1300,
             ..hold("PruneGuard", true)
         };
-        let told = what_goes(&guard);
+        let told = describe_hold(&guard);
         assert!(told.starts_with("PruneGuard: it would go\n  - "), "{told}");
         assert!(told.ends_with("\n  and 1300 more"), "{told}");
         assert_eq!(
-            what_goes(&hold("ForcePush", true)),
+            describe_hold(&hold("ForcePush", true)),
             "ForcePush: it would go"
         );
     }
 
     #[test]
-    fn what_still_holds_is_told_with_the_command_that_releases_it() {
+    fn remaining_holds_are_shown_with_their_release_command() {
         let (history, guard) = (hold("ForcePush", true), hold("PruneGuard", true));
         assert_eq!(
-            page("abcdef0123", Some(&history), &[&guard]),
+            render("abcdef0123", Some(&history), &[&guard]),
             "\
 revision abcdef0 is released from ForcePush
 it is still held: PruneGuard: it would go

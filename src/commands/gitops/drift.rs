@@ -1,4 +1,4 @@
-//! `kelson drift`: what differs from git without a commit.
+//! `kelson drift`: lists differences from git that no commit caused.
 
 use std::collections::BTreeSet;
 
@@ -8,17 +8,17 @@ use kelson_model::drift::{DriftState, FieldDrift, Plane, Severity};
 use kelson_model::image_pins::TAG_MOVED;
 use kelson_model::object::DriftPolicy;
 use kelson_model::report::{DriftReport, DriftRow, DriftSummary};
-use kelson_model::text::number;
+use kelson_model::text::pluralize;
 use serde_json::Value;
 
 use super::drift_resolution::Undrift;
-use super::source::objects_of;
+use super::source::source_objects;
 use crate::commands::options::stale::Freshness;
 use crate::commands::options::target::{Target, keys, scope, status};
 use crate::commands::options::watch::Watching;
 use crate::context::Context;
 use crate::exit::Exit;
-use crate::output::{Cell, Palette, Table, Tint, age, now, plain, say};
+use crate::output::{Cell, Palette, Table, Tint, age, eprint_line, now, sanitize};
 
 /// What may be typed behind `drift`.
 #[derive(Debug, Args)]
@@ -72,40 +72,40 @@ pub(crate) async fn run(arguments: &Drift, context: &Context) -> Result<Exit> {
         Some(DriftVerb::Undrift(verb)) => return verb.run(context).await,
     };
     let watch = arguments.watching.watch || matches!(verb, Some(DriftVerb::Watch(_)));
-    let is_whole = matches!(verb, Some(DriftVerb::Show(_)));
-    let client = arguments.freshness.of(context.client().await?);
-    // A script that asks for a verdict means everything, unless a namespace was named.
+    let is_detailed = matches!(verb, Some(DriftVerb::Show(_)));
+    let client = arguments.freshness.apply(context.client().await?);
+    // A scripted check covers all namespaces, unless one was named.
     let limit = if arguments.exit_code || arguments.source.is_some() {
-        context.explicit_limit()?
+        context.explicit_namespace_filter()?
     } else {
-        context.limit()?
+        context.namespace_filter()?
     };
     let palette = context.palette();
     let fetch = async || {
         let mut report: DriftReport = client.get_as("/v1/drift", &scope(limit.as_ref())).await?;
         report.items.retain(|item| {
             let (object, wanted) = (&item.object, &arguments.objects);
-            let is_it = |target: &Target| target.is(&object.kind, &object.name);
-            wanted.is_empty() || wanted.iter().any(is_it)
+            let is_match = |target: &Target| target.matches(&object.kind, &object.name);
+            wanted.is_empty() || wanted.iter().any(is_match)
         });
-        let is_told = |target: &&Target| {
+        let has_drift = |target: &&Target| {
             let mut items = report.items.iter();
-            items.any(|item| target.is(&item.object.kind, &item.object.name))
+            items.any(|item| target.matches(&item.object.kind, &item.object.name))
         };
-        // Of an object that is gone, its drift may still be told.
-        if !arguments.objects.iter().all(|target| is_told(&target)) {
+        // A deleted object may still have drift records.
+        if !arguments.objects.iter().all(|target| has_drift(&target)) {
             let keys = keys(&status(&client, limit.as_ref()).await?)?;
-            let is_there = |target: &&Target| {
+            let exists = |target: &&Target| {
                 let mut keys = keys.iter();
-                keys.any(|key| target.is(&key.kind, &key.name))
+                keys.any(|key| target.matches(&key.kind, &key.name))
             };
             let mut wanted = arguments.objects.iter();
-            if let Some(target) = wanted.find(|it| !is_told(it) && !is_there(it)) {
-                return Err(target.missing(limit.as_ref(), &keys).into());
+            if let Some(target) = wanted.find(|it| !has_drift(it) && !exists(it)) {
+                return Err(target.not_found(limit.as_ref(), &keys).into());
             }
         }
         if let Some(typed) = &arguments.source {
-            let own = BTreeSet::from_iter(objects_of(typed, &client, limit.as_ref()).await?);
+            let own = BTreeSet::from_iter(source_objects(typed, &client, limit.as_ref()).await?);
             report.items.retain(|item| own.contains(&item.object));
         }
         report
@@ -120,11 +120,11 @@ pub(crate) async fn run(arguments: &Drift, context: &Context) -> Result<Exit> {
             context,
             limit.as_ref(),
             fetch,
-            |report, is_wide| match is_whole {
+            |report, is_wide| match is_detailed {
                 true => report
                     .items
                     .iter()
-                    .map(whole)
+                    .map(render_details)
                     .collect::<Vec<_>>()
                     .join("\n"),
                 false => table(report, is_wide, palette),
@@ -137,12 +137,12 @@ pub(crate) async fn run(arguments: &Drift, context: &Context) -> Result<Exit> {
             (Some(source), None) => format!("in {source}"),
             (None, None) => "anywhere".to_owned(),
         };
-        say(&format!("no drift {place}"));
+        eprint_line(&format!("no drift {place}"));
     }
     if arguments.exit_code && report.summary.open > 0 {
-        Ok(Exit::No)
+        Ok(Exit::CheckFailed)
     } else {
-        Ok(Exit::Done)
+        Ok(Exit::Success)
     }
 }
 
@@ -158,13 +158,13 @@ fn summary(items: &[DriftRow]) -> DriftSummary {
 }
 
 fn table(report: &DriftReport, is_wide: bool, palette: Palette) -> String {
-    let mut heads = vec!["STATE", "OBJECT", "TASK", "WHAT", "BY", "SEEN"];
+    let mut headers = vec!["STATE", "OBJECT", "TASK", "WHAT", "BY", "SEEN"];
     if is_wide {
-        heads.extend(["SEVERITY", "PLANE", "POLICY", "TIMES"]);
+        headers.extend(["SEVERITY", "PLANE", "POLICY", "TIMES"]);
     }
-    heads.push("GIT");
+    headers.push("GIT");
     let now = now();
-    let mut table = Table::new(heads);
+    let mut table = Table::new(headers);
     for item in &report.items {
         let state = match (item.state, item.policy) {
             (DriftState::Healed, _) => Cell::new("healed", Tint::Good),
@@ -174,18 +174,18 @@ fn table(report: &DriftReport, is_wide: bool, palette: Palette) -> String {
         let mut row: Vec<Cell> = vec![
             state,
             item.object.to_string().into(),
-            Cell::maybe(item.task.as_deref()),
-            fields(&item.fields).into(),
-            names(item).into(),
+            Cell::optional(item.task.as_deref()),
+            summarize_fields(&item.fields).into(),
+            authors(item).into(),
             age(&item.first_seen, now).into(),
         ];
         if is_wide {
-            row.push(severity_word(item.severity).into());
-            row.push(plane_word(item.plane).into());
-            row.push(policy_word(item.policy).into());
+            row.push(severity_label(item.severity).into());
+            row.push(plane_label(item.plane).into());
+            row.push(policy_label(item.policy).into());
             row.push(item.count.to_string().into());
         }
-        row.push(Cell::maybe(item.origin.as_ref().map(|origin| {
+        row.push(Cell::optional(item.origin.as_ref().map(|origin| {
             let column = origin
                 .column
                 .map_or_else(String::new, |column| format!(":{column}"));
@@ -196,8 +196,8 @@ fn table(report: &DriftReport, is_wide: bool, palette: Palette) -> String {
     table.render(palette)
 }
 
-/// All that is known of an item.
-fn whole(item: &DriftRow) -> String {
+/// Renders all details of an item.
+fn render_details(item: &DriftRow) -> String {
     let task = item.task.as_ref().map(|task| format!(", {task}"));
     let healed = item.healed_at.as_ref().map(|at| format!("healed at {at}"));
     let mut lines = vec![
@@ -209,15 +209,15 @@ fn whole(item: &DriftRow) -> String {
         ),
         format!(
             "  severity {}, plane {}, policy {}",
-            severity_word(item.severity),
-            plane_word(item.plane),
-            policy_word(item.policy)
+            severity_label(item.severity),
+            plane_label(item.plane),
+            policy_label(item.policy)
         ),
         format!(
             "  by {}, first seen at {}, {}",
-            names(item),
+            authors(item),
             item.first_seen,
-            number(item.count, "time")
+            pluralize(item.count, "time")
         ),
     ];
     lines.extend(
@@ -239,16 +239,16 @@ fn whole(item: &DriftRow) -> String {
         lines.push(format!("    {origin}: {}", field.desired));
         lines.push(format!("    {is}   {}", field.live));
     }
-    lines.iter().map(|line| plain(line) + "\n").collect()
+    lines.iter().map(|line| sanitize(line) + "\n").collect()
 }
 
 fn severity(word: &str) -> Result<Severity, String> {
     let mut all = [Severity::Low, Severity::Medium, Severity::High].into_iter();
-    let found = all.find(|severity| severity_word(*severity) == word);
+    let found = all.find(|severity| severity_label(*severity) == word);
     found.ok_or_else(|| "expected low, medium or high".to_owned())
 }
 
-fn severity_word(severity: Severity) -> &'static str {
+fn severity_label(severity: Severity) -> &'static str {
     match severity {
         Severity::Low => "low",
         Severity::Medium => "medium",
@@ -256,8 +256,8 @@ fn severity_word(severity: Severity) -> &'static str {
     }
 }
 
-/// Who did it: everyone who set one of the fields.
-fn names(item: &DriftRow) -> String {
+/// The users who changed any of the fields.
+fn authors(item: &DriftRow) -> String {
     let mut names: Vec<String> = Vec::new();
     for field in &item.fields {
         let name = field.changed_by.as_ref().unwrap_or(&item.changed_by);
@@ -269,16 +269,20 @@ fn names(item: &DriftRow) -> String {
     names.join(", ")
 }
 
-/// What differs, in a line: `spec.instances 3 → 5`.
-pub(crate) fn fields(fields: &[FieldDrift]) -> String {
-    let words: Vec<String> = fields
+/// Summarizes the differences in one line: `spec.instances 3 → 5`.
+pub(crate) fn summarize_fields(fields: &[FieldDrift]) -> String {
+    let parts: Vec<String> = fields
         .iter()
         .map(|field| {
             let path = field_path(&field.path);
             match field.op.as_str() {
-                "added" => format!("{path} + {}", short(&field.live)),
-                "removed" => format!("{path} - {}", short(&field.desired)),
-                "changed" => format!("{path} {} → {}", short(&field.desired), short(&field.live)),
+                "added" => format!("{path} + {}", short_value(&field.live)),
+                "removed" => format!("{path} - {}", short_value(&field.desired)),
+                "changed" => format!(
+                    "{path} {} → {}",
+                    short_value(&field.desired),
+                    short_value(&field.live)
+                ),
                 TAG_MOVED => format!(
                     "{path}: the tag moved from {} to {}",
                     field.live, field.desired
@@ -287,10 +291,10 @@ pub(crate) fn fields(fields: &[FieldDrift]) -> String {
             }
         })
         .collect();
-    words.join(", ")
+    parts.join(", ")
 }
 
-/// A JSON pointer as people write it: `/spec/instances` is `spec.instances`.
+/// Converts a JSON pointer to a dotted path: `/spec/instances` is `spec.instances`.
 pub(crate) fn field_path(pointer: &str) -> String {
     match pointer.strip_prefix('/') {
         Some(path) => path
@@ -303,11 +307,11 @@ pub(crate) fn field_path(pointer: &str) -> String {
 }
 
 /// A value, short enough for a table.
-pub(crate) fn short(value: &Value) -> String {
+pub(crate) fn short_value(value: &Value) -> String {
     let text = match value {
-        Value::String(text) => plain(text),
+        Value::String(text) => sanitize(text),
         Value::Null => "nothing".to_owned(),
-        other => plain(&other.to_string()),
+        other => sanitize(&other.to_string()),
     };
     if text.chars().count() > 60 {
         text.chars().take(57).chain("...".chars()).collect()
@@ -316,7 +320,7 @@ pub(crate) fn short(value: &Value) -> String {
     }
 }
 
-fn plane_word(plane: Plane) -> &'static str {
+fn plane_label(plane: Plane) -> &'static str {
     match plane {
         Plane::Specification => "specification",
         Plane::Placement => "placement",
@@ -324,7 +328,7 @@ fn plane_word(plane: Plane) -> &'static str {
     }
 }
 
-fn policy_word(policy: DriftPolicy) -> &'static str {
+fn policy_label(policy: DriftPolicy) -> &'static str {
     match policy {
         DriftPolicy::Enforce => "enforce",
         DriftPolicy::Report => "report",
@@ -358,29 +362,29 @@ healed  Service shop/web  -     spec.instances 3 → 5  alice (cli)  -     web.y
     }
 
     #[test]
-    fn of_what_is_healed_it_is_said_how_it_was() {
-        let shown = whole(report().items.first().unwrap());
+    fn healed_drift_shows_its_former_value() {
+        let shown = render_details(report().items.first().unwrap());
         assert!(shown.ends_with("expected: 3\n    was:      5\n"), "{shown}");
     }
 
     #[test]
-    fn two_people_who_set_two_fields_are_two_names() {
+    fn each_fields_author_is_listed() {
         let mut report = report();
         let item = report.items.first_mut().unwrap();
         let mut other = item.fields.first().unwrap().clone();
         other.changed_by = Some(kelson_model::principal::Principal::new("bob", "api"));
         item.fields.push(other);
-        assert_eq!(names(item), "alice (cli), bob (api)");
+        assert_eq!(authors(item), "alice (cli), bob (api)");
     }
 
     #[test]
-    fn the_summary_is_of_what_is_shown() {
+    fn the_summary_counts_only_the_shown_items() {
         let summary = summary(&report().items);
         assert_eq!((summary.open, summary.healed), (0, 1));
     }
 
     #[test]
-    fn a_pointer_is_read_as_people_write_it() {
+    fn a_pointer_is_shown_as_a_dotted_path() {
         assert_eq!(field_path("/metadata/labels/a~1b"), "metadata.labels.a/b");
         assert_eq!(field_path("cgroup/memory.max"), "cgroup/memory.max");
     }

@@ -1,4 +1,4 @@
-//! `kelson drift accept`, `revert` and `orphans`: the ways out of a difference.
+//! `kelson drift accept`, `revert` and `orphans`: the commands that resolve drift.
 
 use anyhow::Result;
 use clap::Subcommand;
@@ -10,16 +10,16 @@ use kelson_model::report::{DriftReport, ObjectStatus};
 use kelson_model::request::{RemoveObject, Request, SetField};
 use kelson_model::view::{List, ObjectView};
 use kelson_reconciler::source::{ManifestSource as _, WorkTree};
-use kelson_reconciler_core::manifest::{amended, patch_of};
+use kelson_reconciler_core::manifest::{amended, manifest_patch};
 use serde_json::{Value, json};
 
-use super::overrides::detour;
-use crate::commands::manifests::local::{of_overlay, open_checker};
+use super::overrides::blocking_override;
+use crate::commands::manifests::local::{open_checker, overlay_options};
 use crate::commands::manifests::plan::observe;
-use crate::commands::options::target::{Target, query_of, scope, status};
+use crate::commands::options::target::{Target, object_query, scope, status};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
-use crate::output::{Cell, Table, print, say};
+use crate::output::{Cell, Table, eprint_line, print};
 
 /// The ways out.
 #[derive(Debug, Subcommand)]
@@ -76,12 +76,12 @@ impl Undrift {
         print(context.format(), &json!({"object": object}), |_| {
             format!("{object} {sentence}\n")
         })?;
-        Ok(Exit::Done)
+        Ok(Exit::Success)
     }
 }
 
 /// The fields of an object that differ from git now.
-async fn differing(client: &Client, key: &ObjectKey) -> Result<Vec<FieldDrift>> {
+async fn drifted_fields(client: &Client, key: &ObjectKey) -> Result<Vec<FieldDrift>> {
     let report: DriftReport = client
         .get_as("/v1/drift", &scope(Some(&key.namespace)))
         .await?;
@@ -112,29 +112,29 @@ async fn differing(client: &Client, key: &ObjectKey) -> Result<Vec<FieldDrift>> 
 }
 
 async fn accept(client: &Client, key: &ObjectKey, context: &Context) -> Result<Exit> {
-    let fields = differing(client, key).await?;
-    let view: ObjectView = client.get_as("/v1/object", &query_of(key)).await?;
+    let fields = drifted_fields(client, key).await?;
+    let view: ObjectView = client.get_as("/v1/object", &object_query(key)).await?;
     let source = view.status.source.unwrap_or_default();
     let mirror = observe(client).await?;
     let spec = mirror.declaration(&source);
-    let by_hand = |field: &FieldDrift| {
+    let live_value = |field: &FieldDrift| {
         let value = view
             .spec
             .pointer(field.path.strip_prefix("/spec").unwrap_or_default());
         (field.path.clone(), value.unwrap_or_default())
     };
-    let wanted: Vec<(String, Value)> = fields.iter().map(by_hand).collect();
+    let wanted: Vec<(String, Value)> = fields.iter().map(live_value).collect();
     let refused = |message: String, left: &[(String, Value)]| {
-        let told: Vec<String> = left
+        let entries: Vec<String> = left
             .iter()
             .map(|(path, it)| format!("{path}: {it}"))
             .collect();
-        Failure::new(Exit::No, message)
-            .with_hint(format!("set these fields manually: {}", told.join(", ")))
+        Failure::new(Exit::CheckFailed, message)
+            .with_hint(format!("set these fields manually: {}", entries.join(", ")))
     };
-    let tree = WorkTree::open(".".as_ref(), mirror.folder(&source).as_deref())?;
+    let tree = WorkTree::open(".".as_ref(), mirror.manifest_directory(&source).as_deref())?;
     let loaded = open_checker()?
-        .check(&tree, &mirror, of_overlay(spec.overlay.as_deref()))?
+        .check(&tree, &mirror, overlay_options(spec.overlay.as_deref()))?
         .desired
         .loaded;
     let Some(object) = loaded.object(key) else {
@@ -158,7 +158,7 @@ async fn accept(client: &Client, key: &ObjectKey, context: &Context) -> Result<E
         amended(object, &text, view.spec.value(), &pointers)
             .ok_or_else(|| refused(message, &wanted))?
     } else {
-        let (patch, left) = patch_of(object, &text, wanted);
+        let (patch, left) = manifest_patch(object, &text, wanted);
         if !left.is_empty() {
             let message =
                 format!("{file} does not define all the changed fields as literal values");
@@ -171,16 +171,19 @@ async fn accept(client: &Client, key: &ObjectKey, context: &Context) -> Result<E
         &json!({"file": file, "patch": patch}),
         |_| patch.clone(),
     )?;
-    if let Some(detour) = mirror.source(&source).and_then(|it| detour(&it.overrides)) {
-        say(&format!(
+    if let Some(detour) = mirror
+        .source(&source)
+        .and_then(|it| blocking_override(&it.overrides))
+    {
+        eprint_line(&format!(
             "{source}: {detour}; do that before any `kelson resume`"
         ));
     }
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
 async fn orphans(client: &Client, context: &Context) -> Result<Exit> {
-    let mut objects = status(client, context.explicit_limit()?.as_ref())
+    let mut objects = status(client, context.explicit_namespace_filter()?.as_ref())
         .await?
         .objects;
     objects.retain(|object| object.is_orphan);
@@ -194,7 +197,7 @@ async fn orphans(client: &Client, context: &Context) -> Result<Exit> {
         table.render(context.palette())
     })?;
     if list.items.is_empty() {
-        say("no orphans");
+        eprint_line("no orphans");
     }
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }

@@ -1,5 +1,5 @@
-//! `kelson source fetch`: has a repository looked at, and waits until its source has seen what is
-//! there, so that whatever is asked next is about that.
+//! `kelson source fetch`: requests a fetch and waits until the source has observed the result, so
+//! that later commands see the new commit.
 
 use std::time::Duration;
 
@@ -15,25 +15,25 @@ use kelson_model::reason::HoldReason;
 use kelson_model::report::{FetchReport, SourceStatus};
 use kelson_model::request::{AskFetch, Request};
 
-use super::source::{done, meant_in, source_names};
-use crate::commands::inspect::status::short;
-use crate::commands::options::target::{query_of, status};
-use crate::connect::Patience;
+use super::source::{print_result, resolve_name_in, source_names};
+use crate::commands::inspect::status::short_revision;
+use crate::commands::options::target::{object_query, status};
+use crate::connect::OutageRetry;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 
-/// Between two looks: the first pause, which doubles, and the longest.
-const FIRST_PAUSE: Duration = Duration::from_millis(20);
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+/// The polling interval starts here and doubles up to the maximum.
+const INITIAL_POLL_INTERVAL: Duration = Duration::from_millis(20);
+const MAX_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Holds that say that the last fetch has failed.
-const UNFETCHED: [HoldReason; 3] = [
+/// Holds that mean that the last fetch failed.
+const FETCH_FAILURE_HOLDS: [HoldReason; 3] = [
     HoldReason::Unreachable,
     HoldReason::BadCredentials,
     HoldReason::BranchMissing,
 ];
-/// Holds under which a source does not tell of the newest commit.
-const ELSEWHERE: [HoldReason; 5] = [
+/// Holds under which a source does not report the newest commit as observed.
+const NON_TRACKING_HOLDS: [HoldReason; 5] = [
     HoldReason::Promotion,
     HoldReason::Finishing,
     HoldReason::Orphaned,
@@ -42,23 +42,26 @@ const ELSEWHERE: [HoldReason; 5] = [
 ];
 
 pub(crate) async fn run(name: Option<&str>, limit: Millis, context: &Context) -> Result<Exit> {
-    let (client, namespace) = (context.client().await?, context.explicit_limit()?);
+    let (client, namespace) = (
+        context.client().await?,
+        context.explicit_namespace_filter()?,
+    );
     let names = source_names(&status(&client, namespace.as_ref()).await?)?;
-    let source = meant_in(name, names.iter().map(String::as_str), namespace.as_ref())?;
+    let source = resolve_name_in(name, names.iter().map(String::as_str), namespace.as_ref())?;
     let ask = AskFetch {
         source: source.to_owned(),
     };
     let answer = client.submit(Request::AskFetch(ask)).await;
-    let asked = answer
+    let requested_at = answer
         .map_err(|error| explain_denial(error.into(), source))?
         .index;
-    let waiting = wait(&client, source, namespace.as_ref(), asked);
-    let Ok(sentence) = tokio::time::timeout(Duration::from_millis(limit.0), waiting).await else {
+    let waiting = wait(&client, source, namespace.as_ref(), requested_at);
+    let Ok(summary) = tokio::time::timeout(Duration::from_millis(limit.0), waiting).await else {
         let message = format!("fetching and reading {source} did not finish within {limit}");
         let hint = "the fetch continues; check the result with `kelson source`";
         return Err(Failure::new(Exit::TimedOut, message).with_hint(hint).into());
     };
-    done(context, source, &sentence?)
+    print_result(context, source, &summary?)
 }
 
 /// Explains why a denial names another namespace than `-n`: the source's own namespace counts.
@@ -66,7 +69,7 @@ fn explain_denial(failure: Failure, source: &str) -> Failure {
     if failure.code != Some(Code::Denied.into()) {
         return failure;
     }
-    failure.with_hint(match declared::key_of(source) {
+    failure.with_hint(match declared::source_key(source) {
         Some(key) => format!(
             "{source} is declared in namespace \"{}\", so fetching it requires the operator role \
              there, not in the namespaces that it deploys to",
@@ -76,44 +79,45 @@ fn explain_denial(failure: Failure, source: &str) -> Failure {
     })
 }
 
-/// Looks until something has come of it, also under another leader: that one fetches anew.
+/// Polls until there is a result. This survives a leader change, since the new leader fetches
+/// again.
 async fn wait(
     client: &Client,
     source: &str,
     namespace: Option<&Namespace>,
-    asked: Index,
+    requested_at: Index,
 ) -> Result<String> {
-    let (mut patience, mut pause) = (Patience::default(), FIRST_PAUSE);
-    patience.hear();
+    let (mut retry, mut pause) = (OutageRetry::default(), INITIAL_POLL_INTERVAL);
+    retry.reset();
     loop {
-        match look(client, source, namespace, asked).await {
-            Ok(Some(sentence)) => return Ok(sentence),
+        match poll(client, source, namespace, requested_at).await {
+            Ok(Some(summary)) => return Ok(summary),
             Ok(None) => {
-                patience.hear();
+                retry.reset();
                 tokio::time::sleep(pause).await;
-                pause = (pause * 2).min(LONGEST_PAUSE);
+                pause = (pause * 2).min(MAX_POLL_INTERVAL);
             }
-            Err(failure) => patience.rest(failure.into()).await?,
+            Err(failure) => retry.backoff(failure.into()).await?,
         }
     }
 }
 
-/// What has come of the fetch that an entry has asked for; `None`: nothing yet.
-async fn look(
+/// The result of the fetch requested at a log index; `None` while it is pending.
+async fn poll(
     client: &Client,
     source: &str,
     namespace: Option<&Namespace>,
-    asked: Index,
+    requested_at: Index,
 ) -> Result<Option<String>, Failure> {
-    let fetch: FetchReport = match declared::key_of(source) {
-        Some(key) => client.get_as("/v1/fetch", &query_of(&key)).await?,
+    let fetch: FetchReport = match declared::source_key(source) {
+        Some(key) => client.get_as("/v1/fetch", &object_query(&key)).await?,
         None => FetchReport::default(),
     };
     if fetch.repository.is_none() {
-        let sentence = format!("{source} has no remote repository to fetch");
-        return Ok(Some(sentence));
+        let summary = format!("{source} has no remote repository to fetch");
+        return Ok(Some(summary));
     }
-    if fetch.after < asked.0 {
+    if fetch.after < requested_at.0 {
         return Ok(None);
     }
     let Some(revision) = fetch.revision else {
@@ -122,20 +126,20 @@ async fn look(
     };
     let sources = status(client, namespace).await?.sources;
     let known = sources.iter().find(|it| it.name == source);
-    let follows = known.and_then(|it| follows(it, &revision));
-    Ok(follows.map(|it| format!("{source}: {} is fetched; {it}", short(&revision))))
+    let follows = known.and_then(|it| sync_outcome(it, &revision));
+    Ok(follows.map(|it| format!("{source}: {} is fetched; {it}", short_revision(&revision))))
 }
 
-/// What a source makes of a commit that is fetched; `None`: it has not seen it yet.
-fn follows(source: &SourceStatus, revision: &str) -> Option<String> {
+/// Describes how a source handles a fetched commit; `None` if it has not observed it yet.
+fn sync_outcome(source: &SourceStatus, revision: &str) -> Option<String> {
     let mut orders = source.overrides.iter().map(|it| &it.order);
     if orders.any(|it| matches!(it, Order::Pin(_) | Order::Promote(_))) {
         return Some("it stays at the pinned or promoted revision".to_owned());
     }
     let is_seen = source.observed.as_deref() == Some(revision);
     match &source.held {
-        Some(held) if UNFETCHED.contains(&held.reason) => None,
-        Some(held) if is_seen || ELSEWHERE.contains(&held.reason) => {
+        Some(held) if FETCH_FAILURE_HOLDS.contains(&held.reason) => None,
+        Some(held) if is_seen || NON_TRACKING_HOLDS.contains(&held.reason) => {
             Some(format!("it is held: {}", held.message))
         }
         None if is_seen => Some(format!(

@@ -1,5 +1,5 @@
-//! `kelson history`: what has become of each revision; and `kelson trace`: from what runs to the
-//! commit that has asked for it.
+//! `kelson history` lists the outcome of each revision, and `kelson trace` finds the commit behind
+//! a task or object.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -9,7 +9,7 @@ use clap::Args;
 use jiff::Timestamp;
 use kelson_client::Client;
 use kelson_model::code::Code;
-use kelson_model::declared::BY_HAND;
+use kelson_model::declared::MANUAL_OWNER;
 use kelson_model::history::{Change, Happening, Operation, Outcome};
 use kelson_model::id::Revision;
 use kelson_model::object::{ObjectKey, Origin};
@@ -19,12 +19,12 @@ use kelson_reconciler::source::open_repository;
 use serde::Serialize;
 
 use super::source::Which;
-use crate::commands::inspect::status::short;
-use crate::commands::options::target::{Target, query_of, status, task};
+use crate::commands::inspect::status::short_revision;
+use crate::commands::options::target::{Target, object_query, status, task};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{
-    Cell, Format, Palette, Table, Tint, age, emit, json_line, now, plain, print, say,
+    Cell, Format, Palette, Table, Tint, age, emit, eprint_line, json_line, now, print, sanitize,
 };
 
 /// What may be typed behind `history`.
@@ -40,21 +40,21 @@ pub(crate) struct History {
     #[arg(long, value_name = "DIGITS")]
     revision: Option<String>,
     /// Start at a relative (2h) or absolute time (2030-01-31T09:00:00Z)
-    #[arg(long, value_name = "WHEN", value_parser = moment)]
+    #[arg(long, value_name = "WHEN", value_parser = parse_time)]
     since: Option<u64>,
     /// Filter by part of a user's name
     #[arg(long, value_name = "NAME")]
     by: Option<String>,
     /// Filter by outcome (refused,held)
-    #[arg(long, value_name = "WHAT", value_delimiter = ',', value_parser = outcome_of)]
+    #[arg(long, value_name = "WHAT", value_delimiter = ',', value_parser = parse_outcome)]
     outcome: Vec<Outcome>,
     /// Number of recent rows to show; 0 shows all
     #[arg(long, default_value_t = 50, value_name = "ROWS")]
     last: usize,
 }
 
-/// Milliseconds since 1970.
-fn moment(text: &str) -> Result<u64, String> {
+/// Parses a relative or absolute time into Unix milliseconds.
+fn parse_time(text: &str) -> Result<u64, String> {
     let millis = |time: Timestamp| u64::try_from(time.as_millisecond()).unwrap_or(0);
     let ago = |span: Millis| millis(now()).saturating_sub(span.0);
     let time = text.parse::<Timestamp>().ok().map(millis);
@@ -64,13 +64,13 @@ fn moment(text: &str) -> Result<u64, String> {
         })
 }
 
-fn outcome_of(word: &str) -> Result<Outcome, String> {
+fn parse_outcome(word: &str) -> Result<Outcome, String> {
     serde_json::from_value(word.into()).map_err(|error| error.to_string())
 }
 
 impl History {
-    /// Whether a row is asked for, whatever it has touched.
-    fn asks_for(&self, row: &Happening) -> bool {
+    /// Whether a row passes the revision, time, author and outcome filters.
+    fn matches(&self, row: &Happening) -> bool {
         let begins = |digits: &String| {
             let revision = row.revision.as_ref();
             revision.is_some_and(|it| it.as_str().starts_with(digits))
@@ -90,29 +90,29 @@ pub(crate) struct Trace {
     what: String,
 }
 
-/// The newest rows that are wanted, the newest first.
+/// Reads the latest matching rows, newest first.
 ///
 /// # Errors
-/// When the kernel does not answer, or refuses.
+/// The kernel is unreachable or rejects the request.
 pub(crate) async fn read(
     client: &Client,
     source: Option<&str>,
-    most: usize,
+    max_rows: usize,
     mut is_wanted: impl FnMut(&Happening) -> bool,
 ) -> Result<Vec<Happening>, Failure> {
     let (mut rows, mut before) = (Vec::new(), u64::MAX);
-    while rows.len() < most {
+    while rows.len() < max_rows {
         let number = before.to_string();
         let query = [("before", number.as_str())].into_iter();
         let query: Vec<(&str, &str)> = query.chain(source.map(|it| ("source", it))).collect();
-        let page: List<Happening> = client.get_as("/v1/history", &query).await?;
-        let Some(oldest) = page.items.last().filter(|oldest| oldest.number < before) else {
+        let render: List<Happening> = client.get_as("/v1/history", &query).await?;
+        let Some(oldest) = render.items.last().filter(|oldest| oldest.number < before) else {
             break;
         };
         before = oldest.number;
-        rows.extend(page.items.into_iter().filter(&mut is_wanted));
+        rows.extend(render.items.into_iter().filter(&mut is_wanted));
     }
-    rows.truncate(most);
+    rows.truncate(max_rows);
     Ok(rows)
 }
 
@@ -123,12 +123,12 @@ fn renames(changes: &[Change]) -> impl Iterator<Item = (&ObjectKey, &ObjectKey)>
     pairs.map(|(new, old)| (&new.object, &old.object))
 }
 
-/// The earlier names of an object, each with the last row in which it is meant by that.
-struct Formers(BTreeMap<ObjectKey, u64>);
+/// An object's former names, each with the last row in which it refers to that object.
+struct FormerNames(BTreeMap<ObjectKey, u64>);
 
-impl Formers {
-    /// With what it was in another namespace, of which no row tells.
-    fn of(former: Option<ObjectKey>) -> Self {
+impl FormerNames {
+    /// Starts with the object's former key in another namespace, which no row records.
+    fn new(former: Option<ObjectKey>) -> Self {
         Self(former.into_iter().map(|key| (key, u64::MAX)).collect())
     }
 
@@ -136,8 +136,8 @@ impl Formers {
         self.0.get(key).is_some_and(|last| row <= *last)
     }
 
-    /// Takes in the renames of a row; the newest row comes first.
-    fn learn(&mut self, row: &Happening, is_named: impl Fn(&ObjectKey) -> bool) {
+    /// Records a row's renames. Rows must be passed newest first.
+    fn record_renames(&mut self, row: &Happening, is_named: impl Fn(&ObjectKey) -> bool) {
         for (new, old) in renames(&row.changes) {
             if is_named(new) || self.has(new, row.number) {
                 self.0.entry(old.clone()).or_insert(row.number);
@@ -149,8 +149,8 @@ impl Formers {
 pub(crate) async fn run(arguments: &History, context: &Context) -> Result<Exit> {
     let client = context.client().await?;
     let source = match &arguments.source {
-        // One that is declared no more has a history too.
-        Some(whole) if kelson_model::declared::key_of(whole).is_some() => Some(whole.clone()),
+        // A source that is no longer declared still has a history.
+        Some(whole) if kelson_model::declared::source_key(whole).is_some() => Some(whole.clone()),
         Some(_) => Some(
             Which {
                 source: arguments.source.clone(),
@@ -162,41 +162,43 @@ pub(crate) async fn run(arguments: &History, context: &Context) -> Result<Exit> 
         None => None,
     };
     let limit = match &arguments.object {
-        Some(_) => context.limit()?,
-        None => context.explicit_limit()?,
+        Some(_) => context.namespace_filter()?,
+        None => context.explicit_namespace_filter()?,
     };
-    // A row that names no object is of the namespaces in which its source has some.
+    // A row without objects belongs to the namespaces in which its source has objects.
     let mut sources: Option<BTreeSet<String>> = None;
     if limit.is_some() && arguments.object.is_none() && source.is_none() {
         let objects = status(&client, limit.as_ref()).await?.objects;
         sources = Some(objects.into_iter().filter_map(|it| it.source).collect());
     }
-    let mut formers = Formers::of(match &arguments.object {
-        Some(target) => former(target, &client, context).await,
+    let mut former_names = FormerNames::new(match &arguments.object {
+        Some(target) => former_key(target, &client, context).await,
         None => None,
     });
     let is_named = |key: &ObjectKey| {
         let is_here = limit.as_ref().is_none_or(|limit| key.namespace == *limit);
-        let is_it = |it: &Target| it.is(&key.kind, &key.name);
-        is_here && arguments.object.as_ref().is_none_or(is_it)
+        let is_match = |it: &Target| it.matches(&key.kind, &key.name);
+        is_here && arguments.object.as_ref().is_none_or(is_match)
     };
     let is_wanted = |row: &Happening| {
-        formers.learn(row, is_named);
-        let is_meant = |it: &Change| is_named(&it.object) || formers.has(&it.object, row.number);
+        former_names.record_renames(row, is_named);
+        let is_selected =
+            |it: &Change| is_named(&it.object) || former_names.has(&it.object, row.number);
         let is_of_all = arguments.object.is_none()
             && row.changes.is_empty()
             && sources.as_ref().is_none_or(|it| it.contains(&row.source));
-        arguments.asks_for(row) && (is_of_all || row.changes.iter().any(is_meant))
+        arguments.matches(row) && (is_of_all || row.changes.iter().any(is_selected))
     };
-    let most = Some(arguments.last)
+    let max_rows = Some(arguments.last)
         .filter(|last| *last > 0)
         .unwrap_or(usize::MAX);
-    let mut rows = read(&client, source.as_deref(), most, is_wanted).await?;
+    let mut rows = read(&client, source.as_deref(), max_rows, is_wanted).await?;
     rows.reverse();
     for row in &mut rows {
         let number = row.number;
-        let is_meant = |it: &Change| is_named(&it.object) || formers.has(&it.object, number);
-        row.changes.retain(is_meant);
+        let is_selected =
+            |it: &Change| is_named(&it.object) || former_names.has(&it.object, number);
+        row.changes.retain(is_selected);
     }
     if context.format() == Format::Json {
         rows.iter().try_for_each(|row| emit(&json_line(row)?))?;
@@ -204,21 +206,24 @@ pub(crate) async fn run(arguments: &History, context: &Context) -> Result<Exit> 
         print(context.format(), &rows, |_| table(&rows, context.palette()))?;
     }
     if rows.is_empty() {
-        say("no history found for this object; -A searches all namespaces");
+        eprint_line("no history found for this object; -A searches all namespaces");
     }
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
-/// What an object was in another namespace, where it is there and says so.
-async fn former(target: &Target, client: &Client, context: &Context) -> Option<ObjectKey> {
+/// The former key in another namespace, if the object exists and declares one.
+async fn former_key(target: &Target, client: &Client, context: &Context) -> Option<ObjectKey> {
     let key = target.find(client, context).await.ok()?;
-    let view: ObjectView = client.get_as("/v1/object", &query_of(&key)).await.ok()?;
-    let former = view.metadata.lifecycle.former(&key);
+    let view: ObjectView = client
+        .get_as("/v1/object", &object_query(&key))
+        .await
+        .ok()?;
+    let former = view.metadata.lifecycle.previous_key(&key);
     former.filter(|it| it.namespace != key.namespace)
 }
 
 fn table(rows: &[Happening], palette: Palette) -> String {
-    const NAMED: usize = 3;
+    const MAX_LISTED_CHANGES: usize = 3;
     let mut table = Table::new(["AGE", "SOURCE", "REVISION", "WHAT", "BY", "MESSAGE"]);
     for row in rows {
         let tint = match row.outcome {
@@ -229,7 +234,7 @@ fn table(rows: &[Happening], palette: Palette) -> String {
                 Tint::Plain
             }
         };
-        let told = |it: &Change| {
+        let describe = |it: &Change| {
             let done = format!("{:?}", it.operation).to_lowercase();
             match it.operation == Operation::Formerly {
                 true => format!("{done} {}", it.object),
@@ -237,17 +242,22 @@ fn table(rows: &[Happening], palette: Palette) -> String {
                 false => format!("{} {done} ({})", it.object, it.fields.join(" ")),
             }
         };
-        let mut changes: Vec<String> = row.changes.iter().take(NAMED).map(told).collect();
+        let mut changes: Vec<String> = row
+            .changes
+            .iter()
+            .take(MAX_LISTED_CHANGES)
+            .map(describe)
+            .collect();
         let more = u64::try_from(row.changes.len() - changes.len()).unwrap_or(0) + row.more;
         changes.extend((more > 0).then(|| format!("{more} more")));
         table.push([
             Cell::plain(age(&row.at.to_string(), now())),
             Cell::plain(match row.source.as_str() {
-                BY_HAND => "(manual)",
+                MANUAL_OWNER => "(manual)",
                 source => source,
             }),
-            Cell::maybe(row.revision.as_ref().map(|it| it.short())),
-            Cell::new(row.outcome.word(), tint),
+            Cell::optional(row.revision.as_ref().map(|it| it.short())),
+            Cell::new(row.outcome.as_str(), tint),
             Cell::plain(&row.by.actor),
             Cell::plain(if changes.is_empty() {
                 row.message.clone()
@@ -259,40 +269,43 @@ fn table(rows: &[Happening], palette: Palette) -> String {
     table.render(palette)
 }
 
-/// Where something that runs has come from.
+/// The origin of a task or object.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Traced {
+struct Provenance {
     task: Option<String>,
     object: ObjectKey,
     generation: u64,
     source: Option<String>,
-    /// Where the object stands now.
+    /// Where the object is defined now.
     origin: Option<Origin>,
-    /// Absent where the generation was made by hand, or nobody knows any more.
+    /// Absent if the generation was set manually, or is no longer in the history.
     revision: Option<String>,
-    /// The commit that has changed its file, where the repository here tells; else the revision.
+    /// The commit that changed its file, if the local repository shows it; otherwise the revision.
     commit: Option<String>,
     by: Option<String>,
     at: Option<String>,
-    /// The first line of the commit's message, where the repository here has it.
+    /// The commit's subject, if the local repository has it.
     summary: Option<String>,
 }
 
-/// Picks, of rows that come the newest first, the one in which git has asked for a generation, and
-/// those in which it has set the object before. What was put back was asked for earlier.
-fn setting(mut called: ObjectKey, generation: u64) -> impl FnMut(&Happening) -> bool {
+/// A filter for rows, newest first: it selects the one in which git set a generation, and earlier
+/// ones that set the object. Reverts are skipped, since they restore an earlier revision.
+fn generation_filter(
+    mut current_key: ObjectKey,
+    generation: u64,
+) -> impl FnMut(&Happening) -> bool {
     let mut is_reached = false;
     move |row: &Happening| {
-        let is_it = |it: &&Change| it.object == called && it.operation.sets();
-        let set = row.changes.iter().find(is_it).map(|it| it.generation);
+        let is_match = |it: &&Change| it.object == current_key && it.operation.creates_generation();
+        let set = row.changes.iter().find(is_match).map(|it| it.generation);
         let set = set.filter(|_| row.outcome != Outcome::Edited);
         is_reached |= set == Some(generation);
-        // Generations go on through a rename; before and after it, the other name is somebody
-        // else's.
-        let renamed = renames(&row.changes).find(|(new, _)| **new == called);
+        // Generations continue across a rename. On either side of it, the other name belongs to a
+        // different object.
+        let renamed = renames(&row.changes).find(|(new, _)| **new == current_key);
         if let Some((_, old)) = renamed {
-            called = old.clone();
+            current_key = old.clone();
         }
         is_reached && set.is_some() && row.outcome != Outcome::Restored
     }
@@ -307,12 +320,12 @@ pub(crate) async fn trace(arguments: &Trace, context: &Context) -> Result<Exit> 
             (task.workload.clone(), Some(task))
         }
     };
-    let view: ObjectView = client.get_as("/v1/object", &query_of(&key)).await?;
+    let view: ObjectView = client.get_as("/v1/object", &object_query(&key)).await?;
     let generation = task
         .as_ref()
         .map_or(view.status.generation, |it| it.generation);
-    let rows = match read(&client, None, 2, setting(key.clone(), generation)).await {
-        // The history is of the whole cluster.
+    let rows = match read(&client, None, 2, generation_filter(key.clone(), generation)).await {
+        // Reading the history requires cluster-wide access.
         Err(failure) if failure.code == Some(Code::Denied.into()) => Vec::new(),
         rows => rows?,
     };
@@ -337,9 +350,9 @@ pub(crate) async fn trace(arguments: &Trace, context: &Context) -> Result<Exit> 
     let commit = revision.as_ref().and_then(|revision| {
         let git = open_repository(Path::new("."), None).ok()?;
         let revision: Revision = revision.parse().ok()?;
-        // A push may bring many commits. Where the file is as before, an overlay or a file that it
-        // names has changed, and only the revision is known.
-        // Without the revision before, nobody knows whether it is.
+        // A push may contain many commits. If the file is unchanged, an overlay or a referenced
+        // file changed, and only the revision is known. That comparison needs the previous
+        // revision.
         let is_known = before.is_some() || generation == 1;
         let changed = origin.as_ref().filter(|_| is_known).and_then(|it| {
             let last = git.last_change(&it.file, &revision, before.as_ref());
@@ -347,7 +360,7 @@ pub(crate) async fn trace(arguments: &Trace, context: &Context) -> Result<Exit> 
         });
         git.commit(&changed.unwrap_or(revision)).ok()
     });
-    let traced = Traced {
+    let provenance = Provenance {
         task: task.map(|task| format!("{} ({})", task.name, task.id)),
         object: key,
         generation,
@@ -365,45 +378,45 @@ pub(crate) async fn trace(arguments: &Trace, context: &Context) -> Result<Exit> 
         at,
         summary: commit.map(|commit| commit.summary),
     };
-    print(context.format(), &traced, |_| page(&traced))?;
-    Ok(Exit::Done)
+    print(context.format(), &provenance, |_| render(&provenance))?;
+    Ok(Exit::Success)
 }
 
-fn page(traced: &Traced) -> String {
-    let revision = traced.revision.as_deref();
-    let revision = revision.filter(|_| traced.revision != traced.commit);
-    let commit = match (&traced.commit, &traced.summary, &traced.by) {
-        (Some(revision), Some(summary), _) => format!("{} {summary}", short(revision)),
-        (Some(revision), None, _) => short(revision).to_owned(),
+fn render(provenance: &Provenance) -> String {
+    let revision = provenance.revision.as_deref();
+    let revision = revision.filter(|_| provenance.revision != provenance.commit);
+    let commit = match (&provenance.commit, &provenance.summary, &provenance.by) {
+        (Some(revision), Some(summary), _) => format!("{} {summary}", short_revision(revision)),
+        (Some(revision), None, _) => short_revision(revision).to_owned(),
         (None, _, Some(_)) => "none: it was set manually".to_owned(),
         (None, _, None) => {
             "unknown: it was set manually, or is older than the retained history".to_owned()
         }
     };
     let lines = [
-        ("task", traced.task.clone()),
+        ("task", provenance.task.clone()),
         (
             "object",
             Some(format!(
                 "{}, generation {}",
-                traced.object, traced.generation
+                provenance.object, provenance.generation
             )),
         ),
-        ("source", traced.source.clone()),
+        ("source", provenance.source.clone()),
         (
             "file",
-            traced
+            provenance
                 .origin
                 .as_ref()
                 .map(|it| format!("{}:{}", it.file, it.line)),
         ),
         ("commit", Some(commit)),
-        ("by", traced.by.clone()),
-        ("revision", revision.map(|it| short(it).to_owned())),
-        ("accepted", traced.at.clone()),
+        ("by", provenance.by.clone()),
+        ("revision", revision.map(|it| short_revision(it).to_owned())),
+        ("accepted", provenance.at.clone()),
     ];
     let line =
-        |(name, value): (&str, Option<String>)| Some(format!("{name:<9} {}\n", plain(&value?)));
+        |(name, value): (&str, Option<String>)| Some(format!("{name:<9} {}\n", sanitize(&value?)));
     lines.into_iter().filter_map(line).collect()
 }
 
@@ -419,7 +432,7 @@ mod tests {
         ObjectKey::new("Service", "shop".parse().unwrap(), "web")
     }
 
-    /// A row in which Ada has made a generation of `web`; that is its number too.
+    /// A row that sets a generation of `web`, which is also the row's number.
     fn row(generation: u64, outcome: Outcome) -> Happening {
         serde_json::from_value(json!({
             "number": generation, "index": 1, "at": "2020-01-01T00:00:00Z", "source": "dev",
@@ -431,13 +444,13 @@ mod tests {
     }
 
     #[derive(Parser)]
-    struct Typed {
+    struct TestCli {
         #[command(flatten)]
         history: History,
     }
 
     #[test]
-    fn rows_are_asked_for_by_time_author_and_outcome() {
+    fn rows_are_filtered_by_time_author_and_outcome() {
         let row = row(1, Outcome::Held);
         for (line, is_asked_for) in [
             ("history --since 2020-01-01T00:00:00Z", Some(true)),
@@ -449,15 +462,15 @@ mod tests {
             ("history --outcome healthy", Some(false)),
             ("history --outcome good", None),
         ] {
-            let typed = Typed::try_parse_from(line.split(' ')).ok();
-            let asks = typed.map(|it| it.history.asks_for(&row));
+            let typed = TestCli::try_parse_from(line.split(' ')).ok();
+            let asks = typed.map(|it| it.history.matches(&row));
             assert_eq!(asks, is_asked_for, "{line}");
         }
     }
 
     #[test]
-    fn what_was_put_back_is_traced_to_the_revision_that_has_asked_for_it() {
-        // The third generation was set by hand.
+    fn a_revert_is_traced_to_the_original_revision() {
+        // The third generation was set manually.
         let rows = [
             row(5, Outcome::Applied),
             row(4, Outcome::Restored),
@@ -466,7 +479,7 @@ mod tests {
             row(1, Outcome::Applied),
         ];
         for (generation, numbers) in [(5, vec![5, 2, 1]), (4, vec![2, 1]), (3, vec![])] {
-            let mut is_picked = setting(web(), generation);
+            let mut is_picked = generation_filter(web(), generation);
             let picked = rows.iter().filter(|row| is_picked(row));
             let picked: Vec<u64> = picked.map(|row| row.number).collect();
             assert_eq!(picked, numbers, "{generation}");

@@ -1,5 +1,5 @@
-//! `kelson suspend`, `resume`, `pin`, `unpin`, `rollback` and `promote`: where a person says
-//! something else than the branch does.
+//! `kelson suspend`, `resume`, `pin`, `unpin`, `rollback` and `promote`: manual overrides of what a
+//! source deploys.
 
 use std::path::Path;
 use std::process::Command;
@@ -19,10 +19,10 @@ use kelson_model::view::ObjectView;
 use kelson_reconciler::source::open_repository;
 
 use super::history;
-use super::source::{Which, done, objects_of};
-use crate::commands::inspect::status::short;
+use super::source::{Which, print_result, source_objects};
+use crate::commands::inspect::status::short_revision;
 use crate::commands::manifests::local::resolve_revision;
-use crate::commands::options::target::{Target, query_of, status};
+use crate::commands::options::target::{Target, object_query, status};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 
@@ -112,12 +112,12 @@ impl Promote {
             reason: reason.unwrap_or_else(|| format!("from {from}")),
             lasts: self.lasts,
             soak: (!self.force).then_some(Millis(0)),
-            ..begun(source, Order::Promote(revision), None)
+            ..new_override(source, Order::Promote(revision), None)
         }
     }
 }
 
-fn begun(source: &str, order: Order, terms: Option<&Terms>) -> SetOverride {
+fn new_override(source: &str, order: Order, terms: Option<&Terms>) -> SetOverride {
     SetOverride {
         source: source.to_owned(),
         order,
@@ -128,42 +128,48 @@ fn begun(source: &str, order: Order, terms: Option<&Terms>) -> SetOverride {
     }
 }
 
-/// Asks for an override, and says what follows from it.
+/// Submits an override and prints its consequence.
 pub(crate) async fn submit(
     client: &Client,
     context: &Context,
     set: SetOverride,
-    follows: &str,
+    consequence: &str,
 ) -> Result<Exit> {
     let source = set.source.clone();
     let order = if set.lifts {
-        set.order.ended()
+        set.order.lifted_message()
     } else {
         set.order.to_string()
     };
     client.submit(Request::SetOverride(set)).await?;
-    done(context, &source, &format!("{source}: {order}; {follows}"))
+    print_result(
+        context,
+        &source,
+        &format!("{source}: {order}; {consequence}"),
+    )
 }
 
 impl Resume {
-    /// The source, and the order that suspends what is meant.
+    /// Resolves the target to its source and the order that suspends it.
     async fn find(&self, client: &Client, context: &Context) -> Result<(String, Order)> {
         let Some(target) = &self.object else {
             return Ok((self.which.find(client).await?.name, Order::Suspend(None)));
         };
         let key = match &self.which.source {
             Some(typed) => {
-                let own = objects_of(typed, client, context.explicit_limit()?.as_ref()).await?;
+                let own =
+                    source_objects(typed, client, context.explicit_namespace_filter()?.as_ref())
+                        .await?;
                 let missing = || Failure::new(Exit::Refused, format!("{typed} has no {target}"));
-                target.among(own)?.ok_or_else(missing)?
+                target.select(own)?.ok_or_else(missing)?
             }
             None => target.find(client, context).await?,
         };
-        // Who names a Source means what it follows.
-        if declared::declares(&key.kind) {
-            return Ok((declared::name_of(&key), Order::Suspend(None)));
+        // Naming a Source object suspends everything that it tracks.
+        if declared::declares_source(&key.kind) {
+            return Ok((declared::source_name(&key), Order::Suspend(None)));
         }
-        let view: ObjectView = client.get_as("/v1/object", &query_of(&key)).await?;
+        let view: ObjectView = client.get_as("/v1/object", &object_query(&key)).await?;
         Ok((
             view.status.source.unwrap_or_default(),
             Order::Suspend(Some(key)),
@@ -171,25 +177,30 @@ impl Resume {
     }
 }
 
-/// Why a commit alone does not reach a source with these overrides, where that is so.
-pub(crate) fn detour(overrides: &[Override]) -> Option<String> {
+/// Explains which of these overrides keeps new commits from being applied, if any.
+pub(crate) fn blocking_override(overrides: &[Override]) -> Option<String> {
     let orders = || overrides.iter().map(|it| &it.order);
     let pin = orders().find(|it| matches!(it, Order::Pin(_)));
     let promotion = orders().find(|it| matches!(it, Order::Promote(_)));
-    let verbs = match (promotion, pin) {
+    let commands = match (promotion, pin) {
         (Some(_), Some(_)) => "`kelson promote` and `kelson unpin`",
         (Some(_), None) => "`kelson promote`",
         (None, _) => "`kelson unpin`",
     };
     let order = pin.or(promotion)?;
     Some(format!(
-        "it is {order}; newer commits apply only after {verbs}"
+        "it is {order}; newer commits apply only after {commands}"
     ))
 }
 
-/// What an override does not stop and might be taken to, where `others` are the names of sources.
-fn beside<'a>(set: &SetOverride, mut others: impl Iterator<Item = &'a str>) -> &'static str {
-    let is_environment = |it: &str| declared::key_of(it).is_some_and(|key| key.kind == ENVIRONMENT);
+/// Warns that suspending a source does not suspend Environments. `others` are the names of all
+/// sources.
+fn environment_caveat<'a>(
+    set: &SetOverride,
+    mut others: impl Iterator<Item = &'a str>,
+) -> &'static str {
+    let is_environment =
+        |it: &str| declared::source_key(it).is_some_and(|key| key.kind == ENVIRONMENT);
     let is_whole = set.order == Order::Suspend(None) && !set.lifts;
     match is_whole && !is_environment(&set.source) && others.any(is_environment) {
         true => {
@@ -199,18 +210,18 @@ fn beside<'a>(set: &SetOverride, mut others: impl Iterator<Item = &'a str>) -> &
     }
 }
 
-/// What follows from a suspension or its end, with the [`detour`] of its source.
-async fn with_detour(client: &Client, set: &SetOverride, follows: &str) -> String {
+/// Adds the [`blocking_override`] and other caveats to the message for a suspend or resume.
+async fn with_caveats(client: &Client, set: &SetOverride, consequence: &str) -> String {
     let limit = match &set.order {
         Order::Suspend(object) => object.as_ref().map(|key| &key.namespace),
         Order::Pin(_) | Order::Promote(_) | Order::Approve(_) => None,
     };
     let sources = status(client, limit).await.map(|it| it.sources);
     let source = sources.iter().flatten().find(|it| it.name == set.source);
-    let beside = beside(set, sources.iter().flatten().map(|it| it.name.as_str()));
-    match source.and_then(|it| detour(&it.overrides)) {
-        Some(detour) => format!("{follows}; {detour}{beside}"),
-        None => format!("{follows}{beside}"),
+    let beside = environment_caveat(set, sources.iter().flatten().map(|it| it.name.as_str()));
+    match source.and_then(|it| blocking_override(&it.overrides)) {
+        Some(detour) => format!("{consequence}; {detour}{beside}"),
+        None => format!("{consequence}{beside}"),
     }
 }
 
@@ -223,13 +234,13 @@ pub(crate) async fn suspend(arguments: &Suspend, context: &Context) -> Result<Ex
             format!("--source {source}")
         }
     };
-    let set = begun(&source, order, Some(&arguments.terms));
-    let follows = format!(
+    let set = new_override(&source, order, Some(&arguments.terms));
+    let consequence = format!(
         "tasks keep running; syncing and drift correction are paused until `kelson resume \
              {what}`"
     );
-    let follows = with_detour(&client, &set, &follows).await;
-    submit(&client, context, set, &follows).await
+    let consequence = with_caveats(&client, &set, &consequence).await;
+    submit(&client, context, set, &consequence).await
 }
 
 pub(crate) async fn resume(arguments: &Resume, context: &Context) -> Result<Exit> {
@@ -237,13 +248,13 @@ pub(crate) async fn resume(arguments: &Resume, context: &Context) -> Result<Exit
     let (source, order) = arguments.find(&client, context).await?;
     let set = SetOverride {
         lifts: true,
-        ..begun(&source, order, None)
+        ..new_override(&source, order, None)
     };
-    let follows = with_detour(&client, &set, "syncing and drift correction are resumed").await;
-    submit(&client, context, set, &follows).await
+    let consequence = with_caveats(&client, &set, "syncing and drift correction are resumed").await;
+    submit(&client, context, set, &consequence).await
 }
 
-fn pinned(source: &str) -> String {
+fn pin_notice(source: &str) -> String {
     format!("new commits wait until `kelson unpin --source {source}`")
 }
 
@@ -258,8 +269,8 @@ pub(crate) async fn pin(arguments: &Pin, context: &Context) -> Result<Exit> {
         Some(revision) => revision,
         None => resolve_revision(typed)?.0.parse()?,
     };
-    let set = begun(&source, Order::Pin(revision), Some(&arguments.terms));
-    submit(&client, context, set, &pinned(&source)).await
+    let set = new_override(&source, Order::Pin(revision), Some(&arguments.terms));
+    submit(&client, context, set, &pin_notice(&source)).await
 }
 
 pub(crate) async fn unpin(which: &Which, context: &Context) -> Result<Exit> {
@@ -269,7 +280,7 @@ pub(crate) async fn unpin(which: &Which, context: &Context) -> Result<Exit> {
         .overrides
         .iter()
         .find(|it| matches!(it.order, Order::Promote(_)));
-    let follows = promoted.map_or("it tracks git again".to_owned(), |it| {
+    let consequence = promoted.map_or("it tracks git again".to_owned(), |it| {
         format!("it is {} again", it.order)
     });
     let mut orders = source.overrides.into_iter().map(|it| it.order);
@@ -278,9 +289,9 @@ pub(crate) async fn unpin(which: &Which, context: &Context) -> Result<Exit> {
     };
     let set = SetOverride {
         lifts: true,
-        ..begun(&source.name, order, None)
+        ..new_override(&source.name, order, None)
     };
-    submit(&client, context, set, &follows).await
+    submit(&client, context, set, &consequence).await
 }
 
 pub(crate) async fn rollback(arguments: &Rollback, context: &Context) -> Result<Exit> {
@@ -293,12 +304,12 @@ pub(crate) async fn rollback(arguments: &Rollback, context: &Context) -> Result<
         let hint = "list revisions with `kelson history`, then run `kelson pin REVISION`";
         return Err(Failure::new(Exit::Refused, message).with_hint(hint).into());
     };
-    let set = begun(
+    let set = new_override(
         &source,
         Order::Pin(revision.clone()),
         Some(&arguments.terms),
     );
-    submit(&client, context, set, &pinned(&source)).await
+    submit(&client, context, set, &pin_notice(&source)).await
 }
 
 pub(crate) async fn promote(arguments: &Promote, context: &Context) -> Result<Exit> {
@@ -310,23 +321,27 @@ pub(crate) async fn promote(arguments: &Promote, context: &Context) -> Result<Ex
     let source = named(typed.cloned().unwrap_or_default())
         .find(&client)
         .await?;
-    let from = match (&arguments.git, declared::key_of(&source.name)) {
+    let from = match (&arguments.git, declared::source_key(&source.name)) {
         (Some(_), _) => source.clone(),
         (None, key) => {
-            named(before(&client, key, &source.name).await?)
+            named(preceding_environment(&client, key, &source.name).await?)
                 .find(&client)
                 .await?
         }
     };
     if from.is_off_trial && !arguments.force {
-        let message = format!("{} {}", from.name, SourceRecord::off_trial(&from.overrides));
+        let message = format!(
+            "{} {}",
+            from.name,
+            SourceRecord::deviation_reason(&from.overrides)
+        );
         let hint = "remove that override, or pass --force";
         return Err(Failure::new(Exit::Refused, message).with_hint(hint).into());
     }
     let applied = from.applied.as_deref();
     let Some(applied) = applied.filter(|_| arguments.force || from.health == Health::Healthy)
     else {
-        let message = match applied.map(short) {
+        let message = match applied.map(short_revision) {
             Some(applied) => format!("{applied} is {} in {}", from.health, from.name),
             None => format!("{} has applied no revision", from.name),
         };
@@ -339,7 +354,7 @@ pub(crate) async fn promote(arguments: &Promote, context: &Context) -> Result<Ex
     let revision: Revision = applied.parse()?;
     if let Some(tag) = &arguments.git {
         move_tag(tag, &revision)?;
-        return done(
+        return print_result(
             context,
             &from.name,
             &format!("the tag {tag} is at {}", revision.short()),
@@ -350,22 +365,26 @@ pub(crate) async fn promote(arguments: &Promote, context: &Context) -> Result<Ex
         .overrides
         .iter()
         .any(|it| matches!(it.order, Order::Pin(_)));
-    let follows = match is_pinned {
+    let consequence = match is_pinned {
         true => "it stays at its pinned revision until `kelson unpin`",
         false => "check progress with `kelson source`",
     };
-    submit(&client, context, set, follows).await
+    submit(&client, context, set, consequence).await
 }
 
-/// The name of the environment before a source.
-async fn before(client: &Client, key: Option<ObjectKey>, name: &str) -> Result<String> {
+/// The name of the environment that a source is promoted from.
+async fn preceding_environment(
+    client: &Client,
+    key: Option<ObjectKey>,
+    name: &str,
+) -> Result<String> {
     if let Some(key) = key {
-        let view: ObjectView = client.get_as("/v1/object", &query_of(&key)).await?;
+        let view: ObjectView = client.get_as("/v1/object", &object_query(&key)).await?;
         if let Some(after) = SourceSpec::from_spec(&view.spec)
             .ok()
             .and_then(|it| it.after)
         {
-            return Ok(declared::name_of(&ObjectKey::new(
+            return Ok(declared::source_name(&ObjectKey::new(
                 ENVIRONMENT,
                 key.namespace,
                 &after,
@@ -380,7 +399,7 @@ async fn before(client: &Client, key: Option<ObjectKey>, name: &str) -> Result<S
     .into())
 }
 
-/// Moves a tag at the origin, then here, by the person's own git and with their rights.
+/// Moves a tag on origin and then locally, with the user's own git and credentials.
 fn move_tag(tag: &str, revision: &Revision) -> Result<()> {
     let known = open_repository(Path::new("."), None).and_then(|git| git.commit(revision));
     known.map_err(|it| {
@@ -388,18 +407,20 @@ fn move_tag(tag: &str, revision: &Revision) -> Result<()> {
     })?;
     let (reference, commit) = (format!("refs/tags/{tag}"), revision.as_str());
     let pushed = format!("+{commit}:{reference}");
-    for words in [
+    for git_arguments in [
         ["push", "origin", &pushed],
         ["update-ref", &reference, commit],
     ] {
         let ended = Command::new("git")
-            .args(words)
+            .args(git_arguments)
             .status()
             .context("cannot run git")?;
         if !ended.success() {
-            return Err(
-                Failure::new(Exit::Refused, format!("git {} failed", words.join(" "))).into(),
-            );
+            return Err(Failure::new(
+                Exit::Refused,
+                format!("git {} failed", git_arguments.join(" ")),
+            )
+            .into());
         }
     }
     Ok(())
@@ -415,15 +436,15 @@ mod tests {
     use super::*;
 
     #[derive(Parser)]
-    struct Typed {
+    struct TestCli {
         #[command(flatten)]
         promote: Promote,
     }
 
     #[test]
-    fn a_promotion_takes_a_reason_and_an_end_and_a_tag_takes_neither() {
+    fn a_promotion_takes_a_reason_and_a_duration_and_a_tag_takes_neither() {
         let terms = |line: &str| {
-            let typed = Typed::try_parse_from(line.split(' ')).ok()?;
+            let typed = TestCli::try_parse_from(line.split(' ')).ok()?;
             let revision = "a".repeat(40).parse().unwrap();
             let set = typed.promote.order("prod", revision, "staging");
             Some((set.reason, set.lasts))
@@ -438,19 +459,19 @@ mod tests {
     }
 
     #[test]
-    fn who_suspends_a_source_is_told_that_environments_go_on() {
+    fn suspending_a_source_warns_that_environments_keep_syncing() {
         let is_told = |source: &str, other: &str| {
-            let set = begun(source, Order::Suspend(None), None);
-            !beside(&set, [source, other].into_iter()).is_empty()
+            let set = new_override(source, Order::Suspend(None), None);
+            !environment_caveat(&set, [source, other].into_iter()).is_empty()
         };
         assert!(is_told("Source/shop", "Environment/staging"));
         assert!(!is_told("Source/shop", "dev"));
         assert!(!is_told("Environment/prod", "Environment/staging"));
     }
 
-    /// The revision to go back to after a story, oldest first: `1+` is applied with changes, `1=`
-    /// without, `1h` is healthy, `1d` degraded.
-    fn back_from(story: &str) -> Option<String> {
+    /// The rollback target for a history, oldest first: `1+` is applied with changes, `1=` without,
+    /// `1h` is healthy, `1d` degraded.
+    fn rollback_target(events: &str) -> Option<String> {
         let row = |word: &str| {
             let (digit, what) = word.split_at(1);
             let outcome = match what {
@@ -468,33 +489,33 @@ mod tests {
             }))
             .unwrap()
         };
-        let rows: Vec<Happening> = story.split(' ').rev().map(row).collect();
+        let rows: Vec<Happening> = events.split(' ').rev().map(row).collect();
         last_good(&rows).map(|it| it.short().chars().take(1).collect())
     }
 
     #[test]
-    fn a_rollback_goes_to_what_was_healthy_before_the_last_change() {
-        for (story, back) in [
+    fn a_rollback_targets_the_healthy_revision_before_the_last_change() {
+        for (events, back) in [
             ("1+ 1h 2+", Some("1")),
             ("1+ 1h 2+ 2h", Some("1")),
             ("1+ 1h 2+ 3+", Some("1")),
-            // A commit that changed nothing is no way back.
+            // A commit that changed nothing is not a rollback target.
             ("1+ 1h 2+ 2h 3= 3h", Some("1")),
             // One that was released in waves.
             ("1+ 1h 2+ 2h 3= 3+", Some("2")),
-            // One that has taken over what was set by hand, or what another source had.
+            // One that adopted a manual change, or another source's object.
             ("1+ 1h 2+ 2h 3= 3h 3+ 3h", Some("2")),
             // A second rollback goes further.
             ("1+ 1h 2+ 2h 3+ 2+ 2h", Some("1")),
             ("1+ 1h", None),
-            // What has failed since is no way back, unless it has got well again.
+            // A revision that has since degraded is not a target, unless it recovered.
             ("1+ 1h 2+ 2h 2d 3+", Some("1")),
             ("1+ 1h 2+ 2h 2d 2h 3+ 3d", Some("2")),
             ("1+ 1h 2+ 2h 3= 3d 4+", Some("1")),
             ("1+ 1h 2+ 2h 3+ 2+ 2d 4+", Some("1")),
             ("1+ 1h 1d 2+", None),
         ] {
-            assert_eq!(back_from(story).as_deref(), back, "{story}");
+            assert_eq!(rollback_target(events).as_deref(), back, "{events}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! `kelson source`: the repositories that the cluster follows.
+//! `kelson source`: lists, adds and removes the repositories that the cluster tracks.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -14,18 +14,18 @@ use kelson_model::quantity::Millis;
 use kelson_model::report::{SourceStatus, StatusReport};
 use kelson_model::request::{DeclareSource, RemoveObject, Request};
 use kelson_model::spec::Spec;
-use kelson_model::text::number;
+use kelson_model::text::pluralize;
 use kelson_model::view::List;
 use kelson_node::files::read_bounded;
 use kelson_reconciler::{SourceNameError, resolve_source};
-use kelson_reconciler_core::manifest::{Kinds, flaws_of_declaration};
+use kelson_reconciler_core::manifest::{Kinds, declaration_errors};
 use serde_json::{Map, Value, json};
 
-use crate::commands::inspect::status::{short, tint_of_health, tint_of_sync};
-use crate::commands::options::target::{query_of, status};
+use crate::commands::inspect::status::{health_tint, short_revision, sync_tint};
+use crate::commands::options::target::{object_query, status};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
-use crate::output::{Cell, Palette, Table, from_yaml, plain, print, say};
+use crate::output::{Cell, Palette, Table, eprint_line, from_yaml, print, sanitize};
 
 /// What may be typed behind `source`.
 #[derive(Debug, Args)]
@@ -111,10 +111,10 @@ pub(crate) struct Which {
 }
 
 impl Which {
-    /// The source that is meant, as it stands.
+    /// The status of the selected source.
     ///
     /// # Errors
-    /// When the kernel does not answer, or it is not clear which is meant.
+    /// The kernel is unreachable, or the name is unknown or ambiguous.
     pub(crate) async fn find(&self, client: &Client) -> Result<SourceStatus, Failure> {
         let explain = |failure: Failure| match failure.code == Some(Code::Denied.into()) {
             true => failure.with_hint(
@@ -124,7 +124,8 @@ impl Which {
             false => failure,
         };
         let mut sources = status(client, None).await.map_err(explain)?.sources;
-        let name = meant(self.source.as_deref(), sources.iter().map(|it| &*it.name))?.to_owned();
+        let name =
+            resolve_name(self.source.as_deref(), sources.iter().map(|it| &*it.name))?.to_owned();
         sources.retain(|it| it.name == name);
         sources
             .pop()
@@ -132,32 +133,32 @@ impl Which {
     }
 }
 
-/// The name that is meant: the one that was typed, the only one that ends so, or the only one.
+/// Resolves a source by full name or unique suffix; by default the only source.
 ///
 /// # Errors
-/// When there is none, or several.
-pub(crate) fn meant<'a>(
-    typed: Option<&str>,
+/// None matches, or several do.
+pub(crate) fn resolve_name<'a>(
+    input: Option<&str>,
     names: impl Iterator<Item = &'a str>,
 ) -> Result<&'a str, Failure> {
-    Ok(resolve_source(typed, names)?)
+    Ok(resolve_source(input, names)?)
 }
 
-/// Like [`meant`], for the sources that are visible in one namespace.
+/// Like [`resolve_name`], for the sources that are visible in one namespace.
 ///
 /// # Errors
-/// When there is none, or several.
-pub(crate) fn meant_in<'a>(
-    typed: Option<&str>,
+/// None matches, or several do.
+pub(crate) fn resolve_name_in<'a>(
+    input: Option<&str>,
     names: impl Iterator<Item = &'a str>,
     limit: Option<&Namespace>,
 ) -> Result<&'a str, Failure> {
-    let mut result = meant(typed, names);
-    if let (Err(failure), Some(typed), Some(namespace)) = (&mut result, typed, limit)
+    let mut result = resolve_name(input, names);
+    if let (Err(failure), Some(input), Some(namespace)) = (&mut result, input, limit)
         && failure.exit == Exit::Refused
     {
         failure.message =
-            format!("no source \"{typed}\" is declared in or deploys to namespace \"{namespace}\"");
+            format!("no source \"{input}\" is declared in or deploys to namespace \"{namespace}\"");
         let known = failure.hint.take().unwrap_or_default();
         failure.hint = Some(format!("-A searches all namespaces; {known}"));
     }
@@ -170,9 +171,14 @@ pub(crate) fn meant_in<'a>(
 /// When the report has an invalid namespace.
 pub(crate) fn source_names(report: &StatusReport) -> Result<BTreeSet<String>> {
     let keys = crate::commands::options::target::keys(report)?;
-    let declaring = keys.iter().filter(|key| declared::declares(&key.kind));
+    let declaring = keys
+        .iter()
+        .filter(|key| declared::declares_source(&key.kind));
     let reported = report.sources.iter().map(|it| it.name.clone());
-    Ok(declaring.map(declared::name_of).chain(reported).collect())
+    Ok(declaring
+        .map(declared::source_name)
+        .chain(reported)
+        .collect())
 }
 
 impl From<SourceNameError> for Failure {
@@ -195,41 +201,41 @@ impl From<SourceNameError> for Failure {
     }
 }
 
-/// The objects of the source that was typed, in one namespace or in all.
+/// The objects of the named source, in one namespace or in all.
 ///
 /// # Errors
-/// When the kernel does not answer, or it is not clear which is meant.
-pub(crate) async fn objects_of(
-    typed: &str,
+/// The kernel is unreachable, or the name is unknown or ambiguous.
+pub(crate) async fn source_objects(
+    input: &str,
     client: &Client,
     limit: Option<&Namespace>,
 ) -> Result<Vec<ObjectKey>> {
     let mut report = status(client, limit).await?;
     let names = report.sources.iter().map(|it| &*it.name);
-    let name = meant_in(Some(typed), names, limit)?.to_owned();
+    let name = resolve_name_in(Some(input), names, limit)?.to_owned();
     report
         .objects
         .retain(|it| it.source.as_ref() == Some(&name));
     crate::commands::options::target::keys(&report)
 }
 
-/// Says in a sentence what was done to a source.
+/// Prints the result of a change to a source.
 ///
 /// # Errors
-/// When stdout does not take it.
-pub(crate) fn done(context: &Context, source: &str, sentence: &str) -> Result<Exit> {
-    let answer = json!({"source": source, "message": sentence});
+/// Writing to stdout fails.
+pub(crate) fn print_result(context: &Context, source: &str, summary: &str) -> Result<Exit> {
+    let answer = json!({"source": source, "message": summary});
     print(context.format(), &answer, |_| {
-        format!("{}\n", plain(sentence))
+        format!("{}\n", sanitize(summary))
     })?;
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
 pub(crate) async fn run(arguments: &Source, context: &Context) -> Result<Exit> {
     match &arguments.verb {
         None | Some(SourceVerb::List) => {
             let client = context.client().await?;
-            let sources = status(&client, context.explicit_limit()?.as_ref())
+            let sources = status(&client, context.explicit_namespace_filter()?.as_ref())
                 .await?
                 .sources;
             let list = List::new("SourceList", sources);
@@ -237,16 +243,16 @@ pub(crate) async fn run(arguments: &Source, context: &Context) -> Result<Exit> {
                 table(&list.items, context.palette())
             })?;
             if list.items.is_empty() {
-                say("no sources; add one with `kelson source add NAME URL`");
+                eprint_line("no sources; add one with `kelson source add NAME URL`");
             }
-            Ok(Exit::Done)
+            Ok(Exit::Success)
         }
         Some(SourceVerb::Add(add)) => {
             let object = add.object(context)?;
-            let name = declared::name_of(&object.key);
+            let name = declared::source_name(&object.key);
             let request = Request::DeclareSource(DeclareSource { object });
             context.client().await?.submit(request).await?;
-            done(
+            print_result(
                 context,
                 &name,
                 &format!("tracking {name}; check progress with `kelson source`"),
@@ -259,23 +265,26 @@ pub(crate) async fn run(arguments: &Source, context: &Context) -> Result<Exit> {
     }
 }
 
-async fn remove(name: &str, is_sure: bool, context: &Context) -> Result<Exit> {
+async fn remove(name: &str, is_confirmed: bool, context: &Context) -> Result<Exit> {
     let client = context.client().await?;
     let report = status(&client, None).await?;
     let keys = crate::commands::options::target::keys(&report)?;
-    let declaring = keys.iter().filter(|key| declared::declares(&key.kind));
-    let names: Vec<String> = declaring.map(declared::name_of).collect();
-    let name = meant(Some(name), names.iter().map(String::as_str))?;
-    let object = declared::key_of(name).ok_or_else(|| Failure::usage("no object declares it"))?;
-    let has = report
+    let declaring = keys
+        .iter()
+        .filter(|key| declared::declares_source(&key.kind));
+    let names: Vec<String> = declaring.map(declared::source_name).collect();
+    let name = resolve_name(Some(name), names.iter().map(String::as_str))?;
+    let object =
+        declared::source_key(name).ok_or_else(|| Failure::usage("no object declares it"))?;
+    let object_count = report
         .objects
         .iter()
         .filter(|it| it.source.as_deref() == Some(name))
         .count();
-    let view = client.get("/v1/object", &query_of(&object)).await?;
+    let view = client.get("/v1/object", &object_query(&object)).await?;
     let deletes = view.pointer("/spec/onRemove") == Some(&json!("delete"));
-    if deletes && has > 0 && !is_sure {
-        let objects = number(u64::try_from(has)?, "object");
+    if deletes && object_count > 0 && !is_confirmed {
+        let objects = pluralize(u64::try_from(object_count)?, "object");
         let message = format!(
             "removing \"{name}\" would delete up to {objects}, because it has `onRemove: delete`"
         );
@@ -286,12 +295,12 @@ async fn remove(name: &str, is_sure: bool, context: &Context) -> Result<Exit> {
     client
         .submit(Request::RemoveObject(RemoveObject { object }))
         .await?;
-    let sentence = format!("{name} is removed; `kelson drift orphans` lists its orphaned objects");
-    done(context, name, &sentence)
+    let summary = format!("{name} is removed; `kelson drift orphans` lists its orphaned objects");
+    print_result(context, name, &summary)
 }
 
 impl Add {
-    /// The Source that is meant, checked as a manifest would be.
+    /// Builds the Source object, validated like a manifest.
     fn object(&self, context: &Context) -> Result<DesiredObject> {
         if !is_valid_name(&self.name) {
             let message = format!(
@@ -347,7 +356,7 @@ impl Add {
         let spec = Kinds::new([]).0.normalise(SOURCE, &Value::Object(spec));
         let spec = Spec::from(spec.map_err(|it| Failure::usage(it.message).with_hint(it.hint))?);
         let read = SourceSpec::from_spec(&spec).map_err(Failure::usage)?;
-        if let Some((_, message, hint)) = flaws_of_declaration(&read).into_iter().next() {
+        if let Some((_, message, hint)) = declaration_errors(&read).into_iter().next() {
             return Err(Failure::usage(message).with_hint(hint).into());
         }
         Ok(DesiredObject {
@@ -385,17 +394,17 @@ fn table(sources: &[SourceStatus], palette: Palette) -> String {
             .kept
             .iter()
             .map(|it| format!("{}: {}", it.object, it.message));
-        // A pin says why this revision is applied, whatever else is so.
-        let mut words: Vec<String> = pins.iter().map(ToString::to_string).collect();
-        words.extend(held.chain(errors).chain(overrides).chain(kept).next());
+        // Always show a pin, since it explains why this revision is applied.
+        let mut parts: Vec<String> = pins.iter().map(ToString::to_string).collect();
+        parts.extend(held.chain(errors).chain(overrides).chain(kept).next());
         table.push([
             Cell::plain(&source.name),
             Cell::plain(&source.branch),
-            Cell::maybe(source.applied.as_deref().map(short)),
-            Cell::maybe(source.applied_by.as_deref()),
-            Cell::new(source.sync.to_string(), tint_of_sync(source.sync)),
-            Cell::new(source.health.to_string(), tint_of_health(source.health)),
-            Cell::maybe((!words.is_empty()).then(|| words.join("; "))),
+            Cell::optional(source.applied.as_deref().map(short_revision)),
+            Cell::optional(source.applied_by.as_deref()),
+            Cell::new(source.sync.to_string(), sync_tint(source.sync)),
+            Cell::new(source.health.to_string(), health_tint(source.health)),
+            Cell::optional((!parts.is_empty()).then(|| parts.join("; "))),
         ]);
     }
     table.render(palette)
@@ -409,7 +418,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pin_stands_before_the_promotion_that_it_takes_back() {
+    fn a_pin_is_listed_before_the_promotion_that_it_overrides() {
         let said = |order: Order| Override {
             order,
             by: Principal::new("ada", "cli"),
@@ -432,7 +441,7 @@ mod tests {
     fn a_source_outside_the_namespace_is_not_reported_as_missing_everywhere() {
         let limit = Namespace::default_namespace();
         let message = |limit: Option<&Namespace>| {
-            let found = meant_in(Some("team"), ["dev"].into_iter(), limit);
+            let found = resolve_name_in(Some("team"), ["dev"].into_iter(), limit);
             found.err().map(|it| it.message).unwrap_or_default()
         };
         assert!(message(Some(&limit)).ends_with("namespace \"default\""));
@@ -440,18 +449,18 @@ mod tests {
     }
 
     #[test]
-    fn a_source_is_named_in_full_or_by_its_end_where_that_is_clear() {
+    fn a_source_is_resolved_by_full_name_or_unique_suffix() {
         let names = [
             "dev",
             "Environment/dev",
             "Source/shop/web",
             "Source/bank/web",
         ];
-        let of = |typed| meant(typed, names.into_iter()).ok();
+        let of = |input| resolve_name(input, names.into_iter()).ok();
         assert_eq!(of(Some("dev")), Some("dev"));
         assert_eq!(of(Some("environment/dev")), Some("Environment/dev"));
         assert_eq!(of(Some("shop/web")), Some("Source/shop/web"));
         assert_eq!([of(Some("web")), of(Some("eb")), of(None)], [None; 3]);
-        assert_eq!(meant(None, ["dev"].into_iter()).ok(), Some("dev"));
+        assert_eq!(resolve_name(None, ["dev"].into_iter()).ok(), Some("dev"));
     }
 }

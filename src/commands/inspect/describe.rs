@@ -1,4 +1,4 @@
-//! `kelson describe`: everything about an object, for people.
+//! `kelson describe`: shows an object's status, tasks, drift, events and specification.
 
 use anyhow::Result;
 use clap::Args;
@@ -18,10 +18,12 @@ use crate::commands::gitops::drift;
 use crate::commands::options::agent::find_agent;
 use crate::commands::options::kind::find_kind;
 use crate::commands::options::stale::Freshness;
-use crate::commands::options::target::{Target, keys, newest_task, query_of, scope, status, tasks};
+use crate::commands::options::target::{
+    Target, keys, newest_task, object_query, scope, status, tasks,
+};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
-use crate::output::{Palette, Tint, plain, print, to_yaml};
+use crate::output::{Palette, Tint, print, sanitize, to_yaml};
 
 /// What may be typed behind `describe`.
 #[derive(Debug, Args)]
@@ -46,22 +48,22 @@ struct Description {
     events: Vec<EventView>,
 }
 
-/// Events shown.
-const EVENTS: usize = 20;
+/// Maximum number of events shown.
+const MAX_EVENTS: usize = 20;
 
 pub(crate) async fn run(arguments: &Describe, context: &Context) -> Result<Exit> {
-    let client = arguments.freshness.of(context.client().await?);
+    let client = arguments.freshness.apply(context.client().await?);
     let subject = match &arguments.name {
         Some(name) => format!("{}/{name}", arguments.subject),
         None => arguments.subject.clone(),
     };
     let mut failure: anyhow::Error = match subject.parse::<Target>() {
         Ok(target) => {
-            let limit = context.limit()?;
+            let limit = context.namespace_filter()?;
             let keys = keys(&status(&client, limit.as_ref()).await?)?;
-            match target.among(keys.iter().cloned())? {
+            match target.select(keys.iter().cloned())? {
                 Some(key) => return describe_object(key, client, context).await,
-                None => target.missing(limit.as_ref(), &keys).into(),
+                None => target.not_found(limit.as_ref(), &keys).into(),
             }
         }
         Err(error) => Failure::usage(error).into(),
@@ -100,47 +102,47 @@ async fn describe_object(key: ObjectKey, client: Client, context: &Context) -> R
     let mut own_tasks = tasks(&client, namespace).await?;
     own_tasks.items.retain(|task| task.workload == key);
     let all_drift: DriftReport = client.get_as("/v1/drift", &scope(namespace)).await?;
-    let mut happened: EventList = client.get_as("/v1/events", &events_of(&key)).await?;
-    happened
+    let mut event_list: EventList = client.get_as("/v1/events", &events_query(&key)).await?;
+    event_list
         .items
         .retain(|event| event.object.as_ref() == Some(&key));
-    let skipped = happened.items.len().saturating_sub(EVENTS);
+    let skipped = event_list.items.len().saturating_sub(MAX_EVENTS);
     let description = Description {
-        object: client.get_as("/v1/object", &query_of(&key)).await?,
-        why: client.get_as("/v1/why", &query_of(&key)).await?,
+        object: client.get_as("/v1/object", &object_query(&key)).await?,
+        why: client.get_as("/v1/why", &object_query(&key)).await?,
         tasks: own_tasks,
         drift: all_drift
             .items
             .into_iter()
             .filter(|item| item.object == key)
             .collect(),
-        events: happened.items.split_off(skipped),
+        events: event_list.items.split_off(skipped),
     };
     let palette = context.palette();
     print(context.format(), &description, |is_wide| {
-        page(&key, row.as_ref(), &description, is_wide, palette)
+        render(&key, row.as_ref(), &description, is_wide, palette)
     })?;
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
-fn events_of(key: &ObjectKey) -> Vec<(&'static str, &str)> {
+fn events_query(key: &ObjectKey) -> Vec<(&'static str, &str)> {
     let mut query = scope(Some(&key.namespace));
     query.extend([("kind", key.kind.as_str()), ("name", key.name.as_str())]);
     query
 }
 
-fn page(
+fn render(
     key: &ObjectKey,
     row: Option<&ObjectStatus>,
     description: &Description,
     is_wide: bool,
     palette: Palette,
 ) -> String {
-    let head = |title: &str| format!("\n{}\n", palette.paint(Tint::Strong, title));
+    let heading = |title: &str| format!("\n{}\n", palette.paint(Tint::Strong, title));
     let mut text = format!("{}\n", palette.paint(Tint::Strong, &key.to_string()));
     if let Some(row) = row {
-        let health = status_verb::tint_of_health(row.health);
-        let sync = status_verb::tint_of_sync(row.sync);
+        let health = status_verb::health_tint(row.health);
+        let sync = status_verb::sync_tint(row.sync);
         let tasks = match row.is_done() {
             true => "completed".to_owned(),
             false if row.tasks.desired == 0 => format!("{} tasks healthy", row.tasks.healthy),
@@ -159,10 +161,10 @@ fn page(
             let revision = row
                 .revision
                 .as_deref()
-                .map_or("no revision", status_verb::short);
+                .map_or("no revision", status_verb::short_revision);
             text.push_str(&format!(
                 "  from {}:{} at {revision}\n",
-                plain(&origin.file),
+                sanitize(&origin.file),
                 origin.line
             ));
         }
@@ -171,18 +173,18 @@ fn page(
     if !object.changed_by.actor.is_empty() {
         text.push_str(&format!(
             "  last changed by {} {}\n",
-            plain(&object.changed_by.to_string()),
-            plain(&object.changed_at),
+            sanitize(&object.changed_by.to_string()),
+            sanitize(&object.changed_at),
         ));
     }
-    text.push_str(&head("Why"));
+    text.push_str(&heading("Why"));
     text.push_str(&why::lines(&description.why, palette));
     if !description.tasks.items.is_empty() {
-        text.push_str(&head("Tasks"));
+        text.push_str(&heading("Tasks"));
         text.push_str(&tasks_verb::table(&description.tasks, is_wide, palette));
     }
     if !description.drift.is_empty() {
-        text.push_str(&head("Drift"));
+        text.push_str(&heading("Drift"));
         for item in &description.drift {
             let state = match item.state {
                 DriftState::Open => palette.paint(Tint::Bad, "open"),
@@ -190,16 +192,16 @@ fn page(
             };
             text.push_str(&format!(
                 "  {state} {} by {}\n",
-                plain(&drift::fields(&item.fields)),
-                plain(&item.changed_by.to_string())
+                sanitize(&drift::summarize_fields(&item.fields)),
+                sanitize(&item.changed_by.to_string())
             ));
         }
     }
     if !description.events.is_empty() {
-        text.push_str(&head("Events"));
+        text.push_str(&heading("Events"));
         text.push_str(&events::table(&description.events, false, palette));
     }
-    text.push_str(&head("Specification, with all defaults"));
+    text.push_str(&heading("Specification, with all defaults"));
     let yaml = to_yaml(&object.spec).unwrap_or_else(|error| format!("{error:#}\n"));
     for line in yaml.lines() {
         text.push_str(&format!("  {line}\n"));

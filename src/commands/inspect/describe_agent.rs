@@ -11,7 +11,7 @@ use crate::commands::cluster::agents::list::{devices, reserved, state_of};
 use crate::commands::workloads::volumes;
 use crate::context::Context;
 use crate::exit::Exit;
-use crate::output::{Palette, details, plain, print, section};
+use crate::output::{Palette, details, print, sanitize, section};
 
 pub(super) async fn run(agent: &AgentView, client: &Client, context: &Context) -> Result<Exit> {
     let mut tasks: TaskList = client.get_as("/v1/tasks", &[]).await?;
@@ -24,14 +24,15 @@ pub(super) async fn run(agent: &AgentView, client: &Client, context: &Context) -
         json!({"agent": agent, "tasks": tasks.items, "volumes": volumes.items, "events": events});
     print(context.format(), &answer, |is_wide| {
         let attributes = agent.attributes.iter();
-        let attributes = attributes.map(|(name, value)| plain(&format!("  {name}={value}")) + "\n");
+        let attributes =
+            attributes.map(|(name, value)| sanitize(&format!("  {name}={value}")) + "\n");
         summary(agent, palette)
             + &section("Attributes", &String::from_iter(attributes), palette)
             + &section("Tasks", &tasks::table(&tasks, is_wide, palette), palette)
             + &section("Volumes", &volumes::table(&volumes, palette), palette)
             + &section("Events", &events::table(&events, is_wide, palette), palette)
     })?;
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
 fn summary(agent: &AgentView, palette: Palette) -> String {

@@ -6,7 +6,7 @@ use kelson_model::report::TaskRow;
 use serde_json::json;
 
 use super::events::{self, EventList};
-use super::tasks::{check_word, remark, state_word, table};
+use super::tasks::{check_label, state_label, table, task_message};
 use crate::commands::options::agent::agent_label;
 use crate::commands::options::target::{scope, tasks};
 use crate::context::Context;
@@ -33,7 +33,7 @@ pub(super) async fn run(task: &TaskRow, client: &Client, context: &Context) -> R
             )
             + &section("Events", &events::table(&events, is_wide, palette), palette)
     })?;
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
 fn summary(task: &TaskRow, palette: Palette) -> String {
@@ -43,15 +43,15 @@ fn summary(task: &TaskRow, palette: Palette) -> String {
             .map(|(name, port)| format!("{name}:{port}")),
     );
     let readiness = if task.ready { "ready" } else { "not ready" };
-    let health = format!("{}, {readiness}", check_word(task.health));
+    let health = format!("{}, {readiness}", check_label(task.health));
     let rows = [
         (
             "Workload",
             Some(format!("{}, generation {}", task.workload, task.generation)),
         ),
-        ("State", Some(state_word(task.state).to_owned())),
+        ("State", Some(state_label(task.state).to_owned())),
         ("Health", (!task.state.is_terminal()).then_some(health)),
-        ("Message", Some(remark(task))),
+        ("Message", Some(task_message(task))),
         (
             "Agent",
             Some(agent_label(&task.agent, task.agent_name.as_deref())),

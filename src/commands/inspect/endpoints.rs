@@ -11,12 +11,12 @@ use kelson_model::view::List;
 
 use crate::commands::options::agent::{AgentNames, agent_names};
 use crate::commands::options::stale::Freshness;
-use crate::commands::options::target::{Target, query_of, scope};
+use crate::commands::options::target::{Target, object_query, scope};
 use crate::context::Context;
 use crate::exit::Exit;
-use crate::output::{Cell, Palette, Table, Tint, plain, print, say};
+use crate::output::{Cell, Palette, Table, Tint, eprint_line, print, sanitize};
 
-/// The most items in one cell of the summary.
+/// Maximum number of items in one cell of the summary.
 const MAX_LISTED: usize = 3;
 
 /// The arguments of `endpoints`.
@@ -31,13 +31,13 @@ pub(crate) struct Endpoints {
 
 pub(crate) async fn run(arguments: &Endpoints, context: &Context) -> Result<Exit> {
     let (client, limit) = (
-        arguments.freshness.of(context.client().await?),
-        context.limit()?,
+        arguments.freshness.apply(context.client().await?),
+        context.namespace_filter()?,
     );
     let list: List<ServiceView> = match &arguments.object {
         Some(target) => {
             let key = target.find(&client, context).await?;
-            client.get_as("/v1/endpoints", &query_of(&key)).await?
+            client.get_as("/v1/endpoints", &object_query(&key)).await?
         }
         None => {
             client
@@ -60,18 +60,21 @@ pub(crate) async fn run(arguments: &Endpoints, context: &Context) -> Result<Exit
     })?;
     if list.items.is_empty() {
         match limit {
-            Some(namespace) => say(&format!(
+            Some(namespace) => eprint_line(&format!(
                 "no workload has ports in namespace {namespace}; -A shows all namespaces"
             )),
-            None => say("no workload has ports"),
+            None => eprint_line("no workload has ports"),
         }
     }
     for service in &list.items {
         for problem in &service.problems {
-            say(&plain(&format!("{}: {}", service.object, problem.message)));
+            eprint_line(&sanitize(&format!(
+                "{}: {}",
+                service.object, problem.message
+            )));
         }
     }
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
 fn service_port(port: &EndpointPort) -> Option<String> {
@@ -87,7 +90,7 @@ fn abridged(items: impl IntoIterator<Item = String>) -> Cell {
     if let more @ 1.. = items.count() {
         listed.push(format!("+{more}"));
     }
-    Cell::maybe((!listed.is_empty()).then(|| listed.join(",")))
+    Cell::optional((!listed.is_empty()).then(|| listed.join(",")))
 }
 
 fn summary(services: &[ServiceView], palette: Palette) -> String {
@@ -104,8 +107,8 @@ fn summary(services: &[ServiceView], palette: Palette) -> String {
         let ports = service.endpoints.iter().flat_map(|it| &it.ports);
         table.push([
             Cell::plain(format!("{}/{}", service.object.kind, service.object.name)),
-            Cell::maybe(service.host_name.clone()),
-            Cell::maybe(service.virtual_ip.map(|it| it.to_string())),
+            Cell::optional(service.host_name.clone()),
+            Cell::optional(service.virtual_ip.map(|it| it.to_string())),
             abridged(ports.filter_map(service_port).collect::<BTreeSet<_>>()),
             Cell::plain(format!("{}/{}", ready().count(), service.endpoints.len())),
             abridged(ready().flat_map(|it| it.ports.iter().map(|port| it.target(port)))),
@@ -137,10 +140,10 @@ fn tasks(service: &ServiceView, names: &AgentNames, palette: Palette) -> String 
                 Cell::plain(endpoint.slot.to_string()),
                 Cell::plain(&endpoint.agent),
                 Cell::plain(&port.name),
-                Cell::maybe(service_port(port)),
+                Cell::optional(service_port(port)),
                 Cell::plain(endpoint.target(port)),
                 Cell::new(&endpoint.state, tint),
-                Cell::maybe(names.get(&endpoint.agent).cloned()),
+                Cell::optional(names.get(&endpoint.agent).cloned()),
             ]);
         }
     }
@@ -149,11 +152,11 @@ fn tasks(service: &ServiceView, names: &AgentNames, palette: Palette) -> String 
 
 fn subsets(service: &ServiceView, palette: Palette) -> String {
     let mut table = Table::new(["SUBSET", "VIRTUAL-IP", "SLOTS"]);
-    let name = ScopedName::of(&service.object);
+    let name = ScopedName::from_key(&service.object);
     for subset in &service.subsets {
         table.push([
             Cell::plain(name.subset_host_name(&subset.label)),
-            Cell::maybe(subset.virtual_ip.map(|it| it.to_string())),
+            Cell::optional(subset.virtual_ip.map(|it| it.to_string())),
             abridged(subset.slots.iter().cloned()),
         ]);
     }

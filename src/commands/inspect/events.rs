@@ -1,4 +1,4 @@
-//! `kelson events`: what has happened.
+//! `kelson events`: lists or streams cluster events.
 
 use std::convert::Infallible;
 
@@ -13,12 +13,12 @@ use serde_json::Value;
 use super::log_selection::parse_since;
 use crate::commands::options::stale::Freshness;
 use crate::commands::options::target::{Target, scope};
-use crate::connect::Patience;
+use crate::connect::OutageRetry;
 use crate::context::Context;
 use crate::exit::Exit;
 use crate::output::{
-    Cell, Format, Palette, Table, Tint, age, clock, emit, json_line, now, plain, print, say,
-    to_yaml,
+    Cell, Format, Palette, Table, Tint, age, emit, eprint_line, json_line, now, print, sanitize,
+    time_of_day, to_yaml,
 };
 
 const MISSED: &str = "events may be missing here: the kernel no longer retains them";
@@ -75,19 +75,22 @@ pub(super) fn mentioning(mut list: EventList, names: &[&str]) -> Vec<EventView> 
     list.items.split_off(list.items.len().saturating_sub(LIMIT))
 }
 
-/// What the kernel says has happened, oldest first.
+/// The kernel's events, oldest first.
 pub(crate) type EventList = List<EventView>;
 
 pub(crate) async fn run(arguments: &Events, context: &Context) -> Result<Exit> {
-    let client = arguments.freshness.of(context.client().await?);
+    let client = arguments.freshness.apply(context.client().await?);
     let palette = context.palette();
-    let (limit, named) = (context.limit()?, context.explicit_limit()?);
+    let (limit, named) = (
+        context.namespace_filter()?,
+        context.explicit_namespace_filter()?,
+    );
     if let Some(target) = &arguments.object {
-        // Of an object that is gone there may still be events.
+        // A deleted object may still have events.
         let all: EventList = client.get_as("/v1/events", &scope(named.as_ref())).await?;
-        let is_its = |event: &EventView| is_wanted(event, limit.as_ref(), arguments);
-        if !all.items.iter().any(is_its) {
-            target.ensure_there(&client, limit.as_ref()).await?;
+        let is_match = |event: &EventView| is_wanted(event, limit.as_ref(), arguments);
+        if !all.items.iter().any(is_match) {
+            target.ensure_exists(&client, limit.as_ref()).await?;
         }
     }
     if !arguments.watch {
@@ -95,25 +98,25 @@ pub(crate) async fn run(arguments: &Events, context: &Context) -> Result<Exit> {
         print(context.format(), &list, |is_wide| {
             table(&list.items, is_wide, palette)
         })?;
-        return Ok(Exit::Done);
+        return Ok(Exit::Success);
     }
     let mut resume = arguments.since.index;
-    let mut news = News {
+    let mut cursor = EventCursor {
         shown: (arguments.since.index, u32::MAX),
-        has_begun: false,
+        has_synced: false,
     };
-    let mut patience = Patience::default();
+    let mut retry = OutageRetry::default();
     loop {
         let listening = async {
             let watch = client.watch("event", named.as_ref(), Some(resume));
             let mut batches = watch.await?;
             while let Some(batch) = batches.line::<WatchBatch>().await? {
-                patience.hear();
-                if news.has_missed(&batch) {
-                    say(MISSED);
+                retry.reset();
+                if cursor.has_gap(&batch) {
+                    eprint_line(MISSED);
                 }
                 let index = batch.index;
-                for row in news.take(batch) {
+                for row in cursor.advance(batch) {
                     let event: EventView = client.parsed("/v1/watch", row)?;
                     if is_wanted(&event, limit.as_ref(), arguments)
                         && arguments.since.includes(&event)
@@ -123,33 +126,33 @@ pub(crate) async fn run(arguments: &Events, context: &Context) -> Result<Exit> {
                 }
                 resume = index;
             }
-            Err::<Infallible, anyhow::Error>(client.ended().into())
+            Err::<Infallible, anyhow::Error>(client.stream_closed().into())
         };
         let Err(error) = listening.await;
-        patience.rest(error).await?;
+        retry.backoff(error).await?;
     }
 }
 
 /// Which events of a watch have been shown.
-struct News {
-    /// The newest, by its entry and its place among the events of that entry.
+struct EventCursor {
+    /// The position of the newest shown event: its log index, and its ordinal within that entry.
     shown: (u64, u32),
-    has_begun: bool,
+    has_synced: bool,
 }
 
-impl News {
-    /// Whether the kernel may have dropped events before they were seen: it tells all that it keeps
-    /// anew, and begins with one that was not shown.
-    fn has_missed(&self, batch: &WatchBatch) -> bool {
-        let oldest = batch.rows.first().and_then(|row| name_of(&row.key));
-        batch.restart && self.has_begun && oldest.is_none_or(|oldest| oldest > self.shown)
+impl EventCursor {
+    /// Whether events may have been missed: the watch restarted, and the oldest retained event has
+    /// not been shown.
+    fn has_gap(&self, batch: &WatchBatch) -> bool {
+        let oldest = batch.rows.first().and_then(|row| parse_position(&row.key));
+        batch.restart && self.has_synced && oldest.is_none_or(|oldest| oldest > self.shown)
     }
 
     /// The events of a batch that are new, as JSON, oldest first.
-    fn take(&mut self, batch: WatchBatch) -> Vec<Value> {
-        self.has_begun |= batch.current;
+    fn advance(&mut self, batch: WatchBatch) -> Vec<Value> {
+        self.has_synced |= batch.current;
         let named = batch.rows.into_iter().filter_map(|row| {
-            let name = name_of(&row.key)?;
+            let name = parse_position(&row.key)?;
             (!row.json.is_null()).then_some((name, row.json))
         });
         let mut new = Vec::new();
@@ -163,28 +166,31 @@ impl News {
     }
 }
 
-/// The entry of an event, and its place among the events of that entry.
-fn name_of(key: &str) -> Option<(u64, u32)> {
-    let (index, place) = key.split_once('.')?;
-    Some((index.parse().ok()?, place.parse().ok()?))
+/// Parses an event's key into its log index and its ordinal within that entry.
+fn parse_position(key: &str) -> Option<(u64, u32)> {
+    let (index, ordinal) = key.split_once('.')?;
+    Some((index.parse().ok()?, ordinal.parse().ok()?))
 }
 
 fn is_wanted(event: &EventView, limit: Option<&Namespace>, arguments: &Events) -> bool {
     match (&event.object, &arguments.object) {
-        // What is about no object (a revision, an agent) is about every namespace.
+        // An event without an object, such as for a revision or an agent, concerns every namespace.
         (None, wanted) => wanted.is_none(),
         (Some(object), wanted) => {
             limit.is_none_or(|limit| object.namespace == *limit)
                 && wanted
                     .as_ref()
-                    .is_none_or(|target| target.is(&object.kind, &object.name))
+                    .is_none_or(|target| target.matches(&object.kind, &object.name))
         }
     }
 }
 
 async fn fetch(client: &Client, context: &Context, arguments: &Events) -> Result<EventList> {
-    // What is about no object belongs to no namespace: it is left out where one is named.
-    let (limit, named) = (context.limit()?, context.explicit_limit()?);
+    // An event without an object is omitted only if a namespace was named explicitly.
+    let (limit, named) = (
+        context.namespace_filter()?,
+        context.explicit_namespace_filter()?,
+    );
     let since = arguments.since.index.to_string();
     let mut query = scope(named.as_ref());
     query.push(("since", &since));
@@ -206,28 +212,28 @@ fn line(event: &EventView, format: Format, palette: Palette) -> Result<String> {
                 .map_or_else(String::new, |object| format!(" {object}:"));
             format!(
                 "{} {}{object} {}\n",
-                palette.paint(Tint::Dim, &clock(&event.at)),
-                palette.paint(tint_of(&event.reason), &plain(&event.reason)),
-                plain(&event.message)
+                palette.paint(Tint::Dim, &time_of_day(&event.at)),
+                palette.paint(reason_tint(&event.reason), &sanitize(&event.reason)),
+                sanitize(&event.message)
             )
         }
     })
 }
 
-/// The list for people.
+/// Renders the events as a table.
 pub(crate) fn table(events: &[EventView], is_wide: bool, palette: Palette) -> String {
     let now = now();
-    let mut heads = vec!["AGE", "REASON", "OBJECT", "BY"];
+    let mut headers = vec!["AGE", "REASON", "OBJECT", "BY"];
     if is_wide {
-        heads.insert(0, "INDEX");
+        headers.insert(0, "INDEX");
     }
-    heads.push("MESSAGE");
-    let mut table = Table::new(heads);
+    headers.push("MESSAGE");
+    let mut table = Table::new(headers);
     for event in events {
         let mut row: Vec<Cell> = vec![
             age(&event.at, now).into(),
-            Cell::new(&event.reason, tint_of(&event.reason)),
-            Cell::maybe(event.object.as_ref().map(ToString::to_string)),
+            Cell::new(&event.reason, reason_tint(&event.reason)),
+            Cell::optional(event.object.as_ref().map(ToString::to_string)),
             event.by.actor.as_str().into(),
             event.message.as_str().into(),
         ];
@@ -239,8 +245,8 @@ pub(crate) fn table(events: &[EventView], is_wide: bool, palette: Palette) -> St
     table.render(palette)
 }
 
-/// What an event means.
-pub(crate) fn tint_of(reason: &str) -> Tint {
+/// The colour for an event's reason.
+pub(crate) fn reason_tint(reason: &str) -> Tint {
     let has = |words: &[&str]| words.iter().any(|word| reason.contains(word));
     if has(&[
         "Refused",
@@ -294,18 +300,21 @@ mod tests {
     }
 
     #[test]
-    fn an_event_is_shown_once_and_what_was_missed_is_said() {
-        let mut news = News {
+    fn each_event_is_shown_once_and_gaps_are_detected() {
+        let mut cursor = EventCursor {
             shown: (3, u32::MAX),
-            has_begun: false,
+            has_synced: false,
         };
         let first = batch(true, &["3.0", "4.0", "4.1"]);
-        assert!(!news.has_missed(&first), "it is only the beginning");
-        assert_eq!(news.take(first), ["4.0", "4.1"]);
-        assert_eq!(news.take(batch(false, &["4.2", "10.0"])), ["4.2", "10.0"]);
+        assert!(!cursor.has_gap(&first), "it is only the beginning");
+        assert_eq!(cursor.advance(first), ["4.0", "4.1"]);
+        assert_eq!(
+            cursor.advance(batch(false, &["4.2", "10.0"])),
+            ["4.2", "10.0"]
+        );
         let again = batch(true, &["4.2", "10.0", "10.1"]);
-        assert!(!news.has_missed(&again), "it goes on from what was shown");
-        assert_eq!(news.take(again), ["10.1"]);
-        assert!(news.has_missed(&batch(true, &["70.0"])));
+        assert!(!cursor.has_gap(&again), "it goes on from what was shown");
+        assert_eq!(cursor.advance(again), ["10.1"]);
+        assert!(cursor.has_gap(&batch(true, &["70.0"])));
     }
 }

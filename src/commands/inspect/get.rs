@@ -1,4 +1,4 @@
-//! `kelson get`: an object as the kernel has it, or a list of objects.
+//! `kelson get`: prints a stored object, or lists objects.
 
 use anyhow::Result;
 use clap::Args;
@@ -12,11 +12,11 @@ use crate::commands::cluster::agents;
 use crate::commands::options::kind::find_kind;
 use crate::commands::options::selector::Selecting;
 use crate::commands::options::stale::Freshness;
-use crate::commands::options::target::{Target, keys, query_of, scope, status};
+use crate::commands::options::target::{Target, keys, object_query, scope, status};
 use crate::commands::options::watch::Watching;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
-use crate::output::{Cell, Palette, Table, say, to_yaml};
+use crate::output::{Cell, Palette, Table, eprint_line, to_yaml};
 
 /// What may be typed behind `get`.
 #[derive(Debug, Args)]
@@ -47,14 +47,14 @@ fn parse_subject(text: &str) -> Result<Target, String> {
 }
 
 pub(crate) async fn run(arguments: &Get, context: &Context) -> Result<Exit> {
-    let client = arguments.freshness.of(context.client().await?);
+    let client = arguments.freshness.apply(context.client().await?);
     let Some(target) = &arguments.object else {
         return list(None, arguments, &client, context).await;
     };
-    let limit = context.limit()?;
+    let limit = context.namespace_filter()?;
     let keys = keys(&status(&client, limit.as_ref()).await?)?;
     if arguments.name.is_none()
-        && let Some(key) = target.among(keys.iter().cloned())?
+        && let Some(key) = target.select(keys.iter().cloned())?
     {
         return show(&key, arguments, &client, context).await;
     }
@@ -94,7 +94,7 @@ pub(crate) async fn run(arguments: &Get, context: &Context) -> Result<Exit> {
                 let not_a_name =
                     |error| Failure::usage(format!("unknown kind {word:?}, and {error}"));
                 word.parse::<Target>().map_err(not_a_name)?;
-                Err(target.missing(limit.as_ref(), &keys).into())
+                Err(target.not_found(limit.as_ref(), &keys).into())
             }
         },
     }
@@ -106,7 +106,7 @@ async fn list(
     client: &Client,
     context: &Context,
 ) -> Result<Exit> {
-    let limit = context.limit()?;
+    let limit = context.namespace_filter()?;
     let fetch = async || {
         let mut list: List<ObjectView> =
             client.get_as("/v1/objects", &scope(limit.as_ref())).await?;
@@ -125,9 +125,9 @@ async fn list(
     if list.items.is_empty() {
         let is_filtered = kind.is_some() || arguments.selecting.is_set();
         let verb = if is_filtered { " match" } else { "" };
-        say(&format!("no objects{verb}; -A shows all namespaces"));
+        eprint_line(&format!("no objects{verb}; -A shows all namespaces"));
     }
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
 async fn show(
@@ -143,7 +143,7 @@ async fn show(
             .into());
     }
     let fetch = async || {
-        let view: ObjectView = client.get_as("/v1/object", &query_of(key)).await?;
+        let view: ObjectView = client.get_as("/v1/object", &object_query(key)).await?;
         Ok(view)
     };
     arguments
@@ -152,7 +152,7 @@ async fn show(
             document(view)
         })
         .await?;
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
 fn table(list: &List<ObjectView>, palette: Palette) -> String {
@@ -179,8 +179,8 @@ fn table(list: &List<ObjectView>, palette: Palette) -> String {
     table.render(palette)
 }
 
-/// One object as the document that a manifest would be, with what the kernel adds below; nothing
-/// shows it better, so it is the table as well.
+/// Renders an object as a manifest followed by the kernel's fields. The table format uses it too,
+/// since nothing shows one object better.
 fn document(view: &ObjectView) -> String {
     to_yaml(view).unwrap_or_else(|error| format!("{error:#}\n"))
 }

@@ -11,7 +11,7 @@ use kelson_model::quantity::Millis;
 use kelson_model::report::TaskRow;
 use kelson_model::time::WallTime;
 
-use crate::commands::options::target::{Target, in_order, newest_task, tasks};
+use crate::commands::options::target::{Target, in_launch_order, newest_task, tasks};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::now;
@@ -41,7 +41,7 @@ pub(super) async fn previous_tasks(
         (target.find(client, context).await?, None)
     };
     let successor = what.parse::<TaskId>().ok();
-    let mut rows = in_order(tasks(client, Some(&key.namespace)).await?.items);
+    let mut rows = in_launch_order(tasks(client, Some(&key.namespace)).await?.items);
     rows.retain(|row| {
         row.workload == key
             && row.state.is_terminal()

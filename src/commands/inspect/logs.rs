@@ -1,4 +1,4 @@
-//! `kelson logs`: what tasks write.
+//! `kelson logs`: prints or follows the logs of tasks.
 
 use std::collections::BTreeSet;
 use std::io::IsTerminal as _;
@@ -9,7 +9,7 @@ use clap::{Args, ValueEnum};
 use futures_util::StreamExt as _;
 use futures_util::future::try_join_all;
 use futures_util::stream::FuturesUnordered;
-use kelson_client::{Client, LogFilter, TaskOutput, WatchBatch};
+use kelson_client::{Client, LogFilter, TaskLogStream, WatchBatch};
 use kelson_model::code::Code;
 use kelson_model::id::TaskId;
 use kelson_model::object::ObjectKey;
@@ -19,12 +19,14 @@ use kelson_model::time::WallTime;
 use serde_json::json;
 
 use super::log_selection::{parse_since, previous_tasks};
-use super::tasks::{exit_words, state_word};
-use crate::commands::options::target::{Target, in_order, keys, newest_task, status, task, tasks};
-use crate::connect::Patience;
+use super::tasks::{describe_exit, state_label};
+use crate::commands::options::target::{
+    Target, in_launch_order, keys, newest_task, status, task, tasks,
+};
+use crate::connect::OutageRetry;
 use crate::context::Context;
-use crate::exit::{Exit, Failure, failure_of};
-use crate::output::{Format, emit, plain, say};
+use crate::exit::{Exit, Failure, find_failure};
+use crate::output::{Format, emit, eprint_line, sanitize};
 
 /// What may be typed behind `logs`.
 #[derive(Debug, Args)]
@@ -65,7 +67,7 @@ struct Start {
 }
 
 impl Start {
-    fn of(
+    fn from_arguments(
         &Logs {
             tail, lines, since, ..
         }: &Logs,
@@ -100,147 +102,156 @@ impl Stream {
     }
 }
 
-/// What tells of new tasks, and that an object is gone.
-const ROWS: &str = "task,object";
-/// Between two looks at a task whose agent has nothing of it yet.
-const UNSTARTED: Duration = Duration::from_millis(200);
+/// The row kinds that reveal new tasks and the object's deletion.
+const WATCHED_KINDS: &str = "task,object";
+/// The polling interval for a task that has no logs on its agent yet.
+const START_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Bytes of each stream that are shown by default.
 const DEFAULT_TAIL: u64 = 64 << 10;
-/// Longest line that is kept together.
-const LINE_BYTES: usize = 64 << 10;
+/// A longer line is split.
+const MAX_LINE_BYTES: usize = 64 << 10;
 
 pub(crate) async fn run(arguments: &Logs, context: &Context) -> Result<Exit> {
     let client = context.client().await?;
     let what = &arguments.what;
     if matches!(arguments.tail, Some(1..DEFAULT_TAIL)) && std::io::stderr().is_terminal() {
-        say("--tail counts bytes; use --lines to count lines");
+        eprint_line("--tail counts bytes; use --lines to count lines");
     }
     if arguments.previous {
         let rows = previous_tasks(&client, context, what).await?;
-        let reading = Reading::new(&client, arguments, context, rows.len() != 1);
+        let reader = LogReader::new(&client, arguments, context, rows.len() != 1);
         for row in rows {
-            reading.read(row, Start::of(arguments)).await?;
+            reader.read(row, Start::from_arguments(arguments)).await?;
         }
-        return Ok(Exit::Done);
+        return Ok(Exit::Success);
     }
     if what.starts_with("tsk_") || what.contains('.') {
         let found = newest_task(&client, context, what).await;
         if found.is_err() && what.parse::<TaskId>().is_ok() {
-            // The kernel knows whether there ever was one of this number.
+            // The kernel's error shows whether this task ID ever existed.
             client.stream("/v1/logs", &[("task", what)]).await?;
         }
         let (row, others) = found?;
         for other in others {
-            say(&format!(
+            eprint_line(&format!(
                 "showing {}, the newest of {}; {} is also still active",
                 row.id, row.name, other.id
             ));
         }
         if arguments.follow {
-            unstarted(&row).iter().for_each(|words| say(words));
+            not_started_notice(&row)
+                .iter()
+                .for_each(|notice| eprint_line(notice));
         }
-        let reading = Reading::new(&client, arguments, context, false);
-        reading.read(row, Start::of(arguments)).await?;
-        return Ok(Exit::Done);
+        let reader = LogReader::new(&client, arguments, context, false);
+        reader.read(row, Start::from_arguments(arguments)).await?;
+        return Ok(Exit::Success);
     }
     let target: Target = what.parse().map_err(Failure::usage)?;
     let key = target.find(&client, context).await?;
-    let rows = of_object(&client, &key).await?;
+    let rows = object_tasks(&client, &key).await?;
     if rows.is_empty() && !arguments.follow {
         return Err(Failure::new(Exit::Refused, format!("{key} has no tasks"))
             .with_hint(format!("see `kelson why {what} -n {}`", key.namespace))
             .into());
     }
-    let reading = Reading::new(&client, arguments, context, rows.len() != 1);
+    let reader = LogReader::new(&client, arguments, context, rows.len() != 1);
     if arguments.follow {
-        follow_object(&client, &reading, &key, rows).await?;
+        follow_object(&client, &reader, &key, rows).await?;
     } else {
         for row in rows {
-            reading.read(row, Start::of(arguments)).await?;
+            reader.read(row, Start::from_arguments(arguments)).await?;
         }
     }
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
-/// Follows the tasks of an object, and those that come after them, until it is gone and all have
-/// ended. Where a member ends, it goes on with another one.
+/// Follows an object's current and future tasks until it is deleted and all have exited. Reconnects
+/// if a member fails.
 async fn follow_object(
     client: &Client,
-    reading: &Reading<'_>,
+    reader: &LogReader<'_>,
     key: &ObjectKey,
     first: Vec<TaskRow>,
 ) -> Result<()> {
-    let mut rows = client.watch(ROWS, Some(&key.namespace), None).await?;
-    let (mut patience, mut broken) = (Patience::default(), None);
-    let mut begun: BTreeSet<String> = BTreeSet::new();
+    let mut rows = client
+        .watch(WATCHED_KINDS, Some(&key.namespace), None)
+        .await?;
+    let (mut retry, mut broken) = (OutageRetry::default(), None);
+    let mut followed: BTreeSet<String> = BTreeSet::new();
     let mut reads = FuturesUnordered::new();
     for row in first {
-        unstarted(&row).iter().for_each(|words| say(words));
-        begun.insert(row.id.clone());
-        reads.push(reading.follow(row, Start::of(reading.arguments)));
+        not_started_notice(&row)
+            .iter()
+            .for_each(|notice| eprint_line(notice));
+        followed.insert(row.id.clone());
+        reads.push(reader.follow(row, Start::from_arguments(reader.arguments)));
     }
     loop {
         tokio::select! {
             Some(read) = reads.next(), if !reads.is_empty() => {
-                // What goes wrong with one task ends no other's output.
+                // An error in one task's stream does not stop the others.
                 if let Err(error) = read {
-                    say(&plain(&error.to_string()));
+                    eprint_line(&sanitize(&error.to_string()));
                 }
             }
             batch = rows.line::<WatchBatch>() => match batch {
                 Ok(Some(batch)) => {
-                    patience.hear();
-                    for row in new_tasks(batch, key, &mut begun) {
-                        say(&format!("following new task {} ({})", row.name, row.id));
-                        // Nothing of it has been shown.
-                        reads.push(reading.follow(row, Start::default()));
+                    retry.reset();
+                    for row in new_tasks(batch, key, &mut followed) {
+                        eprint_line(&format!("following new task {} ({})", row.name, row.id));
+                        // Show its logs from the start.
+                        reads.push(reader.follow(row, Start::default()));
                     }
                 }
-                Ok(None) => broken = Some(client.ended()),
+                Ok(None) => broken = Some(client.stream_closed()),
                 Err(failure) => broken = Some(failure),
             }
         }
         while let Some(failure) = broken.take() {
-            patience.rest(failure.into()).await?;
-            match client.watch(ROWS, Some(&key.namespace), None).await {
+            retry.backoff(failure.into()).await?;
+            match client
+                .watch(WATCHED_KINDS, Some(&key.namespace), None)
+                .await
+            {
                 Ok(again) => rows = again,
                 Err(failure) => broken = Some(failure),
             }
         }
         if reads.is_empty() {
-            let there = keys(&status(client, Some(&key.namespace)).await?)?;
-            if !there.contains(key) {
-                say(&format!("{key} is gone"));
+            let existing = keys(&status(client, Some(&key.namespace)).await?)?;
+            if !existing.contains(key) {
+                eprint_line(&format!("{key} is gone"));
                 return Ok(());
             }
         }
     }
 }
 
-/// The tasks of an object in a batch that have not ended and have not been begun.
-fn new_tasks(batch: WatchBatch, key: &ObjectKey, begun: &mut BTreeSet<String>) -> Vec<TaskRow> {
+/// The object's live tasks in a batch that are not followed yet.
+fn new_tasks(batch: WatchBatch, key: &ObjectKey, followed: &mut BTreeSet<String>) -> Vec<TaskRow> {
     let rows = batch.rows.into_iter().filter(|row| row.kind == "task");
     rows.filter_map(|row| serde_json::from_value::<TaskRow>(row.json).ok())
         .filter(|row| row.workload == *key && !row.state.is_terminal())
-        .filter(|row| begun.insert(row.id.clone()))
+        .filter(|row| followed.insert(row.id.clone()))
         .collect()
 }
 
-/// The tasks of an object that have not ended; where all have, the last one, which has the answer.
-async fn of_object(client: &Client, key: &ObjectKey) -> Result<Vec<TaskRow>> {
+/// An object's live tasks or, if all have exited, the last one, whose logs explain why.
+async fn object_tasks(client: &Client, key: &ObjectKey) -> Result<Vec<TaskRow>> {
     let list = tasks(client, Some(&key.namespace)).await?;
     let own = list.items.into_iter().filter(|task| task.workload == *key);
     let (ended, live): (Vec<TaskRow>, Vec<TaskRow>) =
         own.partition(|task| task.state.is_terminal());
     if live.is_empty() {
-        Ok(in_order(ended).pop().into_iter().collect())
+        Ok(in_launch_order(ended).pop().into_iter().collect())
     } else {
         Ok(live)
     }
 }
 
-/// How tasks are read.
-struct Reading<'c> {
+/// Reads and prints the logs of tasks.
+struct LogReader<'c> {
     client: &'c Client,
     context: &'c Context,
     arguments: &'c Logs,
@@ -248,7 +259,7 @@ struct Reading<'c> {
     format: Format,
 }
 
-impl<'c> Reading<'c> {
+impl<'c> LogReader<'c> {
     fn new(
         client: &'c Client,
         arguments: &'c Logs,
@@ -264,7 +275,7 @@ impl<'c> Reading<'c> {
         }
     }
 
-    /// Prints what a task writes that may not have begun, as soon as its agent has it.
+    /// Follows a task that may not have started, as soon as its agent has logs for it.
     async fn follow(&self, mut row: TaskRow, start: Start) -> Result<()> {
         loop {
             let id = row.id.clone();
@@ -272,17 +283,16 @@ impl<'c> Reading<'c> {
                 return Ok(());
             };
             row = task(self.client, self.context, &id).await?;
-            let code = failure_of(&error).and_then(|failure| failure.code);
-            let is_to_come = code == Some(Code::OutputAway.into()) && !row.state.is_terminal();
-            if !is_to_come {
-                return never_ran(&row, error);
+            let code = find_failure(&error).and_then(|failure| failure.code);
+            let is_pending = code == Some(Code::LogsUnavailable.into()) && !row.state.is_terminal();
+            if !is_pending {
+                return handle_missing_logs(&row, error);
             }
-            tokio::time::sleep(UNSTARTED).await;
+            tokio::time::sleep(START_POLL_INTERVAL).await;
         }
     }
 
-    /// Prints what a task writes, the end of what it has written first; says so where there is
-    /// nothing.
+    /// Prints a task's logs from `start`, or a notice if there are none.
     async fn read(&self, row: TaskRow, start: Start) -> Result<()> {
         let one = self.arguments.stream;
         let streams = one.map_or_else(|| vec![Stream::Stdout, Stream::Stderr], |one| vec![one]);
@@ -292,7 +302,7 @@ impl<'c> Reading<'c> {
                 stream,
                 is_prefixed: self.is_prefixed,
                 format: self.format,
-                rest: Vec::new(),
+                partial_line: Vec::new(),
                 has_timestamps: self.arguments.timestamps,
                 is_silent: true,
             };
@@ -304,28 +314,30 @@ impl<'c> Reading<'c> {
         let read = if self.arguments.follow {
             try_join_all(reads).await
         } else {
-            // One after the other, so that the two do not mix.
+            // Read sequentially, so that the two streams do not interleave.
             let mut silent = Vec::new();
             for read in reads {
                 match read.await {
                     Ok(is_silent) => silent.push(is_silent),
-                    Err(error) => return never_ran(&row, error),
+                    Err(error) => return handle_missing_logs(&row, error),
                 }
             }
             Ok(silent)
         };
         match read {
-            Err(error) => never_ran(&row, error),
+            Err(error) => handle_missing_logs(&row, error),
             Ok(silent) => {
-                // Whoever wants nothing of the past is not told that there was nothing.
+                // No notice if the user asked for no past output.
                 let wants_past = start.tail != Some(0) && start.lines != Some(0);
                 if silent.iter().all(|is_silent| *is_silent) && wants_past {
-                    say(&unstarted(&row).unwrap_or_else(|| match start.since {
-                        Some(time) => {
-                            format!("{} ({}) has no output since {time}", row.name, row.id)
-                        }
-                        None => silence(&row, one),
-                    }));
+                    eprint_line(
+                        &not_started_notice(&row).unwrap_or_else(|| match start.since {
+                            Some(time) => {
+                                format!("{} ({}) has no output since {time}", row.name, row.id)
+                            }
+                            None => no_output_notice(&row, one),
+                        }),
+                    );
                 }
                 Ok(())
             }
@@ -337,14 +349,14 @@ impl<'c> Reading<'c> {
         let (mut tail, timestamps) = (start.tail, self.arguments.timestamps);
         let byte_limit = tail.filter(|_| !start.selects_lines());
         if let Some(limit @ 1..) = byte_limit {
-            let end = match self.end_of(row, stream, limit.saturating_add(1)).await {
+            let end = match self.read_tail(row, stream, limit.saturating_add(1)).await {
                 // Following retries, and reports the error if it persists.
                 Err(_) if follow => Vec::new(),
                 read => read?,
             };
             let shown = within_tail(&end, limit);
             if shown.len() < end.len() {
-                say(&format!(
+                eprint_line(&format!(
                     "{} ({}): {stream} is truncated to its last {limit} bytes; raise --tail to see more",
                     row.name, row.id
                 ));
@@ -352,8 +364,8 @@ impl<'c> Reading<'c> {
             }
             if !follow && !timestamps {
                 shown
-                    .chunks(LINE_BYTES)
-                    .try_for_each(|chunk| printer.take(chunk))?;
+                    .chunks(MAX_LINE_BYTES)
+                    .try_for_each(|chunk| printer.push(chunk))?;
                 return printer.finish();
             }
         }
@@ -363,37 +375,37 @@ impl<'c> Reading<'c> {
             timestamps,
         };
         let mut output =
-            TaskOutput::new(self.client, &row.id, stream, tail, follow).with_filter(filter);
-        // With a tail, `end_of` has reported it.
+            TaskLogStream::new(self.client, &row.id, stream, tail, follow).with_filter(filter);
+        // With a tail, `read_tail` has reported it.
         let mut is_reported = byte_limit.is_some();
         while let Some(chunk) = output.chunk().await? {
             if !std::mem::replace(&mut is_reported, true) {
                 report_rotation(&output, row, stream);
             }
-            printer.take(&chunk)?;
+            printer.push(&chunk)?;
         }
         printer.finish()
     }
 
     /// Reads the last bytes of a stream, without those written during the read.
-    async fn end_of(&self, row: &TaskRow, stream: &str, bytes: u64) -> Result<Vec<u8>> {
-        let mut output = TaskOutput::new(self.client, &row.id, stream, Some(bytes), false);
-        let (mut end, most) = (Vec::new(), usize::try_from(bytes).unwrap_or(usize::MAX));
-        while end.len() < most
+    async fn read_tail(&self, row: &TaskRow, stream: &str, bytes: u64) -> Result<Vec<u8>> {
+        let mut output = TaskLogStream::new(self.client, &row.id, stream, Some(bytes), false);
+        let (mut end, max_bytes) = (Vec::new(), usize::try_from(bytes).unwrap_or(usize::MAX));
+        while end.len() < max_bytes
             && let Some(chunk) = output.chunk().await?
         {
             end.extend_from_slice(&chunk);
         }
-        end.truncate(most);
+        end.truncate(max_bytes);
         report_rotation(&output, row, stream);
         Ok(end)
     }
 }
 
-fn report_rotation(output: &TaskOutput<'_>, row: &TaskRow, stream: &str) {
+fn report_rotation(output: &TaskLogStream<'_>, row: &TaskRow, stream: &str) {
     if output.is_truncated() {
         let (name, id) = (&row.name, &row.id);
-        say(&format!(
+        eprint_line(&format!(
             "{name} ({id}): earlier {stream} was lost to log rotation"
         ));
     }
@@ -412,23 +424,23 @@ fn within_tail(end: &[u8], limit: u64) -> &[u8] {
         .unwrap_or_default()
 }
 
-/// Says of a task without output that it never ran, and why; that of any other is gone.
-fn never_ran(row: &TaskRow, error: anyhow::Error) -> Result<()> {
-    let code = failure_of(&error).and_then(|failure| failure.code);
-    let is_gone = code == Some(Code::OutputGone.into());
+/// If the logs are missing because the task never ran, prints why. Otherwise returns the error.
+fn handle_missing_logs(row: &TaskRow, error: anyhow::Error) -> Result<()> {
+    let code = find_failure(&error).and_then(|failure| failure.code);
+    let is_gone = code == Some(Code::LogsGone.into());
     if !(is_gone && row.state.is_terminal() && row.started_at.is_none()) {
         return Err(error);
     }
-    say(&unwritten(row));
+    eprint_line(&never_ran_notice(row));
     Ok(())
 }
 
-fn unwritten(row: &TaskRow) -> String {
-    let why = exit_words(&row.exit);
+fn never_ran_notice(row: &TaskRow) -> String {
+    let why = describe_exit(&row.exit);
     let why = if why.is_empty() {
         String::new()
     } else {
-        format!(": {}", plain(&why))
+        format!(": {}", sanitize(&why))
     };
     format!(
         "{} ({}) never ran, and wrote nothing{why}",
@@ -436,8 +448,8 @@ fn unwritten(row: &TaskRow) -> String {
     )
 }
 
-/// Says of a task that has not started that it cannot have written anything, and why it has not.
-fn unstarted(row: &TaskRow) -> Option<String> {
+/// A notice that a task has no output because it has not started, with the reason.
+fn not_started_notice(row: &TaskRow) -> Option<String> {
     let what = match row.state {
         TaskState::Staging => "is waiting for its agent",
         TaskState::Starting => "is starting",
@@ -449,28 +461,28 @@ fn unstarted(row: &TaskRow) -> Option<String> {
         | TaskState::Lost => return None,
     };
     let why = row.message.as_deref().filter(|it| !it.is_empty());
-    let why = why.map_or_else(String::new, |why| format!(": {}", plain(why)));
+    let why = why.map_or_else(String::new, |why| format!(": {}", sanitize(why)));
     Some(format!(
         "{} ({}) has written nothing yet: it {what}{why}",
         row.name, row.id
     ))
 }
 
-/// Says of a task that nothing of what it wrote is there, and how it ended if it did.
-fn silence(row: &TaskRow, stream: Option<Stream>) -> String {
+/// A notice that a task has no output, with its state and any exit reason.
+fn no_output_notice(row: &TaskRow, stream: Option<Stream>) -> String {
     let place = stream.map_or_else(String::new, |stream| format!(" to {}", stream.name()));
     let (name, id) = (&row.name, &row.id);
     if !row.state.is_terminal() {
         return format!(
             "{name} ({id}) has written nothing{place} yet; it is {}",
-            state_word(row.state)
+            state_label(row.state)
         );
     }
     let reason = row.exit.reason.as_deref().filter(|it| !it.is_empty());
-    let reason = reason.map_or_else(String::new, |reason| format!(": {}", plain(reason)));
+    let reason = reason.map_or_else(String::new, |reason| format!(": {}", sanitize(reason)));
     format!(
         "{name} ({id}) has written nothing{place}; it is {}{reason}",
-        state_word(row.state)
+        state_label(row.state)
     )
 }
 
@@ -480,28 +492,28 @@ struct Printer<'r> {
     stream: Stream,
     is_prefixed: bool,
     format: Format,
-    rest: Vec<u8>,
+    partial_line: Vec<u8>,
     has_timestamps: bool,
-    /// Whether nothing has come yet.
+    /// Whether no output has been received yet.
     is_silent: bool,
 }
 
 impl Printer<'_> {
-    fn take(&mut self, chunk: &[u8]) -> Result<()> {
+    fn push(&mut self, chunk: &[u8]) -> Result<()> {
         self.is_silent &= chunk.is_empty();
-        self.rest.extend_from_slice(chunk);
-        while let Some(at) = self.rest.iter().position(|byte| *byte == b'\n') {
-            let line: Vec<u8> = self.rest.drain(..=at).collect();
+        self.partial_line.extend_from_slice(chunk);
+        while let Some(at) = self.partial_line.iter().position(|byte| *byte == b'\n') {
+            let line: Vec<u8> = self.partial_line.drain(..=at).collect();
             self.print(line.strip_suffix(b"\n").unwrap_or(&line))?;
         }
-        if self.rest.len() > LINE_BYTES {
+        if self.partial_line.len() > MAX_LINE_BYTES {
             self.finish()?;
         }
         Ok(())
     }
 
     fn finish(&mut self) -> Result<()> {
-        let rest = std::mem::take(&mut self.rest);
+        let rest = std::mem::take(&mut self.partial_line);
         if rest.is_empty() {
             Ok(())
         } else {
@@ -510,10 +522,10 @@ impl Printer<'_> {
     }
 
     fn print(&self, line: &[u8]) -> Result<()> {
-        emit(&self.shown(&String::from_utf8_lossy(line)))
+        emit(&self.format_line(&String::from_utf8_lossy(line)))
     }
 
-    fn shown(&self, line: &str) -> String {
+    fn format_line(&self, line: &str) -> String {
         match self.format {
             Format::Json | Format::Yaml => {
                 let is_time =
@@ -558,35 +570,35 @@ mod tests {
     }
 
     #[test]
-    fn a_task_that_has_not_started_says_why() {
+    fn an_unstarted_task_reports_why() {
         let waits = row(r#""state": "staging", "message": "the blob is fetched""#);
         assert_eq!(
-            unstarted(&waits).unwrap(),
+            not_started_notice(&waits).unwrap(),
             "web.0 (tsk_1) has written nothing yet: it is waiting for its agent: the blob is fetched"
         );
-        assert_eq!(unstarted(&row(r#""state": "running""#)), None);
+        assert_eq!(not_started_notice(&row(r#""state": "running""#)), None);
     }
 
     #[test]
-    fn a_task_that_never_ran_says_so_and_why() {
+    fn a_task_that_never_ran_reports_why() {
         let gone = || {
             Failure::new(Exit::Refused, "gone")
-                .with_code(Code::OutputGone)
+                .with_code(Code::LogsGone)
                 .into()
         };
         let exit = r#""state": "failed", "exit": {"oom": false, "reason": "port 80 is taken"}"#;
         let failed = row(exit);
-        assert!(never_ran(&failed, gone()).is_ok());
+        assert!(handle_missing_logs(&failed, gone()).is_ok());
         assert_eq!(
-            unwritten(&failed),
+            never_ran_notice(&failed),
             "web.0 (tsk_1) never ran, and wrote nothing: port 80 is taken"
         );
         let ran = row(&format!(r#"{exit}, "startedAt": "2026-01-01T00:00:00Z""#));
-        assert!(never_ran(&ran, gone()).is_err());
+        assert!(handle_missing_logs(&ran, gone()).is_err());
     }
 
     #[test]
-    fn a_task_that_comes_after_those_that_are_followed_is_followed_once() {
+    fn a_new_task_is_followed_once() {
         let key = row(r#""state": "running""#).workload;
         let batch = |id: &str, state: &str, name: &str| -> WatchBatch {
             let workload = json!({"kind": "Service", "namespace": "shop", "name": name});
@@ -595,8 +607,9 @@ mod tests {
                 {"kind": "task", "key": "tsk_1", "json": null}, {"kind": "object", "key": "x", "json": {}}]);
             serde_json::from_value(json!({"index": 1, "rows": rows})).unwrap()
         };
-        let mut begun = BTreeSet::from(["tsk_1".to_owned()]);
-        let mut new = |id, state, name| new_tasks(batch(id, state, name), &key, &mut begun).len();
+        let mut followed = BTreeSet::from(["tsk_1".to_owned()]);
+        let mut new =
+            |id, state, name| new_tasks(batch(id, state, name), &key, &mut followed).len();
         assert_eq!(new("tsk_1", "running", "web"), 0);
         assert_eq!(new("tsk_2", "failed", "web"), 0);
         assert_eq!(new("tsk_3", "staging", "api"), 0);
@@ -605,15 +618,15 @@ mod tests {
     }
 
     #[test]
-    fn a_task_that_wrote_nothing_says_how_it_stands() {
+    fn a_task_without_output_reports_its_state() {
         assert_eq!(
-            silence(&row(r#""state": "running""#), Some(Stream::Stderr)),
+            no_output_notice(&row(r#""state": "running""#), Some(Stream::Stderr)),
             "web.0 (tsk_1) has written nothing to stderr yet; it is running"
         );
         let failed =
             row(r#""state": "failed", "exit": {"oom": false, "reason": "no program 'x'"}"#);
         assert_eq!(
-            silence(&failed, None),
+            no_output_notice(&failed, None),
             "web.0 (tsk_1) has written nothing; it is failed: no program 'x'"
         );
     }

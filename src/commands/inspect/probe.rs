@@ -1,4 +1,5 @@
-//! `kelson probe`: the built-in prober, for a gate of a Service that has no program of its own.
+//! `kelson probe`: the built-in prober, for a Service's rollout gate that has no command of its
+//! own.
 
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use kelson_agent::probe_once;
 use kelson_model::quantity::Millis;
 
 use crate::exit::Exit;
-use crate::output::say;
+use crate::output::eprint_line;
 
 /// What may be typed behind `probe`.
 #[derive(Debug, Args)]
@@ -60,15 +61,15 @@ pub(crate) async fn run(arguments: &Probe) -> Result<Exit> {
             let path = arguments.path.as_deref();
             if let Err(why) = probe_once(host, *port, path, arguments.timeout).await {
                 failures += 1;
-                say(&format!("{host}: {why}"));
+                eprint_line(&format!("{host}: {why}"));
             }
             if failures > u64::from(arguments.tolerate) {
-                return Ok(Exit::No);
+                return Ok(Exit::CheckFailed);
             }
         }
     }
-    say(&format!("{failures} of {probes} probes have failed"));
-    Ok(Exit::Done)
+    eprint_line(&format!("{failures} of {probes} probes have failed"));
+    Ok(Exit::Success)
 }
 
 #[cfg(test)]
@@ -80,8 +81,8 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_verdict_is_no_once_more_probes_have_failed_than_may() {
-        for (tolerate, verdict) in [(0, Exit::No), (1, Exit::Done)] {
+    async fn the_check_fails_once_failures_exceed_the_tolerance() {
+        for (tolerate, verdict) in [(0, Exit::CheckFailed), (1, Exit::Success)] {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             let arguments = Probe {
                 targets: vec![target(&listener.local_addr().unwrap().to_string()).unwrap()],

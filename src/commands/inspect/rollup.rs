@@ -1,4 +1,4 @@
-//! `kelson status --by`: the health of groups of objects, each as bad as its worst.
+//! `kelson status --by`: aggregates health by group. A group has the health of its worst object.
 
 use std::collections::BTreeMap;
 
@@ -7,47 +7,47 @@ use kelson_model::report::ObjectStatus;
 use kelson_model::view::List;
 use serde::Serialize;
 
-use super::status::tint_of_health;
+use super::status::health_tint;
 use crate::output::{Cell, Palette, Table};
 
 /// What objects are grouped by.
 #[derive(Debug, Clone)]
-pub(crate) enum By {
+pub(crate) enum GroupBy {
     Source,
     Namespace,
-    /// An object counts in the folder of its manifest, and in each above it.
-    Folder,
+    /// An object counts in its manifest's directory and in every parent directory.
+    Directory,
     Label(String),
 }
 
-impl std::str::FromStr for By {
+impl std::str::FromStr for GroupBy {
     type Err = &'static str;
 
     fn from_str(word: &str) -> Result<Self, Self::Err> {
         match (word, word.strip_prefix("label:")) {
             ("source", _) => Ok(Self::Source),
             ("namespace", _) => Ok(Self::Namespace),
-            ("folder", _) => Ok(Self::Folder),
+            ("folder", _) => Ok(Self::Directory),
             (_, Some(key)) => Ok(Self::Label(key.to_owned())),
             (_, None) => Err("expected source, namespace, folder or label:KEY"),
         }
     }
 }
 
-/// How some objects do together.
+/// The aggregate health of a group.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Group {
-    /// Absent: those that have none.
+    /// Absent for the objects that lack the grouping key.
     name: Option<String>,
     health: Health,
     objects: u64,
     healthy: u64,
-    /// The first object that does as badly as the group, unless that is healthy.
+    /// The first object with the group's health, unless that is healthy.
     worst: Option<String>,
 }
 
-fn badness(health: Health) -> u8 {
+fn severity(health: Health) -> u8 {
     match health {
         Health::Healthy => 0,
         Health::Suspended => 1,
@@ -58,23 +58,23 @@ fn badness(health: Health) -> u8 {
     }
 }
 
-impl By {
+impl GroupBy {
     fn names(&self, object: &ObjectStatus) -> Vec<Option<String>> {
         match (self, &object.origin) {
             (Self::Source, _) => vec![object.source.clone()],
             (Self::Namespace, _) => vec![Some(object.namespace.clone())],
             (Self::Label(key), _) => vec![object.labels.get(key).cloned()],
-            (Self::Folder, None) => vec![None],
-            (Self::Folder, Some(origin)) => {
+            (Self::Directory, None) => vec![None],
+            (Self::Directory, Some(origin)) => {
                 let path = format!(
                     "{}:/{}",
                     object.source.as_deref().unwrap_or_default(),
                     origin.file
                 );
-                let folders = path
+                let directories = path
                     .match_indices('/')
                     .filter_map(|(at, _)| path.get(..=at));
-                let of_repository = folders.filter(|folder| folder.contains(":/"));
+                let of_repository = directories.filter(|directory| directory.contains(":/"));
                 of_repository.map(|it| Some(it.to_owned())).collect()
             }
         }
@@ -94,7 +94,7 @@ impl By {
                 });
                 group.objects += 1;
                 group.healthy += u64::from(object.health == Health::Healthy);
-                if badness(object.health) > badness(group.health) {
+                if severity(object.health) > severity(group.health) {
                     let ObjectStatus {
                         kind,
                         namespace,
@@ -114,10 +114,10 @@ pub(crate) fn table(groups: &List<Group>, palette: Palette) -> String {
     let mut table = Table::new(["GROUP", "HEALTH", "HEALTHY", "WORST"]);
     for group in &groups.items {
         table.push([
-            Cell::maybe(group.name.as_ref()),
-            Cell::new(group.health.to_string(), tint_of_health(group.health)),
+            Cell::optional(group.name.as_ref()),
+            Cell::new(group.health.to_string(), health_tint(group.health)),
             Cell::plain(format!("{}/{}", group.healthy, group.objects)),
-            Cell::maybe(group.worst.as_ref()),
+            Cell::optional(group.worst.as_ref()),
         ]);
     }
     table.render(palette)
@@ -131,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_group_is_as_bad_as_its_worst_object_and_a_folder_as_all_below_it() {
+    fn a_group_has_its_worst_health_and_a_directory_includes_its_subdirectories() {
         let objects = [
             ("web", "apps/shop/web.yaml", "Healthy", json!({"team": "a"})),
             (
@@ -150,17 +150,17 @@ mod tests {
         });
         let by = |word: &str| {
             table(
-                &word.parse::<By>().unwrap().groups(&objects),
+                &word.parse::<GroupBy>().unwrap().groups(&objects),
                 Palette::plain(),
             )
         };
-        let folders = "\
+        let directories = "\
 GROUP                 HEALTH       HEALTHY  WORST
 Source/s:/            Degraded     1/3      Service n/blog
 Source/s:/apps/       Degraded     1/3      Service n/blog
 Source/s:/apps/shop/  Progressing  1/2      Service n/db
 ";
-        assert_eq!(by("folder"), folders);
+        assert_eq!(by("folder"), directories);
         let teams = "\
 GROUP  HEALTH       HEALTHY  WORST
 -      Degraded     0/1      Service n/blog

@@ -1,4 +1,4 @@
-//! `kelson status`: the source and all objects.
+//! `kelson status`: shows the sync status and health of sources and objects.
 
 use anyhow::Result;
 use clap::Args;
@@ -10,7 +10,7 @@ use kelson_model::reason::KeptReason;
 use kelson_model::report::{ObjectStatus, SourceStatus, StatusReport};
 use kelson_model::view::WhyReport;
 
-use super::rollup::{self, By};
+use super::rollup::{self, GroupBy};
 use crate::commands::cluster::members;
 use crate::commands::options::selector::Selecting;
 use crate::commands::options::stale::Freshness;
@@ -18,8 +18,8 @@ use crate::commands::options::target::{Target, keys, status};
 use crate::commands::options::watch::Watching;
 use crate::context::Context;
 use crate::exit::Exit;
-use crate::output::{Cell, Format, Palette, Table, Tint, fault, plain, say};
-use kelson_model::text::number;
+use crate::output::{Cell, Format, Palette, Table, Tint, eprint_line, render_diagnostic, sanitize};
+use kelson_model::text::pluralize;
 
 /// What may be typed behind `status`.
 #[derive(Debug, Args)]
@@ -29,7 +29,7 @@ pub(crate) struct Status {
     objects: Vec<Target>,
     /// Group health by source, namespace, folder, or label:KEY
     #[arg(long, value_name = "WHAT")]
-    by: Option<By>,
+    by: Option<GroupBy>,
     #[command(flatten)]
     selecting: Selecting,
     #[command(flatten)]
@@ -38,14 +38,14 @@ pub(crate) struct Status {
     freshness: Freshness,
 }
 
-/// Faults shown in a table; `-o json` has all of them.
-const FAULTS_SHOWN: usize = 20;
+/// Maximum number of errors shown in a table; `-o json` has all of them.
+const MAX_ERRORS_SHOWN: usize = 20;
 /// Pending workloads that are explained below the table; each costs one request.
 const PENDING_EXPLAINED: usize = 3;
 
 pub(crate) async fn run(arguments: &Status, context: &Context) -> Result<Exit> {
-    let client = arguments.freshness.of(context.client().await?);
-    let limit = context.limit()?;
+    let client = arguments.freshness.apply(context.client().await?);
+    let limit = context.namespace_filter()?;
     let palette = context.palette();
     let fetch = async || {
         let mut report = status(&client, limit.as_ref()).await?;
@@ -55,12 +55,12 @@ pub(crate) async fn run(arguments: &Status, context: &Context) -> Result<Exit> {
                 arguments
                     .objects
                     .iter()
-                    .any(|target| target.is(&object.kind, &object.name))
+                    .any(|target| target.matches(&object.kind, &object.name))
             });
             for target in &arguments.objects {
-                let is_there = |object: &ObjectStatus| target.is(&object.kind, &object.name);
-                if !report.objects.iter().any(is_there) {
-                    return Err(target.missing(limit.as_ref(), &keys).into());
+                let is_match = |object: &ObjectStatus| target.matches(&object.kind, &object.name);
+                if !report.objects.iter().any(is_match) {
+                    return Err(target.not_found(limit.as_ref(), &keys).into());
                 }
             }
         }
@@ -76,7 +76,7 @@ pub(crate) async fn run(arguments: &Status, context: &Context) -> Result<Exit> {
         watching
             .show(&client, context, limit.as_ref(), groups, table)
             .await?;
-        return Ok(Exit::Done);
+        return Ok(Exit::Success);
     }
     let report = arguments
         .watching
@@ -89,19 +89,19 @@ pub(crate) async fn run(arguments: &Status, context: &Context) -> Result<Exit> {
         )
         .await?;
     if report.objects.is_empty() && arguments.selecting.is_set() {
-        say("no objects match the selector; -A searches all namespaces");
+        eprint_line("no objects match the selector; -A searches all namespaces");
     } else if report.objects.is_empty() {
         match &limit {
-            Some(namespace) => say(&format!(
+            Some(namespace) => eprint_line(&format!(
                 "no objects in namespace {namespace}; -A shows all namespaces"
             )),
-            None => say("no objects yet: commit a manifest to the tracked branch"),
+            None => eprint_line("no objects yet: commit a manifest to the tracked branch"),
         }
     }
     if matches!(context.format(), Format::Table | Format::Wide) {
         explain_pending(&report, &client).await;
     }
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
 /// Names the quota that blocks a pending workload, or else points to `kelson why`.
@@ -118,7 +118,7 @@ async fn explain_pending(report: &StatusReport, client: &Client) {
         let why = client.get_as::<WhyReport>("/v1/why", &query).await.ok();
         let mut lines = why.iter().flat_map(|it| &it.lines);
         let quota = lines.find(|it| it.reason == "Limit");
-        say(&pending_hint(object, quota.map(|it| it.message.as_str())));
+        eprint_line(&pending_hint(object, quota.map(|it| it.message.as_str())));
     }
 }
 
@@ -129,7 +129,7 @@ fn is_pending(object: &ObjectStatus) -> bool {
 
 fn pending_hint(object: &ObjectStatus, quota: Option<&str>) -> String {
     let (kind, namespace, name) = (&object.kind, &object.namespace, &object.name);
-    plain(&match quota {
+    sanitize(&match quota {
         Some(quota) => format!("{kind} {namespace}/{name} is blocked by a quota: {quota}"),
         None => {
             format!("hint: `kelson why {kind}/{name} -n {namespace}` explains what it waits for")
@@ -137,16 +137,16 @@ fn pending_hint(object: &ObjectStatus, quota: Option<&str>) -> String {
     })
 }
 
-/// The report for people.
+/// Renders the report as text.
 pub(crate) fn table(report: &StatusReport, is_wide: bool, palette: Palette) -> String {
     let only = report.source.iter().filter(|_| report.sources.is_empty());
     let mut text = String::new();
     for own in report.sources.iter().chain(only) {
-        if report.sources.len() > 1 || declared::key_of(&own.name).is_some() {
-            let lines = source(own, palette).trim_end().replace('\n', "\n  ");
-            text.push_str(&format!("{}: {lines}\n", plain(&own.name)));
+        if report.sources.len() > 1 || declared::source_key(&own.name).is_some() {
+            let lines = render_source(own, palette).trim_end().replace('\n', "\n  ");
+            text.push_str(&format!("{}: {lines}\n", sanitize(&own.name)));
         } else {
-            text.push_str(&source(own, palette));
+            text.push_str(&render_source(own, palette));
         }
     }
     for late in &report.late {
@@ -154,11 +154,11 @@ pub(crate) fn table(report: &StatusReport, is_wide: bool, palette: Palette) -> S
         text.push('\n');
     }
     if let Some(losses) = &report.losses {
-        text.push_str(&palette.paint(Tint::Bad, &plain(&losses.message)));
+        text.push_str(&palette.paint(Tint::Bad, &sanitize(&losses.message)));
         text.push('\n');
     }
     for problem in &report.network_problems {
-        text.push_str(&palette.paint(Tint::Bad, &format!("network: {}", plain(problem))));
+        text.push_str(&palette.paint(Tint::Bad, &format!("network: {}", sanitize(problem))));
         text.push('\n');
     }
     if !report.members.is_empty() {
@@ -167,7 +167,7 @@ pub(crate) fn table(report: &StatusReport, is_wide: bool, palette: Palette) -> S
         }
         text.push_str(&members::table(&report.members, is_wide, palette));
     }
-    let mut heads = vec![
+    let mut headers = vec![
         "KIND",
         "NAMESPACE",
         "NAME",
@@ -177,24 +177,26 @@ pub(crate) fn table(report: &StatusReport, is_wide: bool, palette: Palette) -> S
         "ROLLOUT",
     ];
     if is_wide {
-        heads.extend(["GENERATION", "REVISION", "ORIGIN"]);
+        headers.extend(["GENERATION", "REVISION", "ORIGIN"]);
     }
-    heads.push("MESSAGE");
-    let mut objects = Table::new(heads);
+    headers.push("MESSAGE");
+    let mut objects = Table::new(headers);
     for object in &report.objects {
         let mut row: Vec<Cell> = vec![
             object.kind.as_str().into(),
             object.namespace.as_str().into(),
             object.name.as_str().into(),
-            Cell::new(object.sync.to_string(), tint_of_sync(object.sync)),
-            Cell::new(object.health.to_string(), tint_of_health(object.health)),
+            Cell::new(object.sync.to_string(), sync_tint(object.sync)),
+            Cell::new(object.health.to_string(), health_tint(object.health)),
             tasks_cell(object),
-            Cell::maybe(object.rollout.map(|rollout| rollout_word(rollout.state))),
+            Cell::optional(object.rollout.map(|rollout| rollout_label(rollout.state))),
         ];
         if is_wide {
             row.push(object.generation.to_string().into());
-            row.push(Cell::maybe(object.revision.as_deref().map(short)));
-            row.push(Cell::maybe(
+            row.push(Cell::optional(
+                object.revision.as_deref().map(short_revision),
+            ));
+            row.push(Cell::optional(
                 object
                     .origin
                     .as_ref()
@@ -227,7 +229,7 @@ fn tasks_cell(object: &ObjectStatus) -> Cell {
         Tint::Warn
     };
     match (tasks.healthy, tasks.desired) {
-        // Not every kind says how many there are to be.
+        // Not every kind reports a desired count.
         (healthy, 0) => Cell::new(healthy.to_string(), tint),
         (healthy, desired) => Cell::new(format!("{healthy}/{desired}"), tint),
     }
@@ -235,52 +237,52 @@ fn tasks_cell(object: &ObjectStatus) -> Cell {
 
 fn message_cell(object: &ObjectStatus) -> Cell {
     let orphan = object.is_orphan.then_some("orphan");
-    let words: Vec<&str> = [orphan, object.reason.as_deref(), object.message.as_deref()]
+    let parts: Vec<&str> = [orphan, object.reason.as_deref(), object.message.as_deref()]
         .into_iter()
         .flatten()
         .collect();
-    Cell::plain(words.join(": "))
+    Cell::plain(parts.join(": "))
 }
 
-/// The source's lines: what is followed, what is applied, and why it is not the newest.
-pub(crate) fn source(source: &SourceStatus, palette: Palette) -> String {
+/// Renders a source: its branch, its applied revision, and why that is not the newest.
+pub(crate) fn render_source(source: &SourceStatus, palette: Palette) -> String {
     let applied = source.applied.as_deref();
     let by = |author: &Option<String>| {
         let author = author.as_deref().filter(|author| !author.is_empty());
-        author.map_or_else(String::new, |author| format!(" by {}", plain(author)))
+        author.map_or_else(String::new, |author| format!(" by {}", sanitize(author)))
     };
     let mut text = format!(
         "branch {} at {}{}  {}\n",
-        palette.paint(Tint::Strong, &plain(&source.branch)),
-        applied.map_or("no revision yet", short),
+        palette.paint(Tint::Strong, &sanitize(&source.branch)),
+        applied.map_or("no revision yet", short_revision),
         by(&source.applied_by),
-        palette.paint(tint_of_sync(source.sync), &source.sync.to_string()),
+        palette.paint(sync_tint(source.sync), &source.sync.to_string()),
     );
     if let Some(observed) = source.observed.as_deref() {
         let newest = format!(
             "newest revision {}{}",
-            short(observed),
+            short_revision(observed),
             by(&source.observed_by)
         );
-        // Its good files go ahead, so that such a revision may be the applied one.
-        let keeping = source.errors.iter().filter(|error| error.keeps_back());
-        let has_bad_file = keeping.clone().any(|it| it.code != Code::DownloadFailed);
-        match u64::try_from(keeping.count()).unwrap_or(u64::MAX) {
+        // Valid files are still applied, so a revision with errors may be the applied one.
+        let blocking = source.errors.iter().filter(|error| error.is_blocking());
+        let has_bad_file = blocking.clone().any(|it| it.code != Code::DownloadFailed);
+        match u64::try_from(blocking.count()).unwrap_or(u64::MAX) {
             0 if applied == Some(observed) => {}
             0 => text.push_str(&format!("{newest} is not applied\n")),
             errors if !has_bad_file => {
-                text.push_str(&format!("{newest} has {}\n", number(errors, "error")));
+                text.push_str(&format!("{newest} has {}\n", pluralize(errors, "error")));
             }
             errors => text.push_str(&format!(
                 "{newest} has {}; files with errors are not applied\n",
-                number(errors, "error")
+                pluralize(errors, "error")
             )),
         }
     }
-    for said in &source.overrides {
+    for entry in &source.overrides {
         text.push_str(&format!(
             "{}\n",
-            palette.paint(Tint::Warn, &plain(&said.to_string()))
+            palette.paint(Tint::Warn, &sanitize(&entry.to_string()))
         ));
     }
     let only = source.held.iter().filter(|_| source.holds.is_empty());
@@ -288,24 +290,24 @@ pub(crate) fn source(source: &SourceStatus, palette: Palette) -> String {
         text.push_str(&format!(
             "{} {}: {}\n",
             palette.paint(Tint::Warn, "held"),
-            plain(held.reason.word()),
-            plain(&held.message)
+            sanitize(held.reason.word()),
+            sanitize(&held.message)
         ));
         if let Some(confirm) = &held.confirm {
-            text.push_str(&format!("  release it with: {}\n", plain(confirm)));
+            text.push_str(&format!("  release it with: {}\n", sanitize(confirm)));
         }
     }
-    text.push_str(&waiting(source, palette));
+    text.push_str(&render_waiting(source, palette));
     let is_warned_of = |next: &str| source.errors.iter().any(|it| it.message == next);
     if let Some(next) = source.next_promotion.as_deref()
         && !is_warned_of(next)
     {
-        text.push_str(&format!("{}\n", plain(next)));
+        text.push_str(&format!("{}\n", sanitize(next)));
     }
-    for error in source.errors.iter().take(FAULTS_SHOWN) {
-        text.push_str(&fault(error, palette));
+    for error in source.errors.iter().take(MAX_ERRORS_SHOWN) {
+        text.push_str(&render_diagnostic(error, palette));
     }
-    let more = source.errors.len().saturating_sub(FAULTS_SHOWN);
+    let more = source.errors.len().saturating_sub(MAX_ERRORS_SHOWN);
     if more > 0 {
         text.push_str(&format!("and {more} more; -o json lists all\n"));
     }
@@ -313,16 +315,16 @@ pub(crate) fn source(source: &SourceStatus, palette: Palette) -> String {
 }
 
 /// The changes that wait for a download or for other objects, unless an error says so already.
-fn waiting(source: &SourceStatus, palette: Palette) -> String {
+fn render_waiting(source: &SourceStatus, palette: Palette) -> String {
     let is_error = |why: &str| source.errors.iter().any(|it| why.ends_with(&it.message));
     let mut all = source
         .kept
         .iter()
         .filter(|it| it.reason == KeptReason::WaitsForOthers && !is_error(&it.message));
     let mut text = String::new();
-    for kept in all.by_ref().take(FAULTS_SHOWN) {
-        let object = palette.paint(Tint::Warn, &plain(&kept.object.to_string()));
-        text.push_str(&format!("{object}: {}\n", plain(&kept.message)));
+    for kept in all.by_ref().take(MAX_ERRORS_SHOWN) {
+        let object = palette.paint(Tint::Warn, &sanitize(&kept.object.to_string()));
+        text.push_str(&format!("{object}: {}\n", sanitize(&kept.message)));
     }
     if all.next().is_some() {
         text.push_str("more objects are waiting; see -o json\n");
@@ -331,12 +333,12 @@ fn waiting(source: &SourceStatus, palette: Palette) -> String {
 }
 
 /// The first seven digits of a revision.
-pub(crate) fn short(revision: &str) -> &str {
+pub(crate) fn short_revision(revision: &str) -> &str {
     revision.get(..7).unwrap_or(revision)
 }
 
-/// What a sync means.
-pub(crate) fn tint_of_sync(sync: Sync) -> Tint {
+/// The colour for a sync status.
+pub(crate) fn sync_tint(sync: Sync) -> Tint {
     match sync {
         Sync::Synced => Tint::Good,
         Sync::OutOfSync => Tint::Warn,
@@ -344,8 +346,8 @@ pub(crate) fn tint_of_sync(sync: Sync) -> Tint {
     }
 }
 
-/// What a health means.
-pub(crate) fn tint_of_health(health: Health) -> Tint {
+/// The colour for a health status.
+pub(crate) fn health_tint(health: Health) -> Tint {
     match health {
         Health::Healthy => Tint::Good,
         Health::Progressing | Health::Suspended => Tint::Warn,
@@ -355,7 +357,7 @@ pub(crate) fn tint_of_health(health: Health) -> Tint {
 }
 
 /// A rollout's state as scripts see it.
-pub(crate) fn rollout_word(state: RolloutState) -> &'static str {
+pub(crate) fn rollout_label(state: RolloutState) -> &'static str {
     match state {
         RolloutState::Progressing => "progressing",
         RolloutState::Complete => "complete",
@@ -372,7 +374,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn a_loop_of_the_kernel_that_stands_still_is_named_before_everything_else() {
+    fn a_stalled_kernel_loop_is_reported_first() {
         let report: StatusReport = serde_json::from_value(json!({
             "apiVersion": "kelson/v1", "kind": "Status", "index": 88, "source": null, "objects": [],
             "late": [
@@ -382,15 +384,15 @@ mod tests {
         }))
         .unwrap();
         let shown = table(&report, false, Palette::plain());
-        let said = "\
+        let entry = "\
 the loop log has been silent for 31 s; it writes to the disk; see the kernel's log
 the loop rounds has ended; see the kernel's log
 ";
-        assert!(shown.starts_with(said), "{shown}");
+        assert!(shown.starts_with(entry), "{shown}");
     }
 
     #[test]
-    fn a_revision_with_errors_is_said_to_have_them_whatever_of_it_went_ahead() {
+    fn errors_are_reported_even_if_the_revision_was_partly_applied() {
         let (old, new) = ("1".repeat(40), "2".repeat(40));
         let of = |code: Code, applied: &str, errors: usize| {
             let fault = json!({"code": code, "file": "", "line": 0, "column": 0, "message": "", "hint": ""});
@@ -398,7 +400,7 @@ the loop rounds has ended; see the kernel's log
                 json!({"name": "dev", "branch": "main", "observed": new, "applied": applied,
                 "sync": "OutOfSync", "held": null, "errors": vec![fault; errors]}),
             );
-            let text = source(&report.unwrap(), Palette::plain());
+            let text = render_source(&report.unwrap(), Palette::plain());
             text.lines().nth(1).unwrap_or_default().to_owned()
         };
         let shown = |applied: &str, errors| of(Code::UnknownField, applied, errors);
@@ -410,7 +412,7 @@ the loop rounds has ended; see the kernel's log
     }
 
     #[test]
-    fn what_has_done_its_work_is_shown_as_done_and_not_as_if_tasks_were_missing() {
+    fn a_completed_workload_is_shown_as_done() {
         let shown = |rollout: &str, finished: u64| {
             let object = json!({"kind": "Batch", "namespace": "data", "name": "sums", "generation": 1, "revision": null,
                 "sync": "Synced", "health": "Healthy", "reason": null, "message": null, "origin": null,
@@ -435,7 +437,7 @@ the loop rounds has ended; see the kernel's log
     }
 
     #[test]
-    fn a_kind_without_a_count_is_done_where_its_scheduler_says_so() {
+    fn a_kind_without_a_count_is_done_if_its_scheduler_reports_it() {
         for finished in [0, 1] {
             let object = json!({"kind": "Job", "namespace": "data", "name": "sums", "generation": 1, "revision": null,
                 "sync": "Synced", "health": "Healthy", "reason": "Complete", "message": null, "origin": null,

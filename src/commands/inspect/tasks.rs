@@ -1,4 +1,4 @@
-//! `kelson tasks`: what runs, and what has ended.
+//! `kelson tasks`: lists live and terminated tasks.
 
 use anyhow::Result;
 use clap::Args;
@@ -13,7 +13,7 @@ use crate::commands::options::target::{Target, tasks};
 use crate::commands::options::watch::Watching;
 use crate::context::Context;
 use crate::exit::Exit;
-use crate::output::{Cell, Palette, Table, Tint, age, now, say};
+use crate::output::{Cell, Palette, Table, Tint, age, eprint_line, now};
 
 /// What may be typed behind `tasks`.
 #[derive(Debug, Args)]
@@ -50,24 +50,24 @@ impl Tasks {
 }
 
 pub(crate) async fn run(arguments: &Tasks, context: &Context) -> Result<Exit> {
-    let client = arguments.freshness.of(context.client().await?);
+    let client = arguments.freshness.apply(context.client().await?);
     let (limit, agent) = match &arguments.agent {
-        None => (context.limit()?, None),
+        None => (context.namespace_filter()?, None),
         Some(name) => match find_agent(&client, name).await {
             // A user of one namespace cannot list agents, but sees their names on its tasks.
             Err(failure) if failure.code == Some(Code::Denied.into()) => {
-                (context.limit()?, Some(name.clone()))
+                (context.namespace_filter()?, Some(name.clone()))
             }
-            found => (context.explicit_limit()?, Some(found?.id)),
+            found => (context.explicit_namespace_filter()?, Some(found?.id)),
         },
     };
     let palette = context.palette();
     let all = tasks(&client, limit.as_ref()).await?;
     for target in &arguments.objects {
-        // Of an object that is gone there may still be tasks.
-        let is_its = |task: &TaskRow| target.is(&task.workload.kind, &task.workload.name);
-        if !all.items.iter().any(is_its) {
-            target.ensure_there(&client, limit.as_ref()).await?;
+        // A deleted object may still have tasks.
+        let is_match = |task: &TaskRow| target.matches(&task.workload.kind, &task.workload.name);
+        if !all.items.iter().any(is_match) {
+            target.ensure_exists(&client, limit.as_ref()).await?;
         }
     }
     let fetch = async || {
@@ -77,7 +77,7 @@ pub(crate) async fn run(arguments: &Tasks, context: &Context) -> Result<Exit> {
                 || arguments
                     .objects
                     .iter()
-                    .any(|target| target.is(&task.workload.kind, &task.workload.name));
+                    .any(|target| target.matches(&task.workload.kind, &task.workload.name));
             is_named && !(arguments.live && task.state.is_terminal())
         });
         if let Some(agent) = &agent {
@@ -96,21 +96,21 @@ pub(crate) async fn run(arguments: &Tasks, context: &Context) -> Result<Exit> {
         })
         .await?;
     if list.items.is_empty() && (agent.is_some() || arguments.selecting.is_set()) {
-        say("no tasks match");
+        eprint_line("no tasks match");
     } else if list.items.is_empty() {
         match &limit {
-            Some(namespace) => say(&format!(
+            Some(namespace) => eprint_line(&format!(
                 "no tasks in namespace {namespace}; -A shows all namespaces"
             )),
-            None => say("no tasks"),
+            None => eprint_line("no tasks"),
         }
     }
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
-/// The list for people; what has not ended comes first.
+/// Renders the tasks as a table, live ones first.
 pub(crate) fn table(list: &TaskList, is_wide: bool, palette: Palette) -> String {
-    let mut heads = vec![
+    let mut headers = vec![
         "ID",
         "NAME",
         "NAMESPACE",
@@ -122,14 +122,14 @@ pub(crate) fn table(list: &TaskList, is_wide: bool, palette: Palette) -> String 
         "AGE",
     ];
     if is_wide {
-        heads.extend(["GENERATION", "ADDRESS", "RESOURCES", "ISOLATION"]);
+        headers.extend(["GENERATION", "ADDRESS", "RESOURCES", "ISOLATION"]);
     }
     // New columns go here: scripts select the earlier ones by position.
-    heads.extend(["RESTARTS", "AGENT-NAME", "MESSAGE"]);
+    headers.extend(["RESTARTS", "AGENT-NAME", "MESSAGE"]);
     let mut rows: Vec<&TaskRow> = list.items.iter().collect();
     rows.sort_by_key(|task| task.state.is_terminal());
     let now = now();
-    let mut table = Table::new(heads);
+    let mut table = Table::new(headers);
     for task in rows {
         let ports: Vec<String> = task
             .ports
@@ -141,57 +141,57 @@ pub(crate) fn table(list: &TaskList, is_wide: bool, palette: Palette) -> String 
             task.id.as_str().into(),
             task.name.as_str().into(),
             task.workload.namespace.as_str().into(),
-            Cell::new(state_word(task.state), tint_of_state(task.state)),
+            Cell::new(state_label(task.state), state_tint(task.state)),
             if has_ended {
                 Cell::plain("")
             } else {
-                Cell::new(check_word(task.health), tint_of_check(task.health))
+                Cell::new(check_label(task.health), check_tint(task.health))
             },
             task.agent.as_str().into(),
-            Cell::maybe(task.pid.map(|pid| pid.to_string())),
+            Cell::optional(task.pid.map(|pid| pid.to_string())),
             ports.join(",").into(),
-            Cell::maybe(task.started_at.as_deref().map(|at| age(at, now))),
+            Cell::optional(task.started_at.as_deref().map(|at| age(at, now))),
         ];
         if is_wide {
             row.push(task.generation.to_string().into());
-            row.push(Cell::maybe(task.address.as_deref()));
+            row.push(Cell::optional(task.address.as_deref()));
             let resources = task.resources.as_ref();
-            row.push(Cell::maybe(resources.map(ToString::to_string)));
-            row.push(Cell::maybe(task.isolation.as_deref()));
+            row.push(Cell::optional(resources.map(ToString::to_string)));
+            row.push(Cell::optional(task.isolation.as_deref()));
         }
         row.push(task.restarts.to_string().into());
-        row.push(Cell::maybe(task.agent_name.as_deref()));
-        row.push(Cell::plain(remark(task)));
+        row.push(Cell::optional(task.agent_name.as_deref()));
+        row.push(Cell::plain(task_message(task)));
         table.push(row);
     }
     table.render(palette)
 }
 
-/// What is to be said about a task: how it ended, or what it waits for.
-pub(crate) fn remark(task: &TaskRow) -> String {
+/// A task's exit reason, or else its status message.
+pub(crate) fn task_message(task: &TaskRow) -> String {
     if task.state.is_terminal() {
-        exit_words(&task.exit)
+        describe_exit(&task.exit)
     } else {
         task.message.clone().unwrap_or_default()
     }
 }
 
-/// How a task ended, in words.
-pub(crate) fn exit_words(exit: &ExitRow) -> String {
-    let mut words = match (&exit.reason, exit.code, exit.signal) {
+/// Describes how a task exited.
+pub(crate) fn describe_exit(exit: &ExitRow) -> String {
+    let mut text = match (&exit.reason, exit.code, exit.signal) {
         (Some(reason), _, _) => reason.clone(),
         (None, Some(code), _) => format!("exited with status {code}"),
         (None, None, Some(signal)) => format!("killed by signal {signal}"),
         (None, None, None) => String::new(),
     };
-    if exit.oom && !words.contains("out of memory") {
-        words.push_str(" (out of memory)");
+    if exit.oom && !text.contains("out of memory") {
+        text.push_str(" (out of memory)");
     }
-    words
+    text
 }
 
 /// A task's state as scripts see it.
-pub(crate) fn state_word(state: TaskState) -> &'static str {
+pub(crate) fn state_label(state: TaskState) -> &'static str {
     match state {
         TaskState::Staging => "staging",
         TaskState::Starting => "starting",
@@ -204,8 +204,8 @@ pub(crate) fn state_word(state: TaskState) -> &'static str {
     }
 }
 
-/// What a state means.
-pub(crate) fn tint_of_state(state: TaskState) -> Tint {
+/// The colour for a task state.
+pub(crate) fn state_tint(state: TaskState) -> Tint {
     match state {
         TaskState::Running => Tint::Good,
         TaskState::Staging | TaskState::Starting | TaskState::Stopping => Tint::Warn,
@@ -214,7 +214,7 @@ pub(crate) fn tint_of_state(state: TaskState) -> Tint {
     }
 }
 
-pub(super) fn check_word(check: CheckState) -> &'static str {
+pub(super) fn check_label(check: CheckState) -> &'static str {
     match check {
         CheckState::Unknown => "unknown",
         CheckState::Healthy => "healthy",
@@ -222,7 +222,7 @@ pub(super) fn check_word(check: CheckState) -> &'static str {
     }
 }
 
-fn tint_of_check(check: CheckState) -> Tint {
+fn check_tint(check: CheckState) -> Tint {
     match check {
         CheckState::Unknown => Tint::Dim,
         CheckState::Healthy => Tint::Good,
@@ -237,7 +237,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn what_runs_comes_before_what_has_ended_and_the_end_is_told() {
+    fn live_tasks_come_first_and_exit_reasons_are_shown() {
         let row = |id: &str, state: &str, exit: serde_json::Value| {
             json!({"id": id, "name": "web.0", "workload": {"kind": "Service", "namespace": "shop", "name": "web"}, "generation": 1,
                 "agent": "agt_1", "state": state, "health": "healthy", "ready": true, "pid": 7, "address": "127.0.0.1", "ports": {"http": 20001},

@@ -11,12 +11,12 @@ use kelson_model::view::List;
 
 use crate::commands::options::agent::{AgentNames, agent_names};
 use crate::commands::options::selector::Selecting;
-use crate::commands::options::target::{Target, query_of, scope};
+use crate::commands::options::target::{Target, object_query, scope};
 use crate::context::Context;
 use crate::exit::Exit;
-use crate::output::{Cell, Palette, Table, plain, print, say};
+use crate::output::{Cell, Palette, Table, eprint_line, print, sanitize};
 
-/// The most errors that are printed below the table.
+/// Maximum number of errors printed below the table.
 const MAX_ERRORS: usize = 5;
 
 /// The arguments of `top`.
@@ -39,11 +39,11 @@ enum Column {
 }
 
 pub(crate) async fn run(arguments: &Top, context: &Context) -> Result<Exit> {
-    let (client, limit) = (context.client().await?, context.limit()?);
+    let (client, limit) = (context.client().await?, context.namespace_filter()?);
     let mut list: List<UsageRow> = match &arguments.object {
         Some(target) => {
             let key = target.find(&client, context).await?;
-            client.get_as("/v1/usage", &query_of(&key)).await?
+            client.get_as("/v1/usage", &object_query(&key)).await?
         }
         None => client.get_as("/v1/usage", &scope(limit.as_ref())).await?,
     };
@@ -62,10 +62,10 @@ pub(crate) async fn run(arguments: &Top, context: &Context) -> Result<Exit> {
     })?;
     if list.items.is_empty() {
         match limit.filter(|_| arguments.object.is_none() && !arguments.selecting.is_set()) {
-            Some(namespace) => say(&format!(
+            Some(namespace) => eprint_line(&format!(
                 "no running tasks in namespace {namespace}; -A shows all namespaces"
             )),
-            None => say("no running tasks"),
+            None => eprint_line("no running tasks"),
         }
     }
     let errors: BTreeSet<&String> = list
@@ -74,12 +74,12 @@ pub(crate) async fn run(arguments: &Top, context: &Context) -> Result<Exit> {
         .filter_map(|row| row.error.as_ref())
         .collect();
     for error in errors.iter().take(MAX_ERRORS) {
-        say(&format!("not measured: {}", plain(error)));
+        eprint_line(&format!("not measured: {}", sanitize(error)));
     }
     if errors.len() > MAX_ERRORS {
-        say(&format!("-o json lists all {} errors", errors.len()));
+        eprint_line(&format!("-o json lists all {} errors", errors.len()));
     }
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
 fn table(rows: &[UsageRow], names: &AgentNames, palette: Palette) -> String {
@@ -110,14 +110,14 @@ fn table(rows: &[UsageRow], names: &AgentNames, palette: Palette) -> String {
             Cell::plain(&row.name),
             Cell::plain(row.workload.namespace.as_str()),
             Cell::plain(&row.agent),
-            Cell::maybe(cpu.map(|it| format!("{it}m"))),
+            Cell::optional(cpu.map(|it| format!("{it}m"))),
             Cell::plain(format!("{}m", row.requested_milli_cpus)),
-            Cell::maybe(percent(cpu, row.requested_milli_cpus)),
-            Cell::maybe(memory.map(|it| Bytes(it).for_people())),
-            Cell::plain(Bytes(row.requested_memory_bytes).for_people()),
-            Cell::maybe(percent(memory, row.requested_memory_bytes)),
-            Cell::maybe(row.usage.map(|it| it.processes.to_string())),
-            Cell::maybe(names.get(&row.agent).cloned()),
+            Cell::optional(percent(cpu, row.requested_milli_cpus)),
+            Cell::optional(memory.map(|it| Bytes(it).humanize())),
+            Cell::plain(Bytes(row.requested_memory_bytes).humanize()),
+            Cell::optional(percent(memory, row.requested_memory_bytes)),
+            Cell::optional(row.usage.map(|it| it.processes.to_string())),
+            Cell::optional(names.get(&row.agent).cloned()),
         ]);
     }
     table.render(palette)

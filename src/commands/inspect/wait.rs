@@ -1,10 +1,9 @@
-//! `kelson wait`: waits for an object, or for all of them; it looks again whenever the kernel says
-//! that something has changed. What it finds is judged in `wait/verdict.rs`; what it says meanwhile
-//! is in `wait/waiting.rs`.
+//! `kelson wait`: waits for one object or all to reach a condition, re-evaluating on every change.
+//! `wait/verdict.rs` evaluates the status, and `wait/progress.rs` prints progress.
 
+mod progress;
 mod sources;
 mod verdict;
-mod waiting;
 
 use std::str::FromStr;
 use std::time::Duration;
@@ -17,20 +16,20 @@ use kelson_model::id::Revision;
 use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::quantity::Millis;
 use kelson_model::report::{ObjectStatus, Standing, StatusReport};
-use kelson_model::view::WaitAnswer;
+use kelson_model::view::WaitResult;
 use kelson_reconciler::source::{GitSource, Tip};
 use kelson_reconciler_core::manifest::FRAMEWORK;
 use tokio::time::{Instant, timeout};
 
-use self::sources::Sources;
-use self::verdict::{Question, Verdict, Wanted, is_nothing_asked};
-use self::waiting::{Waiting, absence, ask_why, other_branch};
+use self::progress::{WaitProgress, missing_object_hint, other_branch_hint, why_hint};
+use self::sources::SourceSelector;
+use self::verdict::{Verdict, WaitCondition, Wanted, has_nothing_to_await};
 use crate::commands::manifests::local::resolve_revision;
 use crate::commands::options::target::{Target, status};
-use crate::connect::{Patience, dev_here};
+use crate::connect::{OutageRetry, local_dev_at};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
-use crate::output::{Palette, Progress, fault, print, say};
+use crate::output::{Palette, Progress, eprint_line, print, render_diagnostic};
 
 /// What may be typed behind `wait`.
 #[derive(Debug, Args)]
@@ -49,13 +48,13 @@ pub(crate) struct Wait {
     #[arg(long, visible_alias = "env", value_name = "SOURCE")]
     source: Option<String>,
     /// Maximum time to wait (100ms, 30s, 10m, 2h)
-    #[arg(long, value_name = "DURATION", default_value = TIMEOUT, value_parser = parse_duration)]
+    #[arg(long, value_name = "DURATION", default_value = DEFAULT_TIMEOUT, value_parser = parse_duration)]
     timeout: Duration,
 }
 
-/// Longer than a rollout without progress takes to fail by default, so that its failure is the
-/// answer.
-pub(crate) const TIMEOUT: &str = "15m";
+/// Longer than a rollout's default progress deadline, so that its failure is reported instead of a
+/// timeout.
+pub(crate) const DEFAULT_TIMEOUT: &str = "15m";
 
 pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
     Millis::from_str(text)
@@ -66,7 +65,7 @@ pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
 pub(crate) async fn run(arguments: &Wait, context: &Context) -> Result<Exit> {
     let (answer, line) = until(arguments, &context.client().await?, context).await?;
     print(context.format(), &answer, |_| line)?;
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
 /// Waits as `kelson wait OBJECT` does, without printing the result.
@@ -121,50 +120,50 @@ async fn until(
     arguments: &Wait,
     client: &Client,
     context: &Context,
-) -> Result<(WaitAnswer, String)> {
-    let _progress = Progress::start(&format!("Waiting until {}", arguments.what.word()));
+) -> Result<(WaitResult, String)> {
+    let _progress = Progress::start(&format!("Waiting until {}", arguments.what.label()));
     let (revision, repository) = match arguments.revision.as_deref() {
         Some(text) => {
             let (revision, repository) = resolve_revision(text)?;
             (Some(revision), Some(repository))
         }
-        None => newest_here(client).unzip(),
+        None => local_head(client).unzip(),
     };
     let repository = repository.flatten();
-    let is_in = |other: &str| contains(repository.as_ref(), revision.as_deref(), other);
-    let question = Question {
+    let includes_revision = |other: &str| contains(repository.as_ref(), revision.as_deref(), other);
+    let condition = WaitCondition {
         target: arguments.object.as_ref(),
         what: arguments.what,
         revision: revision.as_deref(),
-        // All of them are really all, unless a namespace was named.
-        limit: match arguments.object {
-            Some(_) => context.limit()?,
-            None => context.explicit_limit()?,
+        // Without an object, all namespaces count unless one was named.
+        namespace: match arguments.object {
+            Some(_) => context.namespace_filter()?,
+            None => context.explicit_namespace_filter()?,
         },
-        is_in: &is_in,
+        includes_revision: &includes_revision,
     };
-    let sources = Sources {
+    let sources = SourceSelector {
         named: arguments.source.as_deref(),
         repository: repository.as_ref(),
         is_implied: arguments.revision.is_none()
             && (revision.is_some() || arguments.source.is_some()),
     };
-    let mut waiting = Waiting::new("no status was received");
-    let asking = ask(client, &question, &sources, &mut waiting);
-    match timeout(arguments.timeout, asking).await {
+    let mut waiting = WaitProgress::new("no status was received");
+    let watching = watch_with_retry(client, &condition, &sources, &mut waiting);
+    match timeout(arguments.timeout, watching).await {
         Ok(answer) => {
             let report = answer?;
             let name = arguments
                 .object
                 .as_ref()
                 .map_or_else(|| "everything".to_owned(), ToString::to_string);
-            let word = arguments.what.word();
-            let line = if is_nothing_asked(&report, &question) {
+            let word = arguments.what.label();
+            let line = if has_nothing_to_await(&report, &condition) {
                 "nothing to wait for\n".to_owned()
             } else {
                 format!("{name} is {word}\n")
             };
-            let answer = WaitAnswer {
+            let answer = WaitResult {
                 wanted: word.to_owned(),
                 revision: revision.clone(),
                 index: report.index,
@@ -175,20 +174,20 @@ async fn until(
             Exit::TimedOut,
             format!(
                 "not {} within {}: {}",
-                arguments.what.word(),
+                arguments.what.label(),
                 Millis(u64::try_from(arguments.timeout.as_millis()).unwrap_or(u64::MAX)),
-                waiting.why(),
+                waiting.reason(),
             ),
         )
-        .with_hint(ask_why(&question))
+        .with_hint(why_hint(&condition))
         .into()),
     }
 }
 
-/// The newest commit of the branch that is followed, where the kernel follows the repository that
-/// this is run in: what was just committed is meant.
-fn newest_here(client: &Client) -> Option<(String, Option<GitSource>)> {
-    let dev = dev_here(client.address())?;
+/// The head of the tracked branch, if the kernel tracks the current repository, so that the wait
+/// covers the latest commit.
+fn local_head(client: &Client) -> Option<(String, Option<GitSource>)> {
+    let dev = local_dev_at(client.address())?;
     let repository = GitSource::open(&dev.repository, Some(&dev.branch), None).ok()?;
     match repository.tip().ok()? {
         Tip::Commit(revision) => Some((revision.to_string(), Some(repository))),
@@ -196,7 +195,7 @@ fn newest_here(client: &Client) -> Option<(String, Option<GitSource>)> {
     }
 }
 
-/// Whether `revision` is `other` or comes before it, as far as the repository here knows.
+/// Whether `revision` is `other` or its ancestor, according to the local repository.
 fn contains(repository: Option<&GitSource>, revision: Option<&str>, other: &str) -> bool {
     let Some(revision) = revision else {
         return true;
@@ -213,35 +212,35 @@ fn contains(repository: Option<&GitSource>, revision: Option<&str>, other: &str)
     }
 }
 
-/// How long a framework is held after what held it has ended, at most: the kernel tries it again
+/// An upper bound on how long a framework stays held after the cause is gone; the kernel retries
 /// every second.
-const PASSING: Duration = Duration::from_secs(5);
+const FRAMEWORK_HOLD_GRACE: Duration = Duration::from_secs(5);
 
-/// Looks again at every change until the verdict is final. A kernel that restarts is waited for.
-async fn ask(
+/// Re-evaluates on every change until the verdict is final. Survives a kernel restart.
+async fn watch_with_retry(
     client: &Client,
-    question: &Question<'_>,
-    sources: &Sources<'_>,
-    waiting: &mut Waiting,
+    condition: &WaitCondition<'_>,
+    sources: &SourceSelector<'_>,
+    waiting: &mut WaitProgress,
 ) -> Result<StatusReport> {
-    let mut patience = Patience::default();
+    let mut retry = OutageRetry::default();
     loop {
-        match listen(client, question, sources, waiting, &mut patience).await {
+        match watch_until_final(client, condition, sources, waiting, &mut retry).await {
             Ok(report) => return Ok(report),
             Err(error) => {
-                if !patience.bears(&error) {
+                if !retry.should_retry(&error) {
                     return Err(error);
                 }
-                waiting.is_for(error.to_string());
+                waiting.set_reason(error.to_string());
                 waiting.during(tokio::time::sleep(RETRY_PAUSE)).await;
             }
         }
     }
 }
 
-/// The status, of one namespace where no more may be seen. A framework elsewhere may be about to
-/// bring the kind of what is nobody's, so that this is no answer then.
-async fn look(client: &Client, limit: Option<&Namespace>) -> Result<StatusReport, Failure> {
+/// Fetches the status, of one namespace if access is limited. A framework in another namespace may
+/// be about to provide an unhandled kind, so that state is not final then.
+async fn fetch_status(client: &Client, limit: Option<&Namespace>) -> Result<StatusReport, Failure> {
     let mut report = status(client, limit).await?;
     if limit.is_some() {
         for object in &mut report.objects {
@@ -251,72 +250,76 @@ async fn look(client: &Client, limit: Option<&Namespace>) -> Result<StatusReport
     Ok(report)
 }
 
-async fn listen(
+async fn watch_until_final(
     client: &Client,
-    question: &Question<'_>,
-    sources: &Sources<'_>,
-    waiting: &mut Waiting,
-    patience: &mut Patience,
+    condition: &WaitCondition<'_>,
+    sources: &SourceSelector<'_>,
+    waiting: &mut WaitProgress,
+    retry: &mut OutageRetry,
 ) -> Result<StatusReport> {
-    const ROWS: &str = "object,task,source,framework";
-    let (mut changes, limit) = match client.watch(ROWS, None, None).await {
-        // Whoever may see one namespace only looks there.
-        Err(failure) if failure.code == Some(Code::Denied.into()) && question.limit.is_some() => {
-            let limit = question.limit.as_ref();
-            (client.watch(ROWS, limit, None).await?, limit)
+    const WATCHED_KINDS: &str = "object,task,source,framework";
+    let (mut changes, limit) = match client.watch(WATCHED_KINDS, None, None).await {
+        // A user with access to only one namespace watches that one.
+        Err(failure)
+            if failure.code == Some(Code::Denied.into()) && condition.namespace.is_some() =>
+        {
+            let limit = condition.namespace.as_ref();
+            (client.watch(WATCHED_KINDS, limit, None).await?, limit)
         }
         all => (all?, None),
     };
     let mut held_since: Option<Instant> = None;
     loop {
-        // What is held is looked at again even if nothing changes.
+        // A held framework is re-evaluated even without a change.
         let change = waiting.during(changes.changed());
         let next = match held_since {
-            Some(since) => timeout(PASSING.saturating_sub(since.elapsed()), change).await,
+            Some(since) => {
+                timeout(FRAMEWORK_HOLD_GRACE.saturating_sub(since.elapsed()), change).await
+            }
             None => Ok(change.await),
         };
         if !next.unwrap_or(Ok(true))? {
             break;
         }
-        patience.hear();
-        let mut report = look(client, limit).await?;
-        let verdict = sources.judge(&mut report, question)?;
+        retry.reset();
+        let mut report = fetch_status(client, limit).await?;
+        let verdict = sources.evaluate(&mut report, condition)?;
         if !matches!(verdict, Verdict::FrameworkHeld(..)) {
             held_since = None;
         }
         match verdict {
             Verdict::FrameworkHeld(why, hint) => {
-                let is_ending = |it: &ObjectStatus| {
+                let is_terminating = |it: &ObjectStatus| {
                     it.standing == Some(Standing::Removed) && it.kind != FRAMEWORK
                 };
                 let since = held_since.get_or_insert_with(Instant::now);
-                if report.objects.iter().any(is_ending) {
+                if report.objects.iter().any(is_terminating) {
                     *since = Instant::now();
-                } else if since.elapsed() >= PASSING {
+                } else if since.elapsed() >= FRAMEWORK_HOLD_GRACE {
                     return Err(Failure::new(Exit::Refused, why).with_hint(hint).into());
                 }
-                waiting.is_for(why);
+                waiting.set_reason(why);
             }
-            Verdict::Yes => return Ok(report),
-            Verdict::NotYet(why) => {
-                let why = absence(&report, question)?.unwrap_or(why);
-                let branch = other_branch(&report, question, sources.repository);
-                waiting.is_for(format!("{why}{}", branch.unwrap_or_default()));
+            Verdict::Satisfied => return Ok(report),
+            Verdict::Pending(why) => {
+                let why = missing_object_hint(&report, condition)?.unwrap_or(why);
+                let branch = other_branch_hint(&report, condition, sources.repository);
+                waiting.set_reason(format!("{why}{}", branch.unwrap_or_default()));
             }
-            Verdict::No(why) => {
+            Verdict::Failed(why) => {
                 for error in report
                     .source
                     .iter()
                     .flat_map(|source| &source.errors)
                     .take(20)
                 {
-                    say(fault(error, Palette::of_stderr()).trim_end());
+                    eprint_line(render_diagnostic(error, Palette::for_stderr()).trim_end());
                 }
-                // Errors say all that there is to say.
+                // The errors already explain the failure.
                 let source = report.source.as_ref();
                 let has_errors = source.is_some_and(|source| !source.errors.is_empty());
-                let hint = (!has_errors).then(|| ask_why(question));
-                return Err(Failure::new(Exit::No, why)
+                let hint = (!has_errors).then(|| why_hint(condition));
+                return Err(Failure::new(Exit::CheckFailed, why)
                     .with_hint(hint.unwrap_or_default())
                     .into());
             }
@@ -328,5 +331,5 @@ async fn listen(
             }
         }
     }
-    Err(client.ended().into())
+    Err(client.stream_closed().into())
 }

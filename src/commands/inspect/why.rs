@@ -8,14 +8,14 @@ use kelson_client::{Client, ClientError, ErrorKind};
 use kelson_model::report::TaskRow;
 use kelson_model::view::WhyReport;
 
-use super::tasks::{remark, state_word};
+use super::tasks::{state_label, task_message};
 use crate::commands::options::stale::Freshness;
 use crate::commands::options::target::{
-    Target, is_task, keys, newest_task, query_of, status, workload_of_slot,
+    Target, is_task, keys, newest_task, object_query, status, workload_of_slot,
 };
 use crate::context::Context;
-use crate::exit::{Exit, exit_of};
-use crate::output::{Palette, Tint, plain, print};
+use crate::exit::{Exit, exit_for_error};
+use crate::output::{Palette, Tint, print, sanitize};
 
 /// What may be typed behind `why`.
 #[derive(Debug, Args)]
@@ -27,7 +27,7 @@ pub(crate) struct Why {
     freshness: Freshness,
 }
 
-/// What the question is about.
+/// The object or task to explain.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Subject {
     Object(Target),
@@ -51,7 +51,7 @@ impl FromStr for Subject {
 }
 
 pub(crate) async fn run(arguments: &Why, context: &Context) -> Result<Exit> {
-    let client = arguments.freshness.of(context.client().await?);
+    let client = arguments.freshness.apply(context.client().await?);
     let (answer, task) = match &arguments.object {
         Subject::Object(target) => (explain_object(target, &client, context).await?, None),
         Subject::Task(name) => {
@@ -61,8 +61,8 @@ pub(crate) async fn run(arguments: &Why, context: &Context) -> Result<Exit> {
     };
     let palette = context.palette();
     print(context.format(), &answer, |_| {
-        let name = plain(answer.object.to_string().trim_start());
-        let task = task.as_deref().map(|line| format!("{}\n", plain(line)));
+        let name = sanitize(answer.object.to_string().trim_start());
+        let task = task.as_deref().map(|line| format!("{}\n", sanitize(line)));
         format!(
             "{}{}\n{}",
             task.unwrap_or_default(),
@@ -70,26 +70,26 @@ pub(crate) async fn run(arguments: &Why, context: &Context) -> Result<Exit> {
             lines(&answer, palette)
         )
     })?;
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
 async fn explain_object(target: &Target, client: &Client, context: &Context) -> Result<WhyReport> {
-    let limit = context.limit()?;
+    let limit = context.namespace_filter()?;
     let keys = keys(&status(client, limit.as_ref()).await?)?;
-    let missing = || target.missing(limit.as_ref(), &keys);
-    let found = target.among(keys.iter().cloned())?;
+    let missing = || target.not_found(limit.as_ref(), &keys);
+    let found = target.select(keys.iter().cloned())?;
     let answer: WhyReport = match found {
-        Some(key) => client.get_as("/v1/why", &query_of(&key)).await?,
+        Some(key) => client.get_as("/v1/why", &object_query(&key)).await?,
         None => {
             let mut query = vec![("name", target.name.as_str())];
             query.extend(target.kind.as_deref().map(|kind| ("kind", kind)));
             query.extend(limit.iter().map(|limit| ("namespace", limit.as_str())));
-            // Whatever the kernel calls it, there is no such object, and no source says why.
-            let nothing = |error: ClientError| match error.kind {
+            // Either error means that the object does not exist and no source explains why.
+            let not_found = |error: ClientError| match error.kind {
                 ErrorKind::Refused | ErrorKind::Invalid => missing(),
                 ErrorKind::Unavailable | ErrorKind::TimedOut => error.into(),
             };
-            client.get_as("/v1/why", &query).await.map_err(nothing)?
+            client.get_as("/v1/why", &query).await.map_err(not_found)?
         }
     };
     Ok(answer)
@@ -103,13 +103,16 @@ async fn explain_task(
 ) -> Result<(WhyReport, String)> {
     let error = match newest_task(client, context, name).await {
         Ok((task, _)) => {
-            let answer: WhyReport = client.get_as("/v1/why", &query_of(&task.workload)).await?;
+            let answer: WhyReport = client
+                .get_as("/v1/why", &object_query(&task.workload))
+                .await?;
             return Ok((answer, task_line(&task)));
         }
         Err(error) => error,
     };
     // A pending slot has no task record until it is placed, so only its workload can explain it.
-    let Some(workload) = workload_of_slot(name).filter(|_| exit_of(&error) == Exit::Refused) else {
+    let Some(workload) = workload_of_slot(name).filter(|_| exit_for_error(&error) == Exit::Refused)
+    else {
         return Err(error);
     };
     let target = Target {
@@ -121,16 +124,16 @@ async fn explain_task(
 }
 
 fn task_line(task: &TaskRow) -> String {
-    let line = format!("{} ({}) is {}", task.name, task.id, state_word(task.state));
-    let remark = remark(task);
-    if remark.is_empty() {
+    let line = format!("{} ({}) is {}", task.name, task.id, state_label(task.state));
+    let message = task_message(task);
+    if message.is_empty() {
         line
     } else {
-        format!("{line}: {remark}")
+        format!("{line}: {message}")
     }
 }
 
-/// The explanation, a line each.
+/// Renders the explanation, one reason per line.
 pub(crate) fn lines(answer: &WhyReport, palette: Palette) -> String {
     let mut text = String::new();
     for line in &answer.lines {
@@ -139,9 +142,9 @@ pub(crate) fn lines(answer: &WhyReport, palette: Palette) -> String {
             "TurnDue" | "TurnUnderWay" | "WaitsForChange" | "WaitsForTime" => {
                 palette.paint(Tint::Dim, "Scheduler")
             }
-            reason => palette.paint(Tint::Warn, &plain(reason)),
+            reason => palette.paint(Tint::Warn, &sanitize(reason)),
         };
-        text.push_str(&format!("  {reason}: {}\n", plain(&line.message)));
+        text.push_str(&format!("  {reason}: {}\n", sanitize(&line.message)));
     }
     text
 }

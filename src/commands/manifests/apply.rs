@@ -1,6 +1,7 @@
-//! `kelson apply`: lets a plan that was saved be carried out, exactly and once.
+//! `kelson apply`: applies a saved plan exactly as planned, and only once.
 //!
-//! Under `approve: manual` that is an approval. Any other source is pinned to the plan's revision.
+//! With `approve: manual`, this approves the plan. Any other source is pinned to the plan's
+//! revision.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -8,7 +9,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Result;
 use clap::Args;
 use kelson_model::code::Code;
-use kelson_model::declared::{self, Approving};
+use kelson_model::declared::{self, ApprovalMode};
 use kelson_model::id::{Digest, Revision};
 use kelson_model::object::ObjectKey;
 use kelson_model::overrides::{Order, SetOverride};
@@ -25,15 +26,15 @@ use serde::{Deserialize, Serialize};
 use super::local::Where;
 use super::plan::{now_wall, observe};
 use crate::commands::gitops::overrides::submit;
-use crate::commands::gitops::source::done;
+use crate::commands::gitops::source::print_result;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
-use crate::output::{plain, say};
+use crate::output::{eprint_line, sanitize};
 
-/// Most bytes of a saved plan.
+/// Maximum size of a saved plan.
 const MAX_BYTES: u64 = 64 << 20;
-/// For how long an approval waits where nobody says.
-const DAY: Millis = Millis(24 * 60 * 60_000);
+/// The default lifetime of an approval.
+const DEFAULT_APPROVAL_TTL: Millis = Millis(24 * 60 * 60_000);
 
 /// What may be typed behind `apply`.
 #[derive(Debug, Args)]
@@ -46,20 +47,21 @@ pub(crate) struct Apply {
     lasts: Option<Millis>,
 }
 
-/// A plan, and what it was made against.
+/// A saved plan, with the state that it was computed against.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-struct Saved {
+struct SavedPlan {
     source: String,
-    /// A line for each object: its name, a tab, and from what to what. An approval names this.
+    /// One line per object: its name, a tab, and its old and new version. An approval refers to the
+    /// digest of these lines.
     changes: Vec<String>,
-    /// In their place, of a source without approval: the revision that it is pinned to.
+    /// For a source without manual approval, the revision to pin it to instead.
     pins: Option<Revision>,
     applied: Option<Revision>,
-    /// The objects that it touches, each with its generation where it is there. A pin goes by the
-    /// declarations of its source and of its repository, so that those count too.
+    /// The affected objects, each with its generation if it exists. A pin depends on the
+    /// declarations of its source and repository, so those are included.
     touched: Vec<(ObjectKey, Option<u64>)>,
-    /// The component in force of each framework.
+    /// The active component of each framework.
     components: BTreeMap<String, Option<Digest>>,
 }
 
@@ -75,21 +77,23 @@ fn components(mirror: &Mirror) -> BTreeMap<String, Option<Digest>> {
 }
 
 fn is_manual(mirror: &Mirror, source: &str) -> bool {
-    mirror.declaration(source).approve == Approving::Manual
+    mirror.declaration(source).approve == ApprovalMode::Manual
 }
 
-/// Why a pin would not do what is planned of the manifests that were typed, and what to do.
-fn objection_to_pin(typed: &Where, name: &str, mirror: &Mirror) -> Option<(String, &'static str)> {
+/// Explains why a pin would not apply the planned manifests, with a hint.
+fn pin_conflict(selection: &Where, name: &str, mirror: &Mirror) -> Option<(String, &'static str)> {
     let declaration = mirror.declaration(name);
-    if let Some(before) = declaration.before(name) {
+    if let Some(before) = declaration.preceding_environment(name) {
         let why = format!("{name} only receives commits that are promoted from {before}");
         return Some((why, "see `kelson promote`; `kelson pin` does not wait"));
     }
-    // The folder of the repository that members are started with is not known here.
-    let is_declared = declared::key_of(&mirror.repository(name)).is_some();
-    let is_other_folder = is_declared && typed.path.is_some() && typed.path != mirror.folder(name);
-    let is_other_overlay = typed.overlay.is_some() && typed.overlay != declaration.overlay;
-    (is_other_folder || is_other_overlay).then(|| {
+    // The directory of the repository that members were started with is unknown here.
+    let is_declared = declared::source_key(&mirror.repository(name)).is_some();
+    let is_other_directory = is_declared
+        && selection.path.is_some()
+        && selection.path != mirror.manifest_directory(name);
+    let is_other_overlay = selection.overlay.is_some() && selection.overlay != declaration.overlay;
+    (is_other_directory || is_other_overlay).then(|| {
         let why = format!("{name} declares a different directory or overlay");
         (why, "leave out --path and --overlay")
     })
@@ -98,11 +102,11 @@ fn objection_to_pin(typed: &Where, name: &str, mirror: &Mirror) -> Option<(Strin
 /// Saves the plan of a revision, or of a working tree.
 ///
 /// # Errors
-/// When there is nothing that `apply` could do for it, or the file cannot be written.
+/// The plan could not be applied, or the file cannot be written.
 pub(crate) fn save(
     file: &Path,
     plan: &Plan,
-    (typed, revision): (&Where, Option<&Revision>),
+    (selection, revision): (&Where, Option<&Revision>),
     record: &SourceRecord,
     mirror: &Mirror,
 ) -> Result<()> {
@@ -126,13 +130,13 @@ pub(crate) fn save(
             return refused(why, "commit it, and name the commit with --ref");
         }
         (None, Some(revision)) => {
-            if let Some((why, hint)) = objection_to_pin(typed, name, mirror) {
+            if let Some((why, hint)) = pin_conflict(selection, name, mirror) {
                 return refused(why, hint);
             }
             let changes = plan.all_steps().filter(|it| it.kind != StepKind::Move);
             let mut objects: Vec<ObjectKey> = changes.map(|it| it.object.clone()).collect();
-            objects.extend(declared::key_of(name));
-            objects.extend(declared::key_of(&mirror.repository(name)));
+            objects.extend(declared::source_key(name));
+            objects.extend(declared::source_key(&mirror.repository(name)));
             (objects, Some(revision.clone()))
         }
     };
@@ -142,7 +146,7 @@ pub(crate) fn save(
             mirror.objects().get(key).map(|it| it.generation),
         )
     };
-    let saved = Saved {
+    let saved = SavedPlan {
         source: record.name.clone(),
         changes: plan.approving.lines().map(str::to_owned).collect(),
         pins,
@@ -153,8 +157,8 @@ pub(crate) fn save(
     files::replace(file, &serde_json::to_vec_pretty(&saved)?)
 }
 
-impl Saved {
-    /// What is not as it was when the plan was made.
+impl SavedPlan {
+    /// Describes what has changed since the plan was saved, if anything.
     fn staleness(&self, mirror: &Mirror) -> Option<String> {
         let applied = mirror
             .source(&self.source)
@@ -166,19 +170,19 @@ impl Saved {
                 self.source
             ));
         }
-        let has_moved = |(key, generation): &&(ObjectKey, Option<u64>)| {
+        let has_changed = |(key, generation): &&(ObjectKey, Option<u64>)| {
             mirror.objects().get(key).map(|it| it.generation) != *generation
         };
-        if let Some((key, _)) = self.touched.iter().find(has_moved) {
+        if let Some((key, _)) = self.touched.iter().find(has_changed) {
             return Some(format!("{key} has changed since the plan was saved"));
         }
         let is_other = components(mirror) != self.components;
         is_other.then(|| "the active frameworks have changed".to_owned())
     }
 
-    /// What keeps the source from carrying out a commit now. A pin would outlast a suspension, by
-    /// when the plan may be stale, and would pass a window.
-    fn obstacle(&self, mirror: &Mirror, now: WallTime) -> Option<Failure> {
+    /// The suspension or closed window that blocks the source now. A pin would outlast the
+    /// suspension, by which time the plan may be stale, and would bypass the window.
+    fn blocker(&self, mirror: &Mirror, now: WallTime) -> Option<Failure> {
         let source = &self.source;
         let record = mirror.source(source);
         let (why, hint) = match record.and_then(|it| it.suspension(None, now)) {
@@ -201,7 +205,7 @@ impl Saved {
 
 pub(crate) async fn run(arguments: &Apply, context: &Context) -> Result<Exit> {
     let bytes = files::read_bounded(&arguments.file, MAX_BYTES)?;
-    let saved: Saved = serde_json::from_slice(&bytes).map_err(|error| {
+    let saved: SavedPlan = serde_json::from_slice(&bytes).map_err(|error| {
         Failure::usage(format!(
             "{} is not a saved plan: {error}",
             arguments.file.display()
@@ -216,12 +220,13 @@ pub(crate) async fn run(arguments: &Apply, context: &Context) -> Result<Exit> {
     let record = mirror.source(source);
     let applied = record.and_then(|it| it.applied.as_ref());
     if let Some(revision) = saved.pins.as_ref().filter(|it| Some(*it) == applied) {
-        let sentence = format!("{source} has applied {} already", revision.short());
-        return done(context, source, &sentence);
+        let message = format!("{source} has applied {} already", revision.short());
+        return print_result(context, source, &message);
     }
-    let is_other_way = saved.pins.is_some() == is_manual(&mirror, source);
-    let other_way = is_other_way.then(|| format!("the `approve` setting of {source} has changed"));
-    if let Some(why) = other_way.or_else(|| saved.staleness(&mirror)) {
+    let has_mode_changed = saved.pins.is_some() == is_manual(&mirror, source);
+    let mode_change =
+        has_mode_changed.then(|| format!("the `approve` setting of {source} has changed"));
+    if let Some(why) = mode_change.or_else(|| saved.staleness(&mirror)) {
         let stale = Failure::new(Exit::Refused, format!("the plan is stale: {why}"));
         return Err(stale
             .with_code(Code::StalePlan)
@@ -229,8 +234,8 @@ pub(crate) async fn run(arguments: &Apply, context: &Context) -> Result<Exit> {
             .into());
     }
     if let Some(revision) = &saved.pins {
-        if let Some(obstacle) = saved.obstacle(&mirror, now) {
-            return Err(obstacle.into());
+        if let Some(blocker) = saved.blocker(&mirror, now) {
+            return Err(blocker.into());
         }
         let set = SetOverride {
             source: source.clone(),
@@ -240,10 +245,11 @@ pub(crate) async fn run(arguments: &Apply, context: &Context) -> Result<Exit> {
             lasts: arguments.lasts,
             soak: None,
         };
-        let follows = "the source is pinned to it; newer commits wait until `kelson unpin`";
-        return submit(&client, context, set, follows).await;
+        let consequence = "the source is pinned to it; newer commits wait until `kelson unpin`";
+        return submit(&client, context, set, consequence).await;
     }
-    // What is shown is what is approved, whoever has made the file.
+    // Derive the digest from the displayed lines, so that they are what is approved, whoever wrote
+    // the file.
     let text: String = saved
         .changes
         .iter()
@@ -256,11 +262,11 @@ pub(crate) async fn run(arguments: &Apply, context: &Context) -> Result<Exit> {
         .collect();
     names
         .iter()
-        .for_each(|name| say(&plain(&format!("approves the change of {name}"))));
+        .for_each(|name| eprint_line(&sanitize(&format!("approves the change of {name}"))));
     let mut holds = record.into_iter().flat_map(|it| &it.holds);
-    let mut overrides = record.into_iter().flat_map(|it| it.in_force(now));
+    let mut overrides = record.into_iter().flat_map(|it| it.active_overrides(now));
     let is_stopped = overrides.any(|it| matches!(it.order, Order::Pin(_) | Order::Suspend(None)));
-    let follows = match holds.find(|it| it.reason == HoldReason::Approval) {
+    let consequence = match holds.find(|it| it.reason == HoldReason::Approval) {
         _ if is_stopped => "it waits while the source is pinned or suspended",
         Some(held) if held.digest.as_ref() == Some(&digest) => {
             "the pending revision matches this plan"
@@ -273,10 +279,10 @@ pub(crate) async fn run(arguments: &Apply, context: &Context) -> Result<Exit> {
         order: Order::Approve(digest),
         lifts: false,
         reason: names.join(", "),
-        lasts: Some(arguments.lasts.unwrap_or(DAY)),
+        lasts: Some(arguments.lasts.unwrap_or(DEFAULT_APPROVAL_TTL)),
         soak: None,
     };
-    submit(&client, context, set, follows).await
+    submit(&client, context, set, consequence).await
 }
 
 #[cfg(test)]
@@ -323,12 +329,12 @@ mod tests {
             rows,
         };
         let mut mirror = Mirror::default();
-        mirror.take_in(batch, WallTime::default());
+        mirror.apply_batch(batch, WallTime::default());
         mirror
     }
 
     #[test]
-    fn a_saved_plan_is_stale_by_what_it_touches_and_by_components_and_by_no_other_object() {
+    fn only_affected_objects_and_components_make_a_saved_plan_stale() {
         let plan = Plan {
             holds: vec![Held {
                 reason: HoldReason::Approval,
@@ -347,7 +353,7 @@ mod tests {
             &then,
         )
         .unwrap();
-        let saved: Saved = serde_json::from_slice(&std::fs::read(&file).unwrap()).unwrap();
+        let saved: SavedPlan = serde_json::from_slice(&std::fs::read(&file).unwrap()).unwrap();
         let why = |services: &[(&str, u64)], component: &str| {
             let stale = saved.staleness(&rows(services, component));
             stale.unwrap_or_default()
@@ -360,13 +366,13 @@ mod tests {
     }
 
     #[test]
-    fn a_pin_is_saved_only_for_what_its_source_declares_and_passes_no_promotion() {
+    fn a_saved_pin_must_match_the_declaration_and_cannot_bypass_promotion() {
         let record = SourceRecord {
             name: "Environment/prod".to_owned(),
             ..SourceRecord::default()
         };
         let declaring = |spec: Value, generation: u64| {
-            let key = declared::key_of(&record.name).unwrap();
+            let key = declared::source_key(&record.name).unwrap();
             let object = json!({"key": key, "spec": spec, "generation": generation});
             let mut mirror = rows(&[], "one");
             mirror.assume(vec![serde_json::from_value(object).unwrap()]);
@@ -376,10 +382,10 @@ mod tests {
         let file = folder.path().join("plan.json");
         let revision: Revision = "a".repeat(40).parse().unwrap();
         let is_saved = |path: Option<&str>, overlay: &str, mirror: &Mirror| {
-            let mut typed = here();
-            typed.path = path.map(str::to_owned);
-            typed.overlay = Some(overlay.to_owned());
-            let planned = (&typed, Some(&revision));
+            let mut selection = here();
+            selection.path = path.map(str::to_owned);
+            selection.overlay = Some(overlay.to_owned());
+            let planned = (&selection, Some(&revision));
             save(&file, &Plan::default(), planned, &record, mirror).is_ok()
         };
         let then = declaring(json!({"overlay": "prod"}), 1);
@@ -388,13 +394,13 @@ mod tests {
         assert!(!is_saved(Some("other"), "prod", &then));
         assert!(!is_saved(None, "prod", &later));
         assert!(is_saved(None, "prod", &then));
-        let saved: Saved = serde_json::from_slice(&std::fs::read(&file).unwrap()).unwrap();
+        let saved: SavedPlan = serde_json::from_slice(&std::fs::read(&file).unwrap()).unwrap();
         assert_eq!(saved.staleness(&then), None);
         assert!(saved.staleness(&later).is_some());
     }
 
     #[test]
-    fn without_approval_a_commit_is_saved_to_be_pinned_and_not_while_its_source_is_suspended() {
+    fn without_approval_a_plan_pins_its_commit_unless_the_source_is_suspended() {
         let step = json!({"wave": 1, "kind": "update", "object": key("web")});
         let plan = Plan {
             steps: vec![serde_json::from_value(step).unwrap()],
@@ -409,11 +415,11 @@ mod tests {
         assert!(save(&file, &plan, (&here(), None), &record, &then).is_err());
         let revision: Revision = "a".repeat(40).parse().unwrap();
         save(&file, &plan, (&here(), Some(&revision)), &record, &then).unwrap();
-        let saved: Saved = serde_json::from_slice(&std::fs::read(&file).unwrap()).unwrap();
+        let saved: SavedPlan = serde_json::from_slice(&std::fs::read(&file).unwrap()).unwrap();
         assert_eq!(saved.pins, Some(revision));
         assert_eq!(saved.staleness(&then), None);
         assert!(saved.staleness(&rows(&[("web", 2)], "one")).is_some());
-        assert_eq!(saved.obstacle(&then, WallTime(1)), None);
+        assert_eq!(saved.blocker(&then, WallTime(1)), None);
         record.overrides.push(kelson_model::overrides::Override {
             order: Order::Suspend(None),
             by: kelson_model::principal::Principal::new("alice", "cli"),
@@ -432,11 +438,8 @@ mod tests {
             is_current: true,
             rows: vec![row],
         };
-        then.take_in(batch, WallTime(1));
-        let obstacle = saved.obstacle(&then, WallTime(1)).unwrap();
-        assert!(
-            obstacle.message.contains("suspended by alice"),
-            "{obstacle}"
-        );
+        then.apply_batch(batch, WallTime(1));
+        let blocker = saved.blocker(&then, WallTime(1)).unwrap();
+        assert!(blocker.message.contains("suspended by alice"), "{blocker}");
     }
 }

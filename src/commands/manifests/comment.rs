@@ -1,4 +1,4 @@
-//! `kelson comment`: puts a plan into a merge request, in place of the one before.
+//! `kelson comment`: posts a plan to a merge request, replacing the previous comment.
 
 use std::path::PathBuf;
 
@@ -6,7 +6,7 @@ use anyhow::Result;
 use clap::Args;
 use kelson_model::report::API_VERSION;
 use kelson_node::files;
-use kelson_reconciler::notify::{Dialect, Forge, Posted, Undelivered};
+use kelson_reconciler::notify::{DeliveryError, Forge, ForgeKind, Posted};
 use kelson_trust::{Fetcher, Secret};
 use serde_json::json;
 
@@ -14,9 +14,9 @@ use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::print;
 
-/// Where the token is. It is no flag, which everybody on the machine could read.
-const TOKEN: &str = "KELSON_FORGE_TOKEN";
-/// What GitHub takes.
+/// The variable with the token. A flag would be visible to every local user.
+const TOKEN_VARIABLE: &str = "KELSON_FORGE_TOKEN";
+/// GitHub's size limit for a comment.
 const MAX_BYTES: u64 = 65_536;
 
 /// What may be typed behind `comment`.
@@ -28,7 +28,7 @@ pub(crate) struct Comment {
     file: PathBuf,
     /// github, gitlab or gitea
     #[arg(long, value_name = "FORGE")]
-    forge: Dialect,
+    forge: ForgeKind,
     /// Base URL of the forge's API
     #[arg(long, value_name = "URL")]
     api: String,
@@ -41,8 +41,11 @@ pub(crate) struct Comment {
 }
 
 pub(crate) async fn run(arguments: &Comment, context: &Context) -> Result<Exit> {
-    let token = std::env::var(TOKEN).ok().filter(|it| !it.trim().is_empty());
-    let token = token.ok_or_else(|| Failure::usage(format!("{TOKEN} is not set to a token")))?;
+    let token = std::env::var(TOKEN_VARIABLE)
+        .ok()
+        .filter(|it| !it.trim().is_empty());
+    let token =
+        token.ok_or_else(|| Failure::usage(format!("{TOKEN_VARIABLE} is not set to a token")))?;
     let text = files::read_bounded(&arguments.file, MAX_BYTES)?;
     let forge = Forge::new(
         arguments.forge,
@@ -50,7 +53,10 @@ pub(crate) async fn run(arguments: &Comment, context: &Context) -> Result<Exit> 
         &arguments.repository,
         Secret::new(token.trim()),
     );
-    let (fetcher, text) = (Fetcher::of_this_machine()?, String::from_utf8_lossy(&text));
+    let (fetcher, text) = (
+        Fetcher::with_system_roots()?,
+        String::from_utf8_lossy(&text),
+    );
     let request = arguments.request;
     let posted = forge.comment(&fetcher, request, &text).await;
     let posted = posted.map_err(failure)?;
@@ -59,15 +65,15 @@ pub(crate) async fn run(arguments: &Comment, context: &Context) -> Result<Exit> 
         Posted::Created => format!("created a comment in request {request}\n"),
         Posted::Updated => format!("updated the comment in request {request}\n"),
     })?;
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
-fn failure(why: Undelivered) -> Failure {
+fn failure(why: DeliveryError) -> Failure {
     let message = format!("cannot post the comment: {why}");
     match why {
-        Undelivered::Unfit(_) => Failure::usage(message),
-        Undelivered::Away(_) => Failure::new(Exit::NothingListens, message),
-        Undelivered::Answered { .. } => Failure::new(Exit::Refused, message).with_hint(
+        DeliveryError::Permanent(_) => Failure::usage(message),
+        DeliveryError::Transient(_) => Failure::new(Exit::CannotConnect, message),
+        DeliveryError::Rejected { .. } => Failure::new(Exit::Refused, message).with_hint(
             "check that the repository and the request exist, and that the token may comment",
         ),
     }

@@ -11,7 +11,7 @@ use super::local::open_checker;
 use crate::commands::options::kind::find_kind;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
-use crate::output::{Palette, Tint, plain, print};
+use crate::output::{Palette, Tint, print, sanitize};
 
 /// The arguments of `explain`.
 #[derive(Debug, Args)]
@@ -49,7 +49,7 @@ pub(crate) async fn run(arguments: &Explain, context: &Context) -> Result<Exit> 
         );
         text
     })?;
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
 /// Asks the cluster only about a kind that is not built in.
@@ -107,7 +107,7 @@ fn find<'a>(kind: &str, fields: &'a [Field], path: &str) -> Result<&'a Field, Fa
         let Some((_, child)) = named(name).or_else(|| named("*")) else {
             let parent = title(kind, current);
             let hint = match nearest(name, children.iter().map(|it| it.0)) {
-                Some(meant) => format!("did you mean {:?}?", meant.word),
+                Some(suggestion) => format!("did you mean {:?}?", suggestion.word),
                 None => format!("see `kelson explain {parent}`"),
             };
             return Err(
@@ -142,13 +142,13 @@ fn entry(name: &str, field: &Field, indent: &str, palette: Palette) -> String {
         None if field.required => "; required".to_owned(),
         None => String::new(),
     };
-    let name = palette.paint(Tint::Strong, &plain(name));
+    let name = palette.paint(Tint::Strong, &sanitize(name));
     let mut text = format!(
         "{indent}{name}  <{}>\n",
-        plain(&format!("{}{note}", field.values))
+        sanitize(&format!("{}{note}", field.values))
     );
     if !field.description.is_empty() {
-        text.push_str(&format!("{indent}    {}\n", plain(&field.description)));
+        text.push_str(&format!("{indent}    {}\n", sanitize(&field.description)));
     }
     text
 }

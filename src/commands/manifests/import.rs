@@ -14,7 +14,7 @@ use kelson_import::{
 use kelson_model::object::Namespace;
 use kelson_model::secret::{MAX_FILE, SecretName};
 use kelson_model::source::Fault;
-use kelson_model::text::number;
+use kelson_model::text::pluralize;
 use kelson_node::files;
 use kelson_reconciler::source::WorkTree;
 use kelson_trust::{Plaintext, encrypt, on_members};
@@ -23,7 +23,7 @@ use serde::Serialize;
 use super::local::open_checker;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
-use crate::output::{Palette, fault, plain, print};
+use crate::output::{Palette, print, render_diagnostic, sanitize};
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
 enum Source {
@@ -88,7 +88,7 @@ struct Layout {
 }
 
 impl Layout {
-    fn of(out: &Path) -> Result<Self> {
+    fn for_output(out: &Path) -> Result<Self> {
         let absolute = std::path::absolute(out)?;
         let existing = absolute
             .ancestors()
@@ -326,7 +326,7 @@ fn options(arguments: &Import, layout: &Layout, context: &Context) -> Result<Opt
 }
 
 pub(crate) fn run(arguments: &Import, context: &Context) -> Result<Exit> {
-    let layout = Layout::of(&arguments.out)?;
+    let layout = Layout::for_output(&arguments.out)?;
     let Conversion {
         files,
         secrets,
@@ -364,12 +364,16 @@ pub(crate) fn run(arguments: &Import, context: &Context) -> Result<Exit> {
         }
     }
     print(context.format(), &report, |_| {
-        page(&report, &layout, context.palette())
+        render(&report, &layout, context.palette())
     })?;
-    Ok(if report.valid { Exit::Done } else { Exit::No })
+    Ok(if report.valid {
+        Exit::Success
+    } else {
+        Exit::CheckFailed
+    })
 }
 
-fn page(report: &Report, layout: &Layout, palette: Palette) -> String {
+fn render(report: &Report, layout: &Layout, palette: Palette) -> String {
     let mut text = String::new();
     let headings = [
         (Level::Note, "Inferred or changed"),
@@ -389,7 +393,7 @@ fn page(report: &Report, layout: &Layout, palette: Palette) -> String {
                     format!("{}:{}", it.file, it.line)
                 };
                 let parts = [&place, &it.field, &it.message].map(String::as_str);
-                plain(&Vec::from_iter(parts.into_iter().filter(|it| !it.is_empty())).join(": "))
+                sanitize(&Vec::from_iter(parts.into_iter().filter(|it| !it.is_empty())).join(": "))
             });
         let lines = Vec::from_iter(lines);
         if !lines.is_empty() {
@@ -406,7 +410,7 @@ fn page(report: &Report, layout: &Layout, palette: Palette) -> String {
             home.display()
         );
         for it in &report.missing_secrets {
-            let _ = writeln!(text, "  {}  # see {}", it.command, plain(&it.origin));
+            let _ = writeln!(text, "  {}  # see {}", it.command, sanitize(&it.origin));
         }
         if report.needs_recipients {
             text.push_str("Or, for the values that the input contains, run `kelson secret keys --public >> secrets/recipients` there and import again.\n");
@@ -414,10 +418,10 @@ fn page(report: &Report, layout: &Layout, palette: Palette) -> String {
         text.push('\n');
     }
     for it in report.errors.iter().chain(&report.warnings) {
-        let _ = writeln!(text, "{}", fault(it, palette));
+        let _ = writeln!(text, "{}", render_diagnostic(it, palette));
     }
     if report.valid {
-        let files = number(report.files.len() as u64, "file");
+        let files = pluralize(report.files.len() as u64, "file");
         let _ = writeln!(text, "valid: wrote {files} in {}", layout.top.display());
     } else {
         text.push_str("nothing was written; correct the input and import again\n");

@@ -1,18 +1,18 @@
-//! `kelson init`: makes a repository with a first service.
+//! `kelson init`: creates a repository with an example Service.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
-use kelson_model::view::InitAnswer;
+use kelson_model::view::InitResult;
 use kelson_reconciler_core::manifest::editor_schema;
 
 use super::local::open_checker;
 use super::schema::pretty;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
-use crate::output::{print, say};
+use crate::output::{eprint_line, print};
 
 /// What may be typed behind `init`.
 #[derive(Debug, Args)]
@@ -23,7 +23,7 @@ pub(crate) struct Init {
 }
 
 /// The first line of a manifest that tells an editor where its schema is.
-const EDITOR: &str = "# yaml-language-server: $schema=../.kelson/schema.json\n";
+const SCHEMA_MODELINE: &str = "# yaml-language-server: $schema=../.kelson/schema.json\n";
 
 const WEB: &str = "\
 # Commit a change to this file and watch it roll out.
@@ -42,7 +42,7 @@ spec:
   update: {minHealthyTime: 1s}
 ";
 
-/// For machines without python3: `tail` is everywhere, and a running task is a healthy one.
+/// For hosts without python3: `tail` is always installed, and a running task counts as healthy.
 const IDLE: &str = "\
 # Commit a change to this file and watch it roll out. Replace the placeholder command with your own.
 apiVersion: kelson/v1
@@ -75,14 +75,16 @@ The manifests in `kelson/` declare your workloads. Commit to this branch to depl
 ";
 
 pub(crate) fn run(arguments: &Init, context: &Context) -> Result<Exit> {
-    let folder = &arguments.folder;
-    std::fs::create_dir_all(folder)
-        .with_context(|| format!("cannot create {}", folder.display()))?;
-    let is_new = !git(folder, &["rev-parse", "--git-dir"])?.status.success();
+    let directory = &arguments.folder;
+    std::fs::create_dir_all(directory)
+        .with_context(|| format!("cannot create {}", directory.display()))?;
+    let is_new = !git(directory, &["rev-parse", "--git-dir"])?
+        .status
+        .success();
     if is_new {
-        make_repository(folder)?;
+        init_repository(directory)?;
     }
-    let top = succeed(folder, &["rev-parse", "--show-toplevel"])?;
+    let top = git_checked(directory, &["rev-parse", "--show-toplevel"])?;
     let top = PathBuf::from(top.trim_end());
     let mut written = Vec::new();
     let mut left = Vec::new();
@@ -94,7 +96,7 @@ pub(crate) fn run(arguments: &Init, context: &Context) -> Result<Exit> {
         commit(&top, &written)?;
     }
     let owned = |paths: &[&str]| paths.iter().map(|&path| path.to_owned()).collect();
-    let answer = InitAnswer {
+    let answer = InitResult {
         repository: top,
         created: is_new,
         written: owned(&written),
@@ -111,28 +113,28 @@ pub(crate) fn run(arguments: &Init, context: &Context) -> Result<Exit> {
         }
         text
     })?;
-    say(if is_new {
+    eprint_line(if is_new {
         "committed; run `kelson dev` to start a local cluster"
     } else {
         "review and commit the new files, then run `kelson dev`"
     });
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
-/// Makes a folder a repository of its own.
-pub(crate) fn make_repository(folder: &Path) -> Result<()> {
-    succeed(folder, &["init", "-q", "-b", "main"]).map(drop)
+/// Initializes a git repository in a directory.
+pub(crate) fn init_repository(directory: &Path) -> Result<()> {
+    git_checked(directory, &["init", "-q", "-b", "main"]).map(drop)
 }
 
 fn files() -> Result<Vec<(&'static str, String)>> {
     let kinds = open_checker()?.kinds();
     let schema = pretty(&editor_schema(&kinds))?;
     let has_python = std::env::var_os("PATH").is_some_and(|path| {
-        std::env::split_paths(&path).any(|folder| folder.join("python3").is_file())
+        std::env::split_paths(&path).any(|directory| directory.join("python3").is_file())
     });
     let web = if has_python { WEB } else { IDLE };
     let mut files = vec![
-        ("kelson/web.yaml", format!("{EDITOR}{web}")),
+        ("kelson/web.yaml", format!("{SCHEMA_MODELINE}{web}")),
         (".kelson/schema.json", schema),
         ("README.md", README.to_owned()),
     ];
@@ -142,12 +144,12 @@ fn files() -> Result<Vec<(&'static str, String)>> {
     Ok(files)
 }
 
-/// Writes a file that is not there yet; says whether it did.
+/// Writes a file unless it exists, and returns whether it did.
 fn write_new(top: &Path, path: &str, content: &str) -> Result<bool> {
     let path = top.join(path);
-    if let Some(folder) = path.parent() {
-        std::fs::create_dir_all(folder)
-            .with_context(|| format!("cannot create {}", folder.display()))?;
+    if let Some(directory) = path.parent() {
+        std::fs::create_dir_all(directory)
+            .with_context(|| format!("cannot create {}", directory.display()))?;
     }
     let file = std::fs::OpenOptions::new()
         .write(true)
@@ -168,9 +170,9 @@ fn write_new(top: &Path, path: &str, content: &str) -> Result<bool> {
 fn commit(top: &Path, paths: &[&str]) -> Result<()> {
     let mut add = vec!["add", "--"];
     add.extend(paths);
-    succeed(top, &add)?;
+    git_checked(top, &add)?;
     let mut command = Vec::new();
-    // Whoever has not told git a name yet can still make a first commit.
+    // The first commit must work even without a configured git identity.
     let has_name = git(top, &["config", "user.email"])?.status.success();
     if !has_name {
         command.extend([
@@ -181,14 +183,14 @@ fn commit(top: &Path, paths: &[&str]) -> Result<()> {
         ]);
     }
     command.extend(["commit", "-q", "-m", "A first service"]);
-    succeed(top, &command)?;
+    git_checked(top, &command)?;
     Ok(())
 }
 
-fn git(folder: &Path, arguments: &[&str]) -> Result<Output> {
+fn git(directory: &Path, arguments: &[&str]) -> Result<Output> {
     Command::new("git")
         .arg("-C")
-        .arg(folder)
+        .arg(directory)
         .args(arguments)
         .envs(kelson_reconciler::source::READABLE_FORMATS)
         .output()
@@ -199,8 +201,8 @@ fn git(folder: &Path, arguments: &[&str]) -> Result<Output> {
         })
 }
 
-fn succeed(folder: &Path, arguments: &[&str]) -> Result<String> {
-    let output = git(folder, arguments)?;
+fn git_checked(directory: &Path, arguments: &[&str]) -> Result<String> {
+    let output = git(directory, arguments)?;
     if !output.status.success() {
         bail!(
             "git {}: {}",

@@ -13,7 +13,7 @@ use kelson_model::spec::Spec;
 use kelson_model::view::FrameworkRow;
 use kelson_plugin_host::{HostConfig, WasmHost, command_cache_dir};
 use kelson_reconciler::source::{GitSource, ManifestLocation, ManifestSource, open_repository};
-use kelson_reconciler::{Components, ManifestChecker, Problem, Reading};
+use kelson_reconciler::{Components, LoadOptions, ManifestChecker, Problem};
 use kelson_reconciler_core::manifest::FRAMEWORK;
 use kelson_scheduler_api::SchedulerHost;
 
@@ -58,25 +58,25 @@ impl Where {
     /// Opens the manifests.
     ///
     /// # Errors
-    /// When there is no such folder, repository or commit.
+    /// The directory, repository or commit does not exist.
     pub(crate) fn open(&self) -> Result<Arc<dyn ManifestSource>> {
         Ok(self.location().open()?)
     }
 }
 
-/// How the objects of an overlay are read where no cluster is asked.
-pub(crate) fn of_overlay(overlay: Option<&str>) -> Reading {
-    Reading {
+/// The options for loading an overlay's objects offline.
+pub(crate) fn overlay_options(overlay: Option<&str>) -> LoadOptions {
+    LoadOptions {
         overlay: overlay.map(str::to_owned),
-        ..Reading::default()
+        ..LoadOptions::default()
     }
 }
 
-/// Makes the sandbox. What comes in the box is loaded when it is first asked, and compiled
-/// components are kept in the user's cache.
+/// Creates the checker and its sandbox. Built-in components are loaded on first use, and compiled
+/// ones are kept in the user's cache.
 ///
 /// # Errors
-/// When the cache cannot be used.
+/// The cache cannot be used.
 pub(crate) fn open_checker() -> Result<ManifestChecker> {
     let host = WasmHost::new(HostConfig {
         compiler: compiler(),
@@ -85,13 +85,13 @@ pub(crate) fn open_checker() -> Result<ManifestChecker> {
     let mut components = Sandbox {
         host,
         described: Mutex::default(),
-        boxed: BTreeMap::new(),
+        built_ins: BTreeMap::new(),
     };
     let mut built_in = Vec::new();
     for bundled in kelson_plugins_bundle::ALL {
         let digest = Digest::of(bundled.component);
         let unloaded = (bundled.component, OnceLock::new());
-        components.boxed.insert(digest.clone(), unloaded);
+        components.built_ins.insert(digest.clone(), unloaded);
         let description = serde_json::from_str(bundled.description)
             .context("cannot load a built-in scheduler")?;
         let namespace = Namespace::default_namespace();
@@ -105,14 +105,14 @@ pub(crate) fn open_checker() -> Result<ManifestChecker> {
     Ok(ManifestChecker::new(Arc::new(components), built_in))
 }
 
-/// A component in the box, and what came of loading it.
-type Boxed = (&'static [u8], OnceLock<Result<(), String>>);
+/// A built-in component, and the result of loading it.
+type BuiltInComponent = (&'static [u8], OnceLock<Result<(), String>>);
 
-/// The host of schedulers, asked on this side.
+/// A local WebAssembly host for validating manifests.
 struct Sandbox {
     host: WasmHost,
     described: Mutex<BTreeSet<Digest>>,
-    boxed: BTreeMap<Digest, Boxed>,
+    built_ins: BTreeMap<Digest, BuiltInComponent>,
 }
 
 impl Components for Sandbox {
@@ -137,7 +137,7 @@ impl Components for Sandbox {
         spec: &Spec,
         before: Option<&Spec>,
     ) -> Vec<Problem> {
-        if let Some((bytes, loaded)) = self.boxed.get(component) {
+        if let Some((bytes, loaded)) = self.built_ins.get(component) {
             let load = || {
                 self.describe(component, bytes, &Limits::default())
                     .map(drop)
@@ -149,22 +149,22 @@ impl Components for Sandbox {
                 }];
             }
         }
-        // Objects are judged side by side: nobody waits here for another's answer.
+        // Objects are validated in parallel, so the lock is released before the call.
         let is_described = {
             let described = self.described.lock();
             let described = described.unwrap_or_else(PoisonError::into_inner);
             described.contains(component)
         };
         if is_described {
-            ask(&self.host, component, kind, spec, before)
+            validate_spec(&self.host, component, kind, spec, before)
         } else {
             Vec::new()
         }
     }
 }
 
-/// Asks a component whether it takes a specification; one that cannot say so is a problem.
-pub(crate) fn ask(
+/// Has a component validate a specification. A failure of the component is returned as a problem.
+pub(crate) fn validate_spec(
     host: &dyn SchedulerHost,
     component: &Digest,
     kind: &str,
@@ -186,10 +186,10 @@ pub(crate) fn ask(
     }
 }
 
-/// Finds the commit that is meant by 40 hex digits or by anything that the repository here knows.
+/// Resolves a full commit hash, or a reference in the local repository.
 ///
 /// # Errors
-/// When it is neither.
+/// It is neither.
 pub(crate) fn resolve_revision(text: &str) -> Result<(String, Option<GitSource>)> {
     let here = std::path::Path::new(".");
     let repository = open_repository(here, None);

@@ -1,5 +1,5 @@
-//! `kelson plan`: what manifests would change, with the placements that the real schedulers decide
-//! on a fork of the state.
+//! `kelson plan`: previews the changes that manifests would make, with the placements that the real
+//! schedulers decide on a fork of the state.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -20,14 +20,16 @@ use kelson_reconciler::{
     Draft, Mirror, NamespaceScope, PlanError, PlanOptions, PlanReport, Planner, Resolutions,
 };
 use kelson_reconciler_core::plan::Plan as CorePlan;
-use kelson_reconciler_core::render::{Mark, Texts, plan_lines};
+use kelson_reconciler_core::render::{FileContents, Mark, plan_lines};
 
 use super::local::{Where, open_checker};
-use super::validate::warned;
+use super::validate::render_warning;
 use crate::commands::options::agent::{agent_label, agent_names};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
-use crate::output::{Palette, Progress, Tint, emit, fault, plain, print, reviewed, say};
+use crate::output::{
+    Palette, Progress, Tint, emit, eprint_line, print, render_diagnostic, render_review, sanitize,
+};
 
 /// What may be typed behind `plan`.
 #[derive(Debug, Args)]
@@ -52,13 +54,13 @@ pub(crate) struct Plan {
 
 pub(crate) async fn run(arguments: &Plan, context: &Context) -> Result<Exit> {
     let checker = open_checker()?;
-    // What is wrong here is told before a kernel is looked for.
+    // Report local errors before connecting to a kernel.
     arguments.place.open()?;
     let client = context.client().await?;
     let _progress = Progress::start("Planning");
-    let (in_force, scope) = observe_allowed(&client, context).await?;
+    let (live, scope) = observe_allowed(&client, context).await?;
     let planner = Planner {
-        in_force: &in_force,
+        live: &live,
         scope: scope.as_ref(),
         location: &arguments.place.location(),
         checker: &checker,
@@ -71,8 +73,8 @@ pub(crate) async fn run(arguments: &Plan, context: &Context) -> Result<Exit> {
     };
     let draft = draft(&planner, None, options, &client).await?;
     if let Some(error) = &draft.history_error {
-        let error = plain(&error.to_string());
-        say(&format!(
+        let error = sanitize(&error.to_string());
+        eprint_line(&format!(
             "cannot check whether history was rewritten: {error}"
         ));
     }
@@ -84,14 +86,18 @@ pub(crate) async fn run(arguments: &Plan, context: &Context) -> Result<Exit> {
     let (report, texts) = complete(&planner, draft, &client, context).await?;
     let palette = context.palette();
     let review = report.review(&source, &texts);
-    match reviewed(context.common.output, review) {
+    match render_review(context.common.output, review) {
         Some(text) => emit(&text)?,
         None => print(context.format(), &report, |_| {
-            page(&report, &texts, palette)
+            render(&report, &texts, palette)
         })?,
     }
-    let is_no = !report.errors.is_empty() || (arguments.exit_code && report.changes);
-    Ok(if is_no { Exit::No } else { Exit::Done })
+    let has_failed = !report.errors.is_empty() || (arguments.exit_code && report.changes);
+    Ok(if has_failed {
+        Exit::CheckFailed
+    } else {
+        Exit::Success
+    })
 }
 
 /// Plans the manifests, or `files` in their place, with the tags of their images resolved.
@@ -120,7 +126,7 @@ pub(crate) async fn complete(
     draft: Draft,
     client: &Client,
     context: &Context,
-) -> Result<(PlanReport, Texts)> {
+) -> Result<(PlanReport, FileContents)> {
     let namespace = planner.scope.map(NamespaceScope::namespace);
     let mut preview: Option<Preview> = None;
     if let Some(request) = planner.preview_request(&draft) {
@@ -182,15 +188,15 @@ async fn resolve_images(client: &Client, draft: &Draft) -> Result<Resolutions> {
         .await
 }
 
-/// Gives the kernel the components that would be new, so that they decide in the preview. Where it
-/// does not take them, those in force do, which is said.
+/// Uploads new components, so that the preview runs them. If an upload is rejected, prints a
+/// notice, and the preview uses the active component.
 async fn store_components(client: &Client, request: &PlanRequest, draft: &Draft) {
     for object in &request.objects {
         if let Some(component) = draft.component(object)
             && let Err(failure) = client.store(component.bytes).await
         {
-            let (key, why) = (&object.key, plain(&failure.to_string()));
-            say(&format!(
+            let (key, why) = (&object.key, sanitize(&failure.to_string()));
+            eprint_line(&format!(
                 "skipped the dry run of the component of {key}, which requires the operator role: \
                  {why}"
             ));
@@ -198,12 +204,12 @@ async fn store_components(client: &Client, request: &PlanRequest, draft: &Draft)
     }
 }
 
-/// What the kernel has, in the form in which the sync loop mirrors it.
+/// Reads the kernel's state into a mirror like the sync loop's.
 pub(crate) async fn observe(client: &Client) -> Result<Mirror> {
     observe_in(client, None).await
 }
 
-/// The same of one namespace, or of all.
+/// The same for one namespace, or for all.
 async fn observe_in(client: &Client, namespace: Option<&Namespace>) -> Result<Mirror> {
     const KINDS: [RowKind; 3] = [RowKind::Object, RowKind::Source, RowKind::Framework];
     let mut mirror = Mirror::default();
@@ -214,7 +220,7 @@ async fn observe_in(client: &Client, namespace: Option<&Namespace>) -> Result<Mi
         let is_current = batch.current;
         let rows = batch.rows.into_iter().filter_map(|row| {
             Some(Row {
-                kind: RowKind::of_name(&row.kind)?,
+                kind: RowKind::from_name(&row.kind)?,
                 key: row.key,
                 json: (!row.json.is_null()).then(|| row.json.to_string()),
             })
@@ -225,19 +231,19 @@ async fn observe_in(client: &Client, namespace: Option<&Namespace>) -> Result<Mi
             is_current,
             rows: rows.collect(),
         };
-        // No task is looked at, so that the time does not matter.
-        mirror.take_in(batch, WallTime::default());
+        // No tasks are mirrored, so the time is irrelevant.
+        mirror.apply_batch(batch, WallTime::default());
         if is_current {
             return Ok(mirror);
         }
     }
-    Err(client.ended().into())
+    Err(client.stream_closed().into())
 }
 
-/// All that the kernel has; where that is denied, what it has in the namespace of `-n`.
+/// Mirrors the whole cluster or, if that is denied, the namespace of `-n`.
 ///
 /// # Errors
-/// When the kernel does not answer, or denies that too.
+/// The kernel is unreachable, or denies that too.
 pub(crate) async fn observe_allowed(
     client: &Client,
     context: &Context,
@@ -249,7 +255,7 @@ pub(crate) async fn observe_allowed(
     let failure = error.downcast_ref::<ClientError>();
     let code = failure.and_then(|it| it.code.as_ref());
     let is_denied = code.is_some_and(|code| *code == Code::Denied);
-    let Some(namespace) = context.explicit_limit()?.filter(|_| is_denied) else {
+    let Some(namespace) = context.explicit_namespace_filter()?.filter(|_| is_denied) else {
         return Err(error);
     };
     let mut mirror = observe_in(client, Some(&namespace)).await?;
@@ -264,13 +270,13 @@ pub(crate) fn now_wall() -> WallTime {
     WallTime(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
 }
 
-pub(crate) fn page(report: &PlanReport, texts: &Texts, palette: Palette) -> String {
+pub(crate) fn render(report: &PlanReport, texts: &FileContents, palette: Palette) -> String {
     let mut text = String::new();
     for error in &report.errors {
-        text.push_str(&fault(error, palette));
+        text.push_str(&render_diagnostic(error, palette));
     }
     for warning in &report.warnings {
-        text.push_str(&warned(warning, palette));
+        text.push_str(&render_warning(warning, palette));
     }
     for line in plan_lines(&report.plan, texts) {
         let tint = match line.mark {
@@ -279,7 +285,7 @@ pub(crate) fn page(report: &PlanReport, texts: &Texts, palette: Palette) -> Stri
             Mark::Removed | Mark::Held => Tint::Bad,
             Mark::Kept => Tint::Dim,
         };
-        text.push_str(&palette.paint(tint, &plain(&line.text)));
+        text.push_str(&palette.paint(tint, &sanitize(&line.text)));
         text.push('\n');
     }
     if let Some(preview) = &report.preview {
@@ -302,12 +308,11 @@ fn preview_lines(preview: &Preview, plan: &CorePlan, palette: Palette) -> String
             true => "these steps follow",
             false => "no task starts or stops",
         };
-        text.push_str(&plain(&format!("dry run of {framework}: {what}")));
+        text.push_str(&sanitize(&format!("dry run of {framework}: {what}")));
         text.push('\n');
     }
     for (at, step) in preview.steps.iter().filter(is_shown).enumerate() {
-        // Steps in which nothing starts or ends are not shown, so the kernel's numbers would
-        // mislead.
+        // Steps without starts or stops are hidden, so the kernel's step numbers would mislead.
         let assumes = match &step.assumes {
             None if plan.later.is_empty() => "immediately:",
             None => "ignoring the order of waves:",
@@ -316,7 +321,7 @@ fn preview_lines(preview: &Preview, plan: &CorePlan, palette: Palette) -> String
         let head = format!("step {}, {assumes}", at + 1);
         text.push_str(&format!("{}\n", palette.paint(Tint::Strong, &head)));
         for stop in &step.stops {
-            let reason = match stop.reason.word() {
+            let reason = match stop.reason.as_str() {
                 "scaledDown" => "scaled down",
                 "byHand" => "stopped manually",
                 word => word,
@@ -325,14 +330,14 @@ fn preview_lines(preview: &Preview, plan: &CorePlan, palette: Palette) -> String
                 "  - stop {}/{} ({reason})",
                 stop.workload.namespace, stop.task
             );
-            text.push_str(&format!("{}\n", plain(&line)));
+            text.push_str(&format!("{}\n", sanitize(&line)));
         }
         for launch in &step.launches {
             let line = format!(
                 "  + start {}/{} on {}",
                 launch.workload.namespace, launch.task, launch.agent
             );
-            text.push_str(&format!("{}\n", plain(&line)));
+            text.push_str(&format!("{}\n", sanitize(&line)));
         }
     }
     if preview.truncated {
@@ -346,7 +351,7 @@ fn preview_lines(preview: &Preview, plan: &CorePlan, palette: Palette) -> String
         text.push_str(&format!(
             "{} {}\n",
             palette.paint(Tint::Warn, "waits"),
-            plain(&line)
+            sanitize(&line)
         ));
     }
     text
@@ -358,17 +363,17 @@ mod tests {
     use super::*;
     use kelson_model::report::API_VERSION;
     use kelson_model::source::{Fault, SourceRecord};
-    use kelson_reconciler::{Desired, Lineage, plan_source};
+    use kelson_reconciler::{DesiredState, Lineage, plan_source};
     use serde_json::json;
 
     #[test]
-    fn warnings_stand_before_what_would_change() {
+    fn warnings_precede_the_changes() {
         let plan = plan_source(
-            &Desired::default(),
+            &DesiredState::default(),
             &Mirror::default(),
             &SourceRecord::default(),
             None,
-            Lineage::GoesOn,
+            Lineage::FastForward,
             WallTime::default(),
         );
         let report = PlanReport {
@@ -378,8 +383,8 @@ mod tests {
             changes: false,
             summary: "as it is".to_owned(),
             errors: Vec::new(),
-            warnings: vec![Fault::of_file(
-                Code::Unlikely,
+            warnings: vec![Fault::for_file(
+                Code::SuspiciousValue,
                 "web.yaml",
                 "a line",
                 "words",
@@ -387,16 +392,16 @@ mod tests {
             plan,
             preview: None,
         };
-        let page = page(&report, &Texts::new(), Palette::plain());
+        let page = render(&report, &FileContents::new(), Palette::plain());
         let first = page.lines().next().unwrap();
         assert_eq!(
             first,
-            format!("warning: web.yaml: {} a line", Code::Unlikely)
+            format!("warning: web.yaml: {} a line", Code::SuspiciousValue)
         );
     }
 
     #[test]
-    fn placements_are_shown_step_by_step_with_what_is_assumed() {
+    fn placements_are_shown_step_by_step_with_their_assumptions() {
         let web = json!({"kind": "Service", "namespace": "shop", "name": "web"});
         let preview = json!({"index": 1, "truncated": false,
             "steps": [

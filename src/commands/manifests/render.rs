@@ -1,16 +1,16 @@
-//! `kelson render`: prints the manifests that an environment or an overlay comes to.
+//! `kelson render`: prints the rendered manifests of an environment or overlay.
 
 use anyhow::{Result, bail};
 use clap::Args;
 use kelson_model::report::API_VERSION;
-use kelson_reconciler::{Desired, overlay_of};
+use kelson_reconciler::{DesiredState, overlay_of};
 use serde_json::{Value, json};
 
-use super::local::{Where, of_overlay, open_checker};
-use super::validate::warned;
+use super::local::{Where, open_checker, overlay_options};
+use super::validate::render_warning;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
-use crate::output::{Format, Palette, emit, fault, print, say, to_yaml};
+use crate::output::{Format, Palette, emit, eprint_line, print, render_diagnostic, to_yaml};
 
 /// What may be typed behind `render`.
 #[derive(Debug, Args)]
@@ -27,16 +27,19 @@ pub(crate) struct Render {
 
 pub(crate) fn run(arguments: &Render, context: &Context) -> Result<Exit> {
     let (source, schedulers) = (arguments.place.open()?, open_checker()?);
-    let load = |overlay: Option<&str>| -> Result<Desired> {
-        let checked =
-            schedulers.check(source.as_ref(), &Default::default(), of_overlay(overlay))?;
+    let load = |overlay: Option<&str>| -> Result<DesiredState> {
+        let checked = schedulers.check(
+            source.as_ref(),
+            &Default::default(),
+            overlay_options(overlay),
+        )?;
         Ok(checked.desired)
     };
     let mut desired = load(arguments.place.overlay.as_deref())?;
     if let Some(name) = &arguments.env {
         match overlay_of(&desired.loaded, name) {
             Ok(overlay) => desired = load(overlay.as_deref())?,
-            // It may stand in a file with a fault, which is told below.
+            // It may be defined in an invalid file, which is reported below.
             Err(_) if !desired.loaded.faults.is_empty() => {}
             Err(why) => bail!(
                 Failure::usage(why.to_string())
@@ -44,16 +47,16 @@ pub(crate) fn run(arguments: &Render, context: &Context) -> Result<Exit> {
             ),
         }
     }
-    let (errors, palette) = (desired.errors(), Palette::of_stderr());
+    let (errors, palette) = (desired.errors(), Palette::for_stderr());
     for warning in &desired.warnings {
-        say(warned(warning, palette).trim_end());
+        eprint_line(render_warning(warning, palette).trim_end());
     }
-    // A part of the manifests would be taken for all of them.
+    // Partial output could be mistaken for the full set of manifests.
     if !errors.is_empty() {
         for error in &errors {
-            say(&fault(error, palette));
+            eprint_line(&render_diagnostic(error, palette));
         }
-        return Ok(Exit::No);
+        return Ok(Exit::CheckFailed);
     }
     let objects = desired.loaded.objects.iter();
     let items: Vec<Value> = match arguments.defaults {
@@ -67,5 +70,5 @@ pub(crate) fn run(arguments: &Render, context: &Context) -> Result<Exit> {
         let documents: Result<Vec<String>> = items.iter().map(to_yaml).collect();
         emit(&documents?.join("---\n"))?;
     }
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }

@@ -8,15 +8,15 @@ use clap::Args;
 use kelson_model::object::ObjectKey;
 use kelson_node::files;
 use kelson_reconciler::source::WorkTree;
-use kelson_reconciler::{Desired, overlay_of};
+use kelson_reconciler::{DesiredState, overlay_of};
 use kelson_reconciler_core::manifest::{Kinds, LoadedObject, scaled};
 use serde_json::{Value, json};
 
-use super::local::{of_overlay, open_checker};
+use super::local::{open_checker, overlay_options};
 use crate::commands::options::target::Target;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
-use crate::output::{Palette, Progress, fault, plain, print, say};
+use crate::output::{Palette, Progress, eprint_line, print, render_diagnostic, sanitize};
 
 /// The arguments of `scale`.
 #[derive(Debug, Args)]
@@ -57,8 +57,9 @@ pub(crate) fn run(arguments: &Scale, context: &Context) -> Result<Exit> {
     let _progress = Progress::start("Checking the manifests");
     let checker = open_checker()?;
     let open = || WorkTree::open(Path::new("."), arguments.path.as_deref());
-    let load =
-        |overlay: Option<&str>| checker.check(&open()?, &Default::default(), of_overlay(overlay));
+    let load = |overlay: Option<&str>| {
+        checker.check(&open()?, &Default::default(), overlay_options(overlay))
+    };
     let overlay = match &arguments.env {
         Some(name) => overlay_of(&load(None)?.desired.loaded, name)
             .map_err(|error| Failure::usage(error.to_string()))?,
@@ -74,7 +75,7 @@ pub(crate) fn run(arguments: &Scale, context: &Context) -> Result<Exit> {
         .cloned()
         .unwrap_or_default();
     let file = object.overlay().unwrap_or(&object.desired.origin.file);
-    let path = open()?.top().join(file);
+    let path = open()?.root().join(file);
     let is_changed = previous != count;
     if is_changed {
         let edit = Edit {
@@ -100,11 +101,15 @@ pub(crate) fn run(arguments: &Scale, context: &Context) -> Result<Exit> {
             key.name
         ),
     })?;
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
-fn find<'a>(target: &Target, desired: &'a Desired, context: &Context) -> Result<&'a LoadedObject> {
-    let limit = context.explicit_limit()?;
+fn find<'a>(
+    target: &Target,
+    desired: &'a DesiredState,
+    context: &Context,
+) -> Result<&'a LoadedObject> {
+    let limit = context.explicit_namespace_filter()?;
     let keys = desired
         .loaded
         .objects
@@ -112,13 +117,13 @@ fn find<'a>(target: &Target, desired: &'a Desired, context: &Context) -> Result<
         .map(|it| it.desired.key.clone());
     let keys = keys.filter(|key| limit.as_ref().is_none_or(|it| *it == key.namespace));
     if let Some(object) = target
-        .among(keys)?
+        .select(keys)?
         .and_then(|key| desired.loaded.object(&key))
     {
         return Ok(object);
     }
     for error in desired.errors().iter().take(5) {
-        say(&fault(error, Palette::of_stderr()));
+        eprint_line(&render_diagnostic(error, Palette::for_stderr()));
     }
     let message = format!("the working tree has no valid manifest of \"{target}\"");
     let hint = "run this in its repository, and check -n; an object of an overlay needs --env or --overlay";
@@ -162,7 +167,7 @@ fn count_pointer(
 }
 
 struct Edit<'a> {
-    before: &'a Desired,
+    before: &'a DesiredState,
     object: &'a LoadedObject,
     pointer: &'a str,
     count: u32,
@@ -170,7 +175,7 @@ struct Edit<'a> {
 
 impl Edit<'_> {
     /// Keeps the first candidate that changes only the count. Otherwise the file is restored.
-    fn apply(&self, path: &Path, load: impl Fn() -> Result<Desired>) -> Result<()> {
+    fn apply(&self, path: &Path, load: impl Fn() -> Result<DesiredState>) -> Result<()> {
         let failed = || format!("cannot edit {}", path.display());
         let original = std::fs::read_to_string(path).with_context(failed)?;
         let (known, mut errors) = (self.before.errors(), None);
@@ -186,7 +191,7 @@ impl Edit<'_> {
         let mut errors = errors.unwrap_or_default();
         errors.retain(|error| !known.contains(error));
         for error in &errors {
-            say(&fault(error, Palette::of_stderr()));
+            eprint_line(&render_diagnostic(error, Palette::for_stderr()));
         }
         let reason = match errors.is_empty() {
             true => "the count cannot be edited on its own, for example because of a YAML anchor",
@@ -196,12 +201,12 @@ impl Edit<'_> {
             "cannot scale {} to {}: {reason}",
             self.object.desired.key, self.count
         );
-        Err(Failure::new(Exit::No, message)
+        Err(Failure::new(Exit::CheckFailed, message)
             .with_hint(format!("{} is unchanged", path.display()))
             .into())
     }
 
-    fn is_exact(&self, after: &Desired) -> bool {
+    fn is_exact(&self, after: &DesiredState) -> bool {
         let document = |key: &ObjectKey| after.loaded.object(key).map(LoadedObject::document);
         self.before.loaded.objects.iter().all(|object| {
             let mut expected = object.document();
@@ -223,6 +228,6 @@ fn quoted(path: &str) -> String {
         .all(|c| c.is_alphanumeric() || "/._-".contains(c))
     {
         true => path.to_owned(),
-        false => format!("'{}'", plain(path).replace('\'', r"'\''")),
+        false => format!("'{}'", sanitize(path).replace('\'', r"'\''")),
     }
 }

@@ -37,10 +37,10 @@ pub(crate) fn run(arguments: &Schema, context: &Context) -> Result<Exit> {
         Format::Table | Format::Wide => emit(&pretty(&schema)?)?,
         format @ (Format::Json | Format::Yaml) => print(format, &schema, |_| String::new())?,
     }
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
-/// A schema as it stands in a file.
+/// Formats a schema for a file.
 pub(crate) fn pretty(schema: &Value) -> Result<String> {
     Ok(format!("{}\n", serde_json::to_string_pretty(schema)?))
 }

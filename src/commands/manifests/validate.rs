@@ -1,21 +1,22 @@
-//! `kelson validate`: checks manifests, without a kernel; puts right what is certain with `--fix`.
+//! `kelson validate`: validates manifests offline, and applies unambiguous fixes with `--fix`.
 
 use anyhow::{Result, bail};
 use clap::Args;
 use kelson_model::report::Validation;
 use kelson_model::source::Fault;
-use kelson_model::text::number;
+use kelson_model::text::pluralize;
 use kelson_node::files;
 use kelson_reconciler::source::{ManifestSource as _, WorkTree};
 use kelson_reconciler::validation;
 use kelson_reconciler_core::manifest::{Kinds, fix};
 use kelson_reconciler_core::render::replacement;
 
-use super::local::{Where, of_overlay, open_checker};
+use super::local::{Where, open_checker, overlay_options};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{
-    Output, Palette, Progress, Tint, emit, fault, github, plain, print, sarif, say,
+    Output, Palette, Progress, Tint, emit, eprint_line, github, print, render_diagnostic, sanitize,
+    sarif,
 };
 
 /// What may be typed behind `validate`.
@@ -43,7 +44,7 @@ pub(crate) fn run(arguments: &Validate, context: &Context) -> Result<Exit> {
         let checked = schedulers.check(
             source.as_ref(),
             &Default::default(),
-            of_overlay(Some(overlay)),
+            overlay_options(Some(overlay)),
         )?;
         let mut found = validation(&checked.desired);
         found
@@ -54,22 +55,24 @@ pub(crate) fn run(arguments: &Validate, context: &Context) -> Result<Exit> {
     let (mut validation, kinds) = check()?;
     if arguments.fix && !validation.valid {
         let tree = WorkTree::open(&arguments.place.repo, arguments.place.path.as_deref())?;
-        if mend(&tree, &kinds)? {
+        if apply_fixes(&tree, &kinds)? {
             (validation, _) = check()?;
         }
     }
     if arguments.fix {
-        let told = validation.errors.iter_mut();
-        told.chain(&mut validation.warnings).for_each(left_out);
+        let errors = validation.errors.iter_mut();
+        errors
+            .chain(&mut validation.warnings)
+            .for_each(mark_fix_skipped);
     }
     if validation.files == 0 {
-        let folder = match &arguments.place.path {
+        let directory = match &arguments.place.path {
             Some(path) => arguments.place.repo.join(path),
             None => arguments.place.repo.clone(),
         };
-        say(&plain(&format!(
+        eprint_line(&sanitize(&format!(
             "no manifest was found in {}",
-            folder.display()
+            directory.display()
         )));
     }
     match context.common.output {
@@ -82,27 +85,27 @@ pub(crate) fn run(arguments: &Validate, context: &Context) -> Result<Exit> {
         Output::Table | Output::Json | Output::Yaml | Output::Wide | Output::Markdown => {
             let palette = context.palette();
             print(context.format(), &validation, |_| {
-                page(&validation, palette)
+                render(&validation, palette)
             })?;
         }
     }
     Ok(if validation.valid {
-        Exit::Done
+        Exit::Success
     } else {
-        Exit::No
+        Exit::CheckFailed
     })
 }
 
-/// Puts right what is certain, file by file; says on stderr what was written. `false` where there
-/// was nothing to do.
-fn mend(tree: &WorkTree, kinds: &Kinds) -> Result<bool> {
-    let mut is_any = false;
+/// Applies the unambiguous fixes file by file, and reports them on stderr. Returns whether any was
+/// applied.
+fn apply_fixes(tree: &WorkTree, kinds: &Kinds) -> Result<bool> {
+    let mut has_fixed = false;
     for file in &tree.files()?.files {
         let bytes = tree.read(file)?;
         let Some(fixed) = fix(&file.path, &bytes, kinds) else {
             continue;
         };
-        let path = tree.top().join(&*file.path);
+        let path = tree.root().join(&*file.path);
         let limit = u64::try_from(bytes.len()).unwrap_or(u64::MAX);
         if files::read_bounded(&path, limit).ok().as_deref() != Some(&*bytes) {
             bail!(
@@ -111,16 +114,16 @@ fn mend(tree: &WorkTree, kinds: &Kinds) -> Result<bool> {
             );
         }
         files::replace(&path, &fixed.bytes)?;
-        is_any = true;
-        for fault in &fixed.mended {
-            say(&written(fault));
+        has_fixed = true;
+        for fault in &fixed.applied {
+            eprint_line(&describe_fix(fault));
         }
     }
-    Ok(is_any)
+    Ok(has_fixed)
 }
 
-/// Takes back what is said to be written, of a fault that is still there after it was tried.
-fn left_out(fault: &mut Fault) {
+/// Marks a fix as not automatic if its diagnostic remains after `--fix`.
+fn mark_fix_skipped(fault: &mut Fault) {
     let Some(replacement) = fault.replacement.as_mut().filter(|it| it.certain) else {
         return;
     };
@@ -135,42 +138,45 @@ fn left_out(fault: &mut Fault) {
         .join("; ");
 }
 
-/// One line about what was put right.
-fn written(fault: &Fault) -> String {
+/// Describes an applied fix in one line.
+fn describe_fix(fault: &Fault) -> String {
     let place = format!("{}:{}:{}", fault.file, fault.line, fault.column);
     let what = replacement(fault).unwrap_or_default();
-    plain(&format!(
+    sanitize(&format!(
         "fixed {place}: {} {}: {what}",
         fault.code, fault.message
     ))
 }
 
-fn page(validation: &Validation, palette: Palette) -> String {
+fn render(validation: &Validation, palette: Palette) -> String {
     let mut text = String::new();
     for error in &validation.errors {
-        text.push_str(&fault(error, palette));
+        text.push_str(&render_diagnostic(error, palette));
         text.push('\n');
     }
     for warning in &validation.warnings {
-        text.push_str(&warned(warning, palette));
+        text.push_str(&render_warning(warning, palette));
     }
-    let files = number(validation.files, "file");
-    let objects = number(validation.objects, "object");
+    let files = pluralize(validation.files, "file");
+    let objects = pluralize(validation.objects, "object");
     if validation.valid {
         let good = palette.paint(Tint::Good, "valid");
         text.push_str(&format!("{good}: {files}, {objects}\n"));
     } else {
         let bad = palette.paint(Tint::Bad, "invalid");
         let errors = u64::try_from(validation.errors.len()).unwrap_or(u64::MAX);
-        text.push_str(&format!("{bad}: {} in {files}\n", number(errors, "error")));
+        text.push_str(&format!(
+            "{bad}: {} in {files}\n",
+            pluralize(errors, "error")
+        ));
     }
     text
 }
 
-/// What is allowed and hardly ever meant, as it is told.
-pub(crate) fn warned(warning: &Fault, palette: Palette) -> String {
+/// Renders a warning: valid input that is probably a mistake.
+pub(crate) fn render_warning(warning: &Fault, palette: Palette) -> String {
     let label = palette.paint(Tint::Warn, "warning:");
-    format!("{label} {}\n", fault(warning, palette))
+    format!("{label} {}\n", render_diagnostic(warning, palette))
 }
 
 #[cfg(test)]
@@ -180,7 +186,7 @@ mod tests {
     use kelson_model::source::Replacement;
 
     #[test]
-    fn what_was_left_out_is_promised_no_more_and_says_why() {
+    fn a_skipped_fix_is_no_longer_automatic_and_explains_why() {
         let mut fault = Fault {
             replacement: Some(Replacement {
                 line: 1,
@@ -190,9 +196,9 @@ mod tests {
                 text: " ".to_owned(),
                 certain: true,
             }),
-            ..Fault::of_file(Code::Syntax, "web.yaml", "no space", "put one in")
+            ..Fault::for_file(Code::Syntax, "web.yaml", "no space", "put one in")
         };
-        left_out(&mut fault);
+        mark_fix_skipped(&mut fault);
         assert!(fault.replacement.is_some_and(|it| !it.certain));
         assert!(fault.hint.starts_with("put one in; --fix skipped this"));
     }
@@ -209,12 +215,12 @@ mod tests {
             warnings: Vec::new(),
         };
         assert_eq!(
-            page(&validation, Palette::plain()),
+            render(&validation, Palette::plain()),
             "valid: 1 file, 30 objects\n"
         );
-        let warned = Validation {
-            warnings: vec![Fault::of_file(
-                Code::Unlikely,
+        let render_warning = Validation {
+            warnings: vec![Fault::for_file(
+                Code::SuspiciousValue,
                 "web.yaml",
                 "a line",
                 "two words",
@@ -222,7 +228,7 @@ mod tests {
             ..validation
         };
         assert_eq!(
-            page(&warned, Palette::plain()),
+            render(&render_warning, Palette::plain()),
             "warning: web.yaml: K0129 a line\n  hint: two words\n\nvalid: 1 file, 30 objects\n"
         );
     }

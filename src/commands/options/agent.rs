@@ -7,7 +7,7 @@ use kelson_model::view::{AgentView, List};
 
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
-use crate::output::{Output, plain};
+use crate::output::{Output, sanitize};
 
 /// The agent with this ID or unique name.
 pub(crate) async fn find_agent(client: &Client, name: &str) -> Result<AgentView, Failure> {
@@ -19,11 +19,11 @@ pub(crate) async fn find_agent(client: &Client, name: &str) -> Result<AgentView,
     match (found.next(), found.next()) {
         (Some(agent), None) => Ok(agent),
         (Some(_), Some(_)) => {
-            let message = format!("several agents are named \"{}\"", plain(name));
+            let message = format!("several agents are named \"{}\"", sanitize(name));
             Err(Failure::usage(message).with_hint("use its ID from `kelson agents`"))
         }
         (None, _) => {
-            let message = format!("agent \"{}\" not found", plain(name));
+            let message = format!("agent \"{}\" not found", sanitize(name));
             Err(Failure::new(Exit::Refused, message).with_hint("see `kelson agents`"))
         }
     }

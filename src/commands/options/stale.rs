@@ -1,4 +1,4 @@
-//! `--stale`: what one member has is enough.
+//! `--stale`: allows a read from any member's local state.
 
 use clap::Args;
 use kelson_client::Client;
@@ -18,8 +18,8 @@ pub(crate) struct Freshness {
 }
 
 impl Freshness {
-    /// The client, which reads so from now on.
-    pub(crate) fn of(self, client: Client) -> Client {
+    /// Configures a client with this read consistency.
+    pub(crate) fn apply(self, client: Client) -> Client {
         client.with_stale(self.stale)
     }
 }
@@ -31,20 +31,20 @@ mod tests {
     use clap::Parser;
 
     #[derive(Debug, Parser)]
-    struct Typed {
+    struct TestCli {
         objects: Vec<String>,
         #[command(flatten)]
         freshness: Freshness,
     }
 
     #[test]
-    fn an_index_stands_behind_an_equals_sign_and_a_name_is_none() {
+    fn an_index_requires_an_equals_sign() {
         for (line, stale, objects) in [
             ("status web", None, 1),
             ("status --stale web", Some(0), 1),
             ("status --stale=88", Some(88), 0),
         ] {
-            let typed = Typed::try_parse_from(line.split(' ')).unwrap();
+            let typed = TestCli::try_parse_from(line.split(' ')).unwrap();
             assert_eq!(typed.freshness.stale, stale, "{line}");
             assert_eq!(typed.objects.len(), objects, "{line}");
         }

@@ -1,4 +1,4 @@
-//! What a verb is about: `[Kind/]name`, or a task.
+//! Parses and resolves a command's target: `[Kind/]name`, or a task.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
@@ -14,10 +14,10 @@ use kelson_reconciler_core::manifest::nearest;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 
-/// An object as people write it: `web`, `service/web`, `Service/web`.
+/// An object reference on the command line: `web`, `service/web`, `Service/web`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Target {
-    /// In any case; absent: whatever has the name.
+    /// The kind, case-insensitive; absent for any kind.
     pub(crate) kind: Option<String>,
     /// The name.
     pub(crate) name: String,
@@ -33,7 +33,7 @@ impl FromStr for Target {
         };
         let how = format!(
             "write NAME or KIND/NAME{}",
-            with_namespace(text).unwrap_or_default()
+            namespace_hint(text).unwrap_or_default()
         );
         if is_task(name) {
             return Err(format!(
@@ -73,8 +73,8 @@ fn is_number(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit())
 }
 
-/// What to write for an object with its namespace before it, as answers print it.
-fn with_namespace(text: &str) -> Option<String> {
+/// A hint for a name with a namespace prefix, as command output prints it.
+fn namespace_hint(text: &str) -> Option<String> {
     let (path, name) = text.rsplit_once('/')?;
     let (kind, path) = match path.split_once(['/', ' ']) {
         Some((kind, rest)) if !is_valid_name(kind) => (format!("{kind}/"), rest),
@@ -85,8 +85,8 @@ fn with_namespace(text: &str) -> Option<String> {
 }
 
 impl Target {
-    /// Whether an object is meant, whatever its namespace.
-    pub(crate) fn is(&self, kind: &str, name: &str) -> bool {
+    /// Whether an object matches, regardless of its namespace.
+    pub(crate) fn matches(&self, kind: &str, name: &str) -> bool {
         self.name == name
             && self
                 .kind
@@ -94,17 +94,17 @@ impl Target {
                 .is_none_or(|wanted| wanted.eq_ignore_ascii_case(kind))
     }
 
-    /// Which one of these objects is meant; `None` where none is.
+    /// The matching key, if any.
     ///
     /// # Errors
-    /// When it may be several.
-    pub(crate) fn among(
+    /// Several keys match.
+    pub(crate) fn select(
         &self,
         keys: impl IntoIterator<Item = ObjectKey>,
     ) -> Result<Option<ObjectKey>> {
         let mut found: Vec<ObjectKey> = keys
             .into_iter()
-            .filter(|key| self.is(&key.kind, &key.name))
+            .filter(|key| self.matches(&key.kind, &key.name))
             .collect();
         let first = found.pop();
         if found.is_empty() {
@@ -123,63 +123,63 @@ impl Target {
         .into())
     }
 
-    /// The object that is meant, as the kernel has it.
+    /// Resolves the target against the kernel's objects.
     ///
     /// # Errors
-    /// When there is none, or there are several.
+    /// None matches, or several do.
     pub(crate) async fn find(&self, client: &Client, context: &Context) -> Result<ObjectKey> {
-        let limit = context.limit()?;
+        let limit = context.namespace_filter()?;
         let report = status(client, limit.as_ref()).await?;
         let keys = keys(&report)?;
-        match self.among(keys.iter().cloned())? {
+        match self.select(keys.iter().cloned())? {
             Some(key) => Ok(key),
-            None => Err(self.missing(limit.as_ref(), &keys).into()),
+            None => Err(self.not_found(limit.as_ref(), &keys).into()),
         }
     }
 
-    /// Makes sure that there is such an object in the namespaces that a list is limited to.
+    /// Checks that a matching object exists in the namespace `limit`, or in any.
     ///
     /// # Errors
-    /// When there is none.
-    pub(crate) async fn ensure_there(
+    /// None matches.
+    pub(crate) async fn ensure_exists(
         &self,
         client: &Client,
         limit: Option<&Namespace>,
     ) -> Result<()> {
         let keys = keys(&status(client, limit).await?)?;
-        if keys.iter().any(|key| self.is(&key.kind, &key.name)) {
+        if keys.iter().any(|key| self.matches(&key.kind, &key.name)) {
             return Ok(());
         }
-        Err(self.missing(limit, &keys).into())
+        Err(self.not_found(limit, &keys).into())
     }
 
-    /// Says that there is no such object, and which of these was perhaps meant.
-    pub(crate) fn missing(&self, limit: Option<&Namespace>, keys: &[ObjectKey]) -> Failure {
+    /// The not-found error, with suggestions from `keys`.
+    pub(crate) fn not_found(&self, limit: Option<&Namespace>, keys: &[ObjectKey]) -> Failure {
         let message = match limit {
             Some(namespace) => format!("\"{self}\" not found in namespace \"{namespace}\""),
             None => format!("\"{self}\" not found in any namespace"),
         };
         let all = "`kelson status -A` lists all objects; -n NAMESPACE selects another namespace";
-        let near = self.near(keys);
+        let suggestions = self.suggestions(keys);
         Failure::new(Exit::Refused, message)
             .with_code(Code::NoSuchObject)
-            .with_hint(if near.is_empty() {
+            .with_hint(if suggestions.is_empty() {
                 all.to_owned()
             } else {
-                format!("did you mean {}? {all}", near.join(" or "))
+                format!("did you mean {}? {all}", suggestions.join(" or "))
             })
     }
 
-    /// The objects whose names were perhaps meant: those with the nearest name, or of another kind.
-    fn near(&self, keys: &[ObjectKey]) -> Vec<String> {
-        const MOST: usize = 3;
+    /// The objects with the most similar name, of any kind.
+    fn suggestions(&self, keys: &[ObjectKey]) -> Vec<String> {
+        const MAX_SUGGESTIONS: usize = 3;
         let names = || keys.iter().map(|key| key.name.as_str());
-        let Some(meant) = nearest(&self.name, names()) else {
+        let Some(closest) = nearest(&self.name, names()) else {
             return Vec::new();
         };
         keys.iter()
-            .filter(|key| key.name == meant.word)
-            .take(MOST)
+            .filter(|key| key.name == closest.word)
+            .take(MAX_SUGGESTIONS)
             .map(ToString::to_string)
             .collect()
     }
@@ -197,7 +197,7 @@ impl std::fmt::Display for Target {
 /// The status report, of one namespace or of all.
 ///
 /// # Errors
-/// When nothing listens, or the kernel refuses.
+/// The kernel is unreachable or rejects the request.
 pub(crate) async fn status(
     client: &Client,
     limit: Option<&Namespace>,
@@ -205,17 +205,17 @@ pub(crate) async fn status(
     Ok(client.get_as("/v1/status", &scope(limit)).await?)
 }
 
-/// The task list, ended tasks among them, of one namespace or of all.
+/// The task list, including terminated tasks, of one namespace or of all.
 ///
 /// # Errors
-/// When nothing listens, or the kernel refuses.
+/// The kernel is unreachable or rejects the request.
 pub(crate) async fn tasks(client: &Client, limit: Option<&Namespace>) -> Result<TaskList, Failure> {
     let mut query = scope(limit);
     query.push(("all", "true"));
     Ok(client.get_as("/v1/tasks", &query).await?)
 }
 
-/// The query that limits an answer to a namespace.
+/// The query that limits a response to a namespace.
 pub(crate) fn scope(limit: Option<&Namespace>) -> Vec<(&'static str, &str)> {
     limit
         .map(|namespace| ("namespace", namespace.as_str()))
@@ -224,7 +224,7 @@ pub(crate) fn scope(limit: Option<&Namespace>) -> Vec<(&'static str, &str)> {
 }
 
 /// The query that names an object.
-pub(crate) fn query_of(key: &ObjectKey) -> [(&'static str, &str); 3] {
+pub(crate) fn object_query(key: &ObjectKey) -> [(&'static str, &str); 3] {
     [
         ("kind", &key.kind),
         ("namespace", key.namespace.as_str()),
@@ -232,10 +232,10 @@ pub(crate) fn query_of(key: &ObjectKey) -> [(&'static str, &str); 3] {
     ]
 }
 
-/// The objects of a report.
+/// The keys of a report's objects.
 ///
 /// # Errors
-/// When one is in a namespace that is no name.
+/// One has an invalid namespace.
 pub(crate) fn keys(report: &StatusReport) -> Result<Vec<ObjectKey>> {
     report
         .objects
@@ -250,55 +250,55 @@ pub(crate) fn keys(report: &StatusReport) -> Result<Vec<ObjectKey>> {
         .collect()
 }
 
-/// Finds a task by its id (`tsk_1`, in any namespace unless `-n` names one) or by its name
-/// (`web.2`; the one that has not ended, else the newest).
+/// Finds a task by ID (`tsk_1`, in any namespace unless `-n` names one) or by name (`web.2`: the
+/// live task, or else the newest).
 ///
 /// # Errors
-/// When there is none, or there are several.
+/// None matches, or several do.
 pub(crate) async fn task(client: &Client, context: &Context, text: &str) -> Result<TaskRow> {
-    among_tasks(tasks_for(client, context, text).await?, text)
+    select_task(tasks_for(client, context, text).await?, text)
 }
 
-/// The same, but where a rollout has several tasks in the slot the newest, and the others beside
-/// it.
+/// Like [`task`], but if a rollout has several live tasks in the slot, returns the newest and the
+/// others.
 ///
 /// # Errors
-/// When there is none, or there are several of different objects.
+/// None matches, or tasks of different objects do.
 pub(crate) async fn newest_task(
     client: &Client,
     context: &Context,
     text: &str,
 ) -> Result<(TaskRow, Vec<TaskRow>)> {
-    newest_among(tasks_for(client, context, text).await?, text)
+    select_newest(tasks_for(client, context, text).await?, text)
 }
 
 async fn tasks_for(client: &Client, context: &Context, text: &str) -> Result<Vec<TaskRow>> {
     let limit = if text.starts_with("tsk_") {
-        context.explicit_limit()?
+        context.explicit_namespace_filter()?
     } else {
-        context.limit()?
+        context.namespace_filter()?
     };
     Ok(tasks(client, limit.as_ref()).await?.items)
 }
 
-fn newest_among(rows: Vec<TaskRow>, text: &str) -> Result<(TaskRow, Vec<TaskRow>)> {
-    let is_there = |row: &&TaskRow| row.name == text && !row.state.is_terminal();
-    let mut live = in_order(rows.iter().filter(is_there).cloned().collect());
+fn select_newest(rows: Vec<TaskRow>, text: &str) -> Result<(TaskRow, Vec<TaskRow>)> {
+    let is_live = |row: &&TaskRow| row.name == text && !row.state.is_terminal();
+    let mut live = in_launch_order(rows.iter().filter(is_live).cloned().collect());
     match live.pop() {
         Some(newest) if live.iter().all(|it| it.workload == newest.workload) => Ok((newest, live)),
-        Some(_) | None => Ok((among_tasks(rows, text)?, Vec::new())),
+        Some(_) | None => Ok((select_task(rows, text)?, Vec::new())),
     }
 }
 
-fn among_tasks(rows: Vec<TaskRow>, text: &str) -> Result<TaskRow> {
-    let is_meant = |row: &TaskRow| row.id == text || row.name == text;
+fn select_task(rows: Vec<TaskRow>, text: &str) -> Result<TaskRow> {
+    let is_match = |row: &TaskRow| row.id == text || row.name == text;
     let (ended, mut found): (Vec<TaskRow>, Vec<TaskRow>) = rows
         .into_iter()
-        .filter(is_meant)
+        .filter(is_match)
         .partition(|row| row.state.is_terminal());
     if found.is_empty() {
-        // Of those that have ended, the newest of each object.
-        let newest: BTreeMap<String, TaskRow> = in_order(ended)
+        // Fall back to each object's newest terminated task.
+        let newest: BTreeMap<String, TaskRow> = in_launch_order(ended)
             .into_iter()
             .map(|row| (row.workload.to_string(), row))
             .collect();
@@ -319,7 +319,7 @@ fn among_tasks(rows: Vec<TaskRow>, text: &str) -> Result<TaskRow> {
 }
 
 /// Tasks in the order in which they were launched.
-pub(crate) fn in_order(mut rows: Vec<TaskRow>) -> Vec<TaskRow> {
+pub(crate) fn in_launch_order(mut rows: Vec<TaskRow>) -> Vec<TaskRow> {
     rows.sort_by_key(|row| row.id.parse::<TaskId>().ok());
     rows
 }
@@ -337,13 +337,13 @@ mod tests {
     #[test]
     fn an_object_is_a_name_or_a_kind_in_any_case_and_a_name() {
         let target: Target = "sErvice/web".parse().unwrap();
-        assert!(target.is("Service", "web"));
-        assert!(!target.is("Framework", "web"));
-        assert!("web".parse::<Target>().unwrap().is("Framework", "web"));
+        assert!(target.matches("Service", "web"));
+        assert!(!target.matches("Framework", "web"));
+        assert!("web".parse::<Target>().unwrap().matches("Framework", "web"));
     }
 
     #[test]
-    fn a_slot_without_a_living_task_means_the_newest_that_has_ended() {
+    fn a_slot_without_a_live_task_resolves_to_its_newest_terminated_one() {
         let row = |id: &str, namespace: &str, state: &str| -> TaskRow {
             let workload = json!({"kind": "Service", "namespace": namespace, "name": "loop"});
             let row = json!({"id": id, "name": "loop.0", "workload": workload, "state": state});
@@ -353,26 +353,26 @@ mod tests {
             row("tsk_10", "shop", "failed"),
             row("tsk_9", "shop", "failed"),
         ];
-        let id = |rows: &[TaskRow]| among_tasks(rows.to_vec(), "loop.0").unwrap().id;
+        let id = |rows: &[TaskRow]| select_task(rows.to_vec(), "loop.0").unwrap().id;
         assert_eq!(id(&rows), "tsk_10");
         rows.push(row("tsk_8", "shop", "running"));
         assert_eq!(id(&rows), "tsk_8");
-        // In a rollout the newer one is read, and neither is stopped by that name.
+        // During a rollout, reads use the newer task, and the name is too ambiguous for a stop.
         rows.insert(0, row("tsk_11", "shop", "running"));
-        let (newest, others) = newest_among(rows.clone(), "loop.0").unwrap();
+        let (newest, others) = select_newest(rows.clone(), "loop.0").unwrap();
         assert_eq!((newest.id.as_str(), others.len()), ("tsk_11", 1));
-        assert!(among_tasks(rows.clone(), "loop.0").is_err());
+        assert!(select_task(rows.clone(), "loop.0").is_err());
         rows.remove(0);
         rows.push(row("tsk_7", "lab", "running"));
-        assert!(newest_among(rows.clone(), "loop.0").is_err());
-        let error = among_tasks(rows.clone(), "loop.0").unwrap_err();
-        assert_eq!(crate::exit::exit_of(&error), Exit::Usage);
-        let error = among_tasks(rows, "loop.1").unwrap_err();
-        assert_eq!(crate::exit::exit_of(&error), Exit::Refused);
+        assert!(select_newest(rows.clone(), "loop.0").is_err());
+        let error = select_task(rows.clone(), "loop.0").unwrap_err();
+        assert_eq!(crate::exit::exit_for_error(&error), Exit::Usage);
+        let error = select_task(rows, "loop.1").unwrap_err();
+        assert_eq!(crate::exit::exit_for_error(&error), Exit::Refused);
     }
 
     #[test]
-    fn what_is_no_object_says_how_to_write_one() {
+    fn an_invalid_target_explains_the_syntax() {
         for text in ["", "/web", "a b/web", "Service/", "Service/WEB", "a/b/c"] {
             assert!(
                 text.parse::<Target>().unwrap_err().contains("KIND/NAME"),
@@ -393,38 +393,38 @@ mod tests {
     }
 
     #[test]
-    fn a_name_behind_its_namespace_says_how_to_write_both() {
-        for (text, meant) in [
+    fn a_namespace_prefix_suggests_the_namespace_flag() {
+        for (text, closest) in [
             ("shop/checkout/pay", ": pay -n shop/checkout"),
             ("Service/shop/pay", ": Service/pay -n shop"),
             ("Service shop/pay", ": Service/pay -n shop"),
             ("my-shop/pay", ": pay -n my-shop"),
         ] {
             let error = text.parse::<Target>().unwrap_err();
-            assert!(error.ends_with(meant), "{error}");
+            assert!(error.ends_with(closest), "{error}");
         }
     }
 
     #[test]
-    fn an_ambiguous_name_is_a_matter_of_usage_and_names_all_that_it_may_be() {
+    fn an_ambiguous_name_is_a_usage_error_that_lists_the_matches() {
         let target: Target = "web".parse().unwrap();
         let keys = [key("Service", "shop", "web"), key("Service", "lab", "web")];
-        let error = target.among(keys.clone()).unwrap_err();
-        assert_eq!(crate::exit::exit_of(&error), Exit::Usage);
+        let error = target.select(keys.clone()).unwrap_err();
+        assert_eq!(crate::exit::exit_for_error(&error), Exit::Usage);
         assert!(error.to_string().contains("Service shop/web"), "{error}");
         assert_eq!(
-            target.among(keys.into_iter().take(1)).unwrap(),
+            target.select(keys.into_iter().take(1)).unwrap(),
             Some(key("Service", "shop", "web"))
         );
-        assert_eq!(target.among([]).unwrap(), None);
+        assert_eq!(target.select([]).unwrap(), None);
     }
 
     #[test]
-    fn a_name_that_is_not_there_says_which_was_perhaps_meant() {
+    fn an_unknown_name_gets_a_suggestion() {
         let keys = [key("Service", "shop", "web"), key("Service", "shop", "api")];
         let hint = |text: &str| {
             let target: Target = text.parse().unwrap();
-            let failure = target.missing(None, &keys);
+            let failure = target.not_found(None, &keys);
             assert_eq!(failure.exit, Exit::Refused);
             failure.hint.unwrap()
         };

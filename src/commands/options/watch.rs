@@ -1,4 +1,4 @@
-//! `--watch`: an answer again whenever it has changed.
+//! `--watch`: prints a result again whenever it changes.
 
 use std::convert::Infallible;
 
@@ -9,12 +9,12 @@ use kelson_model::object::Namespace;
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::connect::Patience;
+use crate::connect::OutageRetry;
 use crate::context::Context;
 use crate::output::{Format, emit, json_line, print, to_yaml};
 
-/// What answers are made of: everything but events.
-const ROWS: &str = "object,task,agent,framework,source,drift";
+/// The row kinds that can affect a result: all but events.
+const WATCHED_KINDS: &str = "object,task,agent,framework,source,drift";
 
 /// Whether to go on.
 #[derive(Debug, Clone, Copy, Args)]
@@ -25,12 +25,11 @@ pub(crate) struct Watching {
 }
 
 impl Watching {
-    /// Shows what `fetch` returns, once, or again whenever something of one namespace, or of all,
-    /// has changed it; returns the last answer when it is not to go on. Where a member ends, it
-    /// goes on with another one.
+    /// Prints and returns the result of `fetch`. With `--watch`, keeps printing it whenever a
+    /// change in the namespace `limit`, or in any, alters it, and reconnects if a member fails.
     ///
     /// # Errors
-    /// When nothing listens (any more), or the kernel refuses.
+    /// The kernel stays unreachable or rejects the request.
     pub(crate) async fn show<T: Serialize>(
         self,
         client: &Client,
@@ -45,29 +44,29 @@ impl Watching {
             return Ok(answer);
         }
         let mut shown: Option<Value> = None;
-        let mut patience = Patience::default();
+        let mut retry = OutageRetry::default();
         loop {
             let listening = async {
-                // First the watch, then the answer: what changes in between is seen.
-                let mut changes = client.watch(ROWS, limit, None).await?;
+                // Start the watch before the first read, so that no change is missed.
+                let mut changes = client.watch(WATCHED_KINDS, limit, None).await?;
                 while changes.changed().await? {
                     let answer = fetch().await?;
-                    patience.hear();
+                    retry.reset();
                     let content = content(&answer)?;
                     if shown.as_ref() != Some(&content) {
-                        again(context.format(), &answer, &table, shown.is_some())?;
+                        print_update(context.format(), &answer, &table, shown.is_some())?;
                         shown = Some(content);
                     }
                 }
-                Err::<Infallible, anyhow::Error>(client.ended().into())
+                Err::<Infallible, anyhow::Error>(client.stream_closed().into())
             };
             let Err(error) = listening.await;
-            patience.rest(error).await?;
+            retry.backoff(error).await?;
         }
     }
 }
 
-/// What an answer says, whatever state it is about: the index alone makes no news.
+/// A result without its log index, which alone does not count as a change.
 fn content(answer: &impl Serialize) -> Result<Value> {
     let mut content = serde_json::to_value(answer)?;
     if let Value::Object(fields) = &mut content {
@@ -76,13 +75,13 @@ fn content(answer: &impl Serialize) -> Result<Value> {
     Ok(content)
 }
 
-fn again<T: Serialize>(
+fn print_update<T: Serialize>(
     format: Format,
     answer: &T,
     table: impl Fn(&T, bool) -> String,
-    is_again: bool,
+    is_repeat: bool,
 ) -> Result<()> {
-    let gap = if is_again { "\n" } else { "" };
+    let gap = if is_repeat { "\n" } else { "" };
     match format {
         Format::Json => emit(&json_line(answer)?),
         Format::Yaml => emit(&format!("---\n{}", to_yaml(answer)?)),
@@ -98,7 +97,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn another_index_is_no_news() {
+    fn a_new_index_alone_is_not_a_change() {
         let one = content(&json!({"index": 1, "items": []})).unwrap();
         let two = content(&json!({"index": 2, "items": []})).unwrap();
         let three = content(&json!({"index": 2, "items": [1]})).unwrap();

@@ -5,16 +5,16 @@ use std::path::PathBuf;
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
 use kelson_model::report::API_VERSION;
-use kelson_model::text::number;
+use kelson_model::text::pluralize;
 use kelson_packages::{Catalog, Error, Files, LintReport, Package};
 use serde_json::json;
 
 use super::catalogs::CatalogFlags;
 use crate::commands::manifests::local::open_checker;
-use crate::commands::manifests::validate::warned;
+use crate::commands::manifests::validate::render_warning;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
-use crate::output::{Progress, Tint, fault, plain, print, say};
+use crate::output::{Progress, Tint, eprint_line, print, render_diagnostic, sanitize};
 
 /// The arguments of `package new`.
 #[derive(Debug, Args)]
@@ -64,14 +64,14 @@ pub(super) fn new(arguments: &New, context: &Context) -> Result<Exit> {
     print(context.format(), &answer, |_| {
         let lines = written
             .iter()
-            .map(|it| plain(&format!("wrote {}", it.display())) + "\n");
+            .map(|it| sanitize(&format!("wrote {}", it.display())) + "\n");
         lines.collect()
     })?;
-    say(&plain(&format!(
+    eprint_line(&sanitize(&format!(
         "try it with `kelson package test {}`",
         absolute.display()
     )));
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
 /// Writes a package into a directory, and returns the paths.
@@ -106,9 +106,17 @@ pub(super) async fn lint(arguments: &Lint, context: &Context) -> Result<Exit> {
         "errors": report.errors, "warnings": report.warnings,
     });
     print(context.format(), &answer, |_| {
-        let mut text = String::from_iter(report.errors.iter().map(|it| fault(it, palette) + "\n"));
-        text.extend(report.warnings.iter().map(|it| warned(it, palette)));
-        let (name, errors) = (plain(&name), number(report.errors.len() as u64, "error"));
+        let mut text = String::from_iter(
+            report
+                .errors
+                .iter()
+                .map(|it| render_diagnostic(it, palette) + "\n"),
+        );
+        text.extend(report.warnings.iter().map(|it| render_warning(it, palette)));
+        let (name, errors) = (
+            sanitize(&name),
+            pluralize(report.errors.len() as u64, "error"),
+        );
         text + &match valid {
             true => format!("{}: {name}\n", palette.paint(Tint::Good, "valid")),
             false => format!(
@@ -117,5 +125,9 @@ pub(super) async fn lint(arguments: &Lint, context: &Context) -> Result<Exit> {
             ),
         }
     })?;
-    Ok(if valid { Exit::Done } else { Exit::No })
+    Ok(if valid {
+        Exit::Success
+    } else {
+        Exit::CheckFailed
+    })
 }

@@ -13,11 +13,13 @@ use serde_json::{Value, json};
 use super::catalogs::CatalogFlags;
 use super::connections;
 use super::work_tree::Checkout;
-use crate::connect::living_here;
+use crate::connect::local_dev;
 use crate::context::Context;
-use crate::dev_directory::Living;
+use crate::dev_directory::LiveDev;
 use crate::exit::Exit;
-use crate::output::{Cell, Palette, Table, details, emit, plain, plain_lines, print, say, section};
+use crate::output::{
+    Cell, Palette, Table, details, emit, eprint_line, print, sanitize, sanitize_lines, section,
+};
 
 /// The arguments of `package list`.
 #[derive(Debug, Args)]
@@ -69,7 +71,7 @@ pub(super) struct InstanceView {
 }
 
 impl InstanceView {
-    pub(super) fn of(instance: &Instance) -> Self {
+    pub(super) fn new(instance: &Instance) -> Self {
         let record = instance.record.clone();
         let mut set = instance.set.clone();
         set.remove("name");
@@ -99,7 +101,7 @@ struct Entry {
 fn entries(catalog: &Catalog) -> Vec<Entry> {
     let entry = |name: String| {
         let versions = catalog.versions(&name).inspect_err(|error| {
-            say(&plain(&format!(
+            eprint_line(&sanitize(&format!(
                 "warning: {error}; run `kelson package lint` for details"
             )));
         });
@@ -127,11 +129,11 @@ fn entry_table(entries: &[Entry], palette: Palette) -> String {
 impl List {
     /// `None` outside a repository.
     fn checkout(&self) -> Result<Option<Checkout>> {
-        let of_dev = match living_here() {
-            Some(Living::Ready(dev)) => dev.path,
-            Some(Living::Starting(_)) | None => None,
+        let dev_path = match local_dev() {
+            Some(LiveDev::Ready(dev)) => dev.path,
+            Some(LiveDev::Starting(_)) | None => None,
         };
-        match Checkout::open(self.path.as_deref().or(of_dev.as_deref())) {
+        match Checkout::open(self.path.as_deref().or(dev_path.as_deref())) {
             Err(_) if self.path.is_none() => Ok(None),
             checkout => checkout.map(Some),
         }
@@ -140,14 +142,14 @@ impl List {
 
 pub(super) async fn list(arguments: &List, context: &Context) -> Result<Exit> {
     let catalog = arguments.catalog.open(None).await?;
-    let (entries, limit) = (entries(&catalog), context.explicit_limit()?);
+    let (entries, limit) = (entries(&catalog), context.explicit_namespace_filter()?);
     let mut installed = Vec::new();
     if let Some(Checkout { working, .. }) = arguments.checkout()? {
         for name in working.instance_names()? {
             match working.instance(&name) {
                 Ok(it) if limit.as_ref().is_some_and(|own| *own != it.namespace) => {}
-                Ok(it) => installed.push(InstanceView::of(&it)),
-                Err(error) => say(&plain(&format!("warning: {error}"))),
+                Ok(it) => installed.push(InstanceView::new(&it)),
+                Err(error) => eprint_line(&sanitize(&format!("warning: {error}"))),
             }
         }
     }
@@ -186,12 +188,12 @@ pub(super) async fn list(arguments: &List, context: &Context) -> Result<Exit> {
         entry_table(&entries, palette) + &section("Installed", &table.render(palette), palette)
     })?;
     if entries.is_empty() {
-        say(&plain(&format!(
+        eprint_line(&sanitize(&format!(
             "the catalog {} has no packages",
             catalog.origin()
         )));
     }
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
 pub(super) async fn search(arguments: &Search, context: &Context) -> Result<Exit> {
@@ -209,9 +211,9 @@ pub(super) async fn search(arguments: &Search, context: &Context) -> Result<Exit
         entry_table(&entries, context.palette())
     })?;
     if entries.is_empty() {
-        say("no package matches; `kelson package list` shows all");
+        eprint_line("no package matches; `kelson package list` shows all");
     }
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
 #[derive(Serialize)]
@@ -248,13 +250,13 @@ pub(super) async fn show(arguments: &Show, context: &Context) -> Result<Exit> {
         .get("README.md")
         .map(|it| String::from_utf8_lossy(it));
     if arguments.readme {
-        emit(&plain_lines(&readme.unwrap_or_default()))?;
-        return Ok(Exit::Done);
+        emit(&sanitize_lines(&readme.unwrap_or_default()))?;
+        return Ok(Exit::Success);
     }
     let options = options(&package, instance.as_ref())?;
     let mut connect = Vec::new();
     if let Some(instance) = &instance {
-        connect = connections::of(instance, context.client().await.ok().as_ref()).await?;
+        connect = connections::for_instance(instance, context.client().await.ok().as_ref()).await?;
     }
     let spec = &package.spec;
     let answer = json!({
@@ -262,7 +264,7 @@ pub(super) async fn show(arguments: &Show, context: &Context) -> Result<Exit> {
         "description": spec.description, "homepage": spec.homepage, "license": spec.license,
         "keywords": spec.keywords, "profiles": package.profiles(), "options": options,
         "secrets": spec.secrets, "dependencies": spec.dependencies, "requires": spec.requires,
-        "readme": readme, "instance": instance.as_ref().map(InstanceView::of), "connect": connect,
+        "readme": readme, "instance": instance.as_ref().map(InstanceView::new), "connect": connect,
     });
     let palette = context.palette();
     print(context.format(), &answer, |_| {
@@ -274,7 +276,7 @@ pub(super) async fn show(arguments: &Show, context: &Context) -> Result<Exit> {
             )
             + &section("Connect", &connections::text(&connect), palette)
     })?;
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
 fn options<'a>(package: &'a Package, instance: Option<&Instance>) -> Result<Vec<OptionView<'a>>> {
@@ -354,7 +356,7 @@ fn option_table(options: &[OptionView<'_>], is_installed: bool, palette: Palette
     let mut table = Table::new([&["NAME", "TYPE"], values, &["DESCRIPTION"]].concat());
     for option in options {
         let (spec, shown) = (option.spec, |value: Option<&Value>| {
-            Cell::maybe(value.map(text_of))
+            Cell::optional(value.map(text_of))
         });
         let mut row = vec![Cell::plain(option.name), Cell::plain(spec.kind.word())];
         match is_installed {

@@ -61,7 +61,7 @@ impl CatalogFlags {
         Ok((catalog, name))
     }
 
-    /// The origin that the flags make of an earlier one. Its signers stay unless they are replaced.
+    /// Applies the flags to an earlier origin. Its signers stay unless they are replaced.
     pub(super) fn origin(&self, earlier: &Origin, root: Option<&Path>) -> Result<Origin> {
         let mut keys = Vec::new();
         for file in &self.signer {

@@ -23,13 +23,13 @@ use super::cluster::Cluster;
 use super::connections;
 use super::progress::{self, Goal};
 use super::work_tree::Checkout;
-use crate::commands::inspect::status::short;
+use crate::commands::inspect::status::short_revision;
 use crate::commands::inspect::wait::parse_duration;
 use crate::commands::manifests::local::open_checker;
 use crate::commands::manifests::plan::now_wall;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
-use crate::output::{Format, Progress, emit, plain, plain_lines, print, say};
+use crate::output::{Format, Progress, emit, eprint_line, print, sanitize, sanitize_lines};
 
 /// The arguments of `package install`.
 #[derive(Debug, Args)]
@@ -177,7 +177,7 @@ pub(super) async fn install(arguments: &Install, context: &Context) -> Result<Ex
         &request,
     )?;
     session
-        .carry_out(Action::Install, change, selection.anyway)
+        .execute(Action::Install, change, selection.anyway)
         .await
 }
 
@@ -211,7 +211,7 @@ pub(super) async fn upgrade(arguments: &Upgrade, context: &Context) -> Result<Ex
         session.require_committed(&change.user_files(), hint)?;
     }
     session
-        .carry_out(Action::Upgrade, change, selection.anyway)
+        .execute(Action::Upgrade, change, selection.anyway)
         .await
 }
 
@@ -225,7 +225,7 @@ pub(super) async fn uninstall(arguments: &Uninstall, context: &Context) -> Resul
         let hint = "commit them first, or pass --discard-edits to delete them";
         session.require_committed(&[overlay.as_str()], hint)?;
     }
-    session.carry_out(Action::Uninstall, change, true).await
+    session.execute(Action::Uninstall, change, true).await
 }
 
 /// What one command works with.
@@ -262,7 +262,10 @@ impl<'a> Session<'a> {
 
     fn instance(&self, name: &str) -> Result<kelson_packages::Instance> {
         let instance = self.checkout.working.instance(name)?;
-        let (own, named) = (&instance.namespace, self.context.explicit_limit()?);
+        let (own, named) = (
+            &instance.namespace,
+            self.context.explicit_namespace_filter()?,
+        );
         match named.filter(|it| it != own) {
             None => Ok(instance),
             Some(named) => {
@@ -290,7 +293,7 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
-    async fn carry_out(&self, action: Action, mut change: Change, anyway: bool) -> Result<Exit> {
+    async fn execute(&self, action: Action, mut change: Change, anyway: bool) -> Result<Exit> {
         let (flags, checkout) = (self.flags, &self.checkout);
         let progress = Progress::start("Checking the change");
         self.generate_secrets(&mut change).await?;
@@ -318,7 +321,7 @@ impl<'a> Session<'a> {
             kind: "PackageChange",
             action,
             dry_run: flags.dry_run,
-            instances: change.instances().map(InstanceView::of).collect(),
+            instances: change.instances().map(InstanceView::new).collect(),
             written: paths(true),
             deleted: paths(false),
             commit,
@@ -330,10 +333,13 @@ impl<'a> Session<'a> {
         if matches!(self.context.format(), Format::Table | Format::Wide) {
             emit(&summary(&report, &change))?;
             if flags.dry_run {
-                emit(&(plain_lines(&diff) + &plan_text.unwrap_or_default()))?;
+                emit(&(sanitize_lines(&diff) + &plan_text.unwrap_or_default()))?;
             }
         }
-        report.notes.iter().for_each(|it| say(&plain(it)));
+        report
+            .notes
+            .iter()
+            .for_each(|it| eprint_line(&sanitize(it)));
         if let (true, Ok(cluster)) = (flags.wait, &self.cluster) {
             let goal = Goal {
                 objects: &checked.objects,
@@ -344,7 +350,8 @@ impl<'a> Session<'a> {
             };
             progress::wait(&goal, &cluster.client, self.context).await?;
             if !goal.is_removal {
-                report.connect = connections::of(&change.instance, Some(&cluster.client)).await?;
+                report.connect =
+                    connections::for_instance(&change.instance, Some(&cluster.client)).await?;
             }
         }
         let name = &change.instance.name;
@@ -355,7 +362,7 @@ impl<'a> Session<'a> {
                 (true, _) => format!("{name} is healthy\n{}", connections::text(&report.connect)),
             }
         })?;
-        Ok(Exit::Done)
+        Ok(Exit::Success)
     }
 
     async fn generate_secrets(&self, change: &mut Change) -> Result<()> {
@@ -409,7 +416,7 @@ impl<'a> Session<'a> {
                 dev.branch
             ));
         }
-        let revision = commit.map_or("HEAD", short);
+        let revision = commit.map_or("HEAD", short_revision);
         let holds = plan
             .into_iter()
             .flat_map(|it| &it.plan.holds)
@@ -482,12 +489,12 @@ fn summary(report: &Report, change: &Change) -> String {
     if let Some(commit) = &report.commit {
         text.push_str(&format!(
             "committed {}: {}\n",
-            short(commit),
+            short_revision(commit),
             change.message
         ));
     } else {
         text.extend(report.written.iter().map(|it| format!("  + {it}\n")));
         text.extend(report.deleted.iter().map(|it| format!("  - {it}\n")));
     }
-    plain_lines(&text)
+    sanitize_lines(&text)
 }

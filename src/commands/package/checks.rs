@@ -16,7 +16,7 @@ use crate::exit::{Exit, Failure};
 /// The outcome of the checks.
 #[derive(Default)]
 pub(super) struct Checked {
-    /// The objects that will exist, or after an uninstall those that go.
+    /// The objects that will exist or, for an uninstall, those that are deleted.
     pub(super) objects: Vec<ObjectKey>,
     /// The plan, and its text.
     pub(super) plan: Option<(PlanReport, String)>,
@@ -102,13 +102,14 @@ impl Session<'_> {
         check_names(&report, &checked.objects)?;
         let mut problems = Vec::new();
         if action == Action::Uninstall {
-            let going = report
+            let deleted = report
                 .plan
                 .all_steps()
                 .filter(|it| it.kind == StepKind::Delete);
             let is_own = |file: &String| change.files.contains_key(file);
-            let going = going.filter(|it| it.origin.as_ref().is_some_and(|at| is_own(&at.file)));
-            checked.objects = going.map(|it| it.object.clone()).collect();
+            let deleted =
+                deleted.filter(|it| it.origin.as_ref().is_some_and(|at| is_own(&at.file)));
+            checked.objects = deleted.map(|it| it.object.clone()).collect();
         } else {
             let agents = match change.has_requirements() {
                 true => cluster.ready_agents().await,
@@ -147,7 +148,7 @@ impl Session<'_> {
         checked
             .notes
             .extend(warnings.map(|it| format!("warning: {}: {}", it.message, it.hint)));
-        let text = plan::page(&report, &texts, self.context.palette());
+        let text = plan::render(&report, &texts, self.context.palette());
         checked.plan = Some((report, text));
         Ok(checked)
     }

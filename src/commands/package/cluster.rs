@@ -14,9 +14,9 @@ use kelson_reconciler::{ManifestChecker, Mirror, NamespaceScope, Planner};
 use crate::commands::manifests::plan::{now_wall, observe_allowed};
 use crate::context::Context;
 use crate::dev_directory::{self, Ready};
-use crate::exit::{Exit, exit_of};
+use crate::exit::{Exit, exit_for_error};
 
-/// A cluster that has answered.
+/// A reachable cluster.
 pub(super) struct Cluster {
     pub(super) client: Client,
     /// Its objects and sources, unless reading them is denied.
@@ -30,19 +30,21 @@ pub(super) struct Cluster {
 impl Cluster {
     /// The inner error says why no cluster can be reached.
     pub(super) async fn connect(context: &Context) -> Result<Result<Self, anyhow::Error>> {
-        match Self::ask(context).await {
-            Err(error) if !matches!(exit_of(&error), Exit::NothingListens | Exit::TimedOut) => {
+        match Self::fetch(context).await {
+            Err(error)
+                if !matches!(exit_for_error(&error), Exit::CannotConnect | Exit::TimedOut) =>
+            {
                 Err(error)
             }
             outcome => Ok(outcome),
         }
     }
 
-    async fn ask(context: &Context) -> Result<Self> {
+    async fn fetch(context: &Context) -> Result<Self> {
         let client = context.client().await?;
         let member = client.member_info().await?;
         let state = match observe_allowed(&client, context).await {
-            Err(error) if exit_of(&error) == Exit::Refused => None,
+            Err(error) if exit_for_error(&error) == Exit::Refused => None,
             state => Some(state?),
         };
         let dev = member
@@ -67,7 +69,7 @@ impl Cluster {
     ) -> Option<Planner<'a>> {
         let (in_force, scope) = self.state.as_ref()?;
         Some(Planner {
-            in_force,
+            live: in_force,
             scope: scope.as_ref(),
             location,
             checker,
@@ -75,7 +77,7 @@ impl Cluster {
         })
     }
 
-    /// The manifest directory that the cluster was told to read.
+    /// The manifest directory that the cluster is configured to read.
     pub(super) fn directory(
         &self,
         source: Option<&str>,
@@ -83,7 +85,9 @@ impl Cluster {
     ) -> Option<String> {
         let location = location(None);
         let planner = self.planner(&location, checker)?;
-        let declared = planner.in_force.folder(&planner.source(source).ok()?.name);
+        let declared = planner
+            .live
+            .manifest_directory(&planner.source(source).ok()?.name);
         declared.or_else(|| self.dev.as_ref().filter(|_| self.is_local)?.path.clone())
     }
 

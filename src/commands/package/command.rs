@@ -7,7 +7,7 @@ use kelson_packages::{Cause, Error};
 use super::{authoring, browse, change, lock, testing};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
-use crate::output::{Palette, fault, say};
+use crate::output::{Palette, eprint_line, render_diagnostic};
 
 /// The arguments of `package`.
 #[derive(Debug, Args)]
@@ -62,12 +62,12 @@ pub(crate) async fn run(arguments: &Package, context: &Context) -> Result<Exit> 
 /// Prints the validation errors of a refusal, and returns the rest.
 fn failure(error: Error) -> Failure {
     for one in &error.faults {
-        say(&fault(one, Palette::of_stderr()));
+        eprint_line(&render_diagnostic(one, Palette::for_stderr()));
     }
     let exit = match error.cause {
         Cause::Request | Cause::Unreadable => Exit::Usage,
         Cause::NotFound | Cause::Conflict | Cause::Unverified => Exit::Refused,
-        Cause::Invalid => Exit::No,
+        Cause::Invalid => Exit::CheckFailed,
     };
     Failure::new(exit, error.message).with_hint(error.hint)
 }

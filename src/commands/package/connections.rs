@@ -9,11 +9,11 @@ use kelson_model::object::ObjectKey;
 use kelson_model::view::List;
 use kelson_packages::{ConnectionView, Instance};
 
-use crate::commands::options::target::query_of;
-use crate::output::plain;
+use crate::commands::options::target::object_query;
+use crate::output::sanitize;
 
 /// Without a cluster, a workload has only its DNS name.
-pub(super) async fn of(
+pub(super) async fn for_instance(
     instance: &Instance,
     client: Option<&Client>,
 ) -> Result<Vec<ConnectionView>> {
@@ -25,7 +25,10 @@ pub(super) async fn of(
 }
 
 pub(super) async fn service(key: &ObjectKey, client: Option<&Client>) -> Option<ServiceView> {
-    let list: List<ServiceView> = client?.get_as("/v1/endpoints", &query_of(key)).await.ok()?;
+    let list: List<ServiceView> = client?
+        .get_as("/v1/endpoints", &object_query(key))
+        .await
+        .ok()?;
     list.items.into_iter().next()
 }
 
@@ -40,7 +43,7 @@ pub(super) fn text(views: &[ConnectionView]) -> String {
             [] => String::new(),
             addresses => format!(" (outside the cluster: {})", addresses.join(", ")),
         };
-        plain(&format!(
+        sanitize(&format!(
             "  {:width$}  {}{outside}",
             format!("{}:", view.label),
             view.value

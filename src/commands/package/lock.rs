@@ -1,4 +1,4 @@
-//! `kelson package lock`.
+//! `kelson package lock`: resolves task dependencies and prints their lockfile.
 
 use anyhow::Result;
 use clap::Args;
@@ -28,9 +28,9 @@ pub(super) async fn run(arguments: &Lock, context: &Context) -> Result<Exit> {
     });
     let lockfile = resolved.await?.map_err(|error| match error {
         Error::Invalid(_) | Error::MissingClient(_) => Failure::usage(error.to_string()),
-        _ => Failure::new(Exit::No, error.to_string()),
+        _ => Failure::new(Exit::CheckFailed, error.to_string()),
     })?;
     let answer = json!({"client": client, "lockfile": lockfile});
     print(context.format(), &answer, |_| lockfile.clone())?;
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }

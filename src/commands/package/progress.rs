@@ -14,13 +14,13 @@ use crate::commands::inspect::wait::until_revision;
 use crate::commands::options::target::{scope, status};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
-use crate::output::{plain, say};
+use crate::output::{eprint_line, sanitize};
 
-const POLL: Duration = Duration::from_secs(1);
-/// The least time between two lines about one task.
-const QUIET: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The minimum time between two lines about one task.
+const MIN_MESSAGE_INTERVAL: Duration = Duration::from_secs(5);
 /// Tasks may fail for a while as their peers start.
-const CRASH_LOOP: Duration = Duration::from_secs(60);
+const CRASH_LOOP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// What to wait for.
 pub(super) struct Goal<'a> {
@@ -37,7 +37,7 @@ pub(super) async fn wait(goal: &Goal<'_>, client: &Client, context: &Context) ->
     let all = async {
         for key in goal.objects {
             let elapsed = Duration::from_secs(started.elapsed().as_secs());
-            let left = goal.timeout.saturating_sub(elapsed).max(POLL);
+            let left = goal.timeout.saturating_sub(elapsed).max(POLL_INTERVAL);
             let revision = (goal.revision, goal.source);
             until_revision(key, goal.is_removal, revision, left, client, context).await?;
         }
@@ -52,10 +52,10 @@ pub(super) async fn wait(goal: &Goal<'_>, client: &Client, context: &Context) ->
 /// Prints the messages of starting tasks, such as downloads. It returns only for a crash loop.
 async fn report(goal: &Goal<'_>, client: &Client) -> Failure {
     let namespaces = BTreeSet::from_iter(goal.objects.iter().map(|it| &it.namespace));
-    let mut said: BTreeMap<String, (String, Instant)> = BTreeMap::new();
+    let mut printed: BTreeMap<String, (String, Instant)> = BTreeMap::new();
     let mut crashing: BTreeMap<&ObjectKey, Instant> = BTreeMap::new();
     loop {
-        sleep(POLL).await;
+        sleep(POLL_INTERVAL).await;
         for namespace in &namespaces {
             // The wait itself reports a lost connection.
             let tasks = client
@@ -67,12 +67,11 @@ async fn report(goal: &Goal<'_>, client: &Client) -> Failure {
                 let Some(message) = task.message.filter(|_| is_ours) else {
                     continue;
                 };
-                if said
-                    .get(&task.name)
-                    .is_none_or(|(last, at)| *last != message && at.elapsed() >= QUIET)
-                {
-                    say(&plain(&format!("{}: {message}", task.name)));
-                    said.insert(task.name, (message, Instant::now()));
+                if printed.get(&task.name).is_none_or(|(last, at)| {
+                    *last != message && at.elapsed() >= MIN_MESSAGE_INTERVAL
+                }) {
+                    eprint_line(&sanitize(&format!("{}: {message}", task.name)));
+                    printed.insert(task.name, (message, Instant::now()));
                 }
             }
             let objects = status(client, Some(namespace))
@@ -91,7 +90,8 @@ async fn report(goal: &Goal<'_>, client: &Client) -> Failure {
                     crashing.remove(key);
                     continue;
                 };
-                if crashing.entry(key).or_insert_with(Instant::now).elapsed() >= CRASH_LOOP {
+                if crashing.entry(key).or_insert_with(Instant::now).elapsed() >= CRASH_LOOP_TIMEOUT
+                {
                     let message = format!(
                         "{key} keeps failing: {}",
                         object.message.as_deref().unwrap_or_default()
@@ -100,7 +100,7 @@ async fn report(goal: &Goal<'_>, client: &Client) -> Failure {
                         "the commit stays; see `kelson logs {}/{} --previous -n {namespace}`",
                         key.kind, key.name
                     );
-                    return Failure::new(Exit::No, message).with_hint(hint);
+                    return Failure::new(Exit::CheckFailed, message).with_hint(hint);
                 }
             }
         }

@@ -47,7 +47,7 @@ impl Checkout {
             None => manifest_directory(&[&*committed, &*working])?,
         };
         Ok(Self {
-            root: working.top().canonicalize()?,
+            root: working.root().canonicalize()?,
             working: Repository::new(working, &directory),
             committed: Repository::new(committed, &directory),
         })
@@ -225,8 +225,8 @@ impl Checkout {
             .stdin(Stdio::from(stdin));
         let output = git.output().context("cannot run git")?;
         if !output.status.success() {
-            let said = OsStr::from_bytes(output.stderr.trim_ascii()).to_string_lossy();
-            bail!("git failed ({}): {said}", output.status);
+            let stderr = OsStr::from_bytes(output.stderr.trim_ascii()).to_string_lossy();
+            bail!("git failed ({}): {stderr}", output.status);
         }
         Ok(output.stdout)
     }

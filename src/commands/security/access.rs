@@ -1,4 +1,4 @@
-//! `kelson access`: who may do what.
+//! `kelson access`: manages roles, lockouts and the identity provider.
 
 use anyhow::{Context as _, Result};
 use clap::{Args, Subcommand};
@@ -15,10 +15,10 @@ use kelson_node::files::read_bounded;
 use super::ca::{self, Step};
 use crate::context::Context;
 use crate::exit::Exit;
-use crate::output::{Palette, Table, plain, print, say};
+use crate::output::{Palette, Table, eprint_line, print, sanitize};
 
-/// Most bytes of a file of keys.
-const MAX_KEYS: u64 = 64 << 10;
+/// Maximum size of a JWK set file.
+const MAX_KEY_SET_BYTES: u64 = 64 << 10;
 const PATH: &str = "/v1/access";
 const CHECK: &str = "/v1/access/check";
 
@@ -104,7 +104,7 @@ enum ProviderVerb {
 }
 
 pub(crate) async fn run(arguments: &Access, context: &Context) -> Result<Exit> {
-    let namespace = context.explicit_limit()?;
+    let namespace = context.explicit_namespace_filter()?;
     let change = match &arguments.verb {
         AccessVerb::List => return list(context).await,
         AccessVerb::Check { who, role } => return check(context, who, *role, namespace).await,
@@ -112,7 +112,7 @@ pub(crate) async fn run(arguments: &Access, context: &Context) -> Result<Exit> {
         AccessVerb::Ca { step } => return ca::run(step.as_ref(), context).await,
         AccessVerb::Renew => return ca::renew(context).await,
         AccessVerb::Provider { verb: None } => return provider(context).await,
-        AccessVerb::Provider { verb: Some(verb) } => change_of_provider(verb)?,
+        AccessVerb::Provider { verb: Some(verb) } => provider_change(verb)?,
         AccessVerb::Grant { who, role } => AccessChange::Grant {
             who: who.clone(),
             role: *role,
@@ -130,9 +130,9 @@ pub(crate) async fn run(arguments: &Access, context: &Context) -> Result<Exit> {
             who,
             role,
             namespace,
-        } => format!("{who} is {role}{}\n", there(namespace.as_ref())),
+        } => format!("{who} is {role}{}\n", namespace_suffix(namespace.as_ref())),
         AccessChange::Revoke { who, namespace } => {
-            let place = there(namespace.as_ref());
+            let place = namespace_suffix(namespace.as_ref());
             format!("revoked the role of {who}{place}\n")
         }
         AccessChange::Lock { who } => format!("{who} is locked out\n"),
@@ -149,14 +149,14 @@ pub(crate) async fn run(arguments: &Access, context: &Context) -> Result<Exit> {
     let client = context.client().await?;
     let answer: AccessAnswer = client.post_as(PATH, &request).await?;
     print(context.format(), &answer, |_| done)?;
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
-fn there(namespace: Option<&Namespace>) -> String {
+fn namespace_suffix(namespace: Option<&Namespace>) -> String {
     namespace.map_or_else(String::new, |namespace| format!(" in {namespace}"))
 }
 
-fn change_of_provider(verb: &ProviderVerb) -> Result<AccessChange> {
+fn provider_change(verb: &ProviderVerb) -> Result<AccessChange> {
     let ProviderVerb::Set {
         issuer,
         audience,
@@ -171,7 +171,7 @@ fn change_of_provider(verb: &ProviderVerb) -> Result<AccessChange> {
     let url = keys.as_ref().filter(is_address);
     let file = keys.as_ref().filter(|keys| !is_address(keys));
     let read = |file: &String| {
-        let bytes = read_bounded(file.as_ref(), MAX_KEYS)?;
+        let bytes = read_bounded(file.as_ref(), MAX_KEY_SET_BYTES)?;
         String::from_utf8(bytes).with_context(|| format!("{file} is not a JWK set"))
     };
     Ok(AccessChange::Provider(ProviderView {
@@ -189,8 +189,8 @@ async fn provider(context: &Context) -> Result<Exit> {
     let list: AccessList = client.get_as(PATH, &[]).await?;
     let Some(provider) = list.provider else {
         print(context.format(), &None::<ProviderView>, |_| String::new())?;
-        say("no identity provider; configure one with `kelson access provider set`");
-        return Ok(Exit::Done);
+        eprint_line("no identity provider; configure one with `kelson access provider set`");
+        return Ok(Exit::Success);
     };
     let answer: AuthoritiesAnswer = client.get_as("/v1/authorities", &[]).await?;
     print(context.format(), &provider, |_| {
@@ -201,18 +201,18 @@ async fn provider(context: &Context) -> Result<Exit> {
         };
         format!(
             "{}\n  audience {}, names in {}, groups in {}, keys {}\n",
-            plain(&provider.issuer),
-            plain(&provider.audience),
-            plain(&provider.name_claim),
-            plain(&provider.groups_claim),
-            plain(keys)
+            sanitize(&provider.issuer),
+            sanitize(&provider.audience),
+            sanitize(&provider.name_claim),
+            sanitize(&provider.groups_claim),
+            sanitize(keys)
         )
     })?;
     let (at, authority) = (answer.addresses.join(","), answer.certifies);
-    say(&format!(
+    eprint_line(&format!(
         "users log in with `kelson login {at} --authority {authority} --command COMMAND`"
     ));
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
 async fn list(context: &Context) -> Result<Exit> {
@@ -221,9 +221,9 @@ async fn list(context: &Context) -> Result<Exit> {
     let palette = context.palette();
     print(context.format(), &answer, |_| table(&answer, palette))?;
     if answer.items.is_empty() {
-        say("no grants; tokens and certificates carry their own roles");
+        eprint_line("no grants; tokens and certificates carry their own roles");
     }
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
 async fn check(
@@ -234,37 +234,41 @@ async fn check(
 ) -> Result<Exit> {
     let client = context.client().await?;
     let namespace = namespace.map(String::from);
-    let mut question = vec![("role", role.name()), ("who", who.as_str())];
-    question.extend(
+    let mut query = vec![("role", role.name()), ("who", who.as_str())];
+    query.extend(
         namespace
             .as_deref()
             .map(|namespace| ("namespace", namespace)),
     );
-    let answer: AccessCheck = client.get_as(CHECK, &question).await?;
+    let answer: AccessCheck = client.get_as(CHECK, &query).await?;
     print(context.format(), &answer, |_| {
         let verdict = if answer.allowed { "yes" } else { "no" };
-        format!("{verdict}: {}\n", plain(&answer.reason))
+        format!("{verdict}: {}\n", sanitize(&answer.reason))
     })?;
-    Ok(if answer.allowed { Exit::Done } else { Exit::No })
+    Ok(if answer.allowed {
+        Exit::Success
+    } else {
+        Exit::CheckFailed
+    })
 }
 
 async fn whoami(context: &Context) -> Result<Exit> {
     let client = context.client().await?;
-    let question = [("role", Role::Reader.name())];
-    let answer: AccessCheck = client.get_as(CHECK, &question).await?;
+    let query = [("role", Role::Reader.name())];
+    let answer: AccessCheck = client.get_as(CHECK, &query).await?;
     print(context.format(), &answer, |_| {
-        let mut text = format!("{}\n", plain(&answer.who));
+        let mut text = format!("{}\n", sanitize(&answer.who));
         for right in &answer.rights {
-            let place = there(right.namespace.as_ref());
+            let place = namespace_suffix(right.namespace.as_ref());
             text.push_str(&format!(
                 "  {}{place}, by {}\n",
                 right.role,
-                plain(&right.by)
+                sanitize(&right.by)
             ));
         }
         text
     })?;
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
 fn table(list: &AccessList, palette: Palette) -> String {
@@ -272,12 +276,12 @@ fn table(list: &AccessList, palette: Palette) -> String {
     for grant in &list.items {
         let namespace = grant.namespace.as_ref();
         table.push(vec![
-            plain(grant.who.as_str()).into(),
+            sanitize(grant.who.as_str()).into(),
             grant.role.name().into(),
             namespace
                 .map_or_else(|| "-".to_owned(), ToString::to_string)
                 .into(),
-            plain(&grant.by).into(),
+            sanitize(&grant.by).into(),
             grant.at.as_str().into(),
         ]);
     }
@@ -286,8 +290,8 @@ fn table(list: &AccessList, palette: Palette) -> String {
         let mut table = Table::new(vec!["LOCKED OUT", "BY", "SINCE"]);
         for lockout in &list.locked_out {
             table.push(vec![
-                plain(lockout.who.as_str()).into(),
-                plain(&lockout.by).into(),
+                sanitize(lockout.who.as_str()).into(),
+                sanitize(&lockout.by).into(),
                 lockout.at.as_str().into(),
             ]);
         }

@@ -1,13 +1,13 @@
-//! `kelson audit`: who has changed what, and who was refused what.
+//! `kelson audit`: shows the audit log of changes and denied requests.
 
 use anyhow::Result;
 use clap::Args;
 use kelson_model::audit::{AuditList, AuditRow, RefusedList, RefusedRow};
 
-use crate::connect::Patience;
+use crate::connect::OutageRetry;
 use crate::context::Context;
 use crate::exit::Exit;
-use crate::output::{Format, Palette, Table, emit, json_line, plain, print, say};
+use crate::output::{Format, Palette, Table, emit, eprint_line, json_line, print, sanitize};
 
 const PATH: &str = "/v1/audit";
 
@@ -30,7 +30,7 @@ pub(crate) struct Audit {
 
 pub(crate) async fn run(arguments: &Audit, context: &Context) -> Result<Exit> {
     if arguments.refused {
-        return refused(context).await;
+        return list_denied(context).await;
     }
     if arguments.follow {
         return follow(arguments.since, context).await;
@@ -38,45 +38,45 @@ pub(crate) async fn run(arguments: &Audit, context: &Context) -> Result<Exit> {
     let client = context.client().await?;
     let since = arguments.since.map(|since| since.to_string());
     let limit = arguments.last.to_string();
-    let mut question = vec![("limit", limit.as_str())];
-    question.extend(since.as_deref().map(|since| ("since", since)));
-    let list: AuditList = client.get_as(PATH, &question).await?;
+    let mut query = vec![("limit", limit.as_str())];
+    query.extend(since.as_deref().map(|since| ("since", since)));
+    let list: AuditList = client.get_as(PATH, &query).await?;
     warn_of_gap(&list);
     let palette = context.palette();
     print(context.format(), &list, |_| table(&list.items, palette))?;
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
 fn warn_of_gap(list: &AuditList) {
     if list.gap {
-        say("some changes are missing: they are no longer retained");
+        eprint_line("some changes are missing: they are no longer retained");
     }
 }
 
-/// Tells each change as it comes; the last index that was told names where to go on after a break.
+/// Streams changes, and resumes from the last printed index after a disconnect.
 async fn follow(since: Option<u64>, context: &Context) -> Result<Exit> {
     let client = context.client().await?;
     let newest: AuditList = client.get_as(PATH, &[("limit", "0")]).await?;
     let mut since = since.unwrap_or(newest.index);
-    let mut patience = Patience::default();
-    patience.hear();
+    let mut retry = OutageRetry::default();
+    retry.reset();
     loop {
         let text = since.to_string();
-        let question = [("since", text.as_str()), ("wait", "true")];
-        let list: AuditList = match client.get_as(PATH, &question).await {
+        let query = [("since", text.as_str()), ("wait", "true")];
+        let list: AuditList = match client.get_as(PATH, &query).await {
             Ok(list) => list,
             Err(failure) => {
-                patience.rest(failure.into()).await?;
+                retry.backoff(failure.into()).await?;
                 continue;
             }
         };
-        patience.hear();
+        retry.reset();
         warn_of_gap(&list);
         for row in &list.items {
             let line = if context.format() == Format::Json {
                 json_line(row)?
             } else {
-                sentence(row)
+                format_row(row)
             };
             emit(&line)?;
         }
@@ -84,7 +84,7 @@ async fn follow(since: Option<u64>, context: &Context) -> Result<Exit> {
     }
 }
 
-fn sentence(row: &AuditRow) -> String {
+fn format_row(row: &AuditRow) -> String {
     let from = row.from.as_ref().map(|from| format!(" from {from}"));
     let outcome = row
         .refused
@@ -94,66 +94,66 @@ fn sentence(row: &AuditRow) -> String {
         "{} {} {} ({}{}): {} {}{}\n",
         row.index,
         row.at,
-        plain(&row.actor),
-        plain(&row.via),
+        sanitize(&row.actor),
+        sanitize(&row.via),
         from.unwrap_or_default(),
         row.what,
-        plain(&row.about),
+        sanitize(&row.about),
         outcome.unwrap_or_default()
     )
 }
 
 fn table(rows: &[AuditRow], palette: Palette) -> String {
-    let heads = [
+    let headers = [
         "INDEX", "AT", "USER", "VIA", "FROM", "ACTION", "OBJECT", "OUTCOME",
     ];
-    let mut table = Table::new(heads.to_vec());
+    let mut table = Table::new(headers.to_vec());
     for row in rows {
         table.push(vec![
             row.index.to_string().into(),
             row.at.as_str().into(),
-            plain(&row.actor).into(),
-            plain(&row.via).into(),
+            sanitize(&row.actor).into(),
+            sanitize(&row.via).into(),
             row.from.as_deref().unwrap_or("-").into(),
             row.what.as_str().into(),
-            plain(&row.about).into(),
+            sanitize(&row.about).into(),
             row.refused.as_deref().unwrap_or("done").into(),
         ]);
     }
     table.render(palette)
 }
 
-async fn refused(context: &Context) -> Result<Exit> {
+async fn list_denied(context: &Context) -> Result<Exit> {
     let client = context.client().await?;
     let list: RefusedList = client.get_as("/v1/audit/refused", &[]).await?;
     for member in &list.silent {
-        say(&format!(
+        eprint_line(&format!(
             "{member} does not respond, so the requests that it denied are missing"
         ));
     }
     let palette = context.palette();
     print(context.format(), &list, |_| {
-        table_of_refused(&list.items, palette)
+        denied_table(&list.items, palette)
     })?;
     Ok(if list.silent.is_empty() {
-        Exit::Done
+        Exit::Success
     } else {
-        Exit::No
+        Exit::CheckFailed
     })
 }
 
-fn table_of_refused(rows: &[RefusedRow], palette: Palette) -> String {
-    let heads = ["AT", "MEMBER", "USER", "FROM", "ACTION", "CODE", "REASON"];
-    let mut table = Table::new(heads.to_vec());
+fn denied_table(rows: &[RefusedRow], palette: Palette) -> String {
+    let headers = ["AT", "MEMBER", "USER", "FROM", "ACTION", "CODE", "REASON"];
+    let mut table = Table::new(headers.to_vec());
     for row in rows {
         table.push(vec![
             row.at.as_str().into(),
             row.member.as_str().into(),
-            plain(row.actor.as_deref().unwrap_or("-")).into(),
+            sanitize(row.actor.as_deref().unwrap_or("-")).into(),
             row.from.as_deref().unwrap_or("-").into(),
-            plain(&row.what).into(),
+            sanitize(&row.what).into(),
             row.code.as_str().into(),
-            plain(&row.message).into(),
+            sanitize(&row.message).into(),
         ]);
     }
     table.render(palette)

@@ -1,25 +1,25 @@
-//! `kelson access ca` and `kelson access renew`: one CA of the cluster takes the place of another.
+//! `kelson access ca` and `kelson access renew`: rotate the cluster's CA.
 
 use anyhow::{Context as _, Result};
 use clap::Subcommand;
 use kelson_client::{Client, user};
-use kelson_model::authority::{CaChange, CaReport, CaRequest};
+use kelson_model::ca::{CaChange, CaReport, CaRequest};
 use kelson_model::enrol::AuthoritiesAnswer;
 use kelson_model::principal::Principal;
 use kelson_model::quantity::Millis;
 use kelson_model::text;
 use kelson_model::token::{TokenAnswer, TokenRequest};
 use kelson_node::renewal::now;
-use kelson_trust::{Addresses, CaBundle, Certified, Credentials, Proof, Token};
+use kelson_trust::{Addresses, CaBundle, CertificateInfo, ClientAuth, Credentials, Token};
 
-use crate::connect::{address_here, own_credentials};
+use crate::connect::{own_credentials, resolve_address};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
-use crate::output::{Palette, Table, plain, print, say};
+use crate::output::{Palette, Table, eprint_line, print, sanitize};
 
 const PATH: &str = "/v1/ca";
-/// How many machines are named that have not followed.
-const NAMED: usize = 5;
+/// Maximum number of lagging nodes listed by name.
+const MAX_LISTED_NODES: usize = 5;
 
 /// A step from one CA to the next.
 #[derive(Debug, Subcommand)]
@@ -41,7 +41,7 @@ pub(crate) enum Step {
 }
 
 impl Step {
-    /// What is asked, and what comes next.
+    /// The change to request, and a hint for the next step.
     fn change(&self) -> (CaChange, &'static str) {
         match *self {
             Self::Begin => (
@@ -61,10 +61,10 @@ impl Step {
     }
 }
 
-/// Takes a step, and says how far it is.
+/// Performs a rotation step, if given, and prints the rotation's state.
 pub(crate) async fn run(step: Option<&Step>, context: &Context) -> Result<Exit> {
     if let Some(Step::Certify { .. } | Step::Drop { .. }) = step {
-        // Or the step would cut off whoever takes it.
+        // Otherwise the step would lock out its own caller.
         renew(context).await?;
     }
     let client = context.client().await?;
@@ -83,16 +83,16 @@ pub(crate) async fn run(step: Option<&Step>, context: &Context) -> Result<Exit> 
     })?;
     if report.awaited_count > 0 {
         let named: Vec<&str> = report.awaited.iter().map(String::as_str).collect();
-        let named = plain(&named.get(..NAMED).unwrap_or(&named).join(", "));
-        let count = text::number(report.awaited_count, "machine");
-        say(&format!(
+        let named = sanitize(&named.get(..MAX_LISTED_NODES).unwrap_or(&named).join(", "));
+        let count = text::pluralize(report.awaited_count, "machine");
+        eprint_line(&format!(
             "waiting for {count} to pick up the change, including {named}"
         ));
     }
     if let Some(next) = next {
-        say(next);
+        eprint_line(next);
     }
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
 fn table(report: &CaReport, palette: Palette) -> String {
@@ -104,49 +104,51 @@ fn table(report: &CaReport, palette: Palette) -> String {
     table.render(palette)
 }
 
-/// Has somebody's credentials believe the CAs that the cluster believes. In place of a certificate
-/// of one that will go they hold a token from then on.
+/// Updates the user's credentials to trust the cluster's current CAs. A certificate from a retiring
+/// CA is replaced by a token.
 pub(crate) async fn renew(context: &Context) -> Result<Exit> {
     let named = context.common.credentials.clone();
     let file = named.or_else(own_credentials);
     let file = file.context("no credentials found; pass --credentials FILE")?;
-    let address = address_here(context.common.addr.as_deref(), Some(&file)).await?;
+    let address = resolve_address(context.common.addr.as_deref(), Some(&file)).await?;
     let client = Client::new(address)?;
-    let kept = Credentials::load(&file).map_err(|error| Failure::usage(error.to_string()))?;
+    let stored = Credentials::load(&file).map_err(|error| Failure::usage(error.to_string()))?;
     let report: CaReport = client.get_as(PATH, &[]).await?;
     let answer: AuthoritiesAnswer = client.get_as("/v1/authorities", &[]).await?;
     let bundle = CaBundle::from_pem(&answer.authorities)?;
-    let believed = bundle.fingerprints();
+    let trusted = bundle.fingerprints();
     if !report
         .items
         .iter()
-        .all(|ca| believed.contains(&ca.fingerprint))
+        .all(|ca| trusted.contains(&ca.fingerprint))
     {
         let message = "this member does not trust the newest CA yet";
         let failure = Failure::new(Exit::Refused, message);
         return Err(failure.with_hint("retry in a moment").into());
     }
-    let proof = match kept.proof {
-        Proof::Certificate(own) if own.authority().as_ref() != believed.last() => {
-            Proof::Token(token_for(&client, own.certified()).await?)
+    let proof = match stored.auth {
+        ClientAuth::Certificate(own) if own.issuer_fingerprint().as_ref() != trusted.last() => {
+            ClientAuth::Token(token_for(&client, own.info()).await?)
         }
-        proof @ (Proof::Certificate(_) | Proof::Token(_) | Proof::Command(_)) => proof,
+        proof @ (ClientAuth::Certificate(_) | ClientAuth::Token(_) | ClientAuth::Command(_)) => {
+            proof
+        }
     };
     let renewed = Credentials {
-        addresses: kept.addresses.and(&Addresses::new(&answer.addresses)?),
+        addresses: stored.addresses.and(&Addresses::new(&answer.addresses)?),
         bundle,
-        proof,
+        auth: proof,
     };
     renewed.save(&file)?;
-    say(&format!(
+    eprint_line(&format!(
         "{} trusts the cluster's current CAs",
         file.display()
     ));
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
-/// Makes a token that says what a certificate does, for as long as that holds.
-async fn token_for(client: &Client, own: &Certified) -> Result<Token> {
+/// Creates a token with a certificate's identity and remaining lifetime.
+async fn token_for(client: &Client, own: &CertificateInfo) -> Result<Token> {
     let request = TokenRequest {
         role: own.identity.role,
         namespace: None,

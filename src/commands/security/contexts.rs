@@ -9,10 +9,10 @@ use serde::Serialize;
 use serde_json::json;
 
 use crate::connect::contexts::{Contexts, NamedContext, check_name};
-use crate::connect::living_here;
+use crate::connect::local_dev;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
-use crate::output::{Cell, Table, plain, print, say};
+use crate::output::{Cell, Table, eprint_line, print, sanitize};
 
 /// The arguments of `context`.
 #[derive(Debug, Args)]
@@ -81,28 +81,28 @@ pub(crate) fn run(arguments: &ContextCommand, context: &Context) -> Result<Exit>
     if contexts.current.is_some() {
         warn_of_overrides();
     }
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
 fn current(context: &Context) -> Result<Exit> {
     let name = Contexts::load()?.current.ok_or_else(|| {
-        Failure::new(Exit::No, "there is no current context")
+        Failure::new(Exit::CheckFailed, "there is no current context")
             .with_hint("select one with `kelson context use NAME`")
     })?;
     print(context.format(), &json!({"name": name}), |_| {
-        plain(&name) + "\n"
+        sanitize(&name) + "\n"
     })?;
     warn_of_overrides();
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
 fn warn_of_overrides() {
-    if living_here().is_some() {
-        say("warning: a running `kelson dev` overrides the current context here");
+    if local_dev().is_some() {
+        eprint_line("warning: a running `kelson dev` overrides the current context here");
     }
     for variable in ["KELSON_CONTEXT", "KELSON_ADDR", "KELSON_CREDENTIALS"] {
         if std::env::var_os(variable).is_some_and(|it| !it.is_empty()) {
-            say(&format!(
+            eprint_line(&format!(
                 "warning: {variable} is set, and overrides the current context"
             ));
         }
@@ -141,7 +141,9 @@ fn list(all: &Contexts, context: &Context) -> Result<()> {
     });
     let list = List::new("ContextList", rows.collect());
     if list.items.is_empty() {
-        say("no contexts; `kelson login --context NAME` or `kelson context set NAME` adds one");
+        eprint_line(
+            "no contexts; `kelson login --context NAME` or `kelson context set NAME` adds one",
+        );
     }
     print(context.format(), &list, |_| {
         let mut table = Table::new(["CURRENT", "NAME", "ADDRESS", "NAMESPACE", "CREDENTIALS"]);
@@ -160,11 +162,11 @@ fn list(all: &Contexts, context: &Context) -> Result<()> {
                 )
             };
             table.push([
-                Cell::maybe(current.then_some("*")),
+                Cell::optional(current.then_some("*")),
                 Cell::plain(name),
-                Cell::maybe(saved.addr.clone().or_else(stored)),
-                Cell::maybe(saved.namespace.as_ref()),
-                Cell::maybe(saved.credentials.as_ref().map(|it| it.to_string_lossy())),
+                Cell::optional(saved.addr.clone().or_else(stored)),
+                Cell::optional(saved.namespace.as_ref()),
+                Cell::optional(saved.credentials.as_ref().map(|it| it.to_string_lossy())),
             ]);
         }
         table.render(context.palette())

@@ -1,4 +1,4 @@
-//! `kelson login`: keeps a token, so that this user is let into a cluster.
+//! `kelson login`: saves a user's credentials for a cluster.
 
 use std::path::PathBuf;
 
@@ -8,13 +8,13 @@ use kelson_client::{Address, Client, parse_addresses};
 use kelson_model::enrol::AuthoritiesAnswer;
 use kelson_model::id::Digest;
 use kelson_model::view::MemberInfo;
-use kelson_trust::{Addresses, CaBundle, Credentials, Proof, Token};
+use kelson_trust::{Addresses, CaBundle, ClientAuth, Credentials, Token};
 
 use crate::connect::contexts::{self, Contexts};
 use crate::connect::own_credentials;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
-use crate::output::say;
+use crate::output::eprint_line;
 
 /// What may be typed behind `login`.
 #[derive(Debug, Args)]
@@ -39,17 +39,17 @@ pub(crate) struct Login {
     authority: Option<Digest>,
 }
 
-/// Reads a token as it was typed, without repeating it where it is none.
+/// Parses a token. The error never echoes the input.
 pub(crate) fn parse_token(text: &str) -> Result<Token, Failure> {
     text.parse()
         .map_err(|error: kelson_trust::ParseTokenError| Failure::usage(error.to_string()))
 }
 
-/// Asks whom a cluster believes, over a connection that is believed by a token's fingerprint.
+/// Fetches the cluster's CA bundle over a connection that is pinned to a token's fingerprint.
 ///
 /// # Errors
-/// Nobody answers, or what is answered is not the CA of the token.
-pub(crate) async fn authorities(
+/// The cluster is unreachable, or the bundle lacks the token's CA.
+pub(crate) async fn fetch_ca_bundle(
     client: &Client,
     authority: &Digest,
 ) -> Result<(CaBundle, AuthoritiesAnswer)> {
@@ -62,13 +62,13 @@ pub(crate) async fn authorities(
     Ok((bundle, answer))
 }
 
-/// What will show who this is, and the CA of the cluster that is meant.
-fn proof(arguments: &Login) -> Result<(Proof, Digest), Failure> {
+/// The credential to authenticate with, and the fingerprint of the cluster's CA.
+fn proof(arguments: &Login) -> Result<(ClientAuth, Digest), Failure> {
     if let (Some(command), Some(authority)) = (&arguments.command, &arguments.authority) {
-        return Ok((Proof::Command(command.clone()), authority.clone()));
+        return Ok((ClientAuth::Command(command.clone()), authority.clone()));
     }
     let token = parse_token(arguments.token.as_deref().unwrap_or_default())?;
-    if !token.role.is_of_people() {
+    if !token.role.is_user_role() {
         let message = format!(
             "this token has the role {}, and cannot be used to log in",
             token.role
@@ -76,8 +76,8 @@ fn proof(arguments: &Login) -> Result<(Proof, Digest), Failure> {
         return Err(Failure::usage(message)
             .with_hint("to add a node, use `kelson agent join` or `kelson kernel join`"));
     }
-    let authority = token.authority.clone();
-    Ok((Proof::Token(token), authority))
+    let authority = token.ca_fingerprint.clone();
+    Ok((ClientAuth::Token(token), authority))
 }
 
 pub(crate) async fn run(arguments: &Login, context: &Context) -> Result<Exit> {
@@ -90,8 +90,8 @@ pub(crate) async fn run(arguments: &Login, context: &Context) -> Result<Exit> {
         (None, None) => own_credentials()
             .context("cannot store credentials: HOME is not set; pass --credentials FILE")?,
     };
-    let holds_certificate =
-        Credentials::load(&file).is_ok_and(|kept| matches!(kept.proof, Proof::Certificate(_)));
+    let holds_certificate = Credentials::load(&file)
+        .is_ok_and(|stored| matches!(stored.auth, ClientAuth::Certificate(_)));
     if holds_certificate {
         let message = format!(
             "refusing to overwrite the certificate in {}",
@@ -103,19 +103,19 @@ pub(crate) async fn run(arguments: &Login, context: &Context) -> Result<Exit> {
     }
     let given = parse_addresses(&arguments.address)?;
     let pinned = Client::new(Address::pinned(given.clone(), &authority)?)?;
-    let (bundle, answer) = authorities(&pinned, &authority).await?;
-    // What was typed works from here; what the cluster says may work from elsewhere.
-    let typed = given.iter().map(ToString::to_string);
-    let all: Vec<String> = typed.chain(answer.addresses).collect();
+    let (bundle, answer) = fetch_ca_bundle(&pinned, &authority).await?;
+    // The given addresses work from here; the advertised ones may work from elsewhere.
+    let explicit = given.iter().map(ToString::to_string);
+    let all: Vec<String> = explicit.chain(answer.addresses).collect();
     let credentials = Credentials {
         addresses: Addresses::new(&all)?,
         bundle,
-        proof,
+        auth: proof,
     };
     let client = Client::new(Address::secure(&credentials, &file, None)?)?;
     let info: MemberInfo = client.get_as("/v1/info", &[]).await?;
     credentials.save(&file)?;
-    say(&format!(
+    eprint_line(&format!(
         "{} has your credentials for cluster {}",
         file.display(),
         info.cluster
@@ -125,20 +125,20 @@ pub(crate) async fn run(arguments: &Login, context: &Context) -> Result<Exit> {
             let saved = all.contexts.entry(name.to_owned()).or_default();
             saved.addr = None;
             saved.credentials = Some(std::path::absolute(&file)?);
-            if let Some(namespace) = context.explicit_limit()? {
+            if let Some(namespace) = context.explicit_namespace_filter()? {
                 saved.namespace = Some(namespace.to_string());
             }
             Ok(())
         })?;
-        say(&format!(
+        eprint_line(&format!(
             "saved as a context; `kelson context use {name}` selects it"
         ));
     } else if context.common.credentials.is_none()
         && let Some(current) = Contexts::load()?.current
     {
-        say(&format!(
+        eprint_line(&format!(
             "warning: commands use the context {current:?} until `kelson context unset`"
         ));
     }
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }

@@ -1,4 +1,4 @@
-//! `kelson token`: lets machines join and people in.
+//! `kelson token`: manages join tokens for nodes and access tokens for users.
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
@@ -10,7 +10,7 @@ use kelson_model::view::List;
 
 use crate::context::Context;
 use crate::exit::Exit;
-use crate::output::{Palette, Table, print, say};
+use crate::output::{Palette, Table, eprint_line, print};
 
 /// What may be typed behind `token`.
 #[derive(Debug, Args)]
@@ -56,13 +56,13 @@ pub(crate) async fn run(arguments: &Token, context: &Context) -> Result<Exit> {
             uses,
             name,
         } => {
-            let for_machines = if role.is_of_people() { 0 } else { 1 };
+            let default_uses = if role.is_user_role() { 0 } else { 1 };
             let request = TokenRequest {
                 role: *role,
-                namespace: context.explicit_limit()?,
+                namespace: context.explicit_namespace_filter()?,
                 name: name.clone(),
                 ttl: *ttl,
-                uses: uses.unwrap_or(for_machines),
+                uses: uses.unwrap_or(default_uses),
             };
             let answer: TokenAnswer = client.post_as("/v1/tokens", &request).await?;
             print(context.format(), &answer, |_| format!("{}\n", answer.token))?;
@@ -72,7 +72,7 @@ pub(crate) async fn run(arguments: &Token, context: &Context) -> Result<Exit> {
             let palette = context.palette();
             print(context.format(), &answer, |_| table(&answer, palette))?;
             if answer.items.is_empty() {
-                say("no tokens; create one with `kelson token create`");
+                eprint_line("no tokens; create one with `kelson token create`");
             }
         }
         TokenVerb::Revoke { token } => {
@@ -83,14 +83,14 @@ pub(crate) async fn run(arguments: &Token, context: &Context) -> Result<Exit> {
             })?;
         }
     }
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
 fn table(list: &List<TokenView>, palette: Palette) -> String {
     let mut table = Table::new(vec!["ID", "ROLE", "NAMESPACE", "NAME", "EXPIRES", "JOINED"]);
     for token in &list.items {
         let namespace = token.namespace.as_ref();
-        let joined = if token.role.is_of_people() {
+        let joined = if token.role.is_user_role() {
             "-".to_owned()
         } else {
             format!("{}/{}", token.joined.len(), token.uses)

@@ -1,14 +1,14 @@
-//! `kelson jobs`: the verbs of the framework `batch`, as people type them.
+//! `kelson jobs`: the CLI for the commands of the `batch` framework.
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-use crate::commands::framework::command::{call_about, query};
+use crate::commands::framework::command::{call_for_workload, query};
 use crate::context::Context;
 use crate::exit::Exit;
-use crate::output::{Cell, Palette, Table, Tint, print, say};
+use crate::output::{Cell, Palette, Table, Tint, eprint_line, print};
 
 const BATCH: &str = "batch";
 
@@ -46,13 +46,13 @@ struct Which {
     name: String,
 }
 
-/// Reads `NAME=VALUE`.
+/// Parses `NAME=VALUE`.
 pub(crate) fn parameter(text: &str) -> Result<(String, String), &'static str> {
     let (name, value) = text.split_once('=').ok_or("write NAME=VALUE")?;
     Ok((name.to_owned(), value.to_owned()))
 }
 
-/// What is read of the answer to `history`.
+/// The fields that are used from the `history` response.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct History {
@@ -84,8 +84,8 @@ pub(crate) async fn run(arguments: &Jobs, context: &Context) -> Result<Exit> {
             print(context.format(), &answer, |_| {
                 table(&history, context.palette())
             })?;
-            say(&sum(&history));
-            return Ok(Exit::Done);
+            eprint_line(&totals(&history));
+            return Ok(Exit::Success);
         }
         JobVerb::Run { which, parameters } => ("run", which, parameters.as_slice()),
         JobVerb::Cancel(which) => ("cancel", which, &[][..]),
@@ -94,7 +94,7 @@ pub(crate) async fn run(arguments: &Jobs, context: &Context) -> Result<Exit> {
     };
     let parameters = parameters.iter().cloned();
     let parameters: Map<String, Value> = parameters.map(|(name, it)| (name, it.into())).collect();
-    call_about(
+    call_for_workload(
         context,
         BATCH,
         verb,
@@ -103,8 +103,8 @@ pub(crate) async fn run(arguments: &Jobs, context: &Context) -> Result<Exit> {
     .await
 }
 
-/// A length of time, as exactly as people care.
-fn took(ms: u64) -> String {
+/// Formats a duration, with less precision the longer it is.
+fn format_duration(ms: u64) -> String {
     match ms / 1000 {
         0..60 => format!("{}.{}s", ms / 1000, ms % 1000 / 100),
         seconds @ 60..3600 => format!("{}m{}s", seconds / 60, seconds % 60),
@@ -112,12 +112,12 @@ fn took(ms: u64) -> String {
     }
 }
 
-fn sum(history: &History) -> String {
+fn totals(history: &History) -> String {
     let History {
         succeeded, failed, ..
     } = history;
     let mean = history.took_ms.checked_div(*succeeded);
-    let mean = mean.map(|ms| format!(", in {} on average", took(ms)));
+    let mean = mean.map(|ms| format!(", in {} on average", format_duration(ms)));
     let mean = mean.unwrap_or_default();
     format!("all runs: {succeeded} succeeded{mean}, {failed} failed")
 }
@@ -133,11 +133,11 @@ fn table(history: &History, palette: Palette) -> String {
         };
         let until = record.until.as_ref().map(|at| format!(" (until {at})"));
         table.push([
-            Cell::maybe(record.run.map(|run| run.to_string())),
+            Cell::optional(record.run.map(|run| run.to_string())),
             Cell::new(&record.state, tint),
             record.by.as_str().into(),
-            Cell::maybe(record.planned.as_deref().or(record.began.as_deref())),
-            Cell::maybe(record.took_ms.map(took)),
+            Cell::optional(record.planned.as_deref().or(record.began.as_deref())),
+            Cell::optional(record.took_ms.map(format_duration)),
             Cell::plain(format!("{}{}", record.message, until.unwrap_or_default())),
         ]);
     }

@@ -1,4 +1,4 @@
-//! `kelson rebalance`: tasks that would stand better elsewhere, and moving them there.
+//! `kelson rebalance`: lists and moves tasks that would be better placed on another agent.
 
 use anyhow::Result;
 use clap::Args;
@@ -9,7 +9,7 @@ use kelson_model::view::List;
 
 use crate::context::Context;
 use crate::exit::Exit;
-use crate::output::{Palette, Table, print, say};
+use crate::output::{Palette, Table, eprint_line, print};
 
 /// What may be typed behind `rebalance`.
 #[derive(Debug, Args)]
@@ -30,18 +30,18 @@ pub(crate) struct Rebalance {
 
 pub(crate) async fn run(arguments: &Rebalance, context: &Context) -> Result<Exit> {
     let client = context.client().await?;
-    let (most, empty) = (arguments.most.to_string(), arguments.empty.to_string());
-    let query = [("most", most.as_str()), ("empty", empty.as_str())];
+    let (max_tasks, empty) = (arguments.most.to_string(), arguments.empty.to_string());
+    let query = [("most", max_tasks.as_str()), ("empty", empty.as_str())];
     let list: List<Move> = client.get_as("/v1/rebalance", &query).await?;
-    let is_any = !list.items.is_empty();
-    if is_any && !arguments.plan {
+    let has_moves = !list.items.is_empty();
+    if has_moves && !arguments.plan {
         let ids = list.items.iter().map(|it| it.task.parse::<TaskId>());
         let tasks = ids.collect::<Result<Vec<_>, _>>()?;
         let request = Request::MoveTasks(MoveTasks { tasks });
         client.submit(request).await?;
     }
     print(context.format(), &list, |_| table(&list, context.palette()))?;
-    say(match (is_any, arguments.plan) {
+    eprint_line(match (has_moves, arguments.plan) {
         (false, _) => "no task would benefit from a move",
         (true, true) => "nothing was changed; run `kelson rebalance` to move them",
         (true, false) => {
@@ -49,8 +49,12 @@ pub(crate) async fn run(arguments: &Rebalance, context: &Context) -> Result<Exit
              tasks`"
         }
     });
-    let is_no = is_any && arguments.exit_code;
-    Ok(if is_no { Exit::No } else { Exit::Done })
+    let has_failed = has_moves && arguments.exit_code;
+    Ok(if has_failed {
+        Exit::CheckFailed
+    } else {
+        Exit::Success
+    })
 }
 
 fn table(list: &List<Move>, palette: Palette) -> String {

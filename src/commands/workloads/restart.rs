@@ -30,5 +30,5 @@ pub(crate) async fn run(arguments: &Restart, context: &Context) -> Result<Exit> 
         let wait = format!("kelson wait {} -n {}", arguments.object, key.namespace);
         format!("restarting {key} as generation {generation}; `{wait}` waits for the rollout\n")
     })?;
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }

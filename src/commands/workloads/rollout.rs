@@ -1,11 +1,11 @@
-//! `kelson rollout`: the verbs of the framework `service`, as people type them.
+//! `kelson rollout`: the CLI for the rollout commands of the `service` framework.
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use serde_json::json;
 
 use super::rollout_status::{self, RolloutStatus};
-use crate::commands::framework::command::call_about;
+use crate::commands::framework::command::call_for_workload;
 use crate::context::Context;
 use crate::exit::Exit;
 
@@ -42,5 +42,5 @@ pub(crate) async fn run(arguments: &Rollout, context: &Context) -> Result<Exit> 
         RolloutVerb::Pause(which) => ("pause", which),
         RolloutVerb::Resume(which) => ("resume", which),
     };
-    call_about(context, "service", verb, json!({"name": name})).await
+    call_for_workload(context, "service", verb, json!({"name": name})).await
 }

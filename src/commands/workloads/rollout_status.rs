@@ -9,10 +9,10 @@ use kelson_model::report::ObjectStatus;
 use kelson_model::view::ObjectView;
 
 use crate::commands::inspect::wait;
-use crate::commands::options::target::{Target, query_of};
+use crate::commands::options::target::{Target, object_query};
 use crate::context::Context;
 use crate::exit::Exit;
-use crate::output::{plain, print};
+use crate::output::{print, sanitize};
 
 /// The arguments of `rollout status`.
 #[derive(Debug, Args)]
@@ -24,7 +24,7 @@ pub(super) struct RolloutStatus {
     #[arg(long)]
     no_wait: bool,
     /// Maximum time to wait
-    #[arg(long, value_name = "DURATION", default_value = wait::TIMEOUT, value_parser = wait::parse_duration)]
+    #[arg(long, value_name = "DURATION", default_value = wait::DEFAULT_TIMEOUT, value_parser = wait::parse_duration)]
     timeout: Duration,
 }
 
@@ -34,11 +34,11 @@ pub(super) async fn run(arguments: &RolloutStatus, context: &Context) -> Result<
     if !arguments.no_wait {
         wait::until_healthy(&arguments.object, arguments.timeout, &client, context).await?;
     }
-    let view: ObjectView = client.get_as("/v1/object", &query_of(&key)).await?;
+    let view: ObjectView = client.get_as("/v1/object", &object_query(&key)).await?;
     print(context.format(), &view.status, |_| {
         format!("{key}: {}\n", summary(&view.status))
     })?;
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
 fn summary(status: &ObjectStatus) -> String {
@@ -59,6 +59,11 @@ fn summary(status: &ObjectStatus) -> String {
             status.tasks.healthy, status.tasks.desired
         ));
     }
-    text.extend(status.message.iter().map(|it| format!("\n  {}", plain(it))));
+    text.extend(
+        status
+            .message
+            .iter()
+            .map(|it| format!("\n  {}", sanitize(it))),
+    );
     text
 }

@@ -1,11 +1,11 @@
-//! `kelson run`: has one of the actions of a Service run, once.
+//! `kelson run`: runs a Service's action once.
 
 use anyhow::Result;
 use clap::Args;
 use serde_json::{Map, Value, json};
 
 use super::jobs::parameter;
-use crate::commands::framework::command::call_about;
+use crate::commands::framework::command::call_for_workload;
 use crate::context::Context;
 use crate::exit::Exit;
 
@@ -26,6 +26,6 @@ pub(crate) async fn run(arguments: &Run, context: &Context) -> Result<Exit> {
     let parameters = arguments.parameters.iter().cloned();
     let parameters: Map<String, Value> = parameters.map(|(name, it)| (name, it.into())).collect();
     let (name, action) = (&arguments.name, &arguments.action);
-    let asked = json!({"name": name, "action": action, "parameters": parameters});
-    call_about(context, "service", "run", asked).await
+    let request = json!({"name": name, "action": action, "parameters": parameters});
+    call_for_workload(context, "service", "run", request).await
 }

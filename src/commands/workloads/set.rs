@@ -1,4 +1,4 @@
-//! `kelson set`: changes fields of an object by hand.
+//! `kelson set`: changes fields of a live object manually.
 
 use std::str::FromStr;
 
@@ -8,16 +8,16 @@ use kelson_client::Client;
 use kelson_model::framework::Description;
 use kelson_model::object::ObjectKey;
 use kelson_model::request::{Request, SetField};
-use kelson_model::view::{FrameworkView, KindView, List, ObjectView, SetAnswer, SetChange};
-use kelson_reconciler_core::manifest::{Kinds, Unfit};
+use kelson_model::view::{FrameworkView, KindView, List, ObjectView, SetChange, SetResult};
+use kelson_reconciler_core::manifest::{Kinds, SpecViolation};
 use serde_json::Value;
 
 use super::set_images::Images;
-use crate::commands::gitops::drift::{field_path, short};
-use crate::commands::options::target::{Target, query_of};
+use crate::commands::gitops::drift::{field_path, short_value};
+use crate::commands::options::target::{Target, object_query};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
-use crate::output::{from_yaml, plain, print, say};
+use crate::output::{eprint_line, from_yaml, print, sanitize};
 
 /// What may be typed behind `set`.
 #[derive(Debug, Args)]
@@ -33,12 +33,12 @@ pub(crate) struct Set {
     no_pull: bool,
 }
 
-/// One field and what it is to be.
+/// One `PATH=VALUE` assignment.
 #[derive(Debug, Clone, PartialEq)]
 struct Change {
     /// A JSON pointer, `/spec/instances`.
     pointer: String,
-    /// As it was written.
+    /// The value, unparsed.
     text: String,
 }
 
@@ -49,7 +49,7 @@ impl FromStr for Change {
         let (path, value) = text
             .split_once('=')
             .ok_or_else(|| "write PATH=VALUE, such as spec.instances=5".to_owned())?;
-        let pointer = pointer_of(path)?;
+        let pointer = to_pointer(path)?;
         if !pointer.starts_with("/spec/") {
             return Err(format!(
                 "'{path}' is not a spec field; the path must begin with spec., such as \
@@ -64,7 +64,7 @@ impl FromStr for Change {
 }
 
 /// `spec.ports.0.port`, `spec.run.env["a.b"]` or `/spec/instances` as a JSON pointer.
-fn pointer_of(path: &str) -> Result<String, String> {
+fn to_pointer(path: &str) -> Result<String, String> {
     if path.starts_with('/') {
         return Ok(path.to_owned());
     }
@@ -95,23 +95,28 @@ pub(crate) async fn run(arguments: &Set, context: &Context) -> Result<Exit> {
     let client = context.client().await?;
     let key = arguments.object.find(&client, context).await?;
     let kinds = kinds(&client).await?;
-    let mut spec = spec_of(&client, &key).await?;
+    let mut spec = fetch_spec(&client, &key).await?;
     let original = spec.clone();
     let images = Images {
         client: &client,
         key: &key,
         kinds: &kinds,
     };
-    let mut told = Vec::new();
+    let mut summary = Vec::new();
     let mut generation = None;
-    // All are judged before the first is sent: either all make sense or none is carried out.
+    // Validate all changes before sending any, so that an invalid one prevents them all.
     let mut requests = Vec::new();
-    let mut is_unfit_told = false;
+    let mut has_warned = false;
     for change in &arguments.changes {
-        let Judged { standing, outcome } = judge(&kinds, &key, &spec, change)?;
-        if let Some(unfit) = standing.filter(|_| !is_unfit_told) {
-            is_unfit_told = true;
-            say(&plain(&no_place(&client, &key, &unfit).await?));
+        let ValidatedChange {
+            existing_error,
+            outcome,
+        } = validate_change(&kinds, &key, &spec, change)?;
+        if let Some(violation) = existing_error.filter(|_| !has_warned) {
+            has_warned = true;
+            eprint_line(&sanitize(
+                &invalid_spec_warning(&client, &key, &violation).await?,
+            ));
         }
         let (mut value, mut after) = outcome?;
         let own = change.pointer.strip_prefix("/spec").unwrap_or_default();
@@ -120,7 +125,7 @@ pub(crate) async fn run(arguments: &Set, context: &Context) -> Result<Exit> {
             value = after.pointer(own).cloned().unwrap_or(value);
         }
         let before = spec.pointer(own).cloned().unwrap_or_default();
-        told.push(SetChange {
+        summary.push(SetChange {
             path: change.pointer.clone(),
             before,
             after: value.clone(),
@@ -139,38 +144,40 @@ pub(crate) async fn run(arguments: &Set, context: &Context) -> Result<Exit> {
         let done = client.submit(Request::SetField(request)).await?;
         generation = done.generation.or(generation);
     }
-    let answer = SetAnswer {
+    let answer = SetResult {
         object: key,
         generation,
-        changes: told,
+        changes: summary,
     };
-    print(context.format(), &answer, |_| page(&answer))?;
+    print(context.format(), &answer, |_| render(&answer))?;
     if answer.changes.iter().all(is_same) {
-        say("nothing was changed");
+        eprint_line("nothing was changed");
     } else {
-        say("this manual change is drift until git has the same value (see `kelson drift`)");
+        eprint_line(
+            "this manual change is drift until git has the same value (see `kelson drift`)",
+        );
     }
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
 fn is_same(change: &SetChange) -> bool {
     change.before == change.after
 }
 
-fn page(answer: &SetAnswer) -> String {
+fn render(answer: &SetResult) -> String {
     let mut text = String::new();
     for change in &answer.changes {
         let place = field_path(&change.path);
         if is_same(change) {
-            let value = short(&change.after);
+            let value = short_value(&change.after);
             text.push_str(&format!("{}: {place} is {value} already\n", answer.object));
             continue;
         }
         text.push_str(&format!(
             "{}: {place} {} → {}\n",
             answer.object,
-            short(&change.before),
-            short(&change.after)
+            short_value(&change.before),
+            short_value(&change.after)
         ));
     }
     text
@@ -197,13 +204,17 @@ async fn kinds(client: &Client) -> Result<Kinds> {
     Ok(Kinds::new(by_name).0)
 }
 
-async fn spec_of(client: &Client, key: &ObjectKey) -> Result<Value> {
-    let view: ObjectView = client.get_as("/v1/object", &query_of(key)).await?;
+async fn fetch_spec(client: &Client, key: &ObjectKey) -> Result<Value> {
+    let view: ObjectView = client.get_as("/v1/object", &object_query(key)).await?;
     Ok(view.spec.value())
 }
 
-/// Says that what is in force does not fit the kind, whatever is changed.
-async fn no_place(client: &Client, key: &ObjectKey, unfit: &Unfit) -> Result<String> {
+/// A warning that the active specification is invalid for its kind, regardless of the change.
+async fn invalid_spec_warning(
+    client: &Client,
+    key: &ObjectKey,
+    violation: &SpecViolation,
+) -> Result<String> {
     let list: List<FrameworkView> = client.get_as("/v1/frameworks", &[]).await?;
     let owner = list.items.iter().find(|it| it.kinds.contains(&key.kind));
     let place = match owner {
@@ -216,34 +227,39 @@ async fn no_place(client: &Client, key: &ObjectKey, unfit: &Unfit) -> Result<Str
         None => format!("kind {}", key.kind),
     };
     Ok(format!(
-        "the current spec of {key} is not valid for {place}: {unfit}"
+        "the current spec of {key} is not valid for {place}: {violation}"
     ))
 }
 
-/// What became of a change.
+/// The result of validating a change.
 #[derive(Debug)]
-struct Judged {
+struct ValidatedChange {
     /// What is wrong with the specification without the change.
-    standing: Option<Unfit>,
-    /// The value (in its one spelling) and the specification with it, or what is wrong with them.
+    existing_error: Option<SpecViolation>,
+    /// The normalized value and the resulting specification, or the validation error.
     outcome: Result<(Value, Value)>,
 }
 
-/// Judges a change by the kind's schema.
-fn judge(kinds: &Kinds, key: &ObjectKey, spec: &Value, change: &Change) -> Result<Judged> {
+/// Validates a change against the kind's schema.
+fn validate_change(
+    kinds: &Kinds,
+    key: &ObjectKey,
+    spec: &Value,
+    change: &Change,
+) -> Result<ValidatedChange> {
     let own = change.pointer.strip_prefix("/spec").unwrap_or_default();
     let written = from_yaml(&change.text).unwrap_or_else(|| Value::String(change.text.clone()));
-    // A text that looks like a number is a text where the kind wants one.
-    let readings = match &written {
+    // A value that looks like a number is a string if the schema requires one.
+    let candidates = match &written {
         Value::Null => vec![Value::Null],
         Value::String(_) => vec![written.clone()],
         _ => vec![written.clone(), Value::String(change.text.clone())],
     };
     let mut first_error = None;
-    let mut standing = None;
-    for reading in readings {
-        let mut wished = spec.clone();
-        if !put(&mut wished, own, reading.clone()) {
+    let mut existing_error = None;
+    for candidate in candidates {
+        let mut desired = spec.clone();
+        if !put(&mut desired, own, candidate.clone()) {
             return Err(Failure::usage(format!(
                 "{key} has no field {}",
                 field_path(&change.pointer)
@@ -254,30 +270,31 @@ fn judge(kinds: &Kinds, key: &ObjectKey, spec: &Value, change: &Change) -> Resul
             ))
             .into());
         }
-        let changed = kinds.judge_change(&key.kind, spec, &wished);
-        standing = changed.standing;
+        let changed = kinds.validate_change(&key.kind, spec, &desired);
+        existing_error = changed.preexisting;
         match changed.outcome {
-            Ok(normal) if loses_a_constraint(own, &wished, &normal) => {
-                first_error = Some(Unfit {
+            Ok(normal) if loses_a_constraint(own, &desired, &normal) => {
+                first_error = Some(SpecViolation {
                     message: format!("that constraint applies to every {}", key.kind),
                     hint: "only another version of its framework can change it".to_owned(),
                 });
             }
             Ok(normal) => {
-                // A field that was taken away may have a default; an item has a successor.
-                let around = own.rsplit_once('/').and_then(|(it, _)| spec.pointer(it));
-                let is_gone = reading.is_null() && around.is_some_and(Value::is_array);
+                // A removed field may revert to a default, but a removed item's index now refers to
+                // its successor.
+                let parent = own.rsplit_once('/').and_then(|(it, _)| spec.pointer(it));
+                let is_gone = candidate.is_null() && parent.is_some_and(Value::is_array);
                 let value = normal.pointer(own).filter(|_| !is_gone);
                 let value = value.cloned().unwrap_or_default();
-                return Ok(Judged {
-                    standing,
+                return Ok(ValidatedChange {
+                    existing_error,
                     outcome: Ok((value, normal)),
                 });
             }
             Err(error) => first_error = first_error.or(Some(error)),
         }
     }
-    let Unfit { message, hint } = first_error.unwrap_or_else(|| Unfit {
+    let SpecViolation { message, hint } = first_error.unwrap_or_else(|| SpecViolation {
         message: format!("{} cannot be {}", field_path(&change.pointer), change.text),
         hint: String::new(),
     });
@@ -287,24 +304,25 @@ fn judge(kinds: &Kinds, key: &ObjectKey, spec: &Value, change: &Change) -> Resul
     } else {
         failure.with_hint(hint)
     };
-    Ok(Judged {
-        standing,
+    Ok(ValidatedChange {
+        existing_error,
         outcome: Err(failure.into()),
     })
 }
 
-/// Whether a change within a list of constraints undoes one of the kind's. Only the field is sent,
-/// so what the normal form puts back at the end of the list would not reach the kernel.
-fn loses_a_constraint(pointer: &str, wished: &Value, normal: &Value) -> bool {
+/// Whether a change within a list of constraints removes one that the kind requires. Only the field
+/// is sent, so the constraint that normalization appends again would not reach the kernel.
+fn loses_a_constraint(pointer: &str, desired: &Value, normal: &Value) -> bool {
     let Some((template, _)) = pointer.split_once("/placement/constraints/") else {
         return false;
     };
     let list = format!("{template}/placement/constraints");
     let count = |spec: &Value| spec.pointer(&list).and_then(Value::as_array).map(Vec::len);
-    count(wished) < count(normal)
+    count(desired) < count(normal)
 }
 
-/// Puts a value into a specification, null takes it away; `false` where there is no place for it.
+/// Sets a value in a specification, or removes it if null. Returns `false` if the path does not
+/// exist.
 fn put(spec: &mut Value, pointer: &str, value: Value) -> bool {
     let Some((parent, field)) = pointer.rsplit_once('/') else {
         return false;
@@ -361,24 +379,29 @@ mod tests {
         kinds
     }
 
-    fn judged(change: &str) -> Result<Value> {
+    fn validated(change: &str) -> Result<Value> {
         let key = ObjectKey::new("Thing", "shop".parse().unwrap(), "x");
         let spec = json!({"instances": 2, "memory": "128Mi", "env": {}});
-        let judged = judge(&kinds(), &key, &spec, &change.parse().unwrap())?;
-        assert_eq!(judged.standing, None);
-        judged.outcome.map(|(value, _)| value)
+        let validated = validate_change(&kinds(), &key, &spec, &change.parse().unwrap())?;
+        assert_eq!(validated.existing_error, None);
+        validated.outcome.map(|(value, _)| value)
     }
 
     #[test]
-    fn only_the_change_is_judged_where_the_rest_has_no_place_any_more() {
+    fn only_the_change_is_validated_if_the_spec_is_already_invalid() {
         let key = ObjectKey::new("Thing", "shop".parse().unwrap(), "x");
         let spec = json!({"instances": 2, "newer": true});
-        let of = |change: &str| judge(&kinds(), &key, &spec, &change.parse().unwrap()).unwrap();
+        let of = |change: &str| {
+            validate_change(&kinds(), &key, &spec, &change.parse().unwrap()).unwrap()
+        };
         let fine = of("spec.instances=5");
-        assert_eq!(fine.standing.unwrap().message, "spec has no field `newer`");
+        assert_eq!(
+            fine.existing_error.unwrap().message,
+            "spec has no field `newer`"
+        );
         assert_eq!(fine.outcome.unwrap().0, json!(5));
         let wrong = of("spec.instances=-1");
-        assert!(wrong.standing.is_some());
+        assert!(wrong.existing_error.is_some());
         let wrong = wrong.outcome.unwrap_err().to_string();
         assert!(wrong.starts_with("spec.instances is"), "{wrong}");
     }
@@ -391,7 +414,7 @@ mod tests {
             ("spec.ports.0.port", "/spec/ports/0/port"),
             ("spec.run.env[\"a.b/c\"].d", "/spec/run/env/a.b~1c/d"),
         ] {
-            assert_eq!(pointer_of(path).unwrap(), pointer);
+            assert_eq!(to_pointer(path).unwrap(), pointer);
         }
         for bad in [
             "spec..x=1",
@@ -411,41 +434,41 @@ mod tests {
         let spec = json!({"task": {"run": {"command": "train"}, "placement": placement}});
         let of = |rest: &str| {
             let change = format!("spec.task.placement.constraints{rest}");
-            let judged = judge(&kinds(), &key, &spec, &change.parse().unwrap());
-            judged.unwrap().outcome.map(|(value, _)| value)
+            let validated = validate_change(&kinds(), &key, &spec, &change.parse().unwrap());
+            validated.unwrap().outcome.map(|(value, _)| value)
         };
         assert_eq!(of(".0.is=hdd").unwrap(), json!("hdd"));
         assert_eq!(of(".0=null").unwrap(), Value::Null);
         assert_eq!(of("=null").unwrap(), json!([gpu]));
         for rest in [".1.is=t4", ".1=null"] {
-            let told = of(rest).unwrap_err().to_string();
-            assert_eq!(told, "that constraint applies to every Thing");
+            let summary = of(rest).unwrap_err().to_string();
+            assert_eq!(summary, "that constraint applies to every Thing");
         }
     }
 
     #[test]
-    fn a_value_is_what_its_kind_wants() {
-        assert_eq!(judged("spec.instances=5").unwrap(), json!(5));
-        assert_eq!(judged("spec.instances=2.0").unwrap(), json!(2));
-        assert_eq!(judged("spec.env.PORT=8080").unwrap(), json!("8080"));
-        assert_eq!(judged("spec.memory=1024Mi").unwrap(), json!("1Gi"));
-        assert_eq!(judged("spec.instances=null").unwrap(), json!(1));
+    fn a_value_takes_the_type_of_its_schema() {
+        assert_eq!(validated("spec.instances=5").unwrap(), json!(5));
+        assert_eq!(validated("spec.instances=2.0").unwrap(), json!(2));
+        assert_eq!(validated("spec.env.PORT=8080").unwrap(), json!("8080"));
+        assert_eq!(validated("spec.memory=1024Mi").unwrap(), json!("1Gi"));
+        assert_eq!(validated("spec.instances=null").unwrap(), json!(1));
     }
 
     #[test]
-    fn a_value_that_its_kind_refuses_is_a_matter_of_usage() {
+    fn an_invalid_value_is_a_usage_error() {
         for change in [
             "spec.instances=many",
             "spec.nonsense=1",
             "spec.instances.deep=1",
         ] {
-            let error = judged(change).unwrap_err();
-            assert_eq!(crate::exit::exit_of(&error), Exit::Usage, "{change}");
+            let error = validated(change).unwrap_err();
+            assert_eq!(crate::exit::exit_for_error(&error), Exit::Usage, "{change}");
         }
     }
 
     #[test]
-    fn what_is_wrong_is_said_in_the_words_of_manifests() {
+    fn errors_use_the_terms_of_manifests() {
         for (change, message, hint) in [
             (
                 "spec.instances=many",
@@ -463,8 +486,8 @@ mod tests {
                 "write 1Gi (binary) or 1G (decimal); this unit is ambiguous",
             ),
         ] {
-            let error = judged(change).unwrap_err();
-            let failure = crate::exit::failure_of(&error).unwrap();
+            let error = validated(change).unwrap_err();
+            let failure = crate::exit::find_failure(&error).unwrap();
             assert_eq!(failure.to_string(), message);
             assert_eq!(failure.hint.as_deref(), Some(hint));
         }

@@ -12,7 +12,7 @@ use kelson_reconciler_core::pinning::{needs_pull, tags};
 use serde_json::Value;
 
 use crate::exit::{Exit, Failure};
-use crate::output::say;
+use crate::output::eprint_line;
 
 /// Each poll waits for up to a minute.
 const MAX_POLLS: usize = 30;
@@ -72,7 +72,7 @@ impl Images<'_> {
         }
         let path = format!("/v1/images/prefetch?kind={kind}&namespace={namespace}&name={name}");
         for _ in 0..MAX_POLLS {
-            say("waiting for the agents to download the new version");
+            eprint_line("waiting for the agents to download the new version");
             let status: PrefetchStatus = self.client.post_as(&path, &after).await?;
             if status.done {
                 return Ok(());

@@ -1,10 +1,10 @@
-//! `kelson stop`: ends a task by hand.
+//! `kelson stop`: stops a task manually.
 
 use anyhow::Result;
 use clap::Args;
 use kelson_model::id::TaskId;
 use kelson_model::request::{Request, StopTask};
-use kelson_model::view::StopAnswer;
+use kelson_model::view::StopResult;
 
 use crate::commands::options::target::task;
 use crate::context::Context;
@@ -20,7 +20,7 @@ pub(crate) struct Stop {
 
 pub(crate) async fn run(arguments: &Stop, context: &Context) -> Result<Exit> {
     let client = context.client().await?;
-    // An id needs no look-up: the kernel says what it is.
+    // An ID needs no lookup, since the kernel validates it.
     let (id, name): (TaskId, String) = match arguments.task.parse() {
         Ok(id) => (id, arguments.task.clone()),
         Err(_) => {
@@ -31,11 +31,11 @@ pub(crate) async fn run(arguments: &Stop, context: &Context) -> Result<Exit> {
     client
         .submit(Request::StopTask(StopTask { task: id }))
         .await?;
-    let answer = StopAnswer {
+    let answer = StopResult {
         task: id.to_string(),
     };
     print(context.format(), &answer, |_| {
         format!("stopping {name}; if its scheduler replaces it, `kelson drift` reports that\n")
     })?;
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }

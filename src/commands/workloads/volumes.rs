@@ -1,4 +1,4 @@
-//! `kelson volumes`: what slots keep when their tasks end, and giving it up.
+//! `kelson volumes`: lists and deletes persistent volumes.
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
@@ -6,14 +6,14 @@ use kelson_client::Client;
 use kelson_model::id::VolumeId;
 use kelson_model::report::ObjectStatus;
 use kelson_model::request::{DeleteVolume, Request};
-use kelson_model::view::{List, VolumeAnswer, VolumeView};
+use kelson_model::view::{List, VolumeResult, VolumeView};
 use kelson_model::volume::VolumeState;
 
 use crate::commands::options::stale::Freshness;
 use crate::commands::options::target::{scope, status};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
-use crate::output::{Cell, Palette, Table, Tint, age, now, plain, print, say};
+use crate::output::{Cell, Palette, Table, Tint, age, eprint_line, now, print, sanitize};
 
 /// What may be typed behind `volumes`.
 #[derive(Debug, Args)]
@@ -43,39 +43,39 @@ pub(crate) async fn run(arguments: &Volumes, context: &Context) -> Result<Exit> 
     if let Some(VolumeVerb::Delete { volume, yes }) = &arguments.verb {
         return delete(&client, context, *volume, *yes).await;
     }
-    let client = arguments.freshness.of(client);
-    let limit = context.limit()?;
+    let client = arguments.freshness.apply(client);
+    let limit = context.namespace_filter()?;
     let list: List<VolumeView> = client.get_as("/v1/volumes", &scope(limit.as_ref())).await?;
     print(context.format(), &list, |_| table(&list, context.palette()))?;
     if list.items.is_empty() {
         match &limit {
-            Some(namespace) => say(&format!(
+            Some(namespace) => eprint_line(&format!(
                 "no volumes in namespace {namespace}; -A shows all namespaces"
             )),
-            None => say("no volumes"),
+            None => eprint_line("no volumes"),
         }
     } else {
         let report = status(&client, limit.as_ref()).await?;
-        for line in report.objects.iter().filter_map(too_small) {
-            say(&line);
+        for line in report.objects.iter().filter_map(resize_warning) {
+            eprint_line(&line);
         }
     }
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
-/// That volumes of an object could not grow, where its status says so.
-fn too_small(object: &ObjectStatus) -> Option<String> {
+/// A warning if an object's status reports that its volumes could not grow.
+fn resize_warning(object: &ObjectStatus) -> Option<String> {
     let is_small = object.reason.as_deref() == Some("VolumeSmall");
     let message = object.message.as_deref().filter(|_| is_small)?;
-    Some(plain(&format!(
+    Some(sanitize(&format!(
         "{message}; see `kelson why {}/{} -n {}`",
         object.kind, object.name, object.namespace
     )))
 }
 
-/// What an object has is shown before it is given up, and only `--yes` gives it up.
+/// Deletes a volume. If an object owns it, shows what would be lost and requires `--yes`.
 async fn delete(client: &Client, context: &Context, id: VolumeId, yes: bool) -> Result<Exit> {
-    let limit = context.explicit_limit()?;
+    let limit = context.explicit_namespace_filter()?;
     let list: List<VolumeView> = client.get_as("/v1/volumes", &scope(limit.as_ref())).await?;
     let known = list.items.iter().find(|known| known.id == id.to_string());
     let Some(volume) = known else {
@@ -87,11 +87,11 @@ async fn delete(client: &Client, context: &Context, id: VolumeId, yes: bool) -> 
     };
     let is_owned = volume.orphaned_at.is_none();
     if is_owned {
-        say(&plan(volume));
+        eprint_line(&data_loss_warning(volume));
     }
     let done = !is_owned || yes;
     if done {
-        // An object may have taken it over since it was looked at.
+        // An object may have adopted it since it was listed.
         let delete = DeleteVolume {
             volume: id,
             owned: yes,
@@ -99,11 +99,11 @@ async fn delete(client: &Client, context: &Context, id: VolumeId, yes: bool) -> 
         let request = Request::DeleteVolume(delete);
         client.submit(request).await?;
     } else {
-        say(&format!(
+        eprint_line(&format!(
             "nothing was changed; run `kelson volumes delete {id} --yes` to delete it"
         ));
     }
-    let answer = VolumeAnswer {
+    let answer = VolumeResult {
         volume: id.to_string(),
         done,
     };
@@ -111,18 +111,22 @@ async fn delete(client: &Client, context: &Context, id: VolumeId, yes: bool) -> 
         true => format!("{id} is marked for deletion; its agent will remove the data\n"),
         false => String::new(),
     })?;
-    Ok(if done { Exit::Done } else { Exit::No })
+    Ok(if done {
+        Exit::Success
+    } else {
+        Exit::CheckFailed
+    })
 }
 
-/// What is lost with a volume that an object has.
-fn plan(volume: &VolumeView) -> String {
+/// Describes what deleting an owned volume destroys.
+fn data_loss_warning(volume: &VolumeView) -> String {
     let (id, slot) = (&volume.id, volume.slot);
-    let size = volume.size.for_people();
+    let size = volume.size.humanize();
     let ends = volume
         .task
         .as_ref()
         .map(|task| format!("; {task} will be stopped"));
-    plain(&format!(
+    sanitize(&format!(
         "{id} ({}, {size}) belongs to slot {slot} of {}. All its data will be lost, and the slot \
          restarts empty{}.",
         volume.name,
@@ -156,12 +160,12 @@ pub(crate) fn table(list: &List<VolumeView>, palette: Palette) -> String {
             volume.name.as_str().into(),
             slot.into(),
             volume.object.namespace.as_str().into(),
-            volume.size.for_people().into(),
+            volume.size.humanize().into(),
             volume.agent.as_str().into(),
-            Cell::new(volume.state.word(), tint),
+            Cell::new(volume.state.as_str(), tint),
             age(&volume.made_at, now).into(),
-            Cell::maybe(volume.orphaned_at.as_deref().map(|at| age(at, now))),
-            Cell::maybe(volume.agent_name.as_deref()),
+            Cell::optional(volume.orphaned_at.as_deref().map(|at| age(at, now))),
+            Cell::optional(volume.agent_name.as_deref()),
         ]);
     }
     table.render(palette)
@@ -185,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn volumes_are_listed_with_whose_they_are_or_were() {
+    fn volumes_are_listed_with_their_current_or_former_owner() {
         let orphaned = Some("2999-01-01T00:00:00Z");
         let items = vec![volume("vol_1", None, None), volume("vol_2", None, orphaned)];
         assert_eq!(
@@ -199,12 +203,12 @@ vol_2  data  db.1  shop       10Gi  agt_2  ready  0s   0s        node-2
     }
 
     #[test]
-    fn a_volume_that_could_not_grow_is_told_with_where_to_ask() {
+    fn a_volume_that_could_not_grow_points_to_why() {
         let told = |reason: &str| {
             let row = json!({"kind": "Service", "namespace": "shop", "name": "db", "generation": 2,
                 "sync": "Synced", "health": "Healthy", "reason": reason, "message": "vol_1 has 5Gi",
                 "tasks": {"desired": 1, "running": 1, "healthy": 1}});
-            too_small(&serde_json::from_value(row).unwrap())
+            resize_warning(&serde_json::from_value(row).unwrap())
         };
         let line = "vol_1 has 5Gi; see `kelson why Service/db -n shop`";
         assert_eq!(told("VolumeSmall").as_deref(), Some(line));
@@ -212,9 +216,9 @@ vol_2  data  db.1  shop       10Gi  agt_2  ready  0s   0s        node-2
     }
 
     #[test]
-    fn what_an_object_has_is_told_before_it_is_given_up() {
+    fn deleting_an_owned_volume_warns_of_the_data_loss() {
         assert_eq!(
-            plan(&volume("vol_1", Some("tsk_7"), None)),
+            data_loss_warning(&volume("vol_1", Some("tsk_7"), None)),
             "vol_1 (data, 10Gi) belongs to slot 1 of Service shop/db. All its data will be lost, and the slot restarts empty; tsk_7 will be stopped."
         );
     }

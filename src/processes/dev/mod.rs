@@ -1,20 +1,20 @@
-//! `kelson dev`: raises a kernel and an agent as processes of their own, keeps them alive, and
-//! tells what happens.
+//! `kelson dev`: runs a kernel and an agent as child processes, restarts them if they die, and
+//! prints events.
 //!
-//! *Flow*: take the data directory, check repository and port; start the kernel, then the agent;
-//! ready once the API answers, the agent is registered and the framework `service` is loaded; from
-//! then on tell, and start again what dies. *Guarantees*: the ready line is the first on stdout,
-//! and means that.
-//! *Assumes*: the parts notice the end of their stdin, which is how they learn of `dev`'s death.
+//! *Flow*: lock the data directory, check the repository and port; start the kernel, then the
+//! agent; report ready once the API responds, the agent is registered and the `service` framework
+//! is loaded; then print events and supervise. *Guarantees*: the ready line is the first on stdout,
+//! and is printed only when all of that holds. *Assumes*: the children treat EOF on stdin as the
+//! death of `dev`.
 
-mod data;
-mod narrate;
-mod part;
+mod child_process;
+mod data_directory;
+mod event_printer;
 mod port;
-mod raise;
-mod voice;
+mod reporter;
+mod supervisor;
 
-pub(crate) use narrate::{run_narrator, run_notes};
-pub(crate) use part::{Happened, Part, ending};
-pub(crate) use raise::{Dev, address_of, flag, open_source, run};
-pub(crate) use voice::Voice;
+pub(crate) use child_process::{ProcessEvent, SupervisedProcess, describe_exit};
+pub(crate) use event_printer::{forward_kernel_messages, run_event_printer};
+pub(crate) use reporter::Reporter;
+pub(crate) use supervisor::{Dev, flag, open_source, parse_announced_address, run};

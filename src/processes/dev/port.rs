@@ -1,4 +1,4 @@
-//! Whether an address is free, and who has it when it is not.
+//! Checks that a listen address is free, and finds the process that uses it otherwise.
 
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener};
@@ -10,8 +10,8 @@ use anyhow::Result;
 use crate::exit::Failure;
 use crate::processes::loopback::ensure_loopback;
 
-/// How long a process of an earlier `dev` on the same data may take to end.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// How long a process of a previous `dev` on the same data may take to exit.
+const KERNEL_EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A process that listens.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -20,11 +20,11 @@ pub(crate) struct Holder {
     command: String,
 }
 
-/// Checks that `listen` can be listened at. The kernel of an earlier `dev` on the same `data_dir`
-/// that is about to end is waited for.
+/// Checks that `listen` can be bound. Waits for the exiting kernel of a previous `dev` on the same
+/// `data_dir`.
 ///
 /// # Errors
-/// When it is no address, or somebody else listens there.
+/// The address is invalid or in use.
 pub(crate) fn ensure_free(listen: &str, data_dir: &Path) -> Result<()> {
     let address = ensure_loopback(listen)?;
     let started = Instant::now();
@@ -40,7 +40,7 @@ pub(crate) fn ensure_free(listen: &str, data_dir: &Path) -> Result<()> {
         let is_ours = holder
             .as_ref()
             .is_some_and(|holder| holder.command.contains(&*data_dir.to_string_lossy()));
-        if !is_ours || started.elapsed() > PATIENCE {
+        if !is_ours || started.elapsed() > KERNEL_EXIT_TIMEOUT {
             let who = holder.map_or_else(
                 || "another process".to_owned(),
                 |holder| format!("process {} ({})", holder.pid, holder.command),
@@ -53,7 +53,7 @@ pub(crate) fn ensure_free(listen: &str, data_dir: &Path) -> Result<()> {
     }
 }
 
-/// The process that listens at an address, where this user may know it.
+/// The process that listens at an address, if this user may inspect it.
 pub(crate) fn holder(address: SocketAddr) -> Option<Holder> {
     let inodes: Vec<String> = ["/proc/net/tcp", "/proc/net/tcp6"]
         .iter()
@@ -66,7 +66,7 @@ pub(crate) fn holder(address: SocketAddr) -> Option<Holder> {
     pids.filter(|pid| holds_one(*pid, &inodes))
         .map(|pid| Holder {
             pid,
-            command: command_of(pid),
+            command: command_line(pid),
         })
         .next()
 }
@@ -80,9 +80,9 @@ fn listening_inodes(table: &str, port: u16) -> Vec<String> {
         .filter_map(|line| {
             let fields: Vec<&str> = line.split_whitespace().collect();
             let local = fields.get(1)?.rsplit_once(':')?.1;
-            let is_meant = u16::from_str_radix(local, 16).ok()? == port
+            let is_match = u16::from_str_radix(local, 16).ok()? == port
                 && fields.get(3).is_some_and(|state| *state == LISTEN);
-            is_meant.then(|| fields.get(9).map(ToString::to_string))?
+            is_match.then(|| fields.get(9).map(ToString::to_string))?
         })
         .collect()
 }
@@ -100,18 +100,18 @@ fn holds_one(pid: u32, sockets: &[String]) -> bool {
         })
 }
 
-/// The command line of a process, cut at 200 characters; `unknown` where it is not told.
-pub(crate) fn command_of(pid: u32) -> String {
+/// The command line of a process, cut at 200 characters; `unknown` if it is unreadable.
+pub(crate) fn command_line(pid: u32) -> String {
     let bytes = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-    let words: Vec<String> = bytes
+    let arguments: Vec<String> = bytes
         .split(|byte| *byte == 0)
         .filter(|word| !word.is_empty())
         .map(|word| String::from_utf8_lossy(word).into_owned())
         .collect();
-    if words.is_empty() {
+    if arguments.is_empty() {
         "unknown".to_owned()
     } else {
-        words.join(" ").chars().take(200).collect()
+        arguments.join(" ").chars().take(200).collect()
     }
 }
 
@@ -136,8 +136,11 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_address_is_a_matter_of_usage() {
+    fn an_invalid_address_is_a_usage_error() {
         let error = ensure_free("nonsense", Path::new("/nowhere")).unwrap_err();
-        assert_eq!(crate::exit::exit_of(&error), crate::exit::Exit::Usage);
+        assert_eq!(
+            crate::exit::exit_for_error(&error),
+            crate::exit::Exit::Usage
+        );
     }
 }

@@ -20,7 +20,7 @@ use tokio::sync::{Mutex, MutexGuard};
 use super::patch;
 use super::target::{Target, unreadable};
 use crate::commands::package::built_in;
-use crate::exit::failure_of;
+use crate::exit::find_failure;
 use crate::processes::git_port::{DryRun, MemberRepositories};
 
 /// Held from reading the repository to the commit, so that two installs cannot take one name.
@@ -221,12 +221,13 @@ async fn deliver(
         if let Some(checkout) = &target.checkout {
             let commit = checkout.commit(&edits, &change.files, message);
             let commit = commit.map_err(|error| {
-                let why = failure_of(&error).map_or_else(|| format!("{error:#}"), |it| it.message);
+                let why =
+                    find_failure(&error).map_or_else(|| format!("{error:#}"), |it| it.message);
                 Error::new(Cause::Conflict, why, "nothing was changed")
             })?;
             report.commit = commit.and_then(|it| it.parse().ok());
         } else {
-            let patch = patch::of_new_files(&edits, message, &caller);
+            let patch = patch::from_new_files(&edits, message, &caller);
             report.patch = Some(patch.map_err(unreadable)?);
         }
         let (source, delivery) = (&target.source, report.delivery);

@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result, ensure};
 use kelson_reconciler::source::Edits;
 
 /// `author` is the name of the commit's author.
-pub(super) fn of_new_files(files: &Edits, message: &str, author: &str) -> Result<String> {
+pub(super) fn from_new_files(files: &Edits, message: &str, author: &str) -> Result<String> {
     let scratch = tempfile::tempdir()?;
     let git = |arguments: &[&str]| git(scratch.path(), arguments, author);
     git(&["init", "-q", "--template="])?;
@@ -43,8 +43,8 @@ fn git(directory: &Path, arguments: &[&str], author: &str) -> Result<Vec<u8>> {
         .stdin(Stdio::null())
         .output()
         .context("cannot run git")?;
-    let said = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "git failed: {}", said.trim());
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.success(), "git failed: {}", stderr.trim());
     Ok(output.stdout)
 }
 
@@ -59,7 +59,7 @@ mod tests {
         let files: [(&str, &[u8]); 2] = [("a/b.wasm", b"\0asm\xff"), ("a/c.txt", b"no newline")];
         let edits = Edits::from_iter(files.map(|(path, it)| (path.to_owned(), Some(it.into()))));
         let clone = tempfile::tempdir().unwrap();
-        let patch = of_new_files(&edits, "Install a", "ada").unwrap();
+        let patch = from_new_files(&edits, "Install a", "ada").unwrap();
         std::fs::write(clone.path().join("a.patch"), patch).unwrap();
         git(clone.path(), &["init", "-q"], "ada").unwrap();
         git(clone.path(), &["apply", "a.patch"], "ada").unwrap();

@@ -1,4 +1,4 @@
-//! The methods of the port.
+//! Implements the kernel's `PackagePort` for a member's repositories.
 
 use std::sync::LazyLock;
 

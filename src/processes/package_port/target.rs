@@ -3,7 +3,7 @@
 use kelson_kernel::api::{GitCall, GitError, InstallDelivery};
 use kelson_model::id::Revision;
 use kelson_packages::{DEV, PRODUCTION, Repository, manifest_directory};
-use kelson_reconciler::Config;
+use kelson_reconciler::ReconcilerConfig;
 use kelson_reconciler::source::ManifestLocation;
 
 use crate::commands::package::Checkout;
@@ -30,7 +30,7 @@ impl Target {
         );
         let local = port.local.clone().filter(|it| it.source == source);
         if let Some((dev, local)) = dev.zip(local)
-            && let Some(target) = call.compute(move || Self::of_dev(&dev, local)).await??
+            && let Some(target) = call.compute(move || Self::for_dev(&dev, local)).await??
         {
             return Ok(target);
         }
@@ -54,7 +54,7 @@ impl Target {
     }
 
     /// `None` if another branch is checked out: a commit there would not be deployed.
-    fn of_dev(dev: &Ready, local: Config) -> Result<Option<Self>, GitError> {
+    fn for_dev(dev: &Ready, local: ReconcilerConfig) -> Result<Option<Self>, GitError> {
         let checkout = Checkout::open_in(&local.repository, local.subpath.as_deref());
         let checkout = checkout.map_err(unreadable)?;
         if checkout.branch().as_ref() != Some(&dev.branch) {

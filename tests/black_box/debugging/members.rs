@@ -108,7 +108,7 @@ fn only_operators_of_the_namespace_get_in(members: &Members, member: usize) {
         }
     }
     let alice = token("alice", "operator", "default");
-    assert!(as_browser(address, &echo, &alice, "other.example").contains(Code::ForeignPage.id()));
+    assert!(as_browser(address, &echo, &alice, "other.example").contains(Code::CrossOrigin.id()));
     let response = as_browser(address, &echo, &alice, address);
     for part in [
         "HTTP/1.1 101",

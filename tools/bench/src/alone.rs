@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use kelson_kernel::raft::{ClusterId, begin_behind};
-use kelson_kernel::{Kernel, KernelConfig, Place, codec};
+use kelson_kernel::raft::{ClusterId, bootstrap_from_snapshot};
+use kelson_kernel::{Kernel, KernelConfig, MemberIdentity, codec};
 use kelson_model::framework::{Ceiling, Description, KindDescription};
 use kelson_model::id::{Digest, TaskId};
 use kelson_model::object::DesiredObject;
@@ -47,7 +47,7 @@ pub fn lay_crowd(folder: &Path, tasks: u64) -> Result<()> {
     let index = state.index.0;
     let cluster = ClusterId::from_bytes([7; 16]);
     let encode = Box::new(move |to: &mut dyn std::io::Write| codec::write_snapshot(&state, to));
-    begin_behind(&folder.join("raft"), cluster, "", index, encode)?;
+    bootstrap_from_snapshot(&folder.join("raft"), cluster, "", index, encode)?;
     Ok(())
 }
 
@@ -64,7 +64,7 @@ pub fn config_alone(folder: &Path) -> KernelConfig {
         own_seal: None,
         registries: Default::default(),
         timers: kelson_kernel::raft::Timers::default(),
-        place: Place::default(),
+        identity: MemberIdentity::default(),
     }
 }
 

@@ -14,7 +14,7 @@ use kelson_model::task::{CheckState, TaskState, TaskStatus};
 use kelson_model::time::{ClusterTime, WallTime};
 use kelson_scheduler_api::{Op, Operation, SeatId};
 use kelson_state::command::{
-    Command, CommitTurn, FoundCluster, InstallFramework, RecordStatuses, RegisterAgent,
+    BootstrapCluster, Command, CommitTurn, InstallFramework, RecordStatuses, RegisterAgent,
 };
 use kelson_state::{Entry, Reply, State, apply};
 
@@ -79,7 +79,7 @@ impl Crowd {
             workloads: objects.len() as u64,
             component: component.clone(),
         };
-        crowd.put(Command::FoundCluster(FoundCluster {
+        crowd.put(Command::FoundCluster(BootstrapCluster {
             cluster: "crowd".to_owned(),
         }))?;
         let framework = framework(component, description);

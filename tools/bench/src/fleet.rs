@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
-use kelson_fleet::{Admission, Board, Plan};
+use kelson_fleet::{Admission, FleetMetrics, Plan};
 use kelson_testkit::{Look, Members, wait_for};
 use kelson_trust::Token;
 use tokio::runtime::{Builder, Runtime};
@@ -44,15 +44,15 @@ impl Fleet {
             tokens,
         };
         Ok(Fleet {
-            fleet: runtime.block_on(kelson_fleet::Fleet::raise(plan, admission))?,
+            fleet: runtime.block_on(kelson_fleet::Fleet::start(plan, admission))?,
             _runtime: runtime,
         })
     }
 
     /// How the agents do.
     #[must_use]
-    pub fn board(&self) -> &Board {
-        self.fleet.board()
+    pub fn board(&self) -> &FleetMetrics {
+        self.fleet.metrics()
     }
 
     /// Lets all agents end and start again; their tasks go on.

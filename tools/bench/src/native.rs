@@ -150,12 +150,12 @@ fn task(row: &TaskRow) -> sdk::Task {
             CheckState::Unhealthy => sdk::Check::Unhealthy,
         },
         is_ready: row.is_ready,
-        is_stop_asked: row.is_stop_asked,
-        is_ended_by_hand: row.is_ended_by_hand,
+        is_stop_asked: row.is_stop_requested,
+        is_ended_by_hand: row.is_stopped_manually,
         is_out_of_memory: row.is_out_of_memory,
         is_agent_lost: row.is_agent_lost,
         is_port_taken: row.is_port_taken,
-        is_machine_unfit: row.is_machine_unfit,
+        is_machine_unfit: row.is_node_unfit,
         state_since: row.state_since.0,
         healthy_since: row.healthy_since.map(|at| at.0),
         deadline: row.deadline.map(|at| at.0),
@@ -222,7 +222,7 @@ fn outcome(request: &TurnRequest, asked: Asked) -> Result<TurnOutcome> {
             reason: said.reason,
             message: said.message,
         };
-        if !request.view.is_said(&op) {
+        if !request.view.is_status_unchanged(&op) {
             operations.push(alone(op));
         }
     }
@@ -298,7 +298,7 @@ mod tests {
                 let launched = launched.filter(|one| matches!(one.op, Op::Launch { .. }));
                 launches += launched.count();
                 crowd.put(turn.commit(outcome, &memory)).unwrap();
-                memory.turn_counted(&turn, &crowd.state);
+                memory.turn_succeeded(&turn, &crowd.state);
             }
         }
         assert_eq!(launches, 6);

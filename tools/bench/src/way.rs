@@ -7,7 +7,7 @@ use kelson_model::id::Digest;
 use kelson_model::principal::Principal;
 use kelson_reconciler::client::{GrpcKernel, KernelPort as _};
 use kelson_testkit::Members;
-use kelson_trust::{ClientTls, Credentials, Dialer, Proof, Protocol};
+use kelson_trust::{ClientAuth, ClientTls, Credentials, Dialer, Protocol};
 use serde_json::Value;
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::timeout;
@@ -139,7 +139,7 @@ impl Way {
 /// What lets the administrator in.
 pub(crate) fn administrator(members: &Members, protocol: Protocol) -> Result<ClientTls> {
     let credentials = Credentials::load(&members.credentials())?;
-    let Proof::Certificate(own) = &credentials.proof else {
+    let ClientAuth::Certificate(own) = &credentials.auth else {
         bail!("the administrator has no certificate");
     };
     Ok(ClientTls::new(&credentials.bundle, Some(own), protocol)?)

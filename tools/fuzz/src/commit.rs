@@ -8,7 +8,8 @@ use kelson_model::id::Digest;
 use kelson_model::object::DesiredObject;
 use kelson_model::source::Fault;
 use kelson_reconciler_core::manifest::{
-    Folder, Kinds, Loaded, ManifestFile, Overlays, Shelf, Tree, Unreadable, is_within,
+    FileCache, Kinds, LoadedCommit, ManifestFile, ManifestListing, ManifestTree, OverlaySelector,
+    UnreadableFile, is_within,
 };
 use serde_json::{Value, json};
 
@@ -49,7 +50,7 @@ impl Commit {
     }
 
     /// What it asks for, to a reader that remembers nothing.
-    pub(crate) fn load(&self, overlay: Option<&str>) -> Loaded {
+    pub(crate) fn load(&self, overlay: Option<&str>) -> LoadedCommit {
         Reader::default().load(self, overlay)
     }
 
@@ -68,19 +69,19 @@ impl Commit {
     }
 }
 
-impl Tree for &Commit {
+impl ManifestTree for &Commit {
     fn is_listed(&self, path: &str) -> bool {
         self.0.keys().any(|it| is_within(it, path))
     }
 
-    fn find(&mut self, path: &str) -> Result<Folder, Unreadable> {
-        Ok(Folder {
+    fn find(&mut self, path: &str) -> Result<ManifestListing, UnreadableFile> {
+        Ok(ManifestListing {
             files: self.files(path),
             faults: Vec::new(),
         })
     }
 
-    fn read(&mut self, file: &ManifestFile) -> Result<Vec<u8>, Unreadable> {
+    fn read(&mut self, file: &ManifestFile) -> Result<Vec<u8>, UnreadableFile> {
         Ok(self.bytes(file).to_vec())
     }
 }
@@ -88,13 +89,13 @@ impl Tree for &Commit {
 /// Loads one commit after another, and remembers what their files came to.
 #[derive(Default)]
 pub(crate) struct Reader {
-    shelf: Shelf,
-    overlays: Overlays,
+    shelf: FileCache,
+    overlays: OverlaySelector,
     listed: Vec<ManifestFile>,
 }
 
 impl Reader {
-    pub(crate) fn load(&mut self, mut commit: &Commit, overlay: Option<&str>) -> Loaded {
+    pub(crate) fn load(&mut self, mut commit: &Commit, overlay: Option<&str>) -> LoadedCommit {
         let gone = std::mem::replace(&mut self.listed, commit.files(""));
         self.shelf.change(gone, self.listed.clone());
         self.shelf.read(&KINDS, |unknown, checker| {
@@ -103,18 +104,18 @@ impl Reader {
         });
         self.overlays.select(overlay.map(str::to_owned));
         self.overlays
-            .gather(&mut self.shelf, &KINDS, &[], &mut commit)
+            .assemble(&mut self.shelf, &KINDS, &[], &mut commit)
     }
 }
 
 /// All of a load that others act on.
-pub(crate) fn answer(loaded: &Loaded) -> (Vec<&DesiredObject>, &[Fault]) {
+pub(crate) fn answer(loaded: &LoadedCommit) -> (Vec<&DesiredObject>, &[Fault]) {
     let objects = loaded.objects.iter().map(|object| &object.desired);
     (objects.collect(), &loaded.faults)
 }
 
 /// The objects of a load, wherever and however they are written.
-pub(crate) fn documents(loaded: &Loaded) -> Vec<Value> {
+pub(crate) fn documents(loaded: &LoadedCommit) -> Vec<Value> {
     loaded.objects.iter().map(|it| it.document()).collect()
 }
 

@@ -1,8 +1,8 @@
 //! What holds of the faults of every load.
 
 use kelson_model::source::{Fault, Replacement};
-use kelson_reconciler_core::manifest::{Loaded, MAX_FAULTS};
-use kelson_reconciler_core::render::{replacement_line, shown_source};
+use kelson_reconciler_core::manifest::{LoadedCommit, MAX_DIAGNOSTICS};
+use kelson_reconciler_core::render::{replacement_line, source_snippet};
 
 use crate::commit::Commit;
 
@@ -11,8 +11,8 @@ const MAX_WORDS_BYTES: usize = 4096;
 const MAX_SOURCE_CHARS: usize = 200;
 
 /// Holds that faults are bounded and have their places, and that no bad file gives an object.
-pub(crate) fn hold_load(commit: &Commit, loaded: &Loaded) {
-    assert!(loaded.faults.len() <= MAX_FAULTS);
+pub(crate) fn hold_load(commit: &Commit, loaded: &LoadedCommit) {
+    assert!(loaded.faults.len() <= MAX_DIAGNOSTICS);
     for fault in &loaded.faults {
         hold_fault(commit, fault);
     }
@@ -49,7 +49,7 @@ pub(crate) fn hold_fault(commit: &Commit, fault: &Fault) {
     for (file, place) in places {
         assert!(has_place(commit, file, place), "no {place:?}: {fault:?}");
     }
-    drop((shown_source(fault), replacement_line(fault)));
+    drop((source_snippet(fault), replacement_line(fault)));
 }
 
 /// Whether a file has a line and a column. The end of a line counts, and a last line without an end

@@ -3,8 +3,8 @@
 use kelson_model::id::Digest;
 use kelson_model::source::Fault;
 use kelson_reconciler_core::manifest::{
-    Loaded, ParseCache, Policies, advice, check_declarations, check_frameworks, check_namespaces,
-    check_priorities, check_release, fix, resolve,
+    LoadedCommit, ParseCache, Policies, check_declarations, check_frameworks, check_namespaces,
+    check_priorities, check_release, fix, object_warnings, resolve,
 };
 
 use crate::commit::{Commit, KINDS, answer, documents, yaml_of};
@@ -35,7 +35,7 @@ fn is_certain(fault: &Fault) -> bool {
     fault.replacement.as_ref().is_some_and(|it| it.certain)
 }
 
-fn hold_written_out(loaded: &Loaded) {
+fn hold_written_out(loaded: &LoadedCommit) {
     if loaded.objects.is_empty() {
         return;
     }
@@ -53,13 +53,18 @@ fn hold_fixed(input: &[u8]) {
 }
 
 /// The checks across objects, in a commit that has every file of a name with a dot.
-fn hold_checked(commit: &Commit, loaded: Loaded) {
+fn hold_checked(commit: &Commit, loaded: LoadedCommit) {
     let digest = |path: &str| path.contains('.').then(|| Digest::of(path.as_bytes()));
     let loaded = resolve(loaded, &mut ParseCache::default(), digest);
     let loaded = check_namespaces(check_frameworks(loaded, &KINDS));
     let mut loaded = check_release(check_declarations(check_priorities(loaded, &KINDS)));
-    let mut warnings = Policies::default().judge(&mut loaded);
-    warnings.extend(loaded.objects.iter().flat_map(|object| advice(object)));
+    let mut warnings = Policies::default().enforce(&mut loaded);
+    warnings.extend(
+        loaded
+            .objects
+            .iter()
+            .flat_map(|object| object_warnings(object)),
+    );
     hold_load(commit, &loaded);
     for warning in &warnings {
         hold_fault(commit, warning);

@@ -1,6 +1,6 @@
 //! One patch of an overlay on one document, held against the standard.
 
-use kelson_reconciler_core::manifest::{Loaded, read_value};
+use kelson_reconciler_core::manifest::{LoadedCommit, read_value};
 use serde_json::{Value, json};
 
 use crate::commit::{Commit, documents, yaml_of};
@@ -43,7 +43,7 @@ pub fn patches(input: &[u8]) {
     }
 }
 
-fn lay(base: &Value, patch: Value) -> Loaded {
+fn lay(base: &Value, patch: Value) -> LoadedCommit {
     let overlay = json!({
         "apiVersion": "kelson/v1", "kind": "Overlay", "metadata": {"name": "over"},
         "spec": {"bases": ["base.yaml"], "patches": [patch]},
@@ -56,7 +56,7 @@ fn lay(base: &Value, patch: Value) -> Loaded {
 }
 
 /// Holds that a patch comes to what the expected document would, were it written out.
-fn hold(laid: &Loaded, expected: Option<Value>) {
+fn hold(laid: &LoadedCommit, expected: Option<Value>) {
     let Some(expected) = expected else {
         assert_eq!(documents(laid), [Value::Null; 0], "the patch has to fail");
         assert!(!laid.faults.is_empty(), "the patch fails in silence");

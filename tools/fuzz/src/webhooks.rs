@@ -1,7 +1,7 @@
 //! A request to a webhook, from its headers and body to whether it rings.
 
 use http::{HeaderMap, HeaderName, HeaderValue};
-use kelson_reconciler::remote::{Proof, Seen, prove};
+use kelson_reconciler::remote::{ReplayCache, WebhookProof, authenticate_webhook};
 use kelson_trust::Secret;
 use sha2::{Digest as _, Sha256};
 
@@ -33,28 +33,28 @@ pub fn webhooks(input: &[u8]) {
     let timed = timed(&headers, body);
     let is_recent = (NOW - WINDOW..=NOW + WINDOW).contains(&seconds(text(TIME)));
     let is_plain = is_recent && shows(PLAIN, &timed);
-    let Ok(proof) = prove(&secret, &headers, body, NOW) else {
+    let Ok(proof) = authenticate_webhook(&secret, &headers, body, NOW) else {
         assert!(!is_plain, "a right signature is refused");
         return;
     };
-    assert!(prove(&Secret::new("another"), &headers, body, NOW).is_err());
-    if matches!(proof, Proof::Shown) {
+    assert!(authenticate_webhook(&Secret::new("another"), &headers, body, NOW).is_err());
+    if matches!(proof, WebhookProof::Token) {
         assert_eq!(text("x-gitlab-token"), Some(SECRET));
         return;
     }
     assert!(is_plain || FORGES.iter().any(|name| shows(name, body)));
-    assert!(prove(&secret, &headers, &[body, b" "].concat(), NOW).is_err());
-    let mut seen = Seen::default();
+    assert!(authenticate_webhook(&secret, &headers, &[body, b" "].concat(), NOW).is_err());
+    let mut seen = ReplayCache::default();
     assert!(seen.is_new("shop", &proof, NOW) && seen.is_new("blog", &proof, NOW));
     for later in [NOW, NOW + WINDOW, NOW + 2 * WINDOW] {
-        let again = prove(&secret, &headers, body, later);
+        let again = authenticate_webhook(&secret, &headers, body, later);
         assert!(!again.is_ok_and(|again| seen.is_new("shop", &again, later)));
     }
     if let Some(signature) = headers.get(PLAIN).filter(|_| is_plain) {
         let late = NOW + 2 * WINDOW + 1;
-        assert!(prove(&secret, &headers, body, late).is_err());
+        assert!(authenticate_webhook(&secret, &headers, body, late).is_err());
         let forge = HeaderMap::from_iter([(HeaderName::from_static(GITHUB), signature.clone())]);
-        let is_taken = prove(&secret, &forge, &timed, late).is_ok();
+        let is_taken = authenticate_webhook(&secret, &forge, &timed, late).is_ok();
         assert!(!is_taken, "it outlives its time as the request of a forge");
     }
 }

@@ -30,7 +30,8 @@ impl Components {
     /// The sandbox or its folder cannot be made.
     pub fn showing(unknown: bool) -> Result<Self> {
         let target = target()?;
-        let host = WasmHost::new(HostConfig::new(target.join("tmp/compiled")).patient())?;
+        let host =
+            WasmHost::new(HostConfig::new(target.join("tmp/compiled")).with_relaxed_cpu_limits())?;
         host.show_unknown(unknown);
         Ok(Self {
             host: Arc::new(host),

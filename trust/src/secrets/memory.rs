@@ -6,11 +6,10 @@ use std::os::fd::AsRawFd;
 
 use rustix::fs::{MemfdFlags, Mode, SealFlags, fchmod, fcntl_add_seals, memfd_create};
 
-/// A file that is on no disk, has no name and cannot be changed; for its owner alone. It is gone
-/// with the last process that has it open.
+/// Creates a sealed, owner-only memfd, which disappears when its last descriptor closes.
 ///
 /// # Errors
-/// The system makes none.
+/// The memfd cannot be created.
 pub fn in_memory(content: &[u8]) -> std::io::Result<File> {
     let flags = MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING;
     let mut file = File::from(memfd_create("secret", flags)?);
@@ -23,7 +22,8 @@ pub fn in_memory(content: &[u8]) -> std::io::Result<File> {
     Ok(file)
 }
 
-/// Where other processes of this user open a file, for as long as this process holds it.
+/// The `/proc` path at which this user's other processes can open a file while this process holds
+/// it.
 pub fn path_of_open(file: &impl AsRawFd) -> String {
     format!("/proc/{}/fd/{}", std::process::id(), file.as_raw_fd())
 }

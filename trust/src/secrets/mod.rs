@@ -1,9 +1,10 @@
-//! The secrets of repositories: their files (`file.rs`), and the keys that open them (`ring.rs`).
+//! Encrypted secrets in repositories: their file format (`file.rs`) and decryption keys
+//! (`keyring.rs`).
 
 mod file;
+mod keyring;
 mod memory;
-mod ring;
 
-pub use file::{AgeKey, Plaintext, SecretError, encrypt, kept_in, on_members};
+pub use file::{AgeKey, Plaintext, SecretError, encrypt, on_members, storage_of};
+pub use keyring::{Keyring, KeyringFile};
 pub use memory::{in_memory, path_of_open};
-pub use ring::{Keyring, KeyringFile};

@@ -5,8 +5,8 @@ use std::os::unix::fs::PermissionsExt as _;
 use kelson_model::access::Role;
 use kelson_model::time::WallTime;
 use kelson_trust::{
-    Authority, CaBundle, Certified, Credentials, KeyedCertificate, MACHINE_LIFE, PrivateKey, Proof,
-    Secret, TrustFolder, is_due, key_of_request,
+    CaBundle, CertificateAuthority, CertificateInfo, ClientAuth, Credentials, KeyedCertificate,
+    NODE_CERT_LIFETIME, PrivateKey, Secret, TrustDirectory, csr_key_digest, needs_renewal,
 };
 
 use crate::stage::{CLUSTER, authority, identity, issue, issue_at, now};
@@ -15,31 +15,31 @@ use crate::stage::{CLUSTER, authority, identity, issue, issue_at, now};
 fn who_asks_decides_nothing_about_the_certificate_but_its_key() {
     let authority = authority();
     let key = PrivateKey::generate().unwrap();
-    let request = key.request().unwrap();
+    let request = key.csr().unwrap();
     let agent = identity(Role::Agent, "agt_7");
-    let chain = authority.certify(&request, &agent, &[], now(), MACHINE_LIFE);
+    let chain = authority.sign_csr(&request, &agent, &[], now(), NODE_CERT_LIFETIME);
     let keyed = KeyedCertificate::new(&chain.unwrap(), key).unwrap();
-    assert_eq!(keyed.certified().identity, agent);
+    assert_eq!(keyed.info().identity, agent);
     // The signature stands in the last line but one.
     let mut lines: Vec<String> = request.lines().map(str::to_owned).collect();
     let last = lines.len() - 2;
     lines[last] = lines[last].chars().rev().collect();
     for request in [&lines.join("\n"), "", &"x".repeat(5000)] {
-        let refused = authority.certify(request, &agent, &[], now(), MACHINE_LIFE);
+        let refused = authority.sign_csr(request, &agent, &[], now(), NODE_CERT_LIFETIME);
         refused.unwrap_err();
-        key_of_request(request).unwrap_err();
+        csr_key_digest(request).unwrap_err();
     }
     // Another request for the same key is known by it.
     let again = keyed_request_twice();
     assert_eq!(
-        key_of_request(&again.0).unwrap(),
-        key_of_request(&again.1).unwrap()
+        csr_key_digest(&again.0).unwrap(),
+        csr_key_digest(&again.1).unwrap()
     );
 }
 
 fn keyed_request_twice() -> (String, String) {
     let key = PrivateKey::generate().unwrap();
-    (key.request().unwrap(), key.request().unwrap())
+    (key.csr().unwrap(), key.csr().unwrap())
 }
 
 #[test]
@@ -48,19 +48,19 @@ fn names_that_fit_no_certificate_and_other_clusters_are_refused() {
     for name in ["", "a\nb", "é", &"x".repeat(65)] {
         let wrong = identity(Role::Agent, name);
         authority
-            .issue(&wrong, &[], now(), MACHINE_LIFE)
+            .issue(&wrong, &[], now(), NODE_CERT_LIFETIME)
             .unwrap_err();
     }
     let mut other = identity(Role::Agent, "agt_7");
     other.cluster = "another".to_owned();
     authority
-        .issue(&other, &[], now(), MACHINE_LIFE)
+        .issue(&other, &[], now(), NODE_CERT_LIFETIME)
         .unwrap_err();
     let member = identity(Role::Member, "mbr_1");
     for host in ["", "a b", "-,", "a..b"] {
         let hosts = [host.to_owned()];
         authority
-            .issue(&member, &hosts, now(), MACHINE_LIFE)
+            .issue(&member, &hosts, now(), NODE_CERT_LIFETIME)
             .unwrap_err();
     }
     let hosts = [
@@ -69,7 +69,7 @@ fn names_that_fit_no_certificate_and_other_clusters_are_refused() {
         "::1".to_owned(),
     ];
     authority
-        .issue(&member, &hosts, now(), MACHINE_LIFE)
+        .issue(&member, &hosts, now(), NODE_CERT_LIFETIME)
         .unwrap();
 }
 
@@ -78,11 +78,11 @@ fn a_certificate_is_due_after_two_thirds_of_its_life() {
     let authority = authority();
     let begin = now();
     let own = issue_at(&authority, Role::Agent, "agt_7", begin);
-    let certified: &Certified = own.certified();
-    let at = |share: u64| WallTime(begin.0 + MACHINE_LIFE.0 * share / 100);
-    assert!(!is_due(certified, at(60)) && certified.holds_at(at(60)));
-    assert!(is_due(certified, at(67)) && certified.holds_at(at(67)));
-    assert!(!certified.holds_at(at(101)));
+    let certified: &CertificateInfo = own.info();
+    let at = |share: u64| WallTime(begin.0 + NODE_CERT_LIFETIME.0 * share / 100);
+    assert!(!needs_renewal(certified, at(60)) && certified.is_valid_at(at(60)));
+    assert!(needs_renewal(certified, at(67)) && certified.is_valid_at(at(67)));
+    assert!(!certified.is_valid_at(at(101)));
 }
 
 #[test]
@@ -90,34 +90,36 @@ fn a_certificate_holds_on_machines_whose_clocks_are_hours_behind() {
     let authority = authority();
     let own = issue(&authority, Role::Agent, "agt_7");
     let behind = |hours: u64| WallTime(now().0 - hours * 3600 * 1000);
-    assert!(own.certified().holds_at(behind(23)));
-    assert!(!own.certified().holds_at(behind(25)));
+    assert!(own.info().is_valid_at(behind(23)));
+    assert!(!own.info().is_valid_at(behind(25)));
 }
 
 #[test]
 fn a_machine_finds_in_its_folder_what_it_has_left_there() {
     let data = tempfile::tempdir().unwrap();
-    let folder = TrustFolder::of(data.path());
+    let folder = TrustDirectory::new(data.path());
     assert!(folder.load().unwrap().is_none());
     let authority = authority();
     let own = issue(&authority, Role::Member, "mbr_1");
     let bundle = authority.bundle().unwrap();
     folder.save(&own, &bundle).unwrap();
-    folder.save_authority(&authority).unwrap();
+    folder.save_ca(&authority).unwrap();
     let (read, ca) = folder.load().unwrap().unwrap();
-    assert_eq!((read.certified(), &ca), (own.certified(), &bundle));
-    let again = Authority::load(&folder.authority_file()).unwrap().unwrap();
+    assert_eq!((read.info(), &ca), (own.info(), &bundle));
+    let again = CertificateAuthority::load(&folder.ca_key_file())
+        .unwrap()
+        .unwrap();
     assert_eq!(again.bundle().unwrap(), bundle);
     issue(&again, Role::Agent, "agt_1");
     for file in [
         folder.identity_file(),
-        folder.authority_file(),
+        folder.ca_key_file(),
         folder.bundle_file(),
     ] {
         let mode = std::fs::metadata(&file).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600, "{}", file.display());
     }
-    let other = Authority::found("another", now()).unwrap();
+    let other = CertificateAuthority::generate("another", now()).unwrap();
     std::fs::write(folder.bundle_file(), other.bundle().unwrap().to_pem()).unwrap();
     let error = folder.load().unwrap_err().to_string();
     assert!(error.contains("different clusters"), "{error}");
@@ -126,7 +128,7 @@ fn a_machine_finds_in_its_folder_what_it_has_left_there() {
 #[test]
 fn a_machine_remembers_the_cas_that_others_have_replaced() {
     let data = tempfile::tempdir().unwrap();
-    let folder = TrustFolder::of(data.path());
+    let folder = TrustDirectory::new(data.path());
     let (old, new) = (authority(), authority());
     let own = issue(&new, Role::Agent, "agt_7");
     let both = old.bundle().unwrap().with(&new.bundle().unwrap()).unwrap();
@@ -135,13 +137,13 @@ fn a_machine_remembers_the_cas_that_others_have_replaced() {
     }
     let stranger = authority();
     for (ca, is_known) in [(&old, true), (&new, true), (&stranger, false)] {
-        let known = folder.has_believed(&ca.fingerprint()).unwrap();
+        let known = folder.has_trusted(&ca.fingerprint()).unwrap();
         assert_eq!(known, is_known);
     }
     // In another cluster none of them counts.
-    let other = Authority::found("another", now()).unwrap();
+    let other = CertificateAuthority::generate("another", now()).unwrap();
     folder.save(&own, &other.bundle().unwrap()).unwrap();
-    assert!(!folder.has_believed(&old.fingerprint()).unwrap());
+    assert!(!folder.has_trusted(&old.fingerprint()).unwrap());
 }
 
 #[test]
@@ -152,9 +154,9 @@ fn keys_and_certificates_that_do_not_belong_together_are_refused() {
     KeyedCertificate::new(&chain, PrivateKey::generate().unwrap()).unwrap_err();
     let other = PrivateKey::generate().unwrap().to_pem();
     let mixed = format!("{}{}", authority.bundle().unwrap().to_pem(), other.expose());
-    Authority::from_pem(&Secret::new(mixed)).unwrap_err();
+    CertificateAuthority::from_pem(&Secret::new(mixed)).unwrap_err();
     // A certificate that is not that of a CA.
-    Authority::from_pem(&own.to_pem()).unwrap_err();
+    CertificateAuthority::from_pem(&own.to_pem()).unwrap_err();
     CaBundle::from_pem(&chain).unwrap_err();
     CaBundle::from_pem("").unwrap_err();
 }
@@ -167,7 +169,7 @@ fn credentials_read_back_and_show_no_secret() {
     let credentials = Credentials {
         addresses: "a:1,b:2".parse().unwrap(),
         bundle: authority.bundle().unwrap(),
-        proof: Proof::Certificate(Box::new(issue(&authority, Role::Admin, "admin"))),
+        auth: ClientAuth::Certificate(Box::new(issue(&authority, Role::Admin, "admin"))),
     };
     credentials.save(&path).unwrap();
     let mode = std::fs::metadata(&path).unwrap().permissions().mode();

@@ -6,8 +6,8 @@ use kelson_model::access::Role;
 use kelson_model::id::MemberId;
 use kelson_model::time::WallTime;
 use kelson_trust::{
-    Address, Addresses, ClientTls, Dialer, Entrance, Limits, Listener, MACHINE_LIFE, Protocol,
-    ServerTls,
+    Address, Addresses, ClientTls, Dialer, Listener, ListenerLimits, NODE_CERT_LIFETIME,
+    PortAcceptor, Protocol, ServerTls,
 };
 use tokio::io::AsyncReadExt as _;
 use tokio::net::{TcpListener, TcpStream};
@@ -22,8 +22,8 @@ async fn a_machine_is_known_by_its_certificate() {
     stage.reach(client(&authority, Some(&own))).await.unwrap();
     let peer = stage.peer().await;
     assert!(peer.is_secure);
-    assert_eq!(peer.certified.as_ref(), Some(own.certified()));
-    assert_eq!(own.certified().identity.name, "agt_7");
+    assert_eq!(peer.certified.as_ref(), Some(own.info()));
+    assert_eq!(own.info().identity.name, "agt_7");
 }
 
 #[tokio::test]
@@ -65,7 +65,7 @@ async fn a_certificate_that_has_expired_is_refused_on_both_sides() {
     assert!(!stage.somebody_came());
     let old = issue_at(&authority, Role::Member, "mbr_1", long_ago());
     let bundle = authority.bundle().unwrap();
-    let stage = Stage::new(&old, &bundle, Limits::default()).await;
+    let stage = Stage::new(&old, &bundle, ListenerLimits::default()).await;
     let why = stage.reach(client(&authority, None)).await.unwrap_err();
     assert!(why.contains("its certificate has expired"), "{why}");
 }
@@ -74,7 +74,7 @@ async fn a_certificate_that_has_expired_is_refused_on_both_sides() {
 async fn a_connection_ends_before_the_certificate_that_was_shown_on_it() {
     let authority = authority();
     let stage = Stage::of(&authority).await;
-    let half_a_minute_left = WallTime(now().0 + 30_000 - MACHINE_LIFE.0);
+    let half_a_minute_left = WallTime(now().0 + 30_000 - NODE_CERT_LIFETIME.0);
     let old = issue_at(&authority, Role::Agent, "agt_7", half_a_minute_left);
     let tls = client(&authority, Some(&old));
     let mut standing = stage.reach(tls).await.unwrap();
@@ -89,7 +89,7 @@ async fn an_agent_cannot_pass_for_a_member() {
     let bundle = authority.bundle().unwrap();
     for role in [Role::Agent, Role::Admin] {
         let own = issue(&authority, role, "mbr_1");
-        let stage = Stage::new(&own, &bundle, Limits::default()).await;
+        let stage = Stage::new(&own, &bundle, ListenerLimits::default()).await;
         let believing = client(&authority, None);
         let pinned = ClientTls::pinned(&bundle.fingerprints()[0], Protocol::Http2).unwrap();
         for tls in [believing, pinned] {
@@ -103,7 +103,7 @@ async fn an_agent_cannot_pass_for_a_member() {
 async fn whoever_knows_the_fingerprint_of_the_ca_believes_its_members_and_nobody_else() {
     let (authority, other) = (crate::stage::authority(), crate::stage::authority());
     let stage = Stage::of(&authority).await;
-    let pinned = |of: &kelson_trust::Authority| {
+    let pinned = |of: &kelson_trust::CertificateAuthority| {
         let fingerprints = of.bundle().unwrap().fingerprints();
         ClientTls::pinned(&fingerprints[0], Protocol::Http2).unwrap()
     };
@@ -148,11 +148,11 @@ async fn a_renewed_certificate_and_a_new_ca_count_from_the_next_handshake_on() {
 async fn peers_that_never_finish_their_handshake_keep_nobody_out() {
     let authority = authority();
     let own = issue(&authority, Role::Member, "mbr_1");
-    let limits = Limits {
+    let limits = ListenerLimits {
         handshake: Duration::from_secs(3600),
         handshakes: 2,
-        turn: Duration::ZERO,
-        ..Limits::default()
+        evict_after: Duration::ZERO,
+        ..ListenerLimits::default()
     };
     let stage = Stage::new(&own, &authority.bundle().unwrap(), limits).await;
     let mut silent = Vec::new();
@@ -170,9 +170,9 @@ async fn peers_that_never_finish_their_handshake_keep_nobody_out() {
 async fn a_handshake_that_takes_too_long_is_given_up() {
     let authority = authority();
     let own = issue(&authority, Role::Member, "mbr_1");
-    let limits = Limits {
+    let limits = ListenerLimits {
         handshake: Duration::from_millis(10),
-        ..Limits::default()
+        ..ListenerLimits::default()
     };
     let stage = Stage::new(&own, &authority.bundle().unwrap(), limits).await;
     let mut silent = TcpStream::connect(stage.address.authority()).await.unwrap();
@@ -185,9 +185,9 @@ async fn a_handshake_that_takes_too_long_is_given_up() {
 async fn strangers_have_so_many_places_and_the_known_are_not_counted() {
     let authority = authority();
     let own = issue(&authority, Role::Member, "mbr_1");
-    let limits = Limits {
-        strangers: 1,
-        ..Limits::default()
+    let limits = ListenerLimits {
+        unauthenticated: 1,
+        ..ListenerLimits::default()
     };
     let mut stage = Stage::new(&own, &authority.bundle().unwrap(), limits).await;
     let first = stage.reach(client(&authority, None)).await.unwrap();
@@ -215,12 +215,12 @@ async fn addresses_are_tried_in_turn_and_the_one_that_worked_comes_first() {
     let (_open, address) = dialer.connect().await.unwrap();
     assert_eq!(address, stage.address);
     assert_eq!(dialer.preferred(), Some(stage.address.clone()));
-    dialer.turn_away();
+    dialer.skip_preferred();
     assert_eq!(dialer.preferred().unwrap().port(), nobody.port());
     drop(stage);
     let addresses: Addresses = nobody.to_string().parse().unwrap();
     let error = Dialer::plain(addresses).connect().await.unwrap_err();
-    assert!(!error.is_of_trust());
+    assert!(!error.is_trust_failure());
     assert!(
         error.to_string().starts_with(&format!("{nobody}: ")),
         "{error}"
@@ -248,7 +248,7 @@ async fn an_address_with_credentials_is_never_spoken_to_in_plain() {
     // The first byte of a handshake.
     assert_eq!(head[0], 22);
     let error = connected.unwrap_err();
-    assert!(error.is_of_trust());
+    assert!(error.is_trust_failure());
     assert!(error.to_string().contains("does not speak TLS"), "{error}");
 }
 
@@ -275,7 +275,7 @@ async fn hundreds_that_come_at_once_wait_at_the_entrance_and_need_not_try_again(
     let tcp = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = tcp.local_addr().unwrap();
     // Nobody takes any of them.
-    let _entrance = Entrance::new(tcp, tls.unwrap(), Limits::default()).unwrap();
+    let _entrance = PortAcceptor::new(tcp, tls.unwrap(), ListenerLimits::default()).unwrap();
     let allowed = std::fs::read_to_string("/proc/sys/net/core/somaxconn").unwrap();
     for _ in 0..allowed.trim().parse::<usize>().unwrap().min(400) {
         std::net::TcpStream::connect_timeout(&address, Duration::from_secs(10)).unwrap();
@@ -291,7 +291,8 @@ async fn members_that_come_for_the_log_are_told_apart_from_everybody_else_and_le
     );
     let tcp = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = Addresses::from(Address::from(tcp.local_addr().unwrap()));
-    let (entrance, mut listener) = Entrance::new(tcp, tls.unwrap(), Limits::default()).unwrap();
+    let (entrance, mut listener) =
+        PortAcceptor::new(tcp, tls.unwrap(), ListenerLimits::default()).unwrap();
     let (tell, mut members) = tokio::sync::mpsc::unbounded_channel();
     // Nobody serves the listener yet, and members get in all the same.
     let serve = move |member, connection| tell.send((member, connection)).unwrap();
@@ -303,7 +304,7 @@ async fn members_that_come_for_the_log_are_told_apart_from_everybody_else_and_le
     };
     let agent = way(Role::Agent, "agt_7", Protocol::Http2);
     let agent = tokio::spawn(async move { agent.connect().await.map(drop) });
-    let member = way(Role::Member, "mbr_2", Protocol::Log);
+    let member = way(Role::Member, "mbr_2", Protocol::Raft);
     let _open = member.connect().await.unwrap();
     let came = tokio::time::timeout(DEADLINE, members.recv()).await;
     let (came, _served) = came.expect("the member is let in").unwrap();
@@ -315,7 +316,7 @@ async fn members_that_come_for_the_log_are_told_apart_from_everybody_else_and_le
     assert_eq!(name.as_deref(), Some("agt_7"));
     agent.await.unwrap().unwrap();
     // An agent does not come for the log.
-    let (mut sent_away, _) = way(Role::Agent, "agt_7", Protocol::Log)
+    let (mut sent_away, _) = way(Role::Agent, "agt_7", Protocol::Raft)
         .connect()
         .await
         .unwrap();
@@ -333,7 +334,7 @@ async fn a_member_refuses_tls_1_2() {
     let tls = ServerTls::new(&own, &authority.bundle().unwrap()).unwrap();
     let tcp = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let stream = TcpStream::connect(tcp.local_addr().unwrap()).await.unwrap();
-    let mut listener = Listener::secure(tcp, tls, Limits::default());
+    let mut listener = Listener::secure(tcp, tls, ListenerLimits::default());
     tokio::spawn(async move { listener.accept().await });
     let provider = rustls::crypto::ring::default_provider();
     let config = rustls::ClientConfig::builder_with_provider(provider.into())

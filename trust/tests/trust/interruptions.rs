@@ -36,7 +36,7 @@ async fn a_handshake_that_is_closed_or_reset_means_unavailable() {
     for reply in [&[][..], &half_a_record, &close_notify] {
         for resets in [false, true] {
             let error = interrupted(reply, resets).await;
-            assert!(!error.is_of_trust(), "{reply:?}, {resets}: {error}");
+            assert!(!error.is_trust_failure(), "{reply:?}, {resets}: {error}");
         }
     }
 }
@@ -45,5 +45,5 @@ async fn a_handshake_that_is_closed_or_reset_means_unavailable() {
 async fn a_rejected_certificate_means_untrusted() {
     let stage = Stage::of(&authority()).await;
     let dialer = Dialer::secure(stage.address.clone().into(), client(&authority(), None));
-    assert!(dialer.connect().await.unwrap_err().is_of_trust());
+    assert!(dialer.connect().await.unwrap_err().is_trust_failure());
 }

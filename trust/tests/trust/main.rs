@@ -11,5 +11,5 @@
 mod certificates;
 mod handshakes;
 mod interruptions;
-mod provider;
+mod oidc;
 mod stage;

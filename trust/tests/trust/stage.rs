@@ -5,8 +5,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use kelson_model::access::Role;
 use kelson_model::time::WallTime;
 use kelson_trust::{
-    Address, Addresses, Authority, CaBundle, ClientTls, Connection, Dialer, Identity,
-    KeyedCertificate, Limits, Listener, MACHINE_LIFE, Peer, Protocol, ServerTls,
+    Address, Addresses, CaBundle, CertificateAuthority, ClientTls, Connection, Dialer, Identity,
+    KeyedCertificate, Listener, ListenerLimits, NODE_CERT_LIFETIME, Peer, Protocol, ServerTls,
 };
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
@@ -34,22 +34,24 @@ pub(crate) fn identity(role: Role, name: &str) -> Identity {
     }
 }
 
-pub(crate) fn authority() -> Authority {
-    Authority::found(CLUSTER, long_ago()).unwrap()
+pub(crate) fn authority() -> CertificateAuthority {
+    CertificateAuthority::generate(CLUSTER, long_ago()).unwrap()
 }
 
-pub(crate) fn issue(authority: &Authority, role: Role, name: &str) -> KeyedCertificate {
+pub(crate) fn issue(authority: &CertificateAuthority, role: Role, name: &str) -> KeyedCertificate {
     issue_at(authority, role, name, now())
 }
 
 pub(crate) fn issue_at(
-    authority: &Authority,
+    authority: &CertificateAuthority,
     role: Role,
     name: &str,
     at: WallTime,
 ) -> KeyedCertificate {
     let identity = identity(role, name);
-    authority.issue(&identity, &[], at, MACHINE_LIFE).unwrap()
+    authority
+        .issue(&identity, &[], at, NODE_CERT_LIFETIME)
+        .unwrap()
 }
 
 /// A member that says one byte to everybody whose handshake is over.
@@ -67,12 +69,21 @@ impl Drop for Stage {
 }
 
 impl Stage {
-    pub(crate) async fn of(authority: &Authority) -> Self {
+    pub(crate) async fn of(authority: &CertificateAuthority) -> Self {
         let own = issue(authority, Role::Member, "mbr_1");
-        Self::new(&own, &authority.bundle().unwrap(), Limits::default()).await
+        Self::new(
+            &own,
+            &authority.bundle().unwrap(),
+            ListenerLimits::default(),
+        )
+        .await
     }
 
-    pub(crate) async fn new(own: &KeyedCertificate, bundle: &CaBundle, limits: Limits) -> Self {
+    pub(crate) async fn new(
+        own: &KeyedCertificate,
+        bundle: &CaBundle,
+        limits: ListenerLimits,
+    ) -> Self {
         let tcp = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = Address::from(tcp.local_addr().unwrap());
         let tls = ServerTls::new(own, bundle).unwrap();
@@ -128,6 +139,9 @@ impl Stage {
 }
 
 /// TLS of a client that believes a CA.
-pub(crate) fn client(authority: &Authority, own: Option<&KeyedCertificate>) -> ClientTls {
+pub(crate) fn client(
+    authority: &CertificateAuthority,
+    own: Option<&KeyedCertificate>,
+) -> ClientTls {
     ClientTls::new(&authority.bundle().unwrap(), own, Protocol::Http2).unwrap()
 }

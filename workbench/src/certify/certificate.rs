@@ -1,98 +1,97 @@
-//! Which checks there are, and which level follows from them.
+//! Lists and runs the certification checks, and derives the level.
 
-use kelson_model::certified::Level;
+use kelson_model::certification::Level;
 use kelson_model::framework::Limits;
 use kelson_model::id::Digest;
 use kelson_model::quantity::Bytes;
 use serde::Serialize;
 
-use super::checks::Trial;
+use super::checks::Certifier;
 use crate::scenario::{Scenario, Subject};
 
-/// What a component is tried with.
+/// The inputs of a certification.
 #[derive(Clone, Copy)]
-pub struct Terms<'a> {
-    /// Those of its project.
+pub struct CertifyOptions<'a> {
+    /// The project's scenarios.
     pub scenarios: &'a [Scenario],
     /// Checks of higher levels are left out.
     pub level: Level,
-    /// The one check that is made after `scenarios`; nothing is awarded then.
+    /// Runs only this check after `scenarios`. No level is awarded then.
     pub only: Option<&'a str>,
-    /// With the seeds from 1 to this it is drawn which turns are restored.
+    /// The number of seeds, from 1, that randomly select the turns to restore.
     pub seeds: u32,
-    /// The version that it is to take over from, in the same host.
+    /// The version to upgrade from, loaded in the same host.
     pub previous: Option<&'a Subject>,
 }
 
-/// What has come of one check.
+/// The result of one check.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Check {
-    /// As the documents call it.
+    /// Its documented name.
     pub name: &'static str,
-    /// The lowest that needs it.
+    /// The lowest level that requires it.
     pub level: Level,
-    /// Absent: it was not checked.
+    /// Whether it passed; `None` if it was skipped.
     pub holds: Option<bool>,
-    /// Why it does not hold, or was not checked.
+    /// Why it failed or was skipped.
     pub why: Option<String>,
 }
 
 impl Check {
-    /// The name of the one that needs the version before.
+    /// The name of the check that needs the previous version.
     pub const UPGRADE: &str = "upgrade";
 
-    /// What all are called.
+    /// The names of all checks.
     #[must_use]
     pub fn names() -> Vec<&'static str> {
         CHECKS.iter().map(|(_, name, _)| *name).collect()
     }
 }
 
-/// What 5,000 rows have cost.
+/// The cost of scheduling 5,000 rows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Cost {
-    /// Workloads and tasks that there came to be.
+    /// The number of workloads and tasks created.
     pub rows: usize,
-    /// Fuel of all turns until they ran, for each task.
+    /// The fuel used per task until all were running.
     pub fuel_per_task: u64,
-    /// Its class: for how many such tasks the fuel of one turn is enough, rounded down to a power
-    /// of ten.
+    /// The tasks that one turn's fuel covers, rounded down to a power of ten.
     pub throughput: u64,
-    /// The least of the classes of memory in which they were restored.
+    /// The smallest memory class in which they could be restored.
     pub memory: Bytes,
 }
 
-/// The summary: the same for the same component and terms, byte for byte.
+/// The result of a certification, byte-identical for the same component and options.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Certificate {
     /// The name that the component gives itself.
     pub framework: String,
-    /// And its version.
+    /// The component's own version.
     pub version: String,
-    /// What was tried.
+    /// The digest of the certified component.
     pub component: Digest,
-    /// The one that it has taken over from.
+    /// The component that it was upgraded from.
     pub previous: Option<Digest>,
-    /// The package of `wit/`.
+    /// The WIT package of the scheduler API.
     pub treaty: &'static str,
     /// The version of Kelson.
     pub checker: &'static str,
-    /// What is awarded; absent: nothing.
+    /// The level awarded, if any.
     pub level: Option<Level>,
-    /// As in [`Terms`].
+    /// As in [`CertifyOptions`].
     pub seeds: u32,
-    /// Those of the scenarios, each once.
+    /// The distinct limits of the scenarios.
     pub limits: Vec<Limits>,
     /// In the order of their levels.
     pub checks: Vec<Check>,
-    /// Absent where `many-rows` does not hold, or was not checked.
+    /// `None` if `many-rows` failed or was skipped.
     pub cost: Option<Cost>,
 }
 
-/// Says why a check does not hold.
-type Checker = fn(&Trial<'_>) -> Result<(), String>;
+/// A check, which returns the reason for a failure.
+type Checker = fn(&Certifier<'_>) -> Result<(), String>;
 
 const CHECKS: [(Level, &str, Checker); 16] = [
     (Level::Alpha, "scenarios", |it| it.scenarios()),
@@ -115,24 +114,29 @@ const CHECKS: [(Level, &str, Checker); 16] = [
     (Level::Production, Check::UPGRADE, |it| it.upgrade()),
 ];
 
-/// Tries a component; `told` hears of each check as it ends.
-pub fn certify(subject: &Subject, terms: Terms<'_>, mut told: impl FnMut(&Check)) -> Certificate {
-    let trial = Trial::new(subject, terms);
+/// Certifies a component, calling `on_check` after each check.
+pub fn certify(
+    subject: &Subject,
+    options: CertifyOptions<'_>,
+    mut on_check: impl FnMut(&Check),
+) -> Certificate {
+    let certifier = Certifier::new(subject, options);
     let mut checks: Vec<Check> = Vec::new();
     for (level, name, check) in CHECKS {
-        let is_asked = level <= terms.level || name == Check::UPGRADE && terms.previous.is_some();
-        if !is_asked || !checks.is_empty() && terms.only.is_some_and(|only| only != name) {
+        let is_asked =
+            level <= options.level || name == Check::UPGRADE && options.previous.is_some();
+        if !is_asked || !checks.is_empty() && options.only.is_some_and(|only| only != name) {
             continue;
         }
         let (holds, why) = if checks.first().is_some_and(|it| it.holds == Some(false)) {
             (None, Some("the scenarios must pass first".to_owned()))
-        } else if name == Check::UPGRADE && terms.previous.is_none() {
+        } else if name == Check::UPGRADE && options.previous.is_none() {
             (
                 None,
                 Some("no previous version was given with --previous".to_owned()),
             )
         } else {
-            let why = check(&trial).err();
+            let why = check(&certifier).err();
             (Some(why.is_none()), why)
         };
         checks.push(Check {
@@ -141,37 +145,43 @@ pub fn certify(subject: &Subject, terms: Terms<'_>, mut told: impl FnMut(&Check)
             holds,
             why,
         });
-        checks.last().into_iter().for_each(&mut told);
+        checks.last().into_iter().for_each(&mut on_check);
     }
     let fails = |level: &Level| {
         checks
             .iter()
             .any(|it| it.level == *level && it.holds == Some(false))
     };
-    let levels = Level::ALL.into_iter().filter(|level| *level <= terms.level);
+    let levels = Level::ALL
+        .into_iter()
+        .filter(|level| *level <= options.level);
     let reached = levels.take_while(|level| !fails(level)).last();
-    let mut limits: Vec<Limits> = terms.scenarios.iter().map(|it| it.limits.clone()).collect();
+    let mut limits: Vec<Limits> = options
+        .scenarios
+        .iter()
+        .map(|it| it.limits.clone())
+        .collect();
     limits.sort();
     limits.dedup();
     Certificate {
         framework: subject.description.name.clone(),
         version: subject.description.version.clone(),
         component: subject.digest.clone(),
-        previous: terms.previous.map(|it| it.digest.clone()),
+        previous: options.previous.map(|it| it.digest.clone()),
         treaty: "kelson:scheduler@0.1.1",
         checker: env!("CARGO_PKG_VERSION"),
-        level: reached.filter(|_| terms.only.is_none()),
-        seeds: terms.seeds,
+        level: reached.filter(|_| options.only.is_none()),
+        seeds: options.seeds,
         limits,
         checks,
-        cost: trial.cost(),
+        cost: certifier.cost(),
     }
 }
 
 #[cfg(test)]
 mod tests {
     #[test]
-    fn the_documents_tell_each_check() {
+    fn every_check_is_documented() {
         let page = include_str!("../../../docs/schedulers/certification.md");
         for (_, name, _) in super::CHECKS {
             assert!(page.contains(&format!("| `{name}` |")), "{name}");

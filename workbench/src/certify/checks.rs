@@ -1,4 +1,4 @@
-//! The checks. Each says why it does not hold.
+//! The certification checks. Each returns the reason for a failure.
 
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,20 +11,20 @@ use kelson_scheduler_api::{Problem, SchedulerHost as _};
 use kelson_scheduling::round::plan_query;
 use kelson_state::TaskRef;
 
-use super::certificate::{Cost, Terms};
+use super::certificate::{CertifyOptions, Cost};
 use super::isolation;
-use super::sample::{Sample, follow};
+use super::sample::{Sample, apply_steps};
 use super::upgrade::{self, Moment};
-use crate::scenario::{Manifest, Play, Scenario, Step, Subject, Way};
+use crate::scenario::{Manifest, RunMode, Scenario, ScenarioRun, Step, Subject};
 
 pub(super) const MINUTE: Millis = Millis(60_000);
-/// Turns in an hour in which nothing happens.
-const IDLE_TURNS: u64 = 3600;
-/// Tries in ten minutes, for each task that a workload has at a time.
-const TRIES: usize = 200;
-/// Agents of one sample that are taken away, one after the other.
-const TAKEN: usize = 3;
-/// How often all tasks end where leaks are looked for, and how many rows may be left of each.
+/// Maximum number of turns in an idle hour.
+const MAX_IDLE_TURNS: u64 = 3600;
+/// Maximum number of attempts in ten minutes, per concurrent task of a workload.
+const MAX_ATTEMPTS: usize = 200;
+/// How many of a sample's agents are removed, one at a time.
+const AGENTS_REMOVED: usize = 3;
+/// How often all tasks exit in the leak check, and how many rows may remain per task.
 const ENDINGS: usize = 12;
 const ENDED_ROWS: usize = 8;
 const LOW_OPERATIONS: u32 = 16;
@@ -32,32 +32,34 @@ const ROWS: usize = 5000;
 /// Classes of memory, in MiB.
 const MEMORY: [u64; 6] = [4, 16, 64, 128, 256, 512];
 
-pub(super) type Finding = Result<(), String>;
+pub(super) type CheckResult = Result<(), String>;
 
-/// One component under its checks.
-pub(super) struct Trial<'a> {
+/// Runs the checks on one component.
+pub(super) struct Certifier<'a> {
     subject: &'a Subject,
-    terms: Terms<'a>,
+    options: CertifyOptions<'a>,
     samples: Vec<Sample>,
-    /// What came of many rows, and how many of the turns were full.
-    crowd: OnceCell<Result<(Cost, u64), String>>,
+    /// The cached result of the scale test, with its number of full turns.
+    scale_test: OnceCell<Result<(Cost, u64), String>>,
 }
 
-impl<'a> Trial<'a> {
-    pub(super) fn new(subject: &'a Subject, terms: Terms<'a>) -> Self {
-        let samples = terms.scenarios.iter();
+impl<'a> Certifier<'a> {
+    pub(super) fn new(subject: &'a Subject, options: CertifyOptions<'a>) -> Self {
+        let samples = options.scenarios.iter();
         Self {
             subject,
-            terms,
-            samples: samples.flat_map(|it| Sample::of(subject, it)).collect(),
-            crowd: OnceCell::new(),
+            options,
+            samples: samples
+                .flat_map(|it| Sample::from_scenario(subject, it))
+                .collect(),
+            scale_test: OnceCell::new(),
         }
     }
 
     /// The sample of a kind that takes the least time.
     fn quickest(&self, kind: &str) -> Option<&Sample> {
         let samples = self.samples.iter().filter(|it| it.kinds.contains(kind));
-        // A verb reaches one workload, and none of its copies.
+        // A call reaches one workload and none of its copies.
         let calls = |it: &Sample| {
             it.scenario
                 .steps
@@ -67,27 +69,27 @@ impl<'a> Trial<'a> {
         samples.min_by_key(|sample| (calls(sample), sample.span))
     }
 
-    fn in_ways(&self, ways: &[Way]) -> Finding {
-        let mut scenarios = self.terms.scenarios.iter();
-        let failure = scenarios.find_map(|it| self.subject.compare(it, ways).failure);
+    fn check_modes(&self, modes: &[RunMode]) -> CheckResult {
+        let mut scenarios = self.options.scenarios.iter();
+        let failure = scenarios.find_map(|it| self.subject.compare(it, modes).failure);
         failure.map_or(Ok(()), Err)
     }
 
-    fn of_each_sample(&self, check: impl Fn(&Sample) -> Finding) -> Finding {
+    fn for_each_sample(&self, check: impl Fn(&Sample) -> CheckResult) -> CheckResult {
         self.samples.iter().try_for_each(|sample| {
             let last = sample.scenario.steps.len().saturating_sub(1);
-            let place = sample.scenario.place(&format!("/steps/{last}"));
+            let place = sample.scenario.location(&format!("/steps/{last}"));
             check(sample).map_err(|why| format!("after running up to {place}: {why}"))
         })
     }
 
-    fn performed(&self, scenario: &'a Scenario) -> Result<Play<'a>, String> {
-        let mut play = Play::new(self.subject, scenario, Way::Warm);
-        play.perform().map(|()| play)
+    fn performed(&self, scenario: &'a Scenario) -> Result<ScenarioRun<'a>, String> {
+        let mut run = ScenarioRun::new(self.subject, scenario, RunMode::Warm);
+        run.perform().map(|()| run)
     }
 
-    pub(super) fn scenarios(&self) -> Finding {
-        for scenario in self.terms.scenarios {
+    pub(super) fn scenarios(&self) -> CheckResult {
+        for scenario in self.options.scenarios {
             let verdict = self.subject.compare(scenario, &[]);
             verdict
                 .against_golden(scenario)
@@ -107,16 +109,16 @@ impl<'a> Trial<'a> {
         }
     }
 
-    /// Turns begin with a new instance in each play; the one that validates is kept, as in a
-    /// kernel, and may remember.
-    pub(super) fn deterministic(&self) -> Finding {
-        self.terms.scenarios.iter().try_for_each(|scenario| {
+    /// Each run starts with a new instance for turns. The validating instance is reused, as in a
+    /// kernel, and could retain state.
+    pub(super) fn deterministic(&self) -> CheckResult {
+        self.options.scenarios.iter().try_for_each(|scenario| {
             let (first, second) = (self.performed(scenario)?, self.performed(scenario)?);
-            let place = scenario.place("");
-            let (before, after) = (first.witness.seen(), second.witness.seen());
+            let place = scenario.location("");
+            let (before, after) = (first.observer.seen(), second.observer.seen());
             let mut answers = before.problems.iter().zip(&after.problems);
             if let Some((before, after)) = answers.find(|(before, after)| before != after) {
-                let (before, after) = (in_words(before), in_words(after));
+                let (before, after) = (describe_problems(before), describe_problems(after));
                 return Err(format!(
                     "{place}: validating the same manifest again reports [{after}] instead of \
                      [{before}]"
@@ -128,14 +130,14 @@ impl<'a> Trial<'a> {
         })
     }
 
-    pub(super) fn rests(&self) -> Finding {
-        self.of_each_sample(|sample| {
-            let mut play = sample.play(self.subject, |_| ())?;
-            play.witness.seen().turns = 0;
+    pub(super) fn rests(&self) -> CheckResult {
+        self.for_each_sample(|sample| {
+            let mut run = sample.run(self.subject, |_| ())?;
+            run.observer.seen().turns = 0;
             for minutes in 1..=60 {
-                play.pass(MINUTE)?;
-                let turns = play.witness.seen().turns;
-                ensure(turns <= IDLE_TURNS, || {
+                run.pass(MINUTE)?;
+                let turns = run.observer.seen().turns;
+                ensure(turns <= MAX_IDLE_TURNS, || {
                     format!("while idle, it takes {turns} turns in {minutes} minutes")
                 })?;
             }
@@ -143,65 +145,65 @@ impl<'a> Trial<'a> {
         })
     }
 
-    pub(super) fn restored(&self) -> Finding {
-        let sometimes = (1..=self.terms.seeds).map(Way::Sometimes);
-        self.in_ways(
-            &[Way::Restored]
+    pub(super) fn restored(&self) -> CheckResult {
+        let sometimes = (1..=self.options.seeds).map(RunMode::Sometimes);
+        self.check_modes(
+            &[RunMode::Restored]
                 .into_iter()
                 .chain(sometimes)
                 .collect::<Vec<_>>(),
         )
     }
 
-    pub(super) fn unknown_numbers(&self) -> Finding {
-        self.in_ways(&[Way::Unknown])
+    pub(super) fn unknown_numbers(&self) -> CheckResult {
+        self.check_modes(&[RunMode::Unknown])
     }
 
-    pub(super) fn no_launch_too_many(&self) -> Finding {
-        self.of_each_sample(|sample| {
+    pub(super) fn no_launch_too_many(&self) -> CheckResult {
+        self.for_each_sample(|sample| {
             let peaks = |slow| -> Result<BTreeMap<ObjectKey, usize>, String> {
-                let mut play = sample.play(self.subject, |play| play.slow = slow)?;
-                play.pass(MINUTE)?;
-                let count = play.witness.seen().unoffered;
+                let mut run = sample.run(self.subject, |run| run.slow = slow)?;
+                run.pass(MINUTE)?;
+                let count = run.observer.seen().unoffered;
                 ensure(count == 0, || {
                     format!("{count} launches do not match an offer")
                 })?;
-                Ok(play.transcript.peaks)
+                Ok(run.transcript.peaks)
             };
-            let meant = peaks(Millis(0))?;
+            let expected = peaks(Millis(0))?;
             peaks(Millis(5000))?
                 .into_iter()
                 .try_for_each(|(key, found)| {
-                    let (name, meant) = (&key.name, meant.get(&key).copied().unwrap_or(0));
-                    ensure(found <= meant, || {
+                    let (name, expected) = (&key.name, expected.get(&key).copied().unwrap_or(0));
+                    ensure(found <= expected, || {
                         format!(
                             "when tasks start slowly, {name} has {found} tasks at a time, expected \
-                         {meant}"
+                         {expected}"
                         )
                     })
                 })
         })
     }
 
-    pub(super) fn refusals(&self) -> Finding {
+    pub(super) fn refusals(&self) -> CheckResult {
         self.refused_launches()?;
-        self.terms.scenarios.iter().try_for_each(|scenario| {
-            let place = scenario.place("");
+        self.options.scenarios.iter().try_for_each(|scenario| {
+            let place = scenario.location("");
             self.refused_others(scenario)
                 .map_err(|why| format!("{place}: {why}"))
         })
     }
 
     /// No step follows a refused kill: it might give a reason to let the task live.
-    fn refused_others(&self, scenario: &Scenario) -> Finding {
-        let mut play = Play::new(self.subject, scenario, Way::Warm);
-        play.witness.seen().other_refusals = [3; 3];
+    fn refused_others(&self, scenario: &Scenario) -> CheckResult {
+        let mut run = ScenarioRun::new(self.subject, scenario, RunMode::Warm);
+        run.observer.seen().other_refusals = [3; 3];
         for step in &scenario.steps {
-            follow(&mut play, [step.clone()].into_iter())?;
-            let spared = play.witness.seen().spared.clone();
+            apply_steps(&mut run, [step.clone()].into_iter())?;
+            let spared = run.observer.seen().spared.clone();
             if !spared.is_empty() {
-                play.pass(minutes(5))?;
-                let mut running = play.running();
+                run.pass(minutes(5))?;
+                let mut running = run.running();
                 let left = running.find(|it| spared.contains(&it.id()) && it.stop().is_none());
                 return left.map_or(Ok(()), |task| {
                     let (name, slot) = (&task.object().name, task.slot());
@@ -214,36 +216,33 @@ impl<'a> Trial<'a> {
         Ok(())
     }
 
-    fn refused_launches(&self) -> Finding {
-        self.of_each_sample(|sample| {
+    fn refused_launches(&self) -> CheckResult {
+        self.for_each_sample(|sample| {
             let tasks = |refusals| -> Result<(usize, usize), String> {
-                let mut play =
-                    sample.play(self.subject, |it| it.witness.seen().refusals = refusals)?;
-                play.pass(minutes(5))?;
-                Ok((
-                    play.transcript.started.values().sum(),
-                    play.running().count(),
-                ))
+                let mut run =
+                    sample.run(self.subject, |it| it.observer.seen().refusals = refusals)?;
+                run.pass(minutes(5))?;
+                Ok((run.transcript.started.values().sum(), run.running().count()))
             };
-            let ((started, running), (meant, meant_running)) = (tasks(3)?, tasks(0)?);
-            ensure(started >= meant || running >= meant_running, || {
+            let ((started, running), (expected, expected_running)) = (tasks(3)?, tasks(0)?);
+            ensure(started >= expected || running >= expected_running, || {
                 format!(
-                    "{running} tasks run, not {meant_running}, after three launches were refused"
+                    "{running} tasks run, not {expected_running}, after three launches were refused"
                 )
             })
         })
     }
 
-    pub(super) fn backs_off(&self) -> Finding {
-        self.of_each_sample(|sample| {
-            let mut play = sample.play(self.subject, |_| ())?;
-            play.transcript.started.clear();
-            play.is_crashing = true;
+    pub(super) fn backs_off(&self) -> CheckResult {
+        self.for_each_sample(|sample| {
+            let mut run = sample.run(self.subject, |_| ())?;
+            run.transcript.started.clear();
+            run.is_crashing = true;
             for _ in 0..10 {
-                let passed = play.pass(MINUTE);
-                for (key, peak) in &play.transcript.peaks {
-                    let (name, tries) = (&key.name, play.transcript.started_of(key));
-                    ensure(tries <= TRIES * peak, || {
+                let passed = run.pass(MINUTE);
+                for (key, peak) in &run.transcript.peaks {
+                    let (name, tries) = (&key.name, run.transcript.started_of(key));
+                    ensure(tries <= MAX_ATTEMPTS * peak, || {
                         format!(
                             "all tasks of {name} fail, and it starts {tries} tasks to keep \
                              {peak} running; back off between attempts"
@@ -256,31 +255,31 @@ impl<'a> Trial<'a> {
         })
     }
 
-    pub(super) fn no_leaks(&self) -> Finding {
+    pub(super) fn no_leaks(&self) -> CheckResult {
         self.no_leaked_keys()?;
         let mut codes = [0, 1].into_iter();
-        codes.try_for_each(|code| self.of_each_sample(|it| self.no_leaked_tasks(it, code)))
+        codes.try_for_each(|code| self.for_each_sample(|it| self.no_leaked_tasks(it, code)))
     }
 
     /// The kernel bounds the ended tasks of a slot, and not how many slots there are.
-    fn no_leaked_tasks(&self, sample: &Sample, code: i32) -> Finding {
-        let mut play = sample.play(self.subject, |_| ())?;
+    fn no_leaked_tasks(&self, sample: &Sample, code: i32) -> CheckResult {
+        let mut run = sample.run(self.subject, |_| ())?;
         for _ in 0..ENDINGS {
-            for task in play.running().map(TaskRef::id).collect::<Vec<_>>() {
-                play.cluster.exit(task, code);
+            for task in run.running().map(TaskRef::id).collect::<Vec<_>>() {
+                run.cluster.exit(task, code);
             }
-            play.pass(MINUTE)?;
+            run.pass(MINUTE)?;
         }
-        let request = plan_query(&play.cluster.state, &play.seat, play.cluster.now);
+        let request = plan_query(&run.cluster.state, &run.seat, run.cluster.now);
         let rows = request.into_iter().flat_map(|it| it.view.all_rows().tasks);
         let rows = rows.filter(|it| it.state.is_terminal() && !it.is_gone);
         // By workload: a large one would hide the leak of a small one.
         let mut left = BTreeMap::<ObjectKey, usize>::new();
-        for task in rows.filter_map(|it| play.cluster.state.tasks.get(it.id)) {
+        for task in rows.filter_map(|it| run.cluster.state.tasks.get(it.id)) {
             *left.entry(task.object().clone()).or_default() += 1;
         }
         left.into_iter().try_for_each(|(key, ended)| {
-            let peak = play.transcript.peaks.get(&key).copied().unwrap_or(0).max(1);
+            let peak = run.transcript.peaks.get(&key).copied().unwrap_or(0).max(1);
             ensure(ended <= ENDED_ROWS * peak, || {
                 let name = &key.name;
                 format!(
@@ -291,11 +290,11 @@ impl<'a> Trial<'a> {
         })
     }
 
-    fn no_leaked_keys(&self) -> Finding {
-        let emptied = |play: &mut Play<'_>| -> Result<Vec<String>, String> {
-            play.remove(play.workloads())?;
-            play.pass(minutes(10))?;
-            let seat = play.record();
+    fn no_leaked_keys(&self) -> CheckResult {
+        let emptied = |run: &mut ScenarioRun<'_>| -> Result<Vec<String>, String> {
+            run.remove(run.workloads())?;
+            run.pass(minutes(10))?;
+            let seat = run.record();
             let wanted = seat.map_or(0, |seat| seat.demand.len());
             ensure(wanted == 0, || {
                 "it still requests offers for deleted workloads".to_owned()
@@ -305,9 +304,9 @@ impl<'a> Trial<'a> {
                 .flat_map(|seat| seat.pairs.keys().cloned())
                 .collect())
         };
-        self.of_each_sample(|sample| {
-            let mut play = sample.play(self.subject, |_| ())?;
-            let before = emptied(&mut play)?;
+        self.for_each_sample(|sample| {
+            let mut run = sample.run(self.subject, |_| ())?;
+            let before = emptied(&mut run)?;
             let again = sample.scenario.steps.iter().filter_map(|step| match step {
                 Step::Apply(manifest) => Some(Step::Apply(Manifest {
                     name: format!("{:.50}-again", manifest.name),
@@ -317,10 +316,10 @@ impl<'a> Trial<'a> {
             });
             let same = sample.scenario.steps.iter().cloned();
             let same = same.filter(|step| !matches!(step, Step::Agents(_)));
-            follow(&mut play, same)?;
-            emptied(&mut play)?;
-            follow(&mut play, again)?;
-            let after = emptied(&mut play)?;
+            apply_steps(&mut run, same)?;
+            emptied(&mut run)?;
+            apply_steps(&mut run, again)?;
+            let after = emptied(&mut run)?;
             let new = after.iter().find(|key| !before.contains(key));
             match new.filter(|_| after.len() > before.len()) {
                 Some(key) => Err(format!(
@@ -331,38 +330,38 @@ impl<'a> Trial<'a> {
         })
     }
 
-    pub(super) fn drain(&self) -> Finding {
-        self.taking_agents(Step::Drain, minutes(15))
+    pub(super) fn drain(&self) -> CheckResult {
+        self.check_agent_removal(Step::Drain, minutes(15))
     }
 
-    pub(super) fn preemption(&self) -> Finding {
-        self.taking_agents(Step::Preempt, minutes(5))
+    pub(super) fn preemption(&self) -> CheckResult {
+        self.check_agent_removal(Step::Preempt, minutes(5))
     }
 
-    /// Whoever loses tasks with an agent replaces them, or says something new.
-    fn taking_agents(&self, step: fn(String) -> Step, span: Millis) -> Finding {
-        self.of_each_sample(|sample| {
-            let mut play = sample.play(self.subject, |_| ())?;
-            let busy: BTreeSet<_> = play.running().map(TaskRef::agent).collect();
-            for agent in busy.into_iter().take(TAKEN) {
-                let agent = play.cluster.state.agents.get(&agent);
+    /// A scheduler that loses tasks with an agent must replace them or change the status.
+    fn check_agent_removal(&self, step: fn(String) -> Step, span: Millis) -> CheckResult {
+        self.for_each_sample(|sample| {
+            let mut run = sample.run(self.subject, |_| ())?;
+            let busy: BTreeSet<_> = run.running().map(TaskRef::agent).collect();
+            for agent in busy.into_iter().take(AGENTS_REMOVED) {
+                let agent = run.cluster.state.agents.get(&agent);
                 let Some(agent) = agent.map(|it| Arc::clone(&it.description)) else {
                     continue;
                 };
-                play.attach_like(&agent)?;
-                play.pass(MINUTE)?;
+                run.attach_like(&agent)?;
+                run.pass(MINUTE)?;
                 // A rollout may have had more tasks than it keeps.
-                let before = running(&play);
-                let said = play.transcript.statuses.clone();
-                follow(
-                    &mut play,
+                let before = running(&run);
+                let reported = run.transcript.statuses.clone();
+                apply_steps(
+                    &mut run,
                     [step(agent.name.clone()), Step::Wait(span)].into_iter(),
                 )?;
-                let after = running(&play);
+                let after = running(&run);
                 for (key, count) in before {
                     let left = after.get(&key).copied().unwrap_or(0);
-                    let status = play.transcript.statuses.get(&key);
-                    ensure(left >= count || status != said.get(&key), || {
+                    let status = run.transcript.statuses.get(&key);
+                    ensure(left >= count || status != reported.get(&key), || {
                         let (name, status) = (&key.name, status.map_or("", String::as_str));
                         format!(
                             "without {}, {name} has {left} of its {count} tasks, but still \
@@ -376,50 +375,56 @@ impl<'a> Trial<'a> {
         })
     }
 
-    pub(super) fn low_limits(&self) -> Finding {
-        self.of_each_sample(|sample| {
+    pub(super) fn low_limits(&self) -> CheckResult {
+        self.for_each_sample(|sample| {
             let tasks = |sample: &Sample| -> Result<(usize, u32), String> {
-                let mut play = sample.play(self.subject, |play| play.copies = 3)?;
-                play.pass(minutes(5))?;
-                let together = play.witness.seen().together;
-                Ok((play.running().count(), together))
+                let mut run = sample.run(self.subject, |run| run.copies = 3)?;
+                run.pass(minutes(5))?;
+                let together = run.observer.seen().together;
+                Ok((run.running().count(), together))
             };
-            let (meant, together) = tasks(sample)?;
+            let (expected, together) = tasks(sample)?;
             let operations = LOW_OPERATIONS + together.saturating_sub(1);
             let mut low = sample.clone();
             low.scenario.limits.operations = operations;
             let (found, _) = tasks(&low)?;
-            ensure(found >= meant, || {
+            ensure(found >= expected, || {
                 format!(
-                    "with {operations} operations per turn, {found} tasks run, expected {meant}"
+                    "with {operations} operations per turn, {found} tasks run, expected {expected}"
                 )
             })
         })
     }
 
-    /// Has each kind crowded; gives the cost of the dearest.
-    fn crowd(&self) -> Result<(Cost, u64), String> {
-        let tried = self.crowd.get_or_init(|| {
+    /// Runs the scale test for each kind, and returns the highest cost.
+    fn scale_test(&self) -> Result<(Cost, u64), String> {
+        let tried = self.scale_test.get_or_init(|| {
             let kinds = self.subject.description.kinds.iter();
             let mut samples: Vec<_> = kinds.filter_map(|it| self.quickest(&it.kind)).collect();
             samples.dedup_by(|one, other| std::ptr::eq(*one, *other));
-            let all: Result<Vec<_>, _> = samples.into_iter().map(|it| self.crowd_of(it)).collect();
+            let all: Result<Vec<_>, _> = samples
+                .into_iter()
+                .map(|it| self.measure_at_scale(it))
+                .collect();
             let (costs, full): (Vec<Cost>, Vec<u64>) = all?.into_iter().unzip();
-            let dearest = costs.into_iter().max_by_key(|cost| cost.fuel_per_task);
-            Ok((dearest.ok_or("no scenario runs a task")?, full.iter().sum()))
+            let costliest = costs.into_iter().max_by_key(|cost| cost.fuel_per_task);
+            Ok((
+                costliest.ok_or("no scenario runs a task")?,
+                full.iter().sum(),
+            ))
         });
         tried.clone()
     }
 
-    /// Plays a sample with as many copies as make [`ROWS`].
-    fn crowded<'s>(&'s self, sample: &'s Sample) -> Result<Play<'s>, String> {
+    /// Runs a sample with enough copies to reach [`ROWS`].
+    fn run_at_scale<'s>(&'s self, sample: &'s Sample) -> Result<ScenarioRun<'s>, String> {
         let mut copies = ROWS.div_ceil(sample.rows);
         loop {
             let times = u32::try_from(copies).unwrap_or(1);
-            let play = sample.play(self.subject, |play| play.copies = times)?;
-            let rows = play.running().count() + play.workloads().len();
+            let run = sample.run(self.subject, |run| run.copies = times)?;
+            let rows = run.running().count() + run.workloads().len();
             if rows >= ROWS || copies >= ROWS {
-                return Ok(play);
+                return Ok(run);
             }
             // Where copies share something, such as a cap, each has fewer tasks than one alone.
             copies = (copies * (ROWS + ROWS / 20))
@@ -428,25 +433,25 @@ impl<'a> Trial<'a> {
         }
     }
 
-    fn crowd_of(&self, sample: &Sample) -> Result<(Cost, u64), String> {
-        let mut play = self.crowded(sample)?;
-        let seen = play.witness.seen().clone();
-        let (tasks, workloads) = (play.running().count(), play.workloads());
-        // A new leader, to whose instance all of it is news once a task has failed.
-        play.take(&Step::Failover)?;
-        let first = play.running().next().map(TaskRef::id);
-        first.into_iter().for_each(|it| play.cluster.exit(it, 1));
-        play.pass(Millis(0))?;
-        let state = &play.cluster.state;
+    fn measure_at_scale(&self, sample: &Sample) -> Result<(Cost, u64), String> {
+        let mut run = self.run_at_scale(sample)?;
+        let seen = run.observer.seen().clone();
+        let (tasks, workloads) = (run.running().count(), run.workloads());
+        // After a failover, a task failure makes the new instance process all rows.
+        run.run_step(&Step::Failover)?;
+        let first = run.running().next().map(TaskRef::id);
+        first.into_iter().for_each(|it| run.cluster.exit(it, 1));
+        run.pass(Millis(0))?;
+        let state = &run.cluster.state;
         let is_unanswered = |key: &&ObjectKey| {
-            let said = state.objects.get(*key).map_or(0, |it| it.status.generation);
-            said == 0 && play.transcript.started_of(key) == 0
+            let reported = state.objects.get(*key).map_or(0, |it| it.status.generation);
+            reported == 0 && run.transcript.started_of(key) == 0
         };
         if let Some(key) = workloads.iter().find(is_unanswered) {
             return Err(format!("{} gets neither a task nor a status", key.name));
         }
-        let memory = least_memory(&play).ok_or("no instance can be restored from these rows")?;
-        let started = play.transcript.started.values().sum::<usize>().max(1);
+        let memory = min_memory(&run).ok_or("no instance can be restored from these rows")?;
+        let started = run.transcript.started.values().sum::<usize>().max(1);
         let fuel_per_task = seen.fuel / u64::try_from(started).unwrap_or(1);
         let cost = Cost {
             rows: tasks + workloads.len(),
@@ -454,27 +459,27 @@ impl<'a> Trial<'a> {
             throughput: 10_u64.pow((TURN_FUEL / fuel_per_task.max(1)).max(1).ilog10()),
             memory,
         };
-        let full = play.witness.seen().full;
+        let full = run.observer.seen().full;
         Ok((cost, full))
     }
 
-    pub(super) fn many_rows(&self) -> Finding {
-        self.crowd().map(drop)
+    pub(super) fn many_rows(&self) -> CheckResult {
+        self.scale_test().map(drop)
     }
 
-    pub(super) fn entry_sizes(&self) -> Finding {
-        let (_, full) = self.crowd().map_err(|_| "many-rows must pass first")?;
+    pub(super) fn entry_sizes(&self) -> CheckResult {
+        let (_, full) = self.scale_test().map_err(|_| "many-rows must pass first")?;
         ensure(full == 0, || {
             format!("{full} turns exceed the maximum size of a log entry")
         })
     }
 
     pub(super) fn cost(&self) -> Option<Cost> {
-        Some(self.crowd.get()?.as_ref().ok()?.0)
+        Some(self.scale_test.get()?.as_ref().ok()?.0)
     }
 
-    pub(super) fn upgrade(&self) -> Finding {
-        let previous = self.terms.previous.unwrap_or(self.subject);
+    pub(super) fn upgrade(&self) -> CheckResult {
+        let previous = self.options.previous.unwrap_or(self.subject);
         let (old, new) = (&previous.description.name, &self.subject.description.name);
         ensure(old == new, || {
             format!("the previous component is {old}, not {new}")
@@ -483,55 +488,55 @@ impl<'a> Trial<'a> {
             "the previous component is identical to this one; copy it elsewhere before you build"
                 .to_owned()
         })?;
-        // A scenario may use what the one before does not know.
+        // A scenario may use features that the previous version lacks.
         let is_known = |sample: &Sample| {
-            let play = sample.play(previous, |_| ());
-            play.is_ok_and(|play| play.running().next().is_some())
+            let run = sample.run(previous, |_| ());
+            run.is_ok_and(|run| run.running().next().is_some())
         };
         ensure(self.samples.iter().any(is_known), || {
             "no scenario runs a task with the previous component".to_owned()
         })?;
-        self.of_each_sample(|sample| {
+        self.for_each_sample(|sample| {
             if !is_known(sample) {
                 return Ok(());
             }
             upgrade::check(sample, previous, self.subject, Moment::AsPlayed)?;
             upgrade::check(sample, previous, self.subject, Moment::Finished)
         })?;
-        self.terms.scenarios.iter().try_for_each(|scenario| {
+        self.options.scenarios.iter().try_for_each(|scenario| {
             let whole = Sample::whole(scenario);
-            if whole.play(previous, |_| ()).is_err() {
+            if whole.run(previous, |_| ()).is_err() {
                 return Ok(());
             }
             upgrade::check(&whole, previous, self.subject, Moment::AsPlayed)
-                .map_err(|why| format!("at the end of {}: {why}", scenario.place("")))
+                .map_err(|why| format!("at the end of {}: {why}", scenario.location("")))
         })
     }
 
-    pub(super) fn isolation(&self) -> Finding {
-        self.of_each_sample(|sample| isolation::check(sample, self.subject))
+    pub(super) fn isolation(&self) -> CheckResult {
+        self.for_each_sample(|sample| isolation::check(sample, self.subject))
     }
 }
 
-/// The least of the classes of memory in which an instance is restored and takes a turn.
-pub(crate) fn least_memory(play: &Play<'_>) -> Option<Bytes> {
-    let mut request = plan_query(&play.cluster.state, &play.seat, play.cluster.now)?;
+/// The smallest memory class in which an instance can be restored and run a turn.
+pub(crate) fn min_memory(run: &ScenarioRun<'_>) -> Option<Bytes> {
+    let mut request = plan_query(&run.cluster.state, &run.seat, run.cluster.now)?;
     MEMORY.into_iter().map(|it| Bytes(it << 20)).find(|memory| {
         request.limits.memory = *memory;
-        play.subject.host.turn(&request).is_ok()
+        run.subject.host.turn(&request).is_ok()
     })
 }
 
-/// How many tasks each workload has that have not ended.
-fn running(play: &Play<'_>) -> BTreeMap<ObjectKey, usize> {
+/// The number of live tasks per workload.
+fn running(run: &ScenarioRun<'_>) -> BTreeMap<ObjectKey, usize> {
     let mut counts = BTreeMap::new();
-    for task in play.running() {
+    for task in run.running() {
         *counts.entry(task.object().clone()).or_default() += 1;
     }
     counts
 }
 
-fn in_words(problems: &[Problem]) -> String {
+fn describe_problems(problems: &[Problem]) -> String {
     let words = |it: &Problem| format!("{}: {}", it.pointer, it.message);
     Vec::from_iter(problems.iter().map(words)).join("; ")
 }
@@ -540,6 +545,6 @@ fn minutes(count: u64) -> Millis {
     Millis(count * MINUTE.0)
 }
 
-pub(super) fn ensure(holds: bool, why_not: impl FnOnce() -> String) -> Finding {
+pub(super) fn ensure(holds: bool, why_not: impl FnOnce() -> String) -> CheckResult {
     holds.then_some(()).ok_or_else(why_not)
 }

@@ -1,5 +1,5 @@
-//! Certification: what a component must bear for each level. `docs/schedulers/certification.md`
-//! tells each check in a sentence.
+//! Certification: the checks that a component must pass for each level.
+//! `docs/schedulers/certification.md` describes them.
 
 mod certificate;
 mod checks;
@@ -7,5 +7,5 @@ mod isolation;
 mod sample;
 mod upgrade;
 
-pub use certificate::{Certificate, Check, Cost, Terms, certify};
-pub(crate) use checks::least_memory;
+pub use certificate::{Certificate, CertifyOptions, Check, Cost, certify};
+pub(crate) use checks::min_memory;

@@ -1,45 +1,45 @@
-//! Something that runs, for checks that disturb it: the first steps of a scenario.
+//! Extracts *samples*: scenario prefixes with running tasks, for checks to disrupt.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use kelson_model::quantity::Millis;
 
-use crate::scenario::{Play, Scenario, Step, Subject, Way};
+use crate::scenario::{RunMode, Scenario, ScenarioRun, Step, Subject};
 
 /// A scenario up to the step after which the most tasks of a kind run.
 #[derive(Clone)]
 pub(super) struct Sample {
-    /// With those steps alone.
+    /// The scenario, truncated to those steps.
     pub(super) scenario: Scenario,
-    /// Workloads and tasks then.
+    /// The number of workloads and tasks at that point.
     pub(super) rows: usize,
     /// The kinds that it is the sample of.
     pub(super) kinds: BTreeSet<String>,
-    /// How long it takes to come there.
+    /// The simulated time needed to reach it.
     pub(super) span: Millis,
 }
 
 impl Sample {
-    /// Plays a scenario to its end; gives the samples of the kinds that have a task there.
-    pub(super) fn of(subject: &Subject, scenario: &Scenario) -> Vec<Self> {
-        let mut play = Play::new(subject, scenario, Way::Warm);
-        let began = play.cluster.now;
-        // Of each kind: how many tasks, after how many steps, and the rows and time then.
+    /// Runs a scenario, and returns samples for the kinds that have tasks in it.
+    pub(super) fn from_scenario(subject: &Subject, scenario: &Scenario) -> Vec<Self> {
+        let mut run = ScenarioRun::new(subject, scenario, RunMode::Warm);
+        let began = run.cluster.now;
+        // Per kind: the peak task count, with its step count, rows and time.
         let mut peaks: BTreeMap<String, (usize, usize, usize, Millis)> = BTreeMap::new();
         for number in 0..scenario.steps.len() {
-            if play.perform_step(number).is_err() {
+            if run.perform_step(number).is_err() {
                 return Vec::new();
             }
             let mut counts: BTreeMap<String, usize> = BTreeMap::new();
-            for task in play.running() {
+            for task in run.running() {
                 *counts.entry(task.object().kind.clone()).or_default() += 1;
             }
-            let rows = counts.values().sum::<usize>() + play.workloads().len();
+            let rows = counts.values().sum::<usize>() + run.workloads().len();
             for (kind, count) in counts {
-                if peaks.get(&kind).is_none_or(|(most, ..)| count > *most) {
+                if peaks.get(&kind).is_none_or(|(peak, ..)| count > *peak) {
                     peaks.insert(
                         kind,
-                        (count, number + 1, rows, play.cluster.now.since(began)),
+                        (count, number + 1, rows, run.cluster.now.since(began)),
                     );
                 }
             }
@@ -68,31 +68,34 @@ impl Sample {
         }
     }
 
-    /// Plays it, after `prepare` has said what is otherwise than its author has thought of.
+    /// Runs the sample after `prepare` has altered its conditions.
     ///
     /// # Errors
-    /// A turn is void, or the scheduler comes to no rest.
-    pub(super) fn play<'a>(
+    /// A turn is aborted, or the scheduler never becomes idle.
+    pub(super) fn run<'a>(
         &'a self,
         subject: &'a Subject,
-        prepare: impl FnOnce(&mut Play<'a>),
-    ) -> Result<Play<'a>, String> {
-        let mut play = Play::new(subject, &self.scenario, Way::Warm);
-        prepare(&mut play);
-        follow(&mut play, self.scenario.steps.iter().cloned())?;
-        Ok(play)
+        prepare: impl FnOnce(&mut ScenarioRun<'a>),
+    ) -> Result<ScenarioRun<'a>, String> {
+        let mut run = ScenarioRun::new(subject, &self.scenario, RunMode::Warm);
+        prepare(&mut run);
+        apply_steps(&mut run, self.scenario.steps.iter().cloned())?;
+        Ok(run)
     }
 }
 
-/// Carries out those of the steps that still can be: one that names a task which is not there, or
-/// expects something, is no fault of the scheduler's now.
-pub(super) fn follow(play: &mut Play<'_>, steps: impl Iterator<Item = Step>) -> Result<(), String> {
+/// Applies the steps that are still possible. Under altered conditions, a missing task or an unmet
+/// expectation is not the scheduler's failure.
+pub(super) fn apply_steps(
+    run: &mut ScenarioRun<'_>,
+    steps: impl Iterator<Item = Step>,
+) -> Result<(), String> {
     for step in steps {
-        let span = match play.begin(&step) {
+        let span = match run.start_step(&step) {
             Err(why) if matches!(step, Step::Apply(_) | Step::Agents(_)) => return Err(why),
             begun => begun.unwrap_or(Some(Millis(0))),
         };
-        span.map_or(Ok(()), |span| play.pass(span))?;
+        span.map_or(Ok(()), |span| run.pass(span))?;
     }
     Ok(())
 }

@@ -6,9 +6,9 @@ use kelson_model::object::Health;
 use kelson_model::quantity::Millis;
 use kelson_state::TaskRef;
 
-use super::checks::{Finding, MINUTE, ensure};
+use super::checks::{CheckResult, MINUTE, ensure};
 use super::sample::Sample;
-use crate::scenario::{Play, Step, Subject};
+use crate::scenario::{ScenarioRun, Step, Subject};
 
 /// How often all running tasks succeed, at most, so that a workload finishes.
 const WAVES: usize = 20;
@@ -23,21 +23,26 @@ pub(super) enum Moment {
 }
 
 /// Compares an upgrade with staying on the previous version.
-pub(super) fn check(sample: &Sample, previous: &Subject, next: &Subject, at: Moment) -> Finding {
-    let found = Succession::of(sample, previous, next, at)?;
-    let meant = Succession::of(sample, previous, previous, at)?;
-    let Some((found, meant)) = found.zip(meant) else {
+pub(super) fn check(
+    sample: &Sample,
+    previous: &Subject,
+    next: &Subject,
+    at: Moment,
+) -> CheckResult {
+    let found = UpgradeEffects::measure(sample, previous, next, at)?;
+    let expected = UpgradeEffects::measure(sample, previous, previous, at)?;
+    let Some((found, expected)) = found.zip(expected) else {
         return Ok(());
     };
     let new = found
         .degraded
         .iter()
-        .find(|it| !meant.degraded.contains(it));
-    if let Some(status) = new.filter(|_| found.degraded.len() > meant.degraded.len()) {
+        .find(|it| !expected.degraded.contains(it));
+    if let Some(status) = new.filter(|_| found.degraded.len() > expected.degraded.len()) {
         return Err(format!("after the upgrade, {status}"));
     }
-    let ended = found.ended.saturating_sub(meant.ended);
-    let started = found.started.saturating_sub(meant.started);
+    let ended = found.ended.saturating_sub(expected.ended);
+    let started = found.started.saturating_sub(expected.started);
     ensure(ended + started == 0, || {
         let when = match at {
             Moment::AsPlayed => "",
@@ -51,8 +56,8 @@ pub(super) fn check(sample: &Sample, previous: &Subject, next: &Subject, at: Mom
     })
 }
 
-/// What has come of a sample, a minute after one scheduler has taken over from another.
-struct Succession {
+/// The state of a sample one minute after an upgrade.
+struct UpgradeEffects {
     ended: usize,
     started: usize,
     /// The statuses of the workloads that are Degraded.
@@ -61,49 +66,49 @@ struct Succession {
     changed: Option<String>,
 }
 
-impl Succession {
+impl UpgradeEffects {
     /// Returns `None` if the moment never comes, as for workloads that do not finish.
-    fn of(
+    fn measure(
         sample: &Sample,
         previous: &Subject,
         next: &Subject,
         at: Moment,
     ) -> Result<Option<Self>, String> {
-        let mut play = sample.play(previous, |_| ())?;
+        let mut run = sample.run(previous, |_| ())?;
         // A failure of the previous version is not held against the next.
-        if at == Moment::Finished && finish(&mut play) != Ok(true) {
+        if at == Moment::Finished && finish(&mut run) != Ok(true) {
             return Ok(None);
         }
-        play.install(next);
-        let framework = play.cluster.state.frameworks.get(&play.seat.framework);
+        run.install(next);
+        let framework = run.cluster.state.frameworks.get(&run.seat.framework);
         if let Some((_, why)) = framework.and_then(|it| it.fault.as_ref()) {
             return Err(format!("it cannot take over: {why}"));
         }
-        play.pass(Millis(0))?;
-        let changed = reapply(&mut play)?;
-        play.pass(MINUTE)?;
-        let said = play.transcript.statuses.iter().filter(|(key, _)| {
-            let object = play.cluster.state.objects.get(*key);
+        run.pass(Millis(0))?;
+        let changed = reapply(&mut run)?;
+        run.pass(MINUTE)?;
+        let reported = run.transcript.statuses.iter().filter(|(key, _)| {
+            let object = run.cluster.state.objects.get(*key);
             object.is_some_and(|it| it.status.health == Health::Degraded)
         });
-        let degraded = said.map(|(key, said)| format!("{} is {said}", key.name));
+        let degraded = reported.map(|(key, reported)| format!("{} is {reported}", key.name));
         Ok(Some(Self {
-            ended: play.transcript.stopped,
-            started: play.transcript.started.values().sum(),
+            ended: run.transcript.stopped,
+            started: run.transcript.started.values().sum(),
             degraded: degraded.collect(),
             changed,
         }))
     }
 }
 
-/// Lets tasks succeed until none runs. Returns whether it came to that.
-fn finish(play: &mut Play<'_>) -> Result<bool, String> {
+/// Lets tasks succeed until none runs. Returns whether that point was reached.
+fn finish(run: &mut ScenarioRun<'_>) -> Result<bool, String> {
     for _ in 0..WAVES {
-        for task in play.running().map(TaskRef::id).collect::<Vec<_>>() {
-            play.cluster.exit(task, 0);
+        for task in run.running().map(TaskRef::id).collect::<Vec<_>>() {
+            run.cluster.exit(task, 0);
         }
-        play.pass(MINUTE)?;
-        if play.running().next().is_none() {
+        run.pass(MINUTE)?;
+        if run.running().next().is_none() {
             return Ok(true);
         }
     }
@@ -112,21 +117,22 @@ fn finish(play: &mut Play<'_>) -> Result<bool, String> {
 
 /// Applies the current manifests with the active component's defaults, as the reconciler does after
 /// an upgrade. Returns the name of a workload that this changes.
-fn reapply(play: &mut Play<'_>) -> Result<Option<String>, String> {
+fn reapply(run: &mut ScenarioRun<'_>) -> Result<Option<String>, String> {
     let mut manifests = BTreeMap::new();
-    for step in &play.scenario.steps {
+    for step in &run.scenario.steps {
         if let Step::Apply(manifest) = step {
             manifests.insert((manifest.kind.clone(), manifest.name.clone()), step);
         }
     }
     let mut changed = None;
-    for key in play.workloads() {
-        let generation = |it: &Play<'_>| it.cluster.state.objects.get(&key).map(|it| it.generation);
-        let before = generation(play);
+    for key in run.workloads() {
+        let generation =
+            |it: &ScenarioRun<'_>| it.cluster.state.objects.get(&key).map(|it| it.generation);
+        let before = generation(run);
         if let Some(step) = manifests.get(&(key.kind.clone(), key.name.clone())) {
-            play.begin(step)?;
+            run.start_step(step)?;
         }
-        if generation(play) != before {
+        if generation(run) != before {
             changed.get_or_insert(key.name);
         }
     }

@@ -1,9 +1,9 @@
-//! The files below a folder of sources. The build script reads with this too.
+//! Lists the files under a source directory. The build script uses this too.
 
 use std::path::{Path, PathBuf};
 
-/// Folders that tools leave behind.
-pub(crate) const LEFT_BEHIND: [&str; 6] = [
+/// Directories that build tools generate.
+pub(crate) const IGNORED_DIRS: [&str; 6] = [
     ".kelson",
     ".mypy_cache",
     ".pytest_cache",
@@ -12,10 +12,10 @@ pub(crate) const LEFT_BEHIND: [&str; 6] = [
     "target",
 ];
 
-/// Each file below a folder, with its path from there, in order. Links are followed.
-pub(crate) fn files_below(folder: &Path) -> std::io::Result<Vec<(String, PathBuf)>> {
+/// All files under a directory with their relative paths, sorted. Symlinks are followed.
+pub(crate) fn files_below(directory: &Path) -> std::io::Result<Vec<(String, PathBuf)>> {
     let mut files = Vec::new();
-    for entry in std::fs::read_dir(folder)? {
+    for entry in std::fs::read_dir(directory)? {
         let entry = entry?;
         let (name, path) = (
             entry.file_name().to_string_lossy().into_owned(),
@@ -23,7 +23,7 @@ pub(crate) fn files_below(folder: &Path) -> std::io::Result<Vec<(String, PathBuf
         );
         if !path.is_dir() {
             files.push((name, path));
-        } else if !LEFT_BEHIND.contains(&name.as_str()) {
+        } else if !IGNORED_DIRS.contains(&name.as_str()) {
             let below = files_below(&path)?.into_iter();
             files.extend(below.map(|(rest, file)| (format!("{name}/{rest}"), file)));
         }

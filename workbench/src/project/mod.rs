@@ -1,6 +1,6 @@
-//! Projects: the folder in which somebody writes a framework, and how it becomes a component.
+//! Creates framework projects and builds them into components.
 
-mod carried;
+mod embedded;
 mod files;
 mod scaffold;
 mod toolchain;

@@ -1,14 +1,14 @@
-//! A new project.
+//! Creates a project from a template.
 
 use std::path::Path;
 
 use anyhow::{Result, bail};
 use kelson_model::object::is_valid_name;
 
-use super::carried::{carried, write};
+use super::embedded::{embedded_files, write};
 use super::toolchain::{Project, Toolchain};
 
-/// The folders of `sdk/templates`, each with the SDK that it is for.
+/// The directories of `sdk/templates`, each with its SDK.
 pub const TEMPLATES: [(&str, &str); 7] = [
     ("rust", "rust"),
     ("python", "python"),
@@ -19,13 +19,13 @@ pub const TEMPLATES: [(&str, &str); 7] = [
     ("java", "java"),
 ];
 
-/// Writes a project into a folder that is empty or not there. Its kind is its name in upper camel
-/// case, which `is_taken` is asked about.
+/// Writes a project into an empty or missing directory. Its kind is its name in upper camel case,
+/// and `is_taken` checks both.
 ///
 /// # Errors
-/// The name cannot be had, the folder holds something, or it cannot be written.
+/// The name is invalid or taken, or the directory is not empty or not writable.
 pub fn scaffold(
-    folder: &Path,
+    directory: &Path,
     name: &str,
     template: &str,
     is_taken: impl Fn(&str) -> bool,
@@ -37,16 +37,16 @@ pub fn scaffold(
     if is_taken(name) || is_taken(&kind) {
         bail!("{name:?} is a built-in name; choose another");
     }
-    let mut there = std::fs::read_dir(folder).into_iter().flatten().flatten();
-    if there.any(|entry| entry.file_name() != ".git") {
-        bail!("{} is not empty; nothing was written", folder.display());
+    let mut entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
+    if entries.any(|entry| entry.file_name() != ".git") {
+        bail!("{} is not empty; nothing was written", directory.display());
     }
     let Some((_, language)) = TEMPLATES.iter().find(|(it, _)| *it == template) else {
         bail!("there is no template for {template}");
     };
-    let toolchain = Toolchain::of(language)?;
-    let mut files = carried("templates/all")?;
-    files.extend(carried(&format!("templates/{template}"))?);
+    let toolchain = Toolchain::for_language(language)?;
+    let mut files = embedded_files("templates/all")?;
+    files.extend(embedded_files(&format!("templates/{template}"))?);
     let is_used = |content: &Vec<u8>| {
         let text = String::from_utf8_lossy(content);
         text.split(|it: char| !it.is_alphanumeric())
@@ -67,9 +67,9 @@ pub fn scaffold(
     };
     for (path, content) in files {
         let content = filled(&String::from_utf8_lossy(&content));
-        write(&folder.join(filled(&path)), content.as_bytes())?;
+        write(&directory.join(filled(&path)), content.as_bytes())?;
     }
-    Project::open(folder)
+    Project::open(directory)
 }
 
 fn kind_of(name: &str) -> String {
@@ -85,18 +85,18 @@ mod tests {
     use crate::project::files::files_below;
 
     #[test]
-    fn each_template_becomes_a_project_of_its_name_and_nothing_is_written_over() {
+    fn each_template_creates_a_named_project_and_overwrites_nothing() {
         for (template, _) in TEMPLATES {
-            let folder = tempfile::tempdir().unwrap();
-            let new = |name| scaffold(folder.path(), name, template, |it| it == "Job");
+            let directory = tempfile::tempdir().unwrap();
+            let new = |name| scaffold(directory.path(), name, template, |it| it == "Job");
             for bad in ["Lamps", "9lives", "job", "framework", ""] {
                 assert!(new(bad).is_err(), "{bad}");
             }
             new("street-lamp").unwrap();
             for file in [".github/workflows/test.yml", ".vscode/settings.json"] {
-                assert!(folder.path().join(file).is_file(), "{template}: {file}");
+                assert!(directory.path().join(file).is_file(), "{template}: {file}");
             }
-            let files = files_below(folder.path()).unwrap().into_iter();
+            let files = files_below(directory.path()).unwrap().into_iter();
             let all: String = files
                 .map(|it| std::fs::read_to_string(it.1).unwrap())
                 .collect();

@@ -1,4 +1,4 @@
-//! From a core module to a component that imports the treaty and nothing else.
+//! Wraps a core module into a component that imports only the scheduler API.
 
 use std::path::Path;
 
@@ -6,27 +6,27 @@ use anyhow::{Context as _, Result};
 use wit_component::{ComponentEncoder, StringEncoding, embed_component_metadata};
 use wit_parser::Resolve;
 
-/// What answers for the operating system that foreign runtimes expect.
-const QUIET: &str = include_str!("../quiet.wat");
-/// How a core module begins.
-const MODULE: &[u8] = b"\0asm\x01\0\0\0";
+/// A stub for the WASI functions that language runtimes expect.
+const WASI_STUB: &str = include_str!("../quiet.wat");
+/// The header of a core module.
+const MODULE_MAGIC: &[u8] = b"\0asm\x01\0\0\0";
 
-/// Wraps what a toolchain has made, where that is no component yet.
-pub(super) fn component_of(mut made: Vec<u8>, wit: &Path) -> Result<Vec<u8>> {
-    if !made.starts_with(MODULE) {
-        return Ok(made);
+/// Wraps a toolchain's output unless it is already a component.
+pub(super) fn component_of(mut built: Vec<u8>, wit: &Path) -> Result<Vec<u8>> {
+    if !built.starts_with(MODULE_MAGIC) {
+        return Ok(built);
     }
-    let (_, known) = wit_component::metadata::decode(&made)?;
+    let (_, known) = wit_component::metadata::decode(&built)?;
     let world = known.resolve.worlds.get(known.world);
     if world.is_none_or(|world| world.exports.is_empty()) {
         let mut resolve = Resolve::default();
         let (package, _) = resolve.push_path(wit)?;
         let world = resolve.select_world(&[package], Some("framework"))?;
-        embed_component_metadata(&mut made, &resolve, world, StringEncoding::UTF8)?;
+        embed_component_metadata(&mut built, &resolve, world, StringEncoding::UTF8)?;
     }
-    let quiet = wat::parse_str(QUIET)?;
-    (ComponentEncoder::default().validate(true).module(&made))
-        .and_then(|encoder| encoder.adapter("wasi_snapshot_preview1", &quiet))
+    let stub = wat::parse_str(WASI_STUB)?;
+    (ComponentEncoder::default().validate(true).module(&built))
+        .and_then(|encoder| encoder.adapter("wasi_snapshot_preview1", &stub))
         .and_then(|mut encoder| encoder.encode())
         .context("the component must import only the scheduler API, and export a scheduler")
 }

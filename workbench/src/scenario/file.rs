@@ -1,4 +1,4 @@
-//! What a scenario says, and how it is read. `docs/schedulers/scenarios.md` tells each step.
+//! Parses scenario files. `docs/schedulers/scenarios.md` describes each step.
 
 use std::collections::BTreeMap;
 use std::io::Read as _;
@@ -12,29 +12,29 @@ use serde::Deserialize;
 use serde_json::{Map, Value};
 use serde_path_to_error::Segment;
 
-/// Steps of one scenario.
-const MOST_STEPS: usize = 10_000;
+/// Maximum number of steps in a scenario.
+const MAX_STEPS: usize = 10_000;
 
-/// What the reader says, and what people are told for it.
-const OUR_WORDS: [(&str, &str); 4] = [
+/// Phrases in the deserializer's errors, and their replacements for users.
+const ERROR_REWRITES: [(&str, &str); 4] = [
     ("unknown variant", "unknown step"),
     ("map with a single key", "one step per list item"),
     ("expected unit", "expected no value, as in `- failover`"),
     ("expected a string", "expected a string, such as m1 or 30s"),
 ];
 
-/// A scenario that was read.
+/// A parsed scenario.
 #[derive(Debug, Clone)]
 pub struct Scenario {
-    /// Its file, and where things stand there.
+    /// Its file and source spans.
     source: Option<(PathBuf, Spans)>,
     pub(crate) config: Value,
     pub(crate) limits: Limits,
     /// Wall time at its start, in ms since 1970.
     pub(crate) begins: u64,
     pub(crate) steps: Vec<Step>,
-    /// Each step as a transcript tells it.
-    pub(crate) words: Vec<String>,
+    /// Each step's label in the transcript.
+    pub(crate) step_labels: Vec<String>,
 }
 
 #[derive(Deserialize)]
@@ -126,7 +126,7 @@ pub(crate) struct Agents {
     pub(crate) cpus: u32,
     pub(crate) memory: Bytes,
     pub(crate) gpus: u8,
-    /// What else each has one of.
+    /// Custom resources of which each agent has one.
     pub(crate) resources: Vec<String>,
     pub(crate) attributes: BTreeMap<String, String>,
 }
@@ -186,29 +186,29 @@ pub(crate) struct Expected {
 }
 
 impl Scenario {
-    /// Reads a file of YAML, of 1 MiB at the most.
+    /// Reads a YAML file of at most 1 MiB.
     ///
     /// # Errors
-    /// Says what is wrong, behind file, line and column.
+    /// The problem, prefixed with file, line and column.
     pub fn read(file: &Path) -> Result<Self, String> {
         let name = file.display();
-        let most = u64::try_from(MAX_FILE_BYTES).unwrap_or(u64::MAX);
+        let max_bytes = u64::try_from(MAX_FILE_BYTES).unwrap_or(u64::MAX);
         let mut text = String::new();
         std::fs::File::open(file)
-            .and_then(|open| open.take(most + 1).read_to_string(&mut text))
+            .and_then(|open| open.take(max_bytes + 1).read_to_string(&mut text))
             .map_err(|error| format!("cannot read {name}: {error}"))?;
         let (value, spans) = read_document(&text)
             .map_err(|(at, words)| format!("{name}:{}:{}: {words}", at.line, at.column))?;
-        Self::of(&value, Some((file.to_owned(), spans)))
+        Self::parse(&value, Some((file.to_owned(), spans)))
     }
 
-    /// Reads one that stands in no file.
-    pub(crate) fn of_value(value: &Value) -> Result<Self, String> {
-        Self::of(value, None)
+    /// Parses a scenario that has no file.
+    pub(crate) fn from_value(value: &Value) -> Result<Self, String> {
+        Self::parse(value, None)
     }
 
-    fn of(value: &Value, source: Option<(PathBuf, Spans)>) -> Result<Self, String> {
-        let wrong = |pointer: &str, words: &str| format!("{}: {words}", place(&source, pointer));
+    fn parse(value: &Value, source: Option<(PathBuf, Spans)>) -> Result<Self, String> {
+        let wrong = |pointer: &str, words: &str| format!("{}: {words}", location(&source, pointer));
         let written: Written = serde_path_to_error::deserialize(value).map_err(|error| {
             let part = |segment: &Segment| match segment {
                 Segment::Seq { index } => format!("/{index}"),
@@ -216,17 +216,17 @@ impl Scenario {
                 Segment::Unknown => String::new(),
             };
             let pointer: String = error.path().iter().map(part).collect();
-            let said = error.inner().to_string();
-            let words = OUR_WORDS.iter();
+            let message = error.inner().to_string();
+            let words = ERROR_REWRITES.iter();
             wrong(
                 &pointer,
-                &words.fold(said, |it, (old, new)| it.replace(old, new)),
+                &words.fold(message, |it, (old, new)| it.replace(old, new)),
             )
         })?;
-        if written.steps.len() > MOST_STEPS {
-            return Err(wrong("/steps", &format!("more than {MOST_STEPS} steps")));
+        if written.steps.len() > MAX_STEPS {
+            return Err(wrong("/steps", &format!("more than {MAX_STEPS} steps")));
         }
-        if let Some(words) = Ceiling::default().objection(&written.limits, std::iter::empty()) {
+        if let Some(words) = Ceiling::default().violation(&written.limits, std::iter::empty()) {
             return Err(wrong("/limits", &words));
         }
         let begins = written.begins.as_deref().unwrap_or("2026-01-01T00:00:00Z");
@@ -239,14 +239,18 @@ impl Scenario {
             )
         })?;
         let steps = value.get("steps").and_then(Value::as_array).into_iter();
-        let words = steps.flatten().zip(&written.steps).map(words).collect();
+        let words = steps
+            .flatten()
+            .zip(&written.steps)
+            .map(step_label)
+            .collect();
         Ok(Self {
             source,
             config: written.config.into(),
             limits: written.limits,
             begins,
             steps: written.steps,
-            words,
+            step_labels: words,
         })
     }
 
@@ -255,13 +259,13 @@ impl Scenario {
         self.source.as_ref().map(|(file, _)| file.as_path())
     }
 
-    /// Where something stands in it: `restart.yaml:7:5`.
-    pub(crate) fn place(&self, pointer: &str) -> String {
-        place(&self.source, pointer)
+    /// The source location of a JSON pointer: `restart.yaml:7:5`.
+    pub(crate) fn location(&self, pointer: &str) -> String {
+        location(&self.source, pointer)
     }
 }
 
-fn place(source: &Option<(PathBuf, Spans)>, pointer: &str) -> String {
+fn location(source: &Option<(PathBuf, Spans)>, pointer: &str) -> String {
     match source {
         Some((file, spans)) => {
             let at = spans.key(pointer);
@@ -271,7 +275,7 @@ fn place(source: &Option<(PathBuf, Spans)>, pointer: &str) -> String {
     }
 }
 
-fn words((written, step): (&Value, &Step)) -> String {
+fn step_label((written, step): (&Value, &Step)) -> String {
     if let Step::Apply(Manifest { kind, name, .. }) = step {
         return format!("apply {kind}/{name}");
     }
@@ -290,7 +294,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_wrong_is_told_with_line_and_column() {
+    fn errors_have_a_line_and_column() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("a.yaml");
         let long = format!("# {}", "x".repeat(2 * MAX_FILE_BYTES));
@@ -322,8 +326,8 @@ mod tests {
             let fault = Scenario::read(&file).unwrap_err();
             assert!(fault.contains(told), "{fault}");
         }
-        let many = json!({"steps": vec!["failover"; 2 * MOST_STEPS]});
-        let fault = Scenario::of_value(&many).unwrap_err();
+        let many = json!({"steps": vec!["failover"; 2 * MAX_STEPS]});
+        let fault = Scenario::from_value(&many).unwrap_err();
         assert_eq!(fault, "the scenario/steps: more than 10000 steps");
     }
 }

@@ -1,20 +1,20 @@
-//! Scenarios: what happens to a framework in a simulated cluster, and what is to come of it.
+//! Scenarios: scripted tests of a framework in a simulated cluster.
 //!
-//! A file is read (`file`), its steps are carried out (`steps`) in a cluster (`play`) whose turns
-//! are watched (`witness`) and written down (`transcript`), in each way that a scheduler has to
-//! bear (`subject`). `serve` does that for a scheduler in another process.
+//! A file is parsed (`file`) and its steps are executed (`steps`) in a cluster (`runner`), whose
+//! turns are observed (`observer`) and recorded (`transcript`), in each mode that a scheduler must
+//! support (`subject`). `serve` does this for a scheduler in another process.
 
 mod file;
-mod intruder;
-mod play;
+mod observer;
+mod preemptor;
+mod runner;
 mod serve;
 mod steps;
 mod subject;
 mod transcript;
-mod witness;
 
 pub use file::Scenario;
 pub(crate) use file::{Manifest, Step};
-pub(crate) use play::{Play, Way};
+pub(crate) use runner::{RunMode, ScenarioRun};
 pub use serve::serve;
 pub use subject::{Subject, Verdict};

@@ -1,9 +1,9 @@
-//! Plays scenarios against a scheduler in another process, over lines of JSON.
+//! Runs scenarios against a scheduler in another process, over JSON lines.
 //!
-//! *Flow:* the client names a scenario; Kelson calls exports, in which the client calls imports,
-//! until it tells the verdict. Each line of the client has one in answer. *Guarantees:* once a line
-//! cannot be read or written, nothing more is, and serving ends with that reason. *Assumes:* one
-//! client. *Caveats:* a scheduler that never returns is waited for; its test runner has the limit.
+//! *Flow:* the client names a scenario. Kelson calls exports, during which the client calls
+//! imports, and finally sends the verdict. Each client line gets one reply. *Guarantees:* after a
+//! read or write error there is no further I/O, and serving ends with that error. *Assumes:* one
+//! client. *Limits:* there is no timeout for a scheduler that hangs; its test runner must have one.
 
 use std::io::{BufRead, Read as _, Write};
 use std::path::PathBuf;
@@ -18,21 +18,21 @@ use super::file::Scenario;
 use super::subject::{Subject, Verdict};
 use super::transcript::difference;
 
-/// Bytes of one line of the client.
-const LINE_BYTES: u64 = 64 << 20;
+/// Maximum length of a line from the client.
+const MAX_LINE_BYTES: u64 = 64 << 20;
 
-/// What a client asks for.
+/// The scenario that a client requests.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-enum Asked {
+enum ScenarioRequest {
     File(PathBuf),
     Scenario(Value),
 }
 
-/// What a client says during a call: an import with its arguments, or how the call ends.
+/// A client's message during a call: an import with its arguments, or the call's result.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Said {
+struct ClientMessage {
     import: Option<String>,
     #[serde(default)]
     arguments: Vec<Value>,
@@ -45,44 +45,48 @@ struct Lines {
     input: Box<dyn BufRead + Send>,
     output: Box<dyn Write + Send>,
     instances: u64,
-    /// Those that the client does not know to be dropped.
+    /// Dropped instances that have not been reported to the client.
     dropped: Vec<u64>,
     broken: Option<String>,
 }
 
 impl Lines {
-    /// The next line; nothing at the end.
-    fn hear<T: DeserializeOwned>(&mut self) -> Result<Option<T>, String> {
+    /// Reads the next line; `None` at the end.
+    fn receive<T: DeserializeOwned>(&mut self) -> Result<Option<T>, String> {
         let mut line = Vec::new();
         let read = (&mut self.input)
-            .take(LINE_BYTES)
+            .take(MAX_LINE_BYTES)
             .read_until(b'\n', &mut line);
         if read.map_err(|error| format!("cannot read from the client: {error}"))? == 0 {
             return Ok(None);
         }
         serde_json::from_slice(&line).map(Some).map_err(|error| {
-            format!("invalid line from the client (the limit is {LINE_BYTES} bytes): {error}")
+            format!("invalid line from the client (the limit is {MAX_LINE_BYTES} bytes): {error}")
         })
     }
 
-    fn say(&mut self, line: &impl Serialize) -> Result<(), String> {
+    fn send(&mut self, line: &impl Serialize) -> Result<(), String> {
         let line = serde_json::to_string(line).map_err(|error| error.to_string())? + "\n";
         let written = self.output.write_all(line.as_bytes());
         let written = written.and_then(|()| self.output.flush());
         written.map_err(|error| format!("cannot write to the client: {error}"))
     }
 
-    /// Says a call, and serves its imports until it ends.
-    fn converse(&mut self, mut line: Value, imports: &mut Imports<'_>) -> Result<Said, String> {
+    /// Sends a call, and serves its imports until it returns.
+    fn run_call(
+        &mut self,
+        mut line: Value,
+        imports: &mut Imports<'_>,
+    ) -> Result<ClientMessage, String> {
         loop {
-            self.say(&line)?;
-            let said: Said = self
-                .hear()?
+            self.send(&line)?;
+            let message: ClientMessage = self
+                .receive()?
                 .ok_or("the client disconnected during a call")?;
-            let Some(name) = &said.import else {
-                return Ok(said);
+            let Some(name) = &message.import else {
+                return Ok(message);
             };
-            line = match imports(name, said.arguments) {
+            line = match imports(name, message.arguments) {
                 Ok(result) => json!({"result": result}),
                 Err(why) => json!({"trap": why}),
             };
@@ -120,12 +124,12 @@ impl Native for Client {
         let call = json!({
             "export": export, "instance": instance, "arguments": arguments, "dropped": dropped,
         });
-        let said = lines.converse(call, imports);
-        let said = said.inspect_err(|why| lines.broken = Some(why.clone()))?;
-        match (said.trap, said.err) {
+        let message = lines.run_call(call, imports);
+        let message = message.inspect_err(|why| lines.broken = Some(why.clone()))?;
+        match (message.trap, message.err) {
             (Some(trap), _) => Err(trap),
             (None, Some(error)) => Ok(Err(error)),
-            (None, None) => Ok(Ok(said.ok.unwrap_or_default())),
+            (None, None) => Ok(Ok(message.ok.unwrap_or_default())),
         }
     }
 
@@ -134,8 +138,8 @@ impl Native for Client {
     }
 }
 
-/// Serves one client until its input ends. `component`: what was built of its scheduler, which must
-/// agree with it.
+/// Serves one client until its input ends. If `component` is given, it must behave like the
+/// client's scheduler.
 ///
 /// # Errors
 /// A line cannot be read or written.
@@ -153,10 +157,10 @@ pub fn serve(
         broken: None,
     })));
     loop {
-        let asked = client.lines().hear()?;
-        let scenario = match asked {
-            Some(Asked::File(file)) => Scenario::read(&file),
-            Some(Asked::Scenario(value)) => Scenario::of_value(&value),
+        let request = client.lines().receive()?;
+        let scenario = match request {
+            Some(ScenarioRequest::File(file)) => Scenario::read(&file),
+            Some(ScenarioRequest::Scenario(value)) => Scenario::from_value(&value),
             None => return Ok(()),
         };
         let verdict = scenario.and_then(|scenario| {
@@ -165,25 +169,28 @@ pub fn serve(
             let verdict = native.test(&scenario).against_golden(&scenario);
             let other = component.filter(|_| verdict.passed);
             let failure = other.and_then(|it| disagreement(&native, it, &scenario, &verdict));
-            Ok(Verdict::of(verdict.transcript, verdict.failure.or(failure)))
+            Ok(Verdict::new(
+                verdict.transcript,
+                verdict.failure.or(failure),
+            ))
         });
-        let verdict = verdict.unwrap_or_else(|why| Verdict::of(String::new(), Some(why)));
+        let verdict = verdict.unwrap_or_else(|why| Verdict::new(String::new(), Some(why)));
         let mut lines = client.lines();
         match lines.broken.take() {
             Some(why) => return Err(why),
-            None => lines.say(&verdict)?,
+            None => lines.send(&verdict)?,
         }
     }
 }
 
-/// In what a component is not as the scheduler that has passed.
+/// How a component differs from the native scheduler that has passed.
 fn disagreement(
     native: &Subject,
     component: &Subject,
     scenario: &Scenario,
     passed: &Verdict,
 ) -> Option<String> {
-    let words = if native.description == component.description {
+    let detail = if native.description == component.description {
         let its = component.compare(scenario, &[]);
         let differs = difference(passed.transcript.lines(), its.transcript.lines());
         its.failure.or(differs)?
@@ -191,6 +198,6 @@ fn disagreement(
         "its description differs".to_owned()
     };
     Some(format!(
-        "the component behaves differently; was it built from this source? {words}"
+        "the component behaves differently; was it built from this source? {detail}"
     ))
 }

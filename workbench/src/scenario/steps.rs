@@ -1,4 +1,4 @@
-//! What each step of a scenario does to a play.
+//! Executes the steps of a scenario.
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use kelson_model::object::{ObjectKey, is_valid_name};
 use kelson_model::quantity::{Bytes, MilliCpus, Millis};
 use kelson_model::request::{CallFramework, DrainAgent, Request, ResumeAgent};
 use kelson_model::resources::{Amount, Resources, check_resource_name};
-use kelson_model::volume::KEEPS_VOLUMES;
+use kelson_model::volume::VOLUMES_ATTRIBUTE;
 use kelson_scheduler_api::{SchedulerHost as _, StateWrite};
 use kelson_scheduling::round::plan_query;
 use kelson_sim::object;
@@ -20,51 +20,56 @@ use kelson_state::report::object_status;
 use serde_json::{Value, json};
 
 use super::file::{Agents, Exit, Expected, Invalid, Leave, Manifest, Say, Step, Verb};
-use super::intruder;
-use super::play::Play;
+use super::preemptor;
+use super::runner::ScenarioRun;
 
-/// Agents of one play.
-const MOST_AGENTS: usize = 10_000;
-/// After how long the kernel ends what is left on an agent that is drained.
-const DEADLINE: Millis = Millis(600_000);
+/// Maximum number of agents in a run.
+const MAX_AGENTS: usize = 10_000;
+/// The time after which the kernel stops the remaining tasks of a drained agent.
+const DRAIN_DEADLINE: Millis = Millis(600_000);
 /// The longest wait.
 const YEAR: Millis = Millis(366 * 86_400_000);
 
-impl Play<'_> {
-    /// Carries out all steps of its scenario.
+impl ScenarioRun<'_> {
+    /// Executes all steps of the scenario.
     ///
     /// # Errors
-    /// Says where one fails, and why.
+    /// The location and cause of the first failure.
     pub(crate) fn perform(&mut self) -> Result<(), String> {
         let scenario = self.scenario;
         let name = &self.seat.framework.name;
-        if let Some(unfit) = self.subject.kinds.unfit_config(name, &scenario.config) {
-            return Err(format!("{}: {unfit}", scenario.place("/config")));
+        if let Some(unfit) = self.subject.kinds.config_error(name, &scenario.config) {
+            return Err(format!("{}: {unfit}", scenario.location("/config")));
         }
         (0..scenario.steps.len()).try_for_each(|number| self.perform_step(number))
     }
 
-    /// The same for one of them.
+    /// Executes the step at an index.
     pub(crate) fn perform_step(&mut self, number: usize) -> Result<(), String> {
         let scenario = self.scenario;
-        let Some((step, words)) = scenario.steps.get(number).zip(scenario.words.get(number)) else {
+        let Some((step, label)) = scenario
+            .steps
+            .get(number)
+            .zip(scenario.step_labels.get(number))
+        else {
             return Ok(());
         };
         if !matches!(step, Step::Expect(_) | Step::Invalid(_)) {
-            self.transcript.step(words);
+            self.transcript.step(label);
         }
-        let place = || scenario.place(&format!("/steps/{number}"));
-        self.take(step).map_err(|why| format!("{}: {why}", place()))
+        let place = || scenario.location(&format!("/steps/{number}"));
+        self.run_step(step)
+            .map_err(|why| format!("{}: {why}", place()))
     }
 
-    /// Carries out a step, and lets the time pass that it takes.
-    pub(crate) fn take(&mut self, step: &Step) -> Result<(), String> {
-        let span = self.begin(step)?;
+    /// Executes a step and advances time by its duration.
+    pub(crate) fn run_step(&mut self, step: &Step) -> Result<(), String> {
+        let span = self.start_step(step)?;
         span.map_or(Ok(()), |span| self.pass(span))
     }
 
-    /// Does what a step says; gives the time that is to pass then, where any is.
-    pub(crate) fn begin(&mut self, step: &Step) -> Result<Option<Millis>, String> {
+    /// Performs a step's action, and returns the time to advance afterwards, if any.
+    pub(crate) fn start_step(&mut self, step: &Step) -> Result<Option<Millis>, String> {
         match step {
             Step::Agents(agents) => self.attach(agents)?,
             Step::Apply(manifest) => self.apply(manifest)?,
@@ -75,15 +80,15 @@ impl Play<'_> {
             }
             Step::Wait(span) => return Ok(Some(*span)),
             Step::Exit(Exit { task, code }) => self.cluster.exit(self.task(task)?, *code),
-            Step::Sick(task) => self.cluster.sicken(self.task(task)?),
+            Step::Sick(task) => self.cluster.mark_unhealthy(self.task(task)?),
             Step::Say(Say { task, body }) => {
-                self.speak(self.task(task)?, vec![body.to_string()], 0)
+                self.report_messages(self.task(task)?, vec![body.to_string()], 0)
             }
             Step::Slow(span) => self.slow = *span,
             Step::Drain(agent) => self.request(Request::DrainAgent(DrainAgent {
                 agent: self.agent(agent)?,
                 reason: String::new(),
-                deadline: Some(DEADLINE),
+                deadline: Some(DRAIN_DEADLINE),
             }))?,
             Step::Resume(agent) => {
                 let agent = self.agent(agent)?;
@@ -96,10 +101,11 @@ impl Play<'_> {
                 let agent = self.agent(agent)?;
                 let known = self.cluster.state.agents.get(&agent);
                 let cpus = known.map_or(MilliCpus(0), |it| it.description.resources.cpus);
-                intruder::want(&mut self.cluster, agent, cpus).map_err(|it| it.to_string())?;
+                preemptor::preempt_agent(&mut self.cluster, agent, cpus)
+                    .map_err(|it| it.to_string())?;
             }
-            Step::Refuse(count) => self.witness.seen().refusals = *count,
-            Step::Leave(Leave { key, bytes }) => self.witness.seen().writes.push(StateWrite {
+            Step::Refuse(count) => self.observer.seen().refusals = *count,
+            Step::Leave(Leave { key, bytes }) => self.observer.seen().writes.push(StateWrite {
                 group: 0,
                 key: key.clone(),
                 value: Some(bytes.clone()),
@@ -116,10 +122,10 @@ impl Play<'_> {
             }) => {
                 let before = before
                     .as_ref()
-                    .map(|it| self.judge(kind, it, None))
+                    .map(|it| self.validate_spec(kind, it, None))
                     .transpose();
                 let before = before.map_err(|why| format!("`before` was rejected: {why}"))?;
-                return match self.judge(kind, spec, before) {
+                return match self.validate_spec(kind, spec, before) {
                     Err(why) if why.contains(says) => Ok(None),
                     Err(why) => Err(format!("it was rejected with a different message: {why}")),
                     Ok(_) => Err("this manifest was not rejected".to_owned()),
@@ -147,11 +153,11 @@ impl Play<'_> {
         let one = Amount(Amount::ONE.0 * times);
         let others = agents.resources.iter().map(String::as_str);
         others.clone().try_for_each(check_resource_name)?;
-        resources.others = others.map(|name| (Arc::<str>::from(name), one)).collect();
+        resources.custom = others.map(|name| (Arc::<str>::from(name), one)).collect();
         let mut attributes = agents.attributes.clone();
         attributes.extend(Capability::ALL.iter().map(Capability::advertised));
         attributes
-            .entry(KEEPS_VOLUMES.to_owned())
+            .entry(VOLUMES_ATTRIBUTE.to_owned())
             .or_insert("bind".to_owned());
         let description = AgentDescription {
             name: String::new(),
@@ -172,8 +178,8 @@ impl Play<'_> {
     /// Attaches one more agent, with the next name and address.
     pub(crate) fn attach_like(&mut self, other: &AgentDescription) -> Result<(), String> {
         let number = self.agents.len() + 1;
-        if number > MOST_AGENTS {
-            return Err(format!("a scenario can have at most {MOST_AGENTS} agents"));
+        if number > MAX_AGENTS {
+            return Err(format!("a scenario can have at most {MAX_AGENTS} agents"));
         }
         let name = format!("m{number}");
         let description = AgentDescription {
@@ -198,8 +204,13 @@ impl Play<'_> {
         Ok(())
     }
 
-    /// A specification with its defaults, as a commit would give it; or why it is refused.
-    fn judge(&self, kind: &str, spec: &Value, before: Option<Value>) -> Result<Value, String> {
+    /// Fills in a specification's defaults and validates it, as a commit would.
+    fn validate_spec(
+        &self,
+        kind: &str,
+        spec: &Value,
+        before: Option<Value>,
+    ) -> Result<Value, String> {
         let subject = self.subject;
         let mut kinds = subject.description.kinds.iter();
         let Some(described) = kinds.find(|it| it.kind == kind) else {
@@ -225,7 +236,7 @@ impl Play<'_> {
         let (new, old) = (spec.to_string(), before.map(|it| it.to_string()));
         let problems = (subject.host).validate_change(&subject.digest, kind, &new, old.as_deref());
         let problems = problems.map_err(|fault| fault.to_string())?;
-        self.witness.seen().problems.push(problems.clone());
+        self.observer.seen().problems.push(problems.clone());
         match problems.first() {
             Some(problem) => Err(format!("{}: {}", problem.pointer, problem.message)),
             None => Ok(spec),
@@ -238,7 +249,7 @@ impl Play<'_> {
                 "invalid name '{name}': use 1 to 63 of a-z, 0-9 and -"
             ));
         }
-        let spec = self.judge(kind, spec, None)?;
+        let spec = self.validate_spec(kind, spec, None)?;
         let copy = |number| object(kind, "default", &copied(name, number), spec.clone());
         let objects: anyhow::Result<Vec<_>> = (0..self.copies).map(copy).collect();
         let accepted = objects.and_then(|objects| self.cluster.accept(objects, Vec::new()));
@@ -295,11 +306,11 @@ impl Play<'_> {
             Ok(answer) => format!("the answer is {answer}"),
             Err(why) => format!("it is refused: {why}"),
         };
-        self.transcript.tell(self.cluster.now, line.clone());
+        self.transcript.push_line(self.cluster.now, line.clone());
         match (answer, &verb.answer, &verb.error) {
             (Ok(_), None, None) => Ok(()),
-            (Ok(answer), Some(meant), None) if answer == *meant => Ok(()),
-            (Err(why), _, Some(meant)) if why.contains(meant) => Ok(()),
+            (Ok(answer), Some(wanted), None) if answer == *wanted => Ok(()),
+            (Err(why), _, Some(wanted)) if why.contains(wanted) => Ok(()),
             _ => Err(line),
         }
     }
@@ -317,7 +328,7 @@ impl Play<'_> {
         });
         let message = message.unwrap_or_default();
         let says = expected.says.clone().filter(|it| !message.contains(it));
-        let faults = [
+        let mismatches = [
             unmet("running", &expected.running, tasks.len()),
             unmet(
                 "slots",
@@ -338,10 +349,10 @@ impl Play<'_> {
             unmet("reason", &expected.reason, reason.unwrap_or_default()),
             unmet("says", &says, message),
         ];
-        let faults: Vec<String> = faults.into_iter().flatten().collect();
-        match faults.is_empty() {
+        let mismatches: Vec<String> = mismatches.into_iter().flatten().collect();
+        match mismatches.is_empty() {
             true => Ok(()),
-            false => Err(format!("of {}, {}", key.name, faults.join("; "))),
+            false => Err(format!("of {}, {}", key.name, mismatches.join("; "))),
         }
     }
 
@@ -351,7 +362,7 @@ impl Play<'_> {
         self.agents.get(name).copied().ok_or_else(unknown)
     }
 
-    /// One that there is, or that has had tasks.
+    /// Resolves a workload that exists or has had tasks.
     fn workload(&self, name: &str) -> Result<ObjectKey, String> {
         let (kind, own) = name.split_once('/').unwrap_or(("", name));
         let kinds = self.subject.description.kinds.iter();
@@ -377,8 +388,8 @@ impl Play<'_> {
             parts.ok_or_else(|| format!("'{name}' is not a task name such as hall.0"))?;
         let key = self.workload(workload)?;
         let there = (self.running()).filter(|it| *it.object() == key && it.slot() == slot);
-        let youngest = there.map(TaskRef::id).max();
-        youngest.ok_or_else(|| format!("task '{name}' is not running"))
+        let newest = there.map(TaskRef::id).max();
+        newest.ok_or_else(|| format!("task '{name}' is not running"))
     }
 }
 
@@ -390,7 +401,7 @@ fn copied(name: &str, number: u32) -> String {
     }
 }
 
-fn unmet<T: PartialEq + Debug>(what: &str, meant: &Option<T>, found: T) -> Option<String> {
-    let meant = meant.as_ref().filter(|meant| **meant != found)?;
-    Some(format!("`{what}` is {found:?}, not {meant:?}"))
+fn unmet<T: PartialEq + Debug>(what: &str, wanted: &Option<T>, found: T) -> Option<String> {
+    let wanted = wanted.as_ref().filter(|wanted| **wanted != found)?;
+    Some(format!("`{what}` is {found:?}, not {wanted:?}"))
 }

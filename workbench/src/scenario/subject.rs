@@ -1,4 +1,4 @@
-//! The scheduler that is tried, and what it means that a scenario has passed.
+//! Loads the scheduler under test, and decides whether a scenario passes.
 
 use std::sync::Arc;
 
@@ -10,10 +10,10 @@ use kelson_scheduler_api::SchedulerHost as _;
 use serde::Serialize;
 
 use super::file::Scenario;
-use super::play::{Play, Way};
+use super::runner::{RunMode, ScenarioRun};
 use super::transcript::difference;
 
-/// A scheduler that is loaded.
+/// A loaded scheduler under test.
 pub struct Subject {
     pub(crate) host: Arc<WasmHost>,
     pub(crate) digest: Digest,
@@ -21,19 +21,19 @@ pub struct Subject {
     pub(crate) kinds: Kinds,
 }
 
-/// What has come of a scenario.
+/// The result of a scenario.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct Verdict {
     /// Whether there is no failure.
     pub passed: bool,
-    /// What has happened, in the way in which it failed if it did.
+    /// The transcript, from the failing mode if there is one.
     pub transcript: String,
     /// Where it has failed, and why.
     pub failure: Option<String>,
 }
 
 impl Verdict {
-    pub(super) fn of(transcript: String, failure: Option<String>) -> Self {
+    pub(super) fn new(transcript: String, failure: Option<String>) -> Self {
         Self {
             passed: failure.is_none(),
             transcript,
@@ -41,7 +41,7 @@ impl Verdict {
         }
     }
 
-    /// Fails where the file that has `.out` in place of the scenario's ending tells another story.
+    /// Fails if the transcript differs from the scenario's `.out` file.
     #[must_use]
     pub fn against_golden(self, scenario: &Scenario) -> Self {
         let Some(file) = scenario.file().map(|file| file.with_extension("out")) else {
@@ -50,14 +50,14 @@ impl Verdict {
         let failure = self
             .failure
             .or_else(|| match std::fs::read_to_string(&file) {
-                Ok(golden) => difference(golden.lines(), self.transcript.lines()).map(|words| {
-                    let cure = "to accept this change, run: kelson framework test --bless";
-                    format!("{}: {words}; {cure}", file.display())
+                Ok(golden) => difference(golden.lines(), self.transcript.lines()).map(|detail| {
+                    let hint = "to accept this change, run: kelson framework test --bless";
+                    format!("{}: {detail}; {hint}", file.display())
                 }),
                 Err(error) if error.kind() == std::io::ErrorKind::NotFound => None,
                 Err(error) => Some(format!("cannot read {}: {error}", file.display())),
             });
-        Self::of(self.transcript, failure)
+        Self::new(self.transcript, failure)
     }
 }
 
@@ -65,22 +65,22 @@ impl Subject {
     /// Loads a component.
     ///
     /// # Errors
-    /// Says why a kernel would not.
+    /// The reason why a kernel would reject it.
     pub fn load(host: &Arc<WasmHost>, component: &[u8]) -> Result<Self, String> {
         let digest = Digest::of(component);
-        // What it may use in its turns is for each scenario to say.
+        // Each scenario sets the limits for its turns.
         let loaded = host.load(&digest, component, &Ceiling::default().each);
-        Self::of(host, digest, loaded.map_err(|fault| fault.to_string())?)
+        Self::new(host, digest, loaded.map_err(|fault| fault.to_string())?)
     }
 
-    /// Has a scheduler describe itself that runs outside the sandbox.
+    /// Loads a scheduler that runs outside the sandbox.
     pub(super) fn native(host: &Arc<WasmHost>, native: Arc<dyn Native>) -> Result<Self, String> {
         let digest = Digest::of(b"native");
         let loaded = host.load_native(&digest, native);
-        Self::of(host, digest, loaded.map_err(|fault| fault.to_string())?)
+        Self::new(host, digest, loaded.map_err(|fault| fault.to_string())?)
     }
 
-    fn of(host: &Arc<WasmHost>, digest: Digest, description: Description) -> Result<Self, String> {
+    fn new(host: &Arc<WasmHost>, digest: Digest, description: Description) -> Result<Self, String> {
         let (kinds, errors) = Kinds::new([(description.name.as_str(), &description)]);
         match errors.first() {
             Some(error) => Err(format!("has a schema that cannot be used: {error}")),
@@ -93,33 +93,33 @@ impl Subject {
         }
     }
 
-    /// What it says of itself.
+    /// Its self-description.
     pub fn description(&self) -> &Description {
         &self.description
     }
 
-    /// Plays a scenario in each of the three ways.
+    /// Runs a scenario in all three modes.
     pub fn test(&self, scenario: &Scenario) -> Verdict {
-        self.compare(scenario, &[Way::Restored, Way::Unknown])
+        self.compare(scenario, &[RunMode::Restored, RunMode::Unknown])
     }
 
-    /// Plays it warm, and then in these ways, in which the same must happen.
-    pub(crate) fn compare(&self, scenario: &Scenario, ways: &[Way]) -> Verdict {
-        let mut warm = Play::new(self, scenario, Way::Warm);
+    /// Runs a scenario warm and then in these modes, which must give the same transcript.
+    pub(crate) fn compare(&self, scenario: &Scenario, modes: &[RunMode]) -> Verdict {
+        let mut warm = ScenarioRun::new(self, scenario, RunMode::Warm);
         if let Err(failure) = warm.perform() {
-            return Verdict::of(warm.text(), Some(failure));
+            return Verdict::new(warm.text(), Some(failure));
         }
-        for way in ways {
-            let mut other = Play::new(self, scenario, *way);
+        for mode in modes {
+            let mut other = ScenarioRun::new(self, scenario, *mode);
             let failure = other.perform().err().or_else(|| {
-                let words = warm.transcript.difference(&other.transcript)?;
-                Some(format!("{}: {words}", scenario.place("")))
+                let detail = warm.transcript.difference(&other.transcript)?;
+                Some(format!("{}: {detail}", scenario.location("")))
             });
             if let Some(failure) = failure {
-                let failure = format!("{failure}\n  This happens {}.", way.in_words());
-                return Verdict::of(other.text(), Some(failure));
+                let failure = format!("{failure}\n  This happens {}.", mode.describe());
+                return Verdict::new(other.text(), Some(failure));
             }
         }
-        Verdict::of(warm.text(), None)
+        Verdict::new(warm.text(), None)
     }
 }

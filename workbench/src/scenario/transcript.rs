@@ -1,5 +1,5 @@
-//! What has happened in a play, as people read it. It is told from the state, not from what the
-//! scheduler says: what is refused or lost has not happened.
+//! The human-readable transcript of a run. It derives from the state rather than the scheduler's
+//! output, so rejected or lost operations do not appear as effects.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -13,36 +13,36 @@ use kelson_scheduler_api::SeatId;
 use kelson_state::report::object_status;
 use kelson_state::{State, TaskRef};
 
-/// Lines of one transcript; the play fails beyond.
-pub(super) const MOST_LINES: usize = 200_000;
+/// Maximum number of lines, beyond which the run fails.
+pub(super) const MAX_LINES: usize = 200_000;
 
-/// By how much a thing may come sooner or later: a new instance may need more turns for it.
-const SAME_TIME: Millis = Millis(500);
+/// The allowed timing difference, because a new instance may need more turns.
+const TIME_TOLERANCE: Millis = Millis(500);
 
-/// The lines so far, and what they have told.
+/// The lines so far, and the state that they have reported.
 #[derive(Debug, Default)]
 pub(crate) struct Transcript {
     /// Each with its time; a step has none.
     lines: Vec<(Option<ClusterTime>, String)>,
     last_task: TaskId,
-    /// Tasks that have not ended, with their names and whether they were asked to.
+    /// The live tasks, with their names and whether they have a stop order.
     live: BTreeMap<TaskId, (String, bool)>,
     pub(crate) statuses: BTreeMap<ObjectKey, String>,
     statuses_at: Index,
     /// How many tasks each workload has had.
     pub(crate) started: BTreeMap<ObjectKey, usize>,
-    /// How many were asked to end.
+    /// The number of tasks stopped.
     pub(crate) stopped: usize,
-    /// The most tasks that each workload has had at a time which were not asked to end.
+    /// Each workload's peak number of tasks without a stop order.
     pub(crate) peaks: BTreeMap<ObjectKey, usize>,
 }
 
 impl Transcript {
-    pub(super) fn step(&mut self, words: &str) {
-        self.lines.push((None, words.to_owned()));
+    pub(super) fn step(&mut self, label: &str) {
+        self.lines.push((None, label.to_owned()));
     }
 
-    pub(super) fn tell(&mut self, now: ClusterTime, line: String) {
+    pub(super) fn push_line(&mut self, now: ClusterTime, line: String) {
         self.lines.push((Some(now), line));
     }
 
@@ -55,17 +55,17 @@ impl Transcript {
         self.started.get(key).copied().unwrap_or(0)
     }
 
-    /// Tells what has become of the tasks of a seat.
-    pub(super) fn follow_tasks(&mut self, state: &State, seat: &SeatId, now: ClusterTime) {
+    /// Records the changes of a seat's tasks.
+    pub(super) fn record_tasks(&mut self, state: &State, seat: &SeatId, now: ClusterTime) {
         let lines = &mut self.lines;
-        self.live.retain(|id, (name, is_asked)| {
+        self.live.retain(|id, (name, is_stopping)| {
             let task = state.tasks.get(*id);
-            if let Some(stop) = task.and_then(TaskRef::stop).filter(|_| !*is_asked) {
-                *is_asked = true;
+            if let Some(stop) = task.and_then(TaskRef::stop).filter(|_| !*is_stopping) {
+                *is_stopping = true;
                 self.stopped += 1;
                 lines.push((
                     Some(now),
-                    format!("{name} is ended: {}", stop.reason.word()),
+                    format!("{name} is ended: {}", stop.reason.as_str()),
                 ));
             }
             if task.is_some_and(|task| task.state() == TaskState::Lost) {
@@ -91,12 +91,12 @@ impl Transcript {
             for (name, value) in task.environment() {
                 let _ = write!(line, ", {name}={value}");
             }
-            self.tell(now, line);
+            self.push_line(now, line);
         }
     }
 
-    /// Tells the statuses that have changed. Those that last for no time are not worth a line.
-    pub(super) fn follow_statuses(&mut self, state: &State, seat: &SeatId, now: ClusterTime) {
+    /// Records changed statuses. Momentary ones are omitted.
+    pub(super) fn record_statuses(&mut self, state: &State, seat: &SeatId, now: ClusterTime) {
         if std::mem::replace(&mut self.statuses_at, state.index) == state.index {
             return;
         }
@@ -109,18 +109,18 @@ impl Transcript {
             let reason = status.reason.map(|it| format!(" ({it})"));
             let message = status.message.map(|it| format!(": {it}"));
             let (reason, message) = (reason.unwrap_or_default(), message.unwrap_or_default());
-            let said = format!("{}{reason}{message}", status.health);
-            if before.remove(key).as_ref() != Some(&said) {
-                self.tell(now, format!("{} is {said}", key.name));
+            let summary = format!("{}{reason}{message}", status.health);
+            if before.remove(key).as_ref() != Some(&summary) {
+                self.push_line(now, format!("{} is {summary}", key.name));
             }
-            self.statuses.insert(key.clone(), said);
+            self.statuses.insert(key.clone(), summary);
         }
         for key in before.keys() {
-            self.tell(now, format!("{} is gone", key.name));
+            self.push_line(now, format!("{} is gone", key.name));
         }
     }
 
-    /// All of it; `began`: the time that is told as 0:00:00.
+    /// Renders the transcript, with `began` as 0:00:00.
     pub(super) fn text(&self, began: ClusterTime) -> String {
         let mut text = String::new();
         for (at, line) in &self.lines {
@@ -134,15 +134,15 @@ impl Transcript {
         text
     }
 
-    /// The first thing that happens otherwise in another one, or at another time.
+    /// The first line that differs from another transcript in content or timing.
     pub(super) fn difference(&self, other: &Self) -> Option<String> {
         difference(self.untimed(), other.untimed()).or_else(|| {
             let mut both = self.lines.iter().zip(&other.lines).zip(1_usize..);
-            both.find_map(|(((meant, line), (found, _)), number)| {
-                let (meant, found) = (meant.as_ref()?.0, found.as_ref()?.0);
-                let when = if found < meant { "earlier" } else { "later" };
-                let by = Millis(meant.abs_diff(found));
-                (by > SAME_TIME)
+            both.find_map(|(((expected, line), (found, _)), number)| {
+                let (expected, found) = (expected.as_ref()?.0, found.as_ref()?.0);
+                let when = if found < expected { "earlier" } else { "later" };
+                let by = Millis(expected.abs_diff(found));
+                (by > TIME_TOLERANCE)
                     .then(|| format!("line {number} of the transcript, `{line}`, is {by} {when}"))
             })
         })
@@ -153,21 +153,21 @@ impl Transcript {
     }
 }
 
-/// The first line in which what was found is not what was meant.
+/// The first line that differs from the expected one.
 pub(super) fn difference<'a>(
-    mut meant: impl Iterator<Item = &'a str>,
+    mut expected: impl Iterator<Item = &'a str>,
     mut found: impl Iterator<Item = &'a str>,
 ) -> Option<String> {
     let quoted =
         |line: Option<&str>| line.map_or("nothing".into(), |it| format!("`{}`", it.trim()));
     for number in 1_usize.. {
-        match (meant.next(), found.next()) {
+        match (expected.next(), found.next()) {
             (None, None) => break,
-            (meant, found) if meant == found => {}
-            (meant, found) => {
-                let (meant, found) = (quoted(meant), quoted(found));
+            (expected, found) if expected == found => {}
+            (expected, found) => {
+                let (expected, found) = (quoted(expected), quoted(found));
                 return Some(format!(
-                    "line {number} of the transcript is {found}, not {meant}"
+                    "line {number} of the transcript is {found}, not {expected}"
                 ));
             }
         }

@@ -3,28 +3,29 @@
 use kelson_model::task::{CheckState, TaskStatus};
 
 use super::{Phase, Task};
+use crate::boot_time::BootTime;
 use crate::effect::Effect;
-use crate::moment::Moment;
 use crate::probe::ProbeSchedule;
-use crate::update::Report;
+use crate::update_queue::Report;
 
 impl Task {
-    fn health_now(&self) -> (CheckState, Option<Moment>) {
+    fn health_now(&self) -> (CheckState, Option<BootTime>) {
         match (&self.phase, &self.health) {
             (Phase::Running, Some(check)) => (check.state(), check.healthy_since()),
             (Phase::Running, None) => (CheckState::Healthy, self.running_since),
-            (Phase::Draining { .. } | Phase::Stopping { .. } | Phase::Over { .. }, Some(check)) => {
-                (check.state(), None)
-            }
             (
-                Phase::Unheld
+                Phase::Draining { .. } | Phase::Stopping { .. } | Phase::Terminated { .. },
+                Some(check),
+            ) => (check.state(), None),
+            (
+                Phase::Orphaned
                 | Phase::Preparing
                 | Phase::Queued
                 | Phase::Launching { .. }
                 | Phase::Initializing(_)
                 | Phase::Draining { .. }
                 | Phase::Stopping { .. }
-                | Phase::Over { .. },
+                | Phase::Terminated { .. },
                 _,
             ) => (CheckState::Unknown, None),
         }
@@ -32,19 +33,19 @@ impl Task {
 
     fn message(&self) -> String {
         let failing = |name: &str, check: &Option<ProbeSchedule>| {
-            let said = check.as_ref().and_then(ProbeSchedule::said);
-            said.map(|said| format!("{name}: {said}"))
+            let failure = check.as_ref().and_then(ProbeSchedule::failure_message);
+            failure.map(|failure| format!("{name}: {failure}"))
         };
         match &self.phase {
-            Phase::Unheld => "killing its remaining processes".to_owned(),
-            Phase::Preparing if !self.remark.is_empty() => self.remark.clone(),
+            Phase::Orphaned => "killing its remaining processes".to_owned(),
+            Phase::Preparing if !self.status_message.is_empty() => self.status_message.clone(),
             Phase::Preparing => "preparing its directory".to_owned(),
             Phase::Queued => "queued to start".to_owned(),
             Phase::Launching { .. } => "starting".to_owned(),
             Phase::Initializing(step) => format!("running init step \"{step}\""),
             Phase::Running => failing("health", &self.health)
                 .or_else(|| failing("readiness", &self.readiness))
-                .or_else(|| Some(self.remark.clone()).filter(|it| !it.is_empty()))
+                .or_else(|| Some(self.status_message.clone()).filter(|it| !it.is_empty()))
                 .unwrap_or_else(|| self.warning.clone()),
             Phase::Draining { .. } => {
                 let reason = self.stop.as_deref().unwrap_or("asked to");
@@ -54,11 +55,11 @@ impl Task {
                 let reason = self.stop.as_deref().unwrap_or("asked to");
                 format!("stopping ({reason}), killed after {}", self.grace())
             }
-            Phase::Over { exit, .. } => exit.reason.clone(),
+            Phase::Terminated { exit, .. } => exit.reason.clone(),
         }
     }
 
-    /// What is to be said about it now.
+    /// Returns the task's current status.
     pub fn report(&self) -> Report {
         let (health, healthy_since) = self.health_now();
         let is_ready = matches!(self.phase, Phase::Running)
@@ -67,8 +68,8 @@ impl Task {
                 None => health == CheckState::Healthy,
             };
         let exit = match &self.phase {
-            Phase::Over { exit, .. } => Some(exit.clone()),
-            Phase::Unheld
+            Phase::Terminated { exit, .. } => Some(exit.clone()),
+            Phase::Orphaned
             | Phase::Preparing
             | Phase::Queued
             | Phase::Launching { .. }
@@ -95,18 +96,18 @@ impl Task {
         }
     }
 
-    pub(super) fn tell(&mut self, effects: &mut Vec<Effect>) {
-        let is_waiting = self.unanswered > 0 && matches!(self.phase, Phase::Running);
-        if is_waiting || self.phase == Phase::Unheld {
+    pub(super) fn emit_status(&mut self, effects: &mut Vec<Effect>) {
+        let is_waiting = self.pending_first_probes > 0 && matches!(self.phase, Phase::Running);
+        if is_waiting || self.phase == Phase::Orphaned {
             return;
         }
         let report = self.report();
-        let is_news = self.told.as_ref().is_none_or(|told| {
-            let same = told.state == report.status.state
-                && told.health == report.status.health
-                && told.ready == report.status.ready
-                && told.pid == report.status.pid
-                && (told.message == report.status.message
+        let has_changed = self.last_reported.as_ref().is_none_or(|previous| {
+            let same = previous.state == report.status.state
+                && previous.health == report.status.health
+                && previous.ready == report.status.ready
+                && previous.pid == report.status.pid
+                && (previous.message == report.status.message
                     || !matches!(
                         self.phase,
                         Phase::Preparing
@@ -116,8 +117,8 @@ impl Task {
                     ));
             !same
         });
-        if is_news {
-            self.told = Some(report.status.clone());
+        if has_changed {
+            self.last_reported = Some(report.status.clone());
             effects.push(Effect::EmitStatus(Box::new(report)));
         }
     }

@@ -1,16 +1,16 @@
 //! The order of a stop: report the task as not ready, drain its connections, signal, then kill.
 
-use kelson_model::priority::LONGEST_GRACE;
+use kelson_model::priority::MAX_PREEMPTION_GRACE;
 use kelson_model::quantity::Millis;
 use kelson_model::task::{ExitCause, StopReason};
 
 use super::{Phase, Task};
+use crate::boot_time::BootTime;
 use crate::effect::Effect;
-use crate::moment::Moment;
 use crate::probe::ProbeSchedule;
 
 /// The longest drain of a preempted task, which a task of higher priority waits for.
-const LONGEST_PREEMPTED_DRAIN: Millis = Millis(5000);
+const MAX_PREEMPTED_DRAIN: Millis = Millis(5000);
 
 /// Returns a stop reason as messages show it. Reasons that are plain words stay as they are.
 pub(super) fn stop_text(reason: &str) -> &str {
@@ -22,39 +22,39 @@ pub(super) fn stop_text(reason: &str) -> &str {
 }
 
 impl Task {
-    pub(super) fn stop(&mut self, now: Moment, reason: String, effects: &mut Vec<Effect>) {
+    pub(super) fn stop(&mut self, now: BootTime, reason: String, effects: &mut Vec<Effect>) {
         // A task that was stopped before it started has never been an endpoint.
         let mut drain = Millis(0);
         if self.stop.is_none() {
             drain = self.drain(&reason);
-            self.stop = Some(self.with_answer(reason));
+            self.stop = Some(self.with_probe_failure(reason));
         }
         match self.phase {
             Phase::Running if drain > Millis(0) => {
                 self.phase = Phase::Draining {
                     until: now.after(drain),
                 };
-                self.keep_note(effects);
+                self.save_checkpoint(effects);
                 effects.push(Effect::Drain);
             }
             Phase::Running | Phase::Initializing(_) => self.signal(now, effects),
             // It is stopped once it has been prepared or started. A repeated stop does nothing.
-            Phase::Unheld
+            Phase::Orphaned
             | Phase::Preparing
             | Phase::Queued
             | Phase::Launching { .. }
             | Phase::Draining { .. }
             | Phase::Stopping { .. }
-            | Phase::Over { .. } => {}
+            | Phase::Terminated { .. } => {}
         }
     }
 
-    pub(super) fn signal(&mut self, now: Moment, effects: &mut Vec<Effect>) {
+    pub(super) fn signal(&mut self, now: BootTime, effects: &mut Vec<Effect>) {
         self.phase = Phase::Stopping {
             kill_at: now.after(self.grace()),
         };
-        // The note comes first, so that a restarted agent does not signal again.
-        self.keep_note(effects);
+        // Checkpoint first, so that a restarted agent does not signal again.
+        self.save_checkpoint(effects);
         effects.push(Effect::Signal(self.settings.stop_signal));
     }
 
@@ -64,7 +64,7 @@ impl Task {
             return Millis(0);
         }
         let drain = self.settings.stop_drain;
-        match StopReason::ALL.into_iter().find(|it| it.word() == reason) {
+        match StopReason::ALL.into_iter().find(|it| it.as_str() == reason) {
             Some(
                 StopReason::Replaced
                 | StopReason::ScaledDown
@@ -72,25 +72,27 @@ impl Task {
                 | StopReason::ByHand
                 | StopReason::Drained,
             ) => drain,
-            Some(StopReason::Preempted) => drain.min(LONGEST_PREEMPTED_DRAIN),
+            Some(StopReason::Preempted) => drain.min(MAX_PREEMPTED_DRAIN),
             None if self.stop_cause == Some(ExitCause::AgentEnds) => drain,
             Some(StopReason::Unhealthy) | None => Millis(0),
         }
     }
 
-    /// After which it is killed, once it is asked to end.
+    /// The grace period between the stop signal and SIGKILL.
     pub(super) fn grace(&self) -> Millis {
-        match self.stop.as_deref() == Some(StopReason::Preempted.word()) {
-            true => self.settings.stop_grace.min(LONGEST_GRACE),
+        match self.stop.as_deref() == Some(StopReason::Preempted.as_str()) {
+            true => self.settings.stop_grace.min(MAX_PREEMPTION_GRACE),
             false => self.settings.stop_grace,
         }
     }
 
-    /// A reason to stop; where the health check is that, with what it answered last.
-    fn with_answer(&self, reason: String) -> String {
-        let answer = self.health.as_ref().map(ProbeSchedule::last_failure);
-        match answer.filter(|answer| !answer.is_empty()) {
-            Some(answer) if reason == StopReason::Unhealthy.word() => format!("{reason}: {answer}"),
+    /// Appends the last probe failure to the reason, if the task is stopped for being unhealthy.
+    fn with_probe_failure(&self, reason: String) -> String {
+        let failure = self.health.as_ref().map(ProbeSchedule::last_failure);
+        match failure.filter(|failure| !failure.is_empty()) {
+            Some(failure) if reason == StopReason::Unhealthy.as_str() => {
+                format!("{reason}: {failure}")
+            }
             Some(_) | None => reason,
         }
     }

@@ -1,4 +1,4 @@
-//! The cgroups of one task: placing a process, killing all, reading what happened.
+//! Operates on a task's cgroups: adds processes, kills them and reads statistics.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -8,37 +8,37 @@ use rustix::io::Errno;
 use rustix::process::{Pid, Signal, kill_process};
 use serde::{Deserialize, Serialize};
 
-use super::binding::{Binding, bind};
+use super::bind_mount::{BindMount, bind};
 use super::limit::Limit;
 
-/// How long a group may take to die; after that it is left, and the caller is told.
-const KILL_DEADLINE: Duration = Duration::from_secs(5);
+/// How long to wait for a killed cgroup to become empty before reporting failure.
+const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long moving the processes of a group may take.
-const MOVE_DEADLINE: Duration = Duration::from_secs(2);
+const MOVE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Which cgroup interface.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub enum Version {
+pub enum CgroupVersion {
     /// One hierarchy per controller.
     V1,
     /// One hierarchy.
     V2,
 }
 
-/// One directory.
+/// One cgroup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Group {
+pub struct Cgroup {
     /// Its interface.
-    pub version: Version,
+    pub version: CgroupVersion,
     /// v1: the controllers of its hierarchy; v2: those that are enabled in it.
     pub controllers: Vec<String>,
     /// The cgroup's directory.
     pub path: PathBuf,
 }
 
-impl Group {
+impl Cgroup {
     /// Whether it has this controller.
     pub fn has(&self, controller: &str) -> bool {
         self.controllers.iter().any(|name| name == controller)
@@ -53,35 +53,34 @@ impl Group {
     }
 }
 
-/// All groups of one task, the limits that are set in them, and the directories that are bound for
-/// whoever enters.
+/// A task's cgroups, their limits, and the bind mounts for processes that enter them.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Groups {
+pub struct TaskCgroups {
     /// One for each hierarchy.
-    pub groups: Vec<Group>,
+    pub groups: Vec<Cgroup>,
     /// The limits set in them.
     pub limits: Vec<Limit>,
     /// The volumes of a process.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub bindings: Vec<Binding>,
+    pub bindings: Vec<BindMount>,
 }
 
-impl Groups {
-    /// Puts this process, which must have one thread only, into every group, and binds the task's
-    /// directories for it.
+impl TaskCgroups {
+    /// Moves this process, which must be single-threaded, into every cgroup, and applies the task's
+    /// bind mounts.
     ///
-    /// A process that moves itself, as a v1 task, waits for nobody; moving another one, or a whole
-    /// v2 process, waits for every other processor to pass a quiet point, which is 10 ms and more
-    /// on a machine that has not just done it.
+    /// A thread that moves itself in v1 does not wait. Moving another process, or any process in
+    /// v2, waits for an RCU grace period, which takes 10 ms or more unless another move has just
+    /// happened.
     ///
     /// # Errors
-    /// A sentence for people.
+    /// A human-readable message.
     pub fn enter(&self) -> Result<(), String> {
         for group in &self.groups {
             let file = match group.version {
-                Version::V1 => "tasks",
-                Version::V2 => "cgroup.procs",
+                CgroupVersion::V1 => "tasks",
+                CgroupVersion::V2 => "cgroup.procs",
             };
             let path = group.path.display();
             fs::write(group.path.join(file), "0")
@@ -104,14 +103,14 @@ impl Groups {
     pub fn move_into(&self, target: &Self) -> std::io::Result<()> {
         let begin = Instant::now();
         while !self.is_empty() {
-            if begin.elapsed() > MOVE_DEADLINE {
+            if begin.elapsed() > MOVE_TIMEOUT {
                 return Err(std::io::Error::other("processes remain in the old cgroup"));
             }
             // 0 stands for a process of another PID namespace; writing it would move the writer.
             for pid in self
                 .groups
                 .iter()
-                .flat_map(Group::pids)
+                .flat_map(Cgroup::pids)
                 .filter(|pid| *pid > 0)
             {
                 for group in &target.groups {
@@ -122,42 +121,42 @@ impl Groups {
         Ok(())
     }
 
-    /// Kills everything in the groups and waits until they are empty; says how many processes there
-    /// were, and whether none is left.
+    /// Kills all processes in the cgroups and waits until they are empty. Returns the number of
+    /// processes, and whether all are gone.
     pub fn kill(&self) -> (u32, bool) {
         let begin = Instant::now();
         let mut killed = std::collections::BTreeSet::new();
         loop {
-            let pids: Vec<i32> = self.groups.iter().flat_map(Group::pids).collect();
+            let pids: Vec<i32> = self.groups.iter().flat_map(Cgroup::pids).collect();
             if pids.is_empty() {
                 return (u32::try_from(killed.len()).unwrap_or(u32::MAX), true);
             }
             killed.extend(pids.iter().copied());
             let is_killed_whole = self.groups.iter().any(|group| {
-                group.version == Version::V2
+                group.version == CgroupVersion::V2
                     && fs::write(group.path.join("cgroup.kill"), "1").is_ok()
             });
             if !is_killed_whole {
                 self.kill_one_by_one(&pids);
             }
-            if begin.elapsed() > KILL_DEADLINE {
+            if begin.elapsed() > KILL_TIMEOUT {
                 return (u32::try_from(killed.len()).unwrap_or(u32::MAX), false);
             }
             std::thread::sleep(Duration::from_millis(2));
         }
     }
 
-    /// Freezes what can be frozen first, so that nothing forks away between the reading and the
-    /// killing.
+    /// Freezes the cgroup first if possible, so that no process can fork between the listing and
+    /// the kill.
     fn kill_one_by_one(&self, pids: &[i32]) {
         let freezer = self
             .groups
             .iter()
-            .find(|group| group.version == Version::V1 && group.has("freezer"));
+            .find(|group| group.version == CgroupVersion::V1 && group.has("freezer"));
         if let Some(freezer) = freezer {
             let _ = fs::write(freezer.path.join("freezer.state"), "FROZEN");
         }
-        let now = self.groups.iter().flat_map(Group::pids);
+        let now = self.groups.iter().flat_map(Cgroup::pids);
         for pid in pids.iter().copied().chain(now) {
             if let Some(pid) = Pid::from_raw(pid) {
                 let _ = kill_process(pid, Signal::KILL);
@@ -185,8 +184,8 @@ impl Groups {
         let memory = self.groups.iter().find(|group| group.has("memory"));
         memory.map_or(0, |group| {
             let file = match group.version {
-                Version::V1 => "memory.oom_control",
-                Version::V2 => "memory.events",
+                CgroupVersion::V1 => "memory.oom_control",
+                CgroupVersion::V2 => "memory.events",
             };
             read_field(&group.path.join(file), "oom_kill")
         })
@@ -196,8 +195,8 @@ impl Groups {
     pub fn max_memory(&self) -> Option<u64> {
         let group = self.groups.iter().find(|group| group.has("memory"))?;
         let file = match group.version {
-            Version::V1 => "memory.max_usage_in_bytes",
-            Version::V2 => "memory.peak",
+            CgroupVersion::V1 => "memory.max_usage_in_bytes",
+            CgroupVersion::V2 => "memory.peak",
         };
         fs::read_to_string(group.path.join(file))
             .ok()?
@@ -229,15 +228,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn out_of_memory_is_read_from_either_version() {
+    fn oom_kills_are_read_from_v1_and_v2() {
         let directory = tempfile::tempdir().unwrap();
-        let groups = |version| Groups {
-            groups: vec![Group {
+        let groups = |version| TaskCgroups {
+            groups: vec![Cgroup {
                 version,
                 controllers: vec!["memory".to_owned()],
                 path: directory.path().to_owned(),
             }],
-            ..Groups::default()
+            ..TaskCgroups::default()
         };
         fs::write(
             directory.path().join("memory.oom_control"),
@@ -249,8 +248,8 @@ mod tests {
             "low 0\noom 4\noom_kill 3\noom_group_kill 0\n",
         )
         .unwrap();
-        assert_eq!(groups(Version::V1).oom_kills(), 2);
-        assert_eq!(groups(Version::V2).oom_kills(), 3);
-        assert_eq!(Groups::default().oom_kills(), 0);
+        assert_eq!(groups(CgroupVersion::V1).oom_kills(), 2);
+        assert_eq!(groups(CgroupVersion::V2).oom_kills(), 3);
+        assert_eq!(TaskCgroups::default().oom_kills(), 0);
     }
 }

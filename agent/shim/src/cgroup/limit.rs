@@ -1,4 +1,4 @@
-//! One limit in a cgroup file, and whether it still holds.
+//! Sets a limit in a cgroup file and detects drift in it.
 
 use std::fs;
 use std::path::PathBuf;
@@ -18,7 +18,7 @@ pub struct Limit {
     pub value: u64,
 }
 
-/// A limit that was changed by hand.
+/// A limit that was changed out of band.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Difference {
     /// `cgroup/memory.limit_in_bytes`.
@@ -30,9 +30,9 @@ pub struct Difference {
 }
 
 impl Limit {
-    /// Whether this machine has it: a Linux kernel without swap has no limit for it, and an old one
-    /// kills by process only.
-    pub fn can_be_set(&self) -> bool {
+    /// Whether this node supports the limit: Linux without swap has no swap limit, and old versions
+    /// cannot OOM-kill a whole cgroup.
+    pub fn is_supported(&self) -> bool {
         let is_optional = matches!(self.file.as_str(), "memory.swap.max" | "memory.oom.group");
         !is_optional || self.path.join(&self.file).exists()
     }
@@ -42,7 +42,7 @@ impl Limit {
         fs::write(self.path.join(&self.file), self.value.to_string())
     }
 
-    /// Reads it back; absent where it is as it should be, or where the group is gone.
+    /// Reads the limit back; `None` if it is unchanged or the cgroup is gone.
     pub fn difference(&self) -> Option<Difference> {
         let text = fs::read_to_string(self.path.join(&self.file)).ok()?;
         let live = text.trim();

@@ -1,9 +1,9 @@
 //! The cgroups, limits and bind mounts of one task. The agent creates them.
 
-mod binding;
+mod bind_mount;
 mod group;
 mod limit;
 
-pub use binding::{Binding, bind, unshare_mounts};
-pub use group::{Group, Groups, Version, move_process};
+pub use bind_mount::{BindMount, bind, unshare_mounts};
+pub use group::{Cgroup, CgroupVersion, TaskCgroups, move_process};
 pub use limit::{Difference, Limit};

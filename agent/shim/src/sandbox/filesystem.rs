@@ -19,7 +19,7 @@ use rustix::process::{chdir, pivot_root, umask};
 
 use super::Sandbox;
 use crate::files::mode_of;
-use crate::gate::plain;
+use crate::gate::error_message;
 
 /// What an isolated program sees of the node, read-only and if it exists.
 const SYSTEM: [&str; 15] = [
@@ -54,7 +54,7 @@ const PLAIN: MountFlags = MountFlags::NOSUID.union(MountFlags::NODEV);
 pub(super) struct Tree(OwnedFd, PathBuf);
 
 impl Tree {
-    pub(super) fn of(source: &Path, target: &Path, is_read_only: bool) -> io::Result<Self> {
+    pub(super) fn open(source: &Path, target: &Path, is_read_only: bool) -> io::Result<Self> {
         let flags = OpenTreeFlags::OPEN_TREE_CLONE
             | OpenTreeFlags::OPEN_TREE_CLOEXEC
             | OpenTreeFlags::AT_RECURSIVE;
@@ -113,7 +113,7 @@ impl Sandbox {
     fn clone_trees(&self, kelson: Option<&Path>) -> io::Result<Vec<Tree>> {
         let own = self.own_directories().map(|it| {
             // A container may have left a device node in a volume.
-            let tree = Tree::of(&it, &it, false)?;
+            let tree = Tree::open(&it, &it, false)?;
             restrict(&tree.0, MountAttrFlags::MOUNT_ATTR_NODEV).map(|()| tree)
         });
         // A binary that has been replaced is known only by its link in /proc.
@@ -121,11 +121,11 @@ impl Sandbox {
         let optional = kelson.into_iter().chain([self.socket_directory.as_path()]);
         let optional = optional
             .filter(|it| it.exists())
-            .map(|it| Tree::of(it, it, true));
+            .map(|it| Tree::open(it, it, true));
         let mounts = self
             .mounts
             .iter()
-            .map(|it| Tree::of(&it.source, &it.target, it.is_read_only));
+            .map(|it| Tree::open(&it.source, &it.target, it.is_read_only));
         let mut trees: Vec<Tree> = own
             .chain(optional)
             .chain(mounts)
@@ -169,7 +169,7 @@ impl Sandbox {
         {
             match fs::canonicalize(&path)? {
                 real if real != path && real.starts_with("/usr") => links.push((path, real)),
-                _ => trees.push(Tree::of(&path, &path, true)?),
+                _ => trees.push(Tree::open(&path, &path, true)?),
             }
         }
         links.extend(LINKS.map(|(link, target)| (link.into(), target.into())));
@@ -258,7 +258,7 @@ fn failed<E: Into<io::Error>>(action: &str, path: &Path) -> impl FnOnce(E) -> io
         io::Error::other(format!(
             "cannot {action} '{}': {}",
             path.display(),
-            plain(&error.into())
+            error_message(&error.into())
         ))
     }
 }

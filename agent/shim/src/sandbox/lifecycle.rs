@@ -24,7 +24,7 @@ use super::Sandbox;
 use super::filesystem::{Tree, mount_proc};
 use crate::cgroup::unshare_mounts;
 use crate::record::{RUNNING, RunningRecord, read_record};
-use crate::{proc, sweep};
+use crate::{proc, reaper};
 
 /// The longest report of a gate, in bytes.
 const MAX_REPORT: u64 = 8192;
@@ -73,10 +73,10 @@ impl Sandbox {
             read_record::<RunningRecord>(&self.task, RUNNING).map_err(io::Error::other)?;
         let program = running.ok_or(Errno::SRCH)?.task;
         let pidfd = pidfd_open(
-            sweep::pid(program.pid).ok_or(Errno::SRCH)?,
+            reaper::pid(program.pid).ok_or(Errno::SRCH)?,
             PidfdFlags::empty(),
         )?;
-        if proc::name_of(program.pid) != Some(program) {
+        if proc::identify(program.pid) != Some(program) {
             return Err(Errno::SRCH.into());
         }
         let mut namespaces = ThreadNameSpaceType::MOUNT;
@@ -103,7 +103,7 @@ pub(crate) fn await_created(mut gate: Child, socket: &UnixStream) -> Result<Pid,
         .trim_end()
         .parse()
         .ok()
-        .and_then(sweep::pid)
+        .and_then(reaper::pid)
         .ok_or(report)?;
     if pid != Pid::from_child(&gate) {
         gate.wait().map_err(|error| error.to_string())?;
@@ -116,7 +116,7 @@ pub(crate) fn probe() -> io::Result<()> {
     isolate((!geteuid().is_root()).then_some((0, 0)))?;
     let Some(child) = fork()? else {
         let proc = Path::new("/proc");
-        return mount_proc(proc).and_then(|()| Tree::of(proc, proc, true).map(drop));
+        return mount_proc(proc).and_then(|()| Tree::open(proc, proc, true).map(drop));
     };
     let status = waitpid(Some(child), WaitOptions::empty())?;
     exit(status.and_then(|(_, it)| it.exit_status()).unwrap_or(1))

@@ -16,7 +16,7 @@ use kelson_agent_core::{
 use kelson_images::{Image, Install};
 use kelson_model::template::DependencyClient;
 use kelson_shim::container::{CONFIG, Container, ROOTFS, secret_path};
-use kelson_shim::files::lay_file;
+use kelson_shim::files::create_file;
 use kelson_shim::namespaces::Handle;
 use kelson_shim::spec::Program;
 use oci_spec::runtime::Mount;
@@ -27,7 +27,7 @@ use super::runtime::Runtime;
 use super::slirp;
 use crate::driver::user::{self, User};
 use crate::fetch::Fetched;
-use crate::isolation::Groups;
+use crate::isolation::TaskCgroups;
 use crate::launch::Launcher;
 
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
@@ -40,7 +40,7 @@ pub(super) struct Bundles<'a> {
     pub(super) order: &'a TaskOrder,
     pub(super) plan: &'a LaunchPlan,
     pub(super) group_volumes: &'a [VolumeOrder],
-    pub(super) groups: &'a Groups,
+    pub(super) groups: &'a TaskCgroups,
     pub(super) devices: &'a Edits,
     /// Absent with host networking.
     pub(super) address: Option<Ipv4Addr>,
@@ -84,7 +84,7 @@ impl Bundles<'_> {
                 program: step.program.clone(),
                 arguments: step.arguments.clone(),
                 environment: step.environment.clone(),
-                container: Some(container.map_err(|error| step.blame(error))?),
+                container: Some(container.map_err(|error| step.annotate_error(error))?),
                 ..Program::default()
             });
         }
@@ -397,7 +397,7 @@ fn arguments(step: &StepPlan, image: &Image) -> Result<Vec<String>, String> {
 
 /// Writes a file that every user of the container can read.
 fn write_readable(directory: &Path, name: &str, content: &mut impl Read) -> io::Result<PathBuf> {
-    lay_file(directory, name, content)?;
+    create_file(directory, name, content)?;
     let path = directory.join(name);
     let is_program = fs::metadata(&path)?.permissions().mode() & 0o100 != 0;
     fs::set_permissions(

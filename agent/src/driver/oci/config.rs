@@ -134,9 +134,9 @@ impl Config<'_> {
         let clamped = limits.into_iter().map(|(name, (soft, hard))| {
             let resource =
                 rlimit_named(name).ok_or_else(|| format!("unknown rlimit \"{name}\""))?;
-            let most = getrlimit(resource).maximum.unwrap_or(u64::MAX);
+            let max = getrlimit(resource).maximum.unwrap_or(u64::MAX);
             let kind = format!("RLIMIT_{}", name.to_ascii_uppercase());
-            Ok(json!({"type": kind, "soft": soft.min(most), "hard": hard.min(most)}))
+            Ok(json!({"type": kind, "soft": soft.min(max), "hard": hard.min(max)}))
         });
         clamped.collect()
     }

@@ -57,7 +57,7 @@ impl Runtime {
             return Err("crun needs cgroup v2; install runc".to_owned());
         }
         let rootless = match rustix::process::geteuid().is_root() {
-            true if isolation.binds && isolation.kills_whole() => {
+            true if isolation.can_bind && isolation.can_kill_cgroup() => {
                 kelson_agent_network::check().map_err(|error| error.to_string())?;
                 None
             }
@@ -77,7 +77,7 @@ impl Runtime {
         })
     }
 
-    /// Whether containers have no user but root, for want of subordinate IDs.
+    /// Whether root is the only user in containers, because there are no subordinate IDs.
     pub(super) fn has_one_user(&self) -> bool {
         self.rootless.as_ref().is_some_and(IdMap::is_single)
     }
@@ -87,10 +87,12 @@ impl Runtime {
 pub(super) fn find_program(name: &str) -> Option<PathBuf> {
     let is_program = |it: &PathBuf| it.is_file() && access(it, Access::EXEC_OK).is_ok();
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let folders = std::env::split_paths(&path).chain(["/usr/sbin".into(), "/sbin".into()]);
+    let directories = std::env::split_paths(&path).chain(["/usr/sbin".into(), "/sbin".into()]);
     let found = match name.contains('/') {
         true => Some(PathBuf::from(name)).filter(is_program),
-        false => folders.map(|folder| folder.join(name)).find(is_program),
+        false => directories
+            .map(|directory| directory.join(name))
+            .find(is_program),
     };
     std::path::absolute(found?).ok()
 }

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use kelson_agent_network::PortMapping;
 use kelson_model::id::TaskId;
-use kelson_shim::proc::path_of_open;
+use kelson_shim::proc::descriptor_path;
 use serde_json::{Value, json};
 
 use super::runtime::find_program;
@@ -102,7 +102,7 @@ impl Slirp<'_> {
         // The real path may be too long for a socket address.
         let directory = File::open(self.directory)?;
         let mut socket =
-            UnixStream::connect(format!("{}/{}", path_of_open(&directory), self.creator))?;
+            UnixStream::connect(format!("{}/{}", descriptor_path(&directory), self.creator))?;
         socket.set_read_timeout(Some(Duration::from_secs(10)))?;
         let request = json!({"execute": method, "arguments": arguments});
         socket.write_all(request.to_string().as_bytes())?;

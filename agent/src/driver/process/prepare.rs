@@ -1,4 +1,4 @@
-//! Lays out the work directory that a task's init steps and main program share.
+//! Prepares the work directory that a task's init steps and main program share.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -9,7 +9,7 @@ use kelson_agent_core::StepPlan;
 use kelson_images::Install;
 use kelson_model::capability::Capability;
 use kelson_model::id::TaskId;
-use kelson_shim::files::{lay_file, lay_link};
+use kelson_shim::files::{create_file, create_link};
 use kelson_shim::sandbox::Sandbox;
 use kelson_shim::spec::Program;
 use rustix::process::geteuid;
@@ -19,7 +19,7 @@ use crate::driver::cluster_dns::ClusterDns;
 use crate::driver::oci::Networks;
 use crate::driver::{Driver, Preparation, Prepared, Repair};
 use crate::fetch::Fetched;
-use crate::isolation::Binding;
+use crate::isolation::BindMount;
 use crate::record::SpecRecord;
 
 /// The process driver.
@@ -58,12 +58,12 @@ impl Driver for Process {
             install_artifacts(&work, step)?;
         }
         for (path, content) in fetched.iter_mut().flat_map(|step| &mut step.files) {
-            lay_file(&work, path, content)
+            create_file(&work, path, content)
                 .map_err(|error| format!("the file '{path}': {error}"))?;
         }
         for (dependency, directory) in fetched.iter().flat_map(|step| &step.dependencies) {
             let path = &dependency.path;
-            lay_link(&work, path, &directory.to_string_lossy())
+            create_link(&work, path, &directory.to_string_lossy())
                 .map_err(|error| format!("the dependency \"{path}\": {error}"))?;
         }
         let directories = plan.steps().map(|step| &step.directory);
@@ -73,14 +73,14 @@ impl Driver for Process {
         let mut sandboxes = sandbox::plan(launcher, order, plan, fetched)?.into_iter();
         // A sandbox gets links to its volumes. A bind mount is made as root for each program and
         // check, at a path that the task could have redirected in the meantime.
-        let binds = launcher.isolation.binds && sandboxes.len() == 0;
-        groups.bindings = launcher.volumes.lay(&work, &plan.volumes, binds)?;
+        let binds = launcher.isolation.can_bind && sandboxes.len() == 0;
+        groups.bindings = launcher.volumes.attach(&work, &plan.volumes, binds)?;
         // A sandboxed program creates its own.
         for step in plan
             .steps()
             .filter(|step| step.directory != "." && sandboxes.len() == 0)
         {
-            let directory = through(&groups.bindings, &work.join(&step.directory));
+            let directory = resolve_through_mounts(&groups.bindings, &work.join(&step.directory));
             fs::create_dir_all(directory).map_err(|error| format!("the workdir: {error}"))?;
         }
         let failed = |error| format!("cannot set up cluster DNS: {error}");
@@ -159,8 +159,8 @@ fn check_inside(work: &Path, path: &str) -> Result<(), String> {
     }
 }
 
-/// Where a path leads once the bindings hold.
-fn through(bindings: &[Binding], path: &Path) -> PathBuf {
+/// Resolves a path as it will be once the bind mounts are applied.
+fn resolve_through_mounts(bindings: &[BindMount], path: &Path) -> PathBuf {
     let mut inside = bindings.iter().filter_map(|binding| {
         let rest = path.strip_prefix(&binding.at).ok()?;
         Some(binding.directory.join(rest))

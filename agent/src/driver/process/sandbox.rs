@@ -39,7 +39,8 @@ pub(super) fn plan(
     plan: &LaunchPlan,
     fetched: &[Fetched],
 ) -> Result<Vec<Sandbox>, String> {
-    let of_step = |step: &StepPlan| plan_step(launcher, order, step).map_err(|it| step.blame(it));
+    let of_step =
+        |step: &StepPlan| plan_step(launcher, order, step).map_err(|it| step.annotate_error(it));
     let mut all: Vec<Sandbox> = plan.steps().map(of_step).collect::<Result<_, _>>()?;
     if all
         .iter()

@@ -7,8 +7,8 @@ use std::{fs, io};
 
 use ipnet::Ipv4Net;
 use kelson_agent_network::{Netlink, NextHop};
-use kelson_shim::proc::{self, path_of_open};
-use kelson_shim::record::ProcessName;
+use kelson_shim::proc::{self, descriptor_path};
+use kelson_shim::record::ProcessIdentity;
 use rustix::net::{AddressFamily, SocketType};
 use serde::{Deserialize, Serialize};
 use socket2::Socket;
@@ -29,7 +29,7 @@ const FILE: &str = "hub.json";
 #[serde(rename_all = "camelCase")]
 struct Location {
     boot_id: String,
-    holder: Option<ProcessName>,
+    holder: Option<ProcessIdentity>,
     user: PathBuf,
     network: PathBuf,
     id: u64,
@@ -55,9 +55,9 @@ impl Hub {
         netlink.replace_route(address.into(), 0, NextHop::Local)?;
         let location = Location {
             boot_id: proc::boot_id(),
-            holder: proc::name_of(std::process::id()),
-            user: path_of_open(&namespace.user).into(),
-            network: path_of_open(&namespace.network).into(),
+            holder: proc::identify(std::process::id()),
+            user: descriptor_path(&namespace.user).into(),
+            network: descriptor_path(&namespace.network).into(),
             id: namespace.id()?,
         };
         if let Err(error) = fs::write(site.file(FILE), serde_json::to_vec(&location)?) {
@@ -151,7 +151,7 @@ impl Hub {
 
 fn adopt(site: &Site) -> Option<Namespace> {
     let at: Location = serde_json::from_slice(&fs::read(site.file(FILE)).ok()?).ok()?;
-    (at.boot_id == proc::boot_id() && proc::is_there(at.holder?)).then_some(())?;
+    (at.boot_id == proc::boot_id() && proc::is_alive(at.holder?)).then_some(())?;
     let namespace = Namespace::open(&at.user, &at.network).ok()?;
     (namespace.id().ok()? == at.id).then_some(namespace)
 }

@@ -1,4 +1,4 @@
-//! What a log is after a crash, and after damage.
+//! Tests of log recovery after crashes and corruption.
 
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 
@@ -13,21 +13,21 @@ use openraft::{EntryPayload, RaftLogReader};
 use tempfile::TempDir;
 
 use super::error::LogError;
-use super::recovery::{Torn, recover};
+use super::recovery::{TornTail, recover};
 use super::segment::{SEGMENT_HEADER, list_segments, segment_path};
 use super::shared::LogOptions;
 use super::store::LogStore;
 use crate::ClusterId;
 use crate::config::WriteObserver;
-use crate::reserve::Reserve;
+use crate::disk_reserve::DiskReserve;
 use crate::types::{Entry, Payload, log_id, vote};
-use kelson_kernel_runtime::watchdog::Hearts;
+use kelson_kernel_runtime::watchdog::Watchdog;
 
 const CLUSTER: ClusterId = ClusterId::from_bytes([1; 16]);
 const WHOLE_FILE: u64 = 1 << 20;
 
 fn try_open(directory: &Path, segment_bytes: u64) -> Result<LogStore, LogError> {
-    let reserve = Arc::new(Reserve::open(directory, 0));
+    let reserve = Arc::new(DiskReserve::open(directory, 0));
     LogStore::open(
         LogOptions {
             directory: directory.to_owned(),
@@ -35,7 +35,7 @@ fn try_open(directory: &Path, segment_bytes: u64) -> Result<LogStore, LogError> 
             segment_bytes,
             cache_bytes: 100,
             reserve,
-            hearts: Hearts::default(),
+            watchdog: Watchdog::default(),
             on_write: WriteObserver::default(),
         },
         None,
@@ -118,7 +118,7 @@ async fn a_tail_cut_at_every_byte_of_the_last_record_keeps_all_complete_ones() {
 }
 
 #[tokio::test]
-async fn a_tail_of_zeros_or_garbage_after_a_power_cut_is_cut() {
+async fn a_tail_of_zeros_or_garbage_is_truncated() {
     let (directory, path) = ten_entries().await;
     let whole = fs::read(&path).unwrap();
     for tail in [
@@ -146,7 +146,7 @@ async fn a_bit_flipped_before_the_last_record_is_a_named_error() {
         let mut bad = whole.clone();
         bad[position] ^= 1 << (position % 8);
         fs::write(&path, &bad).unwrap();
-        let error = recover(directory.path(), CLUSTER, 0, Torn::Cut).unwrap_err();
+        let error = recover(directory.path(), CLUSTER, 0, TornTail::Truncate).unwrap_err();
         let is_named = match &error {
             LogError::Damaged {
                 path: named,
@@ -199,13 +199,13 @@ async fn a_bit_flipped_anywhere_in_an_earlier_segment_is_a_named_error() {
         bad[position] ^= 0x10;
         fs::write(&path, &bad).unwrap();
         assert!(
-            recover(directory.path(), CLUSTER, 0, Torn::Cut).is_err(),
+            recover(directory.path(), CLUSTER, 0, TornTail::Truncate).is_err(),
             "byte {position}"
         );
     }
     for cut in 0..whole.len() {
         fs::write(&path, &whole[..cut]).unwrap();
-        let error = recover(directory.path(), CLUSTER, 0, Torn::Cut).unwrap_err();
+        let error = recover(directory.path(), CLUSTER, 0, TornTail::Truncate).unwrap_err();
         assert!(
             matches!(error, LogError::Damaged { .. }),
             "cut at {cut}: {error}"
@@ -225,34 +225,34 @@ async fn a_missing_or_exchanged_segment_is_a_named_error() {
     let second = fs::read(path(2)).unwrap();
     fs::remove_file(path(2)).unwrap();
     assert!(
-        matches!(recover(directory.path(), CLUSTER, 0, Torn::Cut), Err(LogError::MissingSegment { path: missing }) if missing == path(2))
+        matches!(recover(directory.path(), CLUSTER, 0, TornTail::Truncate), Err(LogError::MissingSegment { path: missing }) if missing == path(2))
     );
     fs::copy(path(3), path(2)).unwrap();
     assert!(matches!(
-        recover(directory.path(), CLUSTER, 0, Torn::Cut),
+        recover(directory.path(), CLUSTER, 0, TornTail::Truncate),
         Err(LogError::Damaged { .. })
     ));
     fs::write(path(2), second).unwrap();
     let first = fs::read(path(1)).unwrap();
     fs::remove_file(path(1)).unwrap();
     assert!(
-        matches!(recover(directory.path(), CLUSTER, 0, Torn::Cut), Err(LogError::MissingSegment { path: missing }) if missing == path(1))
+        matches!(recover(directory.path(), CLUSTER, 0, TornTail::Truncate), Err(LogError::MissingSegment { path: missing }) if missing == path(1))
     );
     fs::write(path(1), first).unwrap();
-    recover(directory.path(), CLUSTER, 0, Torn::Cut).unwrap();
+    recover(directory.path(), CLUSTER, 0, TornTail::Truncate).unwrap();
     assert!(matches!(
         recover(
             directory.path(),
             ClusterId::from_bytes([2; 16]),
             0,
-            Torn::Cut
+            TornTail::Truncate
         ),
         Err(LogError::WrongCluster { .. })
     ));
 }
 
 #[tokio::test]
-async fn a_segment_that_was_never_finished_is_removed_and_made_again() {
+async fn an_incomplete_segment_is_removed_and_recreated() {
     let directory = tempfile::tempdir().unwrap();
     let mut log = try_open(directory.path(), 200).unwrap();
     append(&mut log, 0..5).await;
@@ -282,7 +282,7 @@ async fn a_new_segment_of_zeros_is_removed_unless_it_may_have_held_an_entry() {
     // Its header and the vote: without the entry, whose number has two digits.
     let made = fs::read(&path).unwrap().len() - (frame_bytes() + 1);
     fs::write(&path, vec![0; made + 1]).unwrap();
-    let error = recover(directory.path(), CLUSTER, 0, Torn::Cut).unwrap_err();
+    let error = recover(directory.path(), CLUSTER, 0, TornTail::Truncate).unwrap_err();
     assert!(matches!(error, LogError::Damaged { .. }), "{error}");
     fs::write(&path, vec![0; made]).unwrap();
     let mut log = try_open(directory.path(), 200).unwrap();
@@ -291,7 +291,7 @@ async fn a_new_segment_of_zeros_is_removed_unless_it_may_have_held_an_entry() {
 }
 
 #[tokio::test]
-async fn purged_segments_are_unlinked_and_what_they_said_is_kept() {
+async fn purged_segments_are_unlinked_and_their_vote_and_marks_survive() {
     let directory = tempfile::tempdir().unwrap();
     let mut log = try_open(directory.path(), 200).unwrap();
     log.save_vote(&vote(7, 1, true)).await.unwrap();
@@ -416,22 +416,22 @@ async fn the_vote_survives_a_segment_whose_beginning_was_torn() {
     }
 }
 
-/// Should the snapshot be damaged, the one before it and the log are applied up to the commit mark.
+/// If the snapshot is corrupt, the previous one and the log are replayed up to the commit mark.
 #[tokio::test]
-async fn a_drop_that_is_cut_short_never_marks_another_history_as_committed() {
+async fn an_interrupted_log_reset_never_marks_another_history_as_committed() {
     let (directory, path) = ten_entries().await;
     let before = fs::read(&path).unwrap().len();
     let last = log_id(2, 5);
     let log = try_open(directory.path(), WHOLE_FILE).unwrap();
-    log.go_on_from(last).unwrap();
+    log.continue_from(last).unwrap();
     close(log);
     let whole = fs::read(&path).unwrap();
     for length in before..=whole.len() {
         fs::write(&path, &whole[..length]).unwrap();
-        let found = recover(directory.path(), CLUSTER, 0, Torn::Leave).unwrap();
+        let found = recover(directory.path(), CLUSTER, 0, TornTail::Leave).unwrap();
         let index = found.index;
         let is_dropped = index.first_index().is_none();
-        assert_eq!(index.goes_on_from(last), is_dropped, "cut to {length}");
+        assert_eq!(index.continues_from(last), is_dropped, "cut to {length}");
         assert!(is_dropped || index.committed.is_none(), "cut to {length}");
     }
 }

@@ -1,4 +1,4 @@
-//! Why a log cannot be opened, read or written.
+//! The errors of the write-ahead log.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -11,27 +11,27 @@ pub enum LogError {
     /// The operating system refused an operation.
     #[error("{action} {}: {source}", path.display())]
     Io {
-        /// What was being done.
+        /// The operation.
         action: &'static str,
-        /// To which file or directory.
+        /// The file or directory.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying error.
         source: io::Error,
     },
-    /// The disk has no room for the log.
+    /// The disk is full.
     #[error("no space left for the log: {action} {}; free some space and start the member again", path.display())]
     DiskFull {
-        /// What was being done.
+        /// The operation.
         action: &'static str,
-        /// To which file.
+        /// The file.
         path: PathBuf,
     },
-    /// Bytes that were once written are not what they were.
+    /// A segment is corrupt.
     #[error("the log is damaged: {} at byte {offset}: {detail}; restore the data directory from a copy, or remove the member and add a new one", path.display())]
     Damaged {
         /// The segment.
         path: PathBuf,
-        /// Where in it, in bytes from its start.
+        /// The byte offset in the segment.
         offset: u64,
         /// What is wrong there.
         detail: String,
@@ -78,7 +78,7 @@ pub enum LogError {
 }
 
 impl LogError {
-    /// Names the operation and the file of a system error; a full disk becomes a cause of its own.
+    /// Wraps an I/O error with its operation and path. A full disk gets its own variant.
     pub(crate) fn io(action: &'static str, path: &Path, source: io::Error) -> Self {
         match source.kind() {
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Self::DiskFull {
@@ -93,7 +93,7 @@ impl LogError {
         }
     }
 
-    /// Gives the same error in the form that openraft carries, keeping kind and text.
+    /// Converts to an I/O error for openraft, preserving the kind and message.
     pub(crate) fn to_io(&self) -> io::Error {
         let kind = match self {
             Self::Io { source, .. } => source.kind(),

@@ -1,33 +1,33 @@
-//! How one record lies on disk: a header of 20 bytes, then the body.
+//! The framing of a log record: a 20-byte header, then the body.
 //!
 //! ```text
 //!  0  u8[2]  "KL"
-//!  2  u8     kind of record
+//!  2  u8     record type
 //!  3  u8     zero
 //!  4  u32    length of the body
-//!  8  u64    sequence number: one more than the frame before it, across segments
+//!  8  u64    sequence number, consecutive across segments
 //! 16  u32    CRC-32C of bytes 0 to 16 and of the body
 //! 20  ...    body
 //! ```
 //!
-//! Numbers are little-endian. The magic and the sequence number let recovery tell a torn tail
-//! (nothing of ours follows) from damage (something does).
+//! Numbers are little-endian. The magic and the sequence number let recovery tell a torn tail,
+//! which no valid frame follows, from corruption.
 
-use crate::wire::Fields;
+use crate::field_reader::FieldReader;
 
 /// Length of a frame's header, in bytes.
 pub(crate) const FRAME_HEADER: usize = 20;
-/// Longest body that is written or believed, in bytes; far above the longest entry.
+/// Maximum body size in bytes, far above the largest entry.
 pub(crate) const MAX_BODY: usize = 8 * 1024 * 1024;
 
 const MAGIC: [u8; 2] = *b"KL";
 
-/// One frame as it was found.
+/// A parsed frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Frame<'a> {
-    /// What sort of record the body is.
+    /// The record type.
     pub(crate) kind: u8,
-    /// Its place in the stream.
+    /// The sequence number.
     pub(crate) sequence: u64,
     /// The record.
     pub(crate) body: &'a [u8],
@@ -35,7 +35,7 @@ pub(crate) struct Frame<'a> {
 
 /// Why bytes are not a frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum FrameFault {
+pub(crate) enum FrameError {
     /// The bytes end before the frame does.
     #[error("the record is incomplete")]
     Incomplete,
@@ -70,27 +70,27 @@ impl<'a> Frame<'a> {
     }
 
     /// Reads the frame at the front of `bytes`.
-    pub(crate) fn parse(bytes: &'a [u8]) -> Result<Self, FrameFault> {
-        let mut fields = Fields::new(bytes);
-        let magic = fields.array::<2>().ok_or(FrameFault::Incomplete)?;
+    pub(crate) fn parse(bytes: &'a [u8]) -> Result<Self, FrameError> {
+        let mut fields = FieldReader::new(bytes);
+        let magic = fields.array::<2>().ok_or(FrameError::Incomplete)?;
         if magic != MAGIC {
-            return Err(FrameFault::NotAFrame);
+            return Err(FrameError::NotAFrame);
         }
-        let kind = fields.u8().ok_or(FrameFault::Incomplete)?;
-        if fields.u8().ok_or(FrameFault::Incomplete)? != 0 {
-            return Err(FrameFault::NotAFrame);
+        let kind = fields.u8().ok_or(FrameError::Incomplete)?;
+        if fields.u8().ok_or(FrameError::Incomplete)? != 0 {
+            return Err(FrameError::NotAFrame);
         }
-        let length = fields.u32().ok_or(FrameFault::Incomplete)?;
+        let length = fields.u32().ok_or(FrameError::Incomplete)?;
         let length = usize::try_from(length)
             .ok()
             .filter(|length| *length <= MAX_BODY)
-            .ok_or(FrameFault::BadLength)?;
-        let sequence = fields.u64().ok_or(FrameFault::Incomplete)?;
-        let checksum = fields.u32().ok_or(FrameFault::Incomplete)?;
-        let body = fields.bytes(length).ok_or(FrameFault::Incomplete)?;
-        let covered = bytes.get(..16).ok_or(FrameFault::Incomplete)?;
+            .ok_or(FrameError::BadLength)?;
+        let sequence = fields.u64().ok_or(FrameError::Incomplete)?;
+        let checksum = fields.u32().ok_or(FrameError::Incomplete)?;
+        let body = fields.bytes(length).ok_or(FrameError::Incomplete)?;
+        let covered = bytes.get(..16).ok_or(FrameError::Incomplete)?;
         if crc32c::crc32c_append(crc32c::crc32c(covered), body) != checksum {
-            return Err(FrameFault::BadChecksum);
+            return Err(FrameError::BadChecksum);
         }
         Ok(Self {
             kind,
@@ -105,8 +105,7 @@ impl<'a> Frame<'a> {
     }
 }
 
-/// Looks for a frame of ours anywhere in `bytes`: one that is whole, and whose sequence number can
-/// follow `after`.
+/// Searches `bytes` for a valid frame whose sequence number can follow `after`.
 pub(crate) fn find_frame(bytes: &[u8], after: u64) -> Option<usize> {
     let furthest = after
         .saturating_add(u64::try_from(bytes.len() / FRAME_HEADER).unwrap_or(u64::MAX))
@@ -137,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_comes_back_as_it_was() {
+    fn a_frame_round_trips() {
         let bytes = framed(7, b"hello");
         assert_eq!(
             Frame::parse(&bytes),
@@ -173,14 +172,14 @@ mod tests {
         for cut in 0..good.len() {
             assert_eq!(
                 Frame::parse(&good[..cut]),
-                Err(FrameFault::Incomplete),
+                Err(FrameError::Incomplete),
                 "cut at {cut}"
             );
         }
     }
 
     #[test]
-    fn a_later_frame_is_found_behind_garbage_and_an_alien_one_is_not() {
+    fn a_later_frame_is_found_after_garbage_and_a_foreign_one_is_not() {
         let mut bytes = b"KLxx garbage".to_vec();
         let offset = bytes.len();
         bytes.extend(framed(9, b"later"));

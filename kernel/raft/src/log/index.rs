@@ -1,8 +1,7 @@
-//! What the log holds, in memory: the vote, the marks, and where each live entry lies; the newest
-//! entries also with their content.
+//! The log's in-memory index: the vote, the marks, each live entry's location, and a cache of
+//! recent entries.
 //!
-//! The same code follows the log while it is written and while it is read back, so the two cannot
-//! disagree.
+//! Writing and recovery update it through the same code, so they cannot disagree.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -10,9 +9,9 @@ use std::ops::Bound;
 use super::record::{Record, payload_bytes};
 use crate::types::{Entry, LogId, Vote, log_id};
 
-/// Where a frame lies on disk.
+/// A frame's location on disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct FrameLocation {
     /// The number of the segment.
     pub(crate) segment: u64,
     /// Where in it the frame starts, in bytes.
@@ -21,8 +20,8 @@ pub(crate) struct Place {
     pub(crate) length: usize,
 }
 
-impl Place {
-    /// Where the frame ends: ordered as the stream is.
+impl FrameLocation {
+    /// The frame's end as a segment and offset, which sort in log order.
     fn end(&self) -> (u64, u64) {
         (
             self.segment,
@@ -32,35 +31,35 @@ impl Place {
     }
 }
 
-/// An entry that was asked for.
+/// The result of looking up an entry.
 #[derive(Debug)]
-pub(crate) enum Found {
+pub(crate) enum EntryLookup {
     /// It is in memory.
     Cached(Entry),
     /// It must be read back.
-    OnDisk(LogId, Place),
+    OnDisk(LogId, FrameLocation),
 }
 
-/// An entry was to be put where it would leave a hole.
+/// An entry would leave a gap in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Hole {
+pub(crate) struct IndexGap {
     /// The index that should come next.
     pub(crate) expected: u64,
-    /// The index that came.
+    /// The actual index.
     pub(crate) found: u64,
 }
 
 #[derive(Debug)]
 struct Slot {
     term: u64,
-    place: Place,
+    location: FrameLocation,
     cached: Option<Entry>,
 }
 
-/// The log as it stands after every record so far.
+/// The state of the log after all records so far.
 #[derive(Debug)]
 pub(crate) struct Index {
-    /// The last ballot.
+    /// The last vote.
     pub(crate) vote: Option<Vote>,
     /// The commit mark.
     pub(crate) committed: Option<LogId>,
@@ -96,23 +95,27 @@ impl Index {
         self.live.entry(number).or_insert(0);
     }
 
-    /// Follows one record.
-    pub(crate) fn follow(&mut self, record: Record, place: Place) -> Result<(), Hole> {
+    /// Applies one record.
+    pub(crate) fn apply(
+        &mut self,
+        record: Record,
+        location: FrameLocation,
+    ) -> Result<(), IndexGap> {
         match record {
             Record::Vote(vote) => self.vote = Some(vote),
             Record::Committed(upto) => self.committed = upto,
             Record::Truncate(after) => self.truncate(after.map(|id| id.index)),
             Record::Purge(upto) => self.purge(upto),
-            Record::Entry(entry) => return self.insert(entry, place),
+            Record::Entry(entry) => return self.insert(entry, location),
         }
         Ok(())
     }
 
-    /// Says whether an entry may come next. After segments were unlinked an empty log may start
-    /// anywhere; the purge mark settles it in the end.
-    pub(crate) fn check_next(&self, found: u64) -> Result<(), Hole> {
+    /// Checks that an entry may come next. After segments were unlinked, an empty log may start
+    /// anywhere; recovery then checks it against the purge mark.
+    pub(crate) fn check_next(&self, found: u64) -> Result<(), IndexGap> {
         match self.entries.last_key_value() {
-            Some((last, _)) if found != last + 1 => Err(Hole {
+            Some((last, _)) if found != last + 1 => Err(IndexGap {
                 expected: last + 1,
                 found,
             }),
@@ -120,17 +123,17 @@ impl Index {
         }
     }
 
-    fn insert(&mut self, entry: Entry, place: Place) -> Result<(), Hole> {
+    fn insert(&mut self, entry: Entry, location: FrameLocation) -> Result<(), IndexGap> {
         let index = entry.log_id.index;
         self.check_next(index)?;
         self.cached_bytes += payload_bytes(&entry);
         self.cached_from = self.cached_from.min(index);
-        *self.live.entry(place.segment).or_insert(0) += 1;
+        *self.live.entry(location.segment).or_insert(0) += 1;
         self.entries.insert(
             index,
             Slot {
                 term: entry.log_id.leader_id.term,
-                place,
+                location,
                 cached: Some(entry),
             },
         );
@@ -138,11 +141,11 @@ impl Index {
     }
 
     fn truncate(&mut self, after: Option<u64>) {
-        let void = match after {
+        let removed = match after {
             Some(last) => self.entries.split_off(&last.saturating_add(1)),
             None => std::mem::take(&mut self.entries),
         };
-        self.forget(&void);
+        self.forget(&removed);
     }
 
     fn purge(&mut self, upto: LogId) {
@@ -156,7 +159,7 @@ impl Index {
 
     fn forget(&mut self, slots: &BTreeMap<u64, Slot>) {
         for slot in slots.values() {
-            if let Some(count) = self.live.get_mut(&slot.place.segment) {
+            if let Some(count) = self.live.get_mut(&slot.location.segment) {
                 *count = count.saturating_sub(1);
             }
             if let Some(entry) = &slot.cached {
@@ -173,9 +176,10 @@ impl Index {
             .or(self.purged)
     }
 
-    /// Whether what it holds goes on from a snapshot that ends here. A leader's snapshot is durable
-    /// before the log is cut for it: after a crash the log may be of another history, or too short.
-    pub(crate) fn goes_on_from(&self, last: LogId) -> bool {
+    /// Whether the log continues from a snapshot that ends at `last`. A leader's snapshot is
+    /// durable before the log is truncated for it, so after a crash the log may be too short or
+    /// from another history.
+    pub(crate) fn continues_from(&self, last: LogId) -> bool {
         let slot = self.entries.get(&last.index);
         self.purged.is_some_and(|purged| purged.index >= last.index)
             || slot.is_some_and(|slot| slot.term == last.leader_id.term)
@@ -186,13 +190,12 @@ impl Index {
         self.entries.first_key_value().map(|(index, _)| *index)
     }
 
-    /// The first entry of the newest ones that are at most so many, and of at most so many bytes;
-    /// `None` when not even the newest is.
+    /// The first index of the longest tail within both limits, or `None` if no entry fits.
     pub(crate) fn tail(&self, entries: usize, bytes: u64) -> Option<u64> {
         let mut first = None;
         let mut left = bytes;
         for (index, slot) in self.entries.iter().rev().take(entries) {
-            let length = u64::try_from(slot.place.length).unwrap_or(u64::MAX);
+            let length = u64::try_from(slot.location.length).unwrap_or(u64::MAX);
             let Some(rest) = left.checked_sub(length) else {
                 break;
             };
@@ -203,7 +206,7 @@ impl Index {
     }
 
     /// Finds the entries of a range, at most `limit` of them.
-    pub(crate) fn find(&self, range: (Bound<u64>, Bound<u64>), limit: usize) -> Vec<Found> {
+    pub(crate) fn find(&self, range: (Bound<u64>, Bound<u64>), limit: usize) -> Vec<EntryLookup> {
         if is_empty(range) {
             return Vec::new();
         }
@@ -211,20 +214,20 @@ impl Index {
             .range(range)
             .take(limit)
             .map(|(index, slot)| match &slot.cached {
-                Some(entry) => Found::Cached(entry.clone()),
-                None => Found::OnDisk(log_id(slot.term, *index), slot.place),
+                Some(entry) => EntryLookup::Cached(entry.clone()),
+                None => EntryLookup::OnDisk(log_id(slot.term, *index), slot.location),
             })
             .collect()
     }
 
-    /// Lets go of the oldest cached entries until the cache is within its limit; only of those that
-    /// end before `durable` (segment, offset).
+    /// Evicts the oldest entries until the cache is within its limit. Entries beyond `durable`
+    /// (segment, offset) stay.
     pub(crate) fn evict(&mut self, durable: (u64, u64)) {
         if self.cached_bytes <= self.cache_limit {
             return;
         }
         for (index, slot) in self.entries.range_mut(self.cached_from..) {
-            if self.cached_bytes <= self.cache_limit || slot.place.end() > durable {
+            if self.cached_bytes <= self.cache_limit || slot.location.end() > durable {
                 break;
             }
             if let Some(entry) = slot.cached.take() {
@@ -234,8 +237,7 @@ impl Index {
         }
     }
 
-    /// Takes the oldest segments of which nothing is live; never the one being written, and never
-    /// one behind a segment that is still needed.
+    /// Removes and returns the leading segments without live entries, except the active one.
     pub(crate) fn take_dead_segments(&mut self) -> Vec<u64> {
         let mut dead = Vec::new();
         while self.live.len() > 1
@@ -247,7 +249,7 @@ impl Index {
         dead
     }
 
-    /// The records that a new segment starts with, so that it needs no older one to be understood.
+    /// The records that start a new segment and make it self-contained.
     pub(crate) fn preamble(&self) -> Vec<Record> {
         let vote = self.vote.map(Record::Vote);
         let purged = self.purged.map(Record::Purge);
@@ -287,9 +289,9 @@ mod tests {
         };
         index.begin_segment(segment);
         index
-            .follow(
+            .apply(
                 Record::Entry(entry),
-                Place {
+                FrameLocation {
                     segment,
                     offset: at * 10,
                     length: 10,
@@ -302,7 +304,7 @@ mod tests {
         index
             .find((Bound::Unbounded, Bound::Unbounded), usize::MAX)
             .iter()
-            .filter(|found| matches!(found, Found::Cached(_)))
+            .filter(|found| matches!(found, EntryLookup::Cached(_)))
             .count()
     }
 
@@ -313,7 +315,7 @@ mod tests {
         for at in 1..=5 {
             put(&mut index, at, 1);
         }
-        let length = index.entries.values().next().unwrap().place.length as u64;
+        let length = index.entries.values().next().unwrap().location.length as u64;
         assert_eq!(index.tail(2, u64::MAX), Some(4));
         assert_eq!(index.tail(100, u64::MAX), Some(1));
         assert_eq!(index.tail(100, 3 * length), Some(3));
@@ -334,20 +336,20 @@ mod tests {
             index
                 .find((Bound::Included(0), Bound::Included(0)), 1)
                 .first(),
-            Some(Found::OnDisk(..))
+            Some(EntryLookup::OnDisk(..))
         ));
     }
 
     #[test]
-    fn segments_die_from_the_front_only_and_never_the_last() {
+    fn only_leading_inactive_segments_are_removed() {
         let mut index = Index::new(0);
         for at in 0..6 {
             put(&mut index, at, 1 + at / 2);
         }
         index
-            .follow(
+            .apply(
                 Record::Truncate(Some(log_id(1, 1))),
-                Place {
+                FrameLocation {
                     segment: 3,
                     offset: 0,
                     length: 1,
@@ -359,9 +361,9 @@ mod tests {
             "segment 1 still has entries, so segment 2 has to stay"
         );
         index
-            .follow(
+            .apply(
                 Record::Purge(log_id(1, 1)),
-                Place {
+                FrameLocation {
                     segment: 3,
                     offset: 0,
                     length: 1,
@@ -373,12 +375,12 @@ mod tests {
     }
 
     #[test]
-    fn a_hole_is_refused() {
+    fn a_gap_is_rejected() {
         let mut index = Index::new(0);
         put(&mut index, 5, 1);
         assert_eq!(
             index.check_next(7),
-            Err(Hole {
+            Err(IndexGap {
                 expected: 6,
                 found: 7
             })
@@ -387,7 +389,7 @@ mod tests {
     }
 
     #[test]
-    fn ranges_turned_round_find_nothing() {
+    fn reversed_ranges_are_empty() {
         let mut index = Index::new(0);
         put(&mut index, 0, 1);
         for range in [

@@ -1,24 +1,22 @@
-//! The write-ahead log: one ordered stream of votes, entries, truncations, purges and commit marks,
-//! in segments.
+//! The write-ahead log: one ordered, segmented stream of votes, entries, truncations, purges and
+//! commit marks.
 //!
-//! *Flow*: `store.rs` is what openraft calls. A call changes the in-memory `index.rs` and appends
-//! frames to the queue of `shared.rs`, both under one short lock; the thread of `writer.rs` takes
-//! the whole queue, does one write and one fdatasync for all of it, and then completes the
-//! callbacks in their order. So votes and entries can never be reordered, and many proposals share
-//! one fdatasync without anyone waiting on a timer.
+//! *Flow*: openraft calls `store.rs`, which updates `index.rs` and queues frames in `shared.rs`
+//! under one short lock. The thread in `writer.rs` drains the queue with one write and one
+//! fdatasync, then completes the callbacks in order. Votes and entries are therefore never
+//! reordered, and group commit needs no timer.
 //!
-//! *On disk*: `segment.rs` (a file with a header, then frames), `frame.rs` (length, sequence
-//! number, CRC-32C), `record.rs` (what a frame says). A new segment starts with the vote, the purge
-//! mark and the commit mark, so that a segment whose entries are all gone can simply be unlinked.
+//! *On disk*: see `segment.rs` (a header, then frames), `frame.rs` (length, sequence number,
+//! CRC-32C) and `record.rs` (a frame's body). Each segment starts with the vote, the purge mark and
+//! the commit mark, so an older segment without live entries can simply be unlinked.
 //!
-//! *Guarantees*: what was acknowledged is there after `kill -9` and after a power cut, if the disk
-//! keeps what it synced. Only a record that was never acknowledged is ever cut, and that is logged;
-//! any other damage is an error that names file and offset, and the member does not start
-//! (`recovery.rs`).
+//! *Guarantees*: acknowledged records survive `kill -9`, and a power failure if the disk honors
+//! fsync. Only an unacknowledged record is ever truncated, and that is logged. Other corruption
+//! prevents startup, with an error that names the file and offset (`recovery.rs`).
 //!
-//! *Caveats*: after a power cut on a file system that persists the end of an append before its
-//! beginning, an unacknowledged batch may look like damage. The member then refuses to start rather
-//! than guess. After a failed write or fdatasync the log is never written again by that process.
+//! *Caveats*: if a file system persists the end of an append before its start, a power failure can
+//! make an unacknowledged batch look like corruption. The member then refuses to start rather than
+//! guess. After a failed write or fdatasync, the process never writes the log again.
 
 mod error;
 mod frame;
@@ -38,7 +36,7 @@ mod model_tests;
 mod suite_tests;
 
 pub use error::LogError;
-pub(crate) use index::Found;
-pub(crate) use recovery::{Torn, recover};
+pub(crate) use index::EntryLookup;
+pub(crate) use recovery::{TornTail, recover};
 pub(crate) use shared::LogOptions;
 pub(crate) use store::{LogStore, LogWatch};

@@ -1,5 +1,4 @@
-//! Any sequence of calls, with reopenings and torn tails in between, leaves what a plain model
-//! says.
+//! Property tests that compare the log with a simple model, across reopens and torn tails.
 
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 
@@ -19,9 +18,9 @@ use super::shared::LogOptions;
 use super::store::LogStore;
 use crate::ClusterId;
 use crate::config::WriteObserver;
-use crate::reserve::Reserve;
+use crate::disk_reserve::DiskReserve;
 use crate::types::{Entry, LogId, Payload, Vote, log_id, vote};
-use kelson_kernel_runtime::watchdog::Hearts;
+use kelson_kernel_runtime::watchdog::Watchdog;
 
 #[derive(Debug, Clone)]
 enum Call {
@@ -69,7 +68,7 @@ impl Model {
             .or(self.purged)
     }
 
-    /// The entry that stands after this share of the entries.
+    /// The entry at this percentile of the log.
     fn at(&self, percent: u64) -> Option<LogId> {
         let count = u64::try_from(self.entries.len()).unwrap();
         self.entries
@@ -80,7 +79,7 @@ impl Model {
 }
 
 fn open(directory: &Path) -> LogStore {
-    let reserve = Arc::new(Reserve::open(directory, 0));
+    let reserve = Arc::new(DiskReserve::open(directory, 0));
     let cluster = ClusterId::from_bytes([1; 16]);
     LogStore::open(
         LogOptions {
@@ -89,7 +88,7 @@ fn open(directory: &Path) -> LogStore {
             segment_bytes: 300,
             cache_bytes: 150,
             reserve,
-            hearts: Hearts::default(),
+            watchdog: Watchdog::default(),
             on_write: WriteObserver::default(),
         },
         None,
@@ -174,7 +173,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 128, ..ProptestConfig::default() })]
 
     #[test]
-    fn any_sequence_of_calls_and_crashes_leaves_what_the_model_says(calls in prop::collection::vec(call(), 1..40)) {
+    fn any_sequence_of_calls_and_crashes_matches_the_model(calls in prop::collection::vec(call(), 1..40)) {
         tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(run(calls));
     }
 }

@@ -1,14 +1,14 @@
-//! What a frame says: a vote, an entry, a truncation, a purge or a commit mark.
+//! Encodes log records: votes, entries, truncations, purges and commit marks.
 
 use bytes::Bytes;
 use openraft::EntryPayload;
 
 use super::frame::Frame;
+use crate::field_reader::FieldReader;
 use crate::types::{
-    Entry, LogId, Payload, Vote, put_log_id, put_membership, put_optional_log_id, take_log_id,
-    take_membership, take_optional_log_id, vote,
+    Entry, LogId, Payload, Vote, decode_log_id, decode_membership, decode_optional_log_id,
+    encode_log_id, encode_membership, encode_optional_log_id, vote,
 };
-use crate::wire::Fields;
 
 const VOTE: u8 = 1;
 const ENTRY: u8 = 2;
@@ -23,11 +23,11 @@ const MEMBERSHIP: u8 = 2;
 /// One record of the log.
 #[derive(Debug, Clone)]
 pub(crate) enum Record {
-    /// The ballot of this member.
+    /// This member's vote.
     Vote(Vote),
     /// An entry at its index.
     Entry(Entry),
-    /// Every entry after this one is void; `None` voids all.
+    /// Discards every entry after this one, or all entries for `None`.
     Truncate(Option<LogId>),
     /// Every entry up to and including this one is in a snapshot.
     Purge(LogId),
@@ -47,7 +47,7 @@ impl Record {
                 Frame::append(out, VOTE, sequence, &[&body]);
             }
             Self::Entry(entry) => {
-                put_log_id(&mut body, &entry.log_id);
+                encode_log_id(&mut body, &entry.log_id);
                 match &entry.payload {
                     EntryPayload::Blank => {
                         body.push(BLANK);
@@ -59,30 +59,29 @@ impl Record {
                     }
                     EntryPayload::Membership(membership) => {
                         body.push(MEMBERSHIP);
-                        put_membership(&mut body, membership);
+                        encode_membership(&mut body, membership);
                         Frame::append(out, ENTRY, sequence, &[&body]);
                     }
                 }
             }
             Self::Truncate(after) => {
-                put_optional_log_id(&mut body, after.as_ref());
+                encode_optional_log_id(&mut body, after.as_ref());
                 Frame::append(out, TRUNCATE, sequence, &[&body]);
             }
             Self::Purge(upto) => {
-                put_log_id(&mut body, upto);
+                encode_log_id(&mut body, upto);
                 Frame::append(out, PURGE, sequence, &[&body]);
             }
             Self::Committed(upto) => {
-                put_optional_log_id(&mut body, upto.as_ref());
+                encode_optional_log_id(&mut body, upto.as_ref());
                 Frame::append(out, COMMITTED, sequence, &[&body]);
             }
         }
     }
 
-    /// Reads the record of a frame whose checksum matched; `None` when no version of this program
-    /// writes such a record.
+    /// Decodes a verified frame. Returns `None` for an unknown or malformed record.
     pub(crate) fn parse(frame: &Frame<'_>) -> Option<Self> {
-        let mut fields = Fields::new(frame.body);
+        let mut fields = FieldReader::new(frame.body);
         let record = match frame.kind {
             VOTE => {
                 let term = fields.u64()?;
@@ -95,7 +94,7 @@ impl Record {
                 Self::Vote(vote(term, member, committed))
             }
             ENTRY => {
-                let log_id = take_log_id(&mut fields)?;
+                let log_id = decode_log_id(&mut fields)?;
                 let payload = match fields.u8()? {
                     BLANK => EntryPayload::Blank,
                     NORMAL => {
@@ -105,21 +104,21 @@ impl Record {
                             payload: EntryPayload::Normal(payload),
                         }));
                     }
-                    MEMBERSHIP => EntryPayload::Membership(take_membership(&mut fields)?),
+                    MEMBERSHIP => EntryPayload::Membership(decode_membership(&mut fields)?),
                     _ => return None,
                 };
                 Self::Entry(Entry { log_id, payload })
             }
-            TRUNCATE => Self::Truncate(take_optional_log_id(&mut fields)?),
-            PURGE => Self::Purge(take_log_id(&mut fields)?),
-            COMMITTED => Self::Committed(take_optional_log_id(&mut fields)?),
+            TRUNCATE => Self::Truncate(decode_optional_log_id(&mut fields)?),
+            PURGE => Self::Purge(decode_log_id(&mut fields)?),
+            COMMITTED => Self::Committed(decode_optional_log_id(&mut fields)?),
             _ => return None,
         };
         fields.is_empty().then_some(record)
     }
 }
 
-/// Says about how many bytes of memory an entry's payload takes.
+/// Estimates the memory size of an entry's payload.
 pub(crate) fn payload_bytes(entry: &Entry) -> usize {
     match &entry.payload {
         EntryPayload::Blank => 0,
@@ -172,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn every_record_comes_back_as_it_was() {
+    fn every_record_round_trips() {
         for (sequence, record) in (1..).zip(examples()) {
             let mut bytes = Vec::new();
             record.append(&mut bytes, sequence);
@@ -184,7 +183,7 @@ mod tests {
     /// Old logs must stay readable: a change of these bytes needs a new format version and a reader
     /// for this one.
     #[test]
-    fn the_records_keep_their_bytes() {
+    fn the_record_encoding_is_stable() {
         let mut lines = String::new();
         for (sequence, record) in (1..).zip(examples()) {
             let mut bytes = Vec::new();

@@ -1,11 +1,10 @@
-//! Reading a log back: what was acknowledged is there, what was half-written goes, what is damaged
-//! is said.
+//! Recovers the log at startup: keeps acknowledged records, truncates a torn tail and reports
+//! corruption.
 //!
-//! *Flow*: segments in order; in each, frames in order; each followed by the index. *Guarantees*:
-//! bytes are cut in one case only: they are at the end of the last segment, and nothing that could
-//! be a frame of ours follows them, so no write after them was ever begun and nobody was told that
-//! they are there; and not even then where the caller wants nothing changed. *Assumes*: the caller
-//! holds the lock of the data directory.
+//! *Flow*: each frame of each segment is applied to the index in order. *Guarantees*: bytes are
+//! truncated only at the end of the last segment, and only if no valid frame follows them. No later
+//! write can then have begun, so they were never acknowledged. A read-only caller can disable even
+//! that. *Assumes*: the caller holds the data directory's lock.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
@@ -15,29 +14,29 @@ use std::sync::Arc;
 
 use super::error::LogError;
 use super::frame::{Frame, find_frame};
-use super::index::{Index, Place};
+use super::index::{FrameLocation, Index};
 use super::record::Record;
 use super::segment::{
-    HeaderFault, SEGMENT_HEADER, SegmentHeader, VERSION, list_segments, segment_path,
+    HeaderError, SEGMENT_HEADER, SegmentHeader, VERSION, list_segments, segment_path,
 };
 use crate::ClusterId;
 
-/// Longest segment that is believed, in bytes.
+/// Maximum accepted segment size, in bytes.
 const MAX_SEGMENT: u64 = 4 << 30;
 
-/// What becomes of a record that was being written when the member stopped.
+/// What to do with a partially written record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Torn {
-    /// It is cut off.
-    Cut,
-    /// It is left as it is: nothing is changed.
+pub(crate) enum TornTail {
+    /// Truncate it.
+    Truncate,
+    /// Leave the files unchanged.
     Leave,
 }
 
-/// A log as it was found.
+/// A recovered log.
 #[derive(Debug)]
 pub(crate) struct Recovered {
-    /// What it holds.
+    /// The rebuilt index.
     pub(crate) index: Index,
     /// Its segments, open.
     pub(crate) files: BTreeMap<u64, Arc<File>>,
@@ -45,7 +44,7 @@ pub(crate) struct Recovered {
     pub(crate) current: Option<(u64, u64)>,
     /// The sequence number of the next frame.
     pub(crate) next_sequence: u64,
-    /// What was being written when the member stopped, a sentence each.
+    /// Descriptions of the torn writes that were found.
     pub(crate) torn: Vec<String>,
 }
 
@@ -54,7 +53,7 @@ pub(crate) fn recover(
     directory: &Path,
     cluster: ClusterId,
     cache_limit: usize,
-    torn: Torn,
+    torn: TornTail,
 ) -> Result<Recovered, LogError> {
     let mut recovered = Recovered {
         index: Index::new(cache_limit),
@@ -86,14 +85,14 @@ impl Recovered {
         cluster: ClusterId,
         number: u64,
         is_last: bool,
-        torn: Torn,
+        torn: TornTail,
     ) -> Result<(), LogError> {
         let path = segment_path(directory, number);
         let io =
             |action| move |source| LogError::io(action, &segment_path(directory, number), source);
         let mut file = OpenOptions::new()
             .read(true)
-            .write(torn == Torn::Cut)
+            .write(torn == TornTail::Truncate)
             .open(&path)
             .map_err(io("opening"))?;
         let length = file.metadata().map_err(io("measuring"))?.len();
@@ -110,28 +109,28 @@ impl Recovered {
 
         let header = match SegmentHeader::parse(&bytes) {
             Ok(header) => header,
-            Err(HeaderFault::Version(found)) => {
+            Err(HeaderError::Version(found)) => {
                 return Err(LogError::UnknownVersion {
                     path,
                     found,
                     supported: VERSION,
                 });
             }
-            // A crash while the segment was made: it never held anything.
-            Err(HeaderFault::Damaged(detail))
+            // A crash interrupted the segment's creation, so it never held an entry.
+            Err(HeaderError::Damaged(detail))
                 if is_last
                     && find_frame(&bytes, self.next_sequence).is_none()
                     && bytes.len() <= self.new_segment_bytes() =>
             {
                 self.torn
                     .push(format!("{} was never finished: {detail}", path.display()));
-                if torn == Torn::Leave {
+                if torn == TornTail::Leave {
                     return Ok(());
                 }
                 tracing::warn!(path = %path.display(), detail, "removing an incomplete segment");
                 return fs::remove_file(&path).map_err(io("removing"));
             }
-            Err(HeaderFault::Damaged(detail)) => return Err(damaged(0, detail)),
+            Err(HeaderError::Damaged(detail)) => return Err(damaged(0, detail)),
         };
         if header.cluster != cluster {
             return Err(LogError::WrongCluster {
@@ -157,16 +156,16 @@ impl Recovered {
         while let Some(rest) = bytes.get(offset..).filter(|rest| !rest.is_empty()) {
             let frame = match Frame::parse(rest) {
                 Ok(frame) => frame,
-                Err(fault) => {
+                Err(error) => {
                     let later = rest.get(1..).unwrap_or_default();
                     if !is_last {
-                        return Err(damaged(offset, &fault.to_string()));
+                        return Err(damaged(offset, &error.to_string()));
                     }
                     if let Some(found) = find_frame(later, self.next_sequence) {
                         return Err(damaged(
                             offset,
                             &format!(
-                                "{fault}, but there is a record at byte {}",
+                                "{error}, but there is a record at byte {}",
                                 offset + 1 + found
                             ),
                         ));
@@ -176,10 +175,10 @@ impl Recovered {
                         path.display(),
                         rest.len()
                     ));
-                    if torn == Torn::Leave {
+                    if torn == TornTail::Leave {
                         break;
                     }
-                    tracing::warn!(path = %path.display(), offset, bytes = rest.len(), %fault, "truncating a partially written record");
+                    tracing::warn!(path = %path.display(), offset, bytes = rest.len(), fault = %error, "truncating a partially written record");
                     file.set_len(u64::try_from(offset).unwrap_or(u64::MAX))
                         .map_err(io("cutting"))?;
                     file.sync_all().map_err(io("syncing"))?;
@@ -197,15 +196,15 @@ impl Recovered {
             }
             let record =
                 Record::parse(&frame).ok_or_else(|| damaged(offset, "unknown record type"))?;
-            let place = Place {
+            let location = FrameLocation {
                 segment: number,
                 offset: u64::try_from(offset).unwrap_or(u64::MAX),
                 length: frame.length(),
             };
-            self.index.follow(record, place).map_err(|hole| {
+            self.index.apply(record, location).map_err(|gap| {
                 damaged(
                     offset,
-                    &format!("found entry {}, expected {}", hole.found, hole.expected),
+                    &format!("found entry {}, expected {}", gap.found, gap.expected),
                 )
             })?;
             self.next_sequence += 1;
@@ -219,7 +218,7 @@ impl Recovered {
         Ok(())
     }
 
-    /// How long the next segment is when it is made: nothing more is written before that is synced.
+    /// The initial size of the next segment. Nothing more is written until that much is synced.
     fn new_segment_bytes(&self) -> usize {
         let mut preamble = Vec::new();
         for record in self.index.preamble() {
@@ -228,8 +227,8 @@ impl Recovered {
         SEGMENT_HEADER + preamble.len()
     }
 
-    /// The first live entry follows the purge mark; without a mark no segment was ever removed, so
-    /// the first of all must be there.
+    /// Checks that the first live entry follows the purge mark. Without a mark no segment was
+    /// removed, so segment 1 must exist.
     fn check_start(&self, directory: &Path, first_segment: Option<u64>) -> Result<(), LogError> {
         let Some(purged) = self.index.purged else {
             return match first_segment {

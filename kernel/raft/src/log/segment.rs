@@ -1,12 +1,12 @@
-//! A segment: one file of the log, with a header that says whose it is.
+//! The header format and file names of log segments.
 //!
 //! ```text
 //!  0  u8[8]   "KELSWAL" and zero
 //!  8  u32     format version
 //! 12  u32     zero
-//! 16  u8[16]  cluster id
-//! 32  u64     number of the segment, the same as in its name
-//! 40  u64     sequence number of its first frame
+//! 16  u8[16]  cluster ID
+//! 32  u64     segment number, as in the file name
+//! 40  u64     sequence number of the first frame
 //! 48  u32     CRC-32C of bytes 0 to 48
 //! 52  ...     frames
 //! ```
@@ -16,16 +16,16 @@ use std::path::{Path, PathBuf};
 
 use super::error::LogError;
 use crate::ClusterId;
-use crate::wire::Fields;
+use crate::field_reader::FieldReader;
 
 /// Length of a segment's header, in bytes.
 pub(crate) const SEGMENT_HEADER: usize = 52;
-/// The format that this program writes, and the newest that it reads.
+/// The format version that this binary writes, and the newest that it reads.
 pub(crate) const VERSION: u32 = 1;
 
 const MAGIC: &[u8; 8] = b"KELSWAL\0";
 
-/// What a segment's header says.
+/// A segment's header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct SegmentHeader {
     /// The cluster that the log belongs to.
@@ -36,17 +36,17 @@ pub(crate) struct SegmentHeader {
     pub(crate) first_sequence: u64,
 }
 
-/// Why a header cannot be believed.
+/// Why a header is invalid.
 #[derive(Debug)]
-pub(crate) enum HeaderFault {
-    /// It is cut short or does not match its checksum.
+pub(crate) enum HeaderError {
+    /// It is truncated or fails its checksum.
     Damaged(&'static str),
-    /// A newer program wrote it.
+    /// A newer binary wrote it.
     Version(u32),
 }
 
 impl SegmentHeader {
-    /// Gives the header's bytes.
+    /// Encodes the header.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(SEGMENT_HEADER);
         out.extend(MAGIC);
@@ -61,11 +61,11 @@ impl SegmentHeader {
     }
 
     /// Reads the header at the front of a segment.
-    pub(crate) fn parse(bytes: &[u8]) -> Result<Self, HeaderFault> {
-        const SHORT: HeaderFault = HeaderFault::Damaged("the segment's header is incomplete");
-        let mut fields = Fields::new(bytes);
+    pub(crate) fn parse(bytes: &[u8]) -> Result<Self, HeaderError> {
+        const SHORT: HeaderError = HeaderError::Damaged("the segment's header is incomplete");
+        let mut fields = FieldReader::new(bytes);
         if fields.array::<8>().ok_or(SHORT)? != *MAGIC {
-            return Err(HeaderFault::Damaged("not a log segment"));
+            return Err(HeaderError::Damaged("not a log segment"));
         }
         let version = fields.u32().ok_or(SHORT)?;
         let reserved = fields.u32().ok_or(SHORT)?;
@@ -74,12 +74,12 @@ impl SegmentHeader {
         let first_sequence = fields.u64().ok_or(SHORT)?;
         let checksum = fields.u32().ok_or(SHORT)?;
         if checksum != crc32c::crc32c(bytes.get(..48).ok_or(SHORT)?) || reserved != 0 {
-            return Err(HeaderFault::Damaged(
+            return Err(HeaderError::Damaged(
                 "the checksum of the segment's header does not match",
             ));
         }
         if version != VERSION {
-            return Err(HeaderFault::Version(version));
+            return Err(HeaderError::Version(version));
         }
         Ok(Self {
             cluster,
@@ -131,7 +131,7 @@ mod tests {
     };
 
     #[test]
-    fn the_header_keeps_its_bytes() {
+    fn the_header_encoding_is_stable() {
         let mut expected =
             b"KELSWAL\0\x01\0\0\0\0\0\0\x000123456789abcdef\x02\0\0\0\0\0\0\0\x2c\x01\0\0\0\0\0\0"
                 .to_vec();

@@ -1,5 +1,4 @@
-//! What waits to be written, and what is readable meanwhile: the one state that the store, its
-//! readers and its writer share, behind one short lock.
+//! The write queue and index that the store, its readers and its writer share under one short lock.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -15,56 +14,55 @@ use tokio::sync::{Notify, oneshot};
 
 use super::error::LogError;
 use super::frame::Frame;
-use super::index::{Found, Index, Place};
+use super::index::{EntryLookup, FrameLocation, Index};
 use super::record::{Record, payload_bytes};
 use super::recovery::Recovered;
 use super::segment::{SegmentHeader, segment_path};
 use super::writer::{Completion, Work};
 use crate::ClusterId;
 use crate::config::WriteObserver;
+use crate::disk_reserve::DiskReserve;
 use crate::lock::DirectoryLock;
-use crate::reserve::Reserve;
 use crate::types::{Entry, LogId};
-use kelson_kernel_runtime::watchdog::Hearts;
+use kelson_kernel_runtime::watchdog::Watchdog;
 
-/// How much may wait to be written before an append waits too, in bytes.
+/// Appends block when this many bytes are queued.
 const QUEUE_LIMIT: usize = 64 * 1024 * 1024;
 
-/// Where a log is and how large its parts are.
+/// The log's location and size limits.
 #[derive(Debug, Clone)]
 pub(crate) struct LogOptions {
     /// The directory of the segments.
     pub(crate) directory: PathBuf,
     /// The cluster that it belongs to.
     pub(crate) cluster: ClusterId,
-    /// From which length on a segment is finished, in bytes.
+    /// The size in bytes at which a segment is rotated.
     pub(crate) segment_bytes: u64,
     /// How many bytes of durable entries stay in memory.
     pub(crate) cache_bytes: usize,
-    /// What to give back when the disk is full.
-    pub(crate) reserve: Arc<Reserve>,
-    /// Where the writer tells how it does.
-    pub(crate) hearts: Hearts,
-    /// Where it is measured.
+    /// The space to release when the disk is full.
+    pub(crate) reserve: Arc<DiskReserve>,
+    /// The writer's watchdog.
+    pub(crate) watchdog: Watchdog,
+    /// Receives write latencies.
     pub(crate) on_write: WriteObserver,
 }
 
-/// What waits for the writer, taken at once.
+/// The work of one group commit.
 pub(crate) struct Batch {
     /// What to write.
     pub(crate) work: Vec<Work>,
-    /// Whom to tell.
+    /// The callbacks to complete.
     pub(crate) completions: Vec<Completion>,
-    /// Where the stream ends with it: segment and offset.
+    /// The segment and offset at which the batch ends.
     pub(crate) end: (u64, u64),
 }
 
-/// What is under the lock.
+/// The state under the lock.
 pub(super) struct State {
     pub(super) index: Index,
     files: BTreeMap<u64, Arc<File>>,
-    /// The segment that the next record goes to, and its length once everything that waits is
-    /// written.
+    /// The active segment and its length, including queued bytes.
     current: (u64, u64),
     next_sequence: u64,
     work: Vec<Work>,
@@ -83,13 +81,13 @@ pub(crate) struct Shared {
     pub(crate) written: AtomicU64,
     state: Mutex<State>,
     wake: Condvar,
-    /// The same for a writer that is a task.
+    /// Wakes the simulation's writer task.
     #[cfg(feature = "testing")]
-    stirred: Notify,
+    wake_task: Notify,
     /// Up to where everything is durable.
     #[cfg(feature = "testing")]
     pub(super) durable: Mutex<(u64, u64)>,
-    room: Notify,
+    capacity: Notify,
     pub(super) stopped: Notify,
     pub(super) writer: Mutex<Option<JoinHandle<()>>>,
     /// The lock of the data directory, held for as long as the writer may write.
@@ -97,7 +95,7 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
-    /// Starts from a log as it was found; the caller starts the writer.
+    /// Creates the state from a recovered log. The caller starts the writer.
     pub(super) fn new(
         options: LogOptions,
         recovered: Recovered,
@@ -127,10 +125,10 @@ impl Shared {
             }),
             wake: Condvar::new(),
             #[cfg(feature = "testing")]
-            stirred: Notify::new(),
+            wake_task: Notify::new(),
             #[cfg(feature = "testing")]
             durable: Mutex::new(current),
-            room: Notify::new(),
+            capacity: Notify::new(),
             stopped: Notify::new(),
             writer: Mutex::new(None),
             lock: Mutex::new(lock),
@@ -153,9 +151,9 @@ impl Shared {
         self.take_batch(state)
     }
 
-    /// The same for a writer that is a task.
+    /// Like [`Self::next_batch`], for the simulation's writer task.
     #[cfg(feature = "testing")]
-    pub(crate) async fn next_batch_here(&self) -> Option<Batch> {
+    pub(crate) async fn next_batch_async(&self) -> Option<Batch> {
         loop {
             {
                 let state = self.state();
@@ -163,7 +161,7 @@ impl Shared {
                     return self.take_batch(state);
                 }
             }
-            self.stirred.notified().await;
+            self.wake_task.notified().await;
         }
     }
 
@@ -179,11 +177,11 @@ impl Shared {
             end: state.current,
         };
         drop(state);
-        self.room.notify_waiters();
+        self.capacity.notify_waiters();
         Some(batch)
     }
 
-    /// Notes what is durable now, and tells those who wait for it.
+    /// Records the durable position and completes the callbacks.
     pub(crate) fn batch_durable(&self, end: (u64, u64), completions: Vec<Completion>) {
         self.state().index.evict(end);
         #[cfg(feature = "testing")]
@@ -200,7 +198,7 @@ impl Shared {
         self.state().files.insert(number, file);
     }
 
-    /// Ends the log: everything that waits, and everything after, gets this error.
+    /// Fails all pending and future writes with this error.
     pub(crate) fn fail(&self, error: LogError, completions: Vec<Completion>) {
         let error = Arc::new(error);
         let mut state = self.state();
@@ -208,25 +206,25 @@ impl Shared {
         state.work.clear();
         let waiting = std::mem::take(&mut state.completions);
         drop(state);
-        self.room.notify_waiters();
+        self.capacity.notify_waiters();
         self.stopped.notify_waiters();
         for completion in completions.into_iter().chain(waiting) {
             completion.complete(Err(&error));
         }
     }
 
-    /// Says whether the log is being closed.
+    /// Whether the log is closing.
     pub(crate) fn is_closing(&self) -> bool {
         self.state().is_closing
     }
 
     pub(super) fn close(&self) {
         self.state().is_closing = true;
-        self.stir();
+        self.wake_writer();
     }
 
-    /// Queues records and follows them in the index; returns once they are readable, not once they
-    /// are durable.
+    /// Queues records and applies them to the index. On return they are readable but not yet
+    /// durable.
     pub(super) fn write(
         &self,
         records: impl IntoIterator<Item = Record>,
@@ -242,12 +240,12 @@ impl Shared {
         }
         for record in records {
             if let Record::Entry(entry) = &record {
-                state.index.check_next(entry.log_id.index).map_err(|hole| {
+                state.index.check_next(entry.log_id.index).map_err(|gap| {
                     io::Error::new(
                         io::ErrorKind::InvalidInput,
                         format!(
                             "entry {} would leave a gap: expected {}",
-                            hole.found, hole.expected
+                            gap.found, gap.expected
                         ),
                     )
                 })?;
@@ -255,10 +253,10 @@ impl Shared {
             if state.current.1 >= self.options.segment_bytes {
                 state.roll(self.options.cluster);
             }
-            let place = state.queue(&record);
+            let location = state.queue(&record);
             let may_unlink = matches!(record, Record::Purge(_));
-            // The only failure is a hole, which was ruled out above.
-            let _ = state.index.follow(record, place);
+            // The only failure is a gap, which was ruled out above.
+            let _ = state.index.apply(record, location);
             if may_unlink {
                 let dead = state.index.take_dead_segments();
                 for number in &dead {
@@ -273,16 +271,16 @@ impl Shared {
         if is_urgent {
             state.is_urgent = true;
             drop(state);
-            self.stir();
+            self.wake_writer();
         }
         Ok(())
     }
 
     /// Wakes the writer.
-    fn stir(&self) {
+    fn wake_writer(&self) {
         self.wake.notify_one();
         #[cfg(feature = "testing")]
-        self.stirred.notify_one();
+        self.wake_task.notify_one();
     }
 
     pub(super) async fn write_durably(&self, record: Record) -> io::Result<()> {
@@ -293,17 +291,17 @@ impl Shared {
             .unwrap_or_else(|_| Err(LogError::Closed.to_io()))
     }
 
-    pub(super) async fn wait_for_room(&self) {
+    pub(super) async fn wait_for_capacity(&self) {
         loop {
-            let room = self.room.notified();
-            let has_room = {
+            let capacity = self.capacity.notified();
+            let has_capacity = {
                 let state = self.state();
                 state.waiting_bytes < QUEUE_LIMIT || state.failure.is_some()
             };
-            if has_room {
+            if has_capacity {
                 return;
             }
-            room.await;
+            capacity.await;
         }
     }
 
@@ -315,14 +313,14 @@ impl Shared {
         limit: usize,
         bytes: usize,
     ) -> io::Result<Vec<Entry>> {
-        let found: Vec<(Found, Option<Arc<File>>)> = {
-            // The files are taken under the same lock, so that a purge in between cannot pull an
-            // entry away: an unlinked file stays readable.
+        let found: Vec<(EntryLookup, Option<Arc<File>>)> = {
+            // Take the file handles under the same lock. They stay readable if a concurrent purge
+            // unlinks them.
             let state = self.state();
             let found = state.index.find(range, limit);
-            let file_of = |found: &Found| match found {
-                Found::Cached(_) => None,
-                Found::OnDisk(_, place) => state.files.get(&place.segment).cloned(),
+            let file_of = |found: &EntryLookup| match found {
+                EntryLookup::Cached(_) => None,
+                EntryLookup::OnDisk(_, location) => state.files.get(&location.segment).cloned(),
             };
             found
                 .into_iter()
@@ -336,8 +334,8 @@ impl Shared {
         let mut size = 0_usize;
         for (found, file) in found {
             let entry = match found {
-                Found::Cached(entry) => entry,
-                Found::OnDisk(id, place) => self.read_back(id, place, file)?,
+                EntryLookup::Cached(entry) => entry,
+                EntryLookup::OnDisk(id, location) => self.read_back(id, location, file)?,
             };
             size = size.saturating_add(payload_bytes(&entry));
             if size > bytes && !entries.is_empty() {
@@ -350,21 +348,26 @@ impl Shared {
 
     /// Reads one durable entry. A blocking read of bytes that were just written, so nearly always
     /// from the page cache.
-    fn read_back(&self, id: LogId, place: Place, file: Option<Arc<File>>) -> io::Result<Entry> {
-        let path = segment_path(&self.options.directory, place.segment);
+    fn read_back(
+        &self,
+        id: LogId,
+        location: FrameLocation,
+        file: Option<Arc<File>>,
+    ) -> io::Result<Entry> {
+        let path = segment_path(&self.options.directory, location.segment);
         let damaged = |detail: &str| {
             LogError::Damaged {
                 path: path.clone(),
-                offset: place.offset,
+                offset: location.offset,
                 detail: detail.to_owned(),
             }
             .to_io()
         };
         let file = file.ok_or_else(|| damaged("the segment of an entry is missing"))?;
-        let mut bytes = vec![0; place.length];
-        file.read_exact_at(&mut bytes, place.offset)
+        let mut bytes = vec![0; location.length];
+        file.read_exact_at(&mut bytes, location.offset)
             .map_err(|source| LogError::io("reading", &path, source).to_io())?;
-        let frame = Frame::parse(&bytes).map_err(|fault| damaged(&fault.to_string()))?;
+        let frame = Frame::parse(&bytes).map_err(|error| damaged(&error.to_string()))?;
         match Record::parse(&frame) {
             Some(Record::Entry(entry)) if entry.log_id == id => Ok(entry),
             _ => Err(damaged("unexpected record at the offset of an entry")),
@@ -373,7 +376,7 @@ impl Shared {
 }
 
 impl State {
-    /// Starts the next segment, with all that it needs to be understood alone.
+    /// Starts the next segment with its preamble.
     fn roll(&mut self, cluster: ClusterId) {
         let number = self.current.0 + 1;
         let mut bytes = SegmentHeader {
@@ -392,7 +395,7 @@ impl State {
         self.work.push(Work::Roll { number, bytes });
     }
 
-    fn queue(&mut self, record: &Record) -> Place {
+    fn queue(&mut self, record: &Record) -> FrameLocation {
         if !matches!(self.work.last(), Some(Work::Bytes(_))) {
             self.work.push(Work::Bytes(Vec::new()));
         }
@@ -404,7 +407,7 @@ impl State {
             }
             Some(Work::Roll { .. } | Work::Unlink(_)) | None => 0,
         };
-        let place = Place {
+        let location = FrameLocation {
             segment: self.current.0,
             offset: self.current.1,
             length,
@@ -412,7 +415,7 @@ impl State {
         self.next_sequence += 1;
         self.current.1 += u64::try_from(length).unwrap_or(u64::MAX);
         self.waiting_bytes += length;
-        place
+        location
     }
 }
 
@@ -425,23 +428,23 @@ mod tests {
     use kelson_model::report::LoopState;
 
     use super::*;
-    use crate::log::recovery::{Torn, recover};
+    use crate::log::recovery::{TornTail, recover};
     use crate::log::writer::run_writer;
     use crate::types::vote;
 
     /// A log without its writer, so that a test can be the writer.
-    fn unwritten(directory: &std::path::Path) -> Shared {
+    fn without_writer(directory: &std::path::Path) -> Shared {
         let cluster = ClusterId::from_bytes([1; 16]);
-        let mut recovered = recover(directory, cluster, 0, Torn::Cut).unwrap();
+        let mut recovered = recover(directory, cluster, 0, TornTail::Truncate).unwrap();
         recovered.index.begin_segment(1);
-        let reserve = Arc::new(Reserve::open(directory, 0));
+        let reserve = Arc::new(DiskReserve::open(directory, 0));
         let options = LogOptions {
             directory: directory.to_owned(),
             cluster,
             segment_bytes: 1 << 20,
             cache_bytes: 0,
             reserve,
-            hearts: Hearts::default(),
+            watchdog: Watchdog::default(),
             on_write: WriteObserver::default(),
         };
         Shared::new(options, recovered, (1, 52), None)
@@ -460,12 +463,12 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_writer_whose_disk_does_not_answer_is_late_and_one_that_has_failed_has_ended() {
+    async fn the_watchdog_reports_a_hung_writer_as_late_and_a_failed_one_as_ended() {
         let directory = tempfile::tempdir().unwrap();
-        let shared = Arc::new(unwritten(directory.path()));
-        let hearts = shared.options.hearts.clone();
-        let heart = hearts.start("log");
-        // A pipe takes no more than 64 KiB before somebody reads.
+        let shared = Arc::new(without_writer(directory.path()));
+        let watchdog = shared.options.watchdog.clone();
+        let heart = watchdog.register("log");
+        // A pipe blocks after 64 KiB without a reader.
         let (mut disk, full) = io::pipe().unwrap();
         let votes: Vec<_> = (1..4_000).map(|term| write_vote(&shared, term)).collect();
         let writing = Arc::clone(&shared);
@@ -474,21 +477,21 @@ mod tests {
             run_writer(&writing, &heart, 1, file);
         });
         io::Read::read_exact(&mut disk, &mut [0]).unwrap();
-        assert_eq!(hearts.report()[0].doing, "writes to the disk");
-        assert!(hearts.late().is_empty());
+        assert_eq!(watchdog.report()[0].doing, "writes to the disk");
+        assert!(watchdog.unhealthy().is_empty());
         tokio::time::advance(std::time::Duration::from_secs(31)).await;
-        let late = hearts.late();
+        let late = watchdog.unhealthy();
         assert_eq!((late.len(), late[0].state), (1, LoopState::Late));
         drop(disk);
         writer.join().unwrap();
-        assert_eq!(hearts.late()[0].state, LoopState::Ended);
+        assert_eq!(watchdog.unhealthy()[0].state, LoopState::Ended);
         drop(votes);
     }
 
     #[test]
-    fn nobody_is_told_before_the_batch_is_durable_and_later_calls_wait_for_the_next() {
+    fn callbacks_complete_only_when_their_own_batch_is_durable() {
         let directory = tempfile::tempdir().unwrap();
-        let shared = unwritten(directory.path());
+        let shared = without_writer(directory.path());
         let (mut first, mut second) = (write_vote(&shared, 1), write_vote(&shared, 2));
         let batch = shared.next_batch().unwrap();
         assert_eq!(
@@ -507,9 +510,9 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_reaches_everyone_who_waits_and_everyone_after() {
+    fn a_failure_reaches_pending_and_future_writes() {
         let directory = tempfile::tempdir().unwrap();
-        let shared = unwritten(directory.path());
+        let shared = without_writer(directory.path());
         let mut first = write_vote(&shared, 1);
         let batch = shared.next_batch().unwrap();
         let mut second = write_vote(&shared, 2);
@@ -530,9 +533,9 @@ mod tests {
     }
 
     #[test]
-    fn a_commit_mark_alone_wakes_nobody_and_goes_with_the_next_batch() {
+    fn a_commit_mark_does_not_wake_the_writer_and_joins_the_next_batch() {
         let directory = tempfile::tempdir().unwrap();
-        let shared = unwritten(directory.path());
+        let shared = without_writer(directory.path());
         shared
             .write([Record::Committed(None)], None, false)
             .unwrap();

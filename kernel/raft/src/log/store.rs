@@ -1,5 +1,5 @@
-//! The log as openraft sees it: calls change memory and queue bytes; the writer thread makes them
-//! durable.
+//! Implements openraft's log storage traits. Calls update the index and queue bytes, and the writer
+//! thread makes them durable.
 
 use std::fmt::Debug;
 use std::fs;
@@ -15,21 +15,21 @@ use openraft::{OptionalSend, RaftLogReader};
 
 use super::error::LogError;
 use super::record::Record;
-use super::recovery::{Torn, recover};
+use super::recovery::{TornTail, recover};
 use super::segment::{SegmentHeader, segment_path};
 use super::shared::{LogOptions, Shared};
 use super::writer::{Completion, create_segment, run_writer, unlink_segments};
 use crate::identity::sync_directory;
 use crate::lock::DirectoryLock;
 use crate::types::{Entry, LogId, TypeConfig, Vote};
-use kelson_kernel_runtime::faults::{Bug, Event, Point, happened, has, reach};
+use kelson_kernel_runtime::faults::{Bug, Event, FailPoint, fail_point, has_bug, record_event};
 
-/// Most bytes of entries handed out at once for one replication message.
+/// Maximum bytes of entries read for one replication message.
 const READ_LIMIT: usize = 1024 * 1024;
 /// Entries read at once while a stream of them is applied.
 const STREAM_CHUNK: usize = 256;
 
-/// The log; closing it (by dropping it) lets the writer finish what waits.
+/// The log store. Dropping it closes the log, and the writer drains its queue.
 pub(crate) struct LogStore {
     shared: Arc<Shared>,
 }
@@ -40,7 +40,12 @@ impl LogStore {
         let directory = options.directory.clone();
         fs::create_dir_all(&directory)
             .map_err(|source| LogError::io("creating", &directory, source))?;
-        let mut recovered = recover(&directory, options.cluster, options.cache_bytes, Torn::Cut)?;
+        let mut recovered = recover(
+            &directory,
+            options.cluster,
+            options.cache_bytes,
+            TornTail::Truncate,
+        )?;
         let mut current = match recovered.current {
             Some(current) => current,
             None => {
@@ -63,8 +68,8 @@ impl LogStore {
             .cloned()
             .ok_or(LogError::Closed)?;
         if recovered.files.len() > 1 {
-            // A crash may have cut what the last segment starts with, and the older segments that
-            // still say it may go at any time from here on.
+            // Rewrite the preamble: a crash may have torn it, and the older segments that hold the
+            // same records may now be removed.
             let mut bytes = Vec::new();
             for record in recovered.index.preamble() {
                 record.append(&mut bytes, recovered.next_sequence);
@@ -82,15 +87,15 @@ impl LogStore {
         }
         io::Seek::seek(&mut &*file, io::SeekFrom::Start(current.1))
             .map_err(|source| LogError::io("seeking in", &path, source))?;
-        // A process that was killed may have written it and no more. From here on it counts as
-        // durable: a leader that sends it again is answered without another write.
+        // A killed process may have left unsynced data. It must be durable now, because a resent
+        // entry is acknowledged without another write.
         #[cfg(feature = "testing")]
         kelson_kernel_runtime::simulation::disk::note_synced(&path);
         file.sync_data()
             .map_err(|source| LogError::io("syncing", &path, source))?;
         sync_directory(&directory).map_err(|source| LogError::io("syncing", &directory, source))?;
-        // Segments go only behind a purge mark: so a log without one is known to be whole if it
-        // starts with the first of all.
+        // Remove segments only if there is a purge mark, so that a log without one is complete
+        // exactly if it starts at segment 1.
         let dead = if recovered.index.purged.is_some() {
             recovered.index.take_dead_segments()
         } else {
@@ -101,32 +106,32 @@ impl LogStore {
         }
         unlink_segments(&directory, &dead)?;
 
-        let heart = options.hearts.start("log");
+        let watchdog = options.watchdog.register("log");
         let shared = Arc::new(Shared::new(options, recovered, current, lock));
         let writing = Arc::clone(&shared);
         #[cfg(feature = "testing")]
         if kelson_kernel_runtime::simulation::context::is_simulated() {
-            tokio::spawn(super::writer::run_writer_here(
-                writing, heart, current.0, file,
+            tokio::spawn(super::writer::run_simulated_writer(
+                writing, watchdog, current.0, file,
             ));
             return Ok(Self { shared });
         }
         let writer = std::thread::Builder::new()
             .name("kelson-log".to_owned())
-            .spawn(move || run_writer(&writing, &heart, current.0, file))
+            .spawn(move || run_writer(&writing, &watchdog, current.0, file))
             .map_err(|source| LogError::io("starting the writer of", &directory, source))?;
         *shared.writer.lock().unwrap_or_else(PoisonError::into_inner) = Some(writer);
         Ok(Self { shared })
     }
 
-    /// Drops all entries unless they go on from the snapshot that ends here.
-    pub(crate) fn go_on_from(&self, last: LogId) -> io::Result<()> {
-        if self.shared.state().index.goes_on_from(last) {
+    /// Discards all entries unless they continue from the snapshot that ends at `last`.
+    pub(crate) fn continue_from(&self, last: LogId) -> io::Result<()> {
+        if self.shared.state().index.continues_from(last) {
             return Ok(());
         }
         tracing::info!(%last, "starting a new log after the snapshot, which covers all older entries");
-        // Until the purge is durable, a start finds the same. The commit mark comes after it: it
-        // must never cover entries of another history.
+        // Until the purge is durable, a restart repeats this. The commit mark comes last, because
+        // it must never cover entries of another history.
         let records = [
             Record::Truncate(Some(last)),
             Record::Purge(last),
@@ -135,7 +140,7 @@ impl LogStore {
         self.shared.write(records, None, true)
     }
 
-    /// Gives a handle that outlives openraft's hold of the log.
+    /// Returns a handle that outlives openraft's ownership of the store.
     pub(crate) fn watch(&self) -> LogWatch {
         LogWatch {
             shared: Arc::clone(&self.shared),
@@ -149,7 +154,7 @@ impl Drop for LogStore {
     }
 }
 
-/// A look at the log from outside openraft.
+/// A handle for observing the log from outside openraft.
 #[derive(Clone)]
 pub(crate) struct LogWatch {
     shared: Arc<Shared>,
@@ -161,14 +166,14 @@ impl LogWatch {
         self.shared.written.load(Ordering::Relaxed)
     }
 
-    /// Says whether nothing was ever stored: no vote and no entry.
+    /// Whether no vote or entry was ever stored.
     pub(crate) fn is_empty(&self) -> bool {
         let state = self.shared.state();
         let index = &state.index;
         index.vote.is_none() && index.last().is_none() && index.purged.is_none()
     }
 
-    /// The first entry of a tail of the log: at most so many entries, of at most so many bytes.
+    /// The first index of the longest tail within both limits.
     pub(crate) fn tail(&self, entries: u64, bytes: u64) -> Option<u64> {
         let entries = usize::try_from(entries).unwrap_or(usize::MAX);
         self.shared.state().index.tail(entries, bytes)
@@ -191,7 +196,7 @@ impl LogWatch {
         *durable.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Waits until the log has failed, for good.
+    /// Waits until the log has failed permanently.
     pub(crate) async fn failed(&self) -> Arc<LogError> {
         loop {
             let stopped = self.shared.stopped.notified();
@@ -308,19 +313,19 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
-        if has(Bug::VoteNotSaved) {
+        if has_bug(Bug::VoteNotSaved) {
             return Ok(());
         }
         self.shared.write_durably(Record::Vote(*vote)).await
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
-        reach(Point::BeforeCommit);
-        // Rides along with the next batch: a mark that is a little old only means that a little
-        // more is applied again after an election.
+        fail_point(FailPoint::BeforeCommit);
+        // Written with the next batch. A stale mark only means that more entries are reapplied
+        // after an election.
         self.shared
             .write([Record::Committed(committed)], None, false)?;
-        reach(Point::AfterCommit);
+        fail_point(FailPoint::AfterCommit);
         Ok(())
     }
 
@@ -338,7 +343,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         I::IntoIter: OptionalSend,
     {
         let entries: Vec<Entry> = entries.into_iter().collect();
-        self.shared.wait_for_room().await;
+        self.shared.wait_for_capacity().await;
         self.shared.write(
             entries.into_iter().map(Record::Entry),
             Some(Completion::Flushed(callback)),
@@ -347,7 +352,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> Result<(), io::Error> {
-        happened(Event::Truncated);
+        record_event(Event::Truncated);
         self.shared
             .write([Record::Truncate(last_log_id)], None, true)
     }

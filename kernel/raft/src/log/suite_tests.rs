@@ -1,5 +1,5 @@
-//! openraft's own conformance suite, on a fresh log, on one that is closed and opened again before
-//! every single call, and on one that has a power cut there.
+//! Runs openraft's storage conformance suite on a fresh log, and with a reopen or a power failure
+//! before every call.
 
 #![expect(clippy::unwrap_used, reason = "tests")]
 
@@ -18,19 +18,19 @@ use tokio::sync::{MappedMutexGuard, Mutex, MutexGuard, watch};
 use super::shared::LogOptions;
 use super::store::{LogReader, LogStore};
 use crate::ClusterId;
-use crate::applier::{Applier, Outlets};
+use crate::applier::{Applier, ApplyObservers};
 use crate::compaction::Compaction;
 use crate::config::WriteObserver;
-use crate::machine::Position;
+use crate::disk_reserve::DiskReserve;
 use crate::replica::Replica;
-use crate::reserve::Reserve;
 use crate::roster::Roster;
 use crate::snapshot::SnapshotDirectory;
+use crate::state_machine::Position;
 use crate::tests::Journal;
 use crate::types::{Entry, LogId, TypeConfig, Vote};
 use kelson_kernel_runtime::simulation::context;
 use kelson_kernel_runtime::simulation::disk::after_power_cut;
-use kelson_kernel_runtime::watchdog::Hearts;
+use kelson_kernel_runtime::watchdog::Watchdog;
 
 const CLUSTER: ClusterId = ClusterId::from_bytes([1; 16]);
 
@@ -41,8 +41,8 @@ fn open(directory: &Path) -> LogStore {
         // Small parts, so that the suite also crosses segments and reads entries back from disk.
         segment_bytes: 256,
         cache_bytes: 64,
-        reserve: Arc::new(Reserve::open(directory, 0)),
-        hearts: Hearts::default(),
+        reserve: Arc::new(DiskReserve::open(directory, 0)),
+        watchdog: Watchdog::default(),
         on_write: WriteObserver::default(),
     };
     LogStore::open(options, None).unwrap()
@@ -51,14 +51,14 @@ fn open(directory: &Path) -> LogStore {
 fn replica(directory: &Path, log: &LogStore) -> Replica {
     let snapshots =
         Arc::new(SnapshotDirectory::open(directory.join("snapshots"), CLUSTER).unwrap());
-    let reserve = Arc::new(Reserve::open(directory, 0));
+    let reserve = Arc::new(DiskReserve::open(directory, 0));
     let compaction = Arc::new(Compaction::new(u64::MAX, std::time::Duration::MAX));
-    let outlets = Outlets {
+    let outlets = ApplyObservers {
         progress: watch::Sender::new(Position::default()),
         roster: watch::Sender::new(Roster::default()),
         log: log.watch(),
         compaction: Arc::clone(&compaction),
-        lull: Arc::new(crate::idle_time::Lull::new()),
+        idle: Arc::new(crate::idle_time::IdleTime::new()),
     };
     let applier = Applier::start(Box::new(Journal::default()), outlets).unwrap();
     Replica::new(applier, snapshots, reserve, compaction)
@@ -75,9 +75,9 @@ impl StoreBuilder<TypeConfig, LogStore, Replica, TempDir> for Fresh {
     }
 }
 
-/// How a log ends before every call.
+/// How the log is closed before each call.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum End {
+enum CloseMode {
     Closed,
     PowerCut,
 }
@@ -87,10 +87,10 @@ struct Opened {
     log: LogStore,
 }
 
-/// A log that ends and is opened again before every call.
+/// A log that is closed and reopened before each call.
 #[derive(Clone)]
 struct Reopening {
-    end: End,
+    end: CloseMode,
     opened: Arc<Mutex<Opened>>,
 }
 
@@ -98,8 +98,8 @@ impl Reopening {
     async fn reopened(&self) -> MappedMutexGuard<'_, LogStore> {
         let mut opened = self.opened.lock().await;
         let Opened { disk, log } = &mut *opened;
-        if self.end == End::PowerCut {
-            // A change that changes nothing, so that something is written and not synced.
+        if self.end == CloseMode::PowerCut {
+            // A no-op write, so that there is unsynced data.
             let last = log.get_log_state().await.unwrap().last_log_id;
             log.truncate_after(last).await.unwrap();
             tokio::task::yield_now().await;
@@ -115,8 +115,7 @@ impl Reopening {
     }
 }
 
-/// Waits until that is durable of which nobody is told: whoever is told of what comes after it may
-/// rely on both.
+/// Makes writes without a callback durable. An acknowledged later write implies them too.
 async fn settle(log: &mut LogStore) {
     log.blocking_append(Vec::new()).await.unwrap();
 }
@@ -199,7 +198,7 @@ impl RaftLogStorage<TypeConfig> for Reopening {
     }
 }
 
-struct ReopenedAlways(End);
+struct ReopenedAlways(CloseMode);
 
 impl StoreBuilder<TypeConfig, Reopening, Replica, TempDir> for ReopenedAlways {
     async fn build(&self) -> Result<(TempDir, Reopening, Replica), StorageError<TypeConfig>> {
@@ -222,14 +221,16 @@ async fn a_fresh_log_passes_the_conformance_suite() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_log_reopened_before_every_call_passes_the_conformance_suite() {
-    Suite::test_all(ReopenedAlways(End::Closed)).await.unwrap();
+    Suite::test_all(ReopenedAlways(CloseMode::Closed))
+        .await
+        .unwrap();
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_log_that_loses_what_was_not_synced_before_every_call_passes_the_conformance_suite() {
     let mut dice = kelson_testkit::chaos::Dice::new(1);
     context::begin(move |limit| dice.below(limit));
-    Suite::test_all(ReopenedAlways(End::PowerCut))
+    Suite::test_all(ReopenedAlways(CloseMode::PowerCut))
         .await
         .unwrap();
 }

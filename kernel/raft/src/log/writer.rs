@@ -1,11 +1,10 @@
-//! The thread that writes: everything that waits, one write, one fdatasync, then the callbacks in
-//! order.
+//! The log's writer thread, which implements group commit.
 //!
-//! *Flow*: sleep until there is something; take all of it; write; sync; tell. While it syncs, the
-//! next batch gathers, so the batch grows with the load and nobody waits for a timer. *Guarantees*:
-//! a callback is completed only when its bytes are durable; a full disk is waited for, with the
-//! reserve given back; any other failure fails everything after it, because after a failed sync
-//! nobody knows what the disk holds. *Assumes*: it is the only writer of the directory.
+//! *Flow*: it drains the queue, writes, calls fdatasync and completes the callbacks in order. The
+//! next batch accumulates during the sync, so batches grow with load and no timer is needed.
+//! *Guarantees*: a callback completes only when its bytes are durable. On a full disk it releases
+//! the reserve and retries. Any other error fails all later writes, because the disk's content is
+//! unknown after a failed sync. *Assumes*: it is the directory's only writer.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -22,10 +21,10 @@ use super::segment::segment_path;
 use super::shared::Shared;
 use crate::identity::sync_directory;
 use crate::types::TypeConfig;
-use kelson_kernel_runtime::faults::{Bug, Point, has, reach};
-use kelson_kernel_runtime::watchdog::Heart;
+use kelson_kernel_runtime::faults::{Bug, FailPoint, fail_point, has_bug};
+use kelson_kernel_runtime::watchdog::WatchdogHandle;
 
-/// Something to do, in order.
+/// One step of a batch.
 #[derive(Debug)]
 pub(crate) enum Work {
     /// Append to the segment being written.
@@ -41,55 +40,60 @@ pub(crate) enum Work {
     Unlink(Vec<u64>),
 }
 
-/// Someone to tell.
+/// A callback for a durable write.
 pub(crate) enum Completion {
-    /// openraft, about entries.
+    /// openraft's callback for appended entries.
     Flushed(IOFlushed<TypeConfig>),
-    /// A caller of ours.
+    /// A caller in this crate.
     Signal(oneshot::Sender<io::Result<()>>),
 }
 
 impl Completion {
-    /// Tells the outcome.
+    /// Reports the outcome.
     pub(crate) fn complete(self, outcome: Result<(), &LogError>) {
         let outcome = outcome.map_err(LogError::to_io);
         match self {
             Self::Flushed(flushed) => flushed.io_completed(outcome),
-            // A caller that has gone away needs no answer.
+            // The caller may have been cancelled.
             Self::Signal(signal) => drop(signal.send(outcome)),
         }
     }
 }
 
-/// How long one write may take before somebody should look at the disk.
-const WRITING: Duration = Duration::from_secs(30);
+/// Watchdog deadline for one batch.
+const WRITE_DEADLINE: Duration = Duration::from_secs(30);
 /// How often a full disk is tried again.
-const LOOK_FOR_ROOM: Duration = Duration::from_millis(100);
+const DISK_FULL_RETRY: Duration = Duration::from_millis(100);
 
 /// Writes until the log is closed and empty, or until the first failure.
-pub(crate) fn run_writer(shared: &Shared, heart: &Heart, mut number: u64, mut file: Arc<File>) {
+pub(crate) fn run_writer(
+    shared: &Shared,
+    watchdog: &WatchdogHandle,
+    mut number: u64,
+    mut file: Arc<File>,
+) {
     loop {
-        heart.waits("for something to write", None);
+        watchdog.waiting("for something to write", None);
         let Some(batch) = shared.next_batch() else {
             return;
         };
-        heart.works("writes to the disk", WRITING);
+        watchdog.working("writes to the disk", WRITE_DEADLINE);
         let began = Instant::now();
         let written = write(shared, batch.work, &mut number, &mut file);
-        let completions = tell_early(batch.completions);
-        let outcome = written.and_then(|written| settle(shared, &written, number, &file));
+        let completions = inject_early_completion(batch.completions);
+        let outcome = written.and_then(|written| sync_batch(shared, &written, number, &file));
         if outcome.is_ok() {
             shared.options.on_write.observe(began.elapsed());
         }
-        if !tell(shared, outcome, batch.end, completions) {
+        if !complete_batch(shared, outcome, batch.end, completions) {
             return;
         }
     }
 }
 
-/// Tells nobody before the time; unless tests want to know whether that would be noticed.
-fn tell_early(completions: Vec<Completion>) -> Vec<Completion> {
-    if !has(Bug::AnswerBeforeSync) {
+/// Completes the callbacks before the sync if a test has injected that bug.
+fn inject_early_completion(completions: Vec<Completion>) -> Vec<Completion> {
+    if !has_bug(Bug::AnswerBeforeSync) {
         return completions;
     }
     for completion in completions {
@@ -98,8 +102,8 @@ fn tell_early(completions: Vec<Completion>) -> Vec<Completion> {
     Vec::new()
 }
 
-/// Tells what came of a batch; says whether the log can still be written.
-fn tell(
+/// Reports a batch's outcome. Returns whether the log is still writable.
+fn complete_batch(
     shared: &Shared,
     outcome: Result<(), LogError>,
     end: (u64, u64),
@@ -114,39 +118,40 @@ fn tell(
     false
 }
 
-/// The same as a task, with a disk that takes its time: whoever dies between writing and syncing
-/// has lost what was not synced.
+/// The writer as a simulation task. Its sync is slow, so that a crash can lose written but unsynced
+/// data.
 #[cfg(feature = "testing")]
-pub(crate) async fn run_writer_here(
+pub(crate) async fn run_simulated_writer(
     shared: Arc<Shared>,
-    heart: Heart,
+    watchdog: WatchdogHandle,
     mut number: u64,
     mut file: Arc<File>,
 ) {
-    while let Some(batch) = shared.next_batch_here().await {
-        heart.works("writes to the disk", WRITING);
-        let room = || kelson_kernel_runtime::simulation::disk::room_at(&shared.options.directory);
-        if room().is_full() {
+    while let Some(batch) = shared.next_batch_async().await {
+        watchdog.working("writes to the disk", WRITE_DEADLINE);
+        let space = || kelson_kernel_runtime::simulation::disk::space_at(&shared.options.directory);
+        if space().is_full() {
             shared.options.reserve.release();
             kelson_kernel_runtime::simulation::context::count("full");
         }
-        while room() == kelson_kernel_runtime::simulation::disk::Room::Stuffed {
-            tokio::time::sleep(LOOK_FOR_ROOM).await;
+        while space() == kelson_kernel_runtime::simulation::disk::DiskSpace::Exhausted {
+            tokio::time::sleep(DISK_FULL_RETRY).await;
         }
         let written = write(&shared, batch.work, &mut number, &mut file);
-        let completions = tell_early(batch.completions);
-        kelson_kernel_runtime::simulation::context::take_time(Duration::from_millis(300)).await;
-        let outcome = written.and_then(|written| settle(&shared, &written, number, &file));
-        if !tell(&shared, outcome, batch.end, completions) {
+        let completions = inject_early_completion(batch.completions);
+        kelson_kernel_runtime::simulation::context::simulate_latency(Duration::from_millis(300))
+            .await;
+        let outcome = written.and_then(|written| sync_batch(&shared, &written, number, &file));
+        if !complete_batch(&shared, outcome, batch.end, completions) {
             return;
         }
     }
 }
 
-/// What was written and has to be made durable.
+/// The result of a write that still needs a sync.
 struct Written {
     is_dirty: bool,
-    /// Segments that may go then.
+    /// Segments to unlink after the sync.
     unlinked: Vec<u64>,
 }
 
@@ -162,9 +167,9 @@ fn write(
     for step in work {
         match step {
             Work::Bytes(bytes) => {
-                reach(Point::BeforeWrite);
+                fail_point(FailPoint::BeforeWrite);
                 let path = segment_path(directory, *number);
-                write_on(shared, &path, file, &bytes)?;
+                write_with_retries(shared, &path, file, &bytes)?;
                 shared.written.fetch_add(
                     u64::try_from(bytes.len()).unwrap_or(u64::MAX),
                     Ordering::Relaxed,
@@ -191,9 +196,9 @@ fn write(
     Ok(Written { is_dirty, unlinked })
 }
 
-/// Writes all of it; on a full disk it goes on where it stopped as soon as there is room. A crash
-/// meanwhile leaves half a record at the end, which the next start cuts.
-fn write_on(
+/// Writes all bytes, resuming when a full disk has space again. A crash in between leaves a torn
+/// record, which recovery truncates.
+fn write_with_retries(
     shared: &Shared,
     path: &Path,
     mut file: &File,
@@ -207,49 +212,54 @@ fn write_on(
             }
             Ok(written) => bytes = bytes.get(written..).unwrap_or_default(),
             Err(source) if source.kind() == io::ErrorKind::Interrupted => {}
-            Err(source) => wait_for_room(shared, LogError::io("writing", path, source))?,
+            Err(source) => wait_for_disk_space(shared, LogError::io("writing", path, source))?,
         }
     }
     Ok(())
 }
 
-/// Makes the next segment, as soon as there is room for it.
+/// Creates the next segment, waiting for disk space if needed.
 fn next_segment(shared: &Shared, number: u64, bytes: &[u8]) -> Result<File, LogError> {
     let directory = shared.options.directory.as_path();
     loop {
         match create_segment(directory, number, bytes) {
             Ok(file) => return Ok(file),
-            Err(error) => wait_for_room(shared, error)?,
+            Err(error) => wait_for_disk_space(shared, error)?,
         }
-        // Nothing in it was ever told to be durable.
+        // Nothing in the partial file was acknowledged.
         unlink_segments(directory, &[number])?;
     }
 }
 
-/// Makes room by giving the reserve back, or waits a moment for others to make some. Gives any
-/// other error back, and this one when the log closes.
-fn wait_for_room(shared: &Shared, error: LogError) -> Result<(), LogError> {
+/// Handles a full disk by releasing the reserve or sleeping. Returns the error if it is of another
+/// kind or the log is closing.
+fn wait_for_disk_space(shared: &Shared, error: LogError) -> Result<(), LogError> {
     if !matches!(error, LogError::DiskFull { .. }) || shared.is_closing() {
         return Err(error);
     }
     if !shared.options.reserve.release() {
-        std::thread::sleep(LOOK_FOR_ROOM);
+        std::thread::sleep(DISK_FULL_RETRY);
     }
     Ok(())
 }
 
-fn settle(shared: &Shared, written: &Written, number: u64, file: &File) -> Result<(), LogError> {
+fn sync_batch(
+    shared: &Shared,
+    written: &Written,
+    number: u64,
+    file: &File,
+) -> Result<(), LogError> {
     let directory = shared.options.directory.as_path();
     if written.is_dirty {
-        reach(Point::BeforeSync);
+        fail_point(FailPoint::BeforeSync);
         file.sync_data()
             .map_err(|source| LogError::io("syncing", &segment_path(directory, number), source))?;
-        reach(Point::AfterSync);
+        fail_point(FailPoint::AfterSync);
     }
     unlink_segments(directory, &written.unlinked)
 }
 
-/// Makes a segment that is durable, name and all, before it is used.
+/// Creates a segment and syncs both the file and its directory entry.
 pub(crate) fn create_segment(
     directory: &Path,
     number: u64,

@@ -1,4 +1,4 @@
-//! The directory of snapshots: the newest, the one before it, and how a new one takes their place.
+//! Manages the snapshot directory, which retains the two latest snapshots.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -10,18 +10,18 @@ use openraft::alias::{SnapshotMetaOf, SnapshotOf};
 
 use super::error::SnapshotError;
 use super::format::{
-    Checksummed, FOOTER, FormatFault, Header, VERSION, encode_footer, verify_body,
+    Checksummed, FOOTER, FormatError, Header, VERSION, encode_footer, verify_body,
 };
-use super::incoming::{Incoming, Offered, remove_parts};
+use super::incoming::{OfferedSnapshot, PartialSnapshot, remove_parts};
 use crate::ClusterId;
 use crate::identity::sync_directory;
-use crate::machine::Encode;
+use crate::state_machine::Encode;
 use crate::types::{LogId, TypeConfig};
-use kelson_kernel_runtime::faults::{Point, reach};
+use kelson_kernel_runtime::faults::{FailPoint, fail_point};
 
 /// What a snapshot covers: its last entry and the members at that time.
 pub(crate) type SnapshotMeta = SnapshotMetaOf<TypeConfig>;
-/// A snapshot as openraft hands it around.
+/// openraft's snapshot type.
 pub(crate) type Snapshot = SnapshotOf<TypeConfig, SnapshotFile>;
 
 /// Where a snapshot's bytes are.
@@ -33,17 +33,17 @@ pub(crate) struct SnapshotFile {
 
 /// One usable snapshot.
 #[derive(Debug, Clone)]
-struct Kept {
+struct StoredSnapshot {
     meta: SnapshotMeta,
     path: PathBuf,
     bytes: u64,
 }
 
-/// A snapshot that was looked at: its file, and what it covers with its bytes, or its fault.
+/// A verified snapshot's path, with its metadata and size or its error.
 pub(crate) type Examined = (PathBuf, Result<(SnapshotMeta, u64), SnapshotError>);
 
 /// How many snapshots stay: the newest, and one to fall back to.
-const KEPT: usize = 2;
+const RETAINED: usize = 2;
 
 /// The snapshots of one member.
 #[derive(Debug)]
@@ -51,12 +51,12 @@ pub(crate) struct SnapshotDirectory {
     path: PathBuf,
     cluster: ClusterId,
     /// The oldest first.
-    kept: Mutex<Vec<Kept>>,
+    kept: Mutex<Vec<StoredSnapshot>>,
 }
 
 impl SnapshotDirectory {
-    /// Opens or makes the directory: removes what was never finished, sets aside what is damaged.
-    /// Blocks on I/O: reads every snapshot once.
+    /// Opens or creates the directory, removes temporary files and sets aside corrupt ones. Blocks
+    /// on I/O: reads every snapshot once.
     pub(crate) fn open(path: PathBuf, cluster: ClusterId) -> Result<Self, SnapshotError> {
         fs::create_dir_all(&path).map_err(|source| SnapshotError::io("creating", &path, source))?;
         let mut kept = Vec::new();
@@ -70,7 +70,7 @@ impl SnapshotDirectory {
                 Some("tmp") => fs::remove_file(&file)
                     .map_err(|source| SnapshotError::io("removing", &file, source))?,
                 Some("snapshot") => match verify(&file, cluster) {
-                    Ok((header, _, bytes)) => kept.push(Kept {
+                    Ok((header, _, bytes)) => kept.push(StoredSnapshot {
                         meta: header.meta,
                         path: file,
                         bytes,
@@ -86,7 +86,8 @@ impl SnapshotDirectory {
                 _ => {}
             }
         }
-        // A process may have been killed right after a rename, and the log is cut for what is here.
+        // A process may have been killed right after a rename, and the log will be purged based on
+        // these files.
         sync_directory(&path).map_err(|source| SnapshotError::io("syncing", &path, source))?;
         kept.sort_by_key(|kept| kept.meta.last_log_id);
         let newest = kept.last().and_then(|kept| kept.meta.last_log_id);
@@ -98,12 +99,12 @@ impl SnapshotDirectory {
         })
     }
 
-    fn kept(&self) -> MutexGuard<'_, Vec<Kept>> {
+    fn kept(&self) -> MutexGuard<'_, Vec<StoredSnapshot>> {
         self.kept.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Looks at every snapshot of a directory and changes nothing; what cannot be used comes with
-    /// its fault, the oldest first. Blocks on I/O: reads every snapshot once.
+    /// Verifies all snapshots, oldest first, without modifying them. Blocks on I/O: reads every
+    /// snapshot once.
     pub(crate) fn examine(path: &Path, cluster: ClusterId) -> Result<Vec<Examined>, SnapshotError> {
         let io = |source| SnapshotError::io("listing", path, source);
         let mut found = Vec::new();
@@ -131,11 +132,10 @@ impl SnapshotDirectory {
         })
     }
 
-    /// The last entry of the oldest snapshot that is kept beside the newest: the log must reach
-    /// back to it.
+    /// The last entry of the fallback snapshot. The log must reach back to it.
     pub(crate) fn fallback(&self) -> Option<LogId> {
         let kept = self.kept();
-        if kept.len() < KEPT {
+        if kept.len() < RETAINED {
             None
         } else {
             kept.first().and_then(|kept| kept.meta.last_log_id)
@@ -176,7 +176,7 @@ impl SnapshotDirectory {
         if written.is_err() {
             let _ = fs::remove_file(&unfinished);
         }
-        self.keep(meta.clone(), path, written?)
+        self.register(meta.clone(), path, written?)
     }
 
     fn write_file(
@@ -197,16 +197,19 @@ impl SnapshotDirectory {
         let file = out.into_inner().map_err(io::IntoInnerError::into_error)?;
         file.sync_all()?;
         let bytes = file.metadata()?.len();
-        reach(Point::BeforeRename);
+        fail_point(FailPoint::BeforeRename);
         fs::rename(unfinished, path)?;
-        reach(Point::AfterRename);
+        fail_point(FailPoint::AfterRename);
         sync_directory(&self.path)?;
         Ok(bytes)
     }
 
-    /// Opens what has arrived of a snapshot that another member offers. Blocks on I/O.
-    pub(crate) fn incoming(&self, offered: &Offered) -> Result<Incoming, SnapshotError> {
-        Incoming::open(&self.path, offered)
+    /// Opens the partial file of an offered snapshot. Blocks on I/O.
+    pub(crate) fn incoming(
+        &self,
+        offered: &OfferedSnapshot,
+    ) -> Result<PartialSnapshot, SnapshotError> {
+        PartialSnapshot::open(&self.path, offered)
     }
 
     /// Checks every byte of a snapshot that has arrived. Blocks on I/O.
@@ -220,8 +223,8 @@ impl SnapshotDirectory {
         })
     }
 
-    /// Takes over a snapshot that has arrived and was inspected, unless it is one of ours already;
-    /// says where it is now. Blocks on I/O.
+    /// Moves a received, verified snapshot into place, if needed, and returns its path. Blocks on
+    /// I/O.
     pub(crate) fn adopt(
         &self,
         meta: &SnapshotMeta,
@@ -232,13 +235,12 @@ impl SnapshotDirectory {
             let io = |source| SnapshotError::io("taking over", &file.path, source);
             let bytes = fs::metadata(&file.path).map_err(io)?.len();
             kelson_durable::rename(&file.path, &path).map_err(io)?;
-            self.keep(meta.clone(), path.clone(), bytes)?;
+            self.register(meta.clone(), path.clone(), bytes)?;
         }
         Ok(SnapshotFile { path })
     }
 
-    /// Opens the machine's bytes of a snapshot, after every byte of it was checked; gives the
-    /// departed members too. Blocks on I/O.
+    /// Verifies a snapshot and returns its departed members and body. Blocks on I/O.
     pub(crate) fn open_body(
         &self,
         file: &SnapshotFile,
@@ -257,7 +259,7 @@ impl SnapshotDirectory {
         }
     }
 
-    fn keep(
+    fn register(
         &self,
         meta: SnapshotMeta,
         path: PathBuf,
@@ -270,23 +272,23 @@ impl SnapshotDirectory {
         let gone = {
             let mut kept = self.kept();
             kept.retain(|other| other.path != path);
-            kept.push(Kept { meta, path, bytes });
+            kept.push(StoredSnapshot { meta, path, bytes });
             kept.sort_by_key(|kept| kept.meta.last_log_id);
-            let excess = kept.len().saturating_sub(KEPT);
+            let excess = kept.len().saturating_sub(RETAINED);
             kept.drain(..excess).collect::<Vec<_>>()
         };
         for old in gone {
             fs::remove_file(&old.path)
                 .map_err(|source| SnapshotError::io("removing", &old.path, source))?;
         }
-        // What was on its way to a state that this one is past is of no more use.
+        // Partial transfers that this snapshot covers are obsolete.
         let index = snapshot.meta.last_log_id.map(|last| last.index);
         remove_parts(&self.path, |part| part <= index)?;
         Ok(snapshot)
     }
 }
 
-/// Opens the machine's bytes of a snapshot, after every byte of it was checked. Blocks on I/O.
+/// Verifies a snapshot and opens its body. Blocks on I/O.
 pub(crate) fn body_of(path: &Path, cluster: ClusterId) -> Result<impl Read + use<>, SnapshotError> {
     open_checked(path, cluster).map(|(_, body)| body)
 }
@@ -307,19 +309,19 @@ fn open_checked(
     Ok((header, body))
 }
 
-/// Checks every byte of a snapshot; gives its header, the header's length and the file's, in bytes.
+/// Verifies a whole snapshot. Returns its header, the header's size and the file's size.
 fn verify(path: &Path, cluster: ClusterId) -> Result<(Header, u64, u64), SnapshotError> {
     let fault = |fault| match fault {
-        FormatFault::Damaged(detail) => SnapshotError::Damaged {
+        FormatError::Damaged(detail) => SnapshotError::Damaged {
             path: path.to_owned(),
             detail,
         },
-        FormatFault::Version(found) => SnapshotError::UnknownVersion {
+        FormatError::Version(found) => SnapshotError::UnknownVersion {
             path: path.to_owned(),
             found,
             supported: VERSION,
         },
-        FormatFault::Io(source) => SnapshotError::io("reading", path, source),
+        FormatError::Io(source) => SnapshotError::io("reading", path, source),
     };
     let io = |source| SnapshotError::io("reading", path, source);
     let file = File::open(path).map_err(io)?;

@@ -1,4 +1,4 @@
-//! Why a snapshot cannot be read or written.
+//! The errors of reading and writing snapshots.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -11,14 +11,14 @@ pub enum SnapshotError {
     /// The operating system refused an operation.
     #[error("{action} {}: {source}", path.display())]
     Io {
-        /// What was being done.
+        /// The operation.
         action: &'static str,
-        /// To which file or directory.
+        /// The file or directory.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying error.
         source: io::Error,
     },
-    /// Bytes that were once written are not what they were.
+    /// The snapshot is corrupt.
     #[error("the snapshot {} is damaged: {detail}", path.display())]
     Damaged {
         /// The file.
@@ -49,12 +49,12 @@ pub enum SnapshotError {
     /// A snapshot was asked for before anything was applied.
     #[error("there is nothing to make a snapshot of yet")]
     Nothing,
-    /// The disk has no room for another snapshot, so none was begun.
+    /// There is not enough disk space, so the snapshot was not started.
     #[error("not enough disk space for a snapshot: {needed} bytes needed, {available} available")]
-    NoRoom {
-        /// About how many bytes it would take.
+    NoSpace {
+        /// The estimated size in bytes.
         needed: u64,
-        /// How many there are.
+        /// The available bytes.
         available: u64,
     },
     /// The member stopped meanwhile.
@@ -63,7 +63,7 @@ pub enum SnapshotError {
 }
 
 impl SnapshotError {
-    /// Names the operation and the file of a system error.
+    /// Wraps an I/O error with its operation and path.
     pub(crate) fn io(action: &'static str, path: &Path, source: io::Error) -> Self {
         Self::Io {
             action,
@@ -72,11 +72,11 @@ impl SnapshotError {
         }
     }
 
-    /// Gives the same error in the form that openraft carries, keeping kind and text.
+    /// Converts to an I/O error for openraft, preserving the kind and message.
     pub(crate) fn to_io(&self) -> io::Error {
         let kind = match self {
             Self::Io { source, .. } => source.kind(),
-            Self::NoRoom { .. } => io::ErrorKind::StorageFull,
+            Self::NoSpace { .. } => io::ErrorKind::StorageFull,
             Self::Nothing | Self::Stopped => io::ErrorKind::Other,
             Self::Damaged { .. } | Self::WrongCluster { .. } | Self::UnknownVersion { .. } => {
                 io::ErrorKind::InvalidData

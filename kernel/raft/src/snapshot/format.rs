@@ -1,138 +1,135 @@
-//! How a snapshot lies on disk.
+//! The snapshot file format.
 //!
 //! ```text
 //!  0  u8[8]   "KELSNAP" and zero
 //!  8  u32     format version
-//! 12  u32     length of the description
-//! 16  ...     description: cluster id (16), log id of the last entry (1 or 17),
-//!             membership's log id (1 or 17), membership; in version 2 also how many
-//!             members have departed (u32) and their ids (8 each)
-//!     u32     CRC-32C of all before
-//!     ...     the machine's bytes
-//!     u64     length of the machine's bytes
-//!     u32     CRC-32C of the machine's bytes
+//! 12  u32     length of the metadata
+//! 16  ...     metadata: cluster ID (16), last log ID (1 or 17),
+//!             membership's log ID (1 or 17), membership; in version 2 also the
+//!             number of departed members (u32) and their IDs (8 each)
+//!     u32     CRC-32C of all preceding bytes
+//!     ...     body: the encoded state
+//!     u64     length of the body
+//!     u32     CRC-32C of the body
 //!     u8[4]   "KEND"
 //! ```
 //!
-//! Version 2 is written only where somebody has departed. Numbers are little-endian. Length and
-//! checksum come last because the machine's bytes are written as they are made.
+//! Version 2 is written only if a member has departed. Numbers are little-endian. The length and
+//! checksum come last because the body is streamed.
 
 use std::collections::BTreeSet;
 use std::io::{self, Read, Write};
 
 use super::directory::SnapshotMeta;
 use crate::ClusterId;
+use crate::field_reader::FieldReader;
 use crate::types::{
-    StoredMembership, put_membership, put_optional_log_id, take_membership, take_optional_log_id,
+    StoredMembership, decode_membership, decode_optional_log_id, encode_membership,
+    encode_optional_log_id,
 };
-use crate::wire::Fields;
 
-/// The newest format that this program reads and writes.
+/// The newest format version that this binary reads and writes.
 pub(crate) const VERSION: u32 = 2;
 /// The format without departed members.
 const WITHOUT_DEPARTED: u32 = 1;
-/// Length of what stands after the machine's bytes.
+/// The size of the footer.
 pub(crate) const FOOTER: usize = 16;
 
 const MAGIC: &[u8; 8] = b"KELSNAP\0";
 const END: &[u8; 4] = b"KEND";
-/// Longest description that is believed, in bytes.
-const MAX_DESCRIPTION: u32 = 1 << 20;
+/// Maximum size of the metadata, in bytes.
+const MAX_METADATA: u32 = 1 << 20;
 
-/// Why a snapshot's frame cannot be believed.
+/// Why a snapshot file is invalid.
 #[derive(Debug)]
-pub(crate) enum FormatFault {
-    /// It is cut short or does not match its checksum.
+pub(crate) enum FormatError {
+    /// It is truncated or fails its checksum.
     Damaged(&'static str),
-    /// A newer program wrote it.
+    /// A newer binary wrote it.
     Version(u32),
     /// It could not be read.
     Io(io::Error),
 }
 
-/// What stands before the machine's bytes.
+/// A snapshot's header.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Header {
     /// The cluster that the snapshot belongs to.
     pub(crate) cluster: ClusterId,
-    /// What it covers.
+    /// Its last log ID and membership.
     pub(crate) meta: SnapshotMeta,
-    /// Members that were and are no more: their ids are never used again.
+    /// Removed members, whose IDs are never reused.
     pub(crate) departed: BTreeSet<u64>,
 }
 
 impl Header {
-    /// Gives the header's bytes; `None` when the membership is impossibly long.
+    /// Encodes the header. Returns `None` if the metadata is too large.
     pub(crate) fn encode(&self) -> Option<Vec<u8>> {
-        let mut description = Vec::new();
-        description.extend(self.cluster.to_bytes());
-        put_optional_log_id(&mut description, self.meta.last_log_id.as_ref());
-        put_optional_log_id(
-            &mut description,
-            self.meta.last_membership.log_id().as_ref(),
-        );
-        put_membership(&mut description, self.meta.last_membership.membership());
+        let mut metadata = Vec::new();
+        metadata.extend(self.cluster.to_bytes());
+        encode_optional_log_id(&mut metadata, self.meta.last_log_id.as_ref());
+        encode_optional_log_id(&mut metadata, self.meta.last_membership.log_id().as_ref());
+        encode_membership(&mut metadata, self.meta.last_membership.membership());
         let version = if self.departed.is_empty() {
             WITHOUT_DEPARTED
         } else {
             let count = u32::try_from(self.departed.len()).ok()?;
-            description.extend(count.to_le_bytes());
+            metadata.extend(count.to_le_bytes());
             for member in &self.departed {
-                description.extend(member.to_le_bytes());
+                metadata.extend(member.to_le_bytes());
             }
             VERSION
         };
-        let length = u32::try_from(description.len())
+        let length = u32::try_from(metadata.len())
             .ok()
-            .filter(|length| *length <= MAX_DESCRIPTION)?;
-        let mut out = Vec::with_capacity(description.len() + 20);
+            .filter(|length| *length <= MAX_METADATA)?;
+        let mut out = Vec::with_capacity(metadata.len() + 20);
         out.extend(MAGIC);
         out.extend(version.to_le_bytes());
         out.extend(length.to_le_bytes());
-        out.extend(description);
+        out.extend(metadata);
         let checksum = crc32c::crc32c(&out);
         out.extend(checksum.to_le_bytes());
         Some(out)
     }
 
-    /// Reads a header, and says how long it was in bytes.
-    pub(crate) fn read(from: &mut impl Read) -> Result<(Self, u64), FormatFault> {
+    /// Reads a header and returns it with its size in bytes.
+    pub(crate) fn read(from: &mut impl Read) -> Result<(Self, u64), FormatError> {
         let mut bytes = vec![0; 16];
         read_all(from, &mut bytes)?;
-        let mut fields = Fields::new(&bytes);
+        let mut fields = FieldReader::new(&bytes);
         if fields.array::<8>().as_ref() != Some(MAGIC) {
-            return Err(FormatFault::Damaged("it has no snapshot header"));
+            return Err(FormatError::Damaged("it has no snapshot header"));
         }
         let version = fields.u32().unwrap_or_default();
         if !(WITHOUT_DEPARTED..=VERSION).contains(&version) {
-            return Err(FormatFault::Version(version));
+            return Err(FormatError::Version(version));
         }
         let length = fields
             .u32()
-            .filter(|length| *length <= MAX_DESCRIPTION)
-            .ok_or(FormatFault::Damaged("its metadata is too long"))?;
-        let mut description = vec![0; usize::try_from(length).unwrap_or_default()];
-        read_all(from, &mut description)?;
+            .filter(|length| *length <= MAX_METADATA)
+            .ok_or(FormatError::Damaged("its metadata is too long"))?;
+        let mut metadata = vec![0; usize::try_from(length).unwrap_or_default()];
+        read_all(from, &mut metadata)?;
         let mut checksum = [0; 4];
         read_all(from, &mut checksum)?;
-        if crc32c::crc32c_append(crc32c::crc32c(&bytes), &description)
-            != u32::from_le_bytes(checksum)
+        if crc32c::crc32c_append(crc32c::crc32c(&bytes), &metadata) != u32::from_le_bytes(checksum)
         {
-            return Err(FormatFault::Damaged(
+            return Err(FormatError::Damaged(
                 "the checksum of its header does not match",
             ));
         }
-        let header = Self::parse(version, &description)
-            .ok_or(FormatFault::Damaged("its metadata is invalid"))?;
+        let header = Self::parse(version, &metadata)
+            .ok_or(FormatError::Damaged("its metadata is invalid"))?;
         Ok((header, 16 + u64::from(length) + 4))
     }
 
-    fn parse(version: u32, description: &[u8]) -> Option<Self> {
-        let mut fields = Fields::new(description);
+    fn parse(version: u32, metadata: &[u8]) -> Option<Self> {
+        let mut fields = FieldReader::new(metadata);
         let cluster = ClusterId::from_bytes(fields.array()?);
-        let last_log_id = take_optional_log_id(&mut fields)?;
-        let membership_id = take_optional_log_id(&mut fields)?;
-        let last_membership = StoredMembership::new(membership_id, take_membership(&mut fields)?);
+        let last_log_id = decode_optional_log_id(&mut fields)?;
+        let membership_id = decode_optional_log_id(&mut fields)?;
+        let last_membership = StoredMembership::new(membership_id, decode_membership(&mut fields)?);
         let mut departed = BTreeSet::new();
         if version > WITHOUT_DEPARTED {
             for _ in 0..fields.u32()? {
@@ -150,7 +147,7 @@ impl Header {
     }
 }
 
-/// Gives what stands after the machine's bytes.
+/// Encodes the footer.
 pub(crate) fn encode_footer(length: u64, checksum: u32) -> Vec<u8> {
     let mut out = Vec::with_capacity(FOOTER);
     out.extend(length.to_le_bytes());
@@ -159,35 +156,34 @@ pub(crate) fn encode_footer(length: u64, checksum: u32) -> Vec<u8> {
     out
 }
 
-/// Reads the machine's bytes and what stands after them; says how many bytes the machine's are,
-/// once everything matches.
-pub(crate) fn verify_body(from: &mut impl Read, remaining: u64) -> Result<u64, FormatFault> {
-    const SHORT: FormatFault = FormatFault::Damaged("it is incomplete");
+/// Verifies the body against the footer and returns its length.
+pub(crate) fn verify_body(from: &mut impl Read, remaining: u64) -> Result<u64, FormatError> {
+    const SHORT: FormatError = FormatError::Damaged("it is incomplete");
     let length = remaining.checked_sub(FOOTER as u64).ok_or(SHORT)?;
     let mut sum = Checksummed::new(io::sink(), u64::MAX);
-    let copied = io::copy(&mut from.by_ref().take(length), &mut sum).map_err(FormatFault::Io)?;
+    let copied = io::copy(&mut from.by_ref().take(length), &mut sum).map_err(FormatError::Io)?;
     let mut footer = [0; FOOTER];
     read_all(from, &mut footer)?;
-    let mut fields = Fields::new(&footer);
+    let mut fields = FieldReader::new(&footer);
     if copied != length || fields.u64() != Some(length) {
         return Err(SHORT);
     }
     if fields.u32() != Some(sum.checksum) || fields.array::<4>().as_ref() != Some(END) {
-        return Err(FormatFault::Damaged(
+        return Err(FormatError::Damaged(
             "the checksum of its content does not match",
         ));
     }
     Ok(length)
 }
 
-fn read_all(from: &mut impl Read, into: &mut [u8]) -> Result<(), FormatFault> {
+fn read_all(from: &mut impl Read, into: &mut [u8]) -> Result<(), FormatError> {
     from.read_exact(into).map_err(|error| match error.kind() {
-        io::ErrorKind::UnexpectedEof => FormatFault::Damaged("it is incomplete"),
-        _ => FormatFault::Io(error),
+        io::ErrorKind::UnexpectedEof => FormatError::Damaged("it is incomplete"),
+        _ => FormatError::Io(error),
     })
 }
 
-/// Counts and sums what is written through it, and refuses what goes beyond its budget.
+/// A writer that counts and checksums its bytes and enforces a size limit.
 pub(crate) struct Checksummed<W> {
     inner: W,
     /// CRC-32C so far.
@@ -198,7 +194,7 @@ pub(crate) struct Checksummed<W> {
 }
 
 impl<W: Write> Checksummed<W> {
-    /// Starts at nothing; lets at most `budget` bytes through.
+    /// Accepts at most `budget` bytes.
     pub(crate) fn new(inner: W, budget: u64) -> Self {
         Self {
             inner,
@@ -208,7 +204,7 @@ impl<W: Write> Checksummed<W> {
         }
     }
 
-    /// Gives the writer back.
+    /// Returns the inner writer.
     pub(crate) fn into_inner(self) -> W {
         self.inner
     }
@@ -267,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn the_header_with_departed_members_keeps_its_bytes() {
+    fn the_encoding_of_departed_members_is_stable() {
         let with = Header {
             departed: BTreeSet::from([2, 0x0102]),
             ..header()
@@ -286,7 +282,7 @@ mod tests {
     /// Old snapshots must stay readable: a change of these bytes needs a new format version and a
     /// reader for this one.
     #[test]
-    fn the_header_keeps_its_bytes() {
+    fn the_header_encoding_is_stable() {
         let bytes = header().encode().unwrap();
         let mut expected = b"KELSNAP\0\x01\0\0\0\x53\0\0\0".to_vec();
         expected.extend(b"0123456789abcdef\x01\x03\0\0\0\0\0\0\0\x2c\x01\0\0\0\0\0\0");

@@ -1,11 +1,10 @@
-//! Snapshots: the machine's whole state in one file, so that the log before it can go.
+//! Snapshot files, which hold the whole state so that the log before them can be purged.
 //!
-//! *Flow*: `directory.rs` writes a file under a temporary name, syncs it, renames it, syncs the
-//! directory; then older ones go, all but one. `format.rs` says what is in a file; `incoming.rs`
-//! holds what is on its way from another member. *Guarantees*: a
-//! file with its final name is whole, or damaged by something else than a crash, and its checksums
-//! tell. When the newest does not match its checksum it is set aside and the one before it is used:
-//! the log still holds everything since that one.
+//! *Flow*: `directory.rs` writes a temporary file, syncs and renames it, syncs the directory, and
+//! keeps one older snapshot. `format.rs` defines the file, and `incoming.rs` stores partial
+//! transfers. *Guarantees*: a crash never leaves an incomplete file under its final name, and
+//! checksums detect other corruption. A corrupt latest snapshot is set aside for the previous one,
+//! after which the log still holds every entry.
 
 mod directory;
 mod error;
@@ -14,4 +13,4 @@ mod incoming;
 
 pub(crate) use directory::{Snapshot, SnapshotDirectory, SnapshotFile, SnapshotMeta, body_of};
 pub use error::SnapshotError;
-pub(crate) use incoming::{Incoming, Offered, name_checksum};
+pub(crate) use incoming::{OfferedSnapshot, PartialSnapshot, tail_checksum};

@@ -1,17 +1,17 @@
-//! Three members: electing, replicating, failing over, catching up.
+//! Tests of elections, replication, failover and catch-up with three members.
 
-use super::harness::{Cluster, Load, assert_kept};
+use super::harness::{Cluster, Load, assert_exactly_once};
 use super::*;
 
 const ALL: [u64; 3] = [1, 2, 3];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn three_members_show_the_same_and_two_go_on_without_the_leader() {
+async fn three_members_converge_and_two_survive_the_loss_of_the_leader() {
     let mut cluster = Cluster::start(3).await;
     for line in numbered(0..50) {
         cluster.write(&ALL, &line).await;
     }
-    assert!(cluster.agree().await.starts_with(&numbered(0..50)));
+    assert!(cluster.converge().await.starts_with(&numbered(0..50)));
 
     let leader = cluster.leader().await;
     let term = cluster.member(leader).term();
@@ -21,16 +21,16 @@ async fn three_members_show_the_same_and_two_go_on_without_the_leader() {
     let next = cluster.leader_of(&others).await;
     assert!(cluster.member(next).term() > term);
 
-    // Whoever was killed comes back on its directory, and has it all.
+    // The killed member restarts on its directory and catches up.
     cluster.run(leader).await;
-    cluster.shows(leader, "without").await;
-    let lines = cluster.agree().await;
+    cluster.wait_for_line(leader, "without").await;
+    let lines = cluster.converge().await;
     assert!(lines.starts_with(&numbered(0..50)));
     cluster.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn killed_again_and_again_the_cluster_loses_nothing_that_it_answered() {
+async fn repeated_kills_lose_no_acknowledged_write() {
     let mut cluster = Cluster::start(3).await;
     let mut answered = Vec::new();
     for round in 0..4 {
@@ -48,13 +48,13 @@ async fn killed_again_and_again_the_cluster_loses_nothing_that_it_answered() {
         answered.extend(load.stop().await);
         cluster.run(leader).await;
     }
-    let lines = cluster.agree().await;
-    assert_kept(&answered, &lines);
+    let lines = cluster.converge().await;
+    assert_exactly_once(&answered, &lines);
     cluster.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn all_members_killed_at_once_go_on_where_they_were() {
+async fn the_cluster_resumes_after_all_members_are_killed() {
     let mut cluster = Cluster::start(3).await;
     for line in numbered(0..20) {
         cluster.write(&ALL, &line).await;
@@ -65,6 +65,6 @@ async fn all_members_killed_at_once_go_on_where_they_were() {
     for id in ALL {
         cluster.run(id).await;
     }
-    assert!(cluster.agree().await.starts_with(&numbered(0..20)));
+    assert!(cluster.converge().await.starts_with(&numbered(0..20)));
     cluster.shutdown().await;
 }

@@ -1,4 +1,4 @@
-//! `kill -9` while many propose: everything that was answered is there afterwards.
+//! Tests that acknowledged proposals survive `kill -9` under load.
 
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader};
@@ -40,7 +40,7 @@ async fn child_proposes_until_it_is_killed() {
 }
 
 #[tokio::test]
-async fn killed_at_any_moment_no_answered_proposal_is_lost() {
+async fn a_kill_at_any_moment_loses_no_acknowledged_proposal() {
     let directory = tempfile::tempdir().unwrap();
     let module = module_path!().split_once("::").unwrap().1;
     let mut answered = BTreeSet::new();

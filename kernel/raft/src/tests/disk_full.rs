@@ -1,4 +1,4 @@
-//! A disk that fills up: a small tmpfs, so only for root; otherwise skipped, and said so.
+//! Tests of a full disk. They mount a small tmpfs, so without root they are skipped with a message.
 
 use std::path::Path;
 use std::process::Command;
@@ -6,13 +6,13 @@ use std::sync::Arc;
 
 use kelson_model::report::{LoopReport, LoopState};
 
-use super::harness::{Cluster, Load, assert_kept};
+use super::harness::{Cluster, Load, assert_exactly_once};
 use super::*;
 use crate::config::WriteObserver;
+use crate::disk_reserve::DiskReserve;
 use crate::log::{LogOptions, LogStore};
-use crate::reserve::Reserve;
 use crate::{ProposeError, RaftError};
-use kelson_kernel_runtime::watchdog::Hearts;
+use kelson_kernel_runtime::watchdog::Watchdog;
 
 /// A small file system that is unmounted when dropped.
 struct SmallDisk {
@@ -70,7 +70,7 @@ impl SmallDisk {
     }
 }
 
-fn roomy(directory: &Path) -> MemberConfig {
+fn small_disk_config(directory: &Path) -> MemberConfig {
     MemberConfig {
         reserve_bytes: 256 << 10,
         segment_bytes: 64 << 10,
@@ -79,12 +79,12 @@ fn roomy(directory: &Path) -> MemberConfig {
 }
 
 #[tokio::test]
-async fn a_full_disk_refuses_and_the_member_goes_on_when_there_is_room() {
+async fn a_full_disk_rejects_proposals_until_space_is_freed() {
     let Some(disk) = SmallDisk::mount(2 << 20) else {
         return;
     };
     let directory = disk.directory.path().join("data");
-    let running = start_with(roomy(&directory)).await.unwrap();
+    let running = start_with(small_disk_config(&directory)).await.unwrap();
     let mut answered = 0;
     let refused = loop {
         match within(
@@ -104,7 +104,7 @@ async fn a_full_disk_refuses_and_the_member_goes_on_when_there_is_room() {
         "what was given back is not for new load"
     );
     assert_eq!(running.lines().len(), answered, "it still answers");
-    let late = running.member.inner.config.hearts.late();
+    let late = running.member.inner.config.watchdog.unhealthy();
     let place = directory.display().to_string();
     let is_told = |one: &LoopReport| {
         one.name == "log"
@@ -117,13 +117,13 @@ async fn a_full_disk_refuses_and_the_member_goes_on_when_there_is_room() {
     let lines = running.lines();
     running.shutdown().await;
 
-    let running = start_with(roomy(&directory)).await.unwrap();
+    let running = start_with(small_disk_config(&directory)).await.unwrap();
     assert_eq!(running.lines(), lines, "everything answered is there");
     let refused = within(running.member.propose("more")).await.unwrap_err();
     assert_eq!(refused, ProposeError::DiskFull);
     disk.resize(8 << 20);
     running.propose("more").await;
-    assert!(running.member.inner.config.hearts.late().is_empty());
+    assert!(running.member.inner.config.watchdog.unhealthy().is_empty());
     for _ in 0..2 {
         within(running.member.snapshot_now()).await.unwrap();
         running.propose("and more").await;
@@ -132,7 +132,7 @@ async fn a_full_disk_refuses_and_the_member_goes_on_when_there_is_room() {
 }
 
 #[tokio::test]
-async fn what_waits_for_a_disk_without_any_room_is_written_when_there_is_some() {
+async fn a_write_blocked_by_a_full_disk_completes_when_space_is_freed() {
     let Some(disk) = SmallDisk::mount(1 << 20) else {
         return;
     };
@@ -145,7 +145,7 @@ async fn what_waits_for_a_disk_without_any_room_is_written_when_there_is_some() 
     running.propose("before").await;
     let filler = disk.directory.path().join("filler");
     let _ = std::fs::write(&filler, vec![0; 1 << 20]);
-    // More than the rest of the last page, which takes a little on a full disk, too.
+    // Exceed the rest of the last page, which accepts a few bytes even on a full disk.
     let large = "x".repeat(10_000);
     let mut waits = Box::pin(running.member.propose(large.clone()));
     let early = tokio::time::timeout(Duration::from_millis(300), &mut waits).await;
@@ -165,7 +165,7 @@ async fn a_disk_full_of_old_entries_is_compacted_at_once() {
         return;
     };
     let directory = disk.directory.path().join("data");
-    let running = start_with(roomy(&directory)).await.unwrap();
+    let running = start_with(small_disk_config(&directory)).await.unwrap();
     running.propose("kept").await;
     let noise = format!("noise {}", "x".repeat(1000));
     while within(running.member.propose(noise.clone())).await.is_ok() {}
@@ -178,7 +178,7 @@ async fn a_disk_full_of_old_entries_is_compacted_at_once() {
     assert_eq!(running.lines(), ["kept", "again"]);
     assert!(directory.join("reserve").exists());
     running.shutdown().await;
-    let running = start_with(roomy(&directory)).await.unwrap();
+    let running = start_with(small_disk_config(&directory)).await.unwrap();
     assert_eq!(running.lines(), ["kept", "again"]);
     running.shutdown().await;
 }
@@ -189,7 +189,7 @@ async fn a_log_is_opened_with_the_reserve_on_a_disk_that_others_have_filled() {
         return;
     };
     let directory = disk.directory.path().join("data");
-    let running = start_with(roomy(&directory)).await.unwrap();
+    let running = start_with(small_disk_config(&directory)).await.unwrap();
     let cluster = running.member.inner.cluster;
     running.propose("x".repeat(70_000)).await;
     running.propose("in a second segment").await;
@@ -202,8 +202,8 @@ async fn a_log_is_opened_with_the_reserve_on_a_disk_that_others_have_filled() {
             cluster,
             segment_bytes: 64 << 10,
             cache_bytes: 0,
-            reserve: Arc::new(Reserve::open(&directory, 256 << 10)),
-            hearts: Hearts::default(),
+            reserve: Arc::new(DiskReserve::open(&directory, 256 << 10)),
+            watchdog: Watchdog::default(),
             on_write: WriteObserver::default(),
         };
         let log = LogStore::open(options, None).unwrap();
@@ -212,7 +212,7 @@ async fn a_log_is_opened_with_the_reserve_on_a_disk_that_others_have_filled() {
 }
 
 #[tokio::test]
-async fn a_disk_without_any_room_is_named_at_the_start() {
+async fn a_full_disk_is_reported_at_startup() {
     let Some(disk) = SmallDisk::mount(64 << 10) else {
         return;
     };
@@ -237,7 +237,7 @@ async fn a_disk_without_any_room_is_named_at_the_start() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn of_three_members_the_one_with_a_full_disk_hands_over_and_follows_when_it_has_room() {
+async fn a_leader_with_a_full_disk_steps_down_and_catches_up_later() {
     let mut cluster = Cluster::start_with(2, |config| {
         config.reserve_bytes = 256 << 10;
         config.segment_bytes = 64 << 10;
@@ -253,7 +253,7 @@ async fn of_three_members_the_one_with_a_full_disk_hands_over_and_follows_when_i
     let members = [1, 2].map(|id| cluster.member(id).clone());
     let load = Load::start("load", 2, members.to_vec());
     within(cluster.member(1).transfer(3)).await.unwrap();
-    // As a leader it writes until nothing more goes in; then the two others go on without it.
+    // As the leader it writes until the disk is full. The other two then continue without it.
     for line in 0.. {
         let line = format!("{line} {}", "x".repeat(10_000));
         cluster.write(&[3, 1, 2], &line).await;
@@ -265,6 +265,6 @@ async fn of_three_members_the_one_with_a_full_disk_hands_over_and_follows_when_i
     assert_ne!(cluster.leader_of(&[1, 2]).await, 3);
     disk.resize(64 << 20);
     let answered = load.stop().await;
-    assert_kept(&answered, &cluster.agree().await);
+    assert_exactly_once(&answered, &cluster.converge().await);
     cluster.shutdown().await;
 }

@@ -1,5 +1,4 @@
-//! Several members in one process, over real sockets, with a way that can be made bad from each to
-//! each.
+//! An in-process test cluster over real sockets, with a fault-injecting proxy on each link.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -9,26 +8,26 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Runtime;
 use tonic::transport::Channel;
 
-use super::proxy::{Proxy, Way};
+use super::proxy::{LinkFault, Proxy};
 use super::*;
 use crate::{
-    Beginning, ClusterId, DialError, Dialer, Lane, ProposeError, RaftError, Role, endpoint,
+    BootstrapMode, ClusterId, DialError, Dialer, Lane, ProposeError, RaftError, Role, endpoint,
 };
 
 pub(super) const CLUSTER: ClusterId = ClusterId::from_bytes([9; 16]);
 
-/// Who has led in which term, as the leaders themselves say.
+/// The members that claimed leadership in each term.
 type Leaders = Arc<Mutex<BTreeMap<u64, BTreeSet<u64>>>>;
 
-/// The ways between the members, by who calls, who is called, and by which connection.
-type Ways = Arc<Mutex<BTreeMap<(u64, u64, Lane), Proxy>>>;
+/// The proxies, by caller, callee and lane.
+type Links = Arc<Mutex<BTreeMap<(u64, u64, Lane), Proxy>>>;
 
 pub(super) const LANES: [Lane; 2] = [Lane::Urgent, Lane::Bulk];
 
-/// Dials the proxy that stands before a member.
+/// Dials a member through its proxy.
 struct ThroughProxy {
     own: u64,
-    ways: Ways,
+    links: Links,
 }
 
 impl std::fmt::Debug for ThroughProxy {
@@ -40,7 +39,7 @@ impl std::fmt::Debug for ThroughProxy {
 impl Dialer for ThroughProxy {
     fn dial(&self, member: u64, address: &str, lane: Lane) -> Result<Channel, DialError> {
         let proxied = self
-            .ways
+            .links
             .lock()
             .unwrap()
             .get(&(self.own, member, lane))
@@ -49,7 +48,7 @@ impl Dialer for ThroughProxy {
     }
 }
 
-/// One member that runs, with what serves it.
+/// A running member and its listener.
 pub(super) struct Node {
     pub(super) running: Running,
     pub(super) server: Option<Runtime>,
@@ -67,16 +66,16 @@ impl Drop for Node {
 pub(super) struct Cluster {
     directory: tempfile::TempDir,
     addresses: BTreeMap<u64, SocketAddr>,
-    ways: Ways,
+    links: Links,
     pub(super) nodes: BTreeMap<u64, Node>,
     settings: fn(&mut MemberConfig),
-    /// Directories that are elsewhere.
+    /// Data directory overrides.
     moved: BTreeMap<u64, std::path::PathBuf>,
     leaders: Leaders,
 }
 
 impl Cluster {
-    /// Starts one member that founds, and the others as voters.
+    /// Bootstraps one member and adds the others as voters.
     pub(super) async fn start(members: u64) -> Self {
         Self::start_with(members, |_| {}).await
     }
@@ -85,7 +84,7 @@ impl Cluster {
         let mut cluster = Self {
             directory: tempfile::tempdir().unwrap(),
             addresses: BTreeMap::new(),
-            ways: Ways::default(),
+            links: Links::default(),
             nodes: BTreeMap::new(),
             settings,
             moved: BTreeMap::new(),
@@ -104,7 +103,7 @@ impl Cluster {
         self.moved.get(&id).cloned().unwrap_or_else(own)
     }
 
-    /// Lets a member that does not run yet have its directory elsewhere.
+    /// Overrides the data directory of a member that has not started.
     pub(super) fn move_to(&mut self, id: u64, directory: std::path::PathBuf) {
         self.moved.insert(id, directory);
     }
@@ -113,8 +112,8 @@ impl Cluster {
         self.addresses.get(&id).unwrap().to_string()
     }
 
-    /// Makes the ways to and from a member, if there are none yet.
-    async fn make_ways(&mut self, id: u64, address: SocketAddr) {
+    /// Creates any missing proxies to and from a member.
+    async fn create_links(&mut self, id: u64, address: SocketAddr) {
         let others: Vec<(u64, SocketAddr)> = self
             .addresses
             .iter()
@@ -124,9 +123,9 @@ impl Cluster {
         for (other, at) in others {
             for lane in LANES {
                 let (to, from) = (Proxy::start(at).await, Proxy::start(address).await);
-                let mut ways = self.ways.lock().unwrap();
-                ways.insert((id, other, lane), to);
-                ways.insert((other, id, lane), from);
+                let mut links = self.links.lock().unwrap();
+                links.insert((id, other, lane), to);
+                links.insert((other, id, lane), from);
             }
         }
     }
@@ -135,15 +134,15 @@ impl Cluster {
         let mut config = MemberConfig {
             member: id,
             cluster: Some(CLUSTER),
-            beginning: if id == 1 {
-                Beginning::Found
+            bootstrap_mode: if id == 1 {
+                BootstrapMode::Bootstrap
             } else {
-                Beginning::Join
+                BootstrapMode::Join
             },
             address: self.address(id),
             dialer: Arc::new(ThroughProxy {
                 own: id,
-                ways: Arc::clone(&self.ways),
+                links: Arc::clone(&self.links),
             }),
             ..super::config(&self.path(id))
         };
@@ -151,7 +150,7 @@ impl Cluster {
         config
     }
 
-    /// Starts a member, again where it was before; waits until its directory is free.
+    /// Starts or restarts a member, waiting until its directory is unlocked.
     pub(super) async fn run(&mut self, id: u64) {
         let known = self.addresses.get(&id).copied();
         let at = known.unwrap_or(SocketAddr::from(([127, 0, 0, 1], 0)));
@@ -159,7 +158,7 @@ impl Cluster {
             loop {
                 match TcpListener::bind(at).await {
                     Ok(listener) => return listener,
-                    // The one before has not quite gone.
+                    // The previous instance has not exited yet.
                     Err(_) => tokio::task::yield_now().await,
                 }
             }
@@ -167,7 +166,7 @@ impl Cluster {
         .await;
         let address = listener.local_addr().unwrap();
         if known.is_none() {
-            self.make_ways(id, address).await;
+            self.create_links(id, address).await;
         }
         let running = within(async {
             loop {
@@ -187,11 +186,11 @@ impl Cluster {
         self.nodes.insert(id, serve(running, listener));
     }
 
-    /// Ends a member without a word to anybody.
+    /// Stops a member abruptly.
     pub(super) fn kill(&mut self, id: u64) {
         let node = self.nodes.remove(&id).unwrap();
         // Clients may still hold it.
-        node.running.member.inner.runtime.end();
+        node.running.member.inner.runtime.shutdown();
     }
 
     pub(super) fn member(&self, id: u64) -> &Member {
@@ -202,7 +201,7 @@ impl Cluster {
         self.nodes.get(&id).unwrap().running.lines()
     }
 
-    /// Adds a member that runs as a voter, by the leader.
+    /// Adds a running member as a voter through the leader.
     pub(super) async fn add_voter(&self, leader: u64, id: u64) {
         let leader = self.member(leader);
         within(leader.add_learner(id, self.address(id)))
@@ -211,34 +210,34 @@ impl Cluster {
         within(leader.promote(id)).await.unwrap();
     }
 
-    /// Changes the way from one member to another.
-    pub(super) fn set(&self, from: u64, to: u64, way: Way) {
+    /// Sets the link from one member to another.
+    pub(super) fn set(&self, from: u64, to: u64, link: LinkFault) {
         for lane in LANES {
-            self.set_lane(from, to, lane, way);
+            self.set_lane(from, to, lane, link);
         }
     }
 
     /// Changes one of the two connections from one member to another.
-    pub(super) fn set_lane(&self, from: u64, to: u64, lane: Lane, way: Way) {
-        let ways = self.ways.lock().unwrap();
-        ways.get(&(from, to, lane)).unwrap().set(way);
+    pub(super) fn set_lane(&self, from: u64, to: u64, lane: Lane, link: LinkFault) {
+        let links = self.links.lock().unwrap();
+        links.get(&(from, to, lane)).unwrap().set(link);
     }
 
-    /// Says how many bytes went from one member to another.
+    /// The bytes sent from one member to another.
     pub(super) fn bytes(&self, from: u64, to: u64) -> u64 {
-        let ways = self.ways.lock().unwrap();
+        let links = self.links.lock().unwrap();
         let bytes = |lane| {
-            let bytes = &ways.get(&(from, to, lane)).unwrap().bytes;
+            let bytes = &links.get(&(from, to, lane)).unwrap().bytes;
             bytes.load(std::sync::atomic::Ordering::Relaxed)
         };
         LANES.map(bytes).iter().sum()
     }
 
-    /// Changes all ways between a member and the others.
-    pub(super) fn set_all(&self, id: u64, way: Way) {
-        for ((from, to, _), proxy) in self.ways.lock().unwrap().iter() {
+    /// Sets all links between a member and the others.
+    pub(super) fn set_all(&self, id: u64, link: LinkFault) {
+        for ((from, to, _), proxy) in self.links.lock().unwrap().iter() {
             if *from == id || *to == id {
-                proxy.set(way);
+                proxy.set(link);
             }
         }
     }
@@ -264,15 +263,15 @@ impl Cluster {
         self.leader_of(&ids).await
     }
 
-    /// Waits until a member shows a line.
-    pub(super) async fn shows(&self, id: u64, line: &str) {
+    /// Waits until a member has applied a line.
+    pub(super) async fn wait_for_line(&self, id: u64, line: &str) {
         let mut shown = self.nodes.get(&id).unwrap().running.shown.clone();
         within(shown.wait_for(|(_, lines)| lines.iter().any(|shown| shown == line)))
             .await
             .unwrap();
     }
 
-    /// Writes a line to whoever leads among these members.
+    /// Writes a line through the leader among these members.
     pub(super) async fn write(&self, ids: &[u64], line: &str) {
         within(async {
             loop {
@@ -287,14 +286,14 @@ impl Cluster {
         .await;
     }
 
-    /// Waits until all members that run show the same, and gives it.
-    pub(super) async fn agree(&self) -> Vec<String> {
+    /// Waits until all running members have the same lines, and returns them.
+    pub(super) async fn converge(&self) -> Vec<String> {
         let leader = self.leader().await;
         let last = format!("agreed {}", self.lines(leader).len());
         self.write(&self.nodes.keys().copied().collect::<Vec<_>>(), &last)
             .await;
         for id in self.nodes.keys() {
-            self.shows(*id, &last).await;
+            self.wait_for_line(*id, &last).await;
         }
         let lines = self.lines(leader);
         for id in self.nodes.keys() {
@@ -316,7 +315,7 @@ impl Cluster {
         led.map(|(term, _)| *term).collect()
     }
 
-    /// Ends all; nobody may have led beside anybody else.
+    /// Stops all members and asserts that no term had two leaders.
     pub(super) async fn shutdown(mut self) {
         for (_, node) in std::mem::take(&mut self.nodes) {
             within(node.running.member.shutdown()).await;
@@ -327,7 +326,7 @@ impl Cluster {
     }
 }
 
-/// Notes every term in which a member says that it leads.
+/// Records every term in which a member claims leadership.
 async fn watch_leader(
     id: u64,
     mut leadership: watch::Receiver<crate::Leadership>,
@@ -335,7 +334,7 @@ async fn watch_leader(
 ) {
     loop {
         let now = *leadership.borrow_and_update();
-        if now.is_mine {
+        if now.is_leader {
             leaders
                 .lock()
                 .unwrap()
@@ -349,7 +348,7 @@ async fn watch_leader(
     }
 }
 
-/// Takes connections for a member on a runtime of its own, so that the listener ends with it.
+/// Accepts a member's connections on a dedicated runtime, so that the listener stops with it.
 fn serve(running: Running, listener: TcpListener) -> Node {
     let server = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)
@@ -364,7 +363,7 @@ fn serve(running: Running, listener: TcpListener) -> Node {
             stream.set_nodelay(true).unwrap();
             let stream = stream.into_std().unwrap();
             let open = move || TcpStream::from_std(stream);
-            member.usher().serve(None, open);
+            member.raft_server().serve(None, open);
         }
     });
     Node {
@@ -373,15 +372,15 @@ fn serve(running: Running, listener: TcpListener) -> Node {
     }
 }
 
-/// Clients that write numbered lines until they are told to stop, and note what was answered.
+/// Clients that write numbered lines until stopped and record the acknowledged ones.
 pub(super) struct Load {
     stop: watch::Sender<bool>,
     clients: Vec<tokio::task::JoinHandle<Vec<String>>>,
 }
 
 impl Load {
-    /// Starts clients that know these members; each sends one line at a time to whoever leads, and
-    /// never one again whose fate is unknown.
+    /// Starts clients that each send one line at a time to the leader. A line with an unknown
+    /// outcome is never resent.
     pub(super) fn start(name: &str, clients: usize, members: Vec<Member>) -> Self {
         let (stop, stopping) = watch::channel(false);
         let client = |number: usize| {
@@ -424,7 +423,7 @@ impl Load {
         }
     }
 
-    /// Ends the clients; gives what was answered.
+    /// Stops the clients and returns the acknowledged lines.
     pub(super) async fn stop(self) -> Vec<String> {
         self.stop.send_replace(true);
         let mut answered = Vec::new();
@@ -435,8 +434,8 @@ impl Load {
     }
 }
 
-/// Asserts that everything answered is there, and nothing twice.
-pub(super) fn assert_kept(answered: &[String], lines: &[String]) {
+/// Asserts that no acknowledged line is missing and no line is duplicated.
+pub(super) fn assert_exactly_once(answered: &[String], lines: &[String]) {
     let kept: BTreeSet<_> = lines.iter().collect();
     assert_eq!(kept.len(), lines.len(), "nothing was applied twice");
     let lost: Vec<_> = answered

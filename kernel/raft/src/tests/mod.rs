@@ -1,4 +1,4 @@
-//! Whole members: restarts, crashes, snapshots, full disks.
+//! Tests of whole members: restarts, crashes, snapshots and full disks.
 
 #![expect(
     clippy::unwrap_used,
@@ -7,12 +7,12 @@
     reason = "tests"
 )]
 
-mod changes;
 mod cluster;
 mod crash;
 mod disk_full;
 mod harness;
-mod life;
+mod lifecycle;
+mod membership;
 mod partitions;
 mod proxy;
 mod reads;
@@ -26,15 +26,15 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-use super::{Encode, Machine, MachineError, Member, MemberConfig, Position};
+use super::{Encode, Member, MemberConfig, Position, StateMachine, StateMachineError};
 
 /// How long a test waits for anything before it fails.
 const DEADLINE: Duration = Duration::from_secs(60);
 
-/// Set when journals that were told to hang go on.
+/// Releases journals that were made to hang.
 static GOES_ON: OnceLock<()> = OnceLock::new();
 
-/// A machine that writes down every payload it was given, and shows the list.
+/// A state machine that records and publishes every payload.
 pub(crate) struct Journal {
     lines: Vec<String>,
     is_broken: bool,
@@ -51,11 +51,11 @@ impl Default for Journal {
     }
 }
 
-impl Machine for Journal {
-    fn apply(&mut self, at: Position, payload: &[u8]) -> Result<Vec<u8>, MachineError> {
+impl StateMachine for Journal {
+    fn apply(&mut self, at: Position, payload: &[u8]) -> Result<Vec<u8>, StateMachineError> {
         let line = String::from_utf8_lossy(payload).into_owned();
         match line.as_str() {
-            "unknown" => Err(MachineError::Payload {
+            "unknown" => Err(StateMachineError::Payload {
                 at,
                 reason: "command 99 is not known".to_owned(),
             }),
@@ -96,11 +96,11 @@ impl Machine for Journal {
         })
     }
 
-    fn restore(&mut self, snapshot: &mut dyn Read) -> Result<(), MachineError> {
+    fn restore(&mut self, snapshot: &mut dyn Read) -> Result<(), StateMachineError> {
         let mut text = String::new();
         snapshot
             .read_to_string(&mut text)
-            .map_err(|error| MachineError::Snapshot {
+            .map_err(|error| StateMachineError::Snapshot {
                 reason: error.to_string(),
             })?;
         self.lines = text.lines().map(str::to_owned).collect();
@@ -108,7 +108,7 @@ impl Machine for Journal {
     }
 }
 
-/// A member with a journal, and what the journal shows.
+/// A running member and its journal's published lines.
 struct Running {
     member: Member,
     shown: watch::Receiver<(Position, Vec<String>)>,

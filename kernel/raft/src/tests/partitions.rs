@@ -1,7 +1,7 @@
-//! Ways that are held up, slow, or open in one direction only.
+//! Tests of blocked, slow and asymmetric links.
 
-use super::harness::{CLUSTER, Cluster, Load, assert_kept};
-use super::proxy::{Flow, Way};
+use super::harness::{CLUSTER, Cluster, Load, assert_exactly_once};
+use super::proxy::{Flow, LinkFault};
 use super::*;
 use crate::{ClusterId, Lane, ProposeError, ReadError};
 
@@ -11,20 +11,20 @@ fn others(of: u64) -> Vec<u64> {
     ALL.into_iter().filter(|id| *id != of).collect()
 }
 
-/// Patient enough that a busy machine calls no election of its own.
-fn steady(config: &mut MemberConfig) {
+/// Timeouts long enough that a busy host causes no election.
+fn long_timeouts(config: &mut MemberConfig) {
     config.heartbeat = Duration::from_millis(100);
     config.election_min = Duration::from_millis(1_000);
     config.election_max = Duration::from_millis(2_000);
 }
 
-fn hasty(config: &mut MemberConfig) {
-    config.patience = Duration::from_secs(2);
+fn short_timeouts(config: &mut MemberConfig) {
+    config.request_timeout = Duration::from_secs(2);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_is_cut_off_refuses_in_time_and_nothing_answered_is_lost() {
-    let cluster = Cluster::start_with(3, hasty).await;
+async fn a_partitioned_leader_fails_in_time_and_loses_no_acknowledged_write() {
+    let cluster = Cluster::start_with(3, short_timeouts).await;
     let members = cluster
         .nodes
         .values()
@@ -32,11 +32,11 @@ async fn a_leader_that_is_cut_off_refuses_in_time_and_nothing_answered_is_lost()
     let load = Load::start("load", 4, members.collect());
     cluster.write(&ALL, "before").await;
     let leader = cluster.leader().await;
-    cluster.set_all(leader, Way::HELD);
+    cluster.set_all(leader, LinkFault::BLOCKED);
     let rest = others(leader);
     cluster.write(&rest, "meanwhile").await;
 
-    // It says so within its patience, whatever it is asked.
+    // Every call fails within the request timeout.
     let alone = cluster.member(leader);
     let refused = within(alone.read_barrier()).await.unwrap_err();
     assert!(
@@ -53,55 +53,55 @@ async fn a_leader_that_is_cut_off_refuses_in_time_and_nothing_answered_is_lost()
     );
     assert!(!cluster.lines(leader).contains(&"meanwhile".to_owned()));
 
-    cluster.set_all(leader, Way::default());
-    cluster.shows(leader, "meanwhile").await;
+    cluster.set_all(leader, LinkFault::default());
+    cluster.wait_for_line(leader, "meanwhile").await;
     let answered = load.stop().await;
-    let lines = cluster.agree().await;
-    assert_kept(&answered, &lines);
+    let lines = cluster.converge().await;
+    assert_exactly_once(&answered, &lines);
     cluster.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_that_was_cut_off_does_not_depose_the_leader_when_it_is_back() {
-    let cluster = Cluster::start_with(3, steady).await;
+async fn a_member_that_rejoins_after_a_partition_does_not_depose_the_leader() {
+    let cluster = Cluster::start_with(3, long_timeouts).await;
     let leader = cluster.leader().await;
     let [away, _] = others(leader).try_into().unwrap();
     let term = cluster.member(leader).term();
-    cluster.set_all(away, Way::HELD);
-    // It has missed its leader for so long that it wants to be elected.
+    cluster.set_all(away, LinkFault::BLOCKED);
+    // Its election timeout has expired.
     let silence = Duration::from_secs(4);
     within(async {
-        let lull = std::sync::Arc::clone(&cluster.member(away).inner.receiver.lull);
-        while let Some(left) = silence.checked_sub(lull.unheard()) {
+        let lull = std::sync::Arc::clone(&cluster.member(away).inner.receiver.idle);
+        while let Some(left) = silence.checked_sub(lull.since_leader_contact()) {
             tokio::time::sleep(left).await;
         }
     })
     .await;
     cluster.write(&[leader], "meanwhile").await;
-    cluster.set_all(away, Way::default());
-    cluster.shows(away, "meanwhile").await;
+    cluster.set_all(away, LinkFault::default());
+    cluster.wait_for_line(away, "meanwhile").await;
     cluster.write(&[leader], "after").await;
-    cluster.shows(away, "after").await;
+    cluster.wait_for_line(away, "after").await;
     assert_eq!(cluster.leader().await, leader);
     assert_eq!(cluster.member(leader).term(), term);
     assert_eq!(cluster.member(away).term(), term);
     cluster.shutdown().await;
 }
 
-const DIRECTIONS: [Way; 2] = [
-    Way {
+const DIRECTIONS: [LinkFault; 2] = [
+    LinkFault {
         up: Flow::Hold,
-        ..Way::DEFAULT
+        ..LinkFault::DEFAULT
     },
-    Way {
+    LinkFault {
         down: Flow::Hold,
-        ..Way::DEFAULT
+        ..LinkFault::DEFAULT
     },
 ];
 
-/// Spoils these connections from the leader to the others: it calls into nothing, or hears no
-/// answer, while the others can call it. Another must lead soon, and the old one follow.
-async fn assert_it_gives_way(lanes: &[Lane], way: Way) {
+/// Blocks the leader's requests or their responses on these lanes, while the others can still call
+/// it. It must soon become a follower.
+async fn assert_leader_is_replaced(lanes: &[Lane], link: LinkFault) {
     let cluster = Cluster::start(3).await;
     let leader = cluster.leader().await;
     let rest = others(leader);
@@ -109,51 +109,51 @@ async fn assert_it_gives_way(lanes: &[Lane], way: Way) {
         .iter()
         .flat_map(|id| lanes.iter().map(|lane| (*id, *lane)))
     {
-        cluster.set_lane(leader, other, lane, way);
+        cluster.set_lane(leader, other, lane, link);
     }
-    // Its beats may do, so that only what it cannot get through shows that it is of no use.
+    // Heartbeats may still pass, so only a stuck entry reveals the failure.
     let old = cluster.member(leader).clone();
     let led = cluster.terms_of(leader);
     let stuck = tokio::spawn(async move { old.propose("stuck").await });
     cluster.write(&rest, "meanwhile").await;
     assert_ne!(cluster.leader_of(&rest).await, leader);
-    cluster.shows(leader, "meanwhile").await;
+    cluster.wait_for_line(leader, "meanwhile").await;
     assert!(!cluster.member(leader).is_leader());
     let again = cluster.terms_of(leader);
     assert_eq!(again, led, "it led again, as useless as before");
-    // Whether it was carried out depends on what got through; there is an answer in any case.
+    // The outcome depends on what got through, but the call always returns.
     drop(within(stuck).await.unwrap());
     for other in others(leader) {
-        cluster.set(leader, other, Way::default());
+        cluster.set(leader, other, LinkFault::default());
     }
-    cluster.agree().await;
+    cluster.converge().await;
     cluster.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_nobody_hears_or_that_hears_nobody_gives_way() {
-    for way in DIRECTIONS {
-        assert_it_gives_way(&[Lane::Urgent, Lane::Bulk], way).await;
-        assert_it_gives_way(&[Lane::Urgent], way).await;
+async fn a_leader_with_a_one_way_partition_is_replaced() {
+    for link in DIRECTIONS {
+        assert_leader_is_replaced(&[Lane::Urgent, Lane::Bulk], link).await;
+        assert_leader_is_replaced(&[Lane::Urgent], link).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_whose_entries_are_lost_gives_way_although_its_beats_are_not() {
-    for way in DIRECTIONS {
-        assert_it_gives_way(&[Lane::Bulk], way).await;
+async fn a_leader_that_loses_entries_but_not_heartbeats_is_replaced() {
+    for link in DIRECTIONS {
+        assert_leader_is_replaced(&[Lane::Bulk], link).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_no_majority_answers_says_soon_that_nobody_leads() {
+async fn a_leader_without_a_quorum_soon_reports_no_leader() {
     let cluster = Cluster::start(3).await;
     let leader = cluster.leader().await;
-    cluster.set_all(leader, Way::HELD);
+    cluster.set_all(leader, LinkFault::BLOCKED);
     let mut leadership = cluster.member(leader).watch_leadership();
     let alone = within(leadership.wait_for(|now| now.leader.is_none())).await;
-    assert!(!alone.unwrap().is_mine);
-    cluster.set_all(leader, Way::default());
+    assert!(!alone.unwrap().is_leader);
+    cluster.set_all(leader, LinkFault::default());
     within(leadership.wait_for(|now| now.leader.is_some()))
         .await
         .unwrap();
@@ -161,21 +161,21 @@ async fn a_leader_that_no_majority_answers_says_soon_that_nobody_leads() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn slow_and_broken_ways_cost_time_and_nothing_else() {
+async fn slow_and_broken_links_only_add_latency() {
     let cluster = Cluster::start(3).await;
     let members = cluster
         .nodes
         .values()
         .map(|node| node.running.member.clone());
     let load = Load::start("load", 4, members.collect());
-    let slow = Way {
+    let slow = LinkFault {
         up: Flow::Delay(Duration::from_millis(10)),
         down: Flow::Delay(Duration::from_millis(10)),
-        ..Way::default()
+        ..LinkFault::default()
     };
-    let broken = Way {
+    let broken = LinkFault {
         is_cut: true,
-        ..Way::default()
+        ..LinkFault::default()
     };
     for round in 0..4 {
         let leader = cluster.leader().await;
@@ -183,13 +183,13 @@ async fn slow_and_broken_ways_cost_time_and_nothing_else() {
         cluster.set_all(slowed, slow);
         cluster.set(leader, cut, broken);
         cluster.write(&ALL, &format!("round {round}")).await;
-        cluster.set(leader, cut, Way::default());
-        cluster.set_all(slowed, Way::default());
-        cluster.shows(cut, &format!("round {round}")).await;
+        cluster.set(leader, cut, LinkFault::default());
+        cluster.set_all(slowed, LinkFault::default());
+        cluster.wait_for_line(cut, &format!("round {round}")).await;
     }
     let answered = load.stop().await;
-    let lines = cluster.agree().await;
-    assert_kept(&answered, &lines);
+    let lines = cluster.converge().await;
+    assert_exactly_once(&answered, &lines);
     cluster.shutdown().await;
 }
 
@@ -238,13 +238,13 @@ async fn a_member_of_another_cluster_and_a_message_for_another_member_are_refuse
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_whose_other_threads_are_all_busy_hears_its_leader_all_the_same() {
+async fn a_member_receives_heartbeats_while_its_other_threads_are_busy() {
     let cluster = Cluster::start(3).await;
-    cluster.agree().await;
+    cluster.converge().await;
     let leader = cluster.leader().await;
     let [busy, other] = others(leader).try_into().unwrap();
     // Only these two are left to agree.
-    cluster.set_all(other, Way::HELD);
+    cluster.set_all(other, LinkFault::BLOCKED);
     let (begun, begins) = std::sync::mpsc::channel();
     let (end, ends) = std::sync::mpsc::channel::<()>();
     let server = cluster.nodes.get(&busy).unwrap().server.as_ref().unwrap();
@@ -257,20 +257,21 @@ async fn a_member_whose_other_threads_are_all_busy_hears_its_leader_all_the_same
         cluster.write(&[leader, busy], &line).await;
     }
     drop(end);
-    cluster.set_all(other, Way::default());
-    cluster.agree().await;
+    cluster.set_all(other, LinkFault::default());
+    cluster.converge().await;
     cluster.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn while_apply_hangs_on_all_members_entries_are_taken_and_nobody_is_elected() {
-    let cluster = Cluster::start_with(3, steady).await;
-    cluster.agree().await;
+async fn a_hung_apply_stops_no_replication_and_causes_no_election() {
+    let cluster = Cluster::start_with(3, long_timeouts).await;
+    cluster.converge().await;
     let leader = cluster.member(cluster.leader().await).clone();
     let (term, applied) = (leader.term(), leader.applied());
     let mut ticks = tokio::time::interval(Duration::from_millis(100));
     let least = || leader.members().iter().map(|one| one.matched).min();
-    // One in a tick, once all have the one before: longer than any member waits for its leader.
+    // Propose one entry per tick, after the previous one has replicated, for longer than the
+    // election timeout.
     for _ in 0..50 {
         let (before, own) = (least(), leader.clone());
         tokio::spawn(async move { own.propose("hang").await });
@@ -284,6 +285,6 @@ async fn while_apply_hangs_on_all_members_entries_are_taken_and_nobody_is_electe
     assert_eq!(leader.applied(), applied);
     assert_eq!(ALL.map(|id| cluster.member(id).term()), [term; 3]);
     GOES_ON.set(()).unwrap();
-    cluster.agree().await;
+    cluster.converge().await;
     cluster.shutdown().await;
 }

@@ -1,4 +1,4 @@
-//! A way between two members that can be made bad: held up in one direction or both, slow, or cut.
+//! A TCP proxy that can block, delay or close the link between two members.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -10,54 +10,54 @@ use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
-/// What becomes of the bytes of one direction.
+/// How one direction treats its bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) enum Flow {
     #[default]
     Pass,
-    /// They wait, as packets do that are sent again until the way is free.
+    /// Bytes wait, like packets that are retransmitted until the link heals.
     Hold,
     Delay(Duration),
 }
 
-/// What the way is like.
+/// The condition of a link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Way {
-    /// From the one that calls.
+pub(super) struct LinkFault {
+    /// From the caller.
     pub(super) up: Flow,
-    /// Back to it.
+    /// To the caller.
     pub(super) down: Flow,
-    /// Whether connections end, and none is taken.
+    /// Whether connections are closed and new ones refused.
     pub(super) is_cut: bool,
-    /// Ends each connection after so many bytes up.
+    /// Closes each connection after this many upstream bytes.
     pub(super) cut_after: Option<u64>,
 }
 
-impl Way {
+impl LinkFault {
     pub(super) const DEFAULT: Self = Self {
         up: Flow::Pass,
         down: Flow::Pass,
         is_cut: false,
         cut_after: None,
     };
-    pub(super) const HELD: Self = Self {
+    pub(super) const BLOCKED: Self = Self {
         up: Flow::Hold,
         down: Flow::Hold,
         ..Self::DEFAULT
     };
 }
 
-impl Default for Way {
+impl Default for LinkFault {
     fn default() -> Self {
         Self::DEFAULT
     }
 }
 
-/// One such way; it ends with the runtime that it was made in.
+/// The proxy of one link. It stops with its runtime.
 pub(super) struct Proxy {
     pub(super) address: SocketAddr,
-    way: watch::Sender<Way>,
-    /// Bytes up, over all connections.
+    link: watch::Sender<LinkFault>,
+    /// Upstream bytes over all connections.
     pub(super) bytes: Arc<AtomicU64>,
 }
 
@@ -65,7 +65,7 @@ impl Proxy {
     pub(super) async fn start(target: SocketAddr) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let (way, ways) = watch::channel(Way::default());
+        let (link, ways) = watch::channel(LinkFault::default());
         let bytes = Arc::new(AtomicU64::new(0));
         let counted = Arc::clone(&bytes);
         tokio::spawn(async move {
@@ -79,20 +79,20 @@ impl Proxy {
         });
         Self {
             address,
-            way,
+            link,
             bytes,
         }
     }
 
-    pub(super) fn set(&self, way: Way) {
-        self.way.send_replace(way);
+    pub(super) fn set(&self, link: LinkFault) {
+        self.link.send_replace(link);
     }
 }
 
 async fn connect(
     inbound: TcpStream,
     target: SocketAddr,
-    mut ways: watch::Receiver<Way>,
+    mut ways: watch::Receiver<LinkFault>,
     counted: Arc<AtomicU64>,
 ) {
     let Ok(outbound) = TcpStream::connect(target).await else {
@@ -105,17 +105,17 @@ async fn connect(
     let own = Arc::new(AtomicU64::new(0));
     let (up, down) = (ways.clone(), ways.clone());
     tokio::select! {
-        _ = ways.wait_for(|way| way.is_cut) => {}
-        () = pump(in_read, out_write, up, |way| way.up, Some((own, counted))) => {}
-        () = pump(out_read, in_write, down, |way| way.down, None) => {}
+        _ = ways.wait_for(|link| link.is_cut) => {}
+        () = pump(in_read, out_write, up, |link| link.up, Some((own, counted))) => {}
+        () = pump(out_read, in_write, down, |link| link.down, None) => {}
     }
 }
 
 async fn pump(
     mut from: OwnedReadHalf,
     mut to: OwnedWriteHalf,
-    mut ways: watch::Receiver<Way>,
-    flow: fn(&Way) -> Flow,
+    mut ways: watch::Receiver<LinkFault>,
+    flow: fn(&LinkFault) -> Flow,
     counters: Option<(Arc<AtomicU64>, Arc<AtomicU64>)>,
 ) {
     let mut buffer = vec![0; 16 << 10];
@@ -123,21 +123,21 @@ async fn pump(
         let Ok(length @ 1..) = from.read(&mut buffer).await else {
             return;
         };
-        let Ok(way) = ways
-            .wait_for(|way| flow(way) != Flow::Hold)
+        let Ok(link) = ways
+            .wait_for(|link| flow(link) != Flow::Hold)
             .await
-            .map(|way| *way)
+            .map(|link| *link)
         else {
             return;
         };
-        if let Flow::Delay(delay) = flow(&way) {
+        if let Flow::Delay(delay) = flow(&link) {
             tokio::time::sleep(delay).await;
         }
         if let Some((own, all)) = &counters {
             let bytes = u64::try_from(length).unwrap();
             all.fetch_add(bytes, Ordering::Relaxed);
             let passed = own.fetch_add(bytes, Ordering::Relaxed) + bytes;
-            if way.cut_after.is_some_and(|limit| passed > limit) {
+            if link.cut_after.is_some_and(|limit| passed > limit) {
                 return;
             }
         }

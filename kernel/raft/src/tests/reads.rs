@@ -1,12 +1,12 @@
-//! Reads that are not stale, on every member.
+//! Tests of linearizable reads on every member.
 
 use super::harness::Cluster;
-use super::proxy::Way;
+use super::proxy::LinkFault;
 use super::*;
 use crate::ReadError;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn after_a_barrier_every_member_shows_what_was_answered_before_it() {
+async fn after_a_barrier_every_member_has_all_acknowledged_writes() {
     let cluster = Cluster::start(3).await;
     for line in numbered(0..20) {
         cluster.write(&[1, 2, 3], &line).await;
@@ -22,7 +22,7 @@ async fn after_a_barrier_every_member_shows_what_was_answered_before_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn many_readers_of_a_follower_share_questions_to_the_leader() {
+async fn readers_on_a_follower_share_read_index_requests() {
     let cluster = Cluster::start(3).await;
     let leader = cluster.leader().await;
     let follower = [1, 2, 3].into_iter().find(|id| *id != leader).unwrap();
@@ -42,8 +42,9 @@ async fn many_readers_of_a_follower_share_questions_to_the_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_without_a_leader_refuses_in_time_and_a_lease_is_the_leaders() {
-    let cluster = Cluster::start_with(3, |config| config.patience = Duration::from_secs(1)).await;
+async fn a_leaderless_follower_times_out_and_only_the_leader_has_a_lease() {
+    let cluster =
+        Cluster::start_with(3, |config| config.request_timeout = Duration::from_secs(1)).await;
     let leader = cluster.leader().await;
     let follower = [1, 2, 3].into_iter().find(|id| *id != leader).unwrap();
     within(cluster.member(leader).lease_barrier())
@@ -54,12 +55,12 @@ async fn a_follower_without_a_leader_refuses_in_time_and_a_lease_is_the_leaders(
         matches!(refused, Err(ReadError::NotLeader { .. })),
         "{refused:?}"
     );
-    cluster.set_all(follower, Way::HELD);
+    cluster.set_all(follower, LinkFault::BLOCKED);
     assert_eq!(
         within(cluster.member(follower).read_barrier()).await,
         Err(ReadError::NoQuorumInTime)
     );
-    cluster.set_all(follower, Way::default());
+    cluster.set_all(follower, LinkFault::default());
     within(async { while cluster.member(follower).read_barrier().await.is_err() {} }).await;
     cluster.shutdown().await;
 }
@@ -72,7 +73,7 @@ async fn a_long_election_timeout_does_not_extend_the_lease_beyond_that_of_the_ot
         }
     })
     .await;
-    cluster.set_all(1, super::proxy::Way::HELD);
+    cluster.set_all(1, super::proxy::LinkFault::BLOCKED);
     cluster.leader_of(&[2, 3]).await;
     assert!(within(cluster.member(1).lease_barrier()).await.is_err());
 }

@@ -6,7 +6,7 @@ use std::process::Command;
 use futures_util::future::try_join_all;
 
 use super::*;
-use crate::{RaftError, Reach, SnapshotError, examine};
+use crate::{RaftError, ReplayLimit, SnapshotError, inspect_directory};
 
 async fn propose_numbers(running: &Running, range: std::ops::Range<usize>) {
     let lines = numbered(range).into_iter();
@@ -81,10 +81,10 @@ async fn start_again(directory: &Path, times: u32) -> Running {
     start(directory).await
 }
 
-/// The power goes when a leader's snapshot is in its place, and the log is as it was before.
+/// Simulates a power failure after a leader's snapshot is in place but before the log is updated.
 #[tokio::test]
 async fn a_log_of_another_history_is_dropped_for_the_snapshot_that_was_being_installed() {
-    // Of an earlier term than the snapshot or a later one; ending behind it or before.
+    // The log's term and its end are each before or after the snapshot's.
     for (terms, entries) in [(1, 20), (3, 20), (1, 2), (3, 2)] {
         let [own, leaders] = [(); 2].map(|()| tempfile::tempdir().unwrap());
         let (own, leaders) = (own.path(), leaders.path());
@@ -106,11 +106,11 @@ async fn a_log_of_another_history_is_dropped_for_the_snapshot_that_was_being_ins
         let installed = own.join(snapshot.strip_prefix(leaders).unwrap());
         fs::copy(&snapshot, installed).unwrap();
 
-        // What is saved from one survivor has nothing of that log either.
+        // A backup of this member also excludes that log.
         let mut journal = Journal::default();
-        let found = examine(own, &mut journal, Reach::Everything).unwrap();
+        let found = inspect_directory(own, &mut journal, ReplayLimit::EndOfLog).unwrap();
         assert_eq!(found.committed, Some(found.applied), "a snapshot is agreed");
-        assert_eq!((&journal.lines, found.faults), (&lines, Vec::new()));
+        assert_eq!((&journal.lines, found.errors), (&lines, Vec::new()));
         let running = start(own).await;
         assert_eq!(running.lines(), lines, "{terms} terms, {entries} entries");
         assert_eq!(running.propose("10").await, "line 11");
@@ -139,12 +139,12 @@ async fn a_log_without_the_snapshot_that_it_follows_is_refused_by_name() {
 }
 
 #[tokio::test]
-async fn a_snapshot_is_made_by_itself_when_enough_was_logged() {
+async fn enough_logged_bytes_trigger_a_snapshot() {
     snapshots_are_made(|config| config.snapshot_after_bytes = 20_000).await;
 }
 
 #[tokio::test]
-async fn a_snapshot_is_made_by_itself_when_a_replay_would_take_long() {
+async fn a_long_apply_time_triggers_a_snapshot() {
     snapshots_are_made(|config| {
         config.snapshot_after_bytes = u64::MAX;
         config.snapshot_after_applying = Duration::from_millis(1);
@@ -176,7 +176,7 @@ async fn snapshots_are_made(set: impl FnOnce(&mut MemberConfig)) {
 }
 
 #[tokio::test]
-async fn a_snapshot_of_what_is_already_in_one_is_the_same_snapshot() {
+async fn a_snapshot_without_new_entries_is_a_no_op() {
     let directory = tempfile::tempdir().unwrap();
     let running = start(directory.path()).await;
     propose_numbers(&running, 0..10).await;
@@ -188,7 +188,7 @@ async fn a_snapshot_of_what_is_already_in_one_is_the_same_snapshot() {
 }
 
 #[tokio::test]
-async fn a_snapshot_that_fails_is_told_and_the_member_goes_on() {
+async fn a_failed_snapshot_is_reported_and_the_member_continues() {
     let directory = tempfile::tempdir().unwrap();
     let running = start(directory.path()).await;
     for expected in [0, 1] {

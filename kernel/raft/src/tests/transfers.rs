@@ -1,12 +1,12 @@
-//! Members that catch up: from the log, and from a snapshot.
+//! Tests of catching up from the log and from a snapshot.
 
 use std::fs;
 
 use super::harness::Cluster;
-use super::proxy::Way;
+use super::proxy::LinkFault;
 use super::*;
 
-/// A line of 100 kB, told from others by its number.
+/// A numbered line of 100 kB.
 fn long(number: usize) -> String {
     format!("{number} {}", "x".repeat(100_000))
 }
@@ -43,13 +43,13 @@ async fn a_straggler_catches_up_from_the_log_while_the_log_has_what_it_lacks() {
         cluster.write(&[leader, other], "snapshot").await;
     }
     cluster.run(away).await;
-    cluster.shows(away, "499").await;
-    cluster.agree().await;
+    cluster.wait_for_line(away, "499").await;
+    cluster.converge().await;
     cluster.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_behind_the_log_gets_a_snapshot_and_goes_on_where_it_was_cut_off() {
+async fn a_member_behind_the_log_gets_a_snapshot_over_interrupted_transfers() {
     let mut cluster = Cluster::start(1).await;
     for number in 0..40 {
         cluster.write(&[1], &long(number)).await;
@@ -63,36 +63,36 @@ async fn a_member_behind_the_log_gets_a_snapshot_and_goes_on_where_it_was_cut_of
     cluster.set(
         1,
         2,
-        Way {
+        LinkFault {
             cut_after: Some(1_200_000),
-            ..Way::default()
+            ..LinkFault::default()
         },
     );
     let adding = cluster.member(1).add_learner(2, cluster.address(2));
     within(adding).await.unwrap();
-    cluster.shows(2, "19").await;
+    cluster.wait_for_line(2, "19").await;
     let sent = cluster.bytes(1, 2);
     assert!(
         (4_000_000..9_000_000).contains(&sent),
         "{sent} bytes for a snapshot of about 4 MB"
     );
     assert_eq!(parts(&cluster, 2), 0);
-    cluster.set(1, 2, Way::default());
+    cluster.set(1, 2, LinkFault::default());
     within(cluster.member(1).promote(2)).await.unwrap();
     cluster.write(&[1, 2], "both").await;
-    cluster.shows(2, "both").await;
+    cluster.wait_for_line(2, "both").await;
     assert_eq!(cluster.lines(2), cluster.lines(1));
 
-    // What it got is its own: it starts from it.
+    // It can restart from the received snapshot.
     cluster.kill(2);
     cluster.run(2).await;
-    cluster.shows(2, "both").await;
+    cluster.wait_for_line(2, "both").await;
     assert_eq!(cluster.lines(2), cluster.lines(1));
     cluster.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_receiver_killed_in_the_middle_goes_on_with_what_it_had() {
+async fn a_receiver_killed_mid_transfer_resumes() {
     let mut cluster = Cluster::start_with(1, |config| {
         config.transfer_bytes_per_second = 2 << 20;
     })
@@ -116,7 +116,7 @@ async fn a_receiver_killed_in_the_middle_goes_on_with_what_it_had() {
     cluster.kill(2);
     assert_eq!(parts(&cluster, 2), 1);
     cluster.run(2).await;
-    cluster.shows(2, "19").await;
+    cluster.wait_for_line(2, "19").await;
     assert_eq!(cluster.lines(2), cluster.lines(1));
     let sent = cluster.bytes(1, 2);
     assert!(

@@ -1,4 +1,4 @@
-//! A disk: whether it has room, and what a power cut leaves of it.
+//! Simulates full disks and the effects of a power failure.
 #![expect(clippy::unwrap_used, reason = "tests")]
 
 use std::cell::RefCell;
@@ -11,18 +11,18 @@ use tempfile::TempDir;
 
 use super::context::below;
 
-/// How much room a disk has.
+/// A disk's free space.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Room {
+pub enum DiskSpace {
     /// Writes succeed.
     Enough,
-    /// What the reserve gives back, and no more.
+    /// Only the released reserve is available.
     Full,
-    /// Others have taken that as well: nothing is written.
-    Stuffed,
+    /// Even that is used up, so writes block.
+    Exhausted,
 }
 
-impl Room {
+impl DiskSpace {
     /// Whether the file system reports no free space.
     pub fn is_full(self) -> bool {
         self != Self::Enough
@@ -30,11 +30,11 @@ impl Room {
 }
 
 thread_local! {
-    static ROOMS: RefCell<BTreeMap<PathBuf, Room>> = const { RefCell::new(BTreeMap::new()) };
+    static SPACE: RefCell<BTreeMap<PathBuf, DiskSpace>> = const { RefCell::new(BTreeMap::new()) };
     static SYNCED: RefCell<Option<Vec<PathBuf>>> = const { RefCell::new(None) };
 }
 
-/// Notes that a file or a directory is synced, if somebody wants to know.
+/// Records a sync, if [`synced_by`] is active.
 pub fn note_synced(path: &Path) {
     SYNCED.with_borrow_mut(|synced| {
         if let Some(synced) = synced {
@@ -43,25 +43,25 @@ pub fn note_synced(path: &Path) {
     });
 }
 
-/// What is noted as synced on this thread during some work.
+/// The paths that `work` syncs on this thread.
 pub fn synced_by(work: impl FnOnce()) -> Vec<PathBuf> {
     SYNCED.set(Some(Vec::new()));
     work();
     SYNCED.take().unwrap_or_default()
 }
 
-/// Says how much room a disk has from now on.
-pub fn set_room(disk: &Path, room: Room) {
-    ROOMS.with_borrow_mut(|rooms| rooms.insert(disk.to_owned(), room));
+/// Sets a disk's free space.
+pub fn set_space(disk: &Path, space: DiskSpace) {
+    SPACE.with_borrow_mut(|spaces| spaces.insert(disk.to_owned(), space));
 }
 
-/// How much room the disk of a file has.
-pub fn room_at(file: &Path) -> Room {
-    let on = |disk: &Path| ROOMS.with_borrow(|rooms| rooms.get(disk).copied());
-    file.ancestors().find_map(on).unwrap_or(Room::Enough)
+/// The free space of the disk that holds `file`.
+pub fn space_at(file: &Path) -> DiskSpace {
+    let on = |disk: &Path| SPACE.with_borrow(|spaces| spaces.get(disk).copied());
+    file.ancestors().find_map(on).unwrap_or(DiskSpace::Enough)
 }
 
-/// A place in memory, where the system has one.
+/// Creates an empty disk, in memory if possible.
 pub fn empty() -> TempDir {
     let memory = Path::new("/dev/shm");
     let made = if memory.is_dir() {
@@ -99,7 +99,7 @@ fn copy(from: &Path, to: &Path, durable: (u64, u64)) -> io::Result<()> {
         if is_segment && is_last && path.file_stem().is_some_and(|stem| *stem == *name) {
             let length = fs::metadata(&target)?.len();
             let synced = durable.1.min(length);
-            // What was not synced is not there, or it is, or as far as the disk had come.
+            // Unsynced data is lost, kept or torn.
             let kept = match below(4) {
                 0..=1 => synced,
                 2 => length,

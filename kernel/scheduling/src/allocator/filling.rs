@@ -1,13 +1,13 @@
-//! Filling: whose turn it is to be given room.
+//! Progressive filling: chooses the seat that gets capacity next.
 //!
-//! *Flow:* priority by priority, the seat that is furthest below its share is served, again and
-//! again. A seat that cannot be offered more now, since it has as much as one turn is offered or
-//! its turn is under way, stands in line all the same once somebody else would get room: what it
-//! would be given is left for it, until that turn has ended. *Guarantees:* how much a seat wants,
-//! and when its turns happen to run, changes nothing of its share. Room is left only where the
-//! seat could take it. *Caveats:* up to an eighth more is left than would be given, and for the
-//! first [`MOST_RESTS`] rows of a turn under way alone. None is left for a seat that is paused,
-//! paced or looked at in parts, nor for tasks that start together: they have `precedence.rs`.
+//! *Flow:* for each priority, the seat furthest below its share is served repeatedly. An *absent*
+//! seat, which has reached the per-turn offer limit or has a turn in flight, still joins the queue
+//! once another seat would get capacity. Its part is set aside until its turn ends. *Guarantees:* a
+//! seat's share depends on neither the size of its demand nor the timing of its turns. Capacity is
+//! set aside only where the seat could use it. *Limits:* up to an eighth too much is set aside, and
+//! only for the first [`MAX_REMAINDER_ROWS`] rows of a turn in flight. None is set aside for a seat
+//! that is backing off, rate-limited or evaluated in parts, or for gangs, which use
+//! `precedence.rs`.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,23 +16,23 @@ use std::sync::Arc;
 use kelson_model::priority::Priority;
 use kelson_scheduler_api::{Demand, MAX_TASKS_PER_SEAT, Offer, SeatId};
 use kelson_state::State;
-use kelson_state::placement::is_apart;
+use kelson_state::placement::has_topology_constraints;
 
-use super::capacity_index::Rooms;
+use super::capacity_index::CapacityIndex;
 use super::precedence::Precedence;
-use super::{Cut, Declines, Offers, Progress, Skipped, Wish};
-use crate::fairness::{Held, Queue};
+use super::{Allocator, Declines, DemandAllocation, DemandCursors, Offers, Skipped};
+use crate::fairness::{FairShareQueue, InFlightUsage};
 
-/// How much is looked at for one seat before the rest of what it wants waits for the next part,
-/// counted in agents: a hundred demands for which none of a thousand has room.
-const MOST_LOOKS: usize = 100_000;
-/// What a demand costs beside the agents that are looked at for it.
-const LOOKS_OF_A_DEMAND: usize = 20;
-/// Rows of a demand for which room is left while a turn is under way.
-const MOST_RESTS: usize = MAX_TASKS_PER_SEAT as usize;
+/// The agent visits per seat after which its remaining demand is deferred: 100 unplaceable demands
+/// on 1,000 agents.
+const MAX_VISITS: usize = 100_000;
+/// The fixed cost of a demand, in agent visits.
+const VISITS_PER_DEMAND: usize = 20;
+/// Maximum number of demand rows for which capacity is set aside during a turn.
+const MAX_REMAINDER_ROWS: usize = MAX_TASKS_PER_SEAT as usize;
 
-/// What a seat wants beyond the offers of its turn.
-pub(crate) fn rest_of(demands: &[Demand], offers: &[Offer]) -> Vec<Demand> {
+/// A seat's demand beyond the offers of its turn.
+pub(crate) fn remaining_demand(demands: &[Demand], offers: &[Offer]) -> Vec<Demand> {
     let mut offered: BTreeMap<u64, u32> = BTreeMap::new();
     for offer in offers {
         *offered.entry(offer.key).or_default() += offer.count;
@@ -44,110 +44,111 @@ pub(crate) fn rest_of(demands: &[Demand], offers: &[Offer]) -> Vec<Demand> {
             ..demand.clone()
         })
     });
-    rests.take(MOST_RESTS).collect()
+    rests.take(MAX_REMAINDER_ROWS).collect()
 }
 
-/// Cuts offers for the demands of these seats from `rooms`, which have that much less then, and
-/// holds room back for the demand that has precedence. `held` is what turns under way may come to
-/// hold; `declined` gives what is not to be shown to a seat again.
-/// Without `progress` all demands are looked at, however many there are.
-pub(crate) fn cut_offers<'d>(
+/// Computes offers for these seats, deducts them from `capacities`, and holds capacity for the
+/// demand with precedence. `held` is the potential usage of turns in flight, and `declined` gives
+/// the offers not to repeat. Without `progress`, all demands are evaluated, however many there are.
+pub(crate) fn allocate_offers<'d>(
     state: &State,
-    rooms: &mut Rooms,
+    capacities: &mut CapacityIndex,
     precedence: &mut Precedence,
     seats: &BTreeMap<SeatId, Arc<Vec<Demand>>>,
-    held: &Held,
-    mut progress: Option<&mut Progress>,
+    held: &InFlightUsage,
+    mut progress: Option<&mut DemandCursors>,
     declined: impl Fn(&SeatId) -> Option<&'d dyn Declines>,
 ) -> Offers {
-    let away = precedence.away(seats);
+    let away = precedence.absent_holder(seats);
     let before = precedence.sizes();
-    let most_looks = progress.as_ref().map_or(usize::MAX, |_| MOST_LOOKS);
+    let max_visits = progress.as_ref().map_or(usize::MAX, |_| MAX_VISITS);
     let lists = seats.iter().chain(&away).map(|(seat, demands)| {
         let known = progress.as_deref().and_then(|progress| progress.get(seat));
-        let looked_at = known.copied().unwrap_or(0);
-        let list = Wishes {
+        let evaluated = known.copied().unwrap_or(0);
+        let list = SeatDemands {
             declined: declined(seat),
-            most_looks,
-            ..Wishes::of(state, seat, demands, precedence, looked_at)
+            max_visits,
+            ..SeatDemands::new(state, seat, demands, precedence, evaluated)
         };
         (seat, list)
     });
-    let lists: BTreeMap<&SeatId, Wishes<'_>> = lists.collect();
-    let mut cut = Cut::new(state, rooms, precedence);
-    cut.is_first_away = !away.is_empty();
+    let lists: BTreeMap<&SeatId, SeatDemands<'_>> = lists.collect();
+    let mut allocator = Allocator::new(state, capacities, precedence);
+    allocator.is_holder_absent = !away.is_empty();
     let mut filling = Filling {
-        queue: Queue::beside(state, lists.keys().copied(), held),
+        queue: FairShareQueue::with_in_flight(state, lists.keys().copied(), held),
         asking: lists.values().filter(|it| it.role == Role::Asks).count(),
-        has_absent: !held.rests.is_empty(),
-        are_all_in_line: false,
+        has_absent: !held.remainders.is_empty(),
+        are_absent_queued: false,
         offers: Offers::new(),
         lists,
-        cut,
+        allocator,
     };
     if !filling.fill() {
-        for (seat, rest) in &held.rests {
+        for (seat, rest) in &held.remainders {
             if !filling.lists.contains_key(seat) {
-                let list = Wishes {
+                let list = SeatDemands {
                     role: Role::Absent,
                     declined: declined(seat),
-                    most_looks,
-                    ..Wishes::of(state, seat, rest, filling.cut.precedence, 0)
+                    max_visits,
+                    ..SeatDemands::new(state, seat, rest, filling.allocator.precedence, 0)
                 };
                 filling.lists.insert(seat, list);
                 filling.queue.add_seat(state, seat, held);
             }
         }
-        filling.are_all_in_line = true;
+        filling.are_absent_queued = true;
         filling.fill();
     }
-    let (mut cut, mut offers) = (filling.cut, filling.offers);
+    let (mut allocator, mut offers) = (filling.allocator, filling.offers);
     let mut choosing = Vec::new();
     for (seat, mut list) in filling.lists {
-        list.end(seat, &mut cut, &mut offers);
+        list.finish_current(seat, &mut allocator, &mut offers);
         if !seats.contains_key(seat) {
             continue;
         }
         choosing.push((seat, list.count, list.choosing));
-        if !list.goes_on {
-            cut.precedence.note(state, seat, list.passed, &before);
+        if !list.is_continued {
+            allocator
+                .precedence
+                .record_passed_over(state, seat, list.passed, &before);
         }
         if let Some(progress) = progress.as_deref_mut() {
             progress.remove(seat);
-            if list.put_off > 0 {
-                progress.insert(seat.clone(), list.total.saturating_sub(list.put_off));
+            if list.deferred > 0 {
+                progress.insert(seat.clone(), list.total.saturating_sub(list.deferred));
             }
         }
     }
-    // Nobody else wants what is left now.
-    for (seat, mut count, wishes) in choosing {
-        for mut wish in wishes {
-            let room = MAX_TASKS_PER_SEAT.saturating_sub(count);
-            count += cut.add_choices(&mut wish, room);
+    // No other demand wants the remaining capacity.
+    for (seat, mut count, allocations) in choosing {
+        for mut allocation in allocations {
+            let allowance = MAX_TASKS_PER_SEAT.saturating_sub(count);
+            count += allocator.add_choices(&mut allocation, allowance);
             let offers = offers.entry(seat.clone()).or_default();
-            offers.extend(wish.offers());
+            offers.extend(allocation.offers());
         }
     }
-    cut.rooms.look_again(cut.held_back);
+    allocator.capacities.invalidate(allocator.held_back);
     offers
 }
 
-/// The seats of a round while its offers are cut.
+/// The seats of a round during allocation.
 struct Filling<'a, 'c> {
-    cut: Cut<'c>,
-    queue: Queue,
-    lists: BTreeMap<&'a SeatId, Wishes<'a>>,
+    allocator: Allocator<'c>,
+    queue: FairShareQueue,
+    lists: BTreeMap<&'a SeatId, SeatDemands<'a>>,
     offers: Offers,
     /// How many seats may still be offered something.
     asking: usize,
-    /// Whether there are seats that want something and cannot be offered it now.
+    /// Whether any seat has demand but cannot get offers now.
     has_absent: bool,
-    /// Whether those stand in line. Mostly nobody would get what they want, and they cost nothing.
-    are_all_in_line: bool,
+    /// Whether those seats are queued. Usually no demand competes with them, so they cost nothing.
+    are_absent_queued: bool,
 }
 
 impl<'a> Filling<'a, '_> {
-    /// Serves everybody; `false`: it has stopped, since absent seats have to stand in line first.
+    /// Serves all seats. Returns `false` if it stopped because absent seats must be queued first.
     fn fill(&mut self) -> bool {
         let mut ranks: BTreeMap<Priority, BTreeSet<&'a SeatId>> = BTreeMap::new();
         for (seat, list) in &self.lists {
@@ -161,16 +162,19 @@ impl<'a> Filling<'a, '_> {
             self.lists.keys().for_each(|seat| self.queue.remove(seat));
         }
         while let Some((rank, members)) = ranks.pop_last() {
-            members.iter().for_each(|seat| self.queue.put_back(seat));
-            let precedence = &*self.cut.precedence;
-            if let Some(seat) = precedence.seat_of(self.cut.state, rank)
+            members.iter().for_each(|seat| self.queue.reinsert(seat));
+            let precedence = &*self.allocator.precedence;
+            if let Some(seat) = precedence.seat_of(self.allocator.state, rank)
                 && self.lists.get(seat).is_some_and(|list| {
                     let mut waiting = list.waiting.iter();
-                    waiting.any(|one| precedence.is_of(seat, one.demand.key))
-                        || list.current.as_ref().is_some_and(|(_, wish)| wish.is_first)
+                    waiting.any(|one| precedence.is_held_by(seat, one.demand.key))
+                        || list
+                            .current
+                            .as_ref()
+                            .is_some_and(|(_, allocation)| allocation.has_precedence)
                 })
             {
-                self.queue.set_awaited(seat, true);
+                self.queue.set_precedence(seat, true);
             }
             while let Some(seat) = self.queue.first().filter(|_| self.asking > 0) {
                 if !self.serve(&seat, rank) {
@@ -181,64 +185,70 @@ impl<'a> Filling<'a, '_> {
         true
     }
 
-    /// Serves the seat that is first, until another one is; `false`: as in [`Self::fill`].
+    /// Serves the first seat until another is first. Returns `false` as [`Self::fill`] does.
     fn serve(&mut self, seat: &SeatId, rank: Priority) -> bool {
-        let (cut, queue) = (&mut self.cut, &mut self.queue);
+        let (allocator, queue) = (&mut self.allocator, &mut self.queue);
         let Some(list) = self.lists.get_mut(seat) else {
             queue.remove(seat);
             return true;
         };
-        let (role, count, left_for_it) = (list.role, list.count, list.left_for_it);
-        let is_in_line = role == Role::Asks || self.are_all_in_line;
-        let wish = is_in_line.then(|| list.first(cut, seat, rank)).flatten();
-        let Some(wish) = wish else {
-            queue.set_awaited(seat, false);
+        let (role, count, set_aside) = (list.role, list.count, list.set_aside);
+        let is_queued = role == Role::Asks || self.are_absent_queued;
+        let allocation = is_queued
+            .then(|| list.first(allocator, seat, rank))
+            .flatten();
+        let Some(allocation) = allocation else {
+            queue.set_precedence(seat, false);
             queue.remove(seat);
             self.asking -= usize::from(list.stops_asking());
             return true;
         };
-        let shape = &wish.template.resources;
-        if !queue.note_next(seat, Some(shape)) {
+        let shape = &allocation.template.resources;
+        if !queue.set_next_request(seat, Some(shape)) {
             return true;
         }
-        let room = MAX_TASKS_PER_SEAT.saturating_sub(count);
-        let wanted = match (role, wish.least) {
+        let allowance = MAX_TASKS_PER_SEAT.saturating_sub(count);
+        let wanted = match (role, allocation.min_count) {
             (Role::Absent, _) => {
-                // In steps that grow: a million would be given room one by one.
-                let step = queue.run_at_once(seat, shape, wish.left.min(left_for_it / 8));
-                queue.run(seat, shape, wish.left).max(step)
+                // Use growing steps, or a million tasks would be placed one by one.
+                let step = queue.quota_batch_size(seat, shape, allocation.left.min(set_aside / 8));
+                queue.batch_size(seat, shape, allocation.left).max(step)
             }
-            (_, 0 | 1) => queue.run(seat, shape, wish.left.min(room)),
-            (_, least) => queue.run_at_once(seat, shape, least),
+            (_, 0 | 1) => queue.batch_size(seat, shape, allocation.left.min(allowance)),
+            (_, least) => queue.quota_batch_size(seat, shape, least),
         };
-        if self.has_absent && !self.are_all_in_line && wanted > 0 && cut.competes(wish) {
+        if self.has_absent
+            && !self.are_absent_queued
+            && wanted > 0
+            && allocator.competes(allocation)
+        {
             return false;
         }
-        // Room is held back for its first demand alone.
-        queue.set_awaited(seat, false);
+        // Capacity is held only for its first demand.
+        queue.set_precedence(seat, false);
         let placed = match role {
-            Role::Absent => cut.place(wish, wanted),
-            Role::Asks | Role::Served => cut.serve(wish, wanted),
+            Role::Absent => allocator.place(allocation, wanted),
+            Role::Asks | Role::Served => allocator.serve(allocation, wanted),
         };
         if placed > 0 {
-            queue.charge(seat, &wish.template.resources.times(placed.into()));
+            queue.charge(seat, &allocation.template.resources.times(placed.into()));
         }
-        let is_over = wish.left == 0 || placed < wanted || wanted == 0;
-        if placed < wanted && wish.demand.agent.is_none() {
-            list.looks += cut.rooms.order().len();
+        let is_over = allocation.left == 0 || placed < wanted || wanted == 0;
+        if placed < wanted && allocation.demand.agent.is_none() {
+            list.visits += allocator.capacities.order().len();
         }
         if role == Role::Absent {
-            list.left_for_it = left_for_it.saturating_add(placed);
+            list.set_aside = set_aside.saturating_add(placed);
         } else {
             list.count += placed;
         }
         let is_full = role == Role::Asks && list.count >= MAX_TASKS_PER_SEAT;
         if is_full && !is_over {
-            list.put_back();
+            list.requeue_current();
         }
         if is_over || is_full {
-            list.end(seat, cut, &mut self.offers);
-            queue.note_next(seat, None);
+            list.finish_current(seat, allocator, &mut self.offers);
+            queue.set_next_request(seat, None);
             self.asking -= usize::from(list.stops_asking());
             self.has_absent |= list.role == Role::Absent;
         }
@@ -246,61 +256,61 @@ impl<'a> Filling<'a, '_> {
     }
 }
 
-/// What can be done for a seat.
+/// A seat's role in the allocation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Role {
-    /// It is offered room.
+    /// It receives offers.
     Asks,
-    /// Nothing: all that it wants has been looked at.
+    /// All its demand has been evaluated.
     Served,
-    /// Room is left for it.
+    /// Capacity is set aside for it.
     Absent,
 }
 
-/// A demand that has not been looked at.
+/// A demand that has not been evaluated.
 struct Waiting<'a> {
     rank: Priority,
     demand: &'a Demand,
-    /// How many tasks have no room.
+    /// The number of unplaced tasks.
     left: u32,
 }
 
 /// The demands of one seat.
-struct Wishes<'a> {
+struct SeatDemands<'a> {
     role: Role,
-    /// Those that come first last.
+    /// In reverse order of service.
     waiting: Vec<Waiting<'a>>,
     declined: Option<&'a dyn Declines>,
-    current: Option<(Priority, Wish<'a>)>,
-    /// Those that have room, and want to choose.
-    choosing: Vec<Wish<'a>>,
+    current: Option<(Priority, DemandAllocation<'a>)>,
+    /// The placed demands that want additional choices.
+    choosing: Vec<DemandAllocation<'a>>,
     /// How many tasks it is offered.
     count: u32,
-    /// For how many room is left.
-    left_for_it: u32,
-    /// Those that found too little room, each with how many tasks had been given some by then.
+    /// The number of tasks for which capacity is set aside.
+    set_aside: u32,
+    /// The demands that did not fit, each with the placement counter at that time.
     passed: Vec<(&'a Demand, u64)>,
     /// How many demands there are.
     total: usize,
-    /// Whether the first of them were looked at in an earlier round.
-    goes_on: bool,
-    /// How much was looked at for them, and how much may be.
-    looks: usize,
-    most_looks: usize,
-    /// How much the pool of the one that is served has cost; it counts where that gets no room.
-    looks_for_pool: usize,
-    /// How many have to wait for the next part.
-    put_off: usize,
+    /// Whether an earlier round evaluated the first of them.
+    is_continued: bool,
+    /// The agent visits spent, and their limit.
+    visits: usize,
+    max_visits: usize,
+    /// The cost of the current demand's pool, which is charged if nothing is placed.
+    pool_visits: usize,
+    /// The number of demands deferred to the next part.
+    deferred: usize,
 }
 
-impl<'a> Wishes<'a> {
-    /// Lists demands, without the first `looked_at` of them.
-    fn of(
+impl<'a> SeatDemands<'a> {
+    /// Sorts the demands, skipping the first `evaluated`.
+    fn new(
         state: &State,
         seat: &SeatId,
         demands: &'a [Demand],
         precedence: &Precedence,
-        looked_at: usize,
+        evaluated: usize,
     ) -> Self {
         let open = demands.iter().filter(|demand| demand.count > 0);
         let ranked = open.map(|demand| Waiting {
@@ -310,14 +320,14 @@ impl<'a> Wishes<'a> {
         });
         let mut waiting: Vec<Waiting<'a>> = ranked.collect();
         waiting.sort_by_key(|Waiting { rank, demand, .. }| {
-            let is_first = precedence.is_of(seat, demand.key);
+            let is_first = precedence.is_held_by(seat, demand.key);
             (*rank, is_first, demand.priority, Reverse(demand.key))
         });
         let total = waiting.len();
-        let known = waiting.split_off(total.saturating_sub(looked_at));
-        // Room is held back for it in each round.
+        let known = waiting.split_off(total.saturating_sub(evaluated));
+        // The demand with precedence is evaluated in every round.
         let first = known.into_iter();
-        waiting.extend(first.filter(|one| precedence.is_of(seat, one.demand.key)));
+        waiting.extend(first.filter(|one| precedence.is_held_by(seat, one.demand.key)));
         Self {
             role: match waiting.is_empty() {
                 true => Role::Served,
@@ -328,67 +338,73 @@ impl<'a> Wishes<'a> {
             current: None,
             choosing: Vec::new(),
             count: 0,
-            left_for_it: 0,
+            set_aside: 0,
             passed: Vec::new(),
             total,
-            goes_on: looked_at > 0,
-            looks: 0,
-            most_looks: usize::MAX,
-            looks_for_pool: 0,
-            put_off: 0,
+            is_continued: evaluated > 0,
+            visits: 0,
+            max_visits: usize::MAX,
+            pool_visits: 0,
+            deferred: 0,
         }
     }
 
-    /// The demand that is served now, of those that have this priority.
-    fn first(&mut self, cut: &mut Cut<'_>, seat: &SeatId, rank: Priority) -> Option<&mut Wish<'a>> {
+    /// The current demand at this priority.
+    fn first(
+        &mut self,
+        allocator: &mut Allocator<'_>,
+        seat: &SeatId,
+        rank: Priority,
+    ) -> Option<&mut DemandAllocation<'a>> {
         let is_absent = self.role == Role::Absent;
         while self.current.is_none() {
             let Waiting { demand, left, .. } = self.waiting.pop_if(|next| next.rank == rank)?;
-            let is_late = self.looks >= self.most_looks;
-            if is_absent && (is_late || demand.least() > 1) {
+            let is_late = self.visits >= self.max_visits;
+            if is_absent && (is_late || demand.min_count() > 1) {
                 continue;
             }
             if is_late {
-                self.put_off += 1;
-                if !cut.precedence.is_of(seat, demand.key) {
+                self.deferred += 1;
+                if !allocator.precedence.is_held_by(seat, demand.key) {
                     continue;
                 }
             }
-            match cut.begin(seat, demand) {
-                Ok(mut wish) => {
-                    (wish.declined, wish.left) = (self.declined, left);
-                    wish.is_rest = is_absent;
-                    if is_absent && is_apart(&wish.template) {
-                        // These are given room one by one.
-                        wish.left = left.min(MAX_TASKS_PER_SEAT);
+            match allocator.begin(seat, demand) {
+                Ok(mut allocation) => {
+                    (allocation.declined, allocation.left) = (self.declined, left);
+                    allocation.is_remainder = is_absent;
+                    if is_absent && has_topology_constraints(&allocation.template) {
+                        // These tasks are placed one by one.
+                        allocation.left = left.min(MAX_TASKS_PER_SEAT);
                     }
-                    self.current = Some((rank, wish));
+                    self.current = Some((rank, allocation));
                 }
-                Err(Skipped::NoRoom) if !is_absent => {
-                    self.passed.push((demand, cut.precedence.given()));
+                Err(Skipped::NoCapacity) if !is_absent => {
+                    self.passed.push((demand, allocator.precedence.placed()));
                 }
-                Err(Skipped::NoRoom | Skipped::Void) => {}
+                Err(Skipped::NoCapacity | Skipped::Unlaunchable) => {}
             }
-            self.looks += LOOKS_OF_A_DEMAND;
-            self.looks_for_pool = cut.pools.take_looks();
+            self.visits += VISITS_PER_DEMAND;
+            self.pool_visits = allocator.pools.take_visits();
             if self.current.is_none() {
-                self.looks += self.looks_for_pool;
+                self.visits += self.pool_visits;
             }
         }
-        self.current.as_mut().map(|(_, wish)| wish)
+        self.current.as_mut().map(|(_, allocation)| allocation)
     }
 
-    /// Has what is left of the demand that is served looked at next.
-    fn put_back(&mut self) {
-        let rest = self.current.as_ref().map(|(rank, wish)| Waiting {
+    /// Requeues the rest of the current demand as the next one.
+    fn requeue_current(&mut self) {
+        let rest = self.current.as_ref().map(|(rank, allocation)| Waiting {
             rank: *rank,
-            demand: wish.demand,
-            left: wish.left,
+            demand: allocation.demand,
+            left: allocation.left,
         });
         self.waiting.extend(rest);
     }
 
-    /// Says whether it is offered nothing more from now on. No demand is being served.
+    /// Updates the role between demands. Returns whether the seat has just stopped receiving
+    /// offers.
     fn stops_asking(&mut self) -> bool {
         if self.role != Role::Asks {
             return false;
@@ -401,34 +417,40 @@ impl<'a> Wishes<'a> {
         self.role != Role::Asks
     }
 
-    /// Has done with the demand that was served.
-    fn end(&mut self, seat: &SeatId, cut: &mut Cut<'_>, offers: &mut Offers) {
-        let Some((_, wish)) = self.current.take() else {
+    /// Finishes the current demand.
+    fn finish_current(
+        &mut self,
+        seat: &SeatId,
+        allocator: &mut Allocator<'_>,
+        offers: &mut Offers,
+    ) {
+        let Some((_, allocation)) = self.current.take() else {
             return;
         };
-        if wish.is_passed {
-            self.passed.push((wish.demand, cut.precedence.given()));
+        if allocation.is_passed_over {
+            self.passed
+                .push((allocation.demand, allocator.precedence.placed()));
         }
-        if wish.given.is_empty() {
-            self.looks += self.looks_for_pool;
+        if allocation.allocated.is_empty() {
+            self.visits += self.pool_visits;
             return;
         }
-        if is_apart(&wish.template) {
-            let row = (wish.demand.workload, wish.demand.template);
-            let known = cut.apart.entry(row).or_default();
-            for (agent, count) in &wish.given {
+        if has_topology_constraints(&allocation.template) {
+            let row = (allocation.demand.workload, allocation.demand.template);
+            let known = allocator.topology_offers.entry(row).or_default();
+            for (agent, count) in &allocation.allocated {
                 *known.entry(*agent).or_default() += count;
             }
         }
         if self.role == Role::Absent {
-            cut.held_back.extend(wish.given.keys());
-            cut.rooms.leave_for(seat);
+            allocator.held_back.extend(allocation.allocated.keys());
+            allocator.capacities.set_aside_for(seat);
             return;
         }
         let offers = offers.entry(seat.clone()).or_default();
-        offers.extend(wish.offers());
-        if wish.may_choose() {
-            self.choosing.push(wish);
+        offers.extend(allocation.offers());
+        if allocation.may_choose() {
+            self.choosing.push(allocation);
         }
     }
 }

@@ -1,42 +1,41 @@
-//! Pools: the agents that suit what a template asks of one agent alone, kept in order while a round
-//! is cut. Demands that ask for the same share one.
+//! Caches, for one round, the sorted agents that meet a template's per-agent constraints. Demands
+//! with equal rules share a pool.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use kelson_model::id::AgentId;
 use kelson_model::object::Namespace;
-use kelson_model::placement::{Constraint, MACHINE, Rule, Rules};
+use kelson_model::placement::{Constraint, NODE_ATTRIBUTE, Rule, Rules};
 use kelson_state::State;
-use kelson_state::placement::{Matchers, Place, Room};
+use kelson_state::placement::{AgentCapacity, AgentRank, Matchers};
 
-use super::capacity_index::Rooms;
+use super::capacity_index::CapacityIndex;
 
-/// Pools that are kept at once, beside those that somebody uses; of more, the oldest is made again
-/// when it is asked for.
-const MOST: usize = 64;
+/// The number of pools above which the oldest unused one is evicted. It is rebuilt if needed.
+const MAX_POOLS: usize = 64;
 
 /// The pools of one round.
 #[derive(Default)]
 pub(super) struct Pools {
-    /// By when they were made.
+    /// In order of creation.
     pools: BTreeMap<Arc<u64>, Pool>,
     last: u64,
-    /// How many agents were looked at to make some.
-    looks: usize,
+    /// The number of agents visited to build pools.
+    visits: usize,
 }
 
 /// The agents that meet some constraints, by how many preferences they meet.
 struct Pool {
     rules: Rules,
-    /// Where workloads are sought that the rules name; absent: they name none.
+    /// The namespace of the workloads that the rules reference, if any.
     namespace: Option<Namespace>,
-    order: BTreeSet<Place>,
-    /// How many preferences an agent meets, where it meets some.
+    order: BTreeSet<AgentRank>,
+    /// The non-zero preference scores.
     scores: BTreeMap<AgentId, u32>,
 }
 
-/// Which pool: the agents that take tasks, or some of them. It is kept while somebody has its id.
+/// A handle for all schedulable agents or a subset. A pool is not evicted while a handle exists.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum PoolId {
     All,
@@ -45,10 +44,10 @@ pub(super) enum PoolId {
 
 impl Pools {
     /// The pool for these rules.
-    pub(super) fn of(
+    pub(super) fn get_or_create(
         &mut self,
         state: &State,
-        rooms: &Rooms,
+        capacities: &CapacityIndex,
         namespace: &Namespace,
         rules: &Rules,
     ) -> PoolId {
@@ -64,19 +63,20 @@ impl Pools {
         if let Some((id, _)) = known.find(|(_, pool)| is_same(pool)) {
             return PoolId::Some(Arc::clone(id));
         }
-        let matchers = Matchers::of(state, namespace.as_ref(), rules);
-        // Thousands may be for one machine each: these cost no look at all others.
-        let is_machine =
-            |one: &&Constraint| one.attribute == MACHINE && matches!(one.rule(), Some(Rule::Is(_)));
-        let machine = rules.constraints.iter().find(is_machine);
-        let machine = machine.and_then(|one| one.is.as_deref());
-        let there = machine.into_iter().flat_map(|name| rooms.on_machine(name));
-        let all = machine.is_none().then(|| rooms.all());
-        let suiting = there.chain(all.into_iter().flatten()).filter(|room| {
-            self.looks += 1;
+        let matchers = Matchers::new(state, namespace.as_ref(), rules);
+        // Thousands of demands may each be pinned to one node, and must not scan all agents.
+        let is_node = |one: &&Constraint| {
+            one.attribute == NODE_ATTRIBUTE && matches!(one.rule(), Some(Rule::Is(_)))
+        };
+        let node = rules.constraints.iter().find(is_node);
+        let node = node.and_then(|one| one.is.as_deref());
+        let there = node.into_iter().flat_map(|name| capacities.on_node(name));
+        let all = node.is_none().then(|| capacities.all());
+        let eligible = there.chain(all.into_iter().flatten()).filter(|capacity| {
+            self.visits += 1;
             #[cfg(test)]
             kelson_state::steps::count();
-            matchers.suits(&room.agent)
+            matchers.matches(&capacity.agent)
         });
         let mut pool = Pool {
             rules: rules.clone(),
@@ -84,15 +84,15 @@ impl Pools {
             order: BTreeSet::new(),
             scores: BTreeMap::new(),
         };
-        for room in suiting {
-            let (_, amount, agent) = room.place();
-            let score = matchers.score(&room.agent);
+        for capacity in eligible {
+            let (_, amount, agent) = capacity.rank();
+            let score = matchers.score(&capacity.agent);
             pool.order.insert((score, amount, agent));
             if score > 0 {
                 pool.scores.insert(agent.0, score);
             }
         }
-        if self.pools.len() >= MOST {
+        if self.pools.len() >= MAX_POOLS {
             let oldest = self.pools.keys().find(|id| Arc::strong_count(id) == 1);
             if let Some(unused) = oldest.cloned() {
                 self.pools.remove(&unused);
@@ -104,42 +104,42 @@ impl Pools {
         PoolId::Some(id)
     }
 
-    /// How many agents were looked at since this was asked last.
-    pub(super) fn take_looks(&mut self) -> usize {
-        std::mem::take(&mut self.looks)
+    /// Returns the number of agents visited, and resets it.
+    pub(super) fn take_visits(&mut self) -> usize {
+        std::mem::take(&mut self.visits)
     }
 
     /// The agents of a pool, the best last.
     pub(super) fn order<'a>(
         &'a self,
-        rooms: &'a Rooms,
+        capacities: &'a CapacityIndex,
         id: &PoolId,
-    ) -> Option<&'a BTreeSet<Place>> {
+    ) -> Option<&'a BTreeSet<AgentRank>> {
         match id {
-            PoolId::All => Some(rooms.order()),
+            PoolId::All => Some(capacities.order()),
             PoolId::Some(id) => self.pools.get(id).map(|pool| &pool.order),
         }
     }
 
     /// Whether an agent is in a pool.
-    pub(super) fn has(&self, id: &PoolId, room: &Room) -> bool {
-        self.score(id, room).is_some()
+    pub(super) fn has(&self, id: &PoolId, capacity: &AgentCapacity) -> bool {
+        self.score(id, capacity).is_some()
     }
 
-    /// How many preferences an agent meets, where it is in a pool.
-    pub(super) fn score(&self, id: &PoolId, room: &Room) -> Option<u32> {
+    /// An agent's preference score, if it is in the pool.
+    pub(super) fn score(&self, id: &PoolId, capacity: &AgentCapacity) -> Option<u32> {
         let PoolId::Some(id) = id else {
             return Some(0);
         };
-        let (_, amount, agent) = room.place();
+        let (_, amount, agent) = capacity.rank();
         let pool = self.pools.get(id)?;
         let score = pool.scores.get(&agent.0).copied().unwrap_or(0);
         let is_in_it = pool.order.contains(&(score, amount, agent));
         is_in_it.then_some(score)
     }
 
-    /// Follows an agent that has less left than before.
-    pub(super) fn note(&mut self, before: Place, after: Place) {
+    /// Updates an agent's rank in all pools after its capacity changed.
+    pub(super) fn update_rank(&mut self, before: AgentRank, after: AgentRank) {
         let (_, had, agent) = before;
         for pool in self.pools.values_mut() {
             let score = pool.scores.get(&agent.0).copied().unwrap_or(0);

@@ -1,19 +1,19 @@
-//! Precedence: the one demand for which room is held back, since others would always be faster.
+//! Prevents starvation by holding capacity for one demand that smaller tasks would always overtake.
 //!
-//! *Flow:* a demand is passed over where its turn by fair share comes and fewer of its tasks have a
-//! place than must have one at once: of a gang its least number, of any other one. That makes a
-//! gang ready for precedence, and any other after [`PATIENCE`] rounds in which smaller tasks were
-//! given room after it. Of those that are ready and have the highest priority, the one that was
-//! stated first has precedence from the next cut on: only those come before it who have a higher
-//! priority, or less than is guaranteed to them, and what it finds is given to nobody else, nor are
-//! agents that are emptied for its tasks without a place. *Guarantees:* one demand of the cluster
-//! has precedence at a time, so no two wait for what the other has. It ends when the tasks have
-//! their places, when others give way to them, when the demand changes, when its own time is over,
-//! and after [`LONGEST`]. Then its seat stands behind all others that are ready, and before the
-//! next one room goes by fair share alone for a quarter of the time that it lasted, so that whoever
-//! waits gets on. One of a higher priority that is ready takes its place at once. *Caveats:* the
-//! leader alone remembers it. A new one takes the last turn of a seat for the one that stated its
-//! demand.
+//! *Flow:* a demand is *passed over* if fair share reaches it and its minimum count does not fit. A
+//! gang is then eligible for precedence immediately, and other demand after [`STARVATION_ROUNDS`]
+//! rounds in which smaller tasks overtook it. The oldest eligible demand of the highest priority
+//! has precedence from the next round on. Only higher priorities and namespaces below their
+//! guarantee precede it. The capacity that it finds, and agents being emptied for it, go to no
+//! other demand.
+//!
+//! *Guarantees:* one demand in the cluster has precedence at a time, so two cannot deadlock.
+//! Precedence ends when its tasks are placed, when it preempts, when it changes or times out, or
+//! after [`MAX_DURATION`]. Its seat then queues behind all other eligible ones, and plain fair
+//! share applies for a quarter of that duration, so that waiting demand progresses. An eligible
+//! demand of higher priority takes over immediately.
+//!
+//! *Limits:* only the leader tracks this. A new leader dates a demand from its seat's last turn.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,78 +24,78 @@ use kelson_model::priority::Priority;
 use kelson_model::quantity::Millis;
 use kelson_model::resources::Resources;
 use kelson_model::time::ClusterTime;
-use kelson_scheduler_api::{Demand, SeatId, Together};
-use kelson_state::placement::{Matchers, Room, demanded_template, places_within};
+use kelson_scheduler_api::{Demand, GangSpec, SeatId};
+use kelson_state::placement::{AgentCapacity, Matchers, demanded_template, max_tasks_under};
 use kelson_state::record::Agent;
 use kelson_state::{State, TaskRef};
 
-/// In how many rounds smaller tasks may be given room after a demand for which no agent has any.
-const PATIENCE: u32 = 10;
-/// How long a demand has precedence at the most, and how long an agent is one on which tasks end by
-/// themselves after one did.
-const LONGEST: Millis = Millis(3_600_000);
-/// How long agents are emptied while no task ends there, before others are tried; where that is for
-/// one task, it is all.
-const EMPTYING: Millis = Millis(600_000);
-/// Demands of one seat that can be ready at a time: the first that were passed over, and then the
-/// next in place of those that no agent could help.
-const MOST_OF_A_SEAT: usize = 8;
-/// Agents that are looked at in one round, task by task, for whether they could be emptied.
-pub(super) const MOST_TRIED: usize = 256;
-/// Sizes of tasks that are remembered.
-const MOST_SIZES: usize = 16;
+/// The number of rounds in which smaller tasks may overtake a demand that fits nowhere.
+const STARVATION_ROUNDS: u32 = 10;
+/// Maximum duration of precedence. It is also how long an agent counts as churning after a task
+/// finished there.
+const MAX_DURATION: Millis = Millis(3_600_000);
+/// How long agents are emptied without a task finishing before others are tried. For a single task,
+/// precedence ends then.
+const EMPTYING_TIMEOUT: Millis = Millis(600_000);
+/// Maximum number of eligible demands per seat: the first passed over, with later ones replacing
+/// those that no agent could help.
+const MAX_PER_SEAT: usize = 8;
+/// Maximum number of agents per round whose tasks are scanned to see whether they can be emptied.
+pub(super) const MAX_AGENTS_TRIED: usize = 256;
+/// Maximum number of remembered task sizes.
+const MAX_SIZES: usize = 16;
 
-/// The sizes of tasks that were given room last, the newest last: each with how many tasks had been
-/// given some by then.
+/// The sizes of recently placed tasks, newest last, each with the placement counter at that time.
 pub(super) type Sizes = Vec<(Resources, u64)>;
 
-/// Who has precedence, and who may have it next.
+/// The demand with precedence, and the candidates for it.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Precedence {
     /// When the last round was planned.
     now: ClusterTime,
-    /// To how many tasks room was given so far.
-    given: u64,
+    /// The placement counter: the number of tasks placed so far.
+    placed: u64,
     sizes: Sizes,
-    /// What was passed over when offers were cut for a seat last.
-    passed: BTreeMap<SeatId, Vec<Passed>>,
-    /// The keys of those of them that no agent could have helped when it was their turn.
+    /// The demands passed over in each seat's last allocation.
+    passed: BTreeMap<SeatId, Vec<PassedOver>>,
+    /// The keys of those that no agent could help when they were chosen.
     hopeless: BTreeMap<SeatId, BTreeSet<u64>>,
-    /// Agents on which tasks have ended by themselves, with how many tasks had been given room when
-    /// one did last, and when that was.
+    /// Agents on which tasks have finished on their own, with the placement counter and time of the
+    /// last one.
     churning: BTreeMap<AgentId, (u64, ClusterTime)>,
-    /// Seats of which tasks have ended by themselves; those of all others are taken to stay.
+    /// Seats whose tasks have finished on their own. Tasks of other seats are assumed to be
+    /// long-running.
     ending: BTreeSet<SeatId>,
     holder: Option<Holder>,
-    /// Nobody has precedence before.
-    rests_until: ClusterTime,
-    /// Whether room has come free since the last round that was held back.
+    /// No demand gets precedence before this time.
+    cooldown_until: ClusterTime,
+    /// Whether held capacity was released since the last round.
     has_ended: bool,
 }
 
 /// A demand that was passed over.
 #[derive(Debug, Clone)]
-struct Passed {
+struct PassedOver {
     demand: Demand,
-    /// The entry that stated it, or since which its seat stands behind others.
+    /// The entry that declared it, or at which its seat was requeued.
     since: Index,
-    /// To how many tasks room had been given when its turn came.
-    given: u64,
-    /// In how many more rounds it may be passed over before it is ready.
-    patience: u32,
+    /// The placement counter when it was evaluated.
+    placed: u64,
+    /// The number of rounds until it is eligible.
+    rounds_left: u32,
 }
 
-impl Passed {
-    /// Its patience once it is passed over again, where these were given room meanwhile.
-    fn patience_after(&self, state: &State, sizes: &[(Resources, u64)]) -> u32 {
-        let mut later = sizes.iter().filter(|(_, at)| *at > self.given).peekable();
-        if self.patience == 0 || later.peek().is_none() {
-            return self.patience;
+impl PassedOver {
+    /// The rounds left after it is passed over again, given the sizes placed meanwhile.
+    fn rounds_left_after(&self, state: &State, sizes: &[(Resources, u64)]) -> u32 {
+        let mut later = sizes.iter().filter(|(_, at)| *at > self.placed).peekable();
+        if self.rounds_left == 0 || later.peek().is_none() {
+            return self.rounds_left;
         }
-        let was_overtaken = self.demand.least() > 1
+        let was_overtaken = self.demand.min_count() > 1
             || demanded_template(state, &self.demand)
                 .is_some_and(|template| later.any(|(size, _)| !size.fits(&template.resources)));
-        self.patience - u32::from(was_overtaken)
+        self.rounds_left - u32::from(was_overtaken)
     }
 }
 
@@ -104,25 +104,25 @@ impl Passed {
 struct Holder {
     seat: SeatId,
     demand: Demand,
-    /// The seat's demand when it was found there last.
+    /// The seat's demand version when this row was last found in it.
     demand_version: u64,
     since: ClusterTime,
-    /// Agents that get no other tasks, and since when none has ended there.
+    /// The agents closed to other tasks, and since when no task has finished there.
     emptied: BTreeSet<AgentId>,
     emptied_since: ClusterTime,
 }
 
 impl Holder {
-    /// When it ends at the latest.
-    fn ends(&self) -> ClusterTime {
+    /// When its precedence expires.
+    fn expires_at(&self) -> ClusterTime {
         let own = match self.demand.together {
             Some(together) => together.until,
-            None => self.emptied_since.after(EMPTYING),
+            None => self.emptied_since.after(EMPTYING_TIMEOUT),
         };
-        own.min(self.since.after(LONGEST))
+        own.min(self.since.after(MAX_DURATION))
     }
 
-    /// Whether the seat still wants just this, and no agent makes room for it.
+    /// Whether the seat still has this exact demand, without a claim.
     fn is_wanted(&mut self, state: &State) -> bool {
         let Some(seat) = state.seats.get(&self.seat) else {
             return false;
@@ -134,7 +134,8 @@ impl Holder {
 }
 
 impl Precedence {
-    /// Begins a round: ends what is over. Says whether room has come free that was held back.
+    /// Starts a round by expiring precedence and emptied agents. Returns whether held capacity was
+    /// released.
     pub(crate) fn renew(
         &mut self,
         state: &State,
@@ -143,9 +144,9 @@ impl Precedence {
     ) -> bool {
         self.now = now;
         if let Some(holder) = &mut self.holder {
-            if now >= holder.ends() || is_paused(&holder.seat) || !holder.is_wanted(state) {
+            if now >= holder.expires_at() || is_paused(&holder.seat) || !holder.is_wanted(state) {
                 self.end(state.index);
-            } else if now >= holder.emptied_since.after(EMPTYING) {
+            } else if now >= holder.emptied_since.after(EMPTYING_TIMEOUT) {
                 holder.emptied.clear();
                 holder.emptied_since = now;
                 self.has_ended = true;
@@ -154,13 +155,13 @@ impl Precedence {
         std::mem::take(&mut self.has_ended)
     }
 
-    /// Notes that a task has ended by itself.
-    pub(crate) fn note_end(&mut self, task: TaskRef<'_>, at: ClusterTime) {
+    /// Records that a task finished on its own.
+    pub(crate) fn record_finished_task(&mut self, task: TaskRef<'_>, at: ClusterTime) {
         let (agent, at) = (task.agent(), at.max(self.now));
         if !self.ending.contains(task.seat()) {
             self.ending.insert(task.seat().clone());
         }
-        self.churning.insert(agent, (self.given, at));
+        self.churning.insert(agent, (self.placed, at));
         if let Some(holder) = self
             .holder
             .as_mut()
@@ -170,28 +171,31 @@ impl Precedence {
         }
     }
 
-    /// When room comes free that is held back, though nothing changes.
-    pub(crate) fn next(&self) -> Option<ClusterTime> {
+    /// When held capacity is next released if nothing changes.
+    pub(crate) fn next_deadline(&self) -> Option<ClusterTime> {
         if self.has_ended {
             return Some(self.now);
         }
         let holder = self.holder.as_ref()?;
-        Some(holder.ends().min(holder.emptied_since.after(EMPTYING)))
+        Some(
+            holder
+                .expires_at()
+                .min(holder.emptied_since.after(EMPTYING_TIMEOUT)),
+        )
     }
 
-    /// The demand that has precedence, and until when at the latest.
+    /// The demand with precedence, and its expiry.
     pub(crate) fn holder(&self) -> Option<(&Demand, ClusterTime)> {
         let holder = self.holder.as_ref()?;
-        Some((&holder.demand, holder.ends()))
+        Some((&holder.demand, holder.expires_at()))
     }
 
-    /// Gives precedence to the demand that is ready and was stated first of those of the highest
-    /// priority, unless one has it of that priority. What was offered room that its scheduler left
-    /// does not want it: `is_declined` says so.
+    /// Gives precedence to the oldest eligible demand of the highest priority, unless the holder
+    /// has that priority. A demand whose offers were declined, per `is_declined`, is not eligible.
     pub(crate) fn choose(&mut self, state: &State, is_declined: impl Fn(&SeatId, u64) -> bool) {
         let rank = |demand: &Demand| state.priority_of(demand.workload, demand.template);
         let held = self.holder.as_ref().map(|holder| rank(&holder.demand));
-        if held.is_some() && !state.has_ranks() || self.now < self.rests_until {
+        if held.is_some() && !state.has_priorities() || self.now < self.cooldown_until {
             return;
         }
         let now = self.now;
@@ -200,8 +204,8 @@ impl Precedence {
             of_seat.map(move |one| (seat, one))
         });
         let ready = all.filter(|(seat, one)| {
-            let is_over = |together: Together| together.until <= now;
-            one.patience == 0
+            let is_over = |together: GangSpec| together.until <= now;
+            one.rounds_left == 0
                 && !one.demand.together.is_some_and(is_over)
                 && held.is_none_or(|held| held < rank(&one.demand))
                 && !is_declined(seat, one.demand.key)
@@ -217,11 +221,12 @@ impl Precedence {
         let (seat, demand) = (seat.clone(), one.demand.clone());
         let known = state.seats.get(&seat);
         let wanting = known.filter(|known| known.demand.contains(&demand));
-        self.churning.retain(|_, (_, at)| now <= at.after(LONGEST));
+        self.churning
+            .retain(|_, (_, at)| now <= at.after(MAX_DURATION));
         let Some(wanting) = wanting.filter(|_| self.could_help(state, &seat, &demand)) else {
             let known = self.passed.get_mut(&seat).into_iter().flatten();
             for one in known.filter(|one| one.demand == demand) {
-                one.patience = PATIENCE;
+                one.rounds_left = STARVATION_ROUNDS;
             }
             self.hopeless.entry(seat).or_default().insert(demand.key);
             return;
@@ -237,33 +242,36 @@ impl Precedence {
         });
     }
 
-    /// Whether agents would have the places that a demand must have at once, if they had no other
-    /// tasks. A single task is helped only where enough of those end by themselves.
+    /// Whether a demand's minimum count would fit on empty agents. A single task also needs an
+    /// agent on which enough tasks finish on their own.
     fn could_help(&self, state: &State, seat: &SeatId, demand: &Demand) -> bool {
         if demand.together.is_some() {
-            return places_when_empty(state, demand) >= demand.least().into();
+            return count_on_empty_agents(state, demand) >= demand.min_count().into();
         }
         let Some(template) = demanded_template(state, demand) else {
             return false;
         };
         let namespace = &seat.namespace;
-        let matchers = Matchers::of(state, Some(namespace), &template.placement);
-        let will_do = |agent: &&Arc<Agent>| {
+        let matchers = Matchers::new(state, Some(namespace), &template.placement);
+        let is_eligible = |agent: &&Arc<Agent>| {
             demand.agent.is_none_or(|only| only == agent.id)
-                && agent.takes_tasks()
-                && matchers.suits(agent)
-                && Room::of_empty(agent).count_of(&template, 1, namespace) > 0
+                && agent.is_schedulable()
+                && matchers.matches(agent)
+                && AgentCapacity::without_tasks(agent).count_fitting(&template, 1, namespace) > 0
         };
         let churning = self.churning().into_iter().rev();
         let churning = churning.filter_map(|id| state.agents.get(&id));
-        churning.filter(will_do).take(MOST_TRIED).any(|agent| {
-            let stays = self.stays_on(state, agent.id);
-            let beside = agent.most_for(namespace).minus(&stays);
-            beside.fits(&template.resources)
-        })
+        churning
+            .filter(is_eligible)
+            .take(MAX_AGENTS_TRIED)
+            .any(|agent| {
+                let stays = self.stays_on(state, agent.id);
+                let beside = agent.max_for(namespace).minus(&stays);
+                beside.fits(&template.resources)
+            })
     }
 
-    /// What those tasks hold on an agent that do not end by themselves, as far as that is known.
+    /// The resources of an agent's tasks that are assumed to be long-running.
     pub(super) fn stays_on(&self, state: &State, agent: AgentId) -> Resources {
         let live = state.tasks_on(agent).filter(|it| !it.state().is_terminal());
         let staying = live.filter(|it| it.stop().is_none() && !self.ending.contains(it.seat()));
@@ -276,14 +284,14 @@ impl Precedence {
             return;
         };
         let lasted = self.now.since(holder.since);
-        self.rests_until = self.now.after(Millis(lasted.0 / 4));
+        self.cooldown_until = self.now.after(Millis(lasted.0 / 4));
         self.has_ended = true;
         for one in self.passed.get_mut(&holder.seat).into_iter().flatten() {
             one.since = at;
         }
     }
 
-    /// The seat whose demand has precedence, where that has this priority.
+    /// The seat with precedence, if its demand has this priority.
     pub(super) fn seat_of(&self, state: &State, rank: Priority) -> Option<&SeatId> {
         let holder = self.holder.as_ref()?;
         let demand = &holder.demand;
@@ -292,14 +300,14 @@ impl Precedence {
     }
 
     /// Whether this demand of a seat has precedence.
-    pub(super) fn is_of(&self, seat: &SeatId, key: u64) -> bool {
+    pub(super) fn is_held_by(&self, seat: &SeatId, key: u64) -> bool {
         let holder = self.holder.as_ref();
         holder.is_some_and(|holder| holder.demand.key == key && holder.seat == *seat)
     }
 
-    /// The demand that has precedence, where its seat is not among these: room is held back for it
-    /// all the same, as much as it must have at once.
-    pub(super) fn away(
+    /// The demand with precedence, if its seat is not among these. Capacity for its minimum count
+    /// is still held.
+    pub(super) fn absent_holder(
         &self,
         seats: &BTreeMap<SeatId, Arc<Vec<Demand>>>,
     ) -> BTreeMap<SeatId, Arc<Vec<Demand>>> {
@@ -307,7 +315,7 @@ impl Precedence {
         let away = holder.filter(|holder| !seats.contains_key(&holder.seat));
         let least = away.map(|holder| {
             let demand = Demand {
-                count: holder.demand.least(),
+                count: holder.demand.min_count(),
                 ..holder.demand.clone()
             };
             (holder.seat.clone(), Arc::new(vec![demand]))
@@ -315,7 +323,7 @@ impl Precedence {
         least.collect()
     }
 
-    /// The agents on which tasks end by themselves, the one where it happened last at the end.
+    /// The agents on which tasks finish on their own, most recent last.
     pub(super) fn churning(&self) -> Vec<AgentId> {
         let agents = self.churning.iter();
         let mut agents: Vec<(u64, AgentId)> =
@@ -324,43 +332,43 @@ impl Precedence {
         agents.into_iter().map(|(_, agent)| agent).collect()
     }
 
-    /// The agents that are emptied.
+    /// The agents being emptied.
     pub(super) fn emptied(&self) -> BTreeSet<AgentId> {
         let holder = self.holder.as_ref();
         holder.map_or_else(BTreeSet::new, |holder| holder.emptied.clone())
     }
 
-    /// Says which agents are emptied from now on.
+    /// Sets the agents being emptied.
     pub(super) fn set_emptied(&mut self, agents: BTreeSet<AgentId>) {
         if let Some(holder) = &mut self.holder {
             holder.emptied = agents;
         }
     }
 
-    /// Counts tasks of a size that were given room.
+    /// Counts placed tasks of one size.
     pub(super) fn count(&mut self, size: &Resources, tasks: u32) {
-        self.given = self.given.saturating_add(tasks.into());
+        self.placed = self.placed.saturating_add(tasks.into());
         let known = self.sizes.iter().position(|(known, _)| known == size);
-        let oldest = (self.sizes.len() >= MOST_SIZES).then_some(0);
+        let oldest = (self.sizes.len() >= MAX_SIZES).then_some(0);
         if let Some(at) = known.or(oldest) {
             self.sizes.remove(at);
         }
-        self.sizes.push((size.clone(), self.given));
+        self.sizes.push((size.clone(), self.placed));
     }
 
-    /// What was given room so far.
+    /// The sizes placed so far.
     pub(super) fn sizes(&self) -> Sizes {
         self.sizes.clone()
     }
 
-    /// To how many tasks room was given so far.
-    pub(super) fn given(&self) -> u64 {
-        self.given
+    /// The number of tasks placed so far.
+    pub(super) fn placed(&self) -> u64 {
+        self.placed
     }
 
-    /// Remembers what was passed over of a seat for which offers were cut, and how many tasks had
-    /// been given room then. `before` is what was given some before the cut began.
-    pub(super) fn note(
+    /// Records a seat's passed-over demands with their placement counters. `before` has the sizes
+    /// placed before this round.
+    pub(super) fn record_passed_over(
         &mut self,
         state: &State,
         seat: &SeatId,
@@ -371,7 +379,7 @@ impl Precedence {
         if let Some(hopeless) = self.hopeless.remove(seat) {
             let is_hopeless = |(demand, _): &(&Demand, u64)| hopeless.contains(&demand.key);
             let (last, mut first): (Vec<_>, Vec<_>) = passed.iter().copied().partition(is_hopeless);
-            // Once all have had their turn, it begins anew.
+            // Once all have been tried, start over.
             if !first.is_empty() && !last.is_empty() {
                 let keys = last.iter().map(|(demand, _)| demand.key);
                 self.hopeless.insert(seat.clone(), keys.collect());
@@ -379,24 +387,24 @@ impl Precedence {
                 passed = first;
             }
         }
-        passed.truncate(MOST_OF_A_SEAT);
+        passed.truncate(MAX_PER_SEAT);
         if passed.is_empty() {
             return;
         }
         let seen = state.seats.get(seat);
-        let said_at = seen.map_or(state.index, |seen| seen.said_at);
-        let passed = passed.into_iter().map(|(demand, given)| {
+        let declared_at = seen.map_or(state.index, |seen| seen.said_at);
+        let passed = passed.into_iter().map(|(demand, placed)| {
             let known = known.iter().find(|one| one.demand == *demand);
-            let (since, patience) = match known {
-                Some(one) => (one.since, one.patience_after(state, before)),
-                None if demand.together.is_some() => (said_at, 0),
-                None => (said_at, PATIENCE),
+            let (since, rounds_left) = match known {
+                Some(one) => (one.since, one.rounds_left_after(state, before)),
+                None if demand.together.is_some() => (declared_at, 0),
+                None => (declared_at, STARVATION_ROUNDS),
             };
-            Passed {
+            PassedOver {
                 demand: demand.clone(),
                 since,
-                given,
-                patience,
+                placed,
+                rounds_left,
             }
         });
         let passed = passed.collect();
@@ -404,34 +412,38 @@ impl Precedence {
     }
 
     /// Forgets seats that are gone.
-    pub(crate) fn retain(&mut self, is_there: impl Fn(&SeatId) -> bool) {
-        self.passed.retain(|seat, _| is_there(seat));
-        self.hopeless.retain(|seat, _| is_there(seat));
-        self.ending.retain(is_there);
+    pub(crate) fn retain(&mut self, exists: impl Fn(&SeatId) -> bool) {
+        self.passed.retain(|seat, _| exists(seat));
+        self.hopeless.retain(|seat, _| exists(seat));
+        self.ending.retain(exists);
     }
 }
 
-/// How many of the tasks of a demand that must have a place at once would have one if agents had no
-/// others, with its constraints, ports and devices.
-pub(crate) fn places_when_empty(state: &State, demand: &Demand) -> u64 {
+/// How many tasks of a demand would fit on empty agents, given its constraints, ports and devices.
+/// Each agent counts up to the demand's minimum.
+pub(crate) fn count_on_empty_agents(state: &State, demand: &Demand) -> u64 {
     let key = state.workloads.get(&demand.workload);
     let Some((template, key)) = demanded_template(state, demand).zip(key) else {
         return 0;
     };
-    let matchers = Matchers::of(state, Some(&key.namespace), &template.placement);
+    let matchers = Matchers::new(state, Some(&key.namespace), &template.placement);
     let agents = state.agents.values().filter(|agent| {
-        let will_do = demand.agent.is_none_or(|only| only == agent.id);
-        will_do && agent.takes_tasks() && matchers.suits(agent)
+        let is_eligible = demand.agent.is_none_or(|only| only == agent.id);
+        is_eligible && agent.is_schedulable() && matchers.matches(agent)
     });
     let places = agents.map(|agent| {
-        let count = Room::of_empty(agent).count_of(&template, demand.least(), &key.namespace);
+        let count = AgentCapacity::without_tasks(agent).count_fitting(
+            &template,
+            demand.min_count(),
+            &key.namespace,
+        );
         (&**agent, u64::from(count))
     });
     let places: Vec<(&Agent, u64)> = places.collect();
-    // Where one agent alone will do, nothing is said of all tasks together.
+    // Topology constraints do not apply to pinned demand.
     let rules = template.placement.constraints.iter();
     let within = rules.filter(|_| demand.agent.is_none());
-    let within = within.filter_map(|rule| places_within(rule, &places));
+    let within = within.filter_map(|rule| max_tasks_under(rule, &places));
     let all: u64 = places.iter().map(|(_, count)| count).sum();
     within.fold(all, u64::min)
 }

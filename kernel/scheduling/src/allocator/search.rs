@@ -1,13 +1,12 @@
-//! Search: which agents take the tasks of one demand, the best first.
+//! Finds the best agents for the tasks of one demand.
 //!
-//! *Flow:* the agents of a pool are gone through once: for `spread` from the one with most room
-//! down, for `pack` from the fullest that may have room up. Spread tasks go to agents that have
-//! less than a fiftieth of their workload first, each of which takes that much at once, then to
-//! those that have the fewest. Before all of them come those that keep room for the namespace, in
-//! the same way among themselves, until it is taken. Where tasks are to be even over the values of
-//! an attribute, the agents of each value wait in a lane of their own, where those that keep room
-//! are first, too, and the lane with the fewest tasks is next. *Guarantees:* who was passed over is
-//! not looked at again, so that a demand costs its tasks and one look at each agent at the most.
+//! *Flow:* a pool is traversed once: from the emptiest agent for `spread`, and from the fullest
+//! that may fit for `pack`. Spread tasks go first to agents with less than 2% of the workload, each
+//! taking that much at once, and then to those with the fewest. Agents with a reservation for the
+//! namespace come before all others, in the same order, until it is used. With `groupBy`, each
+//! attribute value has its own *lane* of agents, reserving ones first, and the lane with the fewest
+//! tasks is next. *Guarantees:* a rejected agent is not revisited, so a demand costs at most its
+//! tasks plus one visit per agent.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,123 +17,124 @@ use kelson_model::object::Namespace;
 use kelson_model::template::TaskTemplate;
 use kelson_scheduler_api::{Demand, Placement};
 use kelson_state::State;
-use kelson_state::placement::{Domains, Matchers, Place, Room, amount, is_apart};
+use kelson_state::placement::{
+    AgentCapacity, AgentRank, Matchers, TopologyConstraints, has_topology_constraints, scalar_size,
+};
 
 use super::Declines;
-use super::capacity_index::Rooms;
+use super::capacity_index::CapacityIndex;
 use super::pools::{PoolId, Pools};
 
-/// Over how many agents spread tasks of a workload go at the least, where they can. A task each
-/// would cost the kernel, the network and every agent a message for each.
-const SPREAD: u64 = 50;
+/// The minimum number of agents over which a workload is spread, if possible. One task per agent
+/// would cost the kernel, the network and the agents a message for each task.
+const MIN_SPREAD_AGENTS: u64 = 50;
 
-/// What a search looks at.
-pub(super) struct Ground<'a> {
+/// The inputs of a search.
+pub(super) struct SearchContext<'a> {
     pub(super) state: &'a State,
     pub(super) demand: &'a Demand,
     pub(super) namespace: &'a Namespace,
     pub(super) template: &'a TaskTemplate,
-    pub(super) rooms: &'a Rooms,
+    pub(super) capacities: &'a CapacityIndex,
     pub(super) pools: &'a Pools,
     pub(super) pool: &'a PoolId,
-    /// Whether an agent takes all that it can, however tasks are to be spread.
-    pub(super) is_rest: bool,
-    /// What is not to be shown to the seat again.
+    /// Whether each agent is filled completely, regardless of the strategy.
+    pub(super) is_remainder: bool,
+    /// The offers not to repeat to the seat.
     pub(super) declined: Option<&'a dyn Declines>,
-    /// Where other rows for the same template were given room in this round.
+    /// The placements of other rows for the same template in this round.
     pub(super) offered: Option<&'a BTreeMap<AgentId, u32>>,
 }
 
-impl<'a> Ground<'a> {
-    /// The rooms of the pool, the best first.
-    pub(super) fn suiting(&self) -> impl Iterator<Item = &'a Room> + Clone + use<'a> {
-        let rooms = self.rooms;
-        let order = self.pools.order(rooms, self.pool).into_iter();
+impl<'a> SearchContext<'a> {
+    /// The pool's agents, best first.
+    pub(super) fn eligible(&self) -> impl Iterator<Item = &'a AgentCapacity> + Clone + use<'a> {
+        let capacities = self.capacities;
+        let order = self.pools.order(capacities, self.pool).into_iter();
         let best_first = order.flat_map(|order| order.iter().rev());
-        best_first.filter_map(move |(.., agent)| rooms.of(agent.0))
+        best_first.filter_map(move |(.., agent)| capacities.get(agent.0))
     }
 
-    /// What is said of all tasks together. An agent that makes room is in no pool, and counts.
-    pub(super) fn domains(&self) -> Domains {
-        if !is_apart(self.template) {
-            return Domains::default();
+    /// The topology constraints. Claimed agents are in no pool but still count.
+    pub(super) fn domains(&self) -> TopologyConstraints {
+        if !has_topology_constraints(self.template) {
+            return TopologyConstraints::default();
         }
-        let mut claimed: Vec<&Room> = self.rooms.claimed().collect();
+        let mut claimed: Vec<&AgentCapacity> = self.capacities.claimed().collect();
         if !claimed.is_empty() {
             let rules = &self.template.placement;
-            let matchers = Matchers::of(self.state, Some(self.namespace), rules);
-            claimed.retain(|room| matchers.suits(&room.agent));
+            let matchers = Matchers::new(self.state, Some(self.namespace), rules);
+            claimed.retain(|capacity| matchers.matches(&capacity.agent));
         }
-        let suiting = self.suiting().chain(claimed);
-        Domains::beside(
+        let eligible = self.eligible().chain(claimed);
+        TopologyConstraints::with_offers(
             self.state,
             self.demand,
             self.template,
             self.offered,
-            suiting,
+            eligible,
         )
     }
 }
 
-/// Agents by how many tasks of the workload they have, and then by when they were met.
-type Line = BTreeSet<(u32, u32, AgentId)>;
+/// Agents by their number of the workload's tasks, then by arrival.
+type AgentQueue = BTreeSet<(u32, u32, AgentId)>;
 
-/// Where the search for one demand stands.
+/// The progress of the search for one demand.
 pub(super) struct Search {
-    /// The place in the pool that was looked at last.
-    at: Option<Place>,
-    /// How much an agent with room has left at the least.
-    least: u64,
-    /// Agents that keep room for the namespace, each with how many tasks of the workload it has.
-    /// For `spread` they stand by up to how many it takes before the next one is looked for, and by
-    /// its place among equal ones; for `pack` by that place, and by what is left there.
-    keepers: BTreeSet<(u32, u32, AgentId, u32)>,
-    met: BTreeSet<AgentId>,
-    /// Agents that were met and have tasks of the workload.
-    again: Line,
-    /// How many have come into a line.
-    came: u32,
+    /// The last rank visited in the pool.
+    at: Option<AgentRank>,
+    /// The minimum scalar capacity of an agent that fits.
+    min_size: u64,
+    /// Agents with a reservation for the namespace, each with its task count. `spread` sorts them
+    /// by the count at which the search moves on, then by preference; `pack` by preference, then by
+    /// free capacity.
+    reserving: BTreeSet<(u32, u32, AgentId, u32)>,
+    visited: BTreeSet<AgentId>,
+    /// Visited agents that have tasks of the workload.
+    revisit: AgentQueue,
+    /// The arrival counter of the queues.
+    sequence: u32,
     /// The agent that was packed last.
     current: Option<AgentId>,
-    /// How many tasks of the workload an agent takes before the next one is looked for.
+    /// How many of the workload's tasks an agent takes before the search moves on.
     share: u32,
-    /// An agent that has less than that, and how much.
+    /// An agent that has fewer than that, with its count.
     begun: Option<(u32, AgentId)>,
-    /// How often rooms had changed when it last began to go through the pool.
+    /// The index's change counter when the traversal last started.
     changes: u64,
     lanes: Option<Lanes>,
-    domains: Domains,
-    /// Agents that may refuse a task again: they are asked where there is no other.
-    unclear: Vec<AgentId>,
+    domains: TopologyConstraints,
+    /// Agents that may refuse a task again, used only as a last resort.
+    suspect: Vec<AgentId>,
     has_found: bool,
-    lacks_more_than_room: bool,
+    has_other_obstacle: bool,
 }
 
-/// Agents by the value of an attribute over which tasks are to be even.
+/// Agents by the value of the `groupBy` attribute.
 struct Lanes {
     lanes: Vec<Lane>,
-    /// Those with agents, by how many tasks they have.
+    /// The lanes that still have agents, by task count.
     open: BTreeSet<(u32, usize)>,
     skew: u32,
-    /// What a lane has at the most, since others have no agents left.
+    /// The maximum tasks per lane, imposed by lanes without agents.
     ceiling: u32,
 }
 
 /// The agents of one value.
 #[derive(Default)]
 struct Lane {
-    /// Those that keep room for the namespace.
-    keepers: Line,
-    others: Line,
+    /// Those with a reservation for the namespace.
+    reserving: AgentQueue,
+    others: AgentQueue,
 }
 
-/// The last of the places that meet as many preferences.
-fn last_of(score: u32) -> Place {
+/// The lowest rank with this preference score.
+fn last_of(score: u32) -> AgentRank {
     (score, 0, Reverse(AgentId(u64::MAX)))
 }
 
-/// How many tasks of a workload an agent that has `count` comes to have before the next one is
-/// looked for.
+/// The task count at which the search leaves an agent that has `count` now.
 fn next_stop(count: u32, share: u32) -> u32 {
     if count < share {
         share
@@ -143,211 +143,217 @@ fn next_stop(count: u32, share: u32) -> u32 {
     }
 }
 
-/// How many tasks take some of what an agent keeps for the namespace.
-fn kept_on(ground: &Ground<'_>, agent: AgentId) -> u32 {
-    let wanted = &ground.template.resources;
-    let room = ground.rooms.of(agent);
-    room.map_or(0, |room| room.count_kept(wanted, ground.namespace))
+/// How many tasks would use an agent's reservation for the namespace.
+fn reserved_count(context: &SearchContext<'_>, agent: AgentId) -> u32 {
+    let wanted = &context.template.resources;
+    let capacity = context.capacities.get(agent);
+    capacity.map_or(0, |capacity| {
+        capacity.count_using_reservation(wanted, context.namespace)
+    })
 }
 
 impl Search {
-    /// Begins in the pool of the demand.
-    pub(super) fn new(ground: &Ground<'_>) -> Self {
-        let (state, demand, template) = (ground.state, ground.demand, ground.template);
-        let keepers = ground.rooms.keepers(state, ground.namespace);
-        let mut domains = ground.domains();
+    /// Starts a search in the demand's pool.
+    pub(super) fn new(context: &SearchContext<'_>) -> Self {
+        let (state, demand, template) = (context.state, context.demand, context.template);
+        let reserving = context
+            .capacities
+            .reserving_agents(state, context.namespace);
+        let mut domains = context.domains();
         let lanes = domains.take_even().map(|(domain, skew)| {
             let mut lanes: BTreeMap<&str, Lane> = BTreeMap::new();
-            for (place, room) in (1..).zip(ground.suiting()) {
-                let Some(value) = room.attribute(&domain.attribute) else {
+            for (place, capacity) in (1..).zip(context.eligible()) {
+                let Some(value) = capacity.attribute(&domain.attribute) else {
                     continue;
                 };
-                let (count, place) = match ground.demand.placement {
-                    Placement::Spread => (state.live_at(demand.workload, room.agent.id), place),
+                let (count, place) = match context.demand.placement {
+                    Placement::Spread => (state.live_at(demand.workload, capacity.agent.id), place),
                     Placement::Pack => (0, u32::MAX - place),
                 };
                 let lane = lanes.entry(value).or_default();
-                let line = lane.line(keepers.contains(&room.agent.id));
-                line.insert((count, place, room.agent.id));
+                let queue = lane.queue(reserving.contains(&capacity.agent.id));
+                queue.insert((count, place, capacity.agent.id));
             }
             Lanes::new(&domain.counts, &mut lanes, skew)
         });
         let whole = state.counts_of(demand.workload).live + u64::from(demand.count);
-        let share = u32::try_from((whole / SPREAD).max(1)).ok();
-        let share = share.filter(|_| !ground.is_rest).unwrap_or(u32::MAX);
-        let keepers = keepers.into_iter().filter_map(|agent| {
-            let room = ground.rooms.of(agent)?;
-            let place = u32::MAX - ground.pools.score(ground.pool, room)?;
+        let share = u32::try_from((whole / MIN_SPREAD_AGENTS).max(1)).ok();
+        let share = share.filter(|_| !context.is_remainder).unwrap_or(u32::MAX);
+        let reserving = reserving.into_iter().filter_map(|agent| {
+            let capacity = context.capacities.get(agent)?;
+            let place = u32::MAX - context.pools.score(context.pool, capacity)?;
             let count = state.live_at(demand.workload, agent);
-            let (first, then) = match ground.demand.placement {
+            let (first, then) = match context.demand.placement {
                 Placement::Spread => (next_stop(count, share), place),
-                Placement::Pack => (place, room.left_for(ground.namespace)),
+                Placement::Pack => (place, capacity.headroom_for(context.namespace)),
             };
             Some((first, then, agent, count))
         });
-        let keepers = keepers.collect();
+        let reserving = reserving.collect();
         Self {
             share,
             begun: None,
             at: None,
-            least: amount(&template.resources),
-            keepers,
-            met: BTreeSet::new(),
-            again: Line::new(),
-            came: u32::MAX / 2,
+            min_size: scalar_size(&template.resources),
+            reserving,
+            visited: BTreeSet::new(),
+            revisit: AgentQueue::new(),
+            sequence: u32::MAX / 2,
             current: None,
-            changes: ground.rooms.changes(),
+            changes: context.capacities.changes(),
             lanes,
             domains,
-            unclear: Vec::new(),
+            suspect: Vec::new(),
             has_found: false,
-            lacks_more_than_room: false,
+            has_other_obstacle: false,
         }
     }
 
-    /// Finds an agent for one task, or for several: `most` at the most.
-    pub(super) fn next(&mut self, ground: &Ground<'_>, most: u32) -> Option<(AgentId, u32)> {
-        let found = match (&self.lanes, ground.demand.placement) {
-            (Some(_), _) => self.next_of_lanes(ground),
-            (None, Placement::Spread) => self.next_spread(ground, most),
-            (None, Placement::Pack) => self.next_packed(ground, most),
+    /// Finds an agent for up to `max` tasks.
+    pub(super) fn next(&mut self, context: &SearchContext<'_>, max: u32) -> Option<(AgentId, u32)> {
+        let found = match (&self.lanes, context.demand.placement) {
+            (Some(_), _) => self.next_of_lanes(context),
+            (None, Placement::Spread) => self.next_spread(context, max),
+            (None, Placement::Pack) => self.next_packed(context, max),
         };
         let found = found.or_else(|| {
             let is_last_resort = !self.has_found;
-            let agent = self.unclear.pop().filter(|_| is_last_resort)?;
+            let agent = self.suspect.pop().filter(|_| is_last_resort)?;
             Some((agent, 1))
         })?;
         self.has_found = true;
-        if let Some(room) = ground.rooms.of(found.0) {
-            self.domains.note(room);
+        if let Some(capacity) = context.capacities.get(found.0) {
+            self.domains.add_task(capacity);
         }
         Some(found)
     }
 
-    /// Whether an agent is one to choose from. What is said of all tasks together leaves no choice.
-    pub(super) fn could_take(&mut self, ground: &Ground<'_>, agent: AgentId) -> bool {
-        let room = ground.rooms.of(agent);
+    /// Whether an agent can be offered as an additional choice. Topology constraints leave no
+    /// choice.
+    pub(super) fn could_take(&mut self, context: &SearchContext<'_>, agent: AgentId) -> bool {
+        let capacity = context.capacities.get(agent);
         self.lanes.is_none()
             && self.domains.is_empty()
-            && self.count_on(ground, agent, 1) > 0
-            && room.is_some_and(|room| ground.pools.has(ground.pool, room))
+            && self.count_on(context, agent, 1) > 0
+            && capacity.is_some_and(|capacity| context.pools.has(context.pool, capacity))
     }
 
-    /// Whether no agent has the resources: then none has them for a larger shape.
-    pub(super) fn lacks_room(&self) -> bool {
-        !self.has_found && !self.lacks_more_than_room && self.lanes.is_none()
+    /// Whether no agent has the resources, in which case no larger task fits either.
+    pub(super) fn lacks_only_capacity(&self) -> bool {
+        !self.has_found && !self.has_other_obstacle && self.lanes.is_none()
     }
 
-    /// For how many tasks an agent has room, `most` at the most; 0 is for good.
-    fn count_on(&mut self, ground: &Ground<'_>, agent: AgentId, most: u32) -> u32 {
-        // What tasks have together is counted one by one.
-        let most = if self.domains.is_empty() { most } else { 1 };
-        let Some(room) = ground.rooms.of(agent) else {
+    /// How many tasks fit on an agent, up to `max`. A result of 0 is final.
+    fn count_on(&mut self, context: &SearchContext<'_>, agent: AgentId, max: u32) -> u32 {
+        // Topology constraints are evaluated task by task.
+        let max = if self.domains.is_empty() { max } else { 1 };
+        let Some(capacity) = context.capacities.get(agent) else {
             return 0;
         };
-        if !room.has_resources(&ground.template.resources, ground.namespace) {
+        if !capacity.has_resources(&context.template.resources, context.namespace) {
             return 0;
         }
-        self.lacks_more_than_room = true;
-        let count = room.count_of(ground.template, most, ground.namespace);
-        let is_declined = |declined: &dyn Declines| declined.has(ground.demand.key, &room.agent);
+        self.has_other_obstacle = true;
+        let count = capacity.count_fitting(context.template, max, context.namespace);
+        let is_declined =
+            |declined: &dyn Declines| declined.has(context.demand.key, &capacity.agent);
         if count == 0
-            || ground.declined.is_some_and(is_declined)
-            || !self.domains.allow(&room.agent)
+            || context.declined.is_some_and(is_declined)
+            || !self.domains.allow(&capacity.agent)
         {
             return 0;
         }
-        if !room.is_clear_for(ground.template, ground.state.time) {
-            self.unclear.push(agent);
+        if !capacity.is_clear_for(context.template, context.state.time) {
+            self.suspect.push(agent);
             return 0;
         }
         count
     }
 
-    /// Puts an agent in line that has this many tasks of the workload.
-    fn line_up(&mut self, count: u32, agent: AgentId) {
-        self.came = self.came.saturating_add(1);
-        self.again.insert((count, self.came, agent));
+    /// Queues an agent that has `count` of the workload's tasks.
+    fn enqueue(&mut self, count: u32, agent: AgentId) {
+        self.sequence = self.sequence.saturating_add(1);
+        self.revisit.insert((count, self.sequence, agent));
     }
 
-    /// The next agent that keeps room for the namespace, with as many tasks as it takes at once and
-    /// as take some of that. One that keeps none any more is one among others.
-    fn next_keeper(&mut self, ground: &Ground<'_>, most: u32) -> Option<(AgentId, u32)> {
-        while let Some((stop, place, agent, count)) = self.keepers.pop_first() {
-            let kept = kept_on(ground, agent);
+    /// The next reserving agent, with a batch limited to its reservation. Once that is used up, it
+    /// is an ordinary agent.
+    fn next_reserving(&mut self, context: &SearchContext<'_>, max: u32) -> Option<(AgentId, u32)> {
+        while let Some((stop, place, agent, count)) = self.reserving.pop_first() {
+            let kept = reserved_count(context, agent);
             if kept > 0 {
-                let given = self.count_on(ground, agent, most.min(stop - count).min(kept));
+                let given = self.count_on(context, agent, max.min(stop - count).min(kept));
                 if given > 0 {
                     let has = count.saturating_add(given);
                     let stop = next_stop(has, self.share);
-                    self.keepers.insert((stop, place, agent, has));
+                    self.reserving.insert((stop, place, agent, has));
                     return Some((agent, given));
                 }
-                self.met.insert(agent);
+                self.visited.insert(agent);
             } else if count > 0 {
-                self.met.insert(agent);
-                self.line_up(count, agent);
+                self.visited.insert(agent);
+                self.enqueue(count, agent);
             }
         }
         None
     }
 
-    fn next_spread(&mut self, ground: &Ground<'_>, most: u32) -> Option<(AgentId, u32)> {
-        if let Some(found) = self.next_keeper(ground, most) {
+    fn next_spread(&mut self, context: &SearchContext<'_>, max: u32) -> Option<(AgentId, u32)> {
+        if let Some(found) = self.next_reserving(context, max) {
             return Some(found);
         }
         if let Some((count, agent)) = self.begun.take() {
-            let given = self.count_on(ground, agent, most.min(self.share - count));
+            let given = self.count_on(context, agent, max.min(self.share - count));
             if given > 0 {
                 return Some(self.give(agent, count, given));
             }
         }
-        while let Some(agent) = self.step_down(ground) {
-            // Whoever has taken some stands further down now.
-            if !self.met.insert(agent) {
+        while let Some(agent) = self.step_down(context) {
+            // An agent that has taken tasks reappears lower in the order.
+            if !self.visited.insert(agent) {
                 continue;
             }
-            let count = ground.state.live_at(ground.demand.workload, agent);
+            let count = context.state.live_at(context.demand.workload, agent);
             if count >= self.share {
-                self.line_up(count, agent);
+                self.enqueue(count, agent);
                 continue;
             }
-            let given = self.count_on(ground, agent, most.min(self.share - count));
+            let given = self.count_on(context, agent, max.min(self.share - count));
             if given > 0 {
                 return Some(self.give(agent, count, given));
             }
         }
-        while let Some((count, _, agent)) = self.again.pop_first() {
-            let given = self.count_on(ground, agent, most.min(self.share));
+        while let Some((count, _, agent)) = self.revisit.pop_first() {
+            let given = self.count_on(context, agent, max.min(self.share));
             if given > 0 {
-                self.line_up(count.saturating_add(given), agent);
+                self.enqueue(count.saturating_add(given), agent);
                 return Some((agent, given));
             }
         }
         None
     }
 
-    /// Notes what an agent takes that had less than its share.
+    /// Records a placement on an agent that had less than its share.
     fn give(&mut self, agent: AgentId, had: u32, given: u32) -> (AgentId, u32) {
         let has = had + given;
         if has < self.share {
             self.begun = Some((has, agent));
         } else {
-            self.line_up(has, agent);
+            self.enqueue(has, agent);
         }
         (agent, given)
     }
 
-    /// The next agent of the pool with less room, as long as there may be enough.
-    fn step_down(&mut self, ground: &Ground<'_>) -> Option<AgentId> {
-        let order = ground.pools.order(ground.rooms, ground.pool)?;
+    /// The next agent by descending capacity, while that may suffice.
+    fn step_down(&mut self, context: &SearchContext<'_>) -> Option<AgentId> {
+        let order = context.pools.order(context.capacities, context.pool)?;
         loop {
             let next = match self.at {
                 Some(at) => order.range(..at).next_back(),
                 None => order.last(),
             };
             let (score, amount, agent) = *next?;
-            if amount >= self.least {
+            if amount >= self.min_size {
                 self.at = Some((score, amount, agent));
                 return Some(agent.0);
             }
@@ -355,17 +361,17 @@ impl Search {
         }
     }
 
-    fn next_packed(&mut self, ground: &Ground<'_>, most: u32) -> Option<(AgentId, u32)> {
+    fn next_packed(&mut self, context: &SearchContext<'_>, max: u32) -> Option<(AgentId, u32)> {
         loop {
-            while let Some(agent) = self.next_to_pack(ground) {
-                let count = self.count_on(ground, agent, most);
+            while let Some(agent) = self.next_to_pack(context) {
+                let count = self.count_on(context, agent, max);
                 if count > 0 {
                     self.current = Some(agent);
                     return Some((agent, count));
                 }
             }
-            // Who has taken tasks of others since stands before the place that was looked at last.
-            let changes = ground.rooms.changes();
+            // An agent that has since taken other tasks has moved behind the cursor.
+            let changes = context.capacities.changes();
             if self.changes == changes {
                 return None;
             }
@@ -373,18 +379,17 @@ impl Search {
         }
     }
 
-    /// The agent that was packed last, as long as it has room, then those that keep some for the
-    /// namespace, then all others.
-    fn next_to_pack(&mut self, ground: &Ground<'_>) -> Option<AgentId> {
+    /// The last packed agent while it has capacity, then reserving agents, then all others.
+    fn next_to_pack(&mut self, context: &SearchContext<'_>) -> Option<AgentId> {
         let current = self.current.take();
-        let keeper = || self.keepers.pop_first().map(|(_, _, agent, _)| agent);
-        current.or_else(keeper).or_else(|| self.step_up(ground))
+        let keeper = || self.reserving.pop_first().map(|(_, _, agent, _)| agent);
+        current.or_else(keeper).or_else(|| self.step_up(context))
     }
 
-    /// The next agent of the pool with more room, from the least that may do on.
-    fn step_up(&mut self, ground: &Ground<'_>) -> Option<AgentId> {
-        let order = ground.pools.order(ground.rooms, ground.pool)?;
-        let first = |score| Bound::Included((score, self.least, Reverse(AgentId(u64::MAX))));
+    /// The next agent by ascending capacity, starting from the minimum that may fit.
+    fn step_up(&mut self, context: &SearchContext<'_>) -> Option<AgentId> {
+        let order = context.pools.order(context.capacities, context.pool)?;
+        let first = |score| Bound::Included((score, self.min_size, Reverse(AgentId(u64::MAX))));
         let (mut score, mut from) = match self.at {
             Some(at) => (at.0, Bound::Excluded(at)),
             None => {
@@ -403,13 +408,13 @@ impl Search {
         }
     }
 
-    fn next_of_lanes(&mut self, ground: &Ground<'_>) -> Option<(AgentId, u32)> {
+    fn next_of_lanes(&mut self, context: &SearchContext<'_>) -> Option<(AgentId, u32)> {
         let mut lanes = self.lanes.take()?;
         let mut found = None;
         while let Some(lane) = lanes.next() {
-            found = self.first_in(ground, lane);
+            found = self.first_in(context, lane);
             if found.is_some() {
-                lanes.took();
+                lanes.add_task();
                 break;
             }
             lanes.close();
@@ -418,23 +423,23 @@ impl Search {
         found.map(|agent| (agent, 1))
     }
 
-    /// The first in a lane that has room; it goes to where it then belongs.
-    fn first_in(&mut self, ground: &Ground<'_>, lane: &mut Lane) -> Option<AgentId> {
+    /// The first agent of a lane that fits, which is then requeued.
+    fn first_in(&mut self, context: &SearchContext<'_>, lane: &mut Lane) -> Option<AgentId> {
         loop {
-            let keeper = lane.keepers.pop_first();
-            let is_keeper = keeper.is_some();
-            let (count, came, agent) = keeper.or_else(|| lane.others.pop_first())?;
-            if is_keeper && kept_on(ground, agent) == 0 {
-                lane.others.insert((count, came, agent));
-            } else if self.count_on(ground, agent, 1) > 0 {
-                let place = match ground.demand.placement {
+            let keeper = lane.reserving.pop_first();
+            let is_reserving = keeper.is_some();
+            let (count, sequence, agent) = keeper.or_else(|| lane.others.pop_first())?;
+            if is_reserving && reserved_count(context, agent) == 0 {
+                lane.others.insert((count, sequence, agent));
+            } else if self.count_on(context, agent, 1) > 0 {
+                let place = match context.demand.placement {
                     Placement::Spread => {
-                        self.came = self.came.saturating_add(1);
-                        (count.saturating_add(1), self.came, agent)
+                        self.sequence = self.sequence.saturating_add(1);
+                        (count.saturating_add(1), self.sequence, agent)
                     }
-                    Placement::Pack => (count, came, agent),
+                    Placement::Pack => (count, sequence, agent),
                 };
-                lane.line(is_keeper).insert(place);
+                lane.queue(is_reserving).insert(place);
                 return Some(agent);
             }
         }
@@ -442,9 +447,9 @@ impl Search {
 }
 
 impl Lane {
-    fn line(&mut self, is_of_keepers: bool) -> &mut Line {
-        if is_of_keepers {
-            &mut self.keepers
+    fn queue(&mut self, is_reserving: bool) -> &mut AgentQueue {
+        if is_reserving {
+            &mut self.reserving
         } else {
             &mut self.others
         }
@@ -468,7 +473,7 @@ impl Lanes {
         lanes
     }
 
-    /// The agents of the lane with the fewest tasks, where it may have more.
+    /// The lane with the fewest tasks, if it may take more.
     fn next(&mut self) -> Option<&mut Lane> {
         let (count, lane) = *self.open.first()?;
         if count >= self.ceiling {
@@ -477,14 +482,14 @@ impl Lanes {
         self.lanes.get_mut(lane)
     }
 
-    /// That lane has one task more.
-    fn took(&mut self) {
+    /// Counts one more task in that lane.
+    fn add_task(&mut self) {
         if let Some((count, lane)) = self.open.pop_first() {
             self.open.insert((count.saturating_add(1), lane));
         }
     }
 
-    /// That lane has no agent left.
+    /// Closes that lane, which has no agent left.
     fn close(&mut self) {
         if let Some((count, _)) = self.open.pop_first() {
             self.ceiling = self.ceiling.min(count.saturating_add(self.skew));

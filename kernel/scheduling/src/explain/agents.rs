@@ -1,22 +1,22 @@
-//! What the agents of a workload's tasks have to do with it: those that are away, or drained.
+//! Explains a workload's tasks on unreachable, drained or cordoned agents.
 
 use std::collections::BTreeMap;
 
 use kelson_model::agent::AgentState;
 use kelson_model::id::{AgentId, WorkloadId};
-use kelson_model::text::number;
+use kelson_model::text::pluralize;
 use kelson_model::time::ClusterTime;
 use kelson_model::view::Explanation;
 use kelson_state::record::{Agent, Drain, Volume};
 use kelson_state::report::line;
 use kelson_state::{State, TaskRef};
 
-use super::volumes::give_up;
+use super::volumes::delete_hint;
 
-/// Agents that are told of, at most.
-const MOST_AGENTS: usize = 10;
+/// Maximum number of agents listed.
+const MAX_AGENTS: usize = 10;
 
-/// One line for each agent on which tasks of a workload cannot be counted, or may not stay.
+/// One line for each unschedulable agent that has tasks of the workload.
 pub(super) fn explain_agents(
     state: &State,
     workload: WorkloadId,
@@ -25,19 +25,19 @@ pub(super) fn explain_agents(
     let mut by_agent: BTreeMap<AgentId, Vec<TaskRef<'_>>> = BTreeMap::new();
     for task in state.live_tasks_of(workload) {
         let agent = state.agents.get(&task.agent());
-        if agent.is_some_and(|agent| !agent.takes_tasks()) {
+        if agent.is_some_and(|agent| !agent.is_schedulable()) {
             by_agent.entry(task.agent()).or_default().push(task);
         }
     }
-    let told = by_agent.iter().take(MOST_AGENTS);
-    let mut lines: Vec<Explanation> = told
+    let listed = by_agent.iter().take(MAX_AGENTS);
+    let mut lines: Vec<Explanation> = listed
         .filter_map(|(id, tasks)| {
             let agent = state.agents.get(id)?;
             let names = names_of(tasks)?;
             match (&agent.drain, agent.state) {
                 (Some(drain), AgentState::Ready) => {
                     let kept = volume_of(state, tasks);
-                    Some(drained(agent, drain, &names, kept, now))
+                    Some(explain_drained(agent, drain, &names, kept, now))
                 }
                 (None, AgentState::Ready) => {
                     let message = format!(
@@ -46,13 +46,13 @@ pub(super) fn explain_agents(
                     );
                     Some(line("AgentCordoned", message))
                 }
-                _ => Some(away(state, agent, tasks, &names, now)),
+                _ => Some(explain_unreachable(state, agent, tasks, &names, now)),
             }
         })
         .collect();
-    let more = by_agent.len().saturating_sub(MOST_AGENTS);
+    let more = by_agent.len().saturating_sub(MAX_AGENTS);
     if more > 0 {
-        let more = number(u64::try_from(more).unwrap_or(u64::MAX), "more agent");
+        let more = pluralize(u64::try_from(more).unwrap_or(u64::MAX), "more agent");
         lines.push(line(
             "Agents",
             format!("the same is true of {more}; see `kelson agents`"),
@@ -67,11 +67,11 @@ fn names_of(tasks: &[TaskRef<'_>]) -> Option<String> {
     let first = first.name();
     Some(match u64::try_from(others.len()).unwrap_or(u64::MAX) {
         0 => format!("{first} is"),
-        others => format!("{first} and {} are", number(others, "more task")),
+        others => format!("{first} and {} are", pluralize(others, "more task")),
     })
 }
 
-/// A volume that keeps one of these tasks where it is.
+/// A volume that binds one of these tasks to its agent.
 fn volume_of<'a>(state: &'a State, tasks: &[TaskRef<'_>]) -> Option<&'a Volume> {
     let all = tasks.iter().flat_map(|task| {
         let own = state.volumes_of_slot(task.object(), task.slot());
@@ -80,7 +80,7 @@ fn volume_of<'a>(state: &'a State, tasks: &[TaskRef<'_>]) -> Option<&'a Volume> 
     all.map(AsRef::as_ref).next()
 }
 
-fn drained(
+fn explain_drained(
     agent: &Agent,
     drain: &Drain,
     names: &str,
@@ -91,11 +91,11 @@ fn drained(
         "" => String::new(),
         reason => format!(" ({reason})"),
     };
-    let until = match drain.ends() {
+    let until = match drain.expires_at() {
         Some(ends) if ends > now => {
             format!(
                 "; remaining tasks are stopped in {}",
-                ends.since(now).for_people()
+                ends.since(now).rounded()
             )
         }
         Some(_) => "; the deadline has passed".to_owned(),
@@ -113,7 +113,7 @@ fn drained(
     )
 }
 
-fn away(
+fn explain_unreachable(
     state: &State,
     agent: &Agent,
     tasks: &[TaskRef<'_>],
@@ -139,20 +139,17 @@ fn away(
         _ if agent.is_awaited => format!(
             "it still belongs to the old cluster; run `kelson agent join` with --take-over on it, or `kelson agents gone {id}` if it will not rejoin"
         ),
-        _ if state.losses().are_held() => state
+        _ if state.losses().exceed_limit() => state
             .losses()
-            .held()
+            .limit_message()
             .unwrap_or_else(|| "nothing is replaced while no agent can be reached".to_owned()),
-        Some(at) if at > now => format!(
-            "if it is not back in {}, {lost}",
-            at.since(now).for_people()
-        ),
+        Some(at) if at > now => format!("if it is not back in {}, {lost}", at.since(now).rounded()),
         Some(_) => due.to_owned(),
         None => match volume_of(state, tasks) {
             Some(volume) => format!(
                 "the workload waits for it, because {} is there; {}",
                 volume.id,
-                give_up(volume)
+                delete_hint(volume)
             ),
             None => format!(
                 "the workload is configured to wait for it; run `kelson agents gone {id}` if it \
@@ -164,7 +161,7 @@ fn away(
         "AgentUnreachable",
         format!(
             "{names} on {id}, which has been unreachable for {}: {then}",
-            now.since(agent.state_since).for_people()
+            now.since(agent.state_since).rounded()
         ),
     )
 }

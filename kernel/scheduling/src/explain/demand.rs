@@ -1,5 +1,4 @@
-//! Why a demand is not met yet: what rules out how many agents, what is the nearest miss, and what
-//! would change that.
+//! Explains unmet demand: which checks exclude how many agents, the nearest miss, and a fix.
 
 use std::sync::Arc;
 
@@ -9,53 +8,52 @@ use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::placement::Constraint;
 use kelson_model::resources::{Amount, Resources};
 use kelson_model::template::TaskTemplate;
-use kelson_model::text::number;
+use kelson_model::text::pluralize;
 use kelson_model::view::Explanation;
 use kelson_scheduler_api::{Demand, SeatId};
 use kelson_state::placement::{
-    Domains, FreeDevices, Matchers, attribute, demanded_template, has_free_ports,
+    FreeDevices, Matchers, TopologyConstraints, attribute, demanded_template, has_free_ports,
 };
 use kelson_state::record::Agent;
-use kelson_state::report::{explain_limits, few, line};
+use kelson_state::report::{explain_quota, line, short_list};
 use kelson_state::{State, TaskRef};
 
-use super::claims::explain_claims;
+use super::evictions::explain_claims;
 use super::fixes;
 use super::gangs::explain_gang;
-use super::reservations::explain_kept;
-use super::volumes::{explain_awaited, explain_home};
-use crate::allocator::Rooms;
+use super::reservations::explain_reserved;
+use super::volumes::{explain_awaited, explain_pinned};
+use crate::allocator::CapacityIndex;
 use crate::round::RoundMemory;
 
-/// Agents on which tasks are sought that might give way.
-const LOOKED_AT: usize = 100;
+/// Maximum number of agents scanned for preemptible tasks.
+const MAX_AGENTS_SCANNED: usize = 100;
 
-/// What rules agents out, told where no agent is left: the reason, what is missing, and of what is
-/// told how many agents it rules out.
-struct Sieve<'a> {
+/// Filters agents check by check, recording how many each excludes, for when none is left.
+struct AgentFilter<'a> {
     left: Vec<&'a Arc<Agent>>,
     /// `3 are not disk is ssd`.
     ruled_out: Vec<String>,
 }
 
-impl<'a> Sieve<'a> {
-    /// Keeps the agents that will do; says whether there are none any more.
-    fn is_empty_without(
+impl<'a> AgentFilter<'a> {
+    /// Retains the eligible agents, and returns whether none is left.
+    fn rejects_all(
         &mut self,
         why: impl Fn(&str) -> String,
-        will_do: impl Fn(&Agent) -> bool,
+        is_eligible: impl Fn(&Agent) -> bool,
     ) -> bool {
         let before = self.left.len();
-        self.left.retain(|agent| will_do(agent));
+        self.left.retain(|agent| is_eligible(agent));
         let lost = before - self.left.len();
         if lost > 0 {
             let count = u64::try_from(lost).unwrap_or(u64::MAX);
-            self.ruled_out.push(why(&number(count, "agent")));
+            self.ruled_out.push(why(&pluralize(count, "agent")));
         }
         self.left.is_empty()
     }
 
-    /// What was ruled out before the last reason, where that was something.
+    /// The exclusions before the last one, if any.
     fn others(&self) -> String {
         in_brackets(
             self.ruled_out
@@ -72,7 +70,7 @@ fn in_brackets(reasons: &[String]) -> String {
     }
 }
 
-/// Why nobody knows what the tasks of a demand would be.
+/// Explains why a demand has no template.
 fn explain_unknown(state: &State, demand: &Demand) -> Explanation {
     let object = state.object_of(demand.workload);
     let known = object.and_then(|object| Some((object, object.generation_of(demand.generation)?)));
@@ -93,12 +91,12 @@ fn explain_unknown(state: &State, demand: &Demand) -> Explanation {
     )
 }
 
-/// Why a demand is not met yet, as far as the state tells.
+/// Explains unmet demand from the state alone.
 pub fn explain_demand(state: &State, demand: &Demand) -> Explanation {
     explain_with(state, demand, |_| false)
 }
 
-/// The same, by a leader that remembers which offers the scheduler of a seat has left.
+/// Explains unmet demand on the leader, which also knows the declined offers.
 pub fn explain_waiting(
     state: &State,
     memory: &RoundMemory,
@@ -106,11 +104,11 @@ pub fn explain_waiting(
     demand: &Demand,
 ) -> Explanation {
     explain_with(state, demand, |agent| {
-        memory.has_left(state, seat, demand.key, agent)
+        memory.has_declined_agent(state, seat, demand.key, agent)
     })
 }
 
-/// The same, where `is_declined` says whose room the scheduler has left.
+/// Explains unmet demand, given which agents the scheduler has declined.
 pub(super) fn explain_with(
     state: &State,
     demand: &Demand,
@@ -128,13 +126,13 @@ pub(super) fn explain_with(
         return violation;
     }
     let wanted = &template.resources;
-    let tasks = number(demand.count, "task");
+    let tasks = pluralize(demand.count, "task");
     let wait = if demand.count == 1 { "waits" } else { "wait" };
-    let awaited = explain_home(state, demand);
+    let awaited = explain_pinned(state, demand);
     let awaited = awaited.or_else(|| explain_awaited(state, demand, &template));
     let namespace = state.workloads.get(&demand.workload);
     let namespace = namespace.map(|key| &key.namespace);
-    let limit = namespace.and_then(|namespace| explain_limits(state, namespace, wanted));
+    let limit = namespace.and_then(|namespace| explain_quota(state, namespace, wanted));
     let claims = || explain_claims(state, demand).filter(|_| limit.is_none());
     if let Some(awaited) = awaited.or_else(claims) {
         return awaited;
@@ -142,20 +140,20 @@ pub(super) fn explain_with(
     let is_home = |agent: &Agent| demand.agent.is_none_or(|only| only == agent.id);
     let there = state.agents.values();
     let there = there.filter(|agent| agent.state != AgentState::Gone && is_home(agent));
-    let mut sieve = Sieve {
+    let mut filter = AgentFilter {
         left: there.collect(),
         ruled_out: Vec::new(),
     };
-    let is_none_reached = sieve.is_empty_without(
+    let is_none_reached = filter.rejects_all(
         |agents| format!("{agents} unreachable"),
         |agent| agent.state == AgentState::Ready,
     );
     if is_none_reached
-        || sieve.is_empty_without(|agents| format!("{agents} drained"), Agent::keeps_tasks)
-        || sieve.is_empty_without(|agents| format!("{agents} cordoned"), Agent::takes_tasks)
+        || filter.rejects_all(|agents| format!("{agents} drained"), Agent::can_keep_tasks)
+        || filter.rejects_all(|agents| format!("{agents} cordoned"), Agent::is_schedulable)
     {
         let mut agents = state.agents.values();
-        let why = if state.agents.values().any(|agent| agent.keeps_tasks()) {
+        let why = if state.agents.values().any(|agent| agent.can_keep_tasks()) {
             "every reachable agent is cordoned or drained"
         } else if agents.any(|agent| agent.state == AgentState::Ready) {
             "every agent that can be reached is drained"
@@ -167,20 +165,20 @@ pub(super) fn explain_with(
     if let Some(limit) = limit {
         return limit;
     }
-    let matchers = Matchers::of(state, namespace, &template.placement);
+    let matchers = Matchers::new(state, namespace, &template.placement);
     for matcher in matchers.constraints() {
         let constraint = matcher.constraint;
-        let before = sieve.left.clone();
+        let before = filter.left.clone();
         let capability = Capability::required_by(constraint);
-        let is_missing = sieve.is_empty_without(
+        let is_missing = filter.rejects_all(
             |agents| match capability {
                 Some(it) => format!("{agents} without support for {}", it.feature),
                 None => format!("{constraint} rules out {agents}"),
             },
-            |agent| matcher.suits(|name| attribute(agent, name)),
+            |agent| matcher.matches(|name| attribute(agent, name)),
         );
         if is_missing {
-            let others = sieve.others();
+            let others = filter.others();
             if let Some(Capability { feature, fix, .. }) = capability {
                 let why = format!("no eligible agent supports {feature}{others}; {fix}");
                 return line("AgentUnsupported", format!("{tasks} {wait}: {why}"));
@@ -190,80 +188,87 @@ pub(super) fn explain_with(
             } else {
                 " that is left"
             };
-            let absent = namespace.and_then(|it| absent_company(state, it, constraint));
-            let cure = absent.unwrap_or_else(|| fixes::of_constraint(&before, constraint));
+            let absent = namespace.and_then(|it| missing_affinity_target(state, it, constraint));
+            let hint = absent.unwrap_or_else(|| fixes::for_constraint(&before, constraint));
             let message =
-                format!("{tasks} {wait}: no agent{which} meets `{constraint}`{others}{cure}");
+                format!("{tasks} {wait}: no agent{which} meets `{constraint}`{others}{hint}");
             return line("Constraints", message);
         }
     }
     let counted = template.placement.constraints.iter();
-    for constraint in counted.filter(|one| one.is_about_all() && demand.agent.is_none()) {
+    for constraint in counted.filter(|one| one.is_collective() && demand.agent.is_none()) {
         let name = &constraint.attribute;
-        if sieve.is_empty_without(
+        if filter.rejects_all(
             |agents| format!("{agents} without the attribute {name}"),
             |agent| attribute(agent, name).is_some(),
         ) {
-            let others = sieve.others();
+            let others = filter.others();
             let why = format!("{constraint} groups by {name}, which no agent has{others}");
-            let cure = format!("start agents with --attribute {name}=VALUE");
-            return line("Constraints", format!("{tasks} {wait}: {why}; {cure}"));
+            let hint = format!("start agents with --attribute {name}=VALUE");
+            return line("Constraints", format!("{tasks} {wait}: {why}; {hint}"));
         }
     }
-    let suiting = sieve.left.clone();
-    if sieve.is_empty_without(
+    let eligible = filter.left.clone();
+    if filter.rejects_all(
         |agents| format!("{agents} without free capacity"),
         |agent| agent.free().fits(wanted),
     ) {
-        let others = sieve.others();
-        let message = no_room(&suiting, &template);
-        let kept = namespace.and_then(|it| partly_kept(state, &suiting, it, wanted));
-        let kept = kept.unwrap_or_default();
-        let stay = who_stays(state, demand, &suiting);
-        // Room for one task would not let it start.
-        if demand.least() > 1
+        let others = filter.others();
+        let message = nearest_miss(&eligible, &template);
+        let reserved = namespace.and_then(|it| partly_reserved(state, &eligible, it, wanted));
+        let reserved = reserved.unwrap_or_default();
+        let stay = why_no_preemption(state, demand, &eligible);
+        // Capacity for one task would not let the gang start.
+        if demand.min_count() > 1
             && let Some(mut gang) = explain_gang(state, demand, wanted)
         {
-            gang.message = format!("{}; {message}{others}{kept}{stay}", gang.message);
+            gang.message = format!("{}; {message}{others}{reserved}{stay}", gang.message);
             return gang;
         }
-        let cure = namespace.map(|it| fixes::of_room(&suiting, it, wanted));
-        let cure = cure.unwrap_or_default();
+        let hint = namespace.map(|it| fixes::for_capacity(&eligible, it, wanted));
+        let hint = hint.unwrap_or_default();
         return line(
             "NoRoom",
-            format!("{tasks} of {wanted} {wait}: {message}{others}{cure}{kept}{stay}"),
+            format!("{tasks} of {wanted} {wait}: {message}{others}{hint}{reserved}{stay}"),
         );
     }
-    if sieve.is_empty_without(
+    if filter.rejects_all(
         |agents| format!("{agents} freeing capacity for other tasks"),
         |agent| agent.claim.is_none(),
     ) {
         let why = "every agent with free capacity is holding it for a preemption or a move";
-        let others = sieve.others();
+        let others = filter.others();
         return line(
             "NoRoom",
             format!("{tasks} of {wanted} {wait}: {why}{others}"),
         );
     }
-    let with_room = sieve.left.clone();
+    let with_capacity = filter.left.clone();
     if let Some(namespace) = namespace
-        && sieve.is_empty_without(
+        && filter.rejects_all(
             |agents| format!("{agents} with reserved capacity"),
             |agent| agent.free_for(namespace).fits(wanted),
         )
     {
-        let (others, kept) = (sieve.others(), explain_kept(state, &with_room, namespace));
-        let stay = who_stays(state, demand, &suiting);
-        let message = format!("{tasks} of {wanted} {wait}: {kept}{others}{stay}");
+        let (others, reserved) = (
+            filter.others(),
+            explain_reserved(state, &with_capacity, namespace),
+        );
+        let stay = why_no_preemption(state, demand, &eligible);
+        let message = format!("{tasks} of {wanted} {wait}: {reserved}{others}{stay}");
         return line("Reserved", message);
     }
-    let lacks = |agent: &Agent| FreeDevices::open_to(agent, namespace).pick(wanted).err();
-    let first = sieve.left.first().and_then(|agent| lacks(agent));
-    if sieve.is_empty_without(
+    let lacks = |agent: &Agent| {
+        FreeDevices::available_to(agent, namespace)
+            .pick(wanted)
+            .err()
+    };
+    let first = filter.left.first().and_then(|agent| lacks(agent));
+    if filter.rejects_all(
         |agents| format!("{agents} without the requested devices"),
         |agent| lacks(agent).is_none(),
     ) {
-        let (why, others) = (first.unwrap_or_default(), sieve.others());
+        let (why, others) = (first.unwrap_or_default(), filter.others());
         let message = format!("{tasks} of {wanted} {wait}: {why}{others}");
         return line("NoDevices", message);
     }
@@ -276,28 +281,29 @@ pub(super) fn explain_with(
             is_used,
         )
     };
-    if sieve.is_empty_without(
+    if filter.rejects_all(
         |agents| format!("{agents} without the requested ports"),
         has_ports,
     ) {
-        let (which, others) = (asked_ports(&template), sieve.others());
+        let (which, others) = (requested_ports(&template), filter.others());
         let why =
             format!("{which} are held by other tasks on every agent with free capacity{others}");
-        let cure = fixes::of_ports(&template);
-        return line("NoPorts", format!("{tasks} {wait}: {why}{cure}"));
+        let hint = fixes::for_ports(&template);
+        return line("NoPorts", format!("{tasks} {wait}: {why}{hint}"));
     }
-    let domains = domains_of(state, demand, &template, &suiting);
-    let mut allowed = sieve.left.clone();
+    let domains = domains_of(state, demand, &template, &eligible);
+    let mut allowed = filter.left.clone();
     allowed.retain(|agent| domains.allow(agent));
     if allowed.is_empty() {
         let counted = template.placement.constraints.iter();
-        let counted = counted.filter(|one| one.is_about_all());
+        let counted = counted.filter(|one| one.is_collective());
         let constraints: Vec<String> = counted.map(ToString::to_string).collect();
-        let (constraints, others) = (constraints.join(", "), in_brackets(&sieve.ruled_out));
-        let cure = full_value(&domains, &sieve.left).unwrap_or_else(|| fixes::of_values(&template));
+        let (constraints, others) = (constraints.join(", "), in_brackets(&filter.ruled_out));
+        let hint =
+            full_value(&domains, &filter.left).unwrap_or_else(|| fixes::for_topology(&template));
         let message = format!(
             "{tasks} {wait}: every agent with free capacity already has the most tasks of this \
-             version allowed ({constraints}){others}{cure}"
+             version allowed ({constraints}){others}{hint}"
         );
         return line("Constraints", message);
     }
@@ -306,7 +312,7 @@ pub(super) fn explain_with(
     }
     if allowed.iter().all(|agent| is_declined(agent)) {
         let ids: Vec<String> = allowed.iter().map(|agent| agent.id.to_string()).collect();
-        let ids = few(&ids).unwrap_or_default();
+        let ids = short_list(&ids).unwrap_or_default();
         let message = format!(
             "{tasks} of {wanted} {wait}: the scheduler declined the offers on {ids}; they are \
              repeated when the capacity or the demand changes, or the scheduler wakes"
@@ -319,8 +325,12 @@ pub(super) fn explain_with(
     )
 }
 
-/// That the workload which tasks have to be `with` is not there, or runs nowhere.
-fn absent_company(state: &State, namespace: &Namespace, constraint: &Constraint) -> Option<String> {
+/// Explains that the workload in a `with` constraint is missing or has no tasks.
+fn missing_affinity_target(
+    state: &State,
+    namespace: &Namespace,
+    constraint: &Constraint,
+) -> Option<String> {
     let named = constraint.with.as_deref()?;
     let (kind, name) = named.split_once('/')?;
     let key = ObjectKey::new(kind, namespace.clone(), name);
@@ -333,36 +343,41 @@ fn absent_company(state: &State, namespace: &Namespace, constraint: &Constraint)
     (!runs).then(|| format!("; {named} has no task"))
 }
 
-/// That agents which are large enough keep some of their room for other namespaces.
-fn partly_kept(
+/// Explains that agents which are large enough reserve capacity for other namespaces.
+fn partly_reserved(
     state: &State,
     agents: &[&Arc<Agent>],
     namespace: &Namespace,
     wanted: &Resources,
 ) -> Option<String> {
-    let mut keepers = agents.to_vec();
-    keepers.retain(|agent| {
+    let mut reserving = agents.to_vec();
+    reserving.retain(|agent| {
         let all = &agent.description.resources;
-        all.fits(wanted) && agent.most_for(namespace) != *all
+        all.fits(wanted) && agent.max_for(namespace) != *all
     });
-    (!keepers.is_empty()).then(|| format!("; some of {}", explain_kept(state, &keepers, namespace)))
+    (!reserving.is_empty()).then(|| {
+        format!(
+            "; some of {}",
+            explain_reserved(state, &reserving, namespace)
+        )
+    })
 }
 
-/// Of what no agent has enough left, where it is something that only some have.
-fn none_left(agents: &[&Arc<Agent>], wanted: &Resources) -> Option<String> {
-    wanted.others.iter().find_map(|(name, amount)| {
+/// Names a custom resource of which no agent has enough free.
+fn custom_resource_shortage(agents: &[&Arc<Agent>], wanted: &Resources) -> Option<String> {
+    wanted.custom.iter().find_map(|(name, amount)| {
         let there = agents.iter().map(|agent| {
-            let all = agent.description.resources.others.of(name);
-            (all, agent.free().others.of(name))
+            let all = agent.description.resources.custom.get(name);
+            (all, agent.free().custom.get(name))
         });
         let there: Vec<(Amount, Amount)> = there.collect();
-        let most = there.iter().map(|(all, _)| *all).max();
-        let most = most.unwrap_or_default();
-        if most == Amount(0) {
+        let max = there.iter().map(|(all, _)| *all).max();
+        let max = max.unwrap_or_default();
+        if max == Amount(0) {
             return Some(format!("no agent has {name}"));
         }
-        if most < amount {
-            let why = format!("no agent has {amount} {name}; the most that one has is {most}");
+        if max < amount {
+            let why = format!("no agent has {amount} {name}; the most that one has is {max}");
             return Some(why);
         }
         if there.iter().any(|(_, free)| *free >= amount) {
@@ -381,16 +396,16 @@ fn none_left(agents: &[&Arc<Agent>], wanted: &Resources) -> Option<String> {
     })
 }
 
-/// What comes nearest where no agent has room.
-fn no_room(agents: &[&Arc<Agent>], template: &TaskTemplate) -> String {
+/// Describes the closest agent if none has capacity.
+fn nearest_miss(agents: &[&Arc<Agent>], template: &TaskTemplate) -> String {
     let wanted = &template.resources;
-    if let Some(why) = none_left(agents, wanted) {
+    if let Some(why) = custom_resource_shortage(agents, wanted) {
         return why;
     }
-    // What lacks something that only some have is not near.
+    // An agent that lacks a custom resource is not close.
     let has_others = |it: &Resources| {
-        let mut others = wanted.others.iter();
-        others.all(|(name, amount)| it.others.of(name) >= amount)
+        let mut others = wanted.custom.iter();
+        others.all(|(name, amount)| it.custom.get(name) >= amount)
     };
     let all = agents.iter().map(|agent| &agent.description.resources);
     if !all.clone().any(|all| all.fits(wanted)) {
@@ -401,14 +416,14 @@ fn no_room(agents: &[&Arc<Agent>], template: &TaskTemplate) -> String {
     let free = agents.iter().map(|agent| agent.free());
     let best = free.max_by_key(|free| (has_others(free), free.cpus, free.memory));
     let best = best.unwrap_or_default();
-    let count = number(u64::try_from(agents.len()).unwrap_or(u64::MAX), "agent");
+    let count = pluralize(u64::try_from(agents.len()).unwrap_or(u64::MAX), "agent");
     format!("none of {count} has enough free capacity; the most free has {best}")
 }
 
-/// Why tasks of a lower priority do not give way, where there are some.
-fn who_stays(state: &State, demand: &Demand, agents: &[&Arc<Agent>]) -> String {
+/// Explains why lower-priority tasks are not preempted, if there are any.
+fn why_no_preemption(state: &State, demand: &Demand, agents: &[&Arc<Agent>]) -> String {
     let rank = state.priority_of(demand.workload, demand.template);
-    let there = agents.iter().take(LOOKED_AT);
+    let there = agents.iter().take(MAX_AGENTS_SCANNED);
     let mut tasks = there.flat_map(|agent| state.tasks_on(agent.id));
     let is_lower = |task: TaskRef<'_>| {
         let own = state.priority_of(task.workload(), task.template());
@@ -435,8 +450,8 @@ fn who_stays(state: &State, demand: &Demand, agents: &[&Arc<Agent>]) -> String {
     .to_owned()
 }
 
-fn asked_ports(template: &TaskTemplate) -> String {
-    let asked = template.ports.iter().filter_map(|wish| wish.port);
+fn requested_ports(template: &TaskTemplate) -> String {
+    let asked = template.ports.iter().filter_map(|request| request.port);
     let numbers: Vec<String> = asked.map(|port| port.to_string()).collect();
     if numbers.is_empty() {
         "all ports".to_owned()
@@ -445,29 +460,30 @@ fn asked_ports(template: &TaskTemplate) -> String {
     }
 }
 
-/// What the constraints about all tasks together allow. `suiting` are all agents that meet the
-/// other constraints.
+/// The demand's topology constraints. `eligible` are all agents that meet its other constraints.
 fn domains_of(
     state: &State,
     demand: &Demand,
     template: &TaskTemplate,
-    suiting: &[&Arc<Agent>],
-) -> Domains {
+    eligible: &[&Arc<Agent>],
+) -> TopologyConstraints {
     let mut constraints = template.placement.constraints.iter();
-    // Where one agent alone will do, these do not count.
-    if demand.agent.is_some() || !constraints.any(Constraint::is_about_all) {
-        return Domains::default();
+    // They do not apply to pinned demand.
+    if demand.agent.is_some() || !constraints.any(Constraint::is_collective) {
+        return TopologyConstraints::default();
     }
-    let mut rooms = Rooms::default();
-    rooms.follow(&state.agents);
-    let suiting = suiting.iter().filter_map(|agent| rooms.as_it_is(agent.id));
-    Domains::of(state, demand, template, suiting)
+    let mut capacities = CapacityIndex::default();
+    capacities.sync(&state.agents);
+    let eligible = eligible
+        .iter()
+        .filter_map(|agent| capacities.get_including_claimed(agent.id));
+    TopologyConstraints::for_demand(state, demand, template, eligible)
 }
 
-/// Where the next task has to go, if that is not where agents have room.
-fn full_value(domains: &Domains, with_room: &[&Arc<Agent>]) -> Option<String> {
-    let (name, values) = domains.wanted_instead(with_room)?;
-    let values = few(&values)?;
+/// Names the domain that the next task requires, if it has no capacity.
+fn full_value(domains: &TopologyConstraints, with_capacity: &[&Arc<Agent>]) -> Option<String> {
+    let (name, values) = domains.wanted_instead(with_capacity)?;
+    let values = short_list(&values)?;
     Some(format!(
         "; the next one has to go to {name} {values}, where no agent has enough free capacity"
     ))

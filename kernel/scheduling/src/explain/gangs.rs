@@ -1,7 +1,7 @@
-//! Why tasks that start together wait, and for whom room is held back.
+//! Explains waiting gangs and the capacity held for the demand with precedence.
 
 use kelson_model::resources::Resources;
-use kelson_model::text::number;
+use kelson_model::text::pluralize;
 use kelson_model::time::ClusterTime;
 use kelson_model::view::Explanation;
 use kelson_scheduler_api::{Demand, MAX_TASKS_PER_SEAT};
@@ -9,25 +9,25 @@ use kelson_state::State;
 use kelson_state::object::Object;
 use kelson_state::report::line;
 
-use super::seat_snapshot::Glance;
-use crate::allocator::{count_places, places_when_empty};
+use super::seat_snapshot::SeatSnapshot;
+use crate::allocator::{count_on_empty_agents, count_placeable};
 
-/// How many of the tasks that must have a place at once have one, or why that does not help;
-/// nothing where all have. `wanted` is what one takes.
+/// Reports how much of a gang fits, or which limit blocks it; `None` if it can start. `wanted` is
+/// the size of one task.
 pub(super) fn explain_gang(
     state: &State,
     demand: &Demand,
     wanted: &Resources,
 ) -> Option<Explanation> {
     demand.together?;
-    let least = demand.least();
+    let least = demand.min_count();
     let key = &state.object_of(demand.workload)?.key;
-    let places = count_places(state, &state.seat_of(key)?, demand);
-    let at_once = wanted.times(least.into());
+    let places = count_placeable(state, &state.seat_of(key)?, demand);
+    let total = wanted.times(least.into());
     let why = if least > MAX_TASKS_PER_SEAT {
         format!("the limit is {MAX_TASKS_PER_SEAT} tasks")
     } else if places < least {
-        match places_when_empty(state, demand) {
+        match count_on_empty_agents(state, demand) {
             most if most < least.into() => format!(
                 "{places} of {least} fit, and {most} would on empty agents: request fewer or \
                  smaller tasks, or add agents"
@@ -36,27 +36,27 @@ pub(super) fn explain_gang(
         }
     } else {
         state
-            .limit_reached(&key.namespace, &at_once)?
-            .of("they need")
+            .exceeded_quota(&key.namespace, &total)?
+            .describe("they need")
     };
-    let tasks = number(least, "task");
+    let tasks = pluralize(least, "task");
     let message = format!("{tasks} must start together (gang scheduling): {why}");
     Some(line("Gang", message))
 }
 
-/// For whom room is held back while a demand of this object waits.
-pub(super) fn explain_held_back(
+/// Names the workload for which capacity is held while this object waits.
+pub(super) fn explain_precedence(
     state: &State,
-    glance: &Glance,
+    snapshot: &SeatSnapshot,
     object: &Object,
     now: ClusterTime,
 ) -> Option<Explanation> {
-    let (demand, until) = glance.held_back.as_ref()?;
-    let whom = match state.object_of(demand.workload)? {
+    let (demand, until) = snapshot.precedence.as_ref()?;
+    let holder = match state.object_of(demand.workload)? {
         other if other.key == object.key => "it".to_owned(),
-        other => format!("{} first", state.told_name(&other.key)),
+        other => format!("{} first", state.display_name(&other.key)),
     };
     let seconds = until.since(now).0.div_ceil(1000);
-    let message = format!("freed capacity is reserved for {whom}, for up to {seconds} s more");
+    let message = format!("freed capacity is reserved for {holder}, for up to {seconds} s more");
     Some(line("RoomHeldBack", message))
 }

@@ -1,24 +1,28 @@
-//! What is reserved: for whom room is kept, and what of it a namespace does not have yet.
+//! Explains which agents reserve capacity, and for which namespaces.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use kelson_model::namespace::declared;
+use kelson_model::namespace::declared_namespace;
 use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::view::Explanation;
 use kelson_state::State;
 use kelson_state::record::Agent;
-use kelson_state::report::{few, line};
+use kelson_state::report::{line, short_list};
 
-/// For whom these agents keep room that a namespace may not have.
-pub(super) fn explain_kept(state: &State, agents: &[&Arc<Agent>], namespace: &Namespace) -> String {
+/// Names the other namespaces for which these agents reserve capacity.
+pub(super) fn explain_reserved(
+    state: &State,
+    agents: &[&Arc<Agent>],
+    namespace: &Namespace,
+) -> String {
     let all = agents.iter().flat_map(|agent| &agent.reservations);
     let others = all.filter(|one| !namespace.is_within(&one.namespace));
-    let others = others.filter(|one| state.may_name(&one.namespace));
+    let others = others.filter(|one| state.is_visible(&one.namespace));
     let others: BTreeSet<&str> = others.map(|one| one.namespace.as_str()).collect();
     let others: Vec<String> = others.into_iter().map(str::to_owned).collect();
     let ids: Vec<String> = agents.iter().map(|agent| agent.id.to_string()).collect();
-    let (ids, others) = (few(&ids), few(&others));
+    let (ids, others) = (short_list(&ids), short_list(&others));
     format!(
         "the capacity on {} is reserved for {}",
         ids.unwrap_or_default(),
@@ -29,20 +33,20 @@ pub(super) fn explain_kept(state: &State, agents: &[&Arc<Agent>], namespace: &Na
     )
 }
 
-/// Which agents keep room for the namespace that an object declares, a line for each reservation.
-pub(super) fn explain_keepers(state: &State, object: &ObjectKey) -> Vec<Explanation> {
-    let Some(namespace) = declared(object) else {
+/// One line for each reservation of a Namespace, with the agents that hold it.
+pub(super) fn explain_reservation_holders(state: &State, object: &ObjectKey) -> Vec<Explanation> {
+    let Some(namespace) = declared_namespace(object) else {
         return Vec::new();
     };
     let spec = state.declared(namespace.as_str());
-    let wishes = spec.into_iter().flat_map(|spec| &spec.reservations);
-    let lines = wishes.filter_map(|wish| {
-        let keepers = state.keepers_of(namespace.as_str());
-        let keepers = keepers.filter(|agent| agent.keeps(&namespace, &wish.name));
-        let keepers = keepers.map(|agent| format!("{} ({})", agent.id, agent.description.name));
-        let keepers: Vec<String> = keepers.collect();
-        let (name, amount, keepers) = (&wish.name, &wish.resources, few(&keepers)?);
-        let message = format!("reservation {name} has {amount} on {keepers}");
+    let requests = spec.into_iter().flat_map(|spec| &spec.reservations);
+    let lines = requests.filter_map(|request| {
+        let holders = state.reservation_holders(namespace.as_str());
+        let holders = holders.filter(|agent| agent.has_reservation(&namespace, &request.name));
+        let holders = holders.map(|agent| format!("{} ({})", agent.id, agent.description.name));
+        let holders: Vec<String> = holders.collect();
+        let (name, amount, holders) = (&request.name, &request.resources, short_list(&holders)?);
+        let message = format!("reservation {name} has {amount} on {holders}");
         Some(line("Kept", message))
     });
     lines.collect()

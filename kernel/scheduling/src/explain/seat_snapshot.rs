@@ -1,5 +1,5 @@
-//! Glance: what only the leader knows of the seat of an object. Rounds wait while it is taken, and
-//! go on while the agents and tasks are gone through.
+//! A snapshot of the leader's in-memory state for an object's seat. Rounds wait only while it is
+//! taken, not while the explanation scans agents and tasks.
 
 use kelson_model::object::ObjectKey;
 use kelson_model::time::ClusterTime;
@@ -7,37 +7,37 @@ use kelson_scheduler_api::{Demand, RefusalRow};
 use kelson_state::State;
 
 use crate::allocator::Declines;
-use crate::round::{Pause, RoundMemory, Standing};
+use crate::round::{RoundMemory, SeatBackoff, TurnEligibility};
 
-/// What an explanation needs of the memory of rounds, as of one moment.
+/// The part of the round memory that an explanation needs.
 #[derive(Default)]
-pub struct Glance {
-    pub(super) pause: Option<Pause>,
-    pub(super) deafness: Option<Pause>,
-    pub(super) standing: Option<Standing>,
+pub struct SeatSnapshot {
+    pub(super) pause: Option<SeatBackoff>,
+    pub(super) delivery_backoff: Option<SeatBackoff>,
+    pub(super) eligibility: Option<TurnEligibility>,
     /// A launch of the object that was refused within the last minute.
     pub(super) refused: Option<RefusalRow>,
-    /// The demand for which room is held back, and until when at the latest.
-    pub(super) held_back: Option<(Demand, ClusterTime)>,
+    /// The demand with precedence, and its expiry.
+    pub(super) precedence: Option<(Demand, ClusterTime)>,
     pub(super) declined: Option<Box<dyn Declines + Send>>,
 }
 
-impl Glance {
-    /// Takes what concerns an object; nothing does where it has no seat.
-    pub fn of(state: &State, memory: &RoundMemory, key: &ObjectKey, now: ClusterTime) -> Self {
+impl SeatSnapshot {
+    /// Captures the data for an object; empty if it has no seat.
+    pub fn capture(state: &State, memory: &RoundMemory, key: &ObjectKey, now: ClusterTime) -> Self {
         let Some(seat) = state.seat_of(key) else {
             return Self::default();
         };
         let workload = state.objects.get(key).and_then(|object| object.workload);
         let refused = workload.and_then(|it| memory.refused_launch(&seat, it, now));
-        let held_back = memory.held_back_for();
+        let precedence = memory.precedence_holder();
         Self {
             pause: memory.pauses().get(&seat).cloned(),
-            deafness: memory.deafness(state, &seat).cloned(),
-            standing: Some(memory.standing(state, &seat, now)),
+            delivery_backoff: memory.delivery_failure(state, &seat).cloned(),
+            eligibility: Some(memory.eligibility(state, &seat, now)),
             refused: refused.cloned(),
-            held_back: held_back.map(|(demand, until)| (demand.clone(), until)),
-            declined: memory.left_by(state, &seat),
+            precedence: precedence.map(|(demand, until)| (demand.clone(), until)),
+            declined: memory.declined_snapshot(state, &seat),
         }
     }
 }

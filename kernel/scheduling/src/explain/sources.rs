@@ -1,21 +1,21 @@
-//! Why a Source or an Environment is not as it should be.
+//! Explains why a Source or Environment is not healthy and in sync.
 
 use std::cmp::Reverse;
 
-use kelson_model::declared::{declares, is_for_reconciler, name_of};
+use kelson_model::declared::{declares_source, is_for_reconciler, source_name};
 use kelson_model::object::{Health, Namespace, ObjectKey};
 use kelson_model::view::Explanation;
 use kelson_state::State;
-use kelson_state::report::{explain_hands, explain_promotion, line, object_status};
+use kelson_state::report::{explain_overrides, explain_promotion, line, object_status};
 
-use super::first_of;
+use super::truncate_lines;
 
-/// What is so of the source that an object declares; its status has room for one of these.
+/// All conditions of the source that an object declares. Its status shows only one.
 pub(super) fn explain_source(state: &State, key: &ObjectKey) -> Vec<Explanation> {
-    let Some(record) = state.sources.get(&name_of(key)) else {
+    let Some(record) = state.sources.get(&source_name(key)) else {
         return Vec::new();
     };
-    let mut lines = first_of(explain_hands(record).collect(), "override");
+    let mut lines = truncate_lines(explain_overrides(record).collect(), "override");
     lines.extend(explain_promotion(state, &record.name));
     let health = record.health();
     let applied = record.applied.as_ref();
@@ -26,33 +26,33 @@ pub(super) fn explain_source(state: &State, key: &ObjectKey) -> Vec<Explanation>
     lines
 }
 
-/// The objects that do not do well of the source that an object declares, the worst first;
-/// `namespace` absent: all.
-pub fn explain_unwell(
+/// The unhealthy objects of the source that an object declares, worst first, in `namespace` or in
+/// all.
+pub fn explain_unhealthy(
     state: &State,
     key: &ObjectKey,
     namespace: Option<&Namespace>,
 ) -> Vec<Explanation> {
-    if !declares(&key.kind) {
+    if !declares_source(&key.kind) {
         return Vec::new();
     }
-    let source = name_of(key);
+    let source = source_name(key);
     let own = state.objects.values().filter(|it| {
         it.source.as_ref() == Some(&source)
             && !is_for_reconciler(&it.key.kind)
             && namespace.is_none_or(|wanted| it.key.namespace == *wanted)
     });
-    let mut unwell: Vec<_> = own
+    let mut unhealthy: Vec<_> = own
         .map(|it| (&it.key, object_status(state, it)))
         .filter(|(_, it)| !matches!(it.health, Health::Healthy | Health::Suspended))
         .collect();
-    unwell.sort_by_key(|(_, it)| Reverse(it.health.badness()));
-    let lines = unwell.into_iter().map(|(key, it)| {
-        let words = [it.reason, it.message].into_iter().flatten();
-        let because: String = words.map(|words| format!(": {words}")).collect();
+    unhealthy.sort_by_key(|(_, it)| Reverse(it.health.severity()));
+    let lines = unhealthy.into_iter().map(|(key, it)| {
+        let details = [it.reason, it.message].into_iter().flatten();
+        let because: String = details.map(|details| format!(": {details}")).collect();
         let why = format!("kelson why {}/{} -n {}", key.kind, key.name, key.namespace);
         let message = format!("{key} is {}{because}; see `{why}`", it.health);
         line("Object", message)
     });
-    first_of(lines.collect(), "object")
+    truncate_lines(lines.collect(), "object")
 }

@@ -6,7 +6,7 @@ use kelson_model::view::Explanation;
 use kelson_state::State;
 use kelson_state::object::Object;
 use kelson_state::placement::missing_capability;
-use kelson_state::report::{few, line};
+use kelson_state::report::{line, short_list};
 
 use crate::per_agent::suitable_agents;
 
@@ -24,7 +24,7 @@ pub(super) fn explain_unsupported(state: &State, object: &Object) -> Option<Expl
             (is_per_agent || tied.contains(&id)).then(|| (id.to_string(), missing))
         });
         let (ids, missing): (Vec<String>, Vec<Capability>) = lacking.unzip();
-        let (ids, Capability { feature, fix, .. }) = (few(&ids)?, missing.first()?);
+        let (ids, Capability { feature, fix, .. }) = (short_list(&ids)?, missing.first()?);
         let message = format!(
             "generation {} uses {feature}, which {ids} cannot run; {fix}",
             newest.number

@@ -1,71 +1,76 @@
-//! What the volumes of an object have to do with it: where its tasks wait for them.
+//! Explains volumes that are missing, have the wrong size or block an object's tasks.
 
 use std::collections::BTreeSet;
 
 use kelson_model::agent::AgentState;
 use kelson_model::id::AgentId;
 use kelson_model::template::TaskTemplate;
-use kelson_model::text::number;
+use kelson_model::text::pluralize;
 use kelson_model::view::Explanation;
 use kelson_model::volume::VolumeState;
 use kelson_scheduler_api::Demand;
 use kelson_state::State;
-use kelson_state::lifecycle::left_on;
+use kelson_state::lifecycle::free_disk_on;
 use kelson_state::object::Object;
-use kelson_state::placement::{awaited_for, wanted_of};
+use kelson_state::placement::{awaited_agent, requested_volumes};
 use kelson_state::record::Volume;
-use kelson_state::report::{line, named};
+use kelson_state::report::{describe_volume, line};
 
-/// Volumes that are told of, at most.
-const MOST_VOLUMES: usize = 10;
+/// Maximum number of volumes listed.
+const MAX_VOLUMES: usize = 10;
 
-/// One line for each volume of an object that is gone, or of another size than is asked for, and
-/// for each slot whose volumes are on several agents.
+/// One line for each missing or wrongly sized volume, and for each slot whose volumes are on
+/// several agents.
 pub(super) fn explain_volumes(state: &State, object: &Object) -> Vec<Explanation> {
     let newest = object.generation_of(object.generation);
     let templates = || newest.into_iter().flat_map(|newest| &newest.templates);
-    let wishes: Vec<_> = templates().flat_map(|template| &template.volumes).collect();
-    if wishes.is_empty() {
+    let requests: Vec<_> = templates().flat_map(|template| &template.volumes).collect();
+    if requests.is_empty() {
         return Vec::new();
     }
-    let told = state.volumes_of(&object.key).filter_map(|volume| {
-        let wish = wishes.iter().find(|wish| wish.name == volume.name)?;
-        let (agent, which) = (volume.agent, named(volume));
+    let lines = state.volumes_of(&object.key).filter_map(|volume| {
+        let request = requests
+            .iter()
+            .find(|request| request.name == volume.name)?;
+        let (agent, which) = (volume.agent, describe_volume(volume));
         if volume.state == VolumeState::Missing {
-            let message = format!("{agent} no longer has {which}: {}", give_up(volume));
+            let message = format!("{agent} no longer has {which}: {}", delete_hint(volume));
             return Some(line("VolumeMissing", message));
         }
-        (wish.size != volume.size && volume.orphaned.is_none()).then(|| {
-            let (has, wanted) = (volume.size.for_people(), wish.size.for_people());
-            if wish.size < volume.size {
+        (request.size != volume.size && volume.orphaned.is_none()).then(|| {
+            let (has, wanted) = (volume.size.humanize(), request.size.humanize());
+            if request.size < volume.size {
                 let message = format!("{which} stays at {has} although {wanted} is requested");
                 return line("VolumeLarge", format!("{message}: a volume never shrinks"));
             }
-            let left = left_on(state, agent, &object.key.namespace).for_people();
+            let left = free_disk_on(state, agent, &object.key.namespace).humanize();
             let message =
                 format!("{which} has {has} but {wanted} is requested: {agent} has {left} left");
             line("VolumeSmall", message)
         })
     });
-    let apart = templates().flat_map(|template| explain_apart(state, object, template));
-    told.chain(apart).take(MOST_VOLUMES).collect()
+    let apart = templates().flat_map(|template| explain_split_volumes(state, object, template));
+    lines.chain(apart).take(MAX_VOLUMES).collect()
 }
 
-/// One line for each slot that no task of a template can begin in, since what it asks for is on
-/// several agents.
-fn explain_apart(state: &State, object: &Object, template: &TaskTemplate) -> Vec<Explanation> {
+/// One line for each slot that cannot start because its requested volumes are on several agents.
+fn explain_split_volumes(
+    state: &State,
+    object: &Object,
+    template: &TaskTemplate,
+) -> Vec<Explanation> {
     let slots = state.volumes_of(&object.key).map(|volume| volume.slot);
     let slots: BTreeSet<u32> = slots.collect();
     let apart = slots.into_iter().filter_map(|slot| {
-        let wanted = wanted_of(state, &object.key, slot, &template.volumes);
+        let wanted = requested_volumes(state, &object.key, slot, &template.volumes);
         let (first, others) = wanted.split_first()?;
         let other = others.iter().find(|other| other.agent != first.agent)?;
         let message = format!(
             "{} is on {}, and {} on {}: no task can have both; `kelson volumes delete {}` (or {}) \
              deletes one and its data",
-            named(first),
+            describe_volume(first),
             first.agent,
-            named(other),
+            describe_volume(other),
             other.agent,
             first.id,
             other.id
@@ -75,8 +80,8 @@ fn explain_apart(state: &State, object: &Object, template: &TaskTemplate) -> Vec
     apart.collect()
 }
 
-/// Why a demand that only one agent will do for waits, where that agent takes no tasks.
-pub(super) fn explain_home(state: &State, demand: &Demand) -> Option<Explanation> {
+/// Explains a pinned demand whose agent is unschedulable.
+pub(super) fn explain_pinned(state: &State, demand: &Demand) -> Option<Explanation> {
     let id = demand.agent?;
     let agent = state.agents.get(&id)?;
     let why = match (agent.state, &agent.drain) {
@@ -85,10 +90,16 @@ pub(super) fn explain_home(state: &State, demand: &Demand) -> Option<Explanation
         (AgentState::Unreachable, _) => "which cannot be reached".to_owned(),
         (AgentState::Gone, _) => "which is gone".to_owned(),
     };
-    let tasks = number(demand.count, "task");
+    let tasks = pluralize(demand.count, "task");
     let wait = if demand.count == 1 { "waits" } else { "wait" };
     let there = waited_for(state, demand, id);
-    let there = there.map(|volume| format!(": {} is there; {}", named(volume), give_up(volume)));
+    let there = there.map(|volume| {
+        format!(
+            ": {} is there; {}",
+            describe_volume(volume),
+            delete_hint(volume)
+        )
+    });
     let message = format!(
         "{tasks} {wait} for {id}, {why}{}",
         there.unwrap_or_default()
@@ -96,14 +107,14 @@ pub(super) fn explain_home(state: &State, demand: &Demand) -> Option<Explanation
     Some(line("AgentAwaited", message))
 }
 
-/// Why tasks with volumes wait for an agent that may have these already.
+/// Explains that tasks wait for an agent that may already have their volumes.
 pub(super) fn explain_awaited(
     state: &State,
     demand: &Demand,
     template: &TaskTemplate,
 ) -> Option<Explanation> {
-    let id = awaited_for(state, demand, template)?;
-    let tasks = number(demand.count, "task");
+    let id = awaited_agent(state, demand, template)?;
+    let tasks = pluralize(demand.count, "task");
     let wait = if demand.count == 1 { "waits" } else { "wait" };
     let has_joined = state.agents.get(&id)?.state == AgentState::Ready;
     let until = if has_joined {
@@ -119,7 +130,7 @@ pub(super) fn explain_awaited(
     Some(line("AgentAwaited", message))
 }
 
-/// A volume on an agent that no task has, of the workload of a demand.
+/// An unused volume of the demand's workload on an agent.
 fn waited_for<'a>(state: &'a State, demand: &Demand, agent: AgentId) -> Option<&'a Volume> {
     let key = &state.object_of(demand.workload)?.key;
     let mut there = state.volumes_on(agent).map(AsRef::as_ref);
@@ -130,8 +141,8 @@ fn waited_for<'a>(state: &'a State, demand: &Demand, agent: AgentId) -> Option<&
     })
 }
 
-/// How a slot goes on without a volume.
-pub(super) fn give_up(volume: &Volume) -> String {
+/// The hint for restarting a slot without its volume.
+pub(super) fn delete_hint(volume: &Volume) -> String {
     let id = volume.id;
     format!("`kelson volumes delete {id}` deletes it and its data, and its slot restarts empty")
 }

@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kelson_model::id::{TaskId, WorkloadId};
 use kelson_model::quantity::Bytes;
-use kelson_scheduler_api::{MOST_MESSAGES, MOST_WAITING_BYTES, Op, TurnOutcome, TurnRequest};
-use kelson_state::record::{Seat, Talk};
+use kelson_scheduler_api::{MAX_MESSAGES, MAX_WAITING_BYTES, Op, TurnOutcome, TurnRequest};
+use kelson_state::record::{Seat, TaskMailbox};
 use kelson_state::{BudgetUsage, State};
 
 use crate::round::PlannedTurn;
@@ -29,10 +29,10 @@ enum Budget {
 
 impl Overuse {
     /// The workload to isolate so that the rest of an outcome fits.
-    pub(super) fn of(turn: &PlannedTurn, outcome: &TurnOutcome) -> Option<Self> {
+    pub(super) fn detect(turn: &PlannedTurn, outcome: &TurnOutcome) -> Option<Self> {
         let state = &turn.view.state;
         let seat = state.seats.get(&turn.request.seat)?;
-        of_state(state, seat, outcome, false).or_else(|| of_messages(state, seat, outcome))
+        state_overuse(state, seat, outcome, false).or_else(|| message_overuse(state, seat, outcome))
     }
 
     /// Why a workload must stay isolated. `seat` and `outcome` are as after its release.
@@ -46,7 +46,7 @@ impl Overuse {
         // The margin prevents a release that the next message would undo.
         let is_congested = messages.owners.values().sum::<u64>() > messages.budget / 2;
         let found = [
-            of_state(state, seat, outcome, true),
+            state_overuse(state, seat, outcome, true),
             largest(&messages, Budget::Messages).filter(|_| is_congested),
         ];
         let mut found = found.into_iter().flatten();
@@ -103,7 +103,7 @@ fn largest(usage: &BudgetUsage, kind: Budget) -> Option<Overuse> {
 }
 
 /// Replays the writes in commit order. A release also fails if the state merely stays too large.
-fn of_state(
+fn state_overuse(
     state: &State,
     seat: &Seat,
     outcome: &TurnOutcome,
@@ -138,14 +138,14 @@ fn of_state(
 }
 
 /// Rejecting only the largest consumer's own messages is ordinary backpressure.
-fn of_messages(state: &State, seat: &Seat, outcome: &TurnOutcome) -> Option<Overuse> {
+fn message_overuse(state: &State, seat: &Seat, outcome: &TurnOutcome) -> Option<Overuse> {
     let sends = outcome.operations.iter().filter_map(|it| match &it.op {
-        Op::Send { task, body } => Some((it.group, *task, Talk::message_bytes(body))),
+        Op::Send { task, body } => Some((it.group, *task, TaskMailbox::message_bytes(body))),
         _ => None,
     });
     let mut sends: Vec<_> = sends.collect();
     let sent: u64 = sends.iter().map(|(.., bytes)| bytes).sum();
-    if sent == 0 || seat.waiting_size + sent <= MOST_WAITING_BYTES {
+    if sent == 0 || seat.waiting_size + sent <= MAX_WAITING_BYTES {
         return None;
     }
     sends.sort_by_key(|(group, ..)| *group);
@@ -157,7 +157,7 @@ fn of_messages(state: &State, seat: &Seat, outcome: &TurnOutcome) -> Option<Over
         let task = task.filter(|it| *it.seat() == seat.id && !it.state().is_terminal());
         let waiting = seat.talks.get(&id).map_or(0, |it| it.waiting.len());
         let count = counts.entry(id).or_insert(waiting);
-        let Some(task) = task.filter(|_| *count < MOST_MESSAGES) else {
+        let Some(task) = task.filter(|_| *count < MAX_MESSAGES) else {
             continue;
         };
         if total + bytes > usage.limit() {

@@ -20,8 +20,8 @@ use crate::round::plan_query;
 use crate::view::{StateView, objects_of};
 
 /// The first and the longest delay of a retry; it doubles in between.
-const FIRST_DELAY: Millis = Millis(10_000);
-const LONGEST_DELAY: Millis = Millis(300_000);
+const INITIAL_DELAY: Millis = Millis(10_000);
+const MAX_DELAY: Millis = Millis(300_000);
 
 /// Releases the workloads that have changed or gone since they were isolated.
 pub fn outdated(state: &State) -> Vec<IsolateWorkload> {
@@ -62,8 +62,7 @@ impl Retries {
     pub fn take_due(&mut self, state: &State, now: ClusterTime) -> Vec<Retry> {
         let mut due = Vec::new();
         // A back-off outlasts a release, in case the workload fails again soon.
-        self.backoffs
-            .retain(|_, it| now.since(it.due) <= LONGEST_DELAY);
+        self.backoffs.retain(|_, it| now.since(it.due) <= MAX_DELAY);
         for (seat, workload, isolation) in isolated(state) {
             // The first turn after an upgrade must match its dry run, which hid the workload.
             let framework = state.frameworks.get(&seat.id.framework);
@@ -87,9 +86,9 @@ impl Retries {
             let backoff = self
                 .backoffs
                 .entry(workload)
-                .or_insert_with(|| after(FIRST_DELAY));
+                .or_insert_with(|| after(INITIAL_DELAY));
             if backoff.due <= now || backoff.framework != *framework {
-                *backoff = after(Millis(backoff.delay.0 * 2).min(LONGEST_DELAY));
+                *backoff = after(Millis(backoff.delay.0 * 2).min(MAX_DELAY));
                 due.extend(Retry::plan(state, seat, workload, isolation, now));
             }
         }
@@ -126,12 +125,12 @@ impl Retry {
         released.isolated.remove(&workload);
         released.messages.clear();
         released.requeue(isolation);
-        let last = released.told_until().unwrap_or(state.index);
+        let last = released.delivery_cutoff().unwrap_or(state.index);
         for (at, message) in &isolation.messages {
             if *at <= last {
                 request.messages.push(message.clone());
             } else {
-                view.unheard.insert(message.task);
+                view.undelivered.insert(message.task);
             }
         }
         view.fill_state(&mut request);

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use kelson_model::id::TaskId;
-use kelson_model::template::places;
+use kelson_model::template::template_pointers;
 use kelson_state::{State, TaskRef};
 
 /// The schema keyword that maps a template field to the values that make a task one-off.
@@ -22,7 +22,7 @@ pub(super) fn one_off_tasks(state: &State) -> BTreeSet<TaskId> {
         let completes = |task: TaskRef<'_>| {
             let generation = object.generation_of(task.generation())?;
             let spec = generation.effective_spec().value();
-            let places = places(&kind.templates, &spec);
+            let places = template_pointers(&kind.templates, &spec);
             let template = spec.pointer(places.get(usize::try_from(task.template()).ok()?)?)?;
             Some(fields.iter().any(|(field, values)| {
                 let pair = values.as_array().zip(template.get(field));

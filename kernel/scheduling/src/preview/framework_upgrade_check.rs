@@ -1,94 +1,94 @@
-//! Dry runs: what a new component would do with the workloads of its framework.
+//! Dry-runs a framework's new component against its existing workloads.
 //!
-//! *Flow:* on two forks of the state the framework's seats alone take turns, as in a preview: with
-//! the component in force, and with the new one. *Guarantees:* the new one is blamed for nothing
-//! that the other does too. It is held where it fails, where it calls a workload Degraded, and
-//! where it ends more of a seat's running tasks than the prune guard lets a commit take away.
+//! *Flow:* only the framework's seats run, as in a preview, on two forks: one with the active
+//! component and one with the new. *Guarantees:* the new one is not blamed for anything that the
+//! active one does too. It is held if it fails, reports a workload Degraded, or stops more of a
+//! seat's running tasks than the prune guard allows a commit to remove.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use kelson_model::guard::Toll;
 use kelson_model::id::Digest;
 use kelson_model::object::{Health, Namespace, ObjectKey};
-use kelson_model::{guard, text};
+use kelson_model::prune_guard::PruneCounts;
+use kelson_model::{prune_guard, text};
 use kelson_scheduler_api::{ForkTurns, SeatId};
 use kelson_state::State;
 use kelson_state::command::{Command, InstallFramework, UpgradeFramework};
 use kelson_state::object::Object;
-use kelson_state::record::{DryRun, Foretold};
+use kelson_state::record::{DryRun, SeatPrediction};
 
 use super::Fork;
-use crate::round::{Pause, RoundMemory};
+use crate::round::{RoundMemory, SeatBackoff};
 
-/// Rounds of one run, whatever its scheduler wishes for.
-const ROUNDS: usize = 1000;
-/// How many of the tasks that would end are named.
-const NAMED: usize = 3;
-/// Bytes of a fault that are told, so that what to do is not cut off behind it.
-const FAULT_BYTES: usize = 400;
+/// Maximum number of rounds per run, whatever the scheduler requests.
+const MAX_ROUNDS: usize = 1000;
+/// Maximum number of stopped tasks named.
+const MAX_LISTED: usize = 3;
+/// Maximum length of a quoted error, so that the hint after it is not truncated.
+const MAX_ERROR_BYTES: usize = 400;
 
-/// What a dry run has come to.
+/// The result of a dry run.
 pub struct Verdict {
     /// The result to store with the upgrade.
     pub dry_run: DryRun,
-    /// Why it waits for a person.
+    /// Why the upgrade needs confirmation, if it does.
     pub held: Option<String>,
 }
 
-/// The component that another one would take over from by an upgrade; none where it is put in force
-/// as it is: the first, the same again, the one from before a probation, or one in the box, of
-/// which a program has but one.
+/// The component that an upgrade would replace. `None` if activation is not an upgrade: the first
+/// component, the same one, a rollback target, or a built-in one, of which a binary has only one
+/// version.
 pub fn replaced<'a>(state: &'a State, install: &InstallFramework) -> Option<&'a Digest> {
     let is_upgraded = !install.is_built_in
         && state.cluster_version >= UpgradeFramework::SINCE
-        && !state.would_go_back(&install.key, &install.component);
-    let in_force = state.frameworks.get(&install.key)?.component.as_ref()?;
-    (is_upgraded && *in_force != install.component).then_some(in_force)
+        && !state.is_rollback_target(&install.key, &install.component);
+    let active = state.frameworks.get(&install.key)?.component.as_ref()?;
+    (is_upgraded && *active != install.component).then_some(active)
 }
 
-/// What the seats of one component have done.
+/// The result of running one component.
 struct Run {
-    /// The names of the tasks that were there and are ended, by namespace and id.
-    ended: BTreeMap<Namespace, BTreeMap<String, String>>,
+    /// The names of the existing tasks that it stopped, by namespace and ID.
+    stopped: BTreeMap<Namespace, BTreeMap<String, String>>,
     memory: RoundMemory,
-    /// What it has come to.
+    /// The final state.
     state: State,
 }
 
 impl Run {
-    fn of(mut fork: Fork, turns: &dyn ForkTurns, component: &Digest) -> Self {
+    fn execute(mut fork: Fork, turns: &dyn ForkTurns, component: &Digest) -> Self {
         let mut memory = RoundMemory::unpaced();
-        memory.note_components(Arc::new(BTreeSet::from([component.clone()])));
-        fork.rounds_left = ROUNDS;
-        let steps = fork.foretell(turns, &mut memory).steps;
-        let mut ended: BTreeMap<Namespace, BTreeMap<String, String>> = BTreeMap::new();
+        memory.set_loaded_components(Arc::new(BTreeSet::from([component.clone()])));
+        fork.rounds_left = MAX_ROUNDS;
+        let steps = fork.predict(turns, &mut memory).steps;
+        let mut stopped: BTreeMap<Namespace, BTreeMap<String, String>> = BTreeMap::new();
         for stop in steps.into_iter().flat_map(|step| step.stops) {
-            let there = ended.entry(stop.workload.namespace).or_default();
+            let there = stopped.entry(stop.workload.namespace).or_default();
             there.extend(stop.id.map(|id| (id, stop.task)));
         }
         Self {
-            ended,
+            stopped,
             memory,
             state: fork.state,
         }
     }
 
-    /// The same, but once more where a guard was tripped, which may say more of the machine than of
-    /// the component.
-    fn undisturbed(fork: &Fork, turns: Turns<'_, '_>, component: &Digest) -> Self {
-        let run = || Self::of(fork.clone(), turns().as_ref(), component);
+    /// Runs again if the time guard tripped, which may be due to the node rather than the
+    /// component.
+    fn execute_with_retry(fork: &Fork, turns: Turns<'_, '_>, component: &Digest) -> Self {
+        let run = || Self::execute(fork.clone(), turns().as_ref(), component);
         let first = run();
         let is_disturbed = first.memory.pauses().values().any(|it| it.strikes == 0);
         if is_disturbed { run() } else { first }
     }
 
-    fn failure(&self, seat: &SeatId) -> Option<&Pause> {
+    fn failure(&self, seat: &SeatId) -> Option<&SeatBackoff> {
         self.memory.failing(&self.state, seat)
     }
 
-    /// The first workload of each namespace that is Degraded here, and neither was nor comes to be
-    /// in another run; with what is said of it.
+    /// The first workload of each namespace that is Degraded here but in none of `others`, with its
+    /// message.
     fn degraded<'a>(
         &'a self,
         framework: &ObjectKey,
@@ -106,16 +106,16 @@ impl Run {
                     .is_some_and(|it| it.framework == *framework)
             };
             if is_new && is_own() {
-                let message = text::cut(&object.status.message, FAULT_BYTES);
-                let said = || format!("{} is Degraded: {message}", key.name);
-                first.entry(&key.namespace).or_insert_with(said);
+                let message = text::truncate(&object.status.message, MAX_ERROR_BYTES);
+                let describe = || format!("{} is Degraded: {message}", key.name);
+                first.entry(&key.namespace).or_insert_with(describe);
             }
         }
         first
     }
 }
 
-/// Gives instances of their own each time.
+/// Creates a fork with fresh instances.
 type Turns<'a, 'host> = &'a dyn Fn() -> Box<dyn ForkTurns + 'host>;
 
 /// Tries a component in place of `before`. Blocks.
@@ -125,44 +125,46 @@ pub fn dry_run(
     before: &Digest,
     install: &InstallFramework,
 ) -> Verdict {
-    let old = Run::undisturbed(fork, turns, before);
+    let old = Run::execute_with_retry(fork, turns, before);
     let mut switched = fork.clone();
     switched.apply(Command::InstallFramework(Box::new(install.clone())));
-    let new = Run::undisturbed(&switched, turns, &install.component);
-    // Of one that is on probation itself it is no excuse that it fails.
+    let new = Run::execute_with_retry(&switched, turns, &install.component);
+    // Failures of a component that is itself on probation do not excuse the new one.
     let probation = fork.state.probations.get(&install.key);
     let mut degraded = new.degraded(&install.key, [&fork.state, &old.state]);
     let (mut seats, mut held, none) = (Vec::new(), None, BTreeMap::new());
     for seat in switched.state.seats_of(&install.key).map(|seat| &seat.id) {
         let namespace = &seat.namespace;
-        let ended = new.ended.get(namespace).unwrap_or(&none);
-        let anyway = old.ended.get(namespace).unwrap_or(&none);
-        let going = ended.iter().filter(|(id, _)| !anyway.contains_key(*id));
+        let stopped = new.stopped.get(namespace).unwrap_or(&none);
+        let baseline = old.stopped.get(namespace).unwrap_or(&none);
+        let going = stopped.iter().filter(|(id, _)| !baseline.contains_key(*id));
         let going: Vec<&str> = going.map(|(_, name)| name.as_str()).collect();
         let was_failing = old.failure(seat).is_some_and(|it| it.strikes > 0);
-        let fails_anyway = was_failing && probation.is_none_or(|it| !it.counts(namespace));
+        let fails_anyway =
+            was_failing && probation.is_none_or(|it| !it.counts_failures_in(namespace));
         let failure = new.failure(seat).filter(|_| !fails_anyway);
-        let failure = failure.map(|it| format!("it fails: {}", text::cut(&it.fault, FAULT_BYTES)));
+        let failure =
+            failure.map(|it| format!("it fails: {}", text::truncate(&it.error, MAX_ERROR_BYTES)));
         let why = failure
-            .or_else(|| too_many(&switched.state, seat, &going))
+            .or_else(|| prune_guard_message(&switched.state, seat, &going))
             .or_else(|| degraded.remove(namespace).filter(|_| !was_failing));
         held = held.or(why.map(|why| format!("in a dry run in namespace {namespace} {why}")));
-        if fails_anyway || !ended.is_empty() {
-            seats.push(Foretold {
+        if fails_anyway || !stopped.is_empty() {
+            seats.push(SeatPrediction {
                 namespace: namespace.clone(),
-                ends: u32::try_from(ended.len()).unwrap_or(u32::MAX),
-                fails_anyway,
+                stops: u32::try_from(stopped.len()).unwrap_or(u32::MAX),
+                previous_fails: fails_anyway,
             });
         }
     }
-    let (concerned, most) = (seats.len(), DryRun::MOST_SEATS);
-    if concerned > most {
-        seats.truncate(most);
+    let (concerned, max) = (seats.len(), DryRun::MAX_SEATS);
+    if concerned > max {
+        seats.truncate(max);
         held.get_or_insert(format!(
-            "a dry run stops tasks or fails in {concerned} namespaces, but only {most} first turns can be checked against it"
+            "a dry run stops tasks or fails in {concerned} namespaces, but only {max} first turns can be checked against it"
         ));
     }
-    let cure = |why| {
+    let with_hint = |why| {
         let component = &install.component;
         format!(
             "{why}; the previous component stays active unless the manifest sets `confirmed: \
@@ -172,14 +174,14 @@ pub fn dry_run(
     let (index, time) = (fork.state.index, fork.state.time);
     Verdict {
         dry_run: DryRun { index, time, seats },
-        held: held.map(cure),
+        held: held.map(with_hint),
     }
 }
 
-/// Says where more of a seat's tasks would go than the prune guard allows.
-fn too_many(state: &State, seat: &SeatId, going: &[&str]) -> Option<String> {
+/// The message if more of a seat's tasks would stop than the prune guard allows.
+fn prune_guard_message(state: &State, seat: &SeatId, going: &[&str]) -> Option<String> {
     let first = going
-        .get(..NAMED.min(going.len()))
+        .get(..MAX_LISTED.min(going.len()))
         .filter(|it| !it.is_empty())?;
     let objects = state.objects.iter().filter(|(key, _)| {
         key.namespace == seat.namespace && state.seat_of(key).as_ref() == Some(seat)
@@ -188,15 +190,15 @@ fn too_many(state: &State, seat: &SeatId, going: &[&str]) -> Option<String> {
     let tasks = workloads.flat_map(|workload| state.tasks_of(workload));
     let running = tasks.filter(|task| !task.state().is_terminal() && task.stop().is_none());
     let (running, count) = (running.count(), going.len());
-    let toll = Toll {
+    let toll = PruneCounts {
         existing: running,
         wanted: running.saturating_sub(count),
-        free: running,
-        going: count,
+        prunable: running,
+        pruned: count,
         recent: 0,
     };
-    let more = if count > NAMED { ", …" } else { "" };
+    let more = if count > MAX_LISTED { ", …" } else { "" };
     let names = first.join(", ");
-    guard::holds(toll)
+    prune_guard::should_hold(toll)
         .then(|| format!("it stops {count} of {running} running tasks ({names}{more})"))
 }

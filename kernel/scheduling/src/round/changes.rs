@@ -1,4 +1,4 @@
-//! Changes: sorts the rows that have changed since the last round by the seats that care.
+//! Routes the rows changed since the last round to the affected seats.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -7,25 +7,25 @@ use kelson_model::id::{AgentId, Index, TaskId};
 use kelson_model::object::ObjectKey;
 use kelson_model::task::TaskState;
 use kelson_scheduler_api::SeatId;
-use kelson_state::{Farewell, RowKey, State};
+use kelson_state::{RowKey, SeatTombstone, State};
 
 use super::memory::RoundMemory;
 use crate::per_agent::per_agent_objects;
 use crate::view::workload_row;
 
-/// Sorts the rows that have changed since the last round by the seats that care. Gives the seats of
-/// which nobody knows any more which of their rows have gone.
+/// Routes changed rows to their seats. Returns the seats whose instances are stale, for example
+/// because their deletions are no longer known.
 pub(super) fn collect_changes(state: &State, memory: &mut RoundMemory) -> Vec<SeatId> {
     let Some(since) = memory.scanned else {
-        take_over(state, memory);
+        resume_from_cursors(state, memory);
         return Vec::new();
     };
     let mut skipping = Vec::new();
     let mut note_seat = |seat: &SeatId| {
-        memory.note_seat(state, seat);
-        if skips_others(state, memory, seat) {
+        memory.seat_changed(state, seat);
+        if hidden_workloads_changed(state, memory, seat) {
             memory.reset(seat);
-            memory.news(seat).is_framework_new = true;
+            memory.pending_changes(seat).is_framework_new = true;
             skipping.push(seat.clone());
         }
     };
@@ -33,13 +33,13 @@ pub(super) fn collect_changes(state: &State, memory: &mut RoundMemory) -> Vec<Se
         Some(seats) => seats.for_each(&mut note_seat),
         None => state.seats.keys().for_each(note_seat),
     }
-    // Its last task has gone with it, and may have been the last on a drained agent.
+    // A deleted workload's last task may have been the last on a draining agent.
     let mut has_workload_gone = false;
-    let unsure = match state.farewells_since(since) {
-        Some(farewells) => {
-            for (seat, farewell) in farewells {
-                memory.news(seat).gone.insert(farewell);
-                if let Farewell::Workload(workload) = farewell {
+    let stale = match state.seat_tombstones_since(since) {
+        Some(tombstones) => {
+            for (seat, tombstone) in tombstones {
+                memory.pending_changes(seat).gone.insert(tombstone);
+                if let SeatTombstone::Workload(workload) = tombstone {
                     memory.seat(seat).rows.remove(&workload);
                     has_workload_gone = true;
                 }
@@ -50,64 +50,68 @@ pub(super) fn collect_changes(state: &State, memory: &mut RoundMemory) -> Vec<Se
             has_workload_gone = true;
             let seats: Vec<SeatId> = state.seats.keys().cloned().collect();
             for seat in &seats {
-                memory.news(seat);
+                memory.pending_changes(seat);
             }
             seats
         }
     };
-    let Some(keys) = state.noted_since(since) else {
+    let Some(keys) = state.touched_since(since) else {
         for key in state.objects.keys() {
-            note_object(state, memory, key);
+            mark_object(state, memory, key);
         }
         for task in state.tasks.iter() {
-            memory.news(task.seat()).tasks.insert(task.id());
+            memory.pending_changes(task.seat()).tasks.insert(task.id());
         }
-        note_fleet(state, memory);
-        return unsure;
+        mark_per_agent_workloads(state, memory);
+        return stale;
     };
     let keys: Vec<&RowKey> = keys.collect();
     if keys.iter().any(|key| matches!(key, RowKey::Framework(_))) {
-        note_owners(state, memory);
+        mark_reassigned_workloads(state, memory);
     }
-    let is_fleet_new = || has_workload_gone || keys.iter().any(|key| is_about_fleet(state, key));
+    let is_fleet_new = || {
+        has_workload_gone
+            || keys
+                .iter()
+                .any(|key| affects_per_agent_workloads(state, key))
+    };
     if per_agent_objects(state).next().is_some() && is_fleet_new() {
-        note_fleet(state, memory);
+        mark_per_agent_workloads(state, memory);
     }
     let mut tasks: BTreeMap<&SeatId, Vec<TaskId>> = BTreeMap::new();
     for key in keys {
         match key {
-            RowKey::Object(object) => note_object(state, memory, object),
+            RowKey::Object(object) => mark_object(state, memory, object),
             RowKey::Task(id) => {
                 if let Some(task) = state.tasks.get(*id) {
                     tasks.entry(task.seat()).or_default().push(*id);
                     if task.state() == TaskState::Finished {
-                        memory.precedence.note_end(task, state.time);
+                        memory.precedence.record_finished_task(task, state.time);
                     }
                 }
             }
             RowKey::Agent(id) => {
                 for seat in seats_on(state, *id) {
-                    memory.news(seat).agents.insert(*id);
+                    memory.pending_changes(seat).agents.insert(*id);
                 }
             }
             RowKey::Framework(framework) => {
                 for seat in state.seats_of(framework) {
-                    // There is nothing to show of it, and a turn all the same.
-                    memory.news(&seat.id).is_framework_new = true;
+                    // A framework has no row, but its change still causes a turn.
+                    memory.pending_changes(&seat.id).is_framework_new = true;
                 }
             }
             RowKey::Source(_) | RowKey::Drift | RowKey::Event(..) => {}
         }
     }
     for (seat, changed) in tasks {
-        memory.news(seat).tasks.extend(changed);
+        memory.pending_changes(seat).tasks.extend(changed);
     }
-    unsure
+    stale
 }
 
-/// Whether other workloads of a seat are skipped or isolated than before: its instance knows too
-/// much, or too little.
-fn skips_others(state: &State, memory: &mut RoundMemory, seat: &SeatId) -> bool {
+/// Whether a seat's skipped or isolated workloads changed, which makes its instance stale.
+fn hidden_workloads_changed(state: &State, memory: &mut RoundMemory, seat: &SeatId) -> bool {
     let Some(record) = state.seats.get(seat) else {
         return false;
     };
@@ -123,30 +127,29 @@ fn skips_others(state: &State, memory: &mut RoundMemory, seat: &SeatId) -> bool 
     !is_same
 }
 
-/// Notes what the seats have not seen, as the state tells whoever remembers nothing: what has
-/// changed behind the cursor of each and the one that all have in common. No seat has an instance
-/// yet, so that none may remember what is gone.
-fn take_over(state: &State, memory: &mut RoundMemory) {
-    let mut least = state.index;
+/// Initialises a new leader's memory with the changes after each seat's cursor and the common one.
+/// No seat has an instance yet, so none can remember deleted rows.
+fn resume_from_cursors(state: &State, memory: &mut RoundMemory) {
+    let mut oldest = state.index;
     for (id, seat) in &state.seats {
         let seen = seat.cursor.max(state.common_cursor);
-        least = least.min(seen);
-        memory.stir(id);
+        oldest = oldest.min(seen);
+        memory.mark_dirty(id);
         let known = memory.seat(id);
         known.seen = seen;
-        // It may have been kept from the turns that have heard what came after it.
-        let call = seat.waiting_calls(state.time).next();
-        known.hearing.begin_anew(call.is_some());
-        if skips_others(state, memory, id) {
-            memory.news(id);
+        // A call may have been withheld from turns that received later ones.
+        let call = seat.pending_calls(state.time).next();
+        known.delivery.reset(call.is_some());
+        if hidden_workloads_changed(state, memory, id) {
+            memory.pending_changes(id);
         }
         let framework = RowKey::Framework(Arc::new(id.framework.clone()));
         if state.changed_at(&framework) > Some(seen) {
-            memory.news(id).is_framework_new = true;
+            memory.pending_changes(id).is_framework_new = true;
         }
-        if state.farewells_since(seen).is_none() {
-            // Something of it may have gone.
-            memory.news(id);
+        if state.seat_tombstones_since(seen).is_none() {
+            // Some of its rows may have been deleted.
+            memory.pending_changes(id);
         }
     }
     for (key, object) in &state.objects {
@@ -155,37 +158,37 @@ fn take_over(state: &State, memory: &mut RoundMemory) {
         };
         memory.seat(&seat).rows.insert(row.id, row);
         if object.row_changed == Index(0) || !memory.has_seen(&seat, object.row_changed) {
-            memory.news(&seat).objects.insert(key.clone());
+            memory.pending_changes(&seat).objects.insert(key.clone());
         }
     }
     // Most rows are older than any cursor.
-    for task in state.tasks.iter().filter(|task| task.changed() > least) {
+    for task in state.tasks.iter().filter(|task| task.changed() > oldest) {
         if !memory.has_seen(task.seat(), task.changed()) {
-            memory.news(task.seat()).tasks.insert(task.id());
+            memory.pending_changes(task.seat()).tasks.insert(task.id());
         }
     }
     for id in state.agents.keys() {
         let changed = state.changed_at(&RowKey::Agent(*id));
-        let Some(changed) = changed.filter(|changed| *changed > least) else {
+        let Some(changed) = changed.filter(|changed| *changed > oldest) else {
             continue;
         };
         for seat in seats_on(state, *id) {
             if !memory.has_seen(seat, changed) {
-                memory.news(seat).agents.insert(*id);
+                memory.pending_changes(seat).agents.insert(*id);
             }
         }
     }
-    // Nobody knows which agents they have seen; a turn that says nothing writes no entry.
-    note_fleet(state, memory);
-    for (at, seat, farewell) in state.farewells().filter(|(at, ..)| *at > least) {
+    // Which agents they have seen is unknown. A no-op turn costs no entry.
+    mark_per_agent_workloads(state, memory);
+    for (at, seat, tombstone) in state.seat_tombstones().filter(|(at, ..)| *at > oldest) {
         if state.seats.contains_key(&**seat) && !memory.has_seen(seat, *at) {
-            memory.news(seat).gone.insert(*farewell);
+            memory.pending_changes(seat).gone.insert(*tombstone);
         }
     }
 }
 
-/// Whether a row that has changed may mean other agents for workloads that want a task on each.
-fn is_about_fleet(state: &State, key: &RowKey) -> bool {
+/// Whether a changed row may change the eligible agents of per-agent workloads.
+fn affects_per_agent_workloads(state: &State, key: &RowKey) -> bool {
     match key {
         RowKey::Agent(_) => true,
         RowKey::Task(id) => state.tasks.get(*id).is_some_and(|task| {
@@ -200,11 +203,11 @@ fn is_about_fleet(state: &State, key: &RowKey) -> bool {
     }
 }
 
-/// Notes the workloads that want a task on each agent.
-fn note_fleet(state: &State, memory: &mut RoundMemory) {
+/// Marks all per-agent workloads changed.
+fn mark_per_agent_workloads(state: &State, memory: &mut RoundMemory) {
     for key in per_agent_objects(state) {
         if let Some(seat) = state.seat_of(key) {
-            memory.news(&seat).objects.insert(key.clone());
+            memory.pending_changes(&seat).objects.insert(key.clone());
         }
     }
 }
@@ -215,9 +218,9 @@ fn seats_on(state: &State, agent: AgentId) -> BTreeSet<&SeatId> {
     tasks.map(|task| task.seat()).collect()
 }
 
-/// Notes an object whose row looks different to its seat. What a scheduler does not see, its status
-/// above all, is no news to it.
-fn note_object(state: &State, memory: &mut RoundMemory, key: &ObjectKey) {
+/// Marks an object changed if its scheduler row differs. Changes that a scheduler cannot see,
+/// notably the status, are ignored.
+fn mark_object(state: &State, memory: &mut RoundMemory, key: &ObjectKey) {
     let Some(object) = state.objects.get(key) else {
         return;
     };
@@ -231,11 +234,11 @@ fn note_object(state: &State, memory: &mut RoundMemory, key: &ObjectKey) {
         }
         known.rows.insert(row.id, row);
     }
-    memory.news(&seat).objects.insert(key.clone());
+    memory.pending_changes(&seat).objects.insert(key.clone());
 }
 
-/// Notes the workloads that have changed hands because a framework has changed.
-fn note_owners(state: &State, memory: &mut RoundMemory) {
+/// Marks the workloads that moved to another seat because a framework changed.
+fn mark_reassigned_workloads(state: &State, memory: &mut RoundMemory) {
     for (seat, known) in &mut memory.seats {
         known.rows.retain(|workload, _| {
             let object = state.object_of(*workload);
@@ -246,6 +249,6 @@ fn note_owners(state: &State, memory: &mut RoundMemory) {
         });
     }
     for key in state.objects.keys() {
-        note_object(state, memory, key);
+        mark_object(state, memory, key);
     }
 }

@@ -1,5 +1,5 @@
-//! Declined: the room that a seat was shown and has left. It is not shown again before an agent has
-//! new room, the demand changes, or the seat is woken.
+//! Remembers declined offers. One is not repeated until the agent's capacity or the demand changes,
+//! or the seat wakes.
 
 use std::collections::BTreeMap;
 
@@ -11,21 +11,22 @@ use kelson_state::record::Agent;
 use super::memory::RoundMemory;
 use crate::allocator::Declines;
 
-/// Offers that are remembered one by one. Whoever leaves more wants none of the room that there is.
-const MOST: usize = 20_000;
+/// Maximum number of individually remembered offers. Beyond it, all current capacity counts as
+/// declined.
+const MAX_REMEMBERED: usize = 20_000;
 
-/// What one seat has left.
+/// The declined offers of one seat.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Declined {
     demand_version: u64,
-    /// For each demand and agent, the version of the agent's room when it was declined.
-    rooms: BTreeMap<(u64, AgentId), u64>,
-    /// Up to which version all room counts as declined.
+    /// The agent's capacity version when it was declined, by demand and agent.
+    versions: BTreeMap<(u64, AgentId), u64>,
+    /// All capacity up to this version counts as declined.
     floor: Option<u64>,
 }
 
 impl Declined {
-    /// Forgets what was left for another demand than this one.
+    /// Forgets the declines of any other demand version.
     pub(super) fn begin(&mut self, demand_version: u64) {
         if self.demand_version != demand_version {
             *self = Self {
@@ -35,43 +36,49 @@ impl Declined {
         }
     }
 
-    /// Notes an offer that was left, with the version of its agent's room.
-    pub(super) fn add(&mut self, offer: &Offer, room: u64) {
-        self.rooms.insert((offer.key, offer.agent), room);
+    /// Records a declined offer with its agent's capacity version.
+    pub(super) fn add(&mut self, offer: &Offer, version: u64) {
+        self.versions.insert((offer.key, offer.agent), version);
     }
 
-    /// Keeps its size, where `room` is the newest version of any agent's.
-    pub(super) fn bound(&mut self, room: u64) {
-        if self.rooms.len() > MOST {
-            self.rooms.clear();
-            self.floor = Some(room);
+    /// Enforces the size limit. `version` is the newest capacity version of any agent.
+    pub(super) fn bound(&mut self, version: u64) {
+        if self.versions.len() > MAX_REMEMBERED {
+            self.versions.clear();
+            self.floor = Some(version);
         }
     }
 
-    /// Whether it says something of this version of the demand.
-    pub(super) fn holds_for(&self, demand_version: u64) -> bool {
-        let is_empty = self.rooms.is_empty() && self.floor.is_none();
+    /// Whether it has declines for this demand version.
+    pub(super) fn applies_to(&self, demand_version: u64) -> bool {
+        let is_empty = self.versions.is_empty() && self.floor.is_none();
         self.demand_version == demand_version && !is_empty
     }
 
-    /// Whether any room was left for a row of the demand.
+    /// Whether any offer was declined for a demand row.
     pub(super) fn has_any(&self, key: u64) -> bool {
         let of_row = (key, AgentId(0))..=(key, AgentId(u64::MAX));
-        self.floor.is_some() || self.rooms.range(of_row).next().is_some()
+        self.floor.is_some() || self.versions.range(of_row).next().is_some()
     }
 }
 
 impl Declines for Declined {
     fn has(&self, key: u64, agent: &Agent) -> bool {
-        let room = agent.room_version;
-        self.floor.is_some_and(|floor| room <= floor)
-            || self.rooms.get(&(key, agent.id)) == Some(&room)
+        let version = agent.room_version;
+        self.floor.is_some_and(|floor| version <= floor)
+            || self.versions.get(&(key, agent.id)) == Some(&version)
     }
 }
 
 impl RoundMemory {
-    /// Whether a seat was offered the room that an agent has now for a demand, and has left it.
-    pub(crate) fn has_left(&self, state: &State, seat: &SeatId, key: u64, agent: &Agent) -> bool {
+    /// Whether a seat has declined an agent's current capacity for a demand.
+    pub(crate) fn has_declined_agent(
+        &self,
+        state: &State,
+        seat: &SeatId,
+        key: u64,
+        agent: &Agent,
+    ) -> bool {
         let declined = self.declined_of(state, seat);
         declined.is_some_and(|declined| declined.has(key, agent))
     }

@@ -1,4 +1,4 @@
-//! Left: a copy of the room that a seat has declined, for whoever explains beside the rounds.
+//! Copies a seat's declined offers, for explanations that run concurrently with rounds.
 
 use kelson_scheduler_api::SeatId;
 use kelson_state::State;
@@ -7,8 +7,12 @@ use super::memory::RoundMemory;
 use crate::allocator::Declines;
 
 impl RoundMemory {
-    /// What a seat has left of the room that it was offered for the demand that it has now.
-    pub(crate) fn left_by(&self, state: &State, seat: &SeatId) -> Option<Box<dyn Declines + Send>> {
+    /// A copy of the offers that a seat has declined for its current demand.
+    pub(crate) fn declined_snapshot(
+        &self,
+        state: &State,
+        seat: &SeatId,
+    ) -> Option<Box<dyn Declines + Send>> {
         let declined = self.declined_of(state, seat)?;
         Some(Box::new(declined.clone()))
     }

@@ -1,17 +1,16 @@
-//! Patience: whoever is quick to say what it wants does not take what others are about to ask for.
+//! Delays offers briefly, so that a fast scheduler cannot take capacity that slower ones are about
+//! to request.
 //!
-//! A scheduler that is at hand says at once what a change makes it want; one that has to be begun
-//! first, as that of a new namespace, says so a little later, and the last of hundreds some seconds
-//! later. Room is given to nobody before that, so that all have their shares of it. Nor does
-//! anybody wait for a seat that wants very many things: these are looked at in parts, with a moment
-//! for others in between.
+//! A running scheduler declares its demand right after a change. One that must start first, as in a
+//! new namespace, does so later, and the last of hundreds after some seconds. Offers wait for them,
+//! so that all get their share. A seat with very many demands is evaluated in parts, with gaps for
+//! the others.
 //!
-//! *Guarantees:* whoever wants no more than its part of what is free does not wait, unless somebody
-//! does who comes before it, by a guarantee or a priority; one that hangs is waited for no longer
-//! than a moment after the others have answered. Whoever waits has its share, however many turns it
-//! takes meanwhile: these are waited for too, and after the first moment they are put off.
-//! *Caveats:* these parts follow weights and guarantees; how many share a namespace counts only
-//! where offers are cut.
+//! *Guarantees:* a seat that requests at most its part of the free capacity does not wait, unless a
+//! waiting seat precedes it by guarantee or priority. A hung scheduler is awaited only briefly
+//! after the others have answered. A waiting seat keeps its share however many turns it runs
+//! meanwhile: those are awaited too, and deferred after the initial period. *Limits:* parts follow
+//! weights and guarantees. The number of seats in a namespace matters only in allocation.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,122 +23,128 @@ use kelson_state::State;
 use kelson_state::placement::demanded_template;
 use kelson_state::record::Seat;
 
-/// How long others are waited for of whom none answers.
-const SILENCE: Millis = Millis(200);
-/// How long they are waited for at the most.
-const LONGEST: Millis = Millis(5000);
-/// Whoever has more demands than this waits, however small they are: they are not added up.
-const MOST_ADDED: usize = 1000;
+/// How long to wait if no awaited turn finishes.
+const IDLE_TIMEOUT: Millis = Millis(200);
+/// The maximum total wait.
+const MAX_WAIT: Millis = Millis(5000);
+/// A seat with more demand rows always waits, because they are not summed.
+const MAX_SUMMED_ROWS: usize = 1000;
 
-/// Who is about to say what it wants, and who waits for that.
+/// The seats about to declare demand, and those that wait for them.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Patience {
-    /// Turns under way that were shown workloads which are new or have changed, and since when.
+pub(super) struct DemandGrace {
+    /// Turns in flight that received new or changed workloads, by start time.
     asked: BTreeSet<(ClusterTime, SeatId)>,
-    /// When the last of them was asked or has answered; while seats wait, only answers count.
-    heard: ClusterTime,
-    /// Whether one has answered since the last round.
+    /// When one last started or finished. While seats wait, only finishing counts.
+    last_activity: ClusterTime,
+    /// Whether one has finished since the last round.
     has_answered: bool,
-    /// Since when seats are offered nothing before those have answered.
+    /// When offers began to be delayed.
     since: Option<ClusterTime>,
-    /// Who shares what is free: those who were asked and those who wait for them, by weight.
-    sharers: BTreeMap<SeatId, u64>,
-    /// Their weights together.
+    /// The awaited and waiting seats, with their weights.
+    participants: BTreeMap<SeatId, u64>,
+    /// The sum of their weights.
     weights: u64,
-    /// What is free for them, since somebody first wanted some of it.
+    /// The capacity left for them, computed at the first request.
     free: Option<Resources>,
-    /// What of this is guaranteed to those who were asked.
+    /// The part of it guaranteed to the awaited seats.
     guaranteed: Resources,
     /// The highest priority of those that wait.
     first: Option<Priority>,
-    /// Whether one of them has less than it is guaranteed.
-    is_owed: bool,
-    /// Seats of whose demand a part was looked at, and when the next one is.
+    /// Whether a waiting seat is below its guarantee.
+    is_below_guarantee: bool,
+    /// When each partly evaluated seat's next part is due.
     next_parts: BTreeMap<SeatId, ClusterTime>,
 }
 
-impl Patience {
-    /// Notes that a turn begins that is shown workloads which are new or have changed.
+impl DemandGrace {
+    /// Records the start of a turn that receives new or changed workloads.
     pub(super) fn begin(&mut self, state: &State, seat: &SeatId, now: ClusterTime) {
         if self.asked.is_empty() {
-            self.begin_anew();
+            self.reset();
         }
         if self.since.is_none() {
-            self.heard = now;
+            self.last_activity = now;
         }
         self.asked.insert((now, seat.clone()));
         self.join(state, seat);
-        self.guaranteed = self.guaranteed.plus(&owed_to(state, seat));
+        self.guaranteed = self.guaranteed.plus(&unmet_guarantee(state, seat));
     }
 
-    /// Notes that a turn begins of a seat that waits: the others wait for its end, or they would
-    /// have its share. Says whether they do.
-    pub(super) fn go_on(&mut self, seat: &SeatId, now: ClusterTime) -> bool {
-        let is_sharer = self.since.is_some() && self.sharers.contains_key(seat);
-        if is_sharer {
+    /// Records the start of a waiting seat's turn, which the others must await or they would take
+    /// its share. Returns whether they do.
+    pub(super) fn begin_waiting_turn(&mut self, seat: &SeatId, now: ClusterTime) -> bool {
+        let is_participant = self.since.is_some() && self.participants.contains_key(seat);
+        if is_participant {
             self.asked.insert((now, seat.clone()));
         }
-        is_sharer
+        is_participant
     }
 
-    /// Until when at the latest a seat that waits begins no turn, since nobody would wait for its
-    /// end any more.
-    pub(super) fn stills(&self, seat: &SeatId, now: ClusterTime) -> Option<ClusterTime> {
-        let is_late = self.sharers.contains_key(seat) && !self.is_in_time(now, now);
-        self.next().filter(|_| is_late)
+    /// The latest time until which a waiting seat starts no turn, because it would no longer be
+    /// awaited.
+    pub(super) fn turns_deferred_until(
+        &self,
+        seat: &SeatId,
+        now: ClusterTime,
+    ) -> Option<ClusterTime> {
+        let is_late = self.participants.contains_key(seat) && !self.is_in_time(now, now);
+        self.next_deadline().filter(|_| is_late)
     }
 
-    /// Forgets all but the next parts; gives those who shared what is free.
-    fn begin_anew(&mut self) -> BTreeMap<SeatId, u64> {
+    /// Resets everything except the next parts, and returns the participants.
+    fn reset(&mut self) -> BTreeMap<SeatId, u64> {
         let next_parts = std::mem::take(&mut self.next_parts);
         let new = Self {
             next_parts,
             ..Self::default()
         };
-        std::mem::replace(self, new).sharers
+        std::mem::replace(self, new).participants
     }
 
-    /// Notes that a turn has ended that began then.
+    /// Records the end of a turn that started at `began`.
     pub(super) fn end(&mut self, seat: &SeatId, began: ClusterTime) {
         let is_awaited = self.is_in_time(began, began);
         self.has_answered |= self.asked.remove(&(began, seat.clone())) && is_awaited;
     }
 
-    /// Whether seats that wait, or would from now on, wait for one that was asked then.
+    /// Whether a turn started at `asked` is early enough to be awaited.
     fn is_in_time(&self, asked: ClusterTime, now: ClusterTime) -> bool {
-        asked <= self.since.unwrap_or(now).after(SILENCE)
+        asked <= self.since.unwrap_or(now).after(IDLE_TIMEOUT)
     }
 
-    /// Whether there is somebody to wait for.
-    fn has_reason(&self, now: ClusterTime) -> bool {
+    /// Whether any turn is still awaited.
+    fn should_wait(&self, now: ClusterTime) -> bool {
         let first = self.asked.first();
         first.is_some_and(|(asked, _)| self.is_in_time(*asked, now))
             && self.latest(self.since.unwrap_or(now)) > now
     }
 
-    /// Until when seats wait that do so since then, unless more of the others answer.
+    /// When a wait that began at `since` ends, unless more turns finish.
     fn latest(&self, since: ClusterTime) -> ClusterTime {
-        self.heard.after(SILENCE).min(since.after(LONGEST))
+        self.last_activity
+            .after(IDLE_TIMEOUT)
+            .min(since.after(MAX_WAIT))
     }
 
-    /// When seats that wait are looked at again at the latest.
-    pub(super) fn next(&self) -> Option<ClusterTime> {
+    /// The deadline of the current wait.
+    pub(super) fn next_deadline(&self) -> Option<ClusterTime> {
         self.since.map(|since| self.latest(since))
     }
 
-    /// The seats that wait no more, once that is over for all of them. Nobody waits again for those
-    /// who have not answered by then.
+    /// Ends the wait if it is over, and returns the released seats. Unfinished turns are not
+    /// awaited again.
     pub(super) fn renew(&mut self, now: ClusterTime) -> impl Iterator<Item = SeatId> + use<> {
         if std::mem::take(&mut self.has_answered) {
-            self.heard = now;
+            self.last_activity = now;
         }
-        let is_over = self.since.is_some() && !self.has_reason(now);
-        let released = is_over.then(|| self.begin_anew());
+        let is_over = self.since.is_some() && !self.should_wait(now);
+        let released = is_over.then(|| self.reset());
         released.into_iter().flat_map(BTreeMap::into_keys)
     }
 
-    /// Those of the seats that want something which are offered nothing for now. `offered` is what
-    /// turns under way may come to hold.
+    /// The seats among these that get no offers yet. `offered` is the potential usage of turns in
+    /// flight.
     pub(super) fn waiting<'a>(
         &mut self,
         state: &State,
@@ -151,21 +156,23 @@ impl Patience {
         for seat in seats {
             if self.next_part(&seat.id, now).is_some() {
                 waiting.insert(&seat.id);
-            } else if !self.has_reason(now) {
+            } else if !self.should_wait(now) {
                 self.forget(&seat.id);
-            } else if self.takes_its_part(state, seat, offered) {
+            } else if self.take_fair_part(state, seat, offered) {
                 self.forget(&seat.id);
                 modest.push(seat);
             } else {
                 self.since.get_or_insert(now);
-                self.first = self.first.max(ranks_of(state, seat).max());
-                self.is_owed |= owed_to(state, &seat.id) != Resources::default();
+                self.first = self.first.max(priorities_of(state, seat).max());
+                self.is_below_guarantee |= unmet_guarantee(state, &seat.id) != Resources::default();
                 self.join(state, &seat.id);
                 waiting.insert(&seat.id);
             }
         }
         for seat in modest {
-            if self.is_owed || ranks_of(state, seat).any(|rank| Some(rank) < self.first) {
+            if self.is_below_guarantee
+                || priorities_of(state, seat).any(|rank| Some(rank) < self.first)
+            {
                 self.join(state, &seat.id);
                 waiting.insert(&seat.id);
             }
@@ -173,15 +180,15 @@ impl Patience {
         waiting
     }
 
-    /// Takes what a seat wants out of what is free, if that is no more than its part.
-    fn takes_its_part(&mut self, state: &State, seat: &Seat, offered: &Resources) -> bool {
+    /// Deducts a seat's demand from the free capacity if it is within its part.
+    fn take_fair_part(&mut self, state: &State, seat: &Seat, offered: &Resources) -> bool {
         let weight = weight_of(state, &seat.id);
-        let known = self.sharers.get(&seat.id).copied();
+        let known = self.participants.get(&seat.id).copied();
         let weights = self.weights - known.unwrap_or(0) + weight;
         let free = self.free.get_or_insert_with(|| state.free().minus(offered));
         let parts = free.minus(&self.guaranteed).times(weight);
         let mut wanted = Resources::default();
-        let is_within = seat.demand.len() <= MOST_ADDED
+        let is_within = seat.demand.len() <= MAX_SUMMED_ROWS
             && seat.demand.iter().all(|demand| {
                 if let Some(template) = demanded_template(state, demand) {
                     let more = template.resources.times(demand.count.into());
@@ -197,58 +204,60 @@ impl Patience {
 
     fn join(&mut self, state: &State, seat: &SeatId) {
         let weight = weight_of(state, seat);
-        let before = self.sharers.insert(seat.clone(), weight);
+        let before = self.participants.insert(seat.clone(), weight);
         self.weights = self.weights - before.unwrap_or(0) + weight;
     }
 
-    /// Notes that a seat wants nothing more, or waits for nobody.
+    /// Removes a seat that has no demand or no longer waits.
     pub(super) fn forget(&mut self, seat: &SeatId) {
-        self.weights -= self.sharers.remove(seat).unwrap_or(0);
+        self.weights -= self.participants.remove(seat).unwrap_or(0);
         self.next_parts.remove(seat);
     }
 
-    /// Notes when the next part is looked at of what a seat wants.
-    pub(super) fn put_off(&mut self, seat: &SeatId, until: ClusterTime) {
+    /// Schedules the next part of a seat's demand.
+    pub(super) fn defer_next_part(&mut self, seat: &SeatId, until: ClusterTime) {
         self.next_parts.insert(seat.clone(), until);
     }
 
-    /// When the next part is looked at of what a seat wants, where that is not now.
+    /// When the next part of a seat's demand is due, if in the future.
     pub(super) fn next_part(&self, seat: &SeatId, now: ClusterTime) -> Option<ClusterTime> {
         let next_part = self.next_parts.get(seat).copied();
         next_part.filter(|until| *until > now)
     }
 
-    /// Until when at the latest a seat that wants something is offered nothing.
+    /// The latest time until which a seat's offers are delayed.
     pub(super) fn until(&self, seat: &SeatId, now: ClusterTime) -> Option<ClusterTime> {
-        let others = self.next().filter(|_| self.sharers.contains_key(seat));
+        let others = self
+            .next_deadline()
+            .filter(|_| self.participants.contains_key(seat));
         self.next_part(seat, now).max(others)
     }
 
     /// Forgets seats that are gone.
-    pub(super) fn retain(&mut self, is_there: impl Fn(&SeatId) -> bool) {
-        self.sharers.retain(|seat, _| is_there(seat));
-        self.weights = self.sharers.values().sum();
-        self.next_parts.retain(|seat, _| is_there(seat));
+    pub(super) fn retain(&mut self, exists: impl Fn(&SeatId) -> bool) {
+        self.participants.retain(|seat, _| exists(seat));
+        self.weights = self.participants.values().sum();
+        self.next_parts.retain(|seat, _| exists(seat));
     }
 }
 
-/// How much the namespace of a seat weighs.
+/// The weight of a seat's namespace.
 fn weight_of(state: &State, seat: &SeatId) -> u64 {
     let weight = state.weight_of(seat.namespace.as_str());
     weight.max(1).into()
 }
 
-/// What the namespaces around a seat are guaranteed and do not have.
-fn owed_to(state: &State, seat: &SeatId) -> Resources {
-    let owed = seat.namespace.around().filter_map(|path| {
-        let sure = state.declared(path)?.guarantee.to_resources();
-        Some(sure.minus(&state.held_in(path)))
+/// The unmet guarantees of a seat's namespace and its ancestors.
+fn unmet_guarantee(state: &State, seat: &SeatId) -> Resources {
+    let owed = seat.namespace.ancestors().filter_map(|path| {
+        let guarantee = state.declared(path)?.guarantee.to_resources();
+        Some(guarantee.minus(&state.usage_of(path)))
     });
     owed.fold(Resources::default(), |sum, more| sum.plus(&more))
 }
 
-/// The priorities of what a seat wants.
-fn ranks_of<'a>(state: &'a State, seat: &'a Seat) -> impl Iterator<Item = Priority> + 'a {
-    let rows = seat.demand.iter().take(MOST_ADDED);
+/// The priorities of a seat's demand.
+fn priorities_of<'a>(state: &'a State, seat: &'a Seat) -> impl Iterator<Item = Priority> + 'a {
+    let rows = seat.demand.iter().take(MAX_SUMMED_ROWS);
     rows.map(|row| state.priority_of(row.workload, row.template))
 }

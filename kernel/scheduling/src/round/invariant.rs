@@ -1,4 +1,4 @@
-//! What must hold after every round: nobody is forgotten.
+//! Checks the liveness invariant of rounds: no seat is overlooked.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,17 +8,15 @@ use kelson_scheduler_api::SeatId;
 use kelson_state::State;
 use kelson_state::record::Seat;
 
-use super::eligibility::Standing;
+use super::eligibility::TurnEligibility;
 use super::memory::{RoundMemory, SeatMemory};
-use super::{Round, cut_for};
+use super::{Round, compute_offers};
 use crate::view::workload_row;
 
-/// Says which seats were overlooked by the round that was just planned on this state: those that
-/// have unseen changes, demand with room or a due wish to be woken, and neither get a turn nor wait
-/// for a moment at which the next round is due.
+/// Describes the seats that the round just planned has overlooked: they have unseen changes,
+/// placeable demand or a due wake-up, but neither get a turn nor wait for a scheduled round.
 ///
-/// It looks at what the state holds and not at why the round thought so. Tests call it after every
-/// round.
+/// It checks the state independently of the round's reasoning. Tests call it after every round.
 pub fn overlooked_seats(
     state: &State,
     memory: &RoundMemory,
@@ -27,34 +25,37 @@ pub fn overlooked_seats(
 ) -> Vec<String> {
     let mut overlooked = Vec::new();
     let unknown = SeatMemory::default();
-    // Room that was held back and has just come free is for the next round, which is due at once.
-    // So is the one after a turn for whose seat room is left.
-    let is_next_due = round.wake_at.is_some_and(|at| at <= now) || memory.rooms.awaits_any();
+    // Held capacity that was just released goes to the next round, which is due immediately. So is
+    // the round after a turn for which capacity is set aside.
+    let is_next_due =
+        round.wake_at.is_some_and(|at| at <= now) || memory.capacities.has_set_aside();
     for (id, seat) in &state.seats {
         let known = memory.seats.get(id).unwrap_or(&unknown);
-        let stilled = memory.patience.stills(id, now);
-        let due = match memory.standing(state, id, now) {
-            Standing::NoComponent | Standing::Loading | Standing::UnderWay { .. } => continue,
-            Standing::Paused { until } | Standing::Slowed { until } | Standing::Paced { until } => {
-                Some(until)
-            }
-            Standing::Due(_) if stilled.is_some() => stilled,
-            Standing::Due(_) | Standing::Waits { .. } => {
+        let deferred = memory.demand_grace.turns_deferred_until(id, now);
+        let due = match memory.eligibility(state, id, now) {
+            TurnEligibility::NoComponent
+            | TurnEligibility::Loading
+            | TurnEligibility::InFlight { .. } => continue,
+            TurnEligibility::Paused { until }
+            | TurnEligibility::Slowed { until }
+            | TurnEligibility::RateLimited { until } => Some(until),
+            TurnEligibility::Due(_) if deferred.is_some() => deferred,
+            TurnEligibility::Due(_) | TurnEligibility::Idle { .. } => {
                 let unmet = unmet(state, memory, id, seat).filter(|_| !is_next_due);
-                let patience = memory.patience.until(id, now);
-                let patience = patience.filter(|_| unmet.is_some());
+                let grace = memory.demand_grace.until(id, now);
+                let grace = grace.filter(|_| unmet.is_some());
                 let reasons = [
                     unseen(state, id, known),
-                    lost_wish(state, seat, known, now),
-                    unheard(seat, known, now),
-                    unmet.filter(|_| patience.is_none()),
+                    lost_wake_up(state, seat, known, now),
+                    undelivered(seat, known, now),
+                    unmet.filter(|_| grace.is_none()),
                 ];
                 let reasons = reasons.into_iter().flatten();
                 overlooked.extend(reasons.map(|reason| format!("{id} gets no turn: {reason}")));
                 let is_open = known.woken != Some(seat.turn_no);
                 let wakes_at = state.wakes_at(seat).filter(|_| is_open);
                 let wakes_at = wakes_at.filter(|at| *at > now);
-                wakes_at.into_iter().chain(patience).min()
+                wakes_at.into_iter().chain(grace).min()
             }
         };
         if let Some(due) = due
@@ -86,38 +87,43 @@ fn unseen(state: &State, id: &SeatId, known: &SeatMemory) -> Option<String> {
     task.map(|task| format!("it has not seen how {} is now", task.id()))
 }
 
-/// A wish to be woken that nobody will answer.
-fn lost_wish(state: &State, seat: &Seat, known: &SeatMemory, now: ClusterTime) -> Option<String> {
+/// A requested wake-up that will never fire.
+fn lost_wake_up(
+    state: &State,
+    seat: &Seat,
+    known: &SeatMemory,
+    now: ClusterTime,
+) -> Option<String> {
     let wakes_at = state.wakes_at(seat);
     let is_answered = known.woken == Some(seat.turn_no);
     let is_overdue = wakes_at.is_some_and(|at| at <= now) && !is_answered;
-    let is_lost = known.wish.is_some() && (wakes_at.is_none() || is_answered);
+    let is_lost = known.requested_wake.is_some() && (wakes_at.is_none() || is_answered);
     (is_overdue || is_lost).then(|| {
         format!(
             "it asked to be woken at {:?}; the state says {wakes_at:?}",
-            known.wish
+            known.requested_wake
         )
     })
 }
 
-/// Something that somebody has said to it, and that it could be told.
-fn unheard(seat: &Seat, known: &SeatMemory, now: ClusterTime) -> Option<String> {
-    let is_unheard = known.hearing.has_news(seat) && !known.hearing.is_deaf(now);
-    is_unheard.then(|| "it has not heard what is said to it".to_owned())
+/// A call or message that could be delivered.
+fn undelivered(seat: &Seat, known: &SeatMemory, now: ClusterTime) -> Option<String> {
+    let is_undelivered = known.delivery.has_deliverable(seat) && !known.delivery.is_suspended(now);
+    is_undelivered.then(|| "it has not heard what is said to it".to_owned())
 }
 
-/// Demand for which there is room that it was not shown.
+/// Demand that fits but was not offered.
 fn unmet(state: &State, memory: &RoundMemory, id: &SeatId, seat: &Seat) -> Option<String> {
     if seat.demand.is_empty() {
         return None;
     }
     let alone = BTreeMap::from([(id.clone(), Arc::clone(&seat.demand))]);
-    let (mut rooms, mut precedence) = (memory.rooms.clone(), memory.precedence.clone());
+    let (mut capacities, mut precedence) = (memory.capacities.clone(), memory.precedence.clone());
     let mut progress = memory.progress.clone();
-    let offers = cut_for(
+    let offers = compute_offers(
         state,
         memory,
-        &mut rooms,
+        &mut capacities,
         &mut precedence,
         &mut progress,
         &alone,

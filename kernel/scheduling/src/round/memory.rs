@@ -1,4 +1,4 @@
-//! What a leader remembers from round to round. Nothing in it is replicated.
+//! The leader's in-memory state between rounds. None of it is replicated.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -8,72 +8,72 @@ use kelson_model::id::{AgentId, Digest, Index, TaskId, WorkloadId};
 use kelson_model::quantity::Millis;
 use kelson_model::resources::Resources;
 use kelson_model::time::ClusterTime;
-use kelson_scheduler_api::{Demand, Op, SeatId, TurnFault, TurnOutcome, TurnRequest, WorkloadRow};
+use kelson_scheduler_api::{Demand, Op, SeatId, TurnError, TurnOutcome, TurnRequest, WorkloadRow};
 use kelson_state::{Reply, State};
 
 use super::PlannedTurn;
 use super::declined::Declined;
-use super::delivery::Hearing;
-use super::demand_grace::Patience;
-use super::pace::{Full, Pace};
+use super::delivery::DeliveryState;
+use super::demand_grace::DemandGrace;
+use super::rate_limit::{FullTurns, TurnRateLimiter};
 use super::refused::{LastRefusals, Refused};
 use super::stall::is_stalled;
-use crate::allocator::{Precedence, Progress, Rooms};
-use crate::fairness::Held;
+use crate::allocator::{CapacityIndex, DemandCursors, Precedence};
+use crate::fairness::InFlightUsage;
 use crate::view::Changes;
 
-/// First and longest pause of a seat whose turn was void; it doubles in between.
-pub(super) const FIRST_PAUSE: Millis = Millis(1000);
-const LONGEST_PAUSE: Millis = Millis(60_000);
-/// How long until the next part is looked at of a demand that is too long for one round.
-const NEXT_PART: Millis = Millis(50);
+/// The initial and maximum backoff after an aborted turn. It doubles each time.
+pub(super) const INITIAL_BACKOFF: Millis = Millis(1000);
+const MAX_BACKOFF: Millis = Millis(60_000);
+/// The delay between the parts of a demand that is too long for one round.
+const NEXT_PART_DELAY: Millis = Millis(50);
 
-/// What a leader remembers from round to round.
+/// The leader's state between rounds.
 #[derive(Debug, Clone, Default)]
 pub struct RoundMemory {
-    /// Up to which entry the changed rows were sorted by seat.
+    /// The entry up to which changes have been routed to seats.
     pub(super) scanned: Option<Index>,
     pub(super) seats: BTreeMap<SeatId, SeatMemory>,
-    pub(super) pauses: BTreeMap<SeatId, Pause>,
-    /// How often a turn has left room that it was offered: that is news for all who got less than
-    /// they want.
-    pub(super) times_left: u64,
-    /// What agents have left, without what turns under way were offered.
-    pub(super) rooms: Rooms,
-    /// For which demand room is held back.
+    pub(super) pauses: BTreeMap<SeatId, SeatBackoff>,
+    /// How often offered or held capacity was released unused. Each time, unmet demand is allocated
+    /// again.
+    pub(super) release_count: u64,
+    /// The free capacity of agents, minus offers in flight.
+    pub(super) capacities: CapacityIndex,
+    /// The demand for which capacity is held.
     pub(super) precedence: Precedence,
-    /// How far the demands of seats were looked at that are too long for one round.
-    pub(super) progress: Progress,
-    /// Who is offered nothing for the sake of others that are about to say what they want.
-    pub(super) patience: Patience,
-    /// What turns under way may come to hold.
-    pub(super) held: Held,
-    /// Seats that have not seen all that has changed.
-    behind: Behind,
-    /// Seats that are to be looked at in the next round.
-    stirred: BTreeSet<SeatId>,
-    /// When a seat is to be looked at although nothing has stirred it.
+    /// The progress through demands that are too long for one round.
+    pub(super) progress: DemandCursors,
+    /// The seats whose offers wait for others to declare demand.
+    pub(super) demand_grace: DemandGrace,
+    /// The potential usage of turns in flight.
+    pub(super) held: InFlightUsage,
+    /// Seats with unseen changes.
+    behind: LaggingSeats,
+    /// Seats to evaluate in the next round.
+    dirty: BTreeSet<SeatId>,
+    /// Timers for evaluating seats that are not dirty.
     alarms: BTreeSet<(ClusterTime, SeatId)>,
-    /// Seats that want offers: they are looked at whenever there may be room.
+    /// Seats with demand, which are evaluated whenever capacity may be free.
     wanting: BTreeSet<SeatId>,
-    /// The room, and what others had left, as of the last round.
-    room: Option<(u64, u64)>,
-    /// The components whose schedulers can be asked; absent: all.
+    /// The capacity version and release count as of the last round.
+    capacity_version: Option<(u64, u64)>,
+    /// The loaded components; `None` means all.
     components: Option<Arc<BTreeSet<Digest>>>,
-    /// Seats that wait for theirs.
+    /// Seats whose component is not loaded yet.
     without_component: BTreeSet<SeatId>,
-    /// No seat is held to its budget of turns: the rounds are bounded by whoever runs them.
+    /// Disables rate limiting, for callers that bound the rounds themselves.
     pub(super) is_unpaced: bool,
 }
 
-/// Seats by up to which entry they have seen all that has changed.
+/// Seats by the entry up to which they have seen all changes.
 #[derive(Debug, Clone, Default)]
-struct Behind {
+struct LaggingSeats {
     seats: BTreeMap<SeatId, Index>,
     order: BTreeMap<Index, usize>,
 }
 
-impl Behind {
+impl LaggingSeats {
     fn has(&self, seat: &SeatId) -> bool {
         self.seats.contains_key(seat)
     }
@@ -97,14 +97,14 @@ impl Behind {
         }
     }
 
-    fn retain(&mut self, is_there: impl Fn(&SeatId) -> bool) {
-        let gone = self.seats.keys().filter(|seat| !is_there(seat));
+    fn retain(&mut self, exists: impl Fn(&SeatId) -> bool) {
+        let gone = self.seats.keys().filter(|seat| !exists(seat));
         let gone: Vec<SeatId> = gone.cloned().collect();
         gone.iter().for_each(|seat| self.remove(seat));
     }
 
-    /// What the one of the others has seen that has seen least.
-    fn first_but(&self, seat: &SeatId) -> Option<Index> {
+    /// The lowest cursor among the other seats.
+    fn oldest_except(&self, seat: &SeatId) -> Option<Index> {
         let own = self.seats.get(seat);
         let mut order = self.order.iter();
         let others = order.find(|(seen, count)| own != Some(*seen) || **count > 1);
@@ -112,33 +112,33 @@ impl Behind {
     }
 }
 
-/// What is remembered of one seat.
+/// The in-memory state of one seat.
 #[derive(Debug, Clone, Default)]
 pub(super) struct SeatMemory {
-    /// What it has not been shown; present and empty where it is to get a turn all the same.
+    /// Its undelivered changes. An empty set still causes a turn.
     pub(super) pending: Option<Changes>,
-    /// Its workloads as it was last told of them: a row that is the same is no news.
+    /// Its workload rows as last delivered, to suppress unchanged ones.
     pub(super) rows: BTreeMap<WorkloadId, WorkloadRow>,
-    /// Its turn that is under way.
-    pub(super) flight: Option<Flight>,
+    /// Its turn in flight.
+    pub(super) flight: Option<InFlightTurn>,
     pub(super) declined: Declined,
-    /// As of when offers were last cut for its demand.
-    pub(super) cut: Option<Cut>,
-    /// The same of the beginning of a demand that is looked at in parts.
-    first_cut: Option<Cut>,
-    /// The turn whose wish to be woken was answered.
+    /// The versions at its last allocation.
+    pub(super) allocated_at: Option<AllocationVersion>,
+    /// The versions at the first part of a demand that is evaluated in parts.
+    first_allocated_at: Option<AllocationVersion>,
+    /// The turn whose wake-up has fired.
     pub(super) woken: Option<u64>,
     pub(super) refused: Option<Refused>,
     pub(super) last_refusals: Option<LastRefusals>,
-    pub(super) hearing: Hearing,
-    pub(super) pace: Pace,
-    /// Its last turns, where they were full.
-    pub(super) full: Option<Full>,
-    /// When its last turn that ended well asked to be woken.
-    pub(super) wish: Option<ClusterTime>,
-    /// Up to which entry it has seen all that has changed, at least.
+    pub(super) delivery: DeliveryState,
+    pub(super) rate_limiter: TurnRateLimiter,
+    /// Its consecutive full turns.
+    pub(super) full: Option<FullTurns>,
+    /// The wake-up that its last successful turn requested.
+    pub(super) requested_wake: Option<ClusterTime>,
+    /// A lower bound on the entry up to which it has seen all changes.
     pub(super) seen: Index,
-    /// What was kept from it as of the last round.
+    /// Its skipped workloads as of the last round.
     pub(super) skipped: OrdMap<WorkloadId, u64>,
     /// Its isolated workloads as of the last round.
     pub(super) isolated: Vec<WorkloadId>,
@@ -148,43 +148,43 @@ pub(super) struct SeatMemory {
     alarm: Option<ClusterTime>,
 }
 
-/// A turn that is under way.
+/// A turn in flight.
 #[derive(Debug, Clone)]
-pub(super) struct Flight {
+pub(super) struct InFlightTurn {
     pub(super) since: ClusterTime,
     turn_no: u64,
-    /// What it may come to hold: all that it was offered, and where it chooses among agents as much
-    /// as it asks for.
+    /// Its potential usage: all its offers, capped at the requested count if it chooses among
+    /// agents.
     held: Resources,
-    /// Whether it has launched tasks that take less than it was offered for them.
+    /// Whether it launched tasks with fewer resources than offered.
     pub(super) takes_less: bool,
 }
 
-/// What a cut of offers depends on beside the agents' room itself.
+/// The versions of the inputs of an allocation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Cut {
-    pub(super) room: u64,
-    pub(super) times_left: u64,
+pub(super) struct AllocationVersion {
+    pub(super) capacity_version: u64,
+    pub(super) release_count: u64,
     pub(super) demand: u64,
 }
 
-/// Why and until when a seat gets no turn.
+/// The cause and end of a seat's backoff.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Pause {
-    /// The last fault.
-    pub fault: String,
-    /// How many turns in a row were void.
+pub struct SeatBackoff {
+    /// The last error.
+    pub error: String,
+    /// The number of consecutive aborted turns.
     pub failures: u32,
-    /// Those of them in which no guard was tripped, which a busy machine may do.
+    /// Those not caused by the time guard, which a busy node can trip.
     pub strikes: u32,
     /// When it is tried again.
     pub until: ClusterTime,
-    /// The component that was at fault; another one is tried at once.
+    /// The failing component. A different one is tried immediately.
     pub component: Digest,
 }
 
 impl RoundMemory {
-    /// A memory for rounds whose number is bounded by who runs them: no seat is paced.
+    /// A memory without rate limiting, for callers that bound the number of rounds.
     pub fn unpaced() -> Self {
         Self {
             is_unpaced: true,
@@ -193,50 +193,50 @@ impl RoundMemory {
     }
 
     /// The seats that are paused, and why.
-    pub fn pauses(&self) -> &BTreeMap<SeatId, Pause> {
+    pub fn pauses(&self) -> &BTreeMap<SeatId, SeatBackoff> {
         &self.pauses
     }
 
-    /// Lets a paused seat be tried again at once.
+    /// Ends a seat's backoff immediately.
     pub fn reset(&mut self, seat: &SeatId) {
         self.pauses.remove(seat);
         if let Some(known) = self.seats.get_mut(seat) {
             known.full = None;
-            known.hearing.begin_anew(false);
+            known.delivery.reset(false);
         }
-        self.stir(seat);
+        self.mark_dirty(seat);
     }
 
-    /// Says which components are there by now; until this is said, all are. The seats of any other
-    /// get no turn.
-    pub fn note_components(&mut self, components: Arc<BTreeSet<Digest>>) {
+    /// Sets the loaded components; initially all count as loaded. Seats of other components get no
+    /// turn.
+    pub fn set_loaded_components(&mut self, components: Arc<BTreeSet<Digest>>) {
         if self.components.as_ref() != Some(&components) {
             self.components = Some(components);
-            self.stirred.append(&mut self.without_component);
+            self.dirty.append(&mut self.without_component);
         }
     }
 
-    /// Whether the scheduler of a component can be asked.
+    /// Whether a component is loaded.
     pub(super) fn has_component(&self, component: &Digest) -> bool {
         let known = self.components.as_ref();
         known.is_none_or(|components| components.contains(component))
     }
 
-    /// Has a seat looked at again when there are more components.
+    /// Re-evaluates a seat when the loaded components change.
     pub(super) fn await_component(&mut self, seat: SeatId) {
         self.without_component.insert(seat);
     }
 
-    /// Has a seat looked at in the next round.
-    pub(super) fn stir(&mut self, seat: &SeatId) {
-        if !self.stirred.contains(seat) {
-            self.stirred.insert(seat.clone());
+    /// Marks a seat for evaluation in the next round.
+    pub(super) fn mark_dirty(&mut self, seat: &SeatId) {
+        if !self.dirty.contains(seat) {
+            self.dirty.insert(seat.clone());
         }
     }
 
-    /// Has the other seats of a namespace looked at again that want offers: some may be waiting for
-    /// a task of this one, to go where it is.
-    fn stir_neighbours(&mut self, seat: &SeatId, state: &State) {
+    /// Marks the namespace's other seats with demand, which may have an affinity to this seat's
+    /// tasks.
+    fn mark_neighbours_dirty(&mut self, seat: &SeatId, state: &State) {
         let others = state.frameworks.keys();
         for framework in others.filter(|other| **other != seat.framework) {
             let neighbour = SeatId {
@@ -244,15 +244,15 @@ impl RoundMemory {
                 namespace: seat.namespace.clone(),
             };
             if self.wanting.contains(&neighbour) {
-                self.seat(&neighbour).cut = None;
-                self.stir(&neighbour);
+                self.seat(&neighbour).allocated_at = None;
+                self.mark_dirty(&neighbour);
             }
         }
     }
 
-    /// What a seat has not been shown, to be added to: what has changed since the last round.
-    pub(super) fn news(&mut self, seat: &SeatId) -> &mut Changes {
-        self.stir(seat);
+    /// A seat's undelivered changes, for adding those since the last round.
+    pub(super) fn pending_changes(&mut self, seat: &SeatId) -> &mut Changes {
+        self.mark_dirty(seat);
         if !self.behind.has(seat) {
             let scanned = self.scanned.unwrap_or_default();
             let known = self.seat(seat);
@@ -271,30 +271,29 @@ impl RoundMemory {
         known.is_some_and(|known| changed <= known.seen)
     }
 
-    /// Counts a seat for which there is no scheduler as one that has seen all: the one that comes
-    /// is shown everything.
-    pub(super) fn excuse(&mut self, seat: &SeatId) {
+    /// Treats a seat without a scheduler as up to date, because a future one receives all rows.
+    pub(super) fn exclude_from_common_cursor(&mut self, seat: &SeatId) {
         self.behind.remove(seat);
     }
 
-    /// Up to which entry every seat has seen all that has changed, once this turn counts.
+    /// The entry up to which every seat has seen all changes, once this turn is committed.
     pub fn common_cursor(&self, turn: &PlannedTurn) -> Index {
         let seat = &turn.request.seat;
         let known = self.seats.get(seat).filter(|_| self.behind.has(seat));
         let own = known.and_then(|known| known.pending.as_ref().map(|_| turn.cursor));
-        let others = self.behind.first_but(seat);
+        let others = self.behind.oldest_except(seat);
         let seen = others.into_iter().chain(own).chain(self.scanned);
         seen.min().unwrap_or_default()
     }
 
-    /// The seats that may be due: those that something has stirred, whose moment has come, or for
-    /// whose demand there may be room.
-    pub(super) fn take_stirred(&mut self, state: &State, now: ClusterTime) -> BTreeSet<SeatId> {
-        let mut seats = std::mem::take(&mut self.stirred);
-        seats.extend(self.patience.renew(now));
-        let room = Some((state.room_version, self.times_left));
-        if self.room != room {
-            self.room = room;
+    /// Takes the seats that may be due: dirty ones, those whose timer fired, and those whose demand
+    /// may now fit.
+    pub(super) fn take_dirty(&mut self, state: &State, now: ClusterTime) -> BTreeSet<SeatId> {
+        let mut seats = std::mem::take(&mut self.dirty);
+        seats.extend(self.demand_grace.renew(now));
+        let capacity_version = Some((state.room_version, self.release_count));
+        if self.capacity_version != capacity_version {
+            self.capacity_version = capacity_version;
             seats.extend(self.wanting.iter().cloned());
         }
         while let Some((at, seat)) = self.alarms.pop_first() {
@@ -310,10 +309,10 @@ impl RoundMemory {
         seats
     }
 
-    /// Notes when a seat is to be looked at next at the latest, and whether it wants offers.
+    /// Sets a seat's timer and whether it has demand.
     pub(super) fn set_alarm(&mut self, seat: &SeatId, alarm: Option<ClusterTime>, wants: bool) {
         let known = self.seats.entry(seat.clone()).or_default();
-        let is_under_way = known.flight.is_some();
+        let is_in_flight = known.flight.is_some();
         let before = std::mem::replace(&mut known.alarm, alarm);
         if before != alarm {
             if let Some(before) = before {
@@ -325,100 +324,102 @@ impl RoundMemory {
         }
         if !wants {
             self.wanting.remove(seat);
-            if !is_under_way {
-                self.patience.forget(seat);
+            if !is_in_flight {
+                self.demand_grace.forget(seat);
             }
         } else if !self.wanting.contains(seat) {
             self.wanting.insert(seat.clone());
         }
     }
 
-    /// Has a seat looked at soon of whose demand only a part was; and once more from its beginning,
-    /// where room or the demand has changed since that was looked at.
-    pub(super) fn go_on(&mut self, seat: &SeatId, now: ClusterTime) {
+    /// Schedules the next part of a partly evaluated demand, or a new pass if capacity or the
+    /// demand changed since the first part.
+    pub(super) fn schedule_next_part(&mut self, seat: &SeatId, now: ClusterTime) {
         let is_cut_short = self.progress.contains_key(seat);
         let Some(known) = self.seats.get_mut(seat) else {
             return;
         };
-        let first = known.first_cut.take().or(known.cut);
-        if !is_cut_short && first == known.cut {
+        let first = known.first_allocated_at.take().or(known.allocated_at);
+        if !is_cut_short && first == known.allocated_at {
             return;
         }
-        known.first_cut = first.filter(|_| is_cut_short);
-        known.cut = None;
-        let until = now.after(NEXT_PART);
+        known.first_allocated_at = first.filter(|_| is_cut_short);
+        known.allocated_at = None;
+        let until = now.after(NEXT_PART_DELAY);
         let alarm = known.alarm.map_or(until, |alarm| alarm.min(until));
-        self.patience.put_off(seat, until);
+        self.demand_grace.defer_next_part(seat, until);
         self.set_alarm(seat, Some(alarm), true);
     }
 
-    /// When the next seat is to be looked at although nothing stirs it, or room comes free that is
-    /// held back.
+    /// The next seat timer or release of held capacity.
     pub(super) fn first_alarm(&self) -> Option<ClusterTime> {
         let alarm = self.alarms.first().map(|(at, _)| *at);
-        let others = [self.precedence.next(), self.patience.next()];
+        let others = [
+            self.precedence.next_deadline(),
+            self.demand_grace.next_deadline(),
+        ];
         alarm.into_iter().chain(others.into_iter().flatten()).min()
     }
 
-    /// Ends what is over of the room that is held back: that is news for all who wait for some.
+    /// Expires held capacity, which triggers allocation for all waiting demand.
     pub(super) fn renew_precedence(&mut self, state: &State, now: ClusterTime) {
         let is_paused = |seat: &SeatId| self.pauses.contains_key(seat);
         if self.precedence.renew(state, now, is_paused) {
-            self.times_left += 1;
+            self.release_count += 1;
         }
     }
 
-    /// The demand for which room is held back, and until when at the latest.
-    pub fn held_back_for(&self) -> Option<(&Demand, ClusterTime)> {
+    /// The demand with precedence, and its expiry.
+    pub fn precedence_holder(&self) -> Option<(&Demand, ClusterTime)> {
         self.precedence.holder()
     }
 
-    /// Whether a seat was offered room for a demand and has left it.
+    /// Whether a seat has declined any offer for a demand.
     pub(super) fn has_declined(&self, state: &State, seat: &SeatId, key: u64) -> bool {
         let declined = self.declined_of(state, seat);
         declined.is_some_and(|declined| declined.has_any(key))
     }
 
-    /// What a seat has left of the room that it was offered for the demand that it has now.
+    /// The offers that a seat has declined for its current demand.
     pub(super) fn declined_of(&self, state: &State, seat: &SeatId) -> Option<&Declined> {
         let declined = &self.seats.get(seat)?.declined;
         let version = state.seats.get(seat)?.demand_version;
-        declined.holds_for(version).then_some(declined)
+        declined.applies_to(version).then_some(declined)
     }
 
-    /// The seats whose turns are under way, and since when.
-    pub fn under_way(&self) -> impl Iterator<Item = (&SeatId, ClusterTime)> + '_ {
+    /// The seats with a turn in flight, and its start time.
+    pub fn in_flight(&self) -> impl Iterator<Item = (&SeatId, ClusterTime)> + '_ {
         let flights = self.seats.iter();
         flights.filter_map(|(seat, known)| Some((seat, known.flight.as_ref()?.since)))
     }
 
-    /// What is remembered of a seat, made where there is nothing yet.
+    /// A seat's memory, which is created if needed.
     pub(super) fn seat(&mut self, id: &SeatId) -> &mut SeatMemory {
         self.seats.entry(id.clone()).or_default()
     }
 
-    /// Says that a turn was void: its changes are shown again after a pause.
-    pub fn turn_was_void(&mut self, turn: &PlannedTurn, fault: &TurnFault, now: ClusterTime) {
+    /// Records an aborted turn. Its changes are redelivered after a backoff.
+    pub fn turn_aborted(&mut self, turn: &PlannedTurn, error: &TurnError, now: ClusterTime) {
         let before = self.pauses.remove(&turn.request.seat);
-        self.pause(turn, before, fault, now);
-        self.show_again(turn);
+        self.pause(turn, before, error, now);
+        self.redeliver(turn);
         let known = self.seat(&turn.request.seat);
-        known.hearing.turn_was_void(turn, fault, now);
+        known.delivery.turn_aborted(turn, error, now);
     }
 
     fn pause(
         &mut self,
         turn: &PlannedTurn,
-        before: Option<Pause>,
-        fault: &TurnFault,
+        before: Option<SeatBackoff>,
+        error: &TurnError,
         now: ClusterTime,
     ) {
-        let pause = Pause::after(before, turn, fault, now);
+        let pause = SeatBackoff::after(before, turn, error, now);
         self.pauses.insert(turn.request.seat.clone(), pause);
     }
 
-    /// Says that a turn counts whose entry was answered with `reply`. Where full ones follow each
-    /// other, the seat is asked ever later; a full one that has changed nothing is as good as void.
+    /// Records a committed turn and its `reply`. Consecutive full turns back off, and a full turn
+    /// that changed nothing counts as aborted.
     pub fn turn_committed(
         &mut self,
         turn: &PlannedTurn,
@@ -428,13 +429,13 @@ impl RoundMemory {
         now: ClusterTime,
     ) {
         if !is_full {
-            return self.turn_counted(turn, after);
+            return self.turn_succeeded(turn, after);
         }
         let seat = &turn.request.seat;
         let known = self.seat(seat);
-        let full = Full::after(known.full.take(), &turn.request.component, now);
+        let full = FullTurns::after(known.full.take(), &turn.request.component, now);
         let pause = self.pauses.remove(seat);
-        self.turn_counted(turn, after);
+        self.turn_succeeded(turn, after);
         self.seat(seat).full = Some(full);
         if !matches!(
             reply,
@@ -443,30 +444,31 @@ impl RoundMemory {
                 ..
             }
         ) {
-            self.pause(turn, pause, &TurnFault::Fruitless, now);
+            self.pause(turn, pause, &TurnError::NoProgress, now);
         }
     }
 
-    /// Says that a turn was not committed for no fault of its own: it is shown again at once.
-    pub fn turn_was_lost(&mut self, turn: &PlannedTurn) {
-        self.show_again(turn);
+    /// Records a turn that was not committed for an external reason. Its changes are redelivered
+    /// immediately.
+    pub fn turn_lost(&mut self, turn: &PlannedTurn) {
+        self.redeliver(turn);
     }
 
-    fn show_again(&mut self, turn: &PlannedTurn) {
-        self.times_left += u64::from(!turn.request.offers.is_empty());
+    fn redeliver(&mut self, turn: &PlannedTurn) {
+        self.release_count += u64::from(!turn.request.offers.is_empty());
         let seat = &turn.request.seat;
         self.end_flight(seat);
         let known = self.seat(seat);
-        known.wish = None;
-        known.cut = None;
+        known.requested_wake = None;
+        known.allocated_at = None;
         known.declined = Declined::default();
         known.pending.get_or_insert_default().add(&turn.changes);
         let seen = known.seen;
         self.behind.insert(seat, seen);
-        self.stir(seat);
+        self.mark_dirty(seat);
     }
 
-    /// Notes that a turn begins that may come to hold so much, and whose seat wants a rest beyond.
+    /// Records the start of a turn, with its potential usage and its seat's remaining demand.
     pub(super) fn begin_flight(
         &mut self,
         request: &TurnRequest,
@@ -474,11 +476,13 @@ impl RoundMemory {
         rest: Vec<Demand>,
     ) {
         if !rest.is_empty() {
-            self.held.rests.insert(request.seat.clone(), Arc::new(rest));
+            self.held
+                .remainders
+                .insert(request.seat.clone(), Arc::new(rest));
         }
         self.held
             .change(&request.seat.namespace, |sum| sum.plus(&held));
-        self.seat(&request.seat).flight = Some(Flight {
+        self.seat(&request.seat).flight = Some(InFlightTurn {
             held,
             since: request.now,
             turn_no: request.turn_no,
@@ -486,10 +490,10 @@ impl RoundMemory {
         });
     }
 
-    /// Has a seat looked at whose record has changed. The state may show that its turn has counted
-    /// before that is told here: what it has launched would be taken twice.
-    pub(super) fn note_seat(&mut self, state: &State, seat: &SeatId) {
-        self.stir(seat);
+    /// Marks a seat whose record changed. The state may show its turn committed before that is
+    /// reported here, so its offers are released to avoid counting its launches twice.
+    pub(super) fn seat_changed(&mut self, state: &State, seat: &SeatId) {
+        self.mark_dirty(seat);
         let flight = self.seats.get(seat).and_then(|known| known.flight.as_ref());
         let both = flight.zip(state.seats.get(seat));
         if both.is_some_and(|(flight, record)| flight.turn_no <= record.turn_no) {
@@ -497,29 +501,29 @@ impl RoundMemory {
         }
     }
 
-    /// Lets go of the room that was kept for the turn of a seat.
+    /// Releases the capacity held for a seat's turn.
     fn release(&mut self, seat: &SeatId) {
-        self.rooms.release(seat);
+        self.capacities.release(seat);
         if let Some(flight) = self.seats.get_mut(seat).and_then(|it| it.flight.as_mut()) {
             let held = std::mem::take(&mut flight.held);
             self.held.change(&seat.namespace, |sum| sum.minus(&held));
         }
     }
 
-    /// Notes that the turn of a seat is over.
+    /// Records the end of a seat's turn.
     pub(super) fn end_flight(&mut self, seat: &SeatId) {
         self.release(seat);
-        self.held.rests.remove(seat);
-        self.times_left += u64::from(self.rooms.await_no_more(seat));
+        self.held.remainders.remove(seat);
+        self.release_count += u64::from(self.capacities.clear_set_aside(seat));
         if let Some(flight) = self.seat(seat).flight.take() {
-            self.patience.end(seat, flight.since);
+            self.demand_grace.end(seat, flight.since);
         }
     }
 
-    /// Notes what a turn wishes that ended well, before it becomes true.
-    pub fn turn_wishes(&mut self, turn: &PlannedTurn, outcome: &TurnOutcome) {
+    /// Records a successful turn's outcome before it is committed.
+    pub fn record_outcome(&mut self, turn: &PlannedTurn, outcome: &TurnOutcome) {
         let known = self.seat(&turn.request.seat);
-        known.wish = outcome.wake_at;
+        known.requested_wake = outcome.wake_at;
         known.stalled_turns = match is_stalled(&turn.request, outcome) {
             true => known.stalled_turns.saturating_add(1),
             false => 0,
@@ -532,19 +536,19 @@ impl RoundMemory {
         }
     }
 
-    /// Says that a turn counts: agents of which it has left something that it was offered are
-    /// declined for the demands that asked for them, as long as those demands stay as they were.
-    /// Where all was taken, as much may be wanted once more. `after` is the state that it came to.
-    pub fn turn_counted(&mut self, turn: &PlannedTurn, after: &State) {
+    /// Records a successful turn; `after` is the resulting state. Agents whose offers were not
+    /// fully used count as declined while the demand is unchanged. Fully used offers may be
+    /// repeated.
+    pub fn turn_succeeded(&mut self, turn: &PlannedTurn, after: &State) {
         let seat = &turn.request.seat;
         self.pauses.remove(seat);
-        // What of the offers of each agent was not taken.
+        // The unused offers per agent.
         let mut left: BTreeMap<AgentId, u64> = BTreeMap::new();
         for offer in &turn.request.offers {
             *left.entry(offer.agent).or_default() += u64::from(offer.count);
         }
         if !left.is_empty() {
-            // One entry has launched them, one after the other, and few have come after it.
+            // One entry launched them with consecutive IDs, and few tasks are newer.
             let record = after.seats.get(seat);
             let is_written = record.is_some_and(|it| it.turn_no >= turn.request.turn_no);
             let last = after.last_task.0 * u64::from(is_written);
@@ -559,28 +563,32 @@ impl RoundMemory {
                 }
             }
             if has_launched {
-                self.stir_neighbours(seat, after);
+                self.mark_neighbours_dirty(seat, after);
             }
             let flight = self.seats.get(seat).and_then(|known| known.flight.as_ref());
             let takes_less = flight.is_some_and(|flight| flight.takes_less);
             let leaves_some = takes_less || left.values().any(|left| *left > 0);
-            self.times_left += u64::from(leaves_some);
+            self.release_count += u64::from(leaves_some);
         }
-        self.stir(seat);
+        self.mark_dirty(seat);
         self.end_flight(seat);
         let known = self.seat(seat);
         known.full = None;
-        known.hearing.turn_counted(turn);
+        known.delivery.turn_succeeded(turn);
         known.seen = turn.cursor;
         let is_behind = known.pending.is_some();
         known.declined.begin(turn.demand_version);
         for offer in &turn.request.offers {
             if left.get(&offer.agent).is_some_and(|left| *left == 0) {
-                known.cut = None;
+                known.allocated_at = None;
                 continue;
             }
-            let room = turn.rooms.get(&offer.agent).copied().unwrap_or(0);
-            known.declined.add(offer, room);
+            let capacity_version = turn
+                .capacity_versions
+                .get(&offer.agent)
+                .copied()
+                .unwrap_or(0);
+            known.declined.add(offer, capacity_version);
         }
         known.declined.bound(after.room_version);
         if !is_behind {
@@ -593,28 +601,29 @@ impl RoundMemory {
     /// Forgets seats that are gone.
     pub(super) fn forget_gone(&mut self, state: &State) {
         if self.seats.len() > state.seats.len() {
-            let is_there = |seat: &SeatId| state.seats.contains_key(seat);
+            let exists = |seat: &SeatId| state.seats.contains_key(seat);
             self.seats
-                .retain(|seat, known| known.flight.is_some() || is_there(seat));
-            self.pauses.retain(|seat, _| is_there(seat));
-            self.behind.retain(is_there);
-            self.stirred.retain(is_there);
-            self.wanting.retain(is_there);
-            self.without_component.retain(is_there);
-            self.alarms.retain(|(_, seat)| is_there(seat));
-            self.precedence.retain(is_there);
-            self.progress.retain(|seat, _| is_there(seat));
-            self.patience.retain(is_there);
+                .retain(|seat, known| known.flight.is_some() || exists(seat));
+            self.pauses.retain(|seat, _| exists(seat));
+            self.behind.retain(exists);
+            self.dirty.retain(exists);
+            self.wanting.retain(exists);
+            self.without_component.retain(exists);
+            self.alarms.retain(|(_, seat)| exists(seat));
+            self.precedence.retain(exists);
+            self.progress.retain(|seat, _| exists(seat));
+            self.demand_grace.retain(exists);
         }
     }
 }
 
-impl Pause {
-    /// The pause after a turn that was void, one longer than that before it of the same component.
+impl SeatBackoff {
+    /// The backoff after an aborted turn, one step longer than the previous one of the same
+    /// component.
     pub(super) fn after(
         before: Option<Self>,
         turn: &PlannedTurn,
-        fault: &TurnFault,
+        error: &TurnError,
         now: ClusterTime,
     ) -> Self {
         let component = &turn.request.component;
@@ -622,20 +631,20 @@ impl Pause {
         let (failures, strikes) = before.map_or((0, 0), |it| (it.failures, it.strikes));
         let failures = failures.saturating_add(1);
         Self {
-            fault: fault.to_string(),
+            error: error.to_string(),
             failures,
-            strikes: strikes + u32::from(!matches!(fault, TurnFault::TimedOut { .. })),
-            until: now.after(pause_after(failures)),
+            strikes: strikes + u32::from(!matches!(error, TurnError::TimedOut { .. })),
+            until: now.after(backoff_after(failures)),
             component: component.clone(),
         }
     }
 }
 
-/// The pause after this many failures in a row.
-pub(super) fn pause_after(failures: u32) -> Millis {
-    let doubled = FIRST_PAUSE
+/// The backoff after this many consecutive failures.
+pub(super) fn backoff_after(failures: u32) -> Millis {
+    let doubled = INITIAL_BACKOFF
         .0
         .checked_shl(failures.saturating_sub(1).min(16))
-        .unwrap_or(LONGEST_PAUSE.0);
-    Millis(doubled.min(LONGEST_PAUSE.0))
+        .unwrap_or(MAX_BACKOFF.0);
+    Millis(doubled.min(MAX_BACKOFF.0))
 }

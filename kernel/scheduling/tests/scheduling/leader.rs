@@ -2,7 +2,7 @@
 
 use kelson_model::id::AgentId;
 use kelson_model::time::ClusterTime;
-use kelson_scheduler_api::{SeatId, TurnFault, TurnOutcome};
+use kelson_scheduler_api::{SeatId, TurnError, TurnOutcome};
 use kelson_scheduling::round::{PlannedTurn, Round, RoundMemory, plan_round};
 use kelson_state::command::{Command, CommitTurn};
 
@@ -49,7 +49,7 @@ impl Leader {
 
     /// Answers a turn that says nothing new: no entry is written.
     pub(crate) fn nothing(&mut self, turn: &PlannedTurn) {
-        self.memory.turn_counted(turn, &self.world.state);
+        self.memory.turn_succeeded(turn, &self.world.state);
     }
 
     /// Commits what a turn wants.
@@ -62,7 +62,7 @@ impl Leader {
         assert_eq!(command.turn_no, turn.request.turn_no);
         wish(&mut command);
         counted(self.world.apply(Command::CommitTurn(command)));
-        self.memory.turn_counted(turn, &self.world.state);
+        self.memory.turn_succeeded(turn, &self.world.state);
     }
 
     /// Lets every turn say nothing until nothing happens any more.
@@ -109,8 +109,8 @@ pub(crate) fn wake_up(wake_at: Option<ClusterTime>) -> TurnOutcome {
     }
 }
 
-pub(crate) fn trapped() -> TurnFault {
-    TurnFault::Trapped {
+pub(crate) fn trapped() -> TurnError {
+    TurnError::Trapped {
         call: "turn",
         message: "unreachable".to_owned(),
     }

@@ -14,7 +14,7 @@ use serde::Deserialize;
 
 use super::filter::{AnyOf, Terms, allow_only, selector};
 use super::page::{Paging, SortKey};
-use crate::api::http::{Answered, Asked, Failure, offload, reply};
+use crate::api::http::{HttpError, HttpResult, QueryParams, offload, reply};
 use crate::api::views;
 use crate::kernel::Kernel;
 
@@ -45,8 +45,8 @@ impl Availability {
 pub(super) struct AgentFilter(Option<Vec<AgentId>>);
 
 impl AgentFilter {
-    pub(super) fn parse(state: &State, asked: &Asked) -> Self {
-        let given = asked.agent.as_deref().filter(|it| !it.is_empty());
+    pub(super) fn parse(state: &State, params: &QueryParams) -> Self {
+        let given = params.agent.as_deref().filter(|it| !it.is_empty());
         Self(given.map(|given| match given.parse() {
             Ok(id) => vec![id],
             Err(_) => {
@@ -91,11 +91,11 @@ impl<'a> AgentNames<'a> {
     }
 }
 
-pub(crate) async fn list(Shared(kernel): Shared<Kernel>, asked: Asked) -> Answered {
-    let state = asked.state(&kernel).await?;
+pub(crate) async fn list(Shared(kernel): Shared<Kernel>, params: QueryParams) -> HttpResult {
+    let state = params.state(&kernel).await?;
     offload(move || {
-        let (page, total) = Paging::of(&asked).apply::<&Agent>(
-            select(&state, &asked)?,
+        let (page, total) = Paging::from_params(&params).apply::<&Agent>(
+            select(&state, &params)?,
             &[
                 ("id", &|it| SortKey::Number(it.id.0)),
                 ("name", &|it| SortKey::name(&it.description.name)),
@@ -114,11 +114,14 @@ pub(crate) async fn list(Shared(kernel): Shared<Kernel>, asked: Asked) -> Answer
 }
 
 /// The agents that match the request's filters, by ID.
-pub(crate) fn select<'a>(state: &'a State, asked: &Asked) -> Result<Vec<&'a Agent>, Failure> {
-    allow_only(asked, &["agent", "selector", "state"])?;
-    let (agents, selector) = (AgentFilter::parse(state, asked), selector(asked)?);
-    let states = AnyOf::<Availability>::parse("state", asked.states.as_deref())?;
-    let mut terms = Terms::parse(asked.q.as_deref())?;
+pub(crate) fn select<'a>(
+    state: &'a State,
+    params: &QueryParams,
+) -> Result<Vec<&'a Agent>, HttpError> {
+    allow_only(params, &["agent", "selector", "state"])?;
+    let (agents, selector) = (AgentFilter::parse(state, params), selector(params)?);
+    let states = AnyOf::<Availability>::parse("state", params.states.as_deref())?;
+    let mut terms = Terms::parse(params.q.as_deref())?;
     let rows = state.agents.values().map(|it| &**it).filter(|agent| {
         let (id, about) = (agent.id, &agent.description);
         agents.accepts(id)

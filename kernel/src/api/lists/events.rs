@@ -8,26 +8,26 @@ use kelson_model::view::List;
 
 use super::filter::{Terms, allow_only};
 use super::page::{Paging, SortKey};
-use crate::api::http::{Answered, Asked, offload, reply};
+use crate::api::http::{HttpResult, QueryParams, offload, reply};
 use crate::api::views;
 use crate::kernel::Kernel;
 
-pub(crate) async fn list(Shared(kernel): Shared<Kernel>, asked: Asked) -> Answered {
-    allow_only(&asked, &[])?;
-    let state = asked.state(&kernel).await?;
+pub(crate) async fn list(Shared(kernel): Shared<Kernel>, params: QueryParams) -> HttpResult {
+    allow_only(&params, &[])?;
+    let state = params.state(&kernel).await?;
     offload(move || {
-        let wanted = asked
+        let wanted = params
             .name
             .as_ref()
-            .map(|_| asked.object(&state))
+            .map(|_| params.object(&state))
             .transpose()?;
-        let (since, namespace) = (asked.since.unwrap_or(0), asked.namespace()?);
+        let (since, namespace) = (params.since.unwrap_or(0), params.namespace()?);
         let is_about = |object: Option<&ObjectKey>| match (wanted, &namespace) {
             (Some(wanted), _) => object == Some(&wanted.key),
             (None, Some(wanted)) => object.is_some_and(|object| object.namespace == *wanted),
             (None, None) => true,
         };
-        let mut terms = Terms::parse(asked.q.as_deref())?;
+        let mut terms = Terms::parse(params.q.as_deref())?;
         let all = state.events.iter().map(|it| &**it);
         let rows = all
             .filter(|it| it.index.0 > since && is_about(it.object.as_ref()))
@@ -42,7 +42,7 @@ pub(crate) async fn list(Shared(kernel): Shared<Kernel>, asked: Asked) -> Answer
                     it.reason, it.message, it.by.actor
                 ))
             });
-        let (page, total) = Paging::of(&asked).apply::<&Event>(
+        let (page, total) = Paging::from_params(&params).apply::<&Event>(
             rows.collect(),
             &[
                 ("index", &|it| SortKey::Number(it.index.0)),

@@ -7,15 +7,15 @@ use kelson_model::selector::{Selector, SelectorError};
 use serde::de::DeserializeOwned;
 use serde::de::value::{Error, StrDeserializer};
 
-use crate::api::http::{Asked, Failure};
+use crate::api::http::{HttpError, QueryParams};
 
 /// Bounds the work per row.
 const MAX_FILTER_BYTES: usize = 1024;
 
-fn bounded<'a>(parameter: &str, value: Option<&'a str>) -> Result<&'a str, Failure> {
+fn bounded<'a>(parameter: &str, value: Option<&'a str>) -> Result<&'a str, HttpError> {
     let value = value.unwrap_or_default();
     if value.len() > MAX_FILTER_BYTES {
-        return Err(Failure::bad(format!(
+        return Err(HttpError::bad_request(format!(
             "`{parameter}` is longer than {MAX_FILTER_BYTES} bytes"
         )));
     }
@@ -29,7 +29,7 @@ pub(crate) struct Terms {
 }
 
 impl Terms {
-    pub(crate) fn parse(query: Option<&str>) -> Result<Self, Failure> {
+    pub(crate) fn parse(query: Option<&str>) -> Result<Self, HttpError> {
         let terms = bounded("q", query)?.split_whitespace();
         Ok(Self {
             terms: terms.map(str::to_ascii_lowercase).collect(),
@@ -82,7 +82,7 @@ pub(super) fn lowercase<'a>(buffer: &'a mut String, text: Arguments<'_>) -> &'a 
 pub(crate) struct AnyOf<T>(Vec<T>);
 
 impl<T: DeserializeOwned> AnyOf<T> {
-    pub(crate) fn parse(parameter: &str, list: Option<&str>) -> Result<Self, Failure> {
+    pub(crate) fn parse(parameter: &str, list: Option<&str>) -> Result<Self, HttpError> {
         let values = bounded(parameter, list)?
             .split(',')
             .filter(|it| !it.is_empty());
@@ -91,7 +91,7 @@ impl<T: DeserializeOwned> AnyOf<T> {
             .collect();
         parsed
             .map(Self)
-            .map_err(|error| Failure::bad(format!("invalid `{parameter}`: {error}")))
+            .map_err(|error| HttpError::bad_request(format!("invalid `{parameter}`: {error}")))
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -103,9 +103,9 @@ impl<T: DeserializeOwned> AnyOf<T> {
     }
 }
 
-pub(super) fn selector(asked: &Asked) -> Result<Selector, Failure> {
-    let parsed = bounded("selector", asked.selector.as_deref())?.parse();
-    parsed.map_err(|error: SelectorError| Failure::bad(error.to_string()))
+pub(super) fn selector(params: &QueryParams) -> Result<Selector, HttpError> {
+    let parsed = bounded("selector", params.selector.as_deref())?.parse();
+    parsed.map_err(|error: SelectorError| HttpError::bad_request(error.to_string()))
 }
 
 /// The `namespace`, `kind` and `name` parameters.
@@ -116,11 +116,11 @@ pub(super) struct KeyFilter<'a> {
 }
 
 impl<'a> KeyFilter<'a> {
-    pub(super) fn parse(asked: &'a Asked) -> Result<Self, Failure> {
+    pub(super) fn parse(params: &'a QueryParams) -> Result<Self, HttpError> {
         Ok(Self {
-            namespace: asked.namespace()?,
-            kinds: AnyOf::parse("kind", asked.kind.as_deref())?,
-            name: asked.name.as_deref(),
+            namespace: params.namespace()?,
+            kinds: AnyOf::parse("kind", params.kind.as_deref())?,
+            name: params.name.as_deref(),
         })
     }
 
@@ -135,21 +135,23 @@ impl<'a> KeyFilter<'a> {
 
 /// Rejects filters that a list does not have. Ignoring one would return rows that the caller
 /// takes for matches.
-pub(crate) fn allow_only(asked: &Asked, supported: &[&str]) -> Result<(), Failure> {
+pub(crate) fn allow_only(params: &QueryParams, supported: &[&str]) -> Result<(), HttpError> {
     let given = [
-        ("agent", asked.agent.is_some()),
-        ("health", asked.health.is_some()),
-        ("selector", asked.selector.is_some()),
-        ("source", asked.source.is_some()),
-        ("state", asked.states.is_some()),
-        ("sync", asked.sync.is_some()),
-        ("workloads", asked.workloads.is_some()),
+        ("agent", params.agent.is_some()),
+        ("health", params.health.is_some()),
+        ("selector", params.selector.is_some()),
+        ("source", params.source.is_some()),
+        ("state", params.states.is_some()),
+        ("sync", params.sync.is_some()),
+        ("workloads", params.workloads.is_some()),
     ];
     match given
         .iter()
         .find(|(name, is_given)| *is_given && !supported.contains(name))
     {
-        Some((name, _)) => Err(Failure::bad(format!("this list has no filter `{name}`"))),
+        Some((name, _)) => Err(HttpError::bad_request(format!(
+            "this list has no filter `{name}`"
+        ))),
         None => Ok(()),
     }
 }

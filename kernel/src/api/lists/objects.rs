@@ -6,25 +6,25 @@ use kelson_model::object::{Health, Sync};
 use kelson_model::report::StatusReport;
 use kelson_model::summary::Paged;
 use kelson_model::view::List;
-use kelson_state::access::Who;
+use kelson_state::authz::Requester;
 use kelson_state::{State, report};
 
 use super::filter::{AnyOf, KeyFilter, Terms, allow_only, selector};
 use super::page::{Paging, SortKey};
 use super::statuses::{StatusCache, StatusRow, Statuses};
-use crate::api::http::{Answered, Asked, Failure, offload, reply};
-use crate::api::{members, reads, views};
+use crate::api::http::{HttpError, HttpResult, QueryParams, offload, reply};
+use crate::api::{members, read_consistency, views};
 use crate::kernel::Kernel;
 
 pub(crate) async fn list(
     Shared(kernel): Shared<Kernel>,
     Extension(cache): Extension<StatusCache>,
-    asked: Asked,
-) -> Answered {
-    let state = asked.state(&kernel).await?;
+    params: QueryParams,
+) -> HttpResult {
+    let state = params.state(&kernel).await?;
     offload(move || {
         let statuses = cache.get(&state, false);
-        let (page, total) = select(&state, &statuses, &asked)?;
+        let (page, total) = select(&state, &statuses, &params)?;
         let items = page.iter().map(|it| views::object_view(&state, it.object));
         let list = List::new("ObjectList", items.collect());
         reply(Paged { list, total })
@@ -34,12 +34,12 @@ pub(crate) async fn list(
 
 pub(crate) async fn status(
     Shared(kernel): Shared<Kernel>,
-    Extension(who): Extension<Who>,
+    Extension(who): Extension<Requester>,
     Extension(cache): Extension<StatusCache>,
-    asked: Asked,
-) -> Answered {
-    with_status(kernel, who, cache, asked, |read, asked| {
-        let (page, total) = select(read.state, read.statuses, asked)?;
+    params: QueryParams,
+) -> HttpResult {
+    with_status(kernel, who, cache, params, |read, params| {
+        let (page, total) = select(read.state, read.statuses, params)?;
         let mut list = read.report;
         list.objects = page
             .iter()
@@ -62,22 +62,22 @@ pub(crate) struct StatusRead<'a> {
 /// Reads the status and builds the response from it, both on a blocking thread.
 pub(crate) async fn with_status(
     kernel: Kernel,
-    who: Who,
+    who: Requester,
     cache: StatusCache,
-    asked: Asked,
-    respond: fn(StatusRead<'_>, &Asked) -> Answered,
-) -> Answered {
-    let (state, namespace) = (asked.state(&kernel).await?, asked.namespace()?);
-    let members = members::of_several(&kernel).await;
+    params: QueryParams,
+    respond: fn(StatusRead<'_>, &QueryParams) -> HttpResult,
+) -> HttpResult {
+    let (state, namespace) = (params.state(&kernel).await?, params.namespace()?);
+    let members = members::rows_for_status(&kernel).await;
     offload(move || {
-        let reads_all = reads::reads_all(&kernel, &who);
+        let reads_all = read_consistency::reads_all(&kernel, &who);
         let redacted_to = namespace.as_ref().filter(|_| !reads_all);
         let state = match redacted_to {
-            Some(namespace) => state.narrowed_to(namespace),
+            Some(namespace) => state.redacted_for(namespace),
             None => state,
         };
         let mut report = report::status_report(&state, namespace.as_ref(), kernel.wall());
-        (report.late, report.members) = (kernel.hearts().late(), members);
+        (report.late, report.members) = (kernel.watchdog().unhealthy(), members);
         if !report.network_problems.is_empty() && !reads_all {
             let summary = "some nodes report problems; the details need a cluster-wide role";
             report.network_problems = vec![summary.to_owned()];
@@ -88,7 +88,7 @@ pub(crate) async fn with_status(
             report,
             reads_all,
         };
-        respond(read, &asked)
+        respond(read, &params)
     })
     .await
 }
@@ -108,21 +108,21 @@ pub(crate) fn health_rank(health: Health) -> u64 {
 fn select<'a>(
     state: &'a State,
     statuses: &'a Statuses,
-    asked: &Asked,
-) -> Result<(Vec<StatusRow<'a>>, Option<usize>), Failure> {
+    params: &QueryParams,
+) -> Result<(Vec<StatusRow<'a>>, Option<usize>), HttpError> {
     allow_only(
-        asked,
+        params,
         &["health", "selector", "source", "sync", "workloads"],
     )?;
-    let (keys, selector) = (KeyFilter::parse(asked)?, selector(asked)?);
-    let healths = AnyOf::<Health>::parse("health", asked.health.as_deref())?;
-    let syncs = AnyOf::<Sync>::parse("sync", asked.sync.as_deref())?;
-    let sources = AnyOf::<String>::parse("source", asked.source.as_deref())?;
-    let mut terms = Terms::parse(asked.q.as_deref())?;
+    let (keys, selector) = (KeyFilter::parse(params)?, selector(params)?);
+    let healths = AnyOf::<Health>::parse("health", params.health.as_deref())?;
+    let syncs = AnyOf::<Sync>::parse("sync", params.sync.as_deref())?;
+    let sources = AnyOf::<String>::parse("source", params.source.as_deref())?;
+    let mut terms = Terms::parse(params.q.as_deref())?;
     let rows = statuses.rows(state).filter(|row| {
         let object = row.object;
         keys.accepts(&object.key)
-            && asked
+            && params
                 .workloads
                 .is_none_or(|it| it == object.workload.is_some())
             && sources.accepts(|it| object.source.as_ref() == Some(it))
@@ -131,7 +131,7 @@ fn select<'a>(
             && healths.accepts(|it| *it == row.status().health)
             && syncs.accepts(|it| *it == row.status().sync)
     });
-    Paging::of(asked).apply::<StatusRow<'a>>(
+    Paging::from_params(params).apply::<StatusRow<'a>>(
         rows.collect(),
         &[
             ("name", &|it| SortKey::name(&it.object.key.name)),

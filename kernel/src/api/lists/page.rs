@@ -1,6 +1,6 @@
 //! Sorting and paging.
 
-use crate::api::http::{Asked, Failure};
+use crate::api::http::{HttpError, QueryParams};
 
 /// What a row is sorted by. All rows of a column use the same variant.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -34,11 +34,11 @@ pub(crate) struct Paging<'q> {
 }
 
 impl<'q> Paging<'q> {
-    pub(super) fn of(asked: &'q Asked) -> Self {
+    pub(super) fn from_params(params: &'q QueryParams) -> Self {
         Self {
-            sort: asked.sort.as_deref(),
-            offset: asked.offset,
-            limit: asked.limit,
+            sort: params.sort.as_deref(),
+            offset: params.offset,
+            limit: params.limit,
         }
     }
 
@@ -48,7 +48,7 @@ impl<'q> Paging<'q> {
         &self,
         rows: Vec<T>,
         columns: &[Column<'_, 'a, T>],
-    ) -> Result<(Vec<T>, Option<usize>), Failure> {
+    ) -> Result<(Vec<T>, Option<usize>), HttpError> {
         let total = self.limit.or(self.offset).map(|_| rows.len());
         let (offset, limit) = (self.offset.unwrap_or(0), self.limit.unwrap_or(usize::MAX));
         let Some(sort) = self.sort.filter(|it| !it.is_empty()) else {
@@ -58,7 +58,7 @@ impl<'q> Paging<'q> {
         let Some((_, key)) = columns.iter().find(|(known, _)| *known == name) else {
             let known: Vec<&str> = columns.iter().map(|(known, _)| *known).collect();
             let known = known.join(", ");
-            return Err(Failure::bad(format!(
+            return Err(HttpError::bad_request(format!(
                 "cannot sort by {name:?}: expected one of {known}"
             )));
         };

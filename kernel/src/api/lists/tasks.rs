@@ -12,26 +12,26 @@ use kelson_model::report::{API_VERSION, TaskList};
 use kelson_model::summary::Paged;
 use kelson_model::task::{CheckState, TaskState};
 use kelson_state::TaskRef;
-use kelson_state::access::Who;
+use kelson_state::authz::Requester;
 use kelson_state::{State, report};
 
 use super::agents::{AgentFilter, AgentNames};
 use super::filter::{AnyOf, KeyFilter, Terms, allow_only, selector};
 use super::page::{Paging, SortKey};
 use super::task_text::TaskText;
-use crate::api::http::{Answered, Asked, Failure, offload, reply};
-use crate::api::reads;
+use crate::api::http::{HttpError, HttpResult, QueryParams, offload, reply};
+use crate::api::read_consistency;
 use crate::kernel::Kernel;
 
 pub(crate) async fn list(
     Shared(kernel): Shared<Kernel>,
-    Extension(who): Extension<Who>,
-    asked: Asked,
-) -> Answered {
-    let (state, namespace) = (asked.state(&kernel).await?, asked.namespace()?);
-    let state = reads::as_seen_by(&kernel, &who, state, namespace.as_ref());
+    Extension(who): Extension<Requester>,
+    params: QueryParams,
+) -> HttpResult {
+    let (state, namespace) = (params.state(&kernel).await?, params.namespace()?);
+    let state = read_consistency::as_seen_by(&kernel, &who, state, namespace.as_ref());
     offload(move || {
-        let (page, total) = select(&state, &asked)?;
+        let (page, total) = select(&state, &params)?;
         let list = TaskList {
             api_version: API_VERSION.to_owned(),
             kind: "TaskList".to_owned(),
@@ -48,24 +48,25 @@ pub(crate) async fn list(
 
 pub(crate) async fn get(
     Shared(kernel): Shared<Kernel>,
-    Extension(who): Extension<Who>,
-    asked: Asked,
-) -> Answered {
-    let id = asked.task.as_deref().unwrap_or_default().parse::<TaskId>();
-    let id = id.map_err(|error| Failure::bad(format!("invalid `task`: {error}")))?;
-    let state = asked.state(&kernel).await?;
+    Extension(who): Extension<Requester>,
+    params: QueryParams,
+) -> HttpResult {
+    let id = params.task.as_deref().unwrap_or_default().parse::<TaskId>();
+    let id = id.map_err(|error| HttpError::bad_request(format!("invalid `task`: {error}")))?;
+    let state = params.state(&kernel).await?;
     let Some(task) = state.tasks.get(id) else {
         let hint =
             "terminated tasks are garbage-collected; `kelson tasks -A` lists those that remain";
         let message = format!("task {id} does not exist");
-        return Err(Failure::new(
+        return Err(HttpError::new(
             StatusCode::NOT_FOUND,
             Code::NoSuchTask,
             message,
             hint,
         ));
     };
-    let redacted = reads::as_seen_by(&kernel, &who, state.clone(), Some(&task.object().namespace));
+    let redacted =
+        read_consistency::as_seen_by(&kernel, &who, state.clone(), Some(&task.object().namespace));
     reply(report::task_row(&redacted, task))
 }
 
@@ -91,14 +92,14 @@ fn state_rank(task: TaskRef<'_>) -> u64 {
 
 fn select<'a>(
     state: &'a State,
-    asked: &Asked,
-) -> Result<(Vec<TaskRef<'a>>, Option<usize>), Failure> {
-    allow_only(asked, &["agent", "selector", "state"])?;
-    let (keys, selector) = (KeyFilter::parse(asked)?, selector(asked)?);
-    let states = AnyOf::<TaskState>::parse("state", asked.states.as_deref())?;
-    let includes_terminated = asked.all == Some(true) || !states.is_empty();
-    let (agents, names) = (AgentFilter::parse(state, asked), AgentNames::of(state));
-    let terms = Terms::parse(asked.q.as_deref())?;
+    params: &QueryParams,
+) -> Result<(Vec<TaskRef<'a>>, Option<usize>), HttpError> {
+    allow_only(params, &["agent", "selector", "state"])?;
+    let (keys, selector) = (KeyFilter::parse(params)?, selector(params)?);
+    let states = AnyOf::<TaskState>::parse("state", params.states.as_deref())?;
+    let includes_terminated = params.all == Some(true) || !states.is_empty();
+    let (agents, names) = (AgentFilter::parse(state, params), AgentNames::of(state));
+    let terms = Terms::parse(params.q.as_deref())?;
     let mut text = TaskText::new(state, &terms);
     let selected: Option<HashSet<WorkloadId>> = (!selector.is_empty()).then(|| {
         let objects = state
@@ -133,7 +134,7 @@ fn select<'a>(
             rows
         }
     };
-    let mut paging = Paging::of(asked);
+    let mut paging = Paging::from_params(params);
     // The rows are already ordered by ID.
     if paging.sort.take_if(|it| matches!(*it, "id" | "-id")) == Some("-id") {
         rows.reverse();

@@ -9,18 +9,18 @@ use kelson_state::record::Volume;
 use super::agents::{AgentFilter, AgentNames};
 use super::filter::{AnyOf, KeyFilter, Terms, allow_only};
 use super::page::{Paging, SortKey};
-use crate::api::http::{Answered, Asked, offload, reply};
+use crate::api::http::{HttpResult, QueryParams, offload, reply};
 use crate::api::views;
 use crate::kernel::Kernel;
 
-pub(crate) async fn list(Shared(kernel): Shared<Kernel>, asked: Asked) -> Answered {
-    allow_only(&asked, &["agent", "state"])?;
-    let state = asked.state(&kernel).await?;
+pub(crate) async fn list(Shared(kernel): Shared<Kernel>, params: QueryParams) -> HttpResult {
+    allow_only(&params, &["agent", "state"])?;
+    let state = params.state(&kernel).await?;
     offload(move || {
-        let keys = KeyFilter::parse(&asked)?;
-        let (agents, names) = (AgentFilter::parse(&state, &asked), AgentNames::of(&state));
-        let states = AnyOf::<VolumeState>::parse("state", asked.states.as_deref())?;
-        let mut terms = Terms::parse(asked.q.as_deref())?;
+        let keys = KeyFilter::parse(&params)?;
+        let (agents, names) = (AgentFilter::parse(&state, &params), AgentNames::of(&state));
+        let states = AnyOf::<VolumeState>::parse("state", params.states.as_deref())?;
+        let mut terms = Terms::parse(params.q.as_deref())?;
         let rows = state.volumes.values().map(|it| &**it).filter(|volume| {
             let (id, name, object, agent) = (volume.id, &volume.name, &volume.object, volume.agent);
             keys.accepts(object)
@@ -31,7 +31,7 @@ pub(crate) async fn list(Shared(kernel): Shared<Kernel>, asked: Asked) -> Answer
                     names.get(agent)
                 ))
         });
-        let (page, total) = Paging::of(&asked).apply::<&Volume>(
+        let (page, total) = Paging::from_params(&params).apply::<&Volume>(
             rows.collect(),
             &[
                 ("id", &|it| SortKey::Number(it.id.0)),
@@ -41,7 +41,7 @@ pub(crate) async fn list(Shared(kernel): Shared<Kernel>, asked: Asked) -> Answer
                 }),
                 ("agent", &|it| SortKey::name(names.get(it.agent))),
                 ("size", &|it| SortKey::Number(it.size.0)),
-                ("state", &|it| SortKey::text(it.state.word())),
+                ("state", &|it| SortKey::text(it.state.as_str())),
             ],
         )?;
         let items = page.iter().map(|it| views::volume_view(&state, it));

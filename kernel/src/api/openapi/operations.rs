@@ -3,9 +3,8 @@
 use kelson_model::summary::Paged;
 use kelson_model::view::List;
 use kelson_model::{
-    audit, authority, cluster, dependencies, endpoints, enrol, framework, grant, history, id,
-    image_pins, member, moves, preview, report, repository, request, secret, spec, summary, token,
-    usage, view,
+    audit, ca, cluster, dependencies, endpoints, enrol, framework, grant, history, id, image_pins,
+    member, moves, preview, report, repository, request, secret, spec, summary, token, usage, view,
 };
 
 use super::operation::{Content, Operation, get, json, post};
@@ -209,8 +208,8 @@ fn security() -> Vec<Operation> {
         ),
         post::<String, String>("/v1/authorities/key", "Transfer the CA key between members")
             .query("since:integer!"),
-        get::<authority::CaReport>("/v1/ca", "Get the state of CA rotation"),
-        post::<authority::CaRequest, authority::CaReport>("/v1/ca", "Rotate the CA"),
+        get::<ca::CaReport>("/v1/ca", "Get the state of CA rotation"),
+        post::<ca::CaRequest, ca::CaReport>("/v1/ca", "Rotate the CA"),
         get::<secret::KeysReport>("/v1/secrets/keys", "List secret keys"),
         post::<secret::KeysRequest, secret::KeysReport>("/v1/secrets/keys", "Rotate secret keys"),
         post::<secret::ShowRequest, secret::ShowAnswer>("/v1/secrets/show", "Re-encrypt a secret"),

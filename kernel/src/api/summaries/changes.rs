@@ -11,7 +11,7 @@ use kelson_model::summary::ChangeCursor;
 use kelson_state::State;
 use tokio::time::timeout;
 
-use crate::api::http::{Answered, Asked, reply};
+use crate::api::http::{HttpResult, QueryParams, reply};
 use crate::kernel::Kernel;
 
 const MAX_WAIT: Duration = Duration::from_secs(5);
@@ -21,10 +21,10 @@ const MAX_PAUSE_MS: usize = 30_000;
 /// share of the CPU constant.
 const ROWS_PER_PAUSE_MS: usize = 20;
 
-pub(crate) async fn wait(Shared(kernel): Shared<Kernel>, asked: Asked) -> Answered {
-    let current = cursor(&asked.state(&kernel).await?);
-    let is_same_cluster = asked.cluster.is_none_or(|it| it == current.cluster);
-    if !is_same_cluster || asked.since != Some(current.index) {
+pub(crate) async fn wait(Shared(kernel): Shared<Kernel>, params: QueryParams) -> HttpResult {
+    let current = cursor(&params.state(&kernel).await?);
+    let is_same_cluster = params.cluster.is_none_or(|it| it == current.cluster);
+    if !is_same_cluster || params.since != Some(current.index) {
         return reply(current);
     }
     let mut view = kernel.watch();

@@ -9,7 +9,7 @@ use kelson_model::summary::{ClusterMap, MapAgent, MapGroup, MapTask};
 use kelson_state::record::Agent;
 use kelson_state::{State, TaskRef, report};
 
-use crate::api::http::{Answered, Asked, offload, reply};
+use crate::api::http::{HttpResult, QueryParams, offload, reply};
 use crate::api::lists::agents::{cpu_percent, memory_percent, select};
 use crate::api::lists::tasks::is_unhealthy;
 use crate::kernel::Kernel;
@@ -19,12 +19,12 @@ const MAX_TASKS_PER_AGENT: usize = 40;
 /// An attribute with more values is not suggested for grouping.
 const MAX_GROUPS: usize = 64;
 
-pub(crate) async fn get(Shared(kernel): Shared<Kernel>, asked: Asked) -> Answered {
-    let state = asked.state(&kernel).await?;
+pub(crate) async fn get(Shared(kernel): Shared<Kernel>, params: QueryParams) -> HttpResult {
+    let state = params.state(&kernel).await?;
     offload(move || {
-        let mut agents = select(&state, &asked)?;
+        let mut agents = select(&state, &params)?;
         agents.retain(|it| it.state != AgentState::Gone);
-        reply(cluster_map(&state, &agents, asked.group.as_deref()))
+        reply(cluster_map(&state, &agents, params.group.as_deref()))
     })
     .await
 }

@@ -11,11 +11,11 @@ use kelson_model::resources::Resources;
 use kelson_model::summary::{AgentSummary, Overview, Problem};
 use kelson_model::task::{StopReason, TaskState};
 use kelson_state::TaskRef;
-use kelson_state::access::Who;
+use kelson_state::authz::Requester;
 use kelson_state::object::Object;
 use kelson_state::{State, report};
 
-use crate::api::http::{Answered, Asked, reply};
+use crate::api::http::{HttpResult, QueryParams, reply};
 use crate::api::lists::agents::Availability;
 use crate::api::lists::objects::{StatusRead, health_rank, with_status};
 use crate::api::lists::statuses::{BriefStatus, StatusCache};
@@ -28,12 +28,12 @@ const MAX_ROWS: usize = 20;
 
 pub(crate) async fn get(
     Shared(kernel): Shared<Kernel>,
-    Extension(who): Extension<Who>,
+    Extension(who): Extension<Requester>,
     Extension(cache): Extension<StatusCache>,
-    asked: Asked,
-) -> Answered {
-    with_status(kernel, who, cache, asked, |read, asked| {
-        reply(overview(read, asked.namespace()?.as_ref()))
+    params: QueryParams,
+) -> HttpResult {
+    with_status(kernel, who, cache, params, |read, params| {
+        reply(overview(read, params.namespace()?.as_ref()))
     })
     .await
 }
@@ -85,7 +85,7 @@ fn overview(read: StatusRead<'_>, namespace: Option<&Namespace>) -> Overview {
             .collect(),
         rollout_count: rollouts.len(),
         requested: match namespace {
-            Some(namespace) => state.held_in(namespace.as_str()),
+            Some(namespace) => state.usage_of(namespace.as_str()),
             None => state
                 .agents
                 .values()

@@ -9,12 +9,12 @@ use kelson_model::access::Role;
 use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::summary::{SearchResult, SearchResultType as Type};
 use kelson_state::State;
-use kelson_state::access::{Place, Who};
+use kelson_state::authz::{AccessScope, Requester};
 
-use crate::api::http::{Answered, Asked, Failure, list, offload};
+use crate::api::http::{HttpError, HttpResult, QueryParams, list, offload};
 use crate::api::lists::filter::{Terms, allow_only};
 use crate::api::lists::task_text::TaskText;
-use crate::api::reads;
+use crate::api::read_consistency;
 use crate::kernel::Kernel;
 
 const DEFAULT_LIMIT: usize = 20;
@@ -24,27 +24,32 @@ const MIN_HASH_PREFIX: usize = 4;
 
 pub(crate) async fn get(
     Shared(kernel): Shared<Kernel>,
-    Extension(who): Extension<Who>,
-    asked: Asked,
-) -> Answered {
-    allow_only(&asked, &[])?;
-    let state = asked.state(&kernel).await?;
+    Extension(who): Extension<Requester>,
+    params: QueryParams,
+) -> HttpResult {
+    allow_only(&params, &[])?;
+    let state = params.state(&kernel).await?;
     offload(move || {
-        let query = asked.q.ok_or_else(|| Failure::bad("`q` is required"))?;
+        let query = params
+            .q
+            .ok_or_else(|| HttpError::bad_request("`q` is required"))?;
         let mut search = Search {
             terms: Terms::parse(Some(&query))?,
-            limit: asked.limit.unwrap_or(DEFAULT_LIMIT).min(MAX_LIMIT),
+            limit: params.limit.unwrap_or(DEFAULT_LIMIT).min(MAX_LIMIT),
             by_rank: Default::default(),
         };
-        let (rules, reads_all) = (kernel.rules(&state), reads::reads_all(&kernel, &who));
+        let (rules, reads_all) = (
+            kernel.rules(&state),
+            read_consistency::reads_all(&kernel, &who),
+        );
         let namespaces = state
-            .spaces()
+            .namespace_paths()
             .into_iter()
             .filter_map(|it| it.parse::<Namespace>().ok());
         let readable: BTreeSet<Namespace> = namespaces
             .filter(|it| {
                 rules
-                    .allow(&who, &[Role::Reader], &Place::In(it.clone()))
+                    .authorize(&who, &[Role::Reader], &AccessScope::In(it.clone()))
                     .is_ok()
             })
             .collect();
@@ -56,7 +61,7 @@ pub(crate) async fn get(
             search.consider(Type::Namespace, namespace, namespace, None);
         }
         for name in state.sources.keys() {
-            if reads_all || readable.iter().any(|it| state.is_told_of(name, it)) {
+            if reads_all || readable.iter().any(|it| state.is_source_visible(name, it)) {
                 search.consider(Type::Source, name, name, None);
             }
         }
@@ -107,7 +112,7 @@ impl Search {
         for agent in state.agents.values() {
             self.consider(Type::Agent, &agent.id, &agent.description.name, None);
         }
-        for member in state.members.values().filter(|it| !it.is_dismissed()) {
+        for member in state.members.values().filter(|it| !it.is_removed()) {
             self.consider(Type::Member, &member.id, &member.description.name, None);
         }
     }
@@ -130,7 +135,7 @@ impl Search {
         state: &State,
         query: &str,
         may_read: impl Fn(&ObjectKey) -> bool,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), HttpError> {
         let (exact, terms) = (query.parse().ok(), Terms::parse(Some(query))?);
         // It accepts every task that can match, and is faster than ranking.
         let mut text = TaskText::new(state, &terms);

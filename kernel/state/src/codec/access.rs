@@ -1,4 +1,4 @@
-//! Roles, tokens, and how somebody came to ask.
+//! Encodings of roles, tokens, CAs and audit records.
 
 use core::net::IpAddr;
 
@@ -6,17 +6,17 @@ use kelson_model::access::{Role, Subject};
 use kelson_model::enrol::Joining;
 use kelson_model::secret::SecretName;
 
-use super::error::FormError;
+use super::error::CodecError;
 use super::reader::Reader;
 use super::schema::Form;
 use super::writer::Writer;
 use crate::command::{
-    CreateToken, FollowAuthorities, GrantRole, LetIn, LockOut, RecordDeed, RecordTaskAccess,
-    ReplaceAuthority, RevokeRole, RevokeToken, SetProvider, TaskTool, UseToken,
+    AcknowledgeCaRotation, CreateToken, GrantRole, LockOut, RecordAudit, RecordTaskAccess,
+    RevokeRole, RevokeToken, RotateCa, SetProvider, TaskTool, Unlock, UseToken,
 };
-use crate::entry::Asked;
+use crate::entry::RequestOrigin;
 use crate::record::{
-    Authorities, Deed, Grant, GrantKey, Joined, KeySource, Lockout, Provider, TokenRecord,
+    AuditRecord, Grant, GrantKey, JoinedNode, KeySource, Lockout, Provider, TokenRecord, TrustedCas,
 };
 
 #[cfg(feature = "next")]
@@ -45,13 +45,13 @@ form!(TokenRecord {
     name,
     hash,
     by,
-    made,
-    made_wall,
+    created,
+    created_wall,
     ttl,
     uses,
     joined
 });
-form!(Joined { key, id });
+form!(JoinedNode { key, id });
 form!(GrantRole {
     who,
     role,
@@ -59,7 +59,7 @@ form!(GrantRole {
 });
 form!(RevokeRole { who, namespace });
 form!(GrantKey { who, namespace });
-form!(Grant { role, by, made });
+form!(Grant { role, by, created });
 form!(LockOut { who });
 form!(RecordTaskAccess {
     task,
@@ -69,10 +69,10 @@ form!(RecordTaskAccess {
 });
 numbers!(TaskTool, "task tool" { 0 = Exec, 1 = PortForward });
 form!(SecretName { namespace, name });
-form!(LetIn { who });
-form!(Lockout { by, made, until });
-form!(Deed {
-    index, at, by, from, what as Name, about, refused, tenant as Name since 3,
+form!(Unlock { who });
+form!(Lockout { by, created, until });
+form!(AuditRecord {
+    index, at, by, from, action as Name, target, refused, tenant as Name since 3,
     #[cfg(feature = "next")] member since 4,
 });
 form!(SetProvider { provider });
@@ -83,14 +83,14 @@ form!(Provider {
     groups_claim,
     keys
 });
-form!(Authorities {
-    believed,
-    newest_certifies,
+form!(TrustedCas {
+    trusted,
+    newest_issues,
     since
 });
-form!(FollowAuthorities { machine, since });
-form!(Asked {
-    rules,
+form!(AcknowledgeCaRotation { node, since });
+form!(RequestOrigin {
+    rules_revision,
     from,
     #[cfg(feature = "next")] member since 4,
 });
@@ -101,44 +101,51 @@ impl Form for Subject {
     fn put(&self, to: &mut Writer) {
         to.name(self.as_str());
     }
-    fn take(from: &mut Reader<'_>) -> Result<Self, FormError> {
+    fn take(from: &mut Reader<'_>) -> Result<Self, CodecError> {
         let name = from.name()?.parse();
-        name.map_err(|_| FormError::Value("a name of somebody"))
+        name.map_err(|_| CodecError::Value("a name of somebody"))
     }
 }
 
-impl Form for ReplaceAuthority {
+impl Form for RotateCa {
     fn put(&self, to: &mut Writer) {
         match self {
-            Self::Begin { present, next } => {
+            Self::Begin {
+                current: present,
+                next,
+            } => {
                 to.number(0);
                 present.put(to);
                 next.put(to);
             }
-            Self::Certify { anyway } => {
+            Self::Switch {
+                skip_agents: anyway,
+            } => {
                 to.number(1);
                 anyway.put(to);
             }
-            Self::Drop { anyway } => {
+            Self::Drop {
+                skip_agents: anyway,
+            } => {
                 to.number(2);
                 anyway.put(to);
             }
         }
     }
-    fn take(from: &mut Reader<'_>) -> Result<Self, FormError> {
+    fn take(from: &mut Reader<'_>) -> Result<Self, CodecError> {
         Ok(match from.number()? {
             0 => Self::Begin {
-                present: Form::take(from)?,
+                current: Form::take(from)?,
                 next: Form::take(from)?,
             },
-            1 => Self::Certify {
-                anyway: Form::take(from)?,
+            1 => Self::Switch {
+                skip_agents: Form::take(from)?,
             },
             2 => Self::Drop {
-                anyway: Form::take(from)?,
+                skip_agents: Form::take(from)?,
             },
             number => {
-                return Err(FormError::Unknown {
+                return Err(CodecError::Unknown {
                     what: "step from one CA to the next",
                     number,
                 });
@@ -147,7 +154,7 @@ impl Form for ReplaceAuthority {
     }
 }
 
-impl Form for RecordDeed {
+impl Form for RecordAudit {
     fn put(&self, to: &mut Writer) {
         match self {
             Self::Promote(member) => {
@@ -166,12 +173,12 @@ impl Form for RecordDeed {
                 framework.put(to);
                 namespace.put(to);
             }
-            Self::Save => to.number(3),
+            Self::SaveSnapshot => to.number(3),
             Self::ShowSecret(secret) => {
                 to.number(4);
                 secret.put(to);
             }
-            Self::MakeKey(key) => {
+            Self::CreateKey(key) => {
                 to.number(5);
                 key.put(to);
             }
@@ -189,7 +196,7 @@ impl Form for RecordDeed {
             }
         }
     }
-    fn take(from: &mut Reader<'_>) -> Result<Self, FormError> {
+    fn take(from: &mut Reader<'_>) -> Result<Self, CodecError> {
         Ok(match from.number()? {
             0 => Self::Promote(Form::take(from)?),
             1 => Self::Transfer(Form::take(from)?),
@@ -197,21 +204,21 @@ impl Form for RecordDeed {
                 framework: Form::take(from)?,
                 namespace: Form::take(from)?,
             },
-            3 => Self::Save,
+            3 => Self::SaveSnapshot,
             4 => Self::ShowSecret(Form::take(from)?),
-            5 => Self::MakeKey(Form::take(from)?),
+            5 => Self::CreateKey(Form::take(from)?),
             6 => Self::DropKey(Form::take(from)?),
             7 => Self::ReadLogs(Form::take(from)?),
             8 => Self::ReadUsage(Form::take(from)?),
             number => {
                 let what = "deed";
-                return Err(FormError::Unknown { what, number });
+                return Err(CodecError::Unknown { what, number });
             }
         })
     }
 }
 
-/// How many bytes it has, 4 or 16, and these.
+/// The length, 4 or 16, followed by the octets.
 impl Form for IpAddr {
     fn put(&self, to: &mut Writer) {
         match self {
@@ -219,13 +226,13 @@ impl Form for IpAddr {
             Self::V6(address) => to.bytes(&address.octets()),
         }
     }
-    fn take(from: &mut Reader<'_>) -> Result<Self, FormError> {
+    fn take(from: &mut Reader<'_>) -> Result<Self, CodecError> {
         let bytes = from.bytes()?;
         let short = <[u8; 4]>::try_from(bytes).map(Self::from);
         let long = || <[u8; 16]>::try_from(bytes).map(Self::from);
         short
             .or_else(|_| long())
-            .map_err(|_| FormError::Value("an address"))
+            .map_err(|_| CodecError::Value("an address"))
     }
 }
 
@@ -233,23 +240,23 @@ impl Form for KeySource {
     fn put(&self, to: &mut Writer) {
         match self {
             Self::Discovered => to.number(0),
-            Self::At(url) => {
+            Self::Url(url) => {
                 to.number(1);
                 url.put(to);
             }
-            Self::Given(keys) => {
+            Self::Inline(keys) => {
                 to.number(2);
                 keys.put(to);
             }
         }
     }
-    fn take(from: &mut Reader<'_>) -> Result<Self, FormError> {
+    fn take(from: &mut Reader<'_>) -> Result<Self, CodecError> {
         Ok(match from.number()? {
             0 => Self::Discovered,
-            1 => Self::At(Form::take(from)?),
-            2 => Self::Given(Form::take(from)?),
+            1 => Self::Url(Form::take(from)?),
+            2 => Self::Inline(Form::take(from)?),
             number => {
-                return Err(FormError::Unknown {
+                return Err(CodecError::Unknown {
                     what: "place of keys",
                     number,
                 });
@@ -272,14 +279,14 @@ impl Form for Joining {
             }
         }
     }
-    fn take(from: &mut Reader<'_>) -> Result<Self, FormError> {
+    fn take(from: &mut Reader<'_>) -> Result<Self, CodecError> {
         match from.number()? {
             0 => Ok(Self::Agent {
                 name: Form::take(from)?,
                 directory: Form::take(from)?,
             }),
             1 => Form::take(from).map(Self::Member),
-            number => Err(FormError::Unknown {
+            number => Err(CodecError::Unknown {
                 what: "way to join",
                 number,
             }),

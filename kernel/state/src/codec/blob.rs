@@ -1,14 +1,14 @@
-//! Blobs, and tasks of another cluster.
+//! Encodings of blob records and unknown tasks.
 
-use crate::command::{ForgetBlobs, RecordBlobs, RecordStrangers};
-use crate::record::{BlobRecord, Stranger};
+use crate::command::{ForgetBlobs, RecordBlobs, RecordUnknownTasks};
+use crate::record::{BlobRecord, UnknownTask};
 
 form!(RecordBlobs { blobs });
 form!(ForgetBlobs { blobs });
 form!(BlobRecord { size, since });
-form!(RecordStrangers {
+form!(RecordUnknownTasks {
     agent,
     incarnation,
     tasks
 });
-form!(Stranger { name, is_ending });
+form!(UnknownTask { name, is_stopping });

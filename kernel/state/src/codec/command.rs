@@ -1,42 +1,42 @@
-//! The registry of commands: their numbers, their versions, and since when each is known.
+//! The registry of commands: their tags, encoding versions and required cluster versions.
 
 use kelson_model::code::Code;
 use kelson_model::request::Refusal;
 
-use super::error::FormError;
+use super::error::CodecError;
 use super::reader::Reader;
 use super::schema::Form;
-use super::templates::allow_templates;
+use super::spec_versions::check_spec_fields;
 use super::version::{Since, level_of, newest};
 use super::writer::Writer;
 use crate::command::Command;
 use crate::reply::refusal;
 use crate::state::State;
 
-/// What is known of a command's form.
+/// Describes the encoding of a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct CommandForm {
-    /// Names it for ever; a number is never used again.
+pub struct CommandEncoding {
+    /// Its permanent tag, which is never reused.
     pub number: u64,
-    /// As people see it.
+    /// Its display name.
     pub name: &'static str,
-    /// Since which cluster version each version of its form is known, from version 1 on.
+    /// The cluster version that introduced each encoding version, starting with version 1.
     pub since: &'static [u32],
 }
 
 macro_rules! commands {
     ($($(#[$when:meta])* $number:literal $name:ident $word:literal $since:expr;)*) => {
         /// All commands, in the order of their numbers.
-        pub const COMMANDS: &[CommandForm] = &[$($(#[$when])* CommandForm {
+        pub const COMMANDS: &[CommandEncoding] = &[$($(#[$when])* CommandEncoding {
             number: $number,
             name: $word,
             since: $since,
         },)*];
 
-        /// What is known of the form of a command.
-        pub fn command_form(command: &Command) -> CommandForm {
+        /// Describes the encoding of a command.
+        pub fn command_form(command: &Command) -> CommandEncoding {
             match command {
-                $($(#[$when])* Command::$name(_) => CommandForm {
+                $($(#[$when])* Command::$name(_) => CommandEncoding {
                     number: $number,
                     name: $word,
                     since: $since,
@@ -50,17 +50,17 @@ macro_rules! commands {
             }
         }
 
-        fn take_body(number: u64, from: &mut Reader<'_>) -> Result<Command, FormError> {
+        fn take_body(number: u64, from: &mut Reader<'_>) -> Result<Command, CodecError> {
             match number {
                 $($(#[$when])* $number => Form::take(from).map(Command::$name),)*
-                _ => Err(FormError::Unknown { what: "command", number }),
+                _ => Err(CodecError::Unknown { what: "command", number }),
             }
         }
     };
 }
 
 const FIRST: Since = &[0];
-/// Those that came with the second version of clusters.
+/// Commands introduced in cluster version 2.
 const SECOND: Since = &[2];
 
 commands! {
@@ -136,13 +136,16 @@ commands! {
     1000 Note "note" &[4];
 }
 
-impl CommandForm {
-    /// Refuses the command where a cluster of this version does not know a form that is known
-    /// `since` another.
+impl CommandEncoding {
+    /// Checks that the cluster supports an encoding introduced in version `since`.
     ///
     /// # Errors
-    /// It does not.
-    pub(crate) fn allow(&self, since: u32, cluster_version: u32) -> Result<(), Refusal> {
+    /// The cluster version is older.
+    pub(crate) fn check_cluster_version(
+        &self,
+        since: u32,
+        cluster_version: u32,
+    ) -> Result<(), Refusal> {
         if since <= cluster_version {
             return Ok(());
         }
@@ -151,23 +154,23 @@ impl CommandForm {
             self.name
         );
         let hint = "upgrade every member, then retry";
-        Err(refusal(Code::NotKnownYet, message, hint))
+        Err(refusal(Code::ClusterVersionTooLow, message, hint))
     }
 }
 
-/// Refuses a command that not every member of the cluster knows, or would read alike; to be asked
-/// before it is written.
+/// Checks that every member supports a command and interprets it identically. Call it before
+/// encoding.
 ///
 /// # Errors
-/// They do not.
-pub fn allow(command: &Command, state: &State) -> Result<(), Refusal> {
+/// The command or one of its fields needs a newer cluster version.
+pub fn check_cluster_version(command: &Command, state: &State) -> Result<(), Refusal> {
     let form = command_form(command);
-    form.allow(first_since(&form), state.cluster_version)?;
-    allow_templates(command, state)
+    form.check_cluster_version(min_cluster_version(&form), state.cluster_version)?;
+    check_spec_fields(command, state)
 }
 
-/// Since which cluster version a command is known at all.
-pub(crate) fn first_since(form: &CommandForm) -> u32 {
+/// The cluster version that introduced a command.
+pub(crate) fn min_cluster_version(form: &CommandEncoding) -> u32 {
     form.since.first().copied().unwrap_or(u32::MAX)
 }
 
@@ -175,7 +178,7 @@ pub(super) fn put_command(
     command: &Command,
     cluster_version: u32,
     to: &mut Writer,
-) -> Result<(), FormError> {
+) -> Result<(), CodecError> {
     let form = command_form(command);
     let (version, level) = newest(form.since, form.name, cluster_version)?;
     to.number(form.number);
@@ -185,11 +188,11 @@ pub(super) fn put_command(
     Ok(())
 }
 
-pub(super) fn take_command(from: &mut Reader<'_>) -> Result<Command, FormError> {
+pub(super) fn take_command(from: &mut Reader<'_>) -> Result<Command, CodecError> {
     let number = from.number()?;
     let version = from.number()?;
     let known = COMMANDS.iter().find(|form| form.number == number);
-    let form = known.ok_or(FormError::Unknown {
+    let form = known.ok_or(CodecError::Unknown {
         what: "command",
         number,
     })?;
@@ -198,7 +201,7 @@ pub(super) fn take_command(from: &mut Reader<'_>) -> Result<Command, FormError> 
 }
 
 impl Command {
-    /// What it is called, for people.
+    /// The command's display name.
     pub fn name(&self) -> &'static str {
         command_form(self).name
     }

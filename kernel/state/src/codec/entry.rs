@@ -1,44 +1,43 @@
-//! Entries: a byte 2, a head, and one command in a version of its own.
+//! Encodes log entries: the format byte 2, a header, and one separately versioned command.
 
 use kelson_model::principal::Principal;
 use kelson_model::time::{ClusterTime, WallTime};
 
 use super::command::{put_command, take_command};
-use super::error::FormError;
+use super::error::CodecError;
 use super::reader::Reader;
 use super::schema::Form;
-use super::version::{FORM, GROWN, Since, level_of, newest, take_form};
+use super::version::{EXTENDED_IN_NEXT, FORMAT_BYTE, Since, level_of, newest, take_format_byte};
 use super::writer::Writer;
-use crate::entry::{Asked, Entry};
+use crate::entry::{Entry, RequestOrigin};
 
 /// Maximum size of an encoded entry. The Raft log rejects larger payloads.
 pub const MAX_ENTRY_BYTES: usize = 256 * 1024;
 
-/// Since which cluster version each version of heads is known.
-const HEAD_SINCE: Since = GROWN;
+/// The cluster version that introduced each header version.
+const HEADER_SINCE: Since = EXTENDED_IN_NEXT;
 
-/// An entry as it was read.
+/// A decoded entry with the version that it requires.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Decoded {
+pub struct DecodedEntry {
     /// The entry.
     pub entry: Entry,
-    /// The cluster version since which members know the form that it has: `apply` refuses it in a
-    /// cluster of an older one.
+    /// The cluster version that introduced its encoding. `apply` rejects it in an older cluster.
     pub since: u32,
 }
 
-/// Everything of an entry but its command.
-struct Head {
+/// All fields of an entry except its command.
+struct Header {
     principal: Principal,
     at: ClusterTime,
     wall: WallTime,
     term: u64,
     client: Option<(String, u64)>,
     since: Option<ClusterTime>,
-    asked: Option<Asked>,
+    asked: Option<RequestOrigin>,
 }
 
-form!(Head {
+form!(Header {
     principal,
     at,
     wall,
@@ -48,11 +47,11 @@ form!(Head {
     asked,
 });
 
-/// Writes an entry in the newest forms that a cluster of this version knows.
+/// Encodes an entry in the newest encoding that the cluster version supports.
 ///
 /// # Errors
-/// Its command, or something of it, is not known in such a cluster.
-pub fn encode_entry(entry: &Entry, cluster_version: u32) -> Result<Vec<u8>, FormError> {
+/// The command or one of its fields needs a newer cluster version.
+pub fn encode_entry(entry: &Entry, cluster_version: u32) -> Result<Vec<u8>, CodecError> {
     let Entry {
         principal,
         at,
@@ -63,7 +62,7 @@ pub fn encode_entry(entry: &Entry, cluster_version: u32) -> Result<Vec<u8>, Form
         asked,
         command,
     } = entry;
-    let head = Head {
+    let head = Header {
         principal: principal.clone(),
         at: *at,
         wall: *wall,
@@ -72,25 +71,25 @@ pub fn encode_entry(entry: &Entry, cluster_version: u32) -> Result<Vec<u8>, Form
         since: *since,
         asked: *asked,
     };
-    let (version, level) = newest(HEAD_SINCE, "the head of an entry", cluster_version)?;
+    let (version, level) = newest(HEADER_SINCE, "the head of an entry", cluster_version)?;
     let mut to = Writer::new(level);
-    to.byte(FORM);
+    to.byte(FORMAT_BYTE);
     to.number(version);
     head.put(&mut to);
     put_command(command, cluster_version, &mut to)?;
     to.finish()
 }
 
-/// Reads an entry.
+/// Decodes an entry.
 ///
 /// # Errors
-/// The bytes are not one that this program knows: the member must stop.
-pub fn decode_entry(bytes: &[u8]) -> Result<Decoded, FormError> {
+/// This binary cannot decode the bytes. The member must then stop.
+pub fn decode_entry(bytes: &[u8]) -> Result<DecodedEntry, CodecError> {
     let mut from = Reader::new(bytes, 0);
-    take_form(&mut from)?;
+    take_format_byte(&mut from)?;
     let version = from.number()?;
-    from.set_level(level_of(HEAD_SINCE, "the head of an entry", version)?);
-    let Head {
+    from.set_level(level_of(HEADER_SINCE, "the head of an entry", version)?);
+    let Header {
         principal,
         at,
         wall,
@@ -98,11 +97,11 @@ pub fn decode_entry(bytes: &[u8]) -> Result<Decoded, FormError> {
         client,
         since,
         asked,
-    } = Head::take(&mut from)?;
+    } = Header::take(&mut from)?;
     let level = from.level();
     let command = take_command(&mut from)?;
     from.end()?;
-    Ok(Decoded {
+    Ok(DecodedEntry {
         entry: Entry {
             principal,
             at,

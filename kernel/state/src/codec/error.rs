@@ -1,66 +1,66 @@
-//! Why bytes are not what they should be, or a value has no form.
+//! Encoding and decoding errors.
 
-/// Bytes that this program cannot read, or a value that it must not write.
+/// Bytes that this binary cannot decode, or a value that it must not encode.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum FormError {
-    /// They end in the middle of something.
+pub enum CodecError {
+    /// The data ends in the middle of a value.
     #[error("unexpected end of data")]
-    Short,
-    /// More follows.
+    Truncated,
+    /// Bytes remain after the value.
     #[error("{0} trailing bytes")]
     Trailing(usize),
-    /// A number that is too large for its place, or written longer than it need be.
+    /// An integer is out of range or not minimally encoded.
     #[error("a number is out of range or has an overlong encoding")]
     Number,
-    /// A list that cannot be in the bytes that are left.
+    /// A list cannot fit in the remaining bytes.
     #[error("{count} items are declared, but only {left} bytes remain")]
     Count {
-        /// How many there should be.
+        /// The declared number of items.
         count: u64,
-        /// How many bytes there are.
+        /// The remaining bytes.
         left: usize,
     },
-    /// A text that is none.
+    /// A string is not valid UTF-8.
     #[error("a string is not valid UTF-8")]
-    Text,
-    /// A number that names nothing that this program knows.
+    InvalidUtf8,
+    /// An unknown tag.
     #[error("{what} {number} is not supported by this binary")]
     Unknown {
-        /// What it should name: `command`, `table`, `task state`.
+        /// The kind of tag, such as `command`, `table` or `task state`.
         what: &'static str,
-        /// The number.
+        /// The tag.
         number: u64,
     },
-    /// A newer program wrote it.
+    /// A newer binary wrote the data.
     #[error("version {version} of {what} is not supported by this binary")]
     Version {
-        /// What has the version.
+        /// The versioned item.
         what: &'static str,
         /// The version.
         version: u64,
     },
-    /// Something that is readable and not what must stand there.
+    /// A well-formed value is invalid at its position.
     #[error("this is not {0}")]
     Value(&'static str),
-    /// Keys that are not in their order, or one that is there twice.
+    /// Keys are unsorted or duplicated.
     #[error("{0} are out of order or contain a duplicate")]
     Order(&'static str),
-    /// A value that the members of the cluster do not all know yet.
+    /// A value needs a newer cluster version.
     #[error("{what} requires cluster version {since}, but the cluster has version {version}")]
     NotYet {
         /// The command, or the field.
         what: &'static str,
-        /// Since which version.
+        /// The required cluster version.
         since: u32,
-        /// Which one the cluster has.
+        /// The current cluster version.
         version: u32,
     },
-    /// A row that is larger than is ever read.
+    /// A row exceeds the size that readers accept.
     #[error("a row of {what} has {bytes} bytes, which exceeds the limit")]
     TooLarge {
         /// The table.
         what: &'static str,
-        /// The bytes.
+        /// The row's size.
         bytes: usize,
     },
 }

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use super::error::FormError;
+use super::error::CodecError;
 use super::reader::Reader;
 use super::schema::Form;
 use super::writer::Writer;
-use crate::state::{Farewell, RowKey};
+use crate::state::{RowKey, SeatTombstone};
 
 impl Form for RowKey {
     fn put(&self, to: &mut Writer) {
@@ -40,7 +40,7 @@ impl Form for RowKey {
         }
     }
 
-    fn take(from: &mut Reader<'_>) -> Result<Self, FormError> {
+    fn take(from: &mut Reader<'_>) -> Result<Self, CodecError> {
         Ok(match from.number()? {
             0 => Self::Object(Form::take(from)?),
             1 => Self::Task(Form::take(from)?),
@@ -50,7 +50,7 @@ impl Form for RowKey {
             5 => Self::Drift,
             6 => Self::Event(from.number()?, Form::take(from)?),
             number => {
-                return Err(FormError::Unknown {
+                return Err(CodecError::Unknown {
                     what: "kind of row",
                     number,
                 });
@@ -59,7 +59,7 @@ impl Form for RowKey {
     }
 }
 
-impl Form for Farewell {
+impl Form for SeatTombstone {
     fn put(&self, to: &mut Writer) {
         match self {
             Self::Workload(id) => {
@@ -74,12 +74,12 @@ impl Form for Farewell {
         }
     }
 
-    fn take(from: &mut Reader<'_>) -> Result<Self, FormError> {
+    fn take(from: &mut Reader<'_>) -> Result<Self, CodecError> {
         Ok(match from.number()? {
             0 => Self::Workload(Form::take(from)?),
             1 => Self::Task(Form::take(from)?, Form::take(from)?),
             number => {
-                return Err(FormError::Unknown {
+                return Err(CodecError::Unknown {
                     what: "farewell",
                     number,
                 });

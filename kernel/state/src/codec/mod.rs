@@ -1,21 +1,20 @@
-//! The binary encoding of entries, replies and rows. The encoding of one type is its *form*.
+//! The binary encoding of entries, replies and rows.
 //!
-//! *What it decides:* one strict, positional, little binary form for everything that outlives the
-//! program that wrote it. Numbers are varints, lists and texts say their length, and a short text
-//! that came before in the same piece is told by its number. Nothing is skipped: an unknown number,
-//! version or byte, and bytes behind the end, are errors.
+//! *Format:* one strict, compact, positional encoding for everything that outlives the process that
+//! wrote it. Integers are varints, lists and strings are length-prefixed, and a short string that
+//! repeats within a buffer becomes a back-reference. Nothing is skipped: unknown tags, versions or
+//! bytes and trailing bytes are errors.
 //!
-//! *How a form is stated:* apart from the type, field by field (`form!`), and taking the type apart
-//! completely, so that a new field does not compile until somebody has decided about it. A sentence
-//! that `apply` makes is stated `as Words`, which keeps it out of the hash of the state.
+//! *Declaration:* `form!` declares an encoding separately from its type, field by field. It
+//! destructures the type exhaustively, so a new field does not compile until it is listed. Messages
+//! that `apply` generates are declared `as Unhashed`, which excludes them from the state hash.
 //!
-//! *How a form changes:* it does not, once a version of the program was released. What is new has
-//! a level, the cluster version since which members know it. Commands (`command.rs`), heads of
-//! entries (`entry.rs`), replies (`reply.rs`) and tables (`table.rs`) have versions, each with its
-//! level; a field that came later is stated with `since` and stands only where the level has it.
+//! *Evolution:* a released encoding never changes. Each addition has a *level*, the cluster version
+//! that introduced it. Commands (`command.rs`), entry headers (`entry.rs`), replies (`reply.rs`)
+//! and tables (`table.rs`) have versions, each with a level. A later field is declared with `since`
+//! and is present only from that level on.
 //!
-//! Read `schema.rs` first, then `entry.rs` and `table.rs`. Files and streams around the bytes
-//! are the shell's.
+//! Read `schema.rs` first, then `entry.rs` and `table.rs`. The caller handles files and streams.
 
 #[macro_use]
 mod schema;
@@ -27,13 +26,12 @@ mod command;
 mod entry;
 mod error;
 mod hash;
-mod ids;
 mod journal;
-mod machine;
+mod node;
 mod object;
+mod primitives;
 mod probation;
 mod reader;
-mod rebuild;
 mod recorded_turn;
 pub mod recording;
 mod reply;
@@ -41,23 +39,24 @@ mod route;
 mod service;
 #[cfg(test)]
 mod size_tests;
+mod snapshot_decoder;
 mod source;
+mod spec_versions;
 mod table;
 mod task;
 mod template_fields;
-mod templates;
 mod turn;
 mod upgrade;
 mod version;
 mod volume;
 mod writer;
 
-pub(crate) use self::command::first_since;
-pub use self::command::{COMMANDS, CommandForm, allow, command_form};
-pub use self::entry::{Decoded, MAX_ENTRY_BYTES, decode_entry, encode_entry};
-pub use self::error::FormError;
-pub use self::hash::{HASHING, Hashed, StateHash};
-pub use self::rebuild::Rebuild;
+pub(crate) use self::command::min_cluster_version;
+pub use self::command::{COMMANDS, CommandEncoding, check_cluster_version, command_form};
+pub use self::entry::{DecodedEntry, MAX_ENTRY_BYTES, decode_entry, encode_entry};
+pub use self::error::CodecError;
+pub use self::hash::{HASH_VERSION, StateHash, TableHashes};
 pub use self::reply::{decode_reply, encode_reply};
-pub use self::table::{CHUNK_BYTES, Chunk, MAX_ROW_BYTES, TABLES, Table, TableForm, chunks};
-pub use self::version::FORM;
+pub use self::snapshot_decoder::SnapshotDecoder;
+pub use self::table::{CHUNK_BYTES, Chunk, MAX_ROW_BYTES, TABLES, Table, TableEncoding, chunks};
+pub use self::version::FORMAT_BYTE;

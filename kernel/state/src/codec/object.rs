@@ -1,9 +1,9 @@
-//! Objects: as git asks for them, and as the kernel keeps them.
+//! Encodings of desired and stored objects.
 
 use std::sync::Arc;
 
 use imbl::Vector;
-use kelson_model::drift::{ByHand, DriftItem, DriftState, FieldDrift, HandField, Plane};
+use kelson_model::drift::{DriftItem, DriftState, FieldDrift, ManualChanges, ManualField, Plane};
 use kelson_model::event::Event;
 use kelson_model::lifecycle::{Condition, Dependency, Hook, Ignored, MovedFrom};
 use kelson_model::object::{
@@ -11,9 +11,9 @@ use kelson_model::object::{
 };
 use kelson_model::request::RestartWorkload;
 
-use super::error::FormError;
+use super::error::CodecError;
 use super::reader::Reader;
-use super::schema::{Form, NewestFirst, Way};
+use super::schema::{FieldCodec, Form, NewestFirst};
 use super::writer::Writer;
 use crate::object::{Generation, Object, Quarantine, Restart, Status};
 
@@ -30,8 +30,8 @@ form!(Quarantine {
     reason
 });
 form!(Status { generation, health, rollout, reason as Name, message as Name });
-form!(HandField { path, by, at });
-form!(ByHand { accepted, fields });
+form!(ManualField { path, by, at });
+form!(ManualChanges { accepted, fields });
 form!(FieldDrift { path as Name, op as Name, desired, live, changed_by });
 form!(DriftItem {
     object,
@@ -46,7 +46,7 @@ form!(DriftItem {
     healed_at,
     count,
 });
-form!(Event { index, place, at, reason as Name, object, message as CommonWords, by });
+form!(Event { index, place, at, reason as Name, object, message as UnhashedName, by });
 
 numbers!(PrunePolicy, "prune policy" { 0 = Auto, 1 = Confirm, 2 = Never });
 numbers!(Condition, "condition" { 0 = Healthy, 1 = Accepted });
@@ -77,13 +77,14 @@ form!(Generation {
 form!(Restart { count, spec });
 form!(RestartWorkload { object });
 
-/// The newest generation, which is mostly the specification in force, stands beside that one.
-impl Way<Vector<Arc<Generation>>> for NewestFirst {
+/// The newest generation usually equals the active specification, so it comes first and can repeat
+/// it by reference.
+impl FieldCodec<Vector<Arc<Generation>>> for NewestFirst {
     fn put(value: &Vector<Arc<Generation>>, to: &mut Writer) {
         to.count(value.len());
         value.iter().rev().for_each(|generation| generation.put(to));
     }
-    fn take(from: &mut Reader<'_>) -> Result<Vector<Arc<Generation>>, FormError> {
+    fn take(from: &mut Reader<'_>) -> Result<Vector<Arc<Generation>>, CodecError> {
         let mut generations = Vector::new();
         for _ in 0..from.count(1)? {
             generations.push_front(Form::take(from)?);

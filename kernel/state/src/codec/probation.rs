@@ -1,9 +1,9 @@
-//! Upgrades of frameworks, and workloads that are skipped or isolated.
+//! Encodings of framework upgrades and of skipped or isolated workloads.
 
 use kelson_model::request::SkipWorkload;
 
 use crate::command::{EndProbation, IsolateWorkload, UpgradeFramework};
-use crate::record::{DryRun, Foretold, Isolation, Probation, WorkloadFailure};
+use crate::record::{DryRun, Isolation, Probation, SeatPrediction, WorkloadFailure};
 
 form!(Probation {
     before,
@@ -12,10 +12,10 @@ form!(Probation {
     dry_run
 });
 form!(DryRun { index, time, seats });
-form!(Foretold {
+form!(SeatPrediction {
     namespace,
-    ends,
-    fails_anyway
+    stops,
+    previous_fails
 });
 form!(UpgradeFramework {
     install,

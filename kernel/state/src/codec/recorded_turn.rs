@@ -1,4 +1,4 @@
-//! Recorded turns. They are no part of a state, and their form may change with each version.
+//! Encodings of recorded turns. They are not part of the state and may change with any release.
 
 use std::sync::Arc;
 
@@ -7,22 +7,22 @@ use kelson_scheduler_api::{
     WorkloadRow,
 };
 
-use super::error::FormError;
+use super::error::CodecError;
 use super::reader::Reader;
-use super::recording::{Held, RecordedTurn};
-use super::schema::{Columns, Form, Way};
+use super::recording::{RecordedDemand, RecordedTurn};
+use super::schema::{Columns, FieldCodec, Form};
 use super::writer::Writer;
 use crate::version::CLUSTER_VERSION;
 
-/// A value as a piece of its own; no bytes, which nobody reads as one, where it has no form.
-pub(crate) fn bytes_of(value: &impl Form) -> Vec<u8> {
+/// Encodes a value on its own. On failure it returns an empty buffer, which never decodes.
+pub(crate) fn encode_value(value: &impl Form) -> Vec<u8> {
     let mut to = Writer::new(CLUSTER_VERSION);
     value.put(&mut to);
     to.finish().unwrap_or_default()
 }
 
-/// Reads such a piece.
-pub(crate) fn value_of<T: Form>(bytes: &[u8]) -> Result<T, FormError> {
+/// Decodes the output of `encode_value`.
+pub(crate) fn decode_value<T: Form>(bytes: &[u8]) -> Result<T, CodecError> {
     let mut from = Reader::new(bytes, CLUSTER_VERSION);
     let value = T::take(&mut from)?;
     from.end().map(|()| value)
@@ -47,11 +47,11 @@ form!(RecordedTurn {
     answers,
     is_restored,
     outcome,
-    fault,
+    failure,
 });
 form!(TurnOutcome {
     operations as Columns, writes as Columns, demand as Columns, demand_changes as Columns, wake_at,
-    wake_at_wall, log as Nothing, fuel, is_full,
+    wake_at_wall, log as Omitted, fuel, is_full,
 });
 form!(SeatRows {
     workloads,
@@ -80,12 +80,12 @@ form!(TaskRow {
     state,
     health,
     is_ready,
-    is_stop_asked,
-    is_ended_by_hand,
+    is_stop_requested,
+    is_stopped_manually,
     is_out_of_memory,
     is_agent_lost,
     is_port_taken,
-    is_machine_unfit,
+    is_node_unfit,
     is_gone,
     state_since,
     healthy_since,
@@ -106,11 +106,11 @@ form!(CallRow { id, since, verb as Name, caller as Name, arguments });
 form!(Endpoint { address as Name, ports as Name });
 numbers!(Availability, "availability" { 0 = Ready, 1 = Draining, 2 = Unreachable, 3 = Gone });
 
-impl Form for Held {
+impl Form for RecordedDemand {
     fn put(&self, to: &mut Writer) {
         Columns::put(&self.0, to);
     }
-    fn take(from: &mut Reader<'_>) -> Result<Self, FormError> {
-        <Columns as Way<Arc<Vec<Demand>>>>::take(from).map(Self)
+    fn take(from: &mut Reader<'_>) -> Result<Self, CodecError> {
+        <Columns as FieldCodec<Arc<Vec<Demand>>>>::take(from).map(Self)
     }
 }

@@ -1,10 +1,9 @@
-//! Recordings: turns with all that they were a function of, so that they can be taken again on
-//! another machine.
+//! Records scheduler turns with all their inputs, so that they can be replayed elsewhere.
 //!
-//! *Flow:* a host hands a turn the request of a recorder, which notes what is read of the
-//! state; a [`Player`] makes the same requests of those notes. *Caveats:* only the version of the
-//! program that wrote a recording reads it; a component that reads more than the recorded one did
-//! finds nothing there, and the player says so.
+//! *Flow:* the host runs a turn with a recorder's request, which logs every read of the state. A
+//! [`TurnReplayer`] rebuilds the same requests from that log. *Limits:* only the release that wrote
+//! a recording can read it. A component that reads more than the recorded one did gets empty
+//! answers, which the replayer reports.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -15,15 +14,15 @@ use kelson_model::resources::Amount;
 use kelson_model::time::{ClusterTime, WallTime};
 use kelson_scheduler_api::{
     CallRow, Demand, Endpoint, Message, Offer, Op, Pairs, RecordingFormat, RefusalRow, SeatId,
-    SeatRows, SeatView, Suitable, TurnFault, TurnOutcome, TurnRecorder, TurnRequest,
+    SeatRows, SeatView, Suitable, TurnError, TurnOutcome, TurnRecorder, TurnRequest,
 };
 
-use super::error::FormError;
-use super::recorded_turn::{bytes_of, value_of};
+use super::error::CodecError;
+use super::recorded_turn::{decode_value, encode_value};
 use super::schema::Form;
 
-/// What a recording begins with.
-const HEAD: &str = concat!("kelson turns ", env!("CARGO_PKG_VERSION"), "\n");
+/// The first line of a recording.
+const HEADER: &str = concat!("kelson turns ", env!("CARGO_PKG_VERSION"), "\n");
 
 /// The format in which a host writes the recordings that [`read`] decodes.
 pub const FORMAT: RecordingFormat = RecordingFormat {
@@ -34,9 +33,9 @@ pub const FORMAT: RecordingFormat = RecordingFormat {
 /// One turn; its first fields are those of [`TurnRequest`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RecordedTurn {
-    /// Whose turn it was.
+    /// The seat that ran the turn.
     pub seat: SeatId,
-    /// The component that has taken it.
+    /// The component that ran it.
     pub component: Digest,
     pub(crate) limits: Limits,
     pub(crate) config: Arc<str>,
@@ -49,42 +48,42 @@ pub struct RecordedTurn {
     pub(crate) refusals: Vec<RefusalRow>,
     pub(crate) calls: Vec<CallRow>,
     pub(crate) messages: Vec<Message>,
-    /// Whether no turn before it is needed: `pairs` are all that there are.
+    /// Whether it needs no earlier turn, because `pairs` is complete.
     pub(crate) is_first: bool,
-    /// The seat's pairs that are not as in the turn before.
+    /// The seat's key-value pairs that changed since the previous turn.
     pub(crate) pairs: Vec<(String, Option<Arc<[u8]>>)>,
-    /// What was read of the state, by question.
+    /// The results of state reads, by query.
     pub(crate) answers: Pairs,
     /// Whether it was the first of its instance.
     pub is_restored: bool,
-    /// What it has wished for, without its lines; nothing where it was void.
+    /// Its output, without log lines; empty if it was aborted.
     pub outcome: TurnOutcome,
-    /// Why it was void.
-    pub fault: Option<String>,
+    /// Why it was aborted.
+    pub failure: Option<String>,
 }
 
-/// Makes a recording of turns as [`Recorder::finish`] gives them.
+/// Joins turns returned by [`Recorder::finish`] into a recording.
 fn join(turns: Vec<Arc<[u8]>>) -> Vec<u8> {
-    [HEAD.as_bytes(), &bytes_of(&turns)].concat()
+    [HEADER.as_bytes(), &encode_value(&turns)].concat()
 }
 
-/// Reads a recording.
+/// Decodes a recording.
 ///
 /// # Errors
-/// It is none, or another version's.
-pub fn read(bytes: &[u8]) -> Result<Vec<RecordedTurn>, FormError> {
-    let turns = bytes.strip_prefix(HEAD.as_bytes());
-    let turns = turns.ok_or(FormError::Value("a recording of this version of Kelson"))?;
-    let turns: Vec<Arc<[u8]>> = value_of(turns)?;
-    turns.iter().map(|turn| value_of(turn)).collect()
+/// The bytes are not a recording from this release.
+pub fn read(bytes: &[u8]) -> Result<Vec<RecordedTurn>, CodecError> {
+    let turns = bytes.strip_prefix(HEADER.as_bytes());
+    let turns = turns.ok_or(CodecError::Value("a recording of this version of Kelson"))?;
+    let turns: Vec<Arc<[u8]>> = decode_value(turns)?;
+    turns.iter().map(|turn| decode_value(turn)).collect()
 }
 
-/// A view that notes what another one answers, or answers from such notes.
-struct Noted {
-    /// Absent: the notes are all that there is.
+/// A view that records the answers of another view, or replays them.
+struct RecordingView {
+    /// The underlying view; `None` during replay.
     real: Option<Arc<dyn SeatView>>,
     answers: Mutex<Pairs>,
-    /// The first question without a note.
+    /// The first query without a recorded answer.
     missed: Mutex<Option<String>>,
 }
 
@@ -92,7 +91,7 @@ fn locked<T>(value: &Mutex<T>) -> MutexGuard<'_, T> {
     value.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl Noted {
+impl RecordingView {
     fn new(real: Option<Arc<dyn SeatView>>, answers: Pairs) -> Arc<Self> {
         Arc::new(Self {
             real,
@@ -101,28 +100,26 @@ impl Noted {
         })
     }
 
-    fn answer<T: Form + Default>(
-        &self,
-        question: String,
-        ask: impl FnOnce(&dyn SeatView) -> T,
-    ) -> T {
+    fn answer<T: Form + Default>(&self, query: String, ask: impl FnOnce(&dyn SeatView) -> T) -> T {
         if let Some(real) = &self.real {
             let answer = ask(real.as_ref());
-            locked(&self.answers).insert(question, bytes_of(&answer).into());
+            locked(&self.answers).insert(query, encode_value(&answer).into());
             return answer;
         }
-        let noted = locked(&self.answers).get(&question).cloned();
-        noted.and_then(|it| value_of(&it).ok()).unwrap_or_else(|| {
-            locked(&self.missed).get_or_insert(question);
-            T::default()
-        })
+        let recorded = locked(&self.answers).get(&query).cloned();
+        recorded
+            .and_then(|it| decode_value(&it).ok())
+            .unwrap_or_else(|| {
+                locked(&self.missed).get_or_insert(query);
+                T::default()
+            })
     }
 }
 
-/// What begins the questions whose answers hold in later turns too.
-const LASTING: [&str; 2] = ["the specification", "the name"];
+/// Prefixes of the queries whose answers stay valid in later turns.
+const STABLE_QUERIES: [&str; 2] = ["the specification", "the name"];
 
-impl SeatView for Noted {
+impl SeatView for RecordingView {
     fn all_rows(&self) -> SeatRows {
         self.answer("all rows".to_owned(), |it| it.all_rows())
     }
@@ -133,13 +130,13 @@ impl SeatView for Noted {
     }
 
     fn spec(&self, workload: WorkloadId, generation: u64) -> Option<String> {
-        let [what, _] = LASTING;
-        let question = format!("{what} of {workload} in generation {generation}");
-        self.answer(question, |it| it.spec(workload, generation))
+        let [what, _] = STABLE_QUERIES;
+        let query = format!("{what} of {workload} in generation {generation}");
+        self.answer(query, |it| it.spec(workload, generation))
     }
 
     fn name(&self, workload: WorkloadId) -> Option<String> {
-        let [_, what] = LASTING;
+        let [_, what] = STABLE_QUERIES;
         self.answer(format!("{what} of {workload}"), |it| it.name(workload))
     }
 
@@ -149,8 +146,8 @@ impl SeatView for Noted {
         })
     }
 
-    fn end(&self, task: TaskId) -> Option<String> {
-        self.answer(format!("the end of {task}"), |it| it.end(task))
+    fn exit_reason(&self, task: TaskId) -> Option<String> {
+        self.answer(format!("the end of {task}"), |it| it.exit_reason(task))
     }
 
     fn endpoint(&self, task: TaskId) -> Option<Endpoint> {
@@ -163,64 +160,65 @@ impl SeatView for Noted {
         generation: u64,
         template: u32,
     ) -> Vec<(u32, Option<AgentId>)> {
-        let question = format!("the volumes of {id}, generation {generation}, template {template}");
-        self.answer(question, |it| it.volumes(id, generation, template))
+        let query = format!("the volumes of {id}, generation {generation}, template {template}");
+        self.answer(query, |it| it.volumes(id, generation, template))
     }
 
     fn suitable_agents(&self, asked: Suitable) -> Vec<(AgentId, bool)> {
-        let question = format!("the agents of {asked:?}");
-        self.answer(question, |it| it.suitable_agents(asked))
+        let query = format!("the agents of {asked:?}");
+        self.answer(query, |it| it.suitable_agents(asked))
     }
 
     fn capacity_flags(&self, asked: Suitable, agents: &[(AgentId, bool)]) -> Vec<u32> {
-        let question = format!("the capacity for {asked:?}");
+        let query = format!("the capacity for {asked:?}");
         // A host without these bits recorded no answer.
-        if self.real.is_none() && !locked(&self.answers).contains_key(&question) {
+        if self.real.is_none() && !locked(&self.answers).contains_key(&query) {
             return Vec::new();
         }
-        self.answer(question, |it| it.capacity_flags(asked, agents))
+        self.answer(query, |it| it.capacity_flags(asked, agents))
     }
 
     fn devices(&self, agent: AgentId, resource: &str) -> Vec<Amount> {
-        let question = format!("the devices of {agent} that are {resource}");
-        self.answer(question, |it| it.devices(agent, resource))
+        let query = format!("the devices of {agent} that are {resource}");
+        self.answer(query, |it| it.devices(agent, resource))
     }
 
     fn device_ids(&self, agent: AgentId, resource: &str) -> Vec<String> {
-        let question = format!("the ids of the devices of {agent} that are {resource}");
-        self.answer(question, |it| it.device_ids(agent, resource))
+        let query = format!("the ids of the devices of {agent} that are {resource}");
+        self.answer(query, |it| it.device_ids(agent, resource))
     }
 
-    fn is_said(&self, status: &Op) -> bool {
-        // A status that the recorded component did not say is news.
-        let question = format!("{status:?}");
-        let is_known = self.real.is_some() || locked(&self.answers).contains_key(&question);
-        is_known && self.answer(question, |it| it.is_said(status))
+    fn is_status_unchanged(&self, status: &Op) -> bool {
+        // A status that the recorded component did not report counts as a change.
+        let query = format!("{status:?}");
+        let is_known = self.real.is_some() || locked(&self.answers).contains_key(&query);
+        is_known && self.answer(query, |it| it.is_status_unchanged(status))
     }
 
     fn demand(&self) -> Arc<Vec<Demand>> {
-        self.answer("the demand".to_owned(), |it| Held(it.demand()))
+        self.answer("the demand".to_owned(), |it| RecordedDemand(it.demand()))
             .0
     }
 }
 
 /// The demand that a seat holds.
 #[derive(Default)]
-pub(crate) struct Held(pub(crate) Arc<Vec<Demand>>);
+pub(crate) struct RecordedDemand(pub(crate) Arc<Vec<Demand>>);
 
 /// Records one turn.
 struct Recorder {
-    /// What the turn is to be taken with.
+    /// The request with which to run the turn.
     request: TurnRequest,
-    view: Arc<Noted>,
+    view: Arc<RecordingView>,
 }
 
 impl Recorder {
-    /// Begins.
+    /// Starts recording a turn.
     fn new(request: &TurnRequest) -> Self {
-        let view = Noted::new(Some(Arc::clone(&request.view)), Pairs::new());
-        // The host asks for these as a component goes, and another one may go otherwise.
-        let _are_noted = (view.row_count(), view.demand());
+        let view = RecordingView::new(Some(Arc::clone(&request.view)), Pairs::new());
+        // Whether the host reads these depends on the component, and a replay may use a different
+        // one.
+        let _recorded = (view.row_count(), view.demand());
         let request = TurnRequest {
             view: view.clone(),
             ..request.clone()
@@ -238,7 +236,7 @@ impl TurnRecorder for Recorder {
         self: Box<Self>,
         before: Option<&Pairs>,
         is_restored: bool,
-        result: &Result<TurnOutcome, TurnFault>,
+        result: &Result<TurnOutcome, TurnError>,
     ) -> Arc<[u8]> {
         let (request, none) = (self.request, Pairs::new());
         let pairs = before.unwrap_or(&none).diff(&request.pairs);
@@ -268,21 +266,21 @@ impl TurnRecorder for Recorder {
             answers: locked(&self.view.answers).clone(),
             is_restored,
             outcome: result.clone().unwrap_or_default(),
-            fault: result.as_ref().err().map(ToString::to_string),
+            failure: result.as_ref().err().map(ToString::to_string),
         };
-        bytes_of(&turn).into()
+        encode_value(&turn).into()
     }
 }
 
-/// Makes requests of recorded turns, one after the other.
+/// Rebuilds the requests of recorded turns, in order.
 #[derive(Default)]
-pub struct Player {
+pub struct TurnReplayer {
     pairs: Pairs,
-    lasting: Pairs,
-    view: Option<Arc<Noted>>,
+    stable_answers: Pairs,
+    view: Option<Arc<RecordingView>>,
 }
 
-impl Player {
+impl TurnReplayer {
     /// The request of the next turn, for this component.
     pub fn next(&mut self, turn: &RecordedTurn, component: &Digest) -> TurnRequest {
         if turn.is_first {
@@ -294,14 +292,15 @@ impl Player {
                 None => self.pairs.remove(&key),
             };
         }
-        let mut answers = self.lasting.clone();
-        for (question, answer) in &turn.answers {
-            answers.insert(question.clone(), Arc::clone(answer));
-            if LASTING.iter().any(|it| question.starts_with(it)) {
-                self.lasting.insert(question.clone(), Arc::clone(answer));
+        let mut answers = self.stable_answers.clone();
+        for (query, answer) in &turn.answers {
+            answers.insert(query.clone(), Arc::clone(answer));
+            if STABLE_QUERIES.iter().any(|it| query.starts_with(it)) {
+                self.stable_answers
+                    .insert(query.clone(), Arc::clone(answer));
             }
         }
-        let view = Noted::new(None, answers);
+        let view = RecordingView::new(None, answers);
         self.view = Some(Arc::clone(&view));
         TurnRequest {
             seat: turn.seat.clone(),
@@ -323,7 +322,7 @@ impl Player {
         }
     }
 
-    /// The first thing that was read with the last request and is not in the recording.
+    /// The first query of the last request that the recording could not answer.
     pub fn missed(&self) -> Option<String> {
         locked(&self.view.as_ref()?.missed).clone()
     }

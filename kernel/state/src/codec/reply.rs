@@ -1,37 +1,37 @@
-//! Replies: a byte 2, a version, and what an entry came to.
+//! Encodes replies: the format byte 2, a version, and the entry's result.
 
-use super::error::FormError;
+use super::error::CodecError;
 use super::reader::Reader;
 use super::schema::Form;
-use super::version::{FORM, Since, level_of, newest, take_form};
+use super::version::{FORMAT_BYTE, Since, level_of, newest, take_format_byte};
 use super::writer::Writer;
 use crate::reply::Reply;
 
-/// Since which cluster version each version of replies is known, from version 1 on.
+/// The cluster version that introduced each reply version, starting with version 1.
 const REPLY_SINCE: Since = &[0];
-/// The number of the replies to commands that came together.
-const TOGETHER: u64 = 40;
+/// The tag of a batch of replies.
+const BATCH_TAG: u64 = 40;
 
-/// Writes a reply in the newest form that a cluster of this version knows.
+/// Encodes a reply in the newest encoding that the cluster version supports.
 ///
 /// # Errors
-/// Something of it is not known in such a cluster.
-pub fn encode_reply(reply: &Reply, cluster_version: u32) -> Result<Vec<u8>, FormError> {
+/// Part of it needs a newer cluster version.
+pub fn encode_reply(reply: &Reply, cluster_version: u32) -> Result<Vec<u8>, CodecError> {
     let (version, level) = newest(REPLY_SINCE, "replies", cluster_version)?;
     let mut to = Writer::new(level);
-    to.byte(FORM);
+    to.byte(FORMAT_BYTE);
     to.number(version);
     reply.put(&mut to);
     to.finish()
 }
 
-/// Reads a reply.
+/// Decodes a reply.
 ///
 /// # Errors
-/// The bytes are not one that this program knows.
-pub fn decode_reply(bytes: &[u8]) -> Result<Reply, FormError> {
+/// This binary cannot decode the bytes.
+pub fn decode_reply(bytes: &[u8]) -> Result<Reply, CodecError> {
     let mut from = Reader::new(bytes, 0);
-    take_form(&mut from)?;
+    take_format_byte(&mut from)?;
     let version = from.number()?;
     from.set_level(level_of(REPLY_SINCE, "replies", version)?);
     let reply = Reply::take(&mut from)?;
@@ -66,7 +66,7 @@ impl Form for Reply {
             }
             Self::Void { reason } => {
                 to.number(4);
-                to.words(reason, Writer::text);
+                to.unhashed(reason, Writer::text);
             }
             Self::Refused(refusal) => {
                 to.number(5);
@@ -85,19 +85,19 @@ impl Form for Reply {
                 id.put(to);
             }
             Self::Together(replies) => {
-                to.number(TOGETHER);
+                to.number(BATCH_TAG);
                 replies.put(to);
             }
             Self::RulesChanged => to.number(60),
         }
     }
 
-    fn take(from: &mut Reader<'_>) -> Result<Self, FormError> {
+    fn take(from: &mut Reader<'_>) -> Result<Self, CodecError> {
         let number = from.number()?;
-        if number != TOGETHER {
+        if number != BATCH_TAG {
             return Self::take_one(number, from);
         }
-        // None of them is such a list itself, so that no bytes lead deeper and deeper.
+        // Batches cannot nest, so no input causes unbounded recursion.
         let mut replies = Vec::new();
         for _ in 0..from.count(1)? {
             let number = from.number()?;
@@ -108,7 +108,7 @@ impl Form for Reply {
 }
 
 impl Reply {
-    fn take_one(number: u64, from: &mut Reader<'_>) -> Result<Self, FormError> {
+    fn take_one(number: u64, from: &mut Reader<'_>) -> Result<Self, CodecError> {
         Ok(match number {
             0 => Self::Done {
                 index: Form::take(from)?,
@@ -141,7 +141,7 @@ impl Reply {
             },
             60 => Self::RulesChanged,
             number => {
-                return Err(FormError::Unknown {
+                return Err(CodecError::Unknown {
                     what: "reply",
                     number,
                 });

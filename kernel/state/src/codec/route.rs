@@ -1,4 +1,4 @@
-//! Route statuses and ACME records.
+//! Encodings of Route statuses and ACME records.
 
 use crate::command::{RecordAcme, RecordRouteStatuses};
 use crate::record::{AcmeRecord, IssuedCertificate};

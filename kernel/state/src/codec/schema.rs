@@ -1,16 +1,16 @@
-//! Form: what a type looks like as bytes, and how that is stated.
+//! The encoding traits, the macros that declare encodings, and the encodings of standard types.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet, Vector};
 
-use super::error::FormError;
+use super::error::CodecError;
 use super::reader::Reader;
 use super::writer::Writer;
 
-/// A type with a form. Every form has at least one byte, so that a list never has more items than
-/// bytes.
+/// A type with a binary encoding. Every encoding takes at least one byte, so a list never has more
+/// items than bytes.
 pub(crate) trait Form: Sized {
     /// Writes the value.
     fn put(&self, to: &mut Writer);
@@ -18,116 +18,117 @@ pub(crate) trait Form: Sized {
     /// Reads a value.
     ///
     /// # Errors
-    /// The bytes are not one.
-    fn take(from: &mut Reader<'_>) -> Result<Self, FormError>;
+    /// The bytes are not a valid encoding.
+    fn take(from: &mut Reader<'_>) -> Result<Self, CodecError>;
 }
 
-/// Another form of a type than its own, named in `form!` by `as`.
-pub(super) trait Way<T> {
+/// An alternative encoding of `T`, selected with `as` in `form!`.
+pub(super) trait FieldCodec<T> {
     fn put(value: &T, to: &mut Writer);
-    fn take(from: &mut Reader<'_>) -> Result<T, FormError>;
+    fn take(from: &mut Reader<'_>) -> Result<T, CodecError>;
 }
 
-/// A type's own form.
+/// The type's default encoding.
 pub(super) struct Own;
-/// Texts that come again and again.
+/// Strings that repeat often and are interned.
 pub(super) struct Name;
-/// A sentence that `apply` may have made. It is stored as a text, and is in no hash, since another
-/// program may word it otherwise; so nothing in `apply` may go by it, nor by its length.
-pub(super) struct Words;
-/// The same, stored as a [`Name`].
-pub(super) struct CommonWords;
+/// A message that `apply` may have generated. It is stored as a string but not hashed, because
+/// another release may word it differently. `apply` must therefore not depend on its content or
+/// length.
+pub(super) struct Unhashed;
+/// An unhashed message that is interned like a [`Name`].
+pub(super) struct UnhashedName;
 /// A field that is not stored.
-pub(super) struct Nothing;
+pub(super) struct Omitted;
 /// A list of rows, column by column.
 pub(super) struct Columns;
-/// A list from its end to its beginning.
+/// A list in reverse order.
 pub(super) struct NewestFirst;
 
-impl<T: Form> Way<T> for Own {
+impl<T: Form> FieldCodec<T> for Own {
     fn put(value: &T, to: &mut Writer) {
         value.put(to);
     }
-    fn take(from: &mut Reader<'_>) -> Result<T, FormError> {
+    fn take(from: &mut Reader<'_>) -> Result<T, CodecError> {
         T::take(from)
     }
 }
 
-impl<T: Default> Way<T> for Nothing {
+impl<T: Default> FieldCodec<T> for Omitted {
     fn put(_: &T, _: &mut Writer) {}
-    fn take(_: &mut Reader<'_>) -> Result<T, FormError> {
+    fn take(_: &mut Reader<'_>) -> Result<T, CodecError> {
         Ok(T::default())
     }
 }
 
-impl Way<String> for Words {
+impl FieldCodec<String> for Unhashed {
     fn put(value: &String, to: &mut Writer) {
-        to.words(value, Writer::text);
+        to.unhashed(value, Writer::text);
     }
-    fn take(from: &mut Reader<'_>) -> Result<String, FormError> {
+    fn take(from: &mut Reader<'_>) -> Result<String, CodecError> {
         Form::take(from)
     }
 }
 
-impl Way<Option<String>> for Words {
+impl FieldCodec<Option<String>> for Unhashed {
     fn put(value: &Option<String>, to: &mut Writer) {
         to.byte(u8::from(value.is_some()));
-        if let Some(words) = value {
-            to.words(words, Writer::text);
+        if let Some(message) = value {
+            to.unhashed(message, Writer::text);
         }
     }
-    fn take(from: &mut Reader<'_>) -> Result<Option<String>, FormError> {
+    fn take(from: &mut Reader<'_>) -> Result<Option<String>, CodecError> {
         Form::take(from)
     }
 }
 
-/// With what they are about.
-impl<T: Form> Way<Option<(T, String)>> for Words {
+/// A message with its subject.
+impl<T: Form> FieldCodec<Option<(T, String)>> for Unhashed {
     fn put(value: &Option<(T, String)>, to: &mut Writer) {
         to.byte(u8::from(value.is_some()));
-        if let Some((about, words)) = value {
+        if let Some((about, message)) = value {
             about.put(to);
-            to.words(words, Writer::text);
+            to.unhashed(message, Writer::text);
         }
     }
-    fn take(from: &mut Reader<'_>) -> Result<Option<(T, String)>, FormError> {
+    fn take(from: &mut Reader<'_>) -> Result<Option<(T, String)>, CodecError> {
         Form::take(from)
     }
 }
 
-impl Way<String> for CommonWords {
+impl FieldCodec<String> for UnhashedName {
     fn put(value: &String, to: &mut Writer) {
-        to.words(value, Writer::name);
+        to.unhashed(value, Writer::name);
     }
-    fn take(from: &mut Reader<'_>) -> Result<String, FormError> {
+    fn take(from: &mut Reader<'_>) -> Result<String, CodecError> {
         from.name().map(str::to_owned)
     }
 }
 
-impl Way<String> for Name {
+impl FieldCodec<String> for Name {
     fn put(value: &String, to: &mut Writer) {
         to.name(value);
     }
-    fn take(from: &mut Reader<'_>) -> Result<String, FormError> {
+    fn take(from: &mut Reader<'_>) -> Result<String, CodecError> {
         from.name().map(str::to_owned)
     }
 }
 
-impl Way<Option<String>> for Name {
+impl FieldCodec<Option<String>> for Name {
     fn put(value: &Option<String>, to: &mut Writer) {
         to.byte(u8::from(value.is_some()));
         if let Some(name) = value {
             to.name(name);
         }
     }
-    fn take(from: &mut Reader<'_>) -> Result<Option<String>, FormError> {
+    fn take(from: &mut Reader<'_>) -> Result<Option<String>, CodecError> {
         bool::take(from)?
             .then(|| from.name().map(str::to_owned))
             .transpose()
     }
 }
 
-impl Way<BTreeMap<String, String>> for Name {
+impl FieldCodec<BTreeMap<String, String>> for Name {
     fn put(value: &BTreeMap<String, String>, to: &mut Writer) {
         to.count(value.len());
         for (name, value) in value {
@@ -135,14 +136,14 @@ impl Way<BTreeMap<String, String>> for Name {
             to.name(value);
         }
     }
-    fn take(from: &mut Reader<'_>) -> Result<BTreeMap<String, String>, FormError> {
+    fn take(from: &mut Reader<'_>) -> Result<BTreeMap<String, String>, CodecError> {
         take_pairs(from, |from| {
             Ok((from.name()?.to_owned(), from.name()?.to_owned()))
         })
     }
 }
 
-impl Way<BTreeMap<String, Vec<String>>> for Name {
+impl FieldCodec<BTreeMap<String, Vec<String>>> for Name {
     fn put(value: &BTreeMap<String, Vec<String>>, to: &mut Writer) {
         to.count(value.len());
         for (name, values) in value {
@@ -151,7 +152,7 @@ impl Way<BTreeMap<String, Vec<String>>> for Name {
             values.iter().for_each(|value| to.name(value));
         }
     }
-    fn take(from: &mut Reader<'_>) -> Result<BTreeMap<String, Vec<String>>, FormError> {
+    fn take(from: &mut Reader<'_>) -> Result<BTreeMap<String, Vec<String>>, CodecError> {
         take_pairs(from, |from| {
             let name = from.name()?.to_owned();
             let count = from.count(1)?;
@@ -163,7 +164,7 @@ impl Way<BTreeMap<String, Vec<String>>> for Name {
 
 macro_rules! named_numbers {
     ($($type:ident)*) => {
-        $(impl Way<BTreeMap<String, $type>> for Name {
+        $(impl FieldCodec<BTreeMap<String, $type>> for Name {
             fn put(value: &BTreeMap<String, $type>, to: &mut Writer) {
                 to.count(value.len());
                 for (name, value) in value {
@@ -171,7 +172,7 @@ macro_rules! named_numbers {
                     value.put(to);
                 }
             }
-            fn take(from: &mut Reader<'_>) -> Result<BTreeMap<String, $type>, FormError> {
+            fn take(from: &mut Reader<'_>) -> Result<BTreeMap<String, $type>, CodecError> {
                 take_pairs(from, |from| Ok((from.name()?.to_owned(), $type::take(from)?)))
             }
         })*
@@ -179,13 +180,13 @@ macro_rules! named_numbers {
 }
 named_numbers!(u16 u64);
 
-/// Whether a field that a level does not have says nothing.
+/// Whether a field can be omitted without loss at a level that lacks it.
 pub(super) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
-/// States the form of a struct: its fields in their order, each in its own form or `as` another; a
-/// field that came after the first release with the level `since` which it is there.
+/// Declares the encoding of a struct: its fields in order, each in its default encoding or `as`
+/// another. A field added after the first release gives its level with `since`.
 macro_rules! form {
     ($type:ident {
         $($(#[$when:meta])* $field:ident $(as $way:ident)? $(since $level:literal)?),* $(,)?
@@ -197,7 +198,7 @@ macro_rules! form {
             }
             fn take(
                 from: &mut $crate::codec::reader::Reader<'_>,
-            ) -> Result<Self, $crate::codec::error::FormError> {
+            ) -> Result<Self, $crate::codec::error::CodecError> {
                 $($(#[$when])* let $field = form!(@take from, [$($way)?], [$($level)?]);)*
                 Ok(Self { $($(#[$when])* $field),* })
             }
@@ -207,13 +208,13 @@ macro_rules! form {
         form!(@put $to, $field, [Own], $level)
     };
     (@put $to:ident, $field:ident, [$way:ident], []) => {
-        <$crate::codec::schema::$way as $crate::codec::schema::Way<_>>::put($field, $to)
+        <$crate::codec::schema::$way as $crate::codec::schema::FieldCodec<_>>::put($field, $to)
     };
     (@put $to:ident, $field:ident, [$way:ident], [$level:literal]) => {
         if $to.level() >= $level {
             form!(@put $to, $field, [$way], []);
         } else if !$crate::codec::schema::is_default($field) {
-            $to.refuse($crate::codec::error::FormError::NotYet {
+            $to.refuse($crate::codec::error::CodecError::NotYet {
                 what: stringify!($field),
                 since: $level,
                 version: $to.level(),
@@ -224,7 +225,7 @@ macro_rules! form {
         form!(@take $from, [Own], $level)
     };
     (@take $from:ident, [$way:ident], []) => {
-        <$crate::codec::schema::$way as $crate::codec::schema::Way<_>>::take($from)?
+        <$crate::codec::schema::$way as $crate::codec::schema::FieldCodec<_>>::take($from)?
     };
     (@take $from:ident, [$way:ident], [$level:literal]) => {
         if $from.level() >= $level {
@@ -235,7 +236,7 @@ macro_rules! form {
     };
 }
 
-/// States the numbers of an enum without data; a number that is not stated is an error.
+/// Declares the tags of a fieldless enum. Any other tag is an error.
 macro_rules! numbers {
     ($type:ident, $what:literal { $($number:literal = $variant:ident),* $(,)? }) => {
         impl $crate::codec::schema::Numbered for $type {
@@ -244,10 +245,10 @@ macro_rules! numbers {
                     $(Self::$variant => $number,)*
                 }
             }
-            fn numbered(number: u64) -> Result<Self, $crate::codec::error::FormError> {
+            fn numbered(number: u64) -> Result<Self, $crate::codec::error::CodecError> {
                 match number {
                     $($number => Ok(Self::$variant),)*
-                    _ => Err($crate::codec::error::FormError::Unknown { what: $what, number }),
+                    _ => Err($crate::codec::error::CodecError::Unknown { what: $what, number }),
                 }
             }
         }
@@ -257,7 +258,7 @@ macro_rules! numbers {
             }
             fn take(
                 from: &mut $crate::codec::reader::Reader<'_>,
-            ) -> Result<Self, $crate::codec::error::FormError> {
+            ) -> Result<Self, $crate::codec::error::CodecError> {
                 <Self as $crate::codec::schema::Numbered>::numbered(from.number()?)
             }
         }
@@ -267,18 +268,18 @@ macro_rules! numbers {
 /// An enum without data.
 pub(super) trait Numbered: Sized {
     fn number(&self) -> u64;
-    fn numbered(number: u64) -> Result<Self, FormError>;
+    fn numbered(number: u64) -> Result<Self, CodecError>;
 }
 
 impl Form for bool {
     fn put(&self, to: &mut Writer) {
         to.byte(u8::from(*self));
     }
-    fn take(from: &mut Reader<'_>) -> Result<Self, FormError> {
+    fn take(from: &mut Reader<'_>) -> Result<Self, CodecError> {
         match from.byte()? {
             0 => Ok(false),
             1 => Ok(true),
-            _ => Err(FormError::Value("yes or no")),
+            _ => Err(CodecError::Value("yes or no")),
         }
     }
 }
@@ -289,7 +290,7 @@ macro_rules! whole_numbers {
             fn put(&self, to: &mut Writer) {
                 to.number(u64::from(*self));
             }
-            fn take(from: &mut Reader<'_>) -> Result<Self, FormError> {
+            fn take(from: &mut Reader<'_>) -> Result<Self, CodecError> {
                 from.small()
             }
         })*
@@ -301,8 +302,8 @@ impl Form for i32 {
     fn put(&self, to: &mut Writer) {
         to.signed(i64::from(*self));
     }
-    fn take(from: &mut Reader<'_>) -> Result<Self, FormError> {
-        Self::try_from(from.signed()?).map_err(|_| FormError::Number)
+    fn take(from: &mut Reader<'_>) -> Result<Self, CodecError> {
+        Self::try_from(from.signed()?).map_err(|_| CodecError::Number)
     }
 }
 
@@ -310,7 +311,7 @@ impl Form for String {
     fn put(&self, to: &mut Writer) {
         to.text(self);
     }
-    fn take(from: &mut Reader<'_>) -> Result<Self, FormError> {
+    fn take(from: &mut Reader<'_>) -> Result<Self, CodecError> {
         from.text().map(str::to_owned)
     }
 }
@@ -319,7 +320,7 @@ impl Form for Arc<str> {
     fn put(&self, to: &mut Writer) {
         to.text(self);
     }
-    fn take(from: &mut Reader<'_>) -> Result<Self, FormError> {
+    fn take(from: &mut Reader<'_>) -> Result<Self, CodecError> {
         from.text().map(Self::from)
     }
 }
@@ -328,7 +329,7 @@ impl Form for Arc<[u8]> {
     fn put(&self, to: &mut Writer) {
         to.bytes(self);
     }
-    fn take(from: &mut Reader<'_>) -> Result<Self, FormError> {
+    fn take(from: &mut Reader<'_>) -> Result<Self, CodecError> {
         from.bytes().map(Self::from)
     }
 }
@@ -340,7 +341,7 @@ impl<T: Form> Form for Option<T> {
             value.put(to);
         }
     }
-    fn take(from: &mut Reader<'_>) -> Result<Self, FormError> {
+    fn take(from: &mut Reader<'_>) -> Result<Self, CodecError> {
         bool::take(from)?.then(|| T::take(from)).transpose()
     }
 }
@@ -351,7 +352,7 @@ macro_rules! around {
             fn put(&self, to: &mut Writer) {
                 T::put(self, to);
             }
-            fn take(from: &mut Reader<'_>) -> Result<Self, FormError> {
+            fn take(from: &mut Reader<'_>) -> Result<Self, CodecError> {
                 T::take(from).map(Self::new)
             }
         })*
@@ -364,7 +365,7 @@ impl<A: Form, B: Form> Form for (A, B) {
         self.0.put(to);
         self.1.put(to);
     }
-    fn take(from: &mut Reader<'_>) -> Result<Self, FormError> {
+    fn take(from: &mut Reader<'_>) -> Result<Self, CodecError> {
         Ok((A::take(from)?, B::take(from)?))
     }
 }
@@ -374,8 +375,8 @@ impl<T: Form> Form for Vec<T> {
         to.count(self.len());
         self.iter().for_each(|item| item.put(to));
     }
-    fn take(from: &mut Reader<'_>) -> Result<Self, FormError> {
-        // Room is made as items come: many bytes of memory may be one byte here.
+    fn take(from: &mut Reader<'_>) -> Result<Self, CodecError> {
+        // Do not preallocate: one encoded byte may expand to many bytes of memory.
         let mut items = Self::new();
         for _ in 0..from.count(1)? {
             items.push(T::take(from)?);
@@ -389,7 +390,7 @@ impl<T: Form + Clone> Form for Vector<T> {
         to.count(self.len());
         self.iter().for_each(|item| item.put(to));
     }
-    fn take(from: &mut Reader<'_>) -> Result<Self, FormError> {
+    fn take(from: &mut Reader<'_>) -> Result<Self, CodecError> {
         Vec::take(from).map(Self::from)
     }
 }
@@ -402,12 +403,12 @@ impl<K: Form + Ord + Clone, V: Form + Clone> Form for OrdMap<K, V> {
             value.put(to);
         }
     }
-    fn take(from: &mut Reader<'_>) -> Result<Self, FormError> {
+    fn take(from: &mut Reader<'_>) -> Result<Self, CodecError> {
         take_pairs(from, <(K, V)>::take).map(Self::from)
     }
 }
 
-/// Distances from the one before, ascending.
+/// Delta-encoded, in ascending order.
 impl Form for OrdSet<u64> {
     fn put(&self, to: &mut Writer) {
         to.count(self.len());
@@ -417,31 +418,31 @@ impl Form for OrdSet<u64> {
             last = *number;
         }
     }
-    fn take(from: &mut Reader<'_>) -> Result<Self, FormError> {
+    fn take(from: &mut Reader<'_>) -> Result<Self, CodecError> {
         let mut numbers = Self::new();
         let mut last = 0_u64;
         for place in 0..from.count(1)? {
-            let distance = from.number()?;
-            if place > 0 && distance == 0 {
-                return Err(FormError::Order("a set of numbers"));
+            let delta = from.number()?;
+            if place > 0 && delta == 0 {
+                return Err(CodecError::Order("a set of numbers"));
             }
-            last = last.checked_add(distance).ok_or(FormError::Number)?;
+            last = last.checked_add(delta).ok_or(CodecError::Number)?;
             numbers.insert(last);
         }
         Ok(numbers)
     }
 }
 
-/// Reads pairs, whose keys must be in their order.
+/// Reads key-value pairs, whose keys must be strictly ascending.
 fn take_pairs<K: Ord, V>(
     from: &mut Reader<'_>,
-    mut pair: impl FnMut(&mut Reader<'_>) -> Result<(K, V), FormError>,
-) -> Result<BTreeMap<K, V>, FormError> {
+    mut pair: impl FnMut(&mut Reader<'_>) -> Result<(K, V), CodecError>,
+) -> Result<BTreeMap<K, V>, CodecError> {
     let mut pairs = BTreeMap::new();
     for _ in 0..from.count(2)? {
         let (key, value) = pair(from)?;
         if pairs.last_key_value().is_some_and(|(last, _)| *last >= key) {
-            return Err(FormError::Order("keys"));
+            return Err(CodecError::Order("keys"));
         }
         pairs.insert(key, value);
     }
@@ -461,20 +462,20 @@ mod tests {
     }
     form!(Growing { old, name as Name, new since 3 });
 
-    fn written<T: Form>(value: &T, level: u32) -> Result<Vec<u8>, FormError> {
+    fn written<T: Form>(value: &T, level: u32) -> Result<Vec<u8>, CodecError> {
         let mut writer = Writer::new(level);
         value.put(&mut writer);
         writer.finish()
     }
 
-    fn read<T: Form>(bytes: &[u8], level: u32) -> Result<T, FormError> {
+    fn read<T: Form>(bytes: &[u8], level: u32) -> Result<T, CodecError> {
         let mut reader = Reader::new(bytes, level);
         let value = T::take(&mut reader)?;
         reader.end().map(|()| value)
     }
 
     #[test]
-    fn a_field_of_a_later_level_stands_only_there_and_is_never_lost_in_silence() {
+    fn a_later_field_is_written_only_at_its_level_and_never_silently_dropped() {
         let mut value = Growing {
             old: 300,
             name: "a".to_owned(),
@@ -488,7 +489,7 @@ mod tests {
         assert_eq!(read::<Growing>(&bytes, 3).unwrap(), value);
         assert!(matches!(
             written(&value, 2),
-            Err(FormError::NotYet {
+            Err(CodecError::NotYet {
                 what: "new",
                 since: 3,
                 version: 2
@@ -497,7 +498,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_have_one_form_each() {
+    fn each_integer_has_one_encoding() {
         for number in [0, 1, 127, 128, 300, u64::from(u32::MAX), u64::MAX] {
             let bytes = written(&number, 0).unwrap();
             assert_eq!(read::<u64>(&bytes, 0).unwrap(), number);
@@ -509,22 +510,22 @@ mod tests {
         for wrong in [&[0x80, 0][..], &[0xff, 0x80, 0], &[0xff; 10], &[0x80]] {
             assert!(read::<u64>(wrong, 0).is_err(), "{wrong:?}");
         }
-        assert_eq!(read::<u16>(&[0x80, 0x80, 4], 0), Err(FormError::Number));
-        assert_eq!(read::<bool>(&[2], 0), Err(FormError::Value("yes or no")));
+        assert_eq!(read::<u16>(&[0x80, 0x80, 4], 0), Err(CodecError::Number));
+        assert_eq!(read::<bool>(&[2], 0), Err(CodecError::Value("yes or no")));
     }
 
     #[test]
-    fn a_list_longer_than_its_bytes_and_bytes_behind_the_end_are_refused() {
+    fn oversized_lists_and_trailing_bytes_are_rejected() {
         let many = [0xff, 0xff, 0xff, 0xff, 0x0f, 1, 2];
         assert!(matches!(
             read::<Vec<u8>>(&many, 0),
-            Err(FormError::Count { left: 2, .. })
+            Err(CodecError::Count { left: 2, .. })
         ));
         assert!(matches!(
             read::<String>(&many, 0),
-            Err(FormError::Count { .. })
+            Err(CodecError::Count { .. })
         ));
-        assert_eq!(read::<u8>(&[1, 2], 0), Err(FormError::Trailing(1)));
+        assert_eq!(read::<u8>(&[1, 2], 0), Err(CodecError::Trailing(1)));
         let pairs: BTreeMap<String, String> = [("b", "x"), ("a", "x")]
             .map(|(key, value)| (key.to_owned(), value.to_owned()))
             .into();
@@ -534,17 +535,17 @@ mod tests {
         assert_eq!(bytes, [2, 2, b'a', 2, b'x', 2, b'b', 3]);
         let mut swapped = Reader::new(&[2, 2, b'b', 2, b'x', 2, b'a', 3], 0);
         let read: Result<BTreeMap<String, String>, _> = Name::take(&mut swapped);
-        assert_eq!(read, Err(FormError::Order("keys")));
+        assert_eq!(read, Err(CodecError::Order("keys")));
     }
 
     #[test]
-    fn a_writer_that_goes_back_has_forgotten_what_it_wrote() {
+    fn rewinding_a_writer_discards_what_it_wrote() {
         let mut writer = Writer::new(0);
         writer.name("a");
         let mark = writer.mark();
         writer.name("b");
         writer.name("a");
-        writer.go_back(mark);
+        writer.rewind(mark);
         writer.name("b");
         writer.name("a");
         assert_eq!(writer.finish().unwrap(), [2, b'a', 2, b'b', 1]);

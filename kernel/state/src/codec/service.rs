@@ -1,4 +1,4 @@
-//! Services and virtual IPs.
+//! Encodings of services and virtual IPs.
 
 use core::net::Ipv4Addr;
 
@@ -6,7 +6,7 @@ use kelson_model::address_range::AddressRange;
 use kelson_model::discovery::ScopedName;
 use kelson_model::request::SetVirtualIpRange;
 
-use super::error::FormError;
+use super::error::CodecError;
 use super::reader::Reader;
 use super::schema::Form;
 use super::writer::Writer;
@@ -30,7 +30,7 @@ impl Form for Ipv4Addr {
     fn put(&self, to: &mut Writer) {
         self.to_bits().put(to);
     }
-    fn take(from: &mut Reader<'_>) -> Result<Self, FormError> {
+    fn take(from: &mut Reader<'_>) -> Result<Self, CodecError> {
         Form::take(from).map(Self::from_bits)
     }
 }
@@ -39,9 +39,9 @@ impl Form for AddressRange {
     fn put(&self, to: &mut Writer) {
         to.name(&self.to_string());
     }
-    fn take(from: &mut Reader<'_>) -> Result<Self, FormError> {
+    fn take(from: &mut Reader<'_>) -> Result<Self, CodecError> {
         from.name()?
             .parse()
-            .map_err(|_| FormError::Value("an address range"))
+            .map_err(|_| CodecError::Value("an address range"))
     }
 }

@@ -1,4 +1,4 @@
-//! What a turn counts is never less than what its entry takes; and how little entries take.
+//! Tests that a turn's size estimate is an upper bound, and that entries are compact.
 
 #![expect(clippy::unwrap_used, reason = "tests")]
 
@@ -13,10 +13,10 @@ use kelson_model::request::Stage;
 use kelson_model::spec::Spec;
 use kelson_model::task::{CheckState, StopReason, TaskState, TaskStatus};
 use kelson_model::time::{ClusterTime, WallTime};
-use kelson_scheduler_api::demand::MOST_CHOICES;
+use kelson_scheduler_api::demand::MAX_CHOICES;
 use kelson_scheduler_api::turn_size::{ENTRY_HEAD_BYTES, TURN_BYTES, outcome_bytes};
 use kelson_scheduler_api::{
-    CallAnswer, Demand, Op, Operation, Placement, SeatId, StateWrite, Together,
+    CallAnswer, Demand, GangSpec, Op, Operation, Placement, SeatId, StateWrite,
 };
 
 use super::command::command_form;
@@ -75,7 +75,7 @@ fn bytes_of(command: Command) -> u64 {
     u64::try_from(encode_entry(&entry, newest).unwrap().len()).unwrap()
 }
 
-fn counted(turn: &CommitTurn) -> u64 {
+fn estimated(turn: &CommitTurn) -> u64 {
     outcome_bytes(
         &turn.operations,
         &turn.writes,
@@ -97,8 +97,8 @@ fn row(key: u64) -> Demand {
         placement: Placement::Spread,
         priority: if is_odd { i32::MAX } else { i32::MIN },
         agent: (!is_odd).then_some(AgentId(u32::MAX.into())),
-        choices: if is_odd { MOST_CHOICES } else { 0 },
-        together: Some(Together {
+        choices: if is_odd { MAX_CHOICES } else { 0 },
+        together: Some(GangSpec {
             min: near,
             until: ClusterTime(far),
         }),
@@ -106,8 +106,8 @@ fn row(key: u64) -> Demand {
     }
 }
 
-/// The same wish again and again, with nothing alike from one to the next.
-fn strange(op: Op, count: usize) -> Vec<Operation> {
+/// Repeats an operation with values that do not compress.
+fn dissimilar(op: Op, count: usize) -> Vec<Operation> {
     let small = match &op {
         Op::Launch { .. } => Op::Launch {
             workload: WorkloadId(u64::MAX / 2),
@@ -126,11 +126,11 @@ fn strange(op: Op, count: usize) -> Vec<Operation> {
         .collect()
 }
 
-/// One turn for each thing that can be said, said `count` times at its longest.
+/// One turn for each kind of output, repeated `count` times at its maximum size.
 fn turns(count: usize) -> Vec<CommitTurn> {
     let (workload, generation) = (WorkloadId(u64::MAX), u64::MAX);
     let text = |length: usize| "\u{e9}".repeat(length / 2);
-    // A name of more than 64 bytes is never told by its number.
+    // A name of more than 64 bytes is never interned.
     let variable = |number: u32| (format!("{number:065}"), text(62));
     let healths = [
         Health::Healthy,
@@ -209,7 +209,7 @@ fn turns(count: usize) -> Vec<CommitTurn> {
         }));
     }
     let said = ops.into_iter().map(|op| CommitTurn {
-        operations: strange(op, count),
+        operations: dissimilar(op, count),
         ..empty()
     });
     let values = [None, Some(Vec::new()), Some(vec![255; 300])];
@@ -239,11 +239,11 @@ fn turns(count: usize) -> Vec<CommitTurn> {
 }
 
 #[test]
-fn what_a_turn_counts_is_never_less_than_what_it_takes() {
+fn the_size_estimate_of_a_turn_is_an_upper_bound() {
     let head = encoded(&empty());
     for count in [1, 1000] {
         for turn in turns(count) {
-            let (takes, counts) = (encoded(&turn) - head, counted(&turn));
+            let (takes, counts) = (encoded(&turn) - head, estimated(&turn));
             let first = (turn.operations.first(), turn.writes.first());
             assert!(
                 takes <= counts + 64,
@@ -254,14 +254,14 @@ fn what_a_turn_counts_is_never_less_than_what_it_takes() {
 }
 
 #[test]
-fn a_turn_that_says_all_it_may_fits_an_entry_with_its_head() {
+fn a_maximal_turn_fits_in_an_entry_with_its_header() {
     let head = encoded(&empty());
     assert!(head + 64 <= ENTRY_HEAD_BYTES, "{head} bytes");
-    let sizes: std::collections::BTreeSet<u64> = turns(1).iter().map(counted).collect();
+    let sizes: std::collections::BTreeSet<u64> = turns(1).iter().map(estimated).collect();
     for size in sizes {
         let most = usize::try_from(TURN_BYTES / size).unwrap();
         let full = turns(most);
-        for turn in full.iter().filter(|full| counted(full) <= TURN_BYTES) {
+        for turn in full.iter().filter(|full| estimated(full) <= TURN_BYTES) {
             assert!(encoded(turn) <= TURN_BYTES + ENTRY_HEAD_BYTES);
         }
     }
@@ -288,7 +288,7 @@ fn a_launch_takes_six_to_ten_bytes() {
     };
     let takes = encoded(&turn) - encoded(&empty());
     assert!((6_000..=10_000).contains(&takes), "{takes} bytes for 1000");
-    // Of one group each, none beside the other.
+    // Each has its own group, and none are adjacent.
     let mut grouped = turn;
     for (operation, group) in grouped.operations.iter_mut().zip(1..) {
         operation.group = group;
@@ -326,7 +326,7 @@ fn a_status_takes_at_most_fifteen_bytes() {
 }
 
 #[test]
-fn a_staged_object_takes_little_beside_its_specification() {
+fn a_staged_object_adds_little_to_its_specification() {
     let spec = Spec::from(serde_json::json!({"run": {"command": "true"}}));
     let object = |n: u64| DesiredObject {
         key: ObjectKey::new("Service", deepest(), &format!("web-{n:03}")),
@@ -352,7 +352,7 @@ fn a_staged_object_takes_little_beside_its_specification() {
     let texts = u64::try_from(spec.text().len() + 9).unwrap();
     let takes = (stage(201) - stage(1)) / 200 - texts;
     let namespace = u64::try_from(deepest().as_str().len()).unwrap();
-    // A digest of 32 bytes, a name of 8, and a path that is too long to be told by its number.
+    // A digest of 32 bytes, a name of 8, and a path that is too long to be interned.
     assert!(
         takes <= 32 + 8 + namespace + 17,
         "{takes} bytes beside {texts}"

@@ -1,4 +1,4 @@
-//! Sources, and what is asked about them.
+//! Encodings of sources, their commands and their history.
 
 use kelson_model::history::{Change, Happening, Operation, Outcome};
 use kelson_model::overrides::{Order, Override, SetOverride};
@@ -7,14 +7,14 @@ use kelson_model::request::{
     SetField, SetNamespace, SourceReport, Stage, StopTask,
 };
 use kelson_model::source::{
-    Fate, Fault, Held, Kept, Pruned, Related, Release, Replacement, SourceRecord,
+    Fault, Held, Kept, Pruned, Related, Release, Replacement, RevisionHealth, SourceRecord,
 };
 
-use super::error::FormError;
+use super::error::CodecError;
 use super::reader::Reader;
 use super::schema::Form;
 use super::writer::Writer;
-use crate::command::RecordTold;
+use crate::command::RecordNotified;
 
 form!(Stage { source as Name, revision, part, objects, prune });
 form!(Accept {
@@ -34,7 +34,7 @@ form!(SetField {
 form!(StopTask { task });
 form!(Confirm { source as Name, revision, hold });
 form!(SetNamespace { namespace, weight });
-form!(Refusal { code, message as Words, hint as Words });
+form!(Refusal { code, message as Unhashed, hint as Unhashed });
 
 form!(Fault {
     code, file as Name, line, column, message, hint, source_line, source_column, end_line,
@@ -66,10 +66,10 @@ form!(Kept {
 });
 form!(SourceRecord {
     name as Name, branch as Name, observed, applied, sync, held, holds, errors,
-    confirmed as Nothing, released, pruned, prune_window, kept, waiting_more, observed_by as Name,
+    confirmed as Omitted, released, pruned, prune_window, kept, waiting_more, observed_by as Name,
     applied_by as Name, overrides since 2, fate since 2, asked since 2, consent since 2,
 });
-form!(Fate {
+form!(RevisionHealth {
     health,
     since,
     settled
@@ -84,11 +84,11 @@ form!(Override {
 form!(SetOverride { source as Name, order, lifts, reason, lasts, soak });
 form!(RecordFate { source as Name, revision, health, message });
 form!(AskFetch { source as Name });
-form!(RecordTold { number });
+form!(RecordNotified { number });
 form!(DeclareSource { object });
 form!(RemoveObject { object });
 form!(Happening {
-    number, index, at, by, source as Name, revision, outcome, message as Words, changes, more,
+    number, index, at, by, source as Name, revision, outcome, message as Unhashed, changes, more,
     plan,
 });
 form!(Change {
@@ -115,13 +115,13 @@ impl Form for Order {
             Self::Approve(plan) => (3_u8, plan.clone()).put(to),
         }
     }
-    fn take(from: &mut Reader<'_>) -> Result<Self, FormError> {
+    fn take(from: &mut Reader<'_>) -> Result<Self, CodecError> {
         match from.number()? {
             0 => Form::take(from).map(Self::Suspend),
             1 => Form::take(from).map(Self::Pin),
             2 => Form::take(from).map(Self::Promote),
             3 => Form::take(from).map(Self::Approve),
-            number => Err(FormError::Unknown {
+            number => Err(CodecError::Unknown {
                 what: "override",
                 number,
             }),

@@ -1,9 +1,9 @@
-//! Tables: the rows of a state, as a snapshot has them.
+//! Encodes the state as the tables of a snapshot.
 //!
-//! A snapshot is a sequence of chunks, table by table in the order of their numbers. A chunk is
-//! rows of one table, of [`CHUNK_BYTES`] at most unless it is a single row. Chunks are made one
-//! after the other, so that no more than one is held. Rows say when they changed last, and what the
-//! journal knows beside them has tables too, so that a state read back is the one that was written.
+//! A snapshot is a sequence of chunks, ordered by table number. A chunk holds rows of one table and
+//! has at most [`CHUNK_BYTES`], unless it is a single row. Chunks are produced lazily, so only one
+//! is in memory. Rows carry the index of their last change, and the rest of the journal has tables
+//! too, so a decoded state equals the encoded one.
 
 use std::sync::Arc;
 
@@ -13,21 +13,21 @@ use kelson_model::history::Happening;
 use kelson_model::source::SourceRecord;
 use kelson_scheduler_api::SeatId;
 
-use super::error::FormError;
+use super::error::CodecError;
 use super::reader::Reader;
 use super::schema::Form;
 use super::version::{Since, level_of, newest};
 use super::writer::Writer;
 use crate::object::Object;
 use crate::record::{
-    Agent, Authorities, Deed, Framework, MemberRecord, Provider, Seat, Staged, Task, TokenRecord,
-    Volume,
+    Agent, AuditRecord, Framework, MemberRecord, Provider, Seat, Staged, Task, TokenRecord,
+    TrustedCas, Volume,
 };
-use crate::state::{HeadRow, Restoring, RowKey, State};
+use crate::state::{HeadRow, RowKey, State, StateBuilder};
 
-/// Most bytes of a chunk, unless it is a single row.
+/// Maximum size of a chunk, unless it is a single row.
 pub const CHUNK_BYTES: usize = 1 << 20;
-/// Most bytes of a row.
+/// Maximum size of a row.
 pub const MAX_ROW_BYTES: usize = 64 << 20;
 
 /// Rows of one table, in their order.
@@ -35,7 +35,7 @@ pub const MAX_ROW_BYTES: usize = 64 << 20;
 pub struct Chunk {
     /// The table's number.
     pub table: u32,
-    /// The version of its form.
+    /// The version of the table's encoding.
     pub version: u32,
     /// How many rows there are.
     pub rows: u32,
@@ -43,14 +43,14 @@ pub struct Chunk {
     pub bytes: Vec<u8>,
 }
 
-/// What is known of a table's form.
+/// Describes the encoding of a table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct TableForm {
-    /// Names it for ever.
+pub struct TableEncoding {
+    /// Its permanent tag.
     pub number: u32,
-    /// As people see it.
+    /// Its display name.
     pub name: &'static str,
-    /// Since which cluster version each version of its form is known, from version 1 on.
+    /// The cluster version that introduced each encoding version, starting with version 1.
     pub since: &'static [u32],
 }
 
@@ -64,10 +64,10 @@ macro_rules! tables {
         pub const TABLES: &[Table] = &[$(Table::$table,)*];
 
         impl Table {
-            /// What is known of its form.
-            pub fn form(self) -> TableForm {
+            /// Describes its encoding.
+            pub fn form(self) -> TableEncoding {
                 match self {
-                    $(Self::$table => TableForm { number: $number, name: $name, since: $since },)*
+                    $(Self::$table => TableEncoding { number: $number, name: $name, since: $since },)*
                 }
             }
         }
@@ -77,7 +77,7 @@ macro_rules! tables {
 const FIRST: Since = &[0];
 
 tables! {
-    /// What there is once: the cluster's name, counters, the floors of the journal.
+    /// Singleton fields: the cluster ID, counters and the journal's floors.
     1 Head "the state" &[0, 2, 3];
     /// Objects.
     2 Objects "objects" &[0, 2, 3];
@@ -89,18 +89,18 @@ tables! {
     5 Agents "agents" &[0, 2, 3];
     /// Frameworks.
     6 Frameworks "frameworks" FIRST;
-    /// Seats, without what has a table of its own.
+    /// Seats, without the maps that have their own tables.
     7 Seats "seats" &[0, 2];
-    /// Pairs of seats.
+    /// The key-value state of seats.
     8 Pairs "pairs of seats" FIRST;
     /// Sources.
     9 Sources "sources" &[0, 2];
-    /// What lies beside the state, without its parts.
+    /// Staged revisions, without their contents.
     10 Staged "staged revisions" FIRST;
-    /// Objects that lie beside the state.
+    /// Staged objects.
     11 StagedObjects "staged objects" &[0, 2];
-    /// Objects that are staged to go.
-    12 StagedGoing "objects staged to go" FIRST;
+    /// Objects staged for pruning.
+    12 StagedPrunes "objects staged to go" FIRST;
     /// Namespaces.
     13 Namespaces "namespaces" FIRST;
     /// The drift ledger.
@@ -109,35 +109,35 @@ tables! {
     15 Events "events" FIRST;
     /// Clients.
     16 Clients "clients" FIRST;
-    /// Rows that are gone.
+    /// Tombstones of deleted rows.
     17 Tombstones "rows that are gone" FIRST;
-    /// What is gone and whose it was.
-    18 Farewells "farewells" FIRST;
+    /// Deleted workloads and tasks, by seat.
+    18 SeatTombstones "farewells" FIRST;
     /// Members of the kernel.
     19 Members "members" FIRST;
     /// Tokens.
     30 Tokens "tokens" FIRST;
-    /// Contents beside the state.
+    /// Blob records.
     50 Blobs "blobs" FIRST;
-    /// Tasks that nobody here has launched.
-    51 Strangers "strangers" FIRST;
+    /// Tasks that this cluster did not launch.
+    51 UnknownTasks "strangers" FIRST;
     /// Tasks of a restored snapshot that no agent has accounted for.
     52 Unaccounted "unaccounted tasks" &[3];
     /// The restore that is not finished yet, if any.
     53 Restore "unfinished restore" &[3];
     /// Roles that were granted.
     60 Grants "granted roles" FIRST;
-    /// Who is locked out.
+    /// Locked-out subjects.
     61 Lockouts "locked out" FIRST;
-    /// What somebody has asked for.
+    /// The audit log.
     62 Audit "audit" if cfg!(feature = "next") { &[0, 3, 4] } else { &[0, 3] };
     /// The identity provider, where there is one.
     63 Provider "identity provider" FIRST;
-    /// The CAs that are believed, once one was replaced.
+    /// The trusted CAs, after the first rotation.
     65 Authorities "CAs" FIRST;
-    /// Which machines have followed them.
-    66 Followers "machines that believe the CAs" FIRST;
-    /// Disk that outlives tasks.
+    /// The progress of each node in a CA rotation.
+    66 CaRotationProgress "machines that believe the CAs" FIRST;
+    /// Persistent volumes.
     70 Volumes "volumes" &[2, 3];
     /// Service names and their virtual IPs.
     72 Services "services" &[3];
@@ -145,43 +145,43 @@ tables! {
     73 AddressPool "virtual IP range" &[3];
     /// ACME accounts and certificates.
     75 Acme "ACME records" &[3];
-    /// What was asked of seats.
+    /// Calls to schedulers.
     80 Calls "calls of seats" &[2];
-    /// What tasks have said and nobody has heard.
+    /// Task messages not yet delivered to their scheduler.
     81 Messages "messages of tasks" &[2];
-    /// How far tasks and their schedulers have got with each other.
-    82 Talks "talks with tasks" &[2];
-    /// Frameworks whose component is new.
+    /// The delivery state of messages between tasks and schedulers.
+    82 Mailboxes "talks with tasks" &[2];
+    /// Frameworks whose component is on probation.
     83 Probations "probations" &[2];
-    /// Pairs of their seats, as the component before has left them.
+    /// The key-value state of their seats, as the previous component left it.
     84 PairsBefore "pairs set aside" &[2];
     /// Workloads that schedulers are to skip.
     85 Skipped "skipped workloads" &[2];
     /// Workloads that make their scheduler fail.
     86 Isolated "isolated workloads" &[3];
-    /// What has become of revisions.
+    /// The deployment history.
     90 History "history" &[2];
-    /// The programs of members and agents.
+    /// The binaries of members and agents.
     95 Upgrade "upgrade" &[2];
 }
 
 impl Table {
     /// The table with this number.
-    pub(super) fn of(number: u32) -> Result<Self, FormError> {
+    pub(super) fn from_number(number: u32) -> Result<Self, CodecError> {
         let known = TABLES.iter().find(|table| table.form().number == number);
-        known.copied().ok_or(FormError::Unknown {
+        known.copied().ok_or(CodecError::Unknown {
             what: "table",
             number: u64::from(number),
         })
     }
 
-    /// The level of a version of its form.
-    pub(super) fn level(self, version: u32) -> Result<u32, FormError> {
+    /// The cluster version that introduced an encoding version.
+    pub(super) fn level(self, version: u32) -> Result<u32, CodecError> {
         let form = self.form();
         level_of(form.since, form.name, u64::from(version))
     }
 
-    /// Its rows, each of which writes itself.
+    /// Its rows, as closures that encode them.
     fn rows(self, state: &State) -> Rows<'_> {
         let changed = |key: RowKey| state.changed_at(&key);
         match self {
@@ -207,7 +207,7 @@ impl Table {
                 row.put(to);
             }),
             Self::Seats => each(state, state.seats.values(), |row, to| row.put(to)),
-            Self::Pairs => of_seats(state, |seat| &seat.pairs),
+            Self::Pairs => seat_rows(state, |seat| &seat.pairs),
             Self::Sources => each(state, state.sources.values(), move |row, to| {
                 changed(RowKey::Source(Arc::new(row.name.clone()))).put(to);
                 row.put(to);
@@ -225,12 +225,12 @@ impl Table {
                     object.put(to);
                 })
             }
-            Self::StagedGoing => {
-                let going = state
+            Self::StagedPrunes => {
+                let pruned = state
                     .staged
                     .iter()
                     .flat_map(|(source, staged)| staged.prune.iter().map(move |key| (source, key)));
-                each(state, going, |(source, key), to| {
+                each(state, pruned, |(source, key), to| {
                     to.name(source);
                     key.put(to);
                 })
@@ -254,7 +254,7 @@ impl Table {
                 digest.put(to);
                 row.put(to);
             }),
-            Self::Strangers => each(state, &state.strangers, |(agent, row), to| {
+            Self::UnknownTasks => each(state, &state.strangers, |(agent, row), to| {
                 agent.put(to);
                 row.put(to);
             }),
@@ -276,8 +276,8 @@ impl Table {
                 workload.put(to);
                 tasks.put(to);
             }),
-            Self::Followers => each(state, &state.followers, |(machine, since), to| {
-                machine.put(to);
+            Self::CaRotationProgress => each(state, &state.followers, |(node, since), to| {
+                node.put(to);
                 since.put(to);
             }),
             Self::Volumes => each(state, state.volumes.values(), |row, to| row.put(to)),
@@ -290,34 +290,38 @@ impl Table {
                 row.put(to);
             }),
             Self::AddressPool => each(state, &state.address_pool, |row, to| row.put(to)),
-            Self::Calls => of_seats(state, |seat| &seat.calls),
-            Self::Messages => of_seats(state, |seat| &seat.messages),
-            Self::Talks => of_seats(state, |seat| &seat.talks),
+            Self::Calls => seat_rows(state, |seat| &seat.calls),
+            Self::Messages => seat_rows(state, |seat| &seat.messages),
+            Self::Mailboxes => seat_rows(state, |seat| &seat.talks),
             Self::Probations => each(state, &state.probations, |(key, row), to| {
                 key.put(to);
                 row.put(to);
             }),
-            Self::PairsBefore => of_seats(state, |seat| &seat.pairs_before),
-            Self::Skipped => of_seats(state, |seat| &seat.skipped),
-            Self::Isolated => of_seats(state, |seat| &seat.isolated),
+            Self::PairsBefore => seat_rows(state, |seat| &seat.pairs_before),
+            Self::Skipped => seat_rows(state, |seat| &seat.skipped),
+            Self::Isolated => seat_rows(state, |seat| &seat.isolated),
             Self::Tombstones => each(state, state.tombstones(), |(index, key), to| {
                 index.put(to);
                 key.put(to);
             }),
-            Self::Farewells => each(state, state.farewells(), |(index, seat, farewell), to| {
-                index.put(to);
-                seat.put(to);
-                farewell.put(to);
-            }),
+            Self::SeatTombstones => each(
+                state,
+                state.seat_tombstones(),
+                |(index, seat, tombstone), to| {
+                    index.put(to);
+                    seat.put(to);
+                    tombstone.put(to);
+                },
+            ),
         }
     }
 
     /// Reads a row into the state that it belongs to.
     pub(super) fn take_row(
         self,
-        state: &mut Restoring,
+        state: &mut StateBuilder,
         from: &mut Reader<'_>,
-    ) -> Result<(), FormError> {
+    ) -> Result<(), CodecError> {
         let records = &mut state.records;
         let is_new = match self {
             Self::Head => {
@@ -380,7 +384,7 @@ impl Table {
                 staged.objects.push_back(Form::take(from)?);
                 true
             }
-            Self::StagedGoing => {
+            Self::StagedPrunes => {
                 let staged = staged(state, from)?;
                 staged.prune.push_back(Form::take(from)?);
                 true
@@ -421,7 +425,7 @@ impl Table {
                 let digest = Form::take(from)?;
                 records.blobs.insert(digest, Form::take(from)?).is_none()
             }
-            Self::Strangers => {
+            Self::UnknownTasks => {
                 let agent = Form::take(from)?;
                 records.strangers.insert(agent, Form::take(from)?).is_none()
             }
@@ -434,7 +438,7 @@ impl Table {
                 records.lockouts.insert(who, Form::take(from)?).is_none()
             }
             Self::Audit => {
-                let row: Arc<Deed> = Form::take(from)?;
+                let row: Arc<AuditRecord> = Form::take(from)?;
                 let last = records.audit.last().map(|last| last.index);
                 let is_later = last.is_none_or(|last| last < row.index);
                 records.audit.push_back(row);
@@ -452,7 +456,7 @@ impl Table {
                 records.provider.replace(row.into()).is_none()
             }
             Self::Authorities => {
-                let row: Authorities = Form::take(from)?;
+                let row: TrustedCas = Form::take(from)?;
                 records.authorities.replace(row.into()).is_none()
             }
             Self::Restore => {
@@ -460,7 +464,7 @@ impl Table {
                 records.unfinished_restore.replace(index).is_none()
             }
             Self::Unaccounted => take_into(&mut records.unaccounted, from)?,
-            Self::Followers => take_into(&mut records.followers, from)?,
+            Self::CaRotationProgress => take_into(&mut records.followers, from)?,
             Self::Volumes => {
                 let row: Volume = Form::take(from)?;
                 records.volumes.insert(row.id, row.into()).is_none()
@@ -470,10 +474,10 @@ impl Table {
             Self::AddressPool => records.address_pool.replace(Form::take(from)?).is_none(),
             Self::Calls => take_into(&mut seat(state, from)?.calls, from)?,
             Self::Messages => take_into(&mut seat(state, from)?.messages, from)?,
-            Self::Talks => {
+            Self::Mailboxes => {
                 let seat = seat(state, from)?;
                 let task = Form::take(from)?;
-                seat.add_talk(task, Form::take(from)?)
+                seat.add_mailbox(task, Form::take(from)?)
             }
             Self::Probations => take_into(&mut records.probations, from)?,
             Self::PairsBefore => take_into(&mut seat(state, from)?.pairs_before, from)?,
@@ -483,43 +487,46 @@ impl Table {
                 let index = Form::take(from)?;
                 state.put_tombstone(index, Form::take(from)?)
             }
-            Self::Farewells => {
+            Self::SeatTombstones => {
                 let index = Form::take(from)?;
                 let seat = Form::take(from)?;
-                state.put_farewell(index, seat, Form::take(from)?)
+                state.put_seat_tombstone(index, seat, Form::take(from)?)
             }
         };
         if is_new {
             Ok(())
         } else {
-            Err(FormError::Order(self.form().name))
+            Err(CodecError::Order(self.form().name))
         }
     }
 }
 
-/// Reads a key and its value; says whether the key is new.
+/// Reads a key and its value. Returns whether the key is new.
 fn take_into<K: Form + Ord + Clone, V: Form + Clone>(
     map: &mut OrdMap<K, V>,
     from: &mut Reader<'_>,
-) -> Result<bool, FormError> {
+) -> Result<bool, CodecError> {
     let key = Form::take(from)?;
     Ok(map.insert(key, Form::take(from)?).is_none())
 }
 
-/// The seat that a row belongs to, which names it first.
-fn seat<'a>(state: &'a mut Restoring, from: &mut Reader<'_>) -> Result<&'a mut Seat, FormError> {
+/// Reads the seat ID that starts a row, and returns that seat.
+fn seat<'a>(
+    state: &'a mut StateBuilder,
+    from: &mut Reader<'_>,
+) -> Result<&'a mut Seat, CodecError> {
     let id: SeatId = Form::take(from)?;
     let seat = state.records.seats.get_mut(&id);
-    let seat = seat.ok_or(FormError::Value("a seat that is there"))?;
+    let seat = seat.ok_or(CodecError::Value("a seat that is there"))?;
     Ok(Arc::make_mut(seat))
 }
 
 fn staged<'a>(
-    state: &'a mut Restoring,
+    state: &'a mut StateBuilder,
     from: &mut Reader<'_>,
-) -> Result<&'a mut Staged, FormError> {
+) -> Result<&'a mut Staged, CodecError> {
     let staged = state.records.staged.get_mut(from.name()?);
-    let staged = staged.ok_or(FormError::Value("a source with a staged revision"))?;
+    let staged = staged.ok_or(CodecError::Value("a source with a staged revision"))?;
     Ok(Arc::make_mut(staged))
 }
 
@@ -542,7 +549,7 @@ form!(HeadRow {
     audit_floor,
     drift_changed,
     floor,
-    farewell_floor,
+    seat_tombstone_floor,
     event_floor,
     events_of_entry,
     epoch since 2,
@@ -550,7 +557,7 @@ form!(HeadRow {
     told since 2,
 });
 
-/// A row that writes itself.
+/// A closure that encodes one row.
 type Row<'a> = Box<dyn Fn(&mut Writer) + 'a>;
 type Rows<'a> = Box<dyn Iterator<Item = Row<'a>> + 'a>;
 
@@ -563,8 +570,8 @@ fn each<'a, R: 'a>(
     Box::new(rows.into_iter().map(write))
 }
 
-/// The rows of a part of seats that has a table of its own; each names its seat first.
-fn of_seats<'a, K: Form + Ord + 'a, V: Form + 'a>(
+/// The rows of a per-seat map that has its own table, each prefixed with its seat ID.
+fn seat_rows<'a, K: Form + Ord + 'a, V: Form + 'a>(
     state: &'a State,
     part: fn(&Seat) -> &OrdMap<K, V>,
 ) -> Rows<'a> {
@@ -579,9 +586,9 @@ fn of_seats<'a, K: Form + Ord + 'a, V: Form + 'a>(
     })
 }
 
-/// The chunks of a state, made as they are asked for, in the forms that its cluster knows.
-pub fn chunks(state: &State) -> impl Iterator<Item = Result<Chunk, FormError>> + '_ {
-    let of_table = |table: &Table| Filling {
+/// Lazily encodes a state into chunks, using the encodings of its cluster version.
+pub fn chunks(state: &State) -> impl Iterator<Item = Result<Chunk, CodecError>> + '_ {
+    let of_table = |table: &Table| ChunkEncoder {
         table: *table,
         cluster_version: state.cluster_version,
         rows: table.rows(state),
@@ -591,16 +598,16 @@ pub fn chunks(state: &State) -> impl Iterator<Item = Result<Chunk, FormError>> +
 }
 
 /// Fills chunks with the rows of one table.
-struct Filling<'a> {
+struct ChunkEncoder<'a> {
     table: Table,
     cluster_version: u32,
     rows: Rows<'a>,
-    /// The row that did not fit the chunk before.
+    /// The row that did not fit in the previous chunk.
     next: Option<Row<'a>>,
 }
 
-impl Iterator for Filling<'_> {
-    type Item = Result<Chunk, FormError>;
+impl Iterator for ChunkEncoder<'_> {
+    type Item = Result<Chunk, CodecError>;
 
     fn next(&mut self) -> Option<Self::Item> {
         let first = self.next.take().or_else(|| self.rows.next())?;
@@ -608,14 +615,14 @@ impl Iterator for Filling<'_> {
     }
 }
 
-impl<'a> Filling<'a> {
-    fn fill(&mut self, first: Row<'a>) -> Result<Chunk, FormError> {
+impl<'a> ChunkEncoder<'a> {
+    fn fill(&mut self, first: Row<'a>) -> Result<Chunk, CodecError> {
         let form = self.table.form();
         let (version, level) = newest(form.since, form.name, self.cluster_version)?;
         let mut to = Writer::new(level);
         first(&mut to);
         if to.len() > MAX_ROW_BYTES {
-            return Err(FormError::TooLarge {
+            return Err(CodecError::TooLarge {
                 what: form.name,
                 bytes: to.len(),
             });
@@ -627,7 +634,7 @@ impl<'a> Filling<'a> {
             let mark = to.mark();
             row(&mut to);
             if to.len() > CHUNK_BYTES {
-                to.go_back(mark);
+                to.rewind(mark);
                 self.next = Some(row);
                 break;
             }
@@ -635,7 +642,7 @@ impl<'a> Filling<'a> {
         }
         Ok(Chunk {
             table: form.number,
-            version: u32::try_from(version).map_err(|_| FormError::Number)?,
+            version: u32::try_from(version).map_err(|_| CodecError::Number)?,
             rows,
             bytes: to.finish()?,
         })

@@ -1,16 +1,16 @@
-//! Tasks, what agents say of them, and what their seats keep.
+//! Encodings of tasks, status updates and seats.
 
 use kelson_model::task::{CheckState, Exit, ExitCause, StopReason, TaskState, TaskStatus};
 use kelson_scheduler_api::{CallAnswer, Message};
 
 use super::columns::{put_columns, take_columns};
-use super::error::FormError;
+use super::error::CodecError;
 use super::reader::Reader;
 use super::schema::{Form, Numbered};
 use super::writer::Writer;
-use crate::command::{CallFramework, RecordStatuses, RecordWords};
+use crate::command::{CallFramework, RecordStatuses, RecordTaskMessages};
 use crate::record::{
-    Call, Client, NamespaceRecord, Seat, Staged, StopOrder, Talk, Task, TaskWords,
+    Call, Client, NamespaceRecord, Seat, Staged, StopOrder, Task, TaskMailbox, TaskMessageUpdate,
 };
 
 form!(Task {
@@ -20,38 +20,38 @@ form!(Task {
     message as Name, environment as Name since 2,
 });
 form!(StopOrder { reason, by });
-form!(Exit { code, signal, oom, by_agent, reason as CommonWords, cause, taken_ports });
-// Pairs, calls, messages, talks, staged objects and what is to go have tables of their own: they
-// may be large.
+form!(Exit { code, signal, oom, by_agent, reason as UnhashedName, cause, taken_ports });
+// Pairs, calls, messages, mailboxes, staged objects and staged prunes can be large, so they have
+// their own tables.
 form!(Seat {
-    id, turn_no, cursor, demand as Columns, demand_version, wake_at, pairs as Nothing, pairs_size, said_at,
-    refusals, used, wake_at_wall since 2, calls as Nothing, heard since 2, messages as Nothing,
-    talks as Nothing, waiting_size since 2, told as Nothing, pairs_before as Nothing,
-    skipped as Nothing, isolated as Nothing,
+    id, turn_no, cursor, demand as Columns, demand_version, wake_at, pairs as Omitted, pairs_size, said_at,
+    refusals, used, wake_at_wall since 2, calls as Omitted, heard since 2, messages as Omitted,
+    talks as Omitted, waiting_size since 2, told as Omitted, pairs_before as Omitted,
+    skipped as Omitted, isolated as Omitted,
 });
 form!(Call { verb as Name, arguments, by, since, answer });
 form!(CallAnswer { is_done, text });
 form!(CallFramework { framework as Name, namespace, verb as Name, arguments });
 form!(Message { task, number, body });
-form!(Talk {
-    said,
-    told,
+form!(TaskMailbox {
+    last_received,
+    last_sent,
     waiting,
-    told_at
+    sent_at
 });
-form!(RecordWords {
+form!(RecordTaskMessages {
     agent,
     incarnation,
     tasks
 });
-form!(TaskWords {
+form!(TaskMessageUpdate {
     task,
     first,
-    said,
-    taken,
+    messages,
+    acknowledged,
     recorded
 });
-form!(Staged { revision, parts, objects as Nothing, prune as Nothing });
+form!(Staged { revision, parts, objects as Omitted, prune as Omitted });
 form!(NamespaceRecord { weight, used });
 form!(Client {
     sequence,
@@ -75,13 +75,13 @@ numbers!(ExitCause, "cause of an exit" {
     5 = PortsTaken, 6 = AgentEnds, 7 = Fenced, 8 = MachineUnfit,
 });
 
-/// What a status has of what it may lack, by bits.
+/// Flags for a status's readiness and optional fields.
 const READY: u64 = 1;
 const PID: u64 = 2;
 const STARTED: u64 = 4;
 const EXIT: u64 = 8;
 
-/// The statuses stand in columns; texts and exits follow, status by status.
+/// The numeric fields are stored in columns, followed by each status's strings and exit.
 impl Form for RecordStatuses {
     fn put(&self, to: &mut Writer) {
         let Self {
@@ -103,7 +103,7 @@ impl Form for RecordStatuses {
         }
     }
 
-    fn take(from: &mut Reader<'_>) -> Result<Self, FormError> {
+    fn take(from: &mut Reader<'_>) -> Result<Self, CodecError> {
         let agent = Form::take(from)?;
         let incarnation = Form::take(from)?;
         let count = from.count(10)?;
@@ -150,7 +150,7 @@ fn numbers_of(status: &TaskStatus) -> [u64; 8] {
     ]
 }
 
-fn status_of(row: [u64; 8], from: &mut Reader<'_>) -> Result<TaskStatus, FormError> {
+fn status_of(row: [u64; 8], from: &mut Reader<'_>) -> Result<TaskStatus, CodecError> {
     let [
         task,
         sequence,
@@ -162,13 +162,13 @@ fn status_of(row: [u64; 8], from: &mut Reader<'_>) -> Result<TaskStatus, FormErr
         healthy_for,
     ] = row;
     let has = |bit: u64| flags & bit != 0;
-    let pid = u32::try_from(pid).map_err(|_| FormError::Number)?;
-    let is_told = |bit: u64, number: u64| has(bit) || number == 0;
+    let pid = u32::try_from(pid).map_err(|_| CodecError::Number)?;
+    let is_canonical = |bit: u64, number: u64| has(bit) || number == 0;
     if flags > READY | PID | STARTED | EXIT
-        || !is_told(PID, u64::from(pid))
-        || !is_told(STARTED, started)
+        || !is_canonical(PID, u64::from(pid))
+        || !is_canonical(STARTED, started)
     {
-        return Err(FormError::Value("what a status may have"));
+        return Err(CodecError::Value("what a status may have"));
     }
     Ok(TaskStatus {
         task: kelson_model::id::TaskId(task),

@@ -17,7 +17,7 @@ pub(super) fn newer_field<'a>(
     spec: &'a Value,
     reader: TemplateReader<'_>,
 ) -> Option<(&'a str, u32)> {
-    let mut all = reader.places(spec).into_iter().zip(reader.read(spec));
+    let mut all = reader.pointers(spec).into_iter().zip(reader.read(spec));
     all.find_map(|(place, template)| {
         let later = reader
             .used(spec, &place)

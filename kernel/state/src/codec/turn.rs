@@ -1,21 +1,21 @@
-//! Turns: what a scheduler wants done, in columns.
+//! The columnar encoding of a turn's operations, state writes and demand.
 //!
-//! Operations stand by kind, and which kind comes when is told before them, so that their order is
-//! kept. What one row takes at most is counted by `kernel/scheduler-api/src/turn_size.rs`.
+//! Operations are grouped by kind, and a run-length list of kinds before them preserves their
+//! order. `kernel/scheduler-api/src/turn_size.rs` computes the maximum size of each row.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kelson_model::id::{AgentId, Index, TaskId, WorkloadId};
-use kelson_scheduler_api::refusal::{RefusalCode, RefusalDetails, RefusedWish};
+use kelson_scheduler_api::refusal::{RefusalCode, RefusalDetails, RefusedOp};
 use kelson_scheduler_api::{
-    CallAnswer, Demand, Op, Operation, Placement, RefusalRow, StateWrite, Together,
+    CallAnswer, Demand, GangSpec, Op, Operation, Placement, RefusalRow, StateWrite,
 };
 
-use super::columns::{put_columns, small, take_columns};
-use super::error::FormError;
+use super::columns::{narrow, put_columns, take_columns};
+use super::error::CodecError;
 use super::reader::Reader;
-use super::schema::{Columns, Form, Name, Numbered, Way};
+use super::schema::{Columns, FieldCodec, Form, Name, Numbered};
 use super::writer::Writer;
 use crate::command::CommitTurn;
 
@@ -23,11 +23,11 @@ form!(CommitTurn {
     seat, turn_no, component, cursor, common_cursor, operations as Columns, writes as Columns,
     demand as Columns, demand_changes as Columns, wake_at, wake_at_wall since 2, heard since 2,
 });
-form!(RefusalRow { group, subject, reason as CommonWords, details since 2 });
-form!(RefusalDetails { wish, code, slot });
+form!(RefusalRow { group, subject, reason as UnhashedName, details since 2 });
+form!(RefusalDetails { kind, code, slot });
 
 numbers!(Placement, "placement" { 0 = Spread, 1 = Pack });
-numbers!(RefusedWish, "refused wish" {
+numbers!(RefusedOp, "refused wish" {
     0 = Several, 1 = Launch, 2 = Kill, 3 = Forget, 4 = SetStatus, 5 = SetGoodGeneration,
     6 = Quarantine, 7 = Note, 8 = Demand, 9 = Write, 10 = Reply, 11 = Send,
 });
@@ -36,8 +36,8 @@ numbers!(RefusalCode, "code of a refusal" {
     6 = NamespaceLimit, 7 = Beyond,
 });
 
-/// Since which cluster version a launch may have more than its row says.
-const MORE_OF_LAUNCHES: u32 = 2;
+/// The cluster version from which a launch can override its environment and resources.
+const LAUNCH_OVERRIDES_SINCE: u32 = 2;
 
 /// The kinds of operations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -71,7 +71,7 @@ impl Kind {
         Self::Send,
     ];
 
-    /// Since which cluster version it is known.
+    /// The cluster version that introduced it.
     fn since(self) -> u32 {
         match self {
             Self::Launch
@@ -85,7 +85,7 @@ impl Kind {
         }
     }
 
-    /// How many numbers a row has, and how many texts.
+    /// The numbers of integer and string columns.
     fn shape(self) -> (usize, usize) {
         match self {
             Self::Launch => (6, 0),
@@ -101,7 +101,7 @@ impl Kind {
     }
 }
 
-/// An operation as a row: its group, then what its kind has.
+/// An operation as a row: its group, then the fields of its kind.
 struct Row<'a> {
     kind: Kind,
     numbers: [u64; 6],
@@ -109,7 +109,7 @@ struct Row<'a> {
 }
 
 impl<'a> Row<'a> {
-    fn of(operation: &'a Operation) -> Self {
+    fn from_operation(operation: &'a Operation) -> Self {
         let Operation { group, op } = operation;
         let group = u64::from(*group);
         let (kind, numbers, texts) = match op {
@@ -178,7 +178,7 @@ impl<'a> Row<'a> {
         }
     }
 
-    fn operation(self) -> Result<Operation, FormError> {
+    fn operation(self) -> Result<Operation, CodecError> {
         let [group, first, second, third, fourth, fifth] = self.numbers;
         let (workload, task) = (WorkloadId(first), TaskId(first));
         let [text, more] = self.texts.map(str::to_owned);
@@ -186,8 +186,8 @@ impl<'a> Row<'a> {
             Kind::Launch => Op::Launch {
                 workload,
                 generation: second,
-                template: small(third)?,
-                slot: small(fourth)?,
+                template: narrow(third)?,
+                slot: narrow(fourth)?,
                 agent: AgentId(fifth),
                 environment: BTreeMap::new(),
                 resources: BTreeMap::new(),
@@ -218,37 +218,37 @@ impl<'a> Row<'a> {
             Kind::Reply => Op::Reply {
                 call: Index(first),
                 answer: CallAnswer {
-                    is_done: yes_or_no(second)?,
+                    is_done: decode_bool(second)?,
                     text,
                 },
             },
             Kind::Send => Op::Send { task, body: text },
         };
         Ok(Operation {
-            group: small(group)?,
+            group: narrow(group)?,
             op,
         })
     }
 }
 
-fn yes_or_no(number: u64) -> Result<bool, FormError> {
+fn decode_bool(number: u64) -> Result<bool, CodecError> {
     match number {
         0 => Ok(false),
         1 => Ok(true),
-        _ => Err(FormError::Value("yes or no")),
+        _ => Err(CodecError::Value("yes or no")),
     }
 }
 
-/// How many come, then kind and length of each run of one kind, then the rows of each kind, then
-/// what more launches say.
-impl Way<Vec<Operation>> for Columns {
+/// The count, the kind and length of each run, the rows of each kind, and finally the launch
+/// overrides.
+impl FieldCodec<Vec<Operation>> for Columns {
     fn put(value: &Vec<Operation>, to: &mut Writer) {
-        let rows: Vec<Row<'_>> = value.iter().map(Row::of).collect();
+        let rows: Vec<Row<'_>> = value.iter().map(Row::from_operation).collect();
         to.count(rows.len());
         for run in rows.chunk_by(|one, other| one.kind == other.kind) {
             if let Some(first) = run.first() {
                 if to.level() < first.kind.since() {
-                    to.refuse(FormError::NotYet {
+                    to.refuse(CodecError::NotYet {
                         what: "an operation of a turn",
                         since: first.kind.since(),
                         version: to.level(),
@@ -267,21 +267,21 @@ impl Way<Vec<Operation>> for Columns {
                 row.texts.iter().take(texts).for_each(|text| to.name(text));
             }
         }
-        put_more_of_launches(value, to);
+        put_launch_overrides(value, to);
     }
 
-    fn take(from: &mut Reader<'_>) -> Result<Vec<Operation>, FormError> {
+    fn take(from: &mut Reader<'_>) -> Result<Vec<Operation>, CodecError> {
         let count = from.count(2)?;
         let mut runs: Vec<(Kind, usize)> = Vec::new();
-        let mut told = 0_usize;
-        while told < count {
+        let mut total = 0_usize;
+        while total < count {
             let kind = Kind::take(from)?;
             let length: usize = from.small()?;
-            told = told.saturating_add(length);
+            total = total.saturating_add(length);
             let is_new = runs.last().is_none_or(|(last, _)| *last != kind);
             let is_known = kind.since() <= from.level();
-            if length == 0 || told > count || !is_new || !is_known {
-                return Err(FormError::Value("a run of operations"));
+            if length == 0 || total > count || !is_new || !is_known {
+                return Err(CodecError::Value("a run of operations"));
             }
             runs.push((kind, length));
         }
@@ -298,16 +298,16 @@ impl Way<Vec<Operation>> for Columns {
                 operations.push(row.operation()?);
             }
         }
-        if from.level() >= MORE_OF_LAUNCHES {
-            take_more_of_launches(&mut operations, from)?;
+        if from.level() >= LAUNCH_OVERRIDES_SINCE {
+            take_launch_overrides(&mut operations, from)?;
         }
         Ok(operations)
     }
 }
 
-/// How many launches have an environment or sizes of their own; then, for each, how many operations
-/// lie between it and the one before, its variables, and how much it takes of which resources.
-fn put_more_of_launches(operations: &[Operation], to: &mut Writer) {
+/// Writes the number of launches with overrides and then, for each, the number of operations since
+/// the previous one, its environment and its resources.
+fn put_launch_overrides(operations: &[Operation], to: &mut Writer) {
     let places = operations.iter().enumerate();
     let launches = places.filter_map(|(place, operation)| {
         let Op::Launch {
@@ -318,15 +318,15 @@ fn put_more_of_launches(operations: &[Operation], to: &mut Writer) {
         else {
             return None;
         };
-        let says_more = !environment.is_empty() || !resources.is_empty();
-        says_more.then_some((place, environment, resources))
+        let has_overrides = !environment.is_empty() || !resources.is_empty();
+        has_overrides.then_some((place, environment, resources))
     });
     let launches: Vec<_> = launches.collect();
-    if to.level() < MORE_OF_LAUNCHES {
+    if to.level() < LAUNCH_OVERRIDES_SINCE {
         if !launches.is_empty() {
-            to.refuse(FormError::NotYet {
+            to.refuse(CodecError::NotYet {
                 what: "the environment or size of a launch",
-                since: MORE_OF_LAUNCHES,
+                since: LAUNCH_OVERRIDES_SINCE,
                 version: to.level(),
             });
         }
@@ -342,10 +342,10 @@ fn put_more_of_launches(operations: &[Operation], to: &mut Writer) {
     }
 }
 
-fn take_more_of_launches(
+fn take_launch_overrides(
     operations: &mut [Operation],
     from: &mut Reader<'_>,
-) -> Result<(), FormError> {
+) -> Result<(), CodecError> {
     let mut rest = operations.iter_mut();
     for _ in 0..from.count(5)? {
         let between = from.small()?;
@@ -356,12 +356,12 @@ fn take_more_of_launches(
             ..
         }) = launch
         else {
-            return Err(FormError::Value("a launch that says more"));
+            return Err(CodecError::Value("a launch that says more"));
         };
         *environment = Name::take(from)?;
         *resources = Name::take(from)?;
         if environment.is_empty() && resources.is_empty() {
-            return Err(FormError::Value("what more a launch says"));
+            return Err(CodecError::Value("what more a launch says"));
         }
     }
     Ok(())
@@ -371,7 +371,7 @@ fn take_rows<'a>(
     kind: Kind,
     count: usize,
     from: &mut Reader<'a>,
-) -> Result<Vec<Row<'a>>, FormError> {
+) -> Result<Vec<Row<'a>>, CodecError> {
     let (width, texts) = kind.shape();
     let mut rows = Vec::new();
     for numbers in take_columns(count, width, from)? {
@@ -389,9 +389,9 @@ fn take_rows<'a>(
     Ok(rows)
 }
 
-/// Groups in a column; each key and value follows, the value as its length and one more; 0: the
-/// pair goes.
-impl Way<Vec<StateWrite>> for Columns {
+/// A column of groups, then each key and value. A value is prefixed with its length plus one; 0
+/// deletes the pair.
+impl FieldCodec<Vec<StateWrite>> for Columns {
     fn put(value: &Vec<StateWrite>, to: &mut Writer) {
         to.count(value.len());
         let groups: Vec<[u64; 1]> = value.iter().map(|write| [u64::from(write.group)]).collect();
@@ -413,7 +413,7 @@ impl Way<Vec<StateWrite>> for Columns {
         }
     }
 
-    fn take(from: &mut Reader<'_>) -> Result<Vec<StateWrite>, FormError> {
+    fn take(from: &mut Reader<'_>) -> Result<Vec<StateWrite>, CodecError> {
         let count = from.count(3)?;
         let mut writes = Vec::new();
         for [group] in take_columns(count, 1, from)? {
@@ -424,7 +424,7 @@ impl Way<Vec<StateWrite>> for Columns {
                 Some(length) => Some(from.raw(length)?.to_vec()),
             };
             writes.push(StateWrite {
-                group: small(group)?,
+                group: narrow(group)?,
                 key,
                 value,
             });
@@ -433,59 +433,58 @@ impl Way<Vec<StateWrite>> for Columns {
     }
 }
 
-/// The level since which a row of demand may name its agent, or among how many to choose, and may
-/// spare others.
-const PINNED: u32 = 2;
+/// The level from which a demand row has `agent`, `choices` and `spares_others`.
+const PINNED_SINCE: u32 = 2;
 
-/// The level since which a row of demand may be of tasks that start together.
-const TOGETHER: u32 = 2;
+/// The level from which a demand row can be a gang.
+const GANGS_SINCE: u32 = 2;
 
-/// How many numbers a row of demand has on a level.
+/// The number of columns of a demand row at a level.
 fn demand_width(level: u32) -> usize {
-    if level >= PINNED { 10 } else { 7 }
+    if level >= PINNED_SINCE { 10 } else { 7 }
 }
 
-impl Way<Vec<Demand>> for Columns {
+impl FieldCodec<Vec<Demand>> for Columns {
     fn put(value: &Vec<Demand>, to: &mut Writer) {
         let level = to.level();
         let is_new =
             |demand: &Demand| demand.agent.is_some() || demand.choices > 0 || demand.spares_others;
-        if level < PINNED && value.iter().any(is_new) {
-            to.refuse(FormError::NotYet {
+        if level < PINNED_SINCE && value.iter().any(is_new) {
+            to.refuse(CodecError::NotYet {
                 what: "what a demand asks of agents",
-                since: PINNED,
+                since: PINNED_SINCE,
                 version: level,
             });
         }
         to.count(value.len());
         let rows: Vec<[u64; 10]> = value.iter().map(demand_row).collect();
         put_columns(&rows, demand_width(level), to);
-        put_together(value, to);
+        put_gangs(value, to);
     }
 
-    fn take(from: &mut Reader<'_>) -> Result<Vec<Demand>, FormError> {
+    fn take(from: &mut Reader<'_>) -> Result<Vec<Demand>, CodecError> {
         let width = demand_width(from.level());
         let count = from.count(width)?;
         let rows = take_columns(count, width, from)?.into_iter();
         let mut rows = rows.map(demand_of).collect::<Result<Vec<Demand>, _>>()?;
-        if from.level() >= TOGETHER {
-            take_together(&mut rows, from)?;
+        if from.level() >= GANGS_SINCE {
+            take_gangs(&mut rows, from)?;
         }
         Ok(rows)
     }
 }
 
-/// How many rows are of tasks that start together; then, for each, how many rows lie between it and
-/// the one before, and what it says of that.
-fn put_together(rows: &[Demand], to: &mut Writer) {
+/// Writes the number of gang rows and then, for each, the number of rows since the previous one and
+/// its gang settings.
+fn put_gangs(rows: &[Demand], to: &mut Writer) {
     let places = rows.iter().enumerate();
     let gangs = places.filter_map(|(place, row)| Some((place, row.together?)));
-    let gangs: Vec<(usize, Together)> = gangs.collect();
-    if to.level() < TOGETHER {
+    let gangs: Vec<(usize, GangSpec)> = gangs.collect();
+    if to.level() < GANGS_SINCE {
         if !gangs.is_empty() {
-            to.refuse(FormError::NotYet {
+            to.refuse(CodecError::NotYet {
                 what: "a demand for tasks that start together",
-                since: TOGETHER,
+                since: GANGS_SINCE,
                 version: to.level(),
             });
         }
@@ -493,7 +492,7 @@ fn put_together(rows: &[Demand], to: &mut Writer) {
     }
     to.count(gangs.len());
     let mut next = 0;
-    for (place, Together { min, until }) in gangs {
+    for (place, GangSpec { min, until }) in gangs {
         to.count(place - next);
         min.put(to);
         until.put(to);
@@ -501,12 +500,12 @@ fn put_together(rows: &[Demand], to: &mut Writer) {
     }
 }
 
-fn take_together(rows: &mut [Demand], from: &mut Reader<'_>) -> Result<(), FormError> {
+fn take_gangs(rows: &mut [Demand], from: &mut Reader<'_>) -> Result<(), CodecError> {
     let mut rest = rows.iter_mut();
     for _ in 0..from.count(3)? {
         let row = rest.nth(from.small()?);
-        let row = row.ok_or(FormError::Value("a row of demand"))?;
-        row.together = Some(Together {
+        let row = row.ok_or(CodecError::Value("a row of demand"))?;
+        row.together = Some(GangSpec {
             min: Form::take(from)?,
             until: Form::take(from)?,
         });
@@ -514,7 +513,7 @@ fn take_together(rows: &mut [Demand], from: &mut Reader<'_>) -> Result<(), FormE
     Ok(())
 }
 
-impl Way<Option<Vec<Demand>>> for Columns {
+impl FieldCodec<Option<Vec<Demand>>> for Columns {
     fn put(value: &Option<Vec<Demand>>, to: &mut Writer) {
         to.byte(u8::from(value.is_some()));
         if let Some(rows) = value {
@@ -522,18 +521,18 @@ impl Way<Option<Vec<Demand>>> for Columns {
         }
     }
 
-    fn take(from: &mut Reader<'_>) -> Result<Option<Vec<Demand>>, FormError> {
+    fn take(from: &mut Reader<'_>) -> Result<Option<Vec<Demand>>, CodecError> {
         bool::take(from)?.then(|| Self::take(from)).transpose()
     }
 }
 
-impl Way<Arc<Vec<Demand>>> for Columns {
+impl FieldCodec<Arc<Vec<Demand>>> for Columns {
     fn put(value: &Arc<Vec<Demand>>, to: &mut Writer) {
-        <Self as Way<Vec<Demand>>>::put(value, to);
+        <Self as FieldCodec<Vec<Demand>>>::put(value, to);
     }
 
-    fn take(from: &mut Reader<'_>) -> Result<Arc<Vec<Demand>>, FormError> {
-        <Self as Way<Vec<Demand>>>::take(from).map(Arc::new)
+    fn take(from: &mut Reader<'_>) -> Result<Arc<Vec<Demand>>, CodecError> {
+        <Self as FieldCodec<Vec<Demand>>>::take(from).map(Arc::new)
     }
 }
 
@@ -565,7 +564,7 @@ fn demand_row(demand: &Demand) -> [u64; 10] {
     ]
 }
 
-fn demand_of(row: [u64; 10]) -> Result<Demand, FormError> {
+fn demand_of(row: [u64; 10]) -> Result<Demand, CodecError> {
     let [
         key,
         workload,
@@ -582,13 +581,13 @@ fn demand_of(row: [u64; 10]) -> Result<Demand, FormError> {
         key,
         workload: WorkloadId(workload),
         generation,
-        template: small(template)?,
-        count: small(count)?,
+        template: narrow(template)?,
+        count: narrow(count)?,
         placement: Numbered::numbered(placement)?,
-        priority: i32::try_from(priority.cast_signed()).map_err(|_| FormError::Number)?,
+        priority: i32::try_from(priority.cast_signed()).map_err(|_| CodecError::Number)?,
         agent: (agent > 0).then_some(AgentId(agent)),
-        choices: small(choices)?,
+        choices: narrow(choices)?,
         together: None,
-        spares_others: yes_or_no(spares_others)?,
+        spares_others: decode_bool(spares_others)?,
     })
 }

@@ -1,15 +1,18 @@
-//! Upgrades of the cluster, and what is said of them.
+//! Encodings of cluster upgrades and their status.
 
 use kelson_model::cluster::{
-    ClusterChange, Machine, Program, ProgramName, ProgramNews, SignedProgram,
+    ClusterChange, Program, ProgramName, ProgramNews, SignedProgram, UpgradeNode,
 };
 
-use super::error::FormError;
+use super::error::CodecError;
 use super::reader::Reader;
 use super::schema::Form;
 use super::writer::Writer;
 use crate::command::ChangeUpgrade;
-use crate::record::upgrade::{Open, Phase, Programs, Replacement, Said, Settled, Step, Upgrade};
+use crate::record::upgrade::{
+    ActiveUpgrade, ClusterBinaries, NodeUpgrade, NodeUpgradeStep, Settled, Upgrade,
+    UpgradeCondition, UpgradePhase,
+};
 use crate::upgrade::AdvanceUpgrade;
 
 form!(AdvanceUpgrade { leader, present });
@@ -21,41 +24,41 @@ form!(SignedProgram {
     signature
 });
 form!(Program { signed, parts });
-form!(Programs { kernel, agents });
-form!(Open {
-    programs,
+form!(ClusterBinaries { kernel, agents });
+form!(ActiveUpgrade {
+    binaries,
     degraded,
     has_begun,
     soaks_since
 });
-form!(Settled { programs, at });
-form!(Replacement {
-    machine,
-    program,
-    given,
+form!(Settled { binaries, at });
+form!(NodeUpgrade {
+    node,
+    binary,
+    assigned_at,
     step,
     until,
     min_healthy_time
 });
-form!(Said { phase, message as Words });
-form!(Upgrade { programs, members, spec, replacements, halt as Words, open, settled, said });
-numbers!(Phase, "phase of an upgrade" {
+form!(UpgradeCondition { phase, message as Unhashed });
+form!(Upgrade { binaries, members, spec, replacements, halt as Unhashed, open, settled, condition });
+numbers!(UpgradePhase, "phase of an upgrade" {
     0 = Settled, 1 = NoSigner, 2 = Refused, 3 = Waiting, 4 = Replacing, 5 = Halted, 6 = Soaking,
     7 = Drift,
 });
 
-fn unknown<T>(what: &'static str, number: u64) -> Result<T, FormError> {
-    Err(FormError::Unknown { what, number })
+fn unknown<T>(what: &'static str, number: u64) -> Result<T, CodecError> {
+    Err(CodecError::Unknown { what, number })
 }
 
-impl Form for Machine {
+impl Form for UpgradeNode {
     fn put(&self, to: &mut Writer) {
         match self {
             Self::Member(id) => (0_u8, *id).put(to),
             Self::Agent(id) => (1_u8, *id).put(to),
         }
     }
-    fn take(from: &mut Reader<'_>) -> Result<Self, FormError> {
+    fn take(from: &mut Reader<'_>) -> Result<Self, CodecError> {
         match from.number()? {
             0 => Form::take(from).map(Self::Member),
             1 => Form::take(from).map(Self::Agent),
@@ -64,23 +67,23 @@ impl Form for Machine {
     }
 }
 
-impl Form for Step {
+impl Form for NodeUpgradeStep {
     fn put(&self, to: &mut Writer) {
         match self {
             Self::Fetching => to.number(0),
             Self::Prepared => to.number(1),
-            Self::Going => to.number(2),
-            Self::Back(since) => (3_u8, *since).put(to),
+            Self::Restarting => to.number(2),
+            Self::Restarted(since) => (3_u8, *since).put(to),
             Self::Installing => to.number(4),
             Self::Held => to.number(5),
         }
     }
-    fn take(from: &mut Reader<'_>) -> Result<Self, FormError> {
+    fn take(from: &mut Reader<'_>) -> Result<Self, CodecError> {
         match from.number()? {
             0 => Ok(Self::Fetching),
             1 => Ok(Self::Prepared),
-            2 => Ok(Self::Going),
-            3 => Form::take(from).map(Self::Back),
+            2 => Ok(Self::Restarting),
+            3 => Form::take(from).map(Self::Restarted),
             4 => Ok(Self::Installing),
             5 => Ok(Self::Held),
             number => unknown("step of a replacement", number),
@@ -96,7 +99,7 @@ impl Form for ProgramNews {
             Self::Failed(given, why) => (2_u8, (*given, why.clone())).put(to),
         }
     }
-    fn take(from: &mut Reader<'_>) -> Result<Self, FormError> {
+    fn take(from: &mut Reader<'_>) -> Result<Self, CodecError> {
         match from.number()? {
             0 => Form::take(from).map(Self::Runs),
             1 => Form::take(from).map(Self::Prepared),
@@ -109,20 +112,20 @@ impl Form for ProgramNews {
 impl Form for ChangeUpgrade {
     fn put(&self, to: &mut Writer) {
         match self {
-            Self::Asked(ClusterChange::Upload(program)) => (0_u8, program.clone()).put(to),
-            Self::Asked(ClusterChange::Retry) => to.number(1),
-            Self::Told(machine, news) => (2_u8, (*machine, news.clone())).put(to),
+            Self::Requested(ClusterChange::Upload(program)) => (0_u8, program.clone()).put(to),
+            Self::Requested(ClusterChange::Retry) => to.number(1),
+            Self::Reported(node, report) => (2_u8, (*node, report.clone())).put(to),
             Self::Halt(why) => (3_u8, why.clone()).put(to),
-            Self::Glance(sight) => (4_u8, sight.clone()).put(to),
+            Self::AdvanceWithoutRestart(sight) => (4_u8, sight.clone()).put(to),
         }
     }
-    fn take(from: &mut Reader<'_>) -> Result<Self, FormError> {
+    fn take(from: &mut Reader<'_>) -> Result<Self, CodecError> {
         match from.number()? {
-            0 => Ok(Self::Asked(ClusterChange::Upload(Form::take(from)?))),
-            1 => Ok(Self::Asked(ClusterChange::Retry)),
-            2 => Ok(Self::Told(Form::take(from)?, Form::take(from)?)),
+            0 => Ok(Self::Requested(ClusterChange::Upload(Form::take(from)?))),
+            1 => Ok(Self::Requested(ClusterChange::Retry)),
+            2 => Ok(Self::Reported(Form::take(from)?, Form::take(from)?)),
             3 => Form::take(from).map(Self::Halt),
-            4 => Form::take(from).map(Self::Glance),
+            4 => Form::take(from).map(Self::AdvanceWithoutRestart),
             number => unknown("change of an upgrade", number),
         }
     }
@@ -146,10 +149,10 @@ mod tests {
     #[test]
     fn variants_that_no_golden_file_has_keep_their_bytes() {
         assert_golden(&ChangeUpgrade::Halt("why".to_owned()), b"\x03\x03why");
-        assert_golden(&Step::Installing, &[4]);
-        assert_golden(&Step::Held, &[5]);
+        assert_golden(&NodeUpgradeStep::Installing, &[4]);
+        assert_golden(&NodeUpgradeStep::Held, &[5]);
         let (leader, present) = (MemberId(1), vec![MemberId(3)]);
         let sight = AdvanceUpgrade { leader, present };
-        assert_golden(&ChangeUpgrade::Glance(sight), &[4, 1, 1, 3]);
+        assert_golden(&ChangeUpgrade::AdvanceWithoutRestart(sight), &[4, 1, 1, 3]);
     }
 }

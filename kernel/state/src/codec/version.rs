@@ -1,33 +1,33 @@
-//! Versions of forms, and since which version of a cluster each is known.
+//! Maps encoding versions to the cluster versions that introduced them.
 
-use super::error::FormError;
+use super::error::CodecError;
 use super::reader::Reader;
 
-/// What pieces of the log begin with. The first form began with 8, so that a program which knows
-/// that one alone refuses this one.
-pub const FORM: u8 = 2;
+/// The first byte of an entry or reply. Format 1 began with 8, so a binary that supports only that
+/// format rejects this one.
+pub const FORMAT_BYTE: u8 = 2;
 
-/// The versions of something: since which cluster version each is known, from version 1 on.
+/// The cluster version that introduced each encoding version, starting with version 1.
 pub(super) type Since = &'static [u32];
 
-/// Of what has one more field where the program is one version newer, for tests.
-pub(super) const GROWN: Since = if cfg!(feature = "next") {
+/// The versions of an encoding that gains a field in the `next` test build.
+pub(super) const EXTENDED_IN_NEXT: Since = if cfg!(feature = "next") {
     &[0, 4]
 } else {
     &[0]
 };
 
-/// The newest version that a cluster knows, and its level.
+/// The newest encoding version that a cluster supports, and its level.
 pub(super) fn newest(
     versions: Since,
     what: &'static str,
     cluster_version: u32,
-) -> Result<(u64, u32), FormError> {
+) -> Result<(u64, u32), CodecError> {
     let known = (1..).zip(versions.iter().copied());
     known
         .take_while(|(_, since)| *since <= cluster_version)
         .last()
-        .ok_or(FormError::NotYet {
+        .ok_or(CodecError::NotYet {
             what,
             since: versions.first().copied().unwrap_or(u32::MAX),
             version: cluster_version,
@@ -39,19 +39,19 @@ pub(super) fn level_of(
     versions: Since,
     what: &'static str,
     version: u64,
-) -> Result<u32, FormError> {
+) -> Result<u32, CodecError> {
     let place = version.checked_sub(1).map(usize::try_from);
     place
         .and_then(|place| versions.get(place.ok()?))
         .copied()
-        .ok_or(FormError::Version { what, version })
+        .ok_or(CodecError::Version { what, version })
 }
 
-/// Reads the byte with which a piece begins.
-pub(super) fn take_form(from: &mut Reader<'_>) -> Result<(), FormError> {
+/// Reads and checks the format byte.
+pub(super) fn take_format_byte(from: &mut Reader<'_>) -> Result<(), CodecError> {
     match from.byte()? {
-        FORM => Ok(()),
-        byte => Err(FormError::Unknown {
+        FORMAT_BYTE => Ok(()),
+        byte => Err(CodecError::Unknown {
             what: "form",
             number: u64::from(byte),
         }),

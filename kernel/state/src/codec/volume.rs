@@ -1,4 +1,4 @@
-//! Volumes.
+//! Encodings of volumes and their commands.
 
 use kelson_model::request::DeleteVolume;
 use kelson_model::volume::{VolumeLabel, VolumeState};
@@ -9,7 +9,7 @@ use crate::record::Volume;
 numbers!(VolumeState, "state of a volume" { 0 = Creating, 1 = Ready, 2 = Missing, 3 = Going });
 
 form!(Volume {
-    id, object, slot, name as Name, agent, size, state, made, orphaned, made_for, note since 3,
+    id, object, slot, name as Name, agent, size, state, created, orphaned, original_name, note since 3,
 });
 form!(VolumeLabel { id, object, slot, name as Name, size });
 form!(DeleteVolume { volume, owned });

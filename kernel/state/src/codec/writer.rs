@@ -1,4 +1,4 @@
-//! Writer: makes the bytes of one piece, an entry, a reply, a chunk of rows.
+//! Encodes primitives into one buffer: an entry, a reply or a chunk of rows.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -6,32 +6,32 @@ use std::sync::Arc;
 use kelson_model::spec::Spec;
 use kelson_model::template::TaskTemplate;
 
-use super::error::FormError;
+use super::error::CodecError;
 
-/// The longest text that is told by its number when it comes again, in bytes. What is longer is
-/// written out each time, so that few bytes never unfold to much.
-pub(super) const LONGEST_NAME: usize = 64;
+/// Maximum length of an interned string. Longer ones are written out each time, which bounds how
+/// far a small input can expand.
+pub(super) const MAX_INTERNED_BYTES: usize = 64;
 
-/// Writes one piece.
+/// Builds one encoded buffer.
 #[derive(Debug)]
 pub(crate) struct Writer {
     bytes: Vec<u8>,
-    /// The names so far, by the number under which they are told again.
+    /// The interned strings, with their reference numbers.
     names: BTreeMap<String, u64>,
     is_for_hash: bool,
     last: Last,
     level: u32,
-    fault: Option<FormError>,
+    error: Option<CodecError>,
 }
 
-/// What is not written again where it comes again at once.
+/// The last specification and template, which are not written again if they repeat immediately.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Last {
     pub(super) spec: Option<Spec>,
     pub(super) template: Option<Arc<TaskTemplate>>,
 }
 
-/// A place in a piece to which a writer can go back.
+/// A position to which a writer can rewind.
 #[derive(Debug)]
 pub(super) struct Mark {
     bytes: usize,
@@ -40,7 +40,7 @@ pub(super) struct Mark {
 }
 
 impl Writer {
-    /// Starts a piece in the forms that a cluster of this version knows.
+    /// Starts a buffer in the encodings of cluster version `level`.
     pub(crate) fn new(level: u32) -> Self {
         Self {
             bytes: Vec::new(),
@@ -48,12 +48,12 @@ impl Writer {
             is_for_hash: false,
             last: Last::default(),
             level,
-            fault: None,
+            error: None,
         }
     }
 
-    /// Starts a piece that is for a hash and not read again: no name is told by its number, and
-    /// sentences for people are left out.
+    /// Starts a buffer that is hashed and never decoded. It interns no strings and omits generated
+    /// messages.
     pub(super) fn for_hash(level: u32) -> Self {
         Self {
             is_for_hash: true,
@@ -61,35 +61,35 @@ impl Writer {
         }
     }
 
-    /// What was written.
+    /// The bytes written so far.
     pub(super) fn written(&self) -> &[u8] {
         &self.bytes
     }
 
-    /// Starts anew.
+    /// Resets the writer.
     pub(super) fn clear(&mut self) {
         self.bytes.clear();
         self.names.clear();
         self.last = Last::default();
-        self.fault = None;
+        self.error = None;
     }
 
-    /// Since which cluster version what is written here is known.
+    /// The cluster version of the encodings being written.
     pub(super) fn level(&self) -> u32 {
         self.level
     }
 
-    /// Goes on in the forms of another level.
+    /// Switches to the encodings of another level.
     pub(super) fn set_level(&mut self, level: u32) {
         self.level = level;
     }
 
-    /// Notes that something has no form at this level; the piece is no good then.
-    pub(super) fn refuse(&mut self, fault: FormError) {
-        self.fault.get_or_insert(fault);
+    /// Records that a value cannot be encoded at this level, which makes `finish` fail.
+    pub(super) fn refuse(&mut self, error: CodecError) {
+        self.error.get_or_insert(error);
     }
 
-    /// What was written last of its kind.
+    /// The last specification and template written.
     pub(super) fn last(&mut self) -> &mut Last {
         &mut self.last
     }
@@ -102,31 +102,31 @@ impl Writer {
     pub(super) fn mark(&self) -> Mark {
         Mark {
             bytes: self.bytes.len(),
-            names: self.known(),
+            names: self.interned_count(),
             last: self.last.clone(),
         }
     }
 
-    /// Takes back what was written after a mark.
-    pub(super) fn go_back(&mut self, mark: Mark) {
+    /// Discards everything written after a mark.
+    pub(super) fn rewind(&mut self, mark: Mark) {
         self.bytes.truncate(mark.bytes);
         self.last = mark.last;
-        if self.known() > mark.names {
+        if self.interned_count() > mark.names {
             self.names.retain(|_, number| *number < mark.names);
         }
     }
 
-    fn known(&self) -> u64 {
+    fn interned_count(&self) -> u64 {
         u64::try_from(self.names.len()).unwrap_or(u64::MAX)
     }
 
-    /// The bytes.
+    /// Returns the buffer.
     ///
     /// # Errors
-    /// Something of it has no form at this level.
-    pub(crate) fn finish(self) -> Result<Vec<u8>, FormError> {
-        match self.fault {
-            Some(fault) => Err(fault),
+    /// A value could not be encoded at this level.
+    pub(crate) fn finish(self) -> Result<Vec<u8>, CodecError> {
+        match self.error {
+            Some(error) => Err(error),
             None => Ok(self.bytes),
         }
     }
@@ -136,12 +136,12 @@ impl Writer {
         self.bytes.push(byte);
     }
 
-    /// Bytes as they are; whoever reads them knows how many.
+    /// Writes bytes without a length prefix.
     pub(super) fn raw(&mut self, bytes: &[u8]) {
         self.bytes.extend_from_slice(bytes);
     }
 
-    /// A number: seven bits a byte, the lowest first.
+    /// Writes a varint: seven bits per byte, least significant first.
     pub(super) fn number(&mut self, mut number: u64) {
         while number >= 0x80 {
             self.bytes.push((number & 0x7f) as u8 | 0x80);
@@ -150,42 +150,41 @@ impl Writer {
         self.bytes.push((number & 0x7f) as u8);
     }
 
-    /// A number that may be below zero, small where it is near zero.
+    /// Writes a zigzag-encoded integer.
     pub(super) fn signed(&mut self, number: i64) {
         self.number(((number << 1) ^ (number >> 63)).cast_unsigned());
     }
 
-    /// A number by its distance from the one before, which it becomes.
-    pub(super) fn step(&mut self, last: &mut u64, number: u64) {
+    /// Writes the delta from `last`, and updates `last`.
+    pub(super) fn delta(&mut self, last: &mut u64, number: u64) {
         self.signed(number.wrapping_sub(*last).cast_signed());
         *last = number;
     }
 
-    /// How many items follow.
+    /// Writes an item count.
     pub(super) fn count(&mut self, count: usize) {
         self.number(u64::try_from(count).unwrap_or(u64::MAX));
     }
 
-    /// Bytes with their length.
+    /// Writes length-prefixed bytes.
     pub(super) fn bytes(&mut self, bytes: &[u8]) {
         self.count(bytes.len());
         self.raw(bytes);
     }
 
-    /// A text that hardly comes twice.
+    /// Writes a string that rarely repeats, without interning it.
     pub(super) fn text(&mut self, text: &str) {
         self.bytes(text.as_bytes());
     }
 
-    /// A sentence for people, as `write` writes it; nothing where this is for a hash.
-    pub(super) fn words(&mut self, words: &str, write: fn(&mut Self, &str)) {
+    /// Writes a generated message with `write`, unless the buffer is for a hash.
+    pub(super) fn unhashed(&mut self, message: &str, write: fn(&mut Self, &str)) {
         if !self.is_for_hash {
-            write(self, words);
+            write(self, message);
         }
     }
 
-    /// A text that may come again: twice its length and itself, or, where it came before, twice its
-    /// number and one.
+    /// Writes an interned string: `2 * length` and its bytes the first time, then `2 * number + 1`.
     pub(super) fn name(&mut self, name: &str) {
         if let Some(number) = self.names.get(name) {
             self.number((number << 1) | 1);
@@ -193,8 +192,8 @@ impl Writer {
         }
         self.number(u64::try_from(name.len()).unwrap_or(u64::MAX) << 1);
         self.raw(name.as_bytes());
-        if !self.is_for_hash && (1..=LONGEST_NAME).contains(&name.len()) {
-            let number = self.known();
+        if !self.is_for_hash && (1..=MAX_INTERNED_BYTES).contains(&name.len()) {
+            let number = self.interned_count();
             self.names.insert(name.to_owned(), number);
         }
     }

@@ -1,45 +1,53 @@
-//! Told: what people hear of tasks that start. Of a few each is told by itself; what many of one
-//! workload come to in one entry is one event, which costs less than the tasks, and leaves room for
-//! what others do.
+//! Emits events for starting tasks. Many tasks of one workload in one entry share a single event,
+//! which is cheaper and does not evict the events of other workloads.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use kelson_model::event::Event;
 use kelson_model::id::{AgentId, TaskId, WorkloadId};
-use kelson_model::text::number;
+use kelson_model::text::pluralize;
 
 use crate::context::Context;
 use crate::state::State;
 use crate::tasks::TaskRef;
 
-/// So many tasks of a workload are told one by one.
-const FEW: usize = 10;
+/// Up to this many tasks of a workload get individual events.
+const MAX_INDIVIDUAL_EVENTS: usize = 10;
 
-/// What tasks have come to.
+/// The stage that tasks have reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Step {
-    /// They were given to agents.
+pub(crate) enum TaskMilestone {
+    /// They were assigned to agents.
     Launched,
-    /// Their programs run.
+    /// Their processes are running.
     Running,
 }
 
-/// Tells people that these tasks have come to a step in this entry.
-pub(crate) fn tell_of(state: &mut State, context: &Context, step: Step, tasks: &[TaskId]) {
-    let mut crowds: BTreeMap<(WorkloadId, u64), Vec<TaskRef<'_>>> = BTreeMap::new();
+/// Emits events for the tasks that reached a milestone in this entry.
+pub(crate) fn emit_task_events(
+    state: &mut State,
+    context: &Context,
+    step: TaskMilestone,
+    tasks: &[TaskId],
+) {
+    let mut groups: BTreeMap<(WorkloadId, u64), Vec<TaskRef<'_>>> = BTreeMap::new();
     for task in tasks.iter().filter_map(|id| state.tasks.get(*id)) {
-        let crowd = crowds.entry((task.workload(), task.generation()));
-        crowd.or_default().push(task);
+        let group = groups.entry((task.workload(), task.generation()));
+        group.or_default().push(task);
     }
     let mut events: Vec<Event> = Vec::new();
-    for tasks in crowds.into_values() {
+    for tasks in groups.into_values() {
         let event =
             |task: TaskRef<'_>, message| context.event(step.reason(), Some(task.object()), message);
         match tasks.first() {
-            Some(first) if tasks.len() > FEW => {
-                events.push(event(*first, step.of_many(*first, &tasks)));
+            Some(first) if tasks.len() > MAX_INDIVIDUAL_EVENTS => {
+                events.push(event(*first, step.describe_many(*first, &tasks)));
             }
-            _ => events.extend(tasks.iter().map(|task| event(*task, step.of_one(*task)))),
+            _ => events.extend(
+                tasks
+                    .iter()
+                    .map(|task| event(*task, step.describe_one(*task))),
+            ),
         }
     }
     for event in events {
@@ -47,7 +55,7 @@ pub(crate) fn tell_of(state: &mut State, context: &Context, step: Step, tasks: &
     }
 }
 
-impl Step {
+impl TaskMilestone {
     fn reason(self) -> &'static str {
         match self {
             Self::Launched => "TaskLaunched",
@@ -55,7 +63,7 @@ impl Step {
         }
     }
 
-    fn of_one(self, task: TaskRef<'_>) -> String {
+    fn describe_one(self, task: TaskRef<'_>) -> String {
         let (name, agent) = (task.name(), task.agent());
         match self {
             Self::Launched => {
@@ -69,14 +77,14 @@ impl Step {
         }
     }
 
-    fn of_many(self, first: TaskRef<'_>, tasks: &[TaskRef<'_>]) -> String {
+    fn describe_many(self, first: TaskRef<'_>, tasks: &[TaskRef<'_>]) -> String {
         let count = |count: usize| u64::try_from(count).unwrap_or(u64::MAX);
         let mut agents: Vec<AgentId> = tasks.iter().map(|task| task.agent()).collect();
-        // Many on one agent follow each other: few are left to be sorted.
+        // Tasks on one agent tend to be adjacent, so this leaves few to sort.
         agents.dedup();
         let agents: BTreeSet<AgentId> = agents.into_iter().collect();
-        let agents = number(count(agents.len()), "agent");
-        let tasks = number(count(tasks.len()), "task");
+        let agents = pluralize(count(agents.len()), "agent");
+        let tasks = pluralize(count(tasks.len()), "task");
         let (name, generation) = (first.name(), first.generation());
         let verb = match self {
             Self::Launched => "are assigned to",

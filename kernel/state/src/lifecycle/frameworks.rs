@@ -1,8 +1,7 @@
-//! Leaving: a framework that no manifest wants any more stays in force while it has objects or
-//! tasks, and goes by itself after the last of them.
+//! Binds objects to frameworks, and deletes a removed framework after its last object and task.
 //!
-//! *Guarantees:* nobody's tasks lose their scheduler because its framework left git. *Flow:* its
-//! object is marked as removed; after each entry, those that nothing needs any more are dropped.
+//! *Guarantees:* no task loses its scheduler because the framework was removed from git. *Flow:*
+//! the Framework object is marked removed, and after each entry the unused ones are deleted.
 
 use std::collections::BTreeSet;
 
@@ -14,12 +13,12 @@ use crate::context::Context;
 use crate::object::Object;
 use crate::state::State;
 
-/// Whether a framework is only there until the last of its objects has gone.
-pub(crate) fn is_leaving(state: &State, framework: &ObjectKey) -> bool {
-    state.is_leaving(framework)
+/// Whether a framework was removed and remains only until its last object is deleted.
+pub(crate) fn is_terminating(state: &State, framework: &ObjectKey) -> bool {
+    state.is_terminating(framework)
 }
 
-/// The objects of a kind that a framework handles, those on their way out among them.
+/// The objects of a kind that a framework handles, including those being removed.
 pub(crate) fn objects_of<'a>(
     state: &'a State,
     framework: &'a ObjectKey,
@@ -48,9 +47,9 @@ fn objects<'a>(
         .flat_map(move |kind| objects_of(state, framework, &kind.kind))
 }
 
-/// What a framework that is leaving waits for.
-pub fn why_it_stays(state: &State, framework: &ObjectKey) -> Option<String> {
-    if !is_leaving(state, framework) {
+/// Explains what a terminating framework is waiting for.
+pub fn deletion_blocker(state: &State, framework: &ObjectKey) -> Option<String> {
+    if !is_terminating(state, framework) {
         return None;
     }
     let mut wanted = objects(state, framework).filter(|object| !object.is_removed);
@@ -62,28 +61,32 @@ pub fn why_it_stays(state: &State, framework: &ObjectKey) -> Option<String> {
             };
             format!(
                 "its manifest was removed; it stays active for {}{more}: remove those objects first",
-                state.told_name(&first.key)
+                state.display_name(&first.key)
             )
         }
         None => "its manifest was removed; it is deleted once its tasks have stopped".to_owned(),
     })
 }
 
-/// Drops the frameworks that are leaving and that nothing needs any more; says which.
-pub(crate) fn let_go(state: &mut State) -> Vec<ObjectKey> {
-    let is_over =
+/// Deletes the terminating frameworks that are no longer in use, and returns their keys.
+pub(crate) fn delete_unused_frameworks(state: &mut State) -> Vec<ObjectKey> {
+    let is_unused =
         |key: &&ObjectKey| !state.has_live_tasks_of(key) && objects(state, key).next().is_none();
-    let over: Vec<ObjectKey> = state.leaving().filter(is_over).cloned().collect();
-    for key in &over {
+    let unused: Vec<ObjectKey> = state
+        .terminating_frameworks()
+        .filter(is_unused)
+        .cloned()
+        .collect();
+    for key in &unused {
         state.drop_object(key);
         drop_framework(state, key);
     }
-    over
+    unused
 }
 
-/// Lets go what an entry has made superfluous, and tells it.
+/// Deletes the frameworks that an entry has left unused, with an event for each.
 pub(crate) fn after_entry(state: &mut State, context: &Context) {
-    for key in let_go(state) {
+    for key in delete_unused_frameworks(state) {
         let message = format!("framework {} was deleted: it is no longer in use", key.name);
         state.push_event(context.event("FrameworkGone", Some(&key), message));
     }
@@ -102,15 +105,15 @@ pub(crate) fn kinds_of(state: &State, framework: &ObjectKey) -> BTreeSet<String>
         .collect()
 }
 
-/// Takes a framework out of force; its kinds fall to another one where there is one.
+/// Deactivates a framework. Its kinds pass to another one if there is one.
 pub(crate) fn drop_framework(state: &mut State, framework: &ObjectKey) {
     let kinds = kinds_of(state, framework);
     state.drop_framework(framework);
     bind_objects(state, &kinds);
 }
 
-/// Gives the objects of these kinds their workload, seat and templates, where they came before
-/// their framework or it is another one now; tasks go with their workload.
+/// Binds the objects of these kinds to a workload ID, seat and templates, after their framework has
+/// arrived or changed. Tasks move with their workload.
 pub(crate) fn bind_objects(state: &mut State, kinds: &BTreeSet<String>) {
     let of_kinds = kinds.iter().flat_map(|kind| state.objects_of_kind(kind));
     let keys: Vec<ObjectKey> = of_kinds.map(|(key, _)| key.clone()).collect();
@@ -125,9 +128,9 @@ pub(crate) fn bind_objects(state: &mut State, kinds: &BTreeSet<String>) {
         }
         object.bind_templates(state.template_reader(&key));
         if let Some(workload) = object.workload {
-            state.hand_over(workload, &seat);
+            state.transfer_tasks(workload, &seat);
         }
-        // Whoever handles it from here on may never have seen it.
+        // Its new scheduler may never have seen it.
         object.row_changed = Index(0);
         state.put_object(object);
     }
@@ -139,7 +142,7 @@ pub(crate) fn bind_new_fields(state: &mut State, before: u32) {
     let is_new = |field: &Field| before < field.since && field.since <= state.cluster_version;
     let affected = state.objects.values().filter(|object| {
         let (reader, spec) = (state.template_reader(&object.key), object.spec.value());
-        let places = reader.places(&spec);
+        let places = reader.pointers(&spec);
         places
             .iter()
             .any(|place| reader.used(&spec, place).iter().any(is_new))

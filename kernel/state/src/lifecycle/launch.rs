@@ -1,25 +1,25 @@
-//! Launch: the one place where a task comes to be.
+//! Validates a launch and creates its task. No other code creates tasks.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kelson_model::agent::AgentState;
 use kelson_model::id::{AgentId, TaskId, WorkloadId};
-use kelson_scheduler_api::refusal::{Objection, RefusalCode};
-use kelson_scheduler_api::{MAX_SLOT, MOST_VARIABLE_BYTES, MOST_VARIABLES, NOT_OFFERED, SeatId};
+use kelson_scheduler_api::refusal::{OpRejection, RefusalCode};
+use kelson_scheduler_api::{MAX_SLOT, MAX_VARIABLE_BYTES, MAX_VARIABLES, NOT_OFFERED, SeatId};
 
-use super::claims::fill_claim;
-use super::volumes::{Place, find_volumes, take_volumes};
+use super::eviction::fill_claim;
+use super::volumes::{SlotPlacement, attach_volumes, check_volumes};
 use crate::context::Context;
 use crate::placement::{FreeDevices, Matcher, attribute};
-use crate::ports::give_ports;
-use crate::state::{State, next_try};
+use crate::port_allocation::allocate_ports;
+use crate::state::{State, next_attempt};
 use crate::tasks::{Draft, Shape};
 
-/// Since which cluster version a launch that no offer covers is refused as such.
+/// The cluster version from which a launch without an offer has its own refusal code.
 const OFFERS_SINCE: u32 = 2;
-/// A page, which a manifest asks for at least: a limit below it is 0 on the machine.
-const LEAST_MEMORY: u64 = 4096;
+/// One page, the minimum in a manifest. The node rounds a lower limit down to 0.
+const MIN_MEMORY: u64 = 4096;
 
 /// A task that is to be started.
 #[derive(Debug, Clone, Copy)]
@@ -29,23 +29,23 @@ pub(crate) struct Launch<'a> {
     pub(crate) template: u32,
     pub(crate) slot: u32,
     pub(crate) agent: AgentId,
-    /// Variables that go over those of the template.
+    /// Variables that override those of the template.
     pub(crate) environment: &'a BTreeMap<String, String>,
-    /// How much it takes of these resources, where that is less than the template asks for.
+    /// The resources of which it takes less than the template requests.
     pub(crate) resources: &'a BTreeMap<String, u64>,
 }
 
-/// Starts a task of a seat: checks that it may, gives it an id, ports and devices, and takes what
-/// it needs. Returns its id where people are to be told of it.
+/// Validates a launch, allocates an ID, ports and devices, and accounts for its resources. Returns
+/// the ID if the launch should get an event.
 ///
 /// # Errors
-/// Says what stands against it.
+/// The reason why the launch is rejected.
 pub(crate) fn launch(
     state: &mut State,
     context: &Context,
     seat: &SeatId,
     wanted: Launch<'_>,
-) -> Result<Option<TaskId>, Objection> {
+) -> Result<Option<TaskId>, OpRejection> {
     let Launch {
         workload,
         generation,
@@ -80,16 +80,17 @@ pub(crate) fn launch(
         return Err(RefusalCode::Beyond.because(violation.to_string()));
     }
     let spec = Arc::clone(spec);
-    let is_more = |(name, amount): &(&String, &u64)| **amount > spec.resources.amount_of(name);
-    if let Some((name, _)) = resources.iter().find(is_more) {
+    let exceeds_request =
+        |(name, amount): &(&String, &u64)| **amount > spec.resources.amount_of(name);
+    if let Some((name, _)) = resources.iter().find(exceeds_request) {
         let reason = format!("the task would use more {name} than its template requests");
         return Err(RefusalCode::Beyond.because(reason));
     }
-    if resources.get("memory").is_some_and(|it| *it < LEAST_MEMORY) {
-        let reason = format!("a task needs at least {LEAST_MEMORY} bytes of memory");
+    if resources.get("memory").is_some_and(|it| *it < MIN_MEMORY) {
+        let reason = format!("a task needs at least {MIN_MEMORY} bytes of memory");
         return Err(RefusalCode::Beyond.because(reason));
     }
-    let taken = spec.resources.at_most(resources);
+    let taken = spec.resources.capped_at(resources);
     if agent == NOT_OFFERED && state.cluster_version >= OFFERS_SINCE {
         return Err(RefusalCode::NotOffered.because(format!(
             "slot {slot}: its offer is for another generation or template, or for fewer tasks"
@@ -107,31 +108,31 @@ pub(crate) fn launch(
     if host.cordon.is_some() {
         return Err(no_place("the agent is cordoned".to_owned()));
     }
-    // Since it was offered, a task may have come that this one keeps away from.
+    // A task that this one must avoid may have been placed since the offer.
     for constraint in &spec.placement.constraints {
-        let asked = Matcher::of(state, Some(&object.key.namespace), constraint);
-        if asked.is_some_and(|asked| !asked.suits(|name| attribute(host, name))) {
+        let matcher = Matcher::new(state, Some(&object.key.namespace), constraint);
+        if matcher.is_some_and(|matcher| !matcher.matches(|name| attribute(host, name))) {
             return Err(no_place(format!("{constraint} rules out {agent}")));
         }
     }
-    let place = Place {
+    let place = SlotPlacement {
         object: &object.key,
         slot,
         agent,
     };
-    let disk = find_volumes(state, place, &spec.volumes).map_err(no_place)?;
+    let disk = check_volumes(state, place, &spec.volumes).map_err(no_place)?;
     let needed = taken.plus(&disk);
     if !host.free_for(&object.key.namespace).fits(&needed) {
         return Err(no_place("not enough free capacity on the agent".to_owned()));
     }
-    if let Some(reached) = state.limit_reached(&object.key.namespace, &needed) {
+    if let Some(reached) = state.exceeded_quota(&object.key.namespace, &needed) {
         return Err(RefusalCode::NamespaceLimit.because(reached.to_string()));
     }
-    let (ports, last_port) = give_ports(host, &spec, context.now).map_err(no_place)?;
-    let devices = FreeDevices::open_to(host, Some(&object.key.namespace)).pick(&taken);
+    let (ports, last_port) = allocate_ports(host, &spec, context.now).map_err(no_place)?;
+    let devices = FreeDevices::available_to(host, Some(&object.key.namespace)).pick(&taken);
     let devices = devices.map_err(no_place)?;
     let template_id = *template_id;
-    let (attempts, refusals) = next_try(state, workload, slot, template_id);
+    let (attempts, refusals) = next_attempt(state, workload, slot, template_id);
     let known = state.find_shape(workload, |shape| {
         (shape.generation, shape.template, shape.template_id) == (generation, template, template_id)
             && *shape.seat == *seat
@@ -156,37 +157,37 @@ pub(crate) fn launch(
     draft.set_attempts(attempts, refusals);
     draft.set_environment(environment);
     let task = draft.as_ref();
-    state.take(task, last_port, devices);
-    let place = Place {
+    state.allocate_resources(task, last_port, devices);
+    let place = SlotPlacement {
         object: task.object(),
         slot,
         agent,
     };
-    take_volumes(state, context, place, &spec.volumes);
+    attach_volumes(state, context, place, &spec.volumes);
     state.put_task(draft);
     fill_claim(state, agent, id);
-    // What a row of refused tries comes to is told once.
+    // Consecutive refused attempts produce only one event.
     Ok((refusals == 0).then_some(id))
 }
 
-/// Looks at what a launch gives to its task.
+/// Validates the environment of a launch.
 ///
 /// # Errors
-/// It is more than a launch may give, or no program could be started with it.
+/// It exceeds the limits, or no process could be started with it.
 fn check_environment(environment: &BTreeMap<String, String>) -> Result<(), String> {
     let variables = || environment.iter();
     let bytes: usize = variables()
         .map(|(name, value)| name.len() + value.len())
         .sum();
-    if environment.len() > MOST_VARIABLES || bytes > MOST_VARIABLE_BYTES {
+    if environment.len() > MAX_VARIABLES || bytes > MAX_VARIABLE_BYTES {
         return Err(format!(
-            "a launch has at most {MOST_VARIABLES} variables, of {MOST_VARIABLE_BYTES} bytes together"
+            "a launch has at most {MAX_VARIABLES} variables, of {MAX_VARIABLE_BYTES} bytes together"
         ));
     }
-    let is_good = |name: &str, value: &str| {
+    let is_valid = |name: &str, value: &str| {
         !name.is_empty() && !name.contains(['=', '\0']) && !value.contains('\0')
     };
-    match variables().find(|(name, value)| !is_good(name, value)) {
+    match variables().find(|(name, value)| !is_valid(name, value)) {
         Some((name, _)) => Err(format!("'{name}' is not a valid environment variable")),
         None => Ok(()),
     }

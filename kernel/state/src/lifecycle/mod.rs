@@ -1,36 +1,39 @@
-//! What becomes of a task: the transitions that commands share, one file each.
+//! State transitions of tasks, objects and volumes that several commands share.
 
-mod claims;
-mod end;
 mod events;
-mod fields;
+mod eviction;
 mod frameworks;
 mod launch;
-mod lose;
+mod lost_tasks;
 mod objects;
 mod removal;
 mod rename;
 mod reservations;
+mod spec_diff;
 mod stop;
+mod termination;
 mod volume_notes;
 mod volumes;
 
-pub(crate) use self::claims::{claim_room, give_notice, let_move, settle_claim};
-pub(crate) use self::end::{end_task, forget};
-pub(crate) use self::events::{Step, tell_of};
-pub(crate) use self::fields::changed_fields;
-pub use self::frameworks::why_it_stays;
+pub(crate) use self::events::{TaskMilestone, emit_task_events};
+pub(crate) use self::eviction::{
+    claim_capacity, process_claim, start_quota_eviction, start_rebalancing,
+};
+pub use self::frameworks::deletion_blocker;
 pub(crate) use self::frameworks::{
-    after_entry, bind_new_fields, bind_objects, is_leaving, kinds_of, let_go, objects_of,
+    after_entry, bind_new_fields, bind_objects, delete_unused_frameworks, is_terminating, kinds_of,
+    objects_of,
 };
 pub(crate) use self::launch::{Launch, launch};
-pub(crate) use self::lose::{live_on, lose};
-pub(crate) use self::objects::{check_source_count, hand_over, remove_object, set_object};
-pub use self::removal::goes_in_order;
-pub(crate) use self::removal::{end_unordered, holding_up};
+pub(crate) use self::lost_tasks::{live_on, mark_lost};
+pub(crate) use self::objects::{check_source_count, remove_object, set_object, transfer_object};
+pub use self::removal::is_in_ordered_removal;
+pub(crate) use self::removal::{finish_unordered_removals, task_blocking_removal};
 pub(crate) use self::rename::rename;
-pub(crate) use self::reservations::{fill_reservations, move_reservations, settle_reservations};
+pub(crate) use self::reservations::{fill_reservations, move_reservations, reconcile_reservations};
+pub(crate) use self::spec_diff::changed_fields;
 pub(crate) use self::stop::order_stop;
+pub(crate) use self::termination::{forget, terminate_task};
 pub(crate) use self::volume_notes::clear_notes;
-pub use self::volumes::left_on;
-pub(crate) use self::volumes::{grow_volumes, settle_volumes};
+pub use self::volumes::free_disk_on;
+pub(crate) use self::volumes::{finish_volume_creation, grow_volumes};

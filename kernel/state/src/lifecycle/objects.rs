@@ -1,11 +1,11 @@
-//! Objects: how one comes to be what is asked of it, and how it goes.
+//! Creates, updates, transfers and removes objects.
 
 use std::sync::Arc;
 
 use kelson_model::code::Code;
 use kelson_model::declared;
 use kelson_model::declared::{
-    ENVIRONMENT, MAX_SOURCES, OnRemove, Rights, SOURCE, SourceSpec, declares,
+    ENVIRONMENT, MAX_SOURCES, OnRemove, SOURCE, SourcePermissions, SourceSpec, declares_source,
 };
 use kelson_model::history::{Change, Happening, Operation, Outcome};
 use kelson_model::id::{Index, Revision};
@@ -15,17 +15,17 @@ use kelson_model::request::Refusal;
 use kelson_model::source::SourceRecord;
 use kelson_model::spec::Spec;
 
-use super::fields::changed_fields;
-use super::frameworks::{is_leaving, kinds_of};
-use super::removal::{end_at_once, end_unordered, free_name, goes_in_order};
-use super::reservations::settle_reservations;
+use super::frameworks::{is_terminating, kinds_of};
+use super::removal::{finish_unordered_removals, free_name, is_in_ordered_removal, stop_all_tasks};
+use super::reservations::reconcile_reservations;
+use super::spec_diff::changed_fields;
 use super::volumes::{adopt_volumes, grow_volumes, orphan_volumes};
 use crate::context::Context;
 use crate::object::{Object, Status};
 use crate::reply::refusal;
 use crate::state::State;
 
-/// Puts in force what a source asks for at a revision; says what has changed, where anything has.
+/// Applies an object from a source's revision. Returns the change, if any.
 pub(crate) fn set_object(
     state: &mut State,
     context: &Context,
@@ -34,16 +34,17 @@ pub(crate) fn set_object(
 ) -> Option<Change> {
     let seat = state.seat_of(&desired.key);
     let before = state.objects.get(&desired.key);
-    // A framework that was leaving stays after all, and so does a workload that was going in order;
-    // not for another source, which may have no right to what runs.
-    let is_back = before.is_some_and(|object| {
-        is_leaving(state, &desired.key)
-            || (goes_in_order(state, &desired.key) && object.source.as_deref() == Some(source))
+    // A terminating framework is revived, and so is a workload in ordered removal, but not for
+    // another source, which may have no permission for its tasks.
+    let is_revived = before.is_some_and(|object| {
+        is_terminating(state, &desired.key)
+            || (is_in_ordered_removal(state, &desired.key)
+                && object.source.as_deref() == Some(source))
     });
-    let is_new = !is_back && before.is_none_or(|object| object.is_removed);
+    let is_new = !is_revived && before.is_none_or(|object| object.is_removed);
     if is_new && state.objects.contains_key(&desired.key) {
-        // It was removed, its last tasks are still ending, and git wants it again: those tasks
-        // belong to the old one.
+        // It is declared again while its last tasks are still stopping. They stay with the old
+        // workload.
         free_name(state, context, &desired.key);
     }
     let mut object = match state.objects.get(&desired.key) {
@@ -53,9 +54,10 @@ pub(crate) fn set_object(
             new_object(desired, workload, context)
         }
     };
-    let (earlier, asked) = (object.spec.clone(), object.accepted_spec().clone());
-    if is_back {
-        // A new generation, so that it is looked at again: others may have taken its kinds.
+    let (earlier, accepted) = (object.spec.clone(), object.accepted_spec().clone());
+    if is_revived {
+        // Force a new generation so that it is evaluated again: other frameworks may have taken its
+        // kinds.
         object.is_removed = false;
         object.spec = Spec::default();
     }
@@ -66,8 +68,8 @@ pub(crate) fn set_object(
     object.revision = revision.cloned();
     let spec = desired
         .lifecycle
-        .keeping_ignored(&desired.spec, object.accepted_spec());
-    object.take_word(spec.digest(), desired.written.clone());
+        .preserve_ignored(&desired.spec, object.accepted_spec());
+    object.accept_desired(spec.digest(), desired.written.clone());
     let is_changed = object.put_spec(
         &spec,
         state.template_reader(&desired.key),
@@ -93,18 +95,19 @@ pub(crate) fn set_object(
     }
     let generation = object.generation;
     state.put_object(object);
-    if declares(&desired.key.kind) && desired.spec.pointer("/after").is_none() {
-        end_promotion(state, &declared::name_of(&desired.key));
+    if declares_source(&desired.key.kind) && desired.spec.pointer("/after").is_none() {
+        end_promotion(state, &declared::source_name(&desired.key));
     }
     if is_new {
         adopt_volumes(state, context, &desired.key);
     }
     if is_changed {
         grow_volumes(state, context, &desired.key);
-        settle_reservations(state, context, &desired.key);
+        reconcile_reservations(state, context, &desired.key);
     }
-    // Where git takes over what was set by hand no generation is made, and this one is git's now.
-    let earlier = if is_changed { earlier } else { asked };
+    // If git adopts a manual edit, there is no new generation, and the current one now counts as
+    // from git.
+    let earlier = if is_changed { earlier } else { accepted };
     (is_changed || earlier != spec).then(|| Change {
         object: desired.key.clone(),
         operation: if is_new {
@@ -120,7 +123,7 @@ pub(crate) fn set_object(
     })
 }
 
-/// A source that comes after no environment follows its branch again.
+/// A source without a preceding environment tracks its branch again.
 fn end_promotion(state: &mut State, source: &str) {
     let is_promotion = |it: &Override| matches!(it.order, Order::Promote(_));
     let record = state
@@ -163,7 +166,7 @@ fn new_object(
     }
 }
 
-/// Removes an object, where it is there; says how its lifecycle let it go.
+/// Removes an object if it exists. Returns its prune policy and the change.
 pub(crate) fn remove_object(
     state: &mut State,
     context: &Context,
@@ -186,15 +189,15 @@ pub(crate) fn remove_object(
         Some(key),
         format!("{key} is removed: it is no longer declared"),
     ));
-    // One that came in the box has a record without an object.
+    // A built-in framework has a record without an object.
     let is_framework = state.frameworks.get(key).is_some_and(|it| !it.is_built_in);
     let has_tasks = (object.workload).is_some_and(|it| state.live_tasks_of(it).next().is_some());
     if !has_tasks && !is_framework {
         orphan_volumes(state, context, key);
         state.drop_object(key);
-        settle_reservations(state, context, key);
-        if declares(&key.kind) {
-            end_source(state, context, &object);
+        reconcile_reservations(state, context, key);
+        if declares_source(&key.kind) {
+            remove_source(state, context, &object);
         }
         return Some((policy, change));
     }
@@ -204,78 +207,82 @@ pub(crate) fn remove_object(
     state.put_object(object);
     state.end_isolation_of(key);
     if is_framework {
-        end_unordered(state, context, &kinds_of(state, key));
-    } else if !goes_in_order(state, key) {
-        end_at_once(state, context, key);
+        finish_unordered_removals(state, context, &kinds_of(state, key));
+    } else if !is_in_ordered_removal(state, key) {
+        stop_all_tasks(state, context, key);
     }
     Some((policy, change))
 }
 
-/// The source that an object has declared is no more. Its objects stay unless it said otherwise,
-/// and so do those that were suspended, that it may not touch any more, or that wait for a pin.
-fn end_source(state: &mut State, context: &Context, declaring: &Object) {
-    let name = declared::name_of(&declaring.key);
+/// Removes the source that an object declared. Its objects are orphaned unless it specifies
+/// deletion. Even then, those stay that are suspended, outside its permissions or waiting for a
+/// pin.
+fn remove_source(state: &mut State, context: &Context, declaring: &Object) {
+    let name = declared::source_name(&declaring.key);
     let spec = SourceSpec::from_spec(&declaring.spec).unwrap_or_default();
     let record = state.sources.get(&name).cloned().unwrap_or_default();
     state.drop_source(&name);
-    let rights = Rights::of(&declaring.key, &declaring.spec);
-    // Where the source above has just gone, it has let this one go only within its own rights.
-    let above = declaring.source.as_deref().and_then(|it| state.tenancy(it));
-    let above = above
-        .filter(|it| it.orphaned().is_none())
+    let rights = SourcePermissions::from_declaration(&declaring.key, &declaring.spec);
+    // If the parent source was just removed, it has already checked this removal against its own
+    // permissions.
+    let parent = declaring.source.as_deref().and_then(|it| state.tenancy(it));
+    let parent = parent
+        .filter(|it| it.orphan_denial().is_none())
         .unwrap_or_default();
-    let (heirs, awaited) = (state.heirs(&name), state.wanted_before_pins());
+    let (new_owners, awaited) = (state.transfer_targets(&name), state.wanted_before_pins());
     let own = state.objects.values();
     let own = own.filter(|it| it.source.as_ref() == Some(&name) && !it.is_removed);
-    let (going, staying): (Vec<_>, Vec<_>) = own.cloned().partition(|it| {
+    let (deleted, orphaned): (Vec<_>, Vec<_>) = own.cloned().partition(|it| {
         let is_suspended = |what| record.suspension(what, context.wall).is_some();
         spec.on_remove == OnRemove::Delete
             && it.lifecycle.prune == PrunePolicy::Auto
             && !is_suspended(None)
             && !is_suspended(Some(&it.key))
-            && rights.lack(&it.key, &it.spec).is_none()
-            && above.objection(&it.key, &it.spec).is_none()
-            && (heirs.contains_key(&it.key) || !awaited.contains(&it.key))
+            && rights.missing_for_object(&it.key, &it.spec).is_none()
+            && parent.object_denial(&it.key, &it.spec).is_none()
+            && (new_owners.contains_key(&it.key) || !awaited.contains(&it.key))
     });
-    let gone = going.iter().filter_map(|it| match heirs.get(&it.key) {
-        Some(heir) => hand_over(state, context, &it.key, heir),
-        None => remove_object(state, context, &it.key).map(|(_, change)| change),
-    });
+    let gone = deleted
+        .iter()
+        .filter_map(|it| match new_owners.get(&it.key) {
+            Some(new_owner) => transfer_object(state, context, &it.key, new_owner),
+            None => remove_object(state, context, &it.key).map(|(_, change)| change),
+        });
     let changes: Vec<Change> = gone.collect();
-    let (gone, staying) = (changes.len(), staying.len());
-    let message = format!("source {name} is removed: {gone} deleted, {staying} orphaned");
+    let (gone, orphaned) = (changes.len(), orphaned.len());
+    let message = format!("source {name} is removed: {gone} deleted, {orphaned} orphaned");
     state.push_history(Happening {
         changes,
-        ..context.happening(&name, record.applied.as_ref(), Outcome::Removed, &message)
+        ..context.history_row(&name, record.applied.as_ref(), Outcome::Removed, &message)
     });
     state.push_event(context.event("SourceRemoved", Some(&declaring.key), message));
 }
 
-/// Refuses a state in which more sources are declared than are followed.
+/// Rejects a state with more sources than the limit.
 pub(crate) fn check_source_count(state: &State) -> Result<(), Refusal> {
     let all = [SOURCE, ENVIRONMENT].into_iter();
     if all.flat_map(|kind| state.objects_of_kind(kind)).count() <= MAX_SOURCES {
         return Ok(());
     }
     Err(refusal(
-        Code::TooMuchAtOnce,
+        Code::RequestLimitExceeded,
         format!("a cluster has at most {MAX_SOURCES} Sources and Environments together"),
         "combine several directories into one source",
     ))
 }
 
-/// Gives an object that its source wants no more to one that does; its tasks run on.
-pub(crate) fn hand_over(
+/// Transfers an object that its source no longer declares to one that does. Its tasks keep running.
+pub(crate) fn transfer_object(
     state: &mut State,
     context: &Context,
     key: &ObjectKey,
-    heir: &str,
+    new_owner: &str,
 ) -> Option<Change> {
     let mut object = Object::clone(state.objects.get(key).filter(|it| !it.is_removed)?);
-    object.source = Some(heir.to_owned());
+    object.source = Some(new_owner.to_owned());
     let generation = object.generation;
     state.put_object(object);
-    let message = format!("{key} is transferred to the source {heir}");
+    let message = format!("{key} is transferred to the source {new_owner}");
     state.push_event(context.event("ObjectTransferred", Some(key), message));
     Some(Change {
         object: key.clone(),

@@ -1,9 +1,9 @@
-//! Removal: who ends the tasks of a workload that no manifest wants any more.
+//! Stops the tasks of a removed workload.
 //!
-//! *Flow:* the kernel asks all of them to end, unless their kind leaves that to its scheduler. Such
-//! a workload stays the same one where it is wanted again before its last task has ended, so its
-//! scheduler knows of all that may still run. *Guarantees:* it launches nothing meanwhile, and no
-//! task loses its object without being asked to end.
+//! *Flow:* the kernel stops all of them, unless their kind has ordered removal, which the scheduler
+//! performs. Such a workload keeps its identity if it is declared again before its last task
+//! terminates, so its scheduler knows every task that may still run. *Guarantees:* it launches
+//! nothing meanwhile, and no task loses its object without a stop order.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +18,7 @@ use crate::context::Context;
 use crate::state::State;
 use crate::tasks::TaskRef;
 
-/// Since which cluster version a kind may ask for that: all members have to decide alike.
+/// The cluster version that introduced ordered removal. All members must decide alike.
 const ORDERED_SINCE: u32 = 2;
 
 fn live_tasks<'a>(state: &'a State, key: &ObjectKey) -> Vec<TaskRef<'a>> {
@@ -26,25 +26,25 @@ fn live_tasks<'a>(state: &'a State, key: &ObjectKey) -> Vec<TaskRef<'a>> {
     workload.map_or_else(Vec::new, |it| state.live_tasks_of(it).collect())
 }
 
-/// Whether an object is removed, and its tasks are its scheduler's to end.
-pub fn goes_in_order(state: &State, key: &ObjectKey) -> bool {
+/// Whether an object is removed and its scheduler is responsible for stopping its tasks.
+pub fn is_in_ordered_removal(state: &State, key: &ObjectKey) -> bool {
     let is_removed = state.objects.get(key).is_some_and(|it| it.is_removed);
     if !is_removed || state.cluster_version < ORDERED_SINCE {
         return false;
     }
     let framework = state.framework_for(&key.kind, &key.namespace);
-    // So git can take its tasks from one that does not end them.
-    let framework = framework.filter(|framework| !state.is_leaving(&framework.key));
+    // Removing the framework from git thus stops tasks that its scheduler fails to stop.
+    let framework = framework.filter(|framework| !state.is_terminating(&framework.key));
     let kind = framework.and_then(|framework| framework.kind(&key.kind));
-    // No scheduler can end what another framework has launched.
+    // A scheduler cannot stop tasks that another framework launched.
     let seat = state.seat_of(key);
-    let is_its = |task: &TaskRef<'_>| Some(task.seat()) == seat.as_ref();
+    let is_in_seat = |task: &TaskRef<'_>| Some(task.seat()) == seat.as_ref();
     kind.is_some_and(|(_, kind)| kind.has_ordered_removal())
-        && live_tasks(state, key).iter().all(is_its)
+        && live_tasks(state, key).iter().all(is_in_seat)
 }
 
-/// Asks all tasks of a removed object to end. It cannot come back, so its volumes are orphans.
-pub(super) fn end_at_once(state: &mut State, context: &Context, key: &ObjectKey) {
+/// Stops all tasks of a removed object. It cannot be revived, so its volumes become orphans.
+pub(super) fn stop_all_tasks(state: &mut State, context: &Context, key: &ObjectKey) {
     orphan_volumes(state, context, key);
     let tasks: Vec<TaskId> = live_tasks(state, key).iter().map(|it| it.id()).collect();
     for task in tasks {
@@ -52,34 +52,38 @@ pub(super) fn end_at_once(state: &mut State, context: &Context, key: &ObjectKey)
     }
 }
 
-/// Ends what was going in order under a framework that has changed, and sees to that no more.
-pub(crate) fn end_unordered(state: &mut State, context: &Context, kinds: &BTreeSet<String>) {
+/// Stops the tasks of removed objects whose framework has changed and no longer removes them in
+/// order.
+pub(crate) fn finish_unordered_removals(
+    state: &mut State,
+    context: &Context,
+    kinds: &BTreeSet<String>,
+) {
     let all = kinds.iter().flat_map(|kind| state.objects_of_kind(kind));
-    let left = all.filter(|(key, object)| object.is_removed && !goes_in_order(state, key));
+    let left = all.filter(|(key, object)| object.is_removed && !is_in_ordered_removal(state, key));
     let left: Vec<ObjectKey> = left.map(|(key, _)| key.clone()).collect();
     for key in left {
-        end_at_once(state, context, &key);
+        stop_all_tasks(state, context, &key);
     }
 }
 
-/// A task that is asked to end and cannot be reached, where others wait behind it.
-pub(crate) fn holding_up<'a>(state: &'a State, key: &ObjectKey) -> Option<TaskRef<'a>> {
+/// A stopping task on an unreachable agent that other tasks are waiting for.
+pub(crate) fn task_blocking_removal<'a>(state: &'a State, key: &ObjectKey) -> Option<TaskRef<'a>> {
     let tasks = live_tasks(state, key);
     let is_waited_for = tasks.iter().any(|task| task.stop().is_none());
-    let is_away = |task: &TaskRef<'_>| {
+    let is_unreachable = |task: &TaskRef<'_>| {
         let agent = state.agents.get(&task.agent());
         agent.is_some_and(|agent| agent.state == AgentState::Unreachable)
     };
-    let mut asked = tasks.into_iter().filter(|task| task.stop().is_some());
-    // Where another one is ending, its scheduler has gone on.
-    asked
-        .next()
-        .filter(|first| is_waited_for && is_away(first) && asked.all(|task| is_away(&task)))
+    let mut stopping = tasks.into_iter().filter(|task| task.stop().is_some());
+    // If a reachable task is stopping too, the scheduler has moved on.
+    stopping.next().filter(|first| {
+        is_waited_for && is_unreachable(first) && stopping.all(|task| is_unreachable(&task))
+    })
 }
 
-/// Takes the name from a removed object, where there is one. Its last tasks end under their old
-/// number.
+/// Frees the name of a removed object, if any. Its last tasks stop under their old workload ID.
 pub(super) fn free_name(state: &mut State, context: &Context, key: &ObjectKey) {
-    end_at_once(state, context, key);
+    stop_all_tasks(state, context, key);
     state.orphan_tasks(key);
 }

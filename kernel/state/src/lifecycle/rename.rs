@@ -1,5 +1,5 @@
-//! A workload gets another name in its namespace. It keeps its number, and with that its tasks,
-//! its generations and all that its scheduler has kept of it; and its volumes.
+//! Renames a workload within its namespace. It keeps its ID, and so its tasks, generations and
+//! scheduler state, as well as its volumes.
 
 use std::sync::Arc;
 
@@ -15,11 +15,11 @@ use crate::reply::refusal;
 use crate::state::State;
 use crate::tasks::{Shape, TaskRef};
 
-/// Gives its name to the workload that an object says it was, where that is there, is of the same
-/// source and namespace, and the object itself is not there.
+/// Renames the workload named in `movedFrom`, if it exists in the same source and namespace and the
+/// new name is unused.
 ///
 /// # Errors
-/// Volumes are left under the new name: nobody could say which ones a slot is to have.
+/// Volumes remain under the new name, which makes a slot's volumes ambiguous.
 pub(crate) fn rename(
     state: &mut State,
     context: &Context,
@@ -27,10 +27,10 @@ pub(crate) fn rename(
     desired: &DesiredObject,
 ) -> Result<Vec<Change>, Refusal> {
     let key = &desired.key;
-    let living = |key: &ObjectKey| state.objects.get(key).filter(|it| !it.is_removed);
-    let former = desired.lifecycle.former(key);
-    let former = former.filter(|it| it.namespace == key.namespace && living(key).is_none());
-    let before = former.and_then(|former| living(&former).cloned());
+    let existing = |key: &ObjectKey| state.objects.get(key).filter(|it| !it.is_removed);
+    let former = desired.lifecycle.previous_key(key);
+    let former = former.filter(|it| it.namespace == key.namespace && existing(key).is_none());
+    let before = former.and_then(|former| existing(&former).cloned());
     let before = before.filter(|it| it.source.as_deref() == Some(source));
     let Some((workload, before)) = before.and_then(|it| Some((it.workload?, it))) else {
         return Ok(Vec::new());
@@ -52,7 +52,7 @@ pub(crate) fn rename(
     for volume in volumes {
         state.put_volume(Volume {
             object: key.clone(),
-            made_for: Some(volume.label().object.name),
+            original_name: Some(volume.label().object.name),
             ..Volume::clone(&volume)
         });
     }
@@ -66,15 +66,15 @@ pub(crate) fn rename(
         task.set_shape(state.share_shape(shape));
         state.put_task(task);
     }
-    // What agents have found stays open for as long as its task lives.
+    // Agent drift stays open for as long as its task lives.
     if state.drift.iter().any(|item| item.object == *former) {
         let mut items: Vec<_> = state.drift.iter().cloned().collect();
         let own = items.iter_mut().filter(|it| it.object == *former);
         own.for_each(|item| Arc::make_mut(item).object = key.clone());
         state.put_drift(items);
     }
-    // A scheduler reads a name once. Numbers that are passed over void a turn that is under way,
-    // and have the next one begin with a restore.
+    // A scheduler reads a name only once. Skipping turn numbers aborts a turn in flight and makes
+    // the next one start with a restore.
     if let Some(seat) = state
         .seat_of(key)
         .and_then(|it| state.seats.get(&it).cloned())

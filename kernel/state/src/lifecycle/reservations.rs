@@ -1,55 +1,59 @@
-//! Reservations: which agents keep the room that a namespace has reserved.
+//! Assigns the reservations of namespaces to agents.
 //!
-//! *Flow:* agents are chosen when the manifest is accepted, those first that have the room free;
-//! from then on it stands in their rows. Where there are too few, those that come are taken, and
-//! those that keep less for others from then on. *Guarantees:* what was chosen stays chosen,
-//! whatever becomes of tasks, members and the agent itself, until the manifest says otherwise or a
-//! person says that the agent is gone: then another one is chosen. No agent is chosen for more than
-//! it has.
+//! *Flow:* agents are chosen when the manifest is accepted, preferring those with free capacity,
+//! and the choice is stored in their records. A shortfall is filled as agents join or other
+//! reservations shrink. *Guarantees:* a choice is stable, whatever happens to tasks, members or the
+//! agent, until the manifest changes or the agent is declared gone, when another is chosen. No
+//! agent reserves more than it has.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kelson_model::id::AgentId;
-use kelson_model::namespace::{Reservation, ReservationWish, declared};
+use kelson_model::namespace::{Reservation, ReservationSpec, declared_namespace};
 use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::quantity::{Bytes, MilliCpus};
 use kelson_model::resources::Resources;
-use kelson_model::text::number;
+use kelson_model::text::pluralize;
 
 use crate::context::Context;
 use crate::placement::{Matcher, attribute};
 use crate::record::Agent;
 use crate::state::State;
 
-/// Has agents keep what the manifest of a namespace says now, and nothing that it does not say.
-pub(crate) fn settle_reservations(state: &mut State, context: &Context, manifest: &ObjectKey) {
-    let Some(namespace) = declared(manifest) else {
+/// Makes the agents' reservations match a namespace's current manifest.
+pub(crate) fn reconcile_reservations(state: &mut State, context: &Context, manifest: &ObjectKey) {
+    let Some(namespace) = declared_namespace(manifest) else {
         return;
     };
     let spec = state.declared(namespace.as_str()).cloned();
-    let wishes = spec.as_deref().map(|spec| spec.reservations.as_slice());
-    let wishes = wishes.unwrap_or_default();
-    let left = wishes.iter().map(|wish| (wish.name.as_str(), wish.agents));
+    let requests = spec.as_deref().map(|spec| spec.reservations.as_slice());
+    let requests = requests.unwrap_or_default();
+    let left = requests
+        .iter()
+        .map(|request| (request.name.as_str(), request.agents));
     let mut left: BTreeMap<&str, u32> = left.collect();
-    let keepers: Vec<Arc<Agent>> = state.keepers_of(namespace.as_str()).cloned().collect();
+    let holders: Vec<Arc<Agent>> = state
+        .reservation_holders(namespace.as_str())
+        .cloned()
+        .collect();
     let mut has_changed = false;
-    for agent in keepers {
+    for agent in holders {
         let all = agent.reservations.iter().cloned();
         let (own, others): (Vec<Reservation>, Vec<Reservation>) =
             all.partition(|one| one.namespace == namespace);
         let mut next = Agent::clone(&agent);
         next.reservations = others;
         for one in own {
-            let wish = wishes.iter().find(|wish| wish.name == one.name);
+            let request = requests.iter().find(|request| request.name == one.name);
             let left = left.get_mut(one.name.as_str()).filter(|left| **left > 0);
-            if let Some((wish, left)) = wish.zip(left)
-                && will_do(state, &next, wish)
+            if let Some((request, left)) = request.zip(left)
+                && is_eligible(state, &next, request)
             {
                 *left -= 1;
-                let resources = wish.resources.to_resources();
-                next.keep(Reservation { resources, ..one });
+                let resources = request.resources.to_resources();
+                next.reserve(Reservation { resources, ..one });
             }
         }
         if next.reservations != agent.reservations {
@@ -57,23 +61,23 @@ pub(crate) fn settle_reservations(state: &mut State, context: &Context, manifest
             has_changed = true;
         }
     }
-    find_keepers(state, context, &namespace, None);
+    assign_agents(state, context, &namespace, None);
     if has_changed {
-        // What they keep no more may be enough for others that lack some.
+        // The released capacity may satisfy other reservations.
         fill_reservations(state, context, None);
     }
 }
 
-/// Looks for agents for all that is reserved and that too few keep; where one is named, it is that
-/// one or none.
+/// Assigns agents to all unsatisfied reservations. If `only` is given, no other agent is
+/// considered.
 pub(crate) fn fill_reservations(state: &mut State, context: &Context, only: Option<AgentId>) {
     let reserving: Vec<Namespace> = state.reserving().cloned().collect();
     for namespace in reserving {
-        find_keepers(state, context, &namespace, only);
+        assign_agents(state, context, &namespace, only);
     }
 }
 
-/// Has others keep what an agent has kept that will not come back.
+/// Moves the reservations of a gone agent to other agents.
 pub(crate) fn move_reservations(state: &mut State, context: &Context, id: AgentId) {
     let agent = state.agents.get(&id).cloned();
     if let Some(agent) = agent.filter(|agent| !agent.reservations.is_empty()) {
@@ -84,7 +88,7 @@ pub(crate) fn move_reservations(state: &mut State, context: &Context, id: AgentI
     }
 }
 
-fn find_keepers(
+fn assign_agents(
     state: &mut State,
     context: &Context,
     namespace: &Namespace,
@@ -93,33 +97,33 @@ fn find_keepers(
     let Some(spec) = state.declared(namespace.as_str()).cloned() else {
         return;
     };
-    for wish in &spec.reservations {
-        let keepers = state.keepers_of(namespace.as_str());
-        let known = keepers.filter(|agent| agent.keeps(namespace, &wish.name));
+    for request in &spec.reservations {
+        let holders = state.reservation_holders(namespace.as_str());
+        let known = holders.filter(|agent| agent.has_reservation(namespace, &request.name));
         let known = known.count();
-        let missing = usize::try_from(wish.agents).map_or(0, |all| all.saturating_sub(known));
+        let missing = usize::try_from(request.agents).map_or(0, |all| all.saturating_sub(known));
         if missing == 0 {
             continue;
         }
-        let amount = wish.resources.to_resources();
-        let mut places = places_for(state, namespace, wish, &amount, only);
-        places.sort_unstable();
-        places.truncate(missing);
-        let whom = match places.as_slice() {
+        let amount = request.resources.to_resources();
+        let mut candidates = candidates_for(state, namespace, request, &amount, only);
+        candidates.sort_unstable();
+        candidates.truncate(missing);
+        let agents_label = match candidates.as_slice() {
             [] => continue,
             [(_, only)] => only.to_string(),
             all => {
                 let count = u64::try_from(all.len()).unwrap_or(u64::MAX);
-                format!("each of {}", number(count, "agent"))
+                format!("each of {}", pluralize(count, "agent"))
             }
         };
-        for (_, id) in places {
-            let used = state.held_on(id, namespace);
+        for (_, id) in candidates {
+            let used = state.usage_on(id, namespace);
             if let Some(agent) = state.agents.get(&id).cloned() {
                 let mut agent = Arc::unwrap_or_clone(agent);
-                agent.keep(Reservation {
+                agent.reserve(Reservation {
                     namespace: namespace.clone(),
-                    name: wish.name.clone(),
+                    name: request.name.clone(),
                     resources: amount.clone(),
                     used,
                 });
@@ -127,51 +131,53 @@ fn find_keepers(
             }
         }
         let message = format!(
-            "{} on {whom} reserved for namespace {namespace} ({})",
-            wish.resources, wish.name
+            "{} on {agents_label} reserved for namespace {namespace} ({})",
+            request.resources, request.name
         );
         state.push_event(context.event("Reserved", None, message));
     }
 }
 
-/// An agent among those that could keep something: whether it has that free, and how much it has.
-/// The best comes first, and of equal ones the oldest.
-type Place = (Reverse<(bool, MilliCpus, Bytes)>, AgentId);
+/// A candidate's sort key: whether the amount is free, then its free capacity. The best sorts
+/// first, and ties go to the oldest agent.
+type Candidate = (Reverse<(bool, MilliCpus, Bytes)>, AgentId);
 
-/// The agents that could keep what is wished, and do not yet.
-fn places_for(
+/// The eligible agents that do not hold this reservation yet.
+fn candidates_for(
     state: &State,
     namespace: &Namespace,
-    wish: &ReservationWish,
+    request: &ReservationSpec,
     amount: &Resources,
     only: Option<AgentId>,
-) -> Vec<Place> {
+) -> Vec<Candidate> {
     let named = only.and_then(|only| state.agents.get(&only));
     let all = state.agents.values().filter(|_| only.is_none());
     let agents = named.into_iter().chain(all).filter(|agent| {
-        agent.takes_tasks() && !agent.keeps(namespace, &wish.name) && will_do(state, agent, wish)
+        agent.is_schedulable()
+            && !agent.has_reservation(namespace, &request.name)
+            && is_eligible(state, agent, request)
     });
-    let places = agents.map(|agent| {
+    let candidates = agents.map(|agent| {
         let free = agent.free_for(namespace);
         let rank = (free.fits(amount), free.cpus, free.memory);
         (Reverse(rank), agent.id)
     });
-    places.collect()
+    candidates.collect()
 }
 
-/// Whether an agent meets the constraints, and is large enough beside all that it keeps.
-fn will_do(state: &State, agent: &Agent, wish: &ReservationWish) -> bool {
-    let mut constraints = wish.constraints.iter();
+/// Whether an agent meets the constraints and is large enough alongside its other reservations.
+fn is_eligible(state: &State, agent: &Agent, request: &ReservationSpec) -> bool {
+    let mut constraints = request.constraints.iter();
     let suits = constraints.all(|constraint| {
-        let asked = Matcher::of(state, None, constraint);
-        asked.is_none_or(|asked| asked.suits(|name| attribute(agent, name)))
+        let matcher = Matcher::new(state, None, constraint);
+        matcher.is_none_or(|matcher| matcher.matches(|name| attribute(agent, name)))
     });
-    suits && agent.could_keep(&wish.resources.to_resources())
+    suits && agent.can_reserve(&request.resources.to_resources())
 }
 
-/// Writes an agent that keeps more or less than before: there is other room for others.
+/// Stores an agent whose reservations changed, which changes the capacity available to others.
 fn put(state: &mut State, agent: Agent) {
-    let room_version = state.next_room_version();
+    let room_version = state.next_capacity_version();
     state.put_agent(Agent {
         room_version,
         ..agent

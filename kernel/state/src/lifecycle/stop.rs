@@ -1,4 +1,4 @@
-//! Stop: a task is asked to end.
+//! Orders a task to stop.
 
 use kelson_model::id::TaskId;
 use kelson_model::task::StopReason;
@@ -7,8 +7,8 @@ use crate::context::Context;
 use crate::record::{Claim, StopOrder};
 use crate::state::State;
 
-/// Asks a task to end; a task that was asked already keeps its first reason. Returns whether the
-/// order is new.
+/// Orders a task to stop. A task that already has a stop order keeps its first reason. Returns
+/// whether the order is new.
 pub(crate) fn order_stop(
     state: &mut State,
     context: &Context,
@@ -26,7 +26,7 @@ pub(crate) fn order_stop(
         reason,
         by: context.principal.clone(),
     });
-    draft.assign_again();
+    draft.bump_assignment();
     let why = match reason {
         StopReason::Replaced => "another task replaces it",
         StopReason::ScaledDown => "its workload was scaled down",
@@ -34,7 +34,7 @@ pub(crate) fn order_stop(
         StopReason::Unhealthy => "it is unhealthy, or has timed out",
         StopReason::ByHand => "a user requested it",
         StopReason::Drained => "the drain deadline of its agent has passed",
-        StopReason::Preempted if state.claim_on(task).is_some_and(Claim::is_for_limit) => {
+        StopReason::Preempted if state.claim_on(task).is_some_and(Claim::is_for_quota) => {
             "its namespace or a parent namespace exceeds its quota"
         }
         StopReason::Preempted => "it is preempted by higher-priority tasks",

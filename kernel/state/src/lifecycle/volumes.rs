@@ -1,5 +1,5 @@
-//! Volumes: what a slot keeps through every replacement of its task. They are made with the first
-//! task that has them, and go by a person's word alone.
+//! Creates, grows, orphans and adopts the persistent volumes of slots. A volume is created with its
+//! first task, survives replacements, and is deleted only on a user's request.
 
 use std::sync::Arc;
 
@@ -7,45 +7,45 @@ use kelson_model::id::{AgentId, VolumeId};
 use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::quantity::Bytes;
 use kelson_model::resources::Resources;
-use kelson_model::template::{TaskTemplate, VolumeWish};
-use kelson_model::volume::{KEEPS_VOLUMES, VolumeState};
+use kelson_model::template::{TaskTemplate, VolumeSpec};
+use kelson_model::volume::{VOLUMES_ATTRIBUTE, VolumeState};
 
 use super::volume_notes::{ADOPTION_SINCE, clear_notes, return_notes, take_notes};
 use crate::context::Context;
 use crate::placement::attribute;
 use crate::record::Volume;
-use crate::state::{State, VOLUMES_SINCE, kept_from};
+use crate::state::{State, VOLUMES_SINCE, reserved_from};
 use crate::tasks::TaskRef;
 
 /// A slot that a task is launched in.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Place<'a> {
+pub(super) struct SlotPlacement<'a> {
     pub(super) object: &'a ObjectKey,
     pub(super) slot: u32,
     pub(super) agent: AgentId,
 }
 
-/// The disk that the volumes take which a launch has to make.
+/// Validates a launch's volumes, and returns the disk that the new ones need.
 ///
 /// # Errors
-/// Says which volume of the slot stands against it.
-pub(super) fn find_volumes(
+/// The reason why the slot's volumes prevent the launch.
+pub(super) fn check_volumes(
     state: &State,
-    place: Place<'_>,
-    wishes: &[VolumeWish],
+    place: SlotPlacement<'_>,
+    requests: &[VolumeSpec],
 ) -> Result<Resources, String> {
-    if wishes.is_empty() {
+    if requests.is_empty() {
         return Ok(Resources::default());
     }
     if state.cluster_version < VOLUMES_SINCE {
         return Err(format!("volumes require cluster version {VOLUMES_SINCE}"));
     }
-    if wishes.len() > TaskTemplate::MOST_VOLUMES {
-        let most = TaskTemplate::MOST_VOLUMES;
-        return Err(format!("a task has at most {most} volumes"));
+    if requests.len() > TaskTemplate::MAX_VOLUMES {
+        let max = TaskTemplate::MAX_VOLUMES;
+        return Err(format!("a task has at most {max} volumes"));
     }
     let host = state.agents.get(&place.agent);
-    if host.is_none_or(|host| attribute(host, KEEPS_VOLUMES).is_none()) {
+    if host.is_none_or(|host| attribute(host, VOLUMES_ATTRIBUTE).is_none()) {
         return Err(format!("{} does not support volumes", place.agent));
     }
     let mut known = state.volumes_of_slot(place.object, place.slot);
@@ -56,9 +56,9 @@ pub(super) fn find_volumes(
         ));
     }
     let mut new = 0_u64;
-    for wish in wishes {
-        let Some(volume) = state.volume_of(place.object, place.slot, &wish.name) else {
-            new = new.saturating_add(wish.size.0);
+    for request in requests {
+        let Some(volume) = state.volume_of(place.object, place.slot, &request.name) else {
+            new = new.saturating_add(request.size.0);
             continue;
         };
         let Volume { id, agent, .. } = **volume;
@@ -75,88 +75,87 @@ pub(super) fn find_volumes(
     Ok(Volume::disk(Bytes(new)))
 }
 
-/// Gives a slot its volumes: makes those that are not there, takes over those that were left
-/// behind.
-pub(super) fn take_volumes(
+/// Creates a slot's missing volumes and adopts its orphaned ones.
+pub(super) fn attach_volumes(
     state: &mut State,
     context: &Context,
-    place: Place<'_>,
-    wishes: &[VolumeWish],
+    place: SlotPlacement<'_>,
+    requests: &[VolumeSpec],
 ) {
-    let Place {
+    let SlotPlacement {
         object,
         slot,
         agent,
     } = place;
-    for wish in wishes {
-        let known = state.volume_of(object, slot, &wish.name).cloned();
+    for request in requests {
+        let known = state.volume_of(object, slot, &request.name).cloned();
         let Some(volume) = known else {
             let id = state.next_volume();
             state.put_volume(Volume {
                 id,
                 object: object.clone(),
                 slot,
-                name: wish.name.clone(),
+                name: request.name.clone(),
                 agent,
-                size: wish.size,
+                size: request.size,
                 state: VolumeState::Creating,
-                made: context.wall,
-                made_for: None,
+                created: context.wall,
+                original_name: None,
                 note: None,
                 orphaned: None,
             });
-            let size = wish.size.for_people();
+            let size = request.size.humanize();
             let message = format!(
                 "{id} ({}, {size}) of slot {slot} is created on {agent}",
-                wish.name
+                request.name
             );
             state.push_event(context.event("VolumeMade", Some(object), message));
             continue;
         };
         adopt(state, context, &volume);
-        grow(state, context, volume.id, wish.size);
+        grow(state, context, volume.id, request.size);
     }
 }
 
-/// Grows the volumes of an object to what its newest generation asks for; their tasks go on.
+/// Grows an object's volumes to the sizes in its newest generation. Their tasks keep running.
 pub(crate) fn grow_volumes(state: &mut State, context: &Context, key: &ObjectKey) {
     let Some(object) = state.objects.get(key).cloned() else {
         return;
     };
     let newest = object.generation_of(object.generation);
     let templates = newest.into_iter().flat_map(|newest| &newest.templates);
-    let wishes: Vec<&VolumeWish> = templates.flat_map(|template| &template.volumes).collect();
-    if wishes.is_empty() {
+    let requests: Vec<&VolumeSpec> = templates.flat_map(|template| &template.volumes).collect();
+    if requests.is_empty() {
         return;
     }
     let all: Vec<Arc<Volume>> = state.volumes_of(key).cloned().collect();
     let mut has_grown = false;
     for volume in all {
-        if let Some(wish) = wishes.iter().find(|wish| wish.name == volume.name) {
-            has_grown |= grow(state, context, volume.id, wish.size);
+        if let Some(request) = requests.iter().find(|request| request.name == volume.name) {
+            has_grown |= grow(state, context, volume.id, request.size);
         }
     }
     if let Some(workload) = object.workload.filter(|_| has_grown) {
-        state.assign_again(workload);
+        state.bump_assignments(workload);
     }
 }
 
-/// Grows a volume, where its agent has room for that and its namespace may have more; what is asked
-/// for is tried again with the next task. It never shrinks.
+/// Grows a volume if the agent's free disk and the namespace's quota allow it. Otherwise the next
+/// launch retries. A volume never shrinks.
 fn grow(state: &mut State, context: &Context, id: VolumeId, wanted: Bytes) -> bool {
     let Some(volume) = state.volumes.get(&id).cloned() else {
         return false;
     };
     let more = wanted.0.saturating_sub(volume.size.0);
     let is_limited = || {
-        let limit = state.limit_reached(&volume.object.namespace, &Volume::disk(Bytes(more)));
+        let limit = state.exceeded_quota(&volume.object.namespace, &Volume::disk(Bytes(more)));
         limit.is_some()
     };
-    let left = left_on(state, volume.agent, &volume.object.namespace);
+    let left = free_disk_on(state, volume.agent, &volume.object.namespace);
     if more == 0 || more > left.0 || is_limited() {
         return false;
     }
-    let (from, to) = (volume.size.for_people(), wanted.for_people());
+    let (from, to) = (volume.size.humanize(), wanted.humanize());
     let message = format!("{id} ({}) grows from {from} to {to}", volume.name);
     state.push_event(context.event("VolumeGrown", Some(&volume.object), message));
     state.put_volume(Volume {
@@ -166,19 +165,19 @@ fn grow(state: &mut State, context: &Context, id: VolumeId, wanted: Bytes) -> bo
     true
 }
 
-/// The disk of an agent that nothing holds, and that is not kept from a namespace.
-pub fn left_on(state: &State, agent: AgentId, namespace: &Namespace) -> Bytes {
+/// The free disk of an agent that is not reserved for other namespaces.
+pub fn free_disk_on(state: &State, agent: AgentId, namespace: &Namespace) -> Bytes {
     let Some(agent) = state.agents.get(&agent) else {
         return Bytes(0);
     };
     let left = agent.description.resources.minus(&agent.used);
-    let kept = kept_from(&agent.reservations, &left, Some(namespace));
+    let kept = reserved_from(&agent.reservations, &left, Some(namespace));
     left.minus(&kept).disk
 }
 
-/// Says of the volumes that are made with a task what its agent says of its program: where that has
-/// run, they are there; where it never has, nothing is in them, and the slot may go elsewhere.
-pub(crate) fn settle_volumes(state: &mut State, task: TaskRef<'_>, has_run: bool) {
+/// Resolves the volumes being created for a task. If its process has run, they exist. If it never
+/// ran, they are empty and are deleted, so the slot may move.
+pub(crate) fn finish_volume_creation(state: &mut State, task: TaskRef<'_>, has_run: bool) {
     let own = state.volumes_of_slot(task.object(), task.slot());
     let made =
         own.filter(|volume| volume.agent == task.agent() && volume.state == VolumeState::Creating);
@@ -197,13 +196,13 @@ pub(crate) fn settle_volumes(state: &mut State, task: TaskRef<'_>, has_run: bool
         });
     }
     if !has_run {
-        // Its session tells it so.
+        // Makes the agent's session send the deletion.
         state.touch_agent(task.agent());
-        state.show_again(task.object());
+        state.resend_to_scheduler(task.object());
     }
 }
 
-/// Keeps the volumes of an object that cannot come back, for whoever has its name next.
+/// Orphans the volumes of a deleted object, retaining them for the next object of that name.
 pub(crate) fn orphan_volumes(state: &mut State, context: &Context, key: &ObjectKey) {
     let notes = take_notes(state, key);
     let own: Vec<Arc<Volume>> = state.volumes_of(key).cloned().collect();
@@ -227,11 +226,11 @@ pub(super) fn adopt_volumes(state: &mut State, context: &Context, key: &ObjectKe
         .get(key)
         .and_then(|it| it.generation_of(it.generation));
     let templates = newest.into_iter().flat_map(|it| &it.templates);
-    let wishes: Vec<&VolumeWish> = templates.flat_map(|it| &it.volumes).collect();
+    let requests: Vec<&VolumeSpec> = templates.flat_map(|it| &it.volumes).collect();
     let wanted = state.volumes_of(key).filter(|volume| {
         let current = state.volume_of(key, volume.slot, &volume.name);
         current.is_some_and(|it| it.id == volume.id)
-            && wishes.iter().any(|it| it.name == volume.name)
+            && requests.iter().any(|it| it.name == volume.name)
     });
     let wanted: Vec<Arc<Volume>> = wanted.cloned().collect();
     return_notes(state, key, &wanted);

@@ -9,56 +9,56 @@ use kelson_model::agent::PortRange;
 use kelson_model::id::AgentId;
 use kelson_model::namespace::Reservation;
 use kelson_model::object::Namespace;
-use kelson_model::resources::{Amount, Others, Resources};
+use kelson_model::resources::{Amount, CustomResources, Resources};
 use kelson_model::template::TaskTemplate;
 use kelson_model::time::ClusterTime;
 
 use super::devices::FreeDevices;
 use super::matchers::attribute;
 use crate::record::{Agent, HeldDevice};
-use crate::state::{kept_from, note_use};
+use crate::state::{reserved_from, update_usage};
 
-/// So many bytes of memory are as much as a thousandth of a cpu: 4 GiB go with one.
-const MEMORY_OF_A_MILLI_CPU: u64 = (4 << 30) / 1000;
+/// The bytes of memory that equal one millicpu, at 4 GiB per CPU.
+const MEMORY_PER_MILLI_CPU: u64 = (4 << 30) / 1000;
 
-/// An agent among others: how many preferences it meets, how much it has left, and which it is. The
-/// best comes last, and of equal ones the oldest.
-pub type Place = (u32, u64, Reverse<AgentId>);
+/// An agent's sort key: preference score, free capacity and ID. The best sorts last, and ties go to
+/// the oldest agent.
+pub type AgentRank = (u32, u64, Reverse<AgentId>);
 
-/// What one agent has left.
+/// The free capacity of one agent.
 #[derive(Debug, Clone)]
-pub struct Room {
+pub struct AgentCapacity {
     /// The agent that has this capacity.
     pub agent: Arc<Agent>,
     free: Resources,
     free_ports: u32,
-    /// Ports asked for by their number that are kept for others.
-    kept_ports: BTreeSet<u16>,
-    /// Devices that are kept for others.
-    kept_devices: Vec<HeldDevice>,
-    /// The most that is free of one device of each sort, whatever is kept: whoever needs more is
-    /// turned away at a glance.
-    largest: Others,
-    /// What is reserved there, with what of that is taken.
+    /// Static ports set aside for other tasks.
+    reserved_ports: BTreeSet<u16>,
+    /// Devices set aside for other tasks.
+    reserved_devices: Vec<HeldDevice>,
+    /// The largest free share of one device per resource, ignoring those set aside. It rejects
+    /// larger requests quickly.
+    largest: CustomResources,
+    /// The agent's reservations and their usage.
     reservations: Vec<Reservation>,
 }
 
-impl Room {
-    /// What the tasks of an agent leave.
-    pub fn of(agent: Arc<Agent>) -> Self {
+impl AgentCapacity {
+    /// The capacity that an agent's tasks leave free.
+    pub fn new(agent: Arc<Agent>) -> Self {
         Self {
             free: agent.free(),
             free_ports: agent.free_ports(),
-            kept_ports: BTreeSet::new(),
-            kept_devices: Vec::new(),
-            largest: FreeDevices::of(&agent).largest(),
+            reserved_ports: BTreeSet::new(),
+            reserved_devices: Vec::new(),
+            largest: FreeDevices::new(&agent).largest(),
             reservations: agent.reservations.clone(),
             agent,
         }
     }
 
-    /// What an agent would have without any tasks.
-    pub fn of_empty(agent: &Agent) -> Self {
+    /// The capacity of an agent without any tasks.
+    pub fn without_tasks(agent: &Agent) -> Self {
         let mut empty = Agent {
             used: Resources::default(),
             used_ports: Default::default(),
@@ -68,44 +68,52 @@ impl Room {
         for one in &mut empty.reservations {
             one.used = Resources::default();
         }
-        Self::of(Arc::new(empty))
+        Self::new(Arc::new(empty))
     }
 
     /// The agent's sort key in the allocator's index.
     #[inline]
-    pub fn place(&self) -> Place {
-        (0, amount(&self.open_to(None)), Reverse(self.agent.id))
+    pub fn rank(&self) -> AgentRank {
+        (
+            0,
+            scalar_size(&self.available_to(None)),
+            Reverse(self.agent.id),
+        )
     }
 
-    /// What tasks of a namespace may take; where none is named, what those of any may.
+    /// The resources available to a namespace, or to every namespace for `None`.
     #[inline]
-    pub fn open_to(&self, namespace: Option<&Namespace>) -> Cow<'_, Resources> {
+    pub fn available_to(&self, namespace: Option<&Namespace>) -> Cow<'_, Resources> {
         if self.reservations.is_empty() {
             return Cow::Borrowed(&self.free);
         }
-        let kept = kept_from(&self.reservations, &self.free, namespace);
-        Cow::Owned(self.free.minus(&kept))
+        let reserved = reserved_from(&self.reservations, &self.free, namespace);
+        Cow::Owned(self.free.minus(&reserved))
     }
 
-    /// How much is left for tasks of a namespace.
-    pub fn left_for(&self, namespace: &Namespace) -> u32 {
-        u32::try_from(amount(&self.open_to(Some(namespace)))).unwrap_or(u32::MAX)
+    /// The scalar size of the resources available to a namespace.
+    pub fn headroom_for(&self, namespace: &Namespace) -> u32 {
+        u32::try_from(scalar_size(&self.available_to(Some(namespace)))).unwrap_or(u32::MAX)
     }
 
-    /// Whether there is more for tasks of a namespace than for those of any.
+    /// Whether a reservation gives this namespace more capacity than others have.
     #[inline]
-    pub fn keeps_for(&self, namespace: &Namespace) -> bool {
-        self.open_to(Some(namespace)) != self.open_to(None)
+    pub fn has_reservation_for(&self, namespace: &Namespace) -> bool {
+        self.available_to(Some(namespace)) != self.available_to(None)
     }
 
-    /// How many tasks of this size in a namespace take some of what is kept for them.
-    pub fn count_kept(&self, wanted: &Resources, namespace: &Namespace) -> u32 {
+    /// How many tasks of this size would use some of the namespace's reserved capacity.
+    pub fn count_using_reservation(&self, wanted: &Resources, namespace: &Namespace) -> u32 {
         if self.reservations.is_empty() {
             return 0;
         }
-        let kept = self.open_to(Some(namespace)).minus(&self.open_to(None));
-        let parts = kept.parts_of(wanted).filter(|(_, wanted)| *wanted > 0);
-        let counts = parts.map(|(kept, wanted)| kept.div_ceil(wanted));
+        let reserved = self
+            .available_to(Some(namespace))
+            .minus(&self.available_to(None));
+        let parts = reserved
+            .paired_with(wanted)
+            .filter(|(_, wanted)| *wanted > 0);
+        let counts = parts.map(|(reserved, wanted)| reserved.div_ceil(wanted));
         u32::try_from(counts.max().unwrap_or(0)).unwrap_or(u32::MAX)
     }
 
@@ -115,53 +123,53 @@ impl Room {
         attribute(&self.agent, name)
     }
 
-    /// Whether there is room for these in a namespace, whatever else is asked for.
+    /// Whether these resources fit for a namespace, ignoring other requirements.
     #[inline]
     pub fn has_resources(&self, wanted: &Resources, namespace: &Namespace) -> bool {
-        self.open_to(Some(namespace)).fits(wanted)
+        self.available_to(Some(namespace)).fits(wanted)
     }
 
-    /// For how many tasks of this size in a namespace there would be room beside what `stays`, up
-    /// to `most`; none where there is room for one as it is.
-    pub fn could_have(
+    /// How many tasks of this size would fit if only `stays` remained in use, up to `max`. It is 0
+    /// if one fits already.
+    pub fn count_if_vacated(
         &self,
         wanted: &Resources,
-        most: u32,
+        max: u32,
         namespace: &Namespace,
         stays: &Resources,
     ) -> u32 {
         if self.has_resources(wanted, namespace) {
             return 0;
         }
-        let all = self.agent.most_for(namespace).minus(stays);
-        u32::try_from(all.count_of(wanted, most.into())).unwrap_or(most)
+        let all = self.agent.max_for(namespace).minus(stays);
+        u32::try_from(all.fit_count(wanted, max.into())).unwrap_or(max)
     }
 
-    /// Takes all that is left for tasks of a namespace; what is reserved for others stays theirs.
+    /// Consumes all capacity available to a namespace. Reservations of other namespaces remain.
     pub fn close(&mut self, namespace: &Namespace) {
-        self.free = kept_from(&self.reservations, &self.free, Some(namespace));
+        self.free = reserved_from(&self.reservations, &self.free, Some(namespace));
         self.reservations
             .retain(|one| !namespace.is_within(&one.namespace));
     }
 
-    /// For how many tasks of this shape in a namespace there is room, up to `most`.
-    pub fn count_of(&self, template: &TaskTemplate, most: u32, namespace: &Namespace) -> u32 {
+    /// How many tasks of this template fit for a namespace, up to `max`.
+    pub fn count_fitting(&self, template: &TaskTemplate, max: u32, namespace: &Namespace) -> u32 {
         let is_too_small = |(name, largest): (&Arc<str>, Amount)| {
-            largest < template.resources.others.of(name).min(Amount::ONE)
+            largest < template.resources.custom.get(name).min(Amount::ONE)
         };
         if self.largest.iter().any(is_too_small) {
             return 0;
         }
-        let open = self.open_to(Some(namespace));
-        let by_amount = open.count_of(&template.resources, most.into());
-        let most = u32::try_from(by_amount).unwrap_or(most);
-        let given = self.pick_devices(&template.resources, most, namespace);
-        let most = most.min(given.map_or(u32::MAX, |(count, _)| count));
-        if most == 0 || template.ports.is_empty() {
-            return most;
+        let open = self.available_to(Some(namespace));
+        let by_amount = open.fit_count(&template.resources, max.into());
+        let max = u32::try_from(by_amount).unwrap_or(max);
+        let given = self.pick_devices(&template.resources, max, namespace);
+        let max = max.min(given.map_or(u32::MAX, |(count, _)| count));
+        if max == 0 || template.ports.is_empty() {
+            return max;
         }
         let is_used = |port: u16| {
-            self.agent.used_ports.contains_key(&port) || self.kept_ports.contains(&port)
+            self.agent.used_ports.contains_key(&port) || self.reserved_ports.contains(&port)
         };
         let range = self.agent.description.ports;
         if !has_free_ports(template, range, self.free_ports, is_used) {
@@ -171,11 +179,11 @@ impl Room {
             return 1;
         }
         let each = u32::try_from(template.ports.len()).unwrap_or(u32::MAX);
-        most.min(self.free_ports / each)
+        max.min(self.free_ports / each)
     }
 
-    /// Whether nothing is known against a task of this shape: the machine starts tasks, and has its
-    /// ports without one that something else there was seen to use.
+    /// Whether no recent failure argues against this template: the node can start tasks, and has
+    /// its ports without any that another process was seen to use.
     pub fn is_clear_for(&self, template: &TaskTemplate, now: ClusterTime) -> bool {
         let agent = &self.agent;
         if agent.unfit_until > now {
@@ -185,72 +193,77 @@ impl Room {
             return true;
         }
         let seen = agent.taken_ports.iter();
-        let is_strange =
+        let is_foreign =
             |port: &u16, until: &ClusterTime| *until > now && !agent.used_ports.contains_key(port);
-        let strange: BTreeSet<u16> = seen
-            .filter(|(port, until)| is_strange(port, until))
+        let foreign: BTreeSet<u16> = seen
+            .filter(|(port, until)| is_foreign(port, until))
             .map(|(port, _)| *port)
             .collect();
-        let count = u32::try_from(strange.len()).unwrap_or(u32::MAX);
+        let count = u32::try_from(foreign.len()).unwrap_or(u32::MAX);
         let clear = self.free_ports.saturating_sub(count);
         has_free_ports(template, agent.description.ports, clear, |port| {
-            strange.contains(&port)
+            foreign.contains(&port)
         })
     }
 
-    /// The devices that tasks of this shape would be given, and for how many of `most` there are
-    /// some; nothing where they need none.
+    /// For how many tasks, up to `max`, there are devices, and which they would get. `None` if they
+    /// need none.
     fn pick_devices(
         &self,
         wanted: &Resources,
-        most: u32,
+        max: u32,
         namespace: &Namespace,
     ) -> Option<(u32, Vec<HeldDevice>)> {
-        // In this order: few tasks need devices, and the agent's record lies elsewhere.
-        if wanted.others.is_empty() || self.agent.description.devices.is_empty() {
+        // The order matters: few tasks need devices, and reading the agent's record follows a
+        // pointer.
+        if wanted.custom.is_empty() || self.agent.description.devices.is_empty() {
             return None;
         }
-        let mut free = FreeDevices::of(&self.agent);
-        free.take(&self.kept_devices);
-        free.keep(&kept_from(&self.reservations, &self.free, Some(namespace)));
+        let mut free = FreeDevices::new(&self.agent);
+        free.take(&self.reserved_devices);
+        free.exclude_reserved(&reserved_from(
+            &self.reservations,
+            &self.free,
+            Some(namespace),
+        ));
         let mut given = Vec::new();
-        for count in 0..most {
+        for count in 0..max {
             let Ok(picked) = free.pick(wanted) else {
                 return Some((count, given));
             };
             free.take(&picked);
             given.extend(picked);
         }
-        Some((most, given))
+        Some((max, given))
     }
 
-    /// Takes what so many tasks of this shape in a namespace take.
+    /// Consumes the capacity of `count` tasks of this template.
     pub fn take(&mut self, template: &TaskTemplate, count: u32, namespace: &Namespace) {
         let given = self.pick_devices(&template.resources, count, namespace);
-        self.kept_devices
+        self.reserved_devices
             .extend(given.into_iter().flat_map(|(_, given)| given));
         let taken = template.resources.times(count.into());
         self.free = self.free.minus(&taken);
-        note_use(&mut self.reservations, namespace, |used| used.plus(&taken));
+        update_usage(&mut self.reservations, namespace, |used| used.plus(&taken));
         let range = self.agent.description.ports;
         for port in &template.ports {
-            self.kept_ports.extend(port.port);
-            if is_of_range(port.port, range) {
+            self.reserved_ports.extend(port.port);
+            if is_in_range(port.port, range) {
                 self.free_ports = self.free_ports.saturating_sub(count);
             }
         }
     }
 }
 
-/// How much there is, by whichever of cpus and memory is scarcer. Whatever fits into something has
-/// no more than it.
+/// Reduces resources to one number: the scarcer of CPU and memory. It is monotonic, so a request
+/// that fits is never larger than the capacity.
 #[inline]
-pub fn amount(resources: &Resources) -> u64 {
-    let by_memory = resources.memory.0 / MEMORY_OF_A_MILLI_CPU;
+pub fn scalar_size(resources: &Resources) -> u64 {
+    let by_memory = resources.memory.0 / MEMORY_PER_MILLI_CPU;
     resources.cpus.0.min(by_memory)
 }
 
-/// Whether an agent has the ports that a template asks for; `is_used` says which are held already.
+/// Whether an agent has the ports that a template requests. `is_used` identifies the taken ones.
 pub fn has_free_ports(
     template: &TaskTemplate,
     range: PortRange,
@@ -260,7 +273,7 @@ pub fn has_free_ports(
     let of_range = template
         .ports
         .iter()
-        .filter(|port| is_of_range(port.port, range))
+        .filter(|port| is_in_range(port.port, range))
         .count();
     let fixed_are_free = template
         .ports
@@ -270,8 +283,8 @@ pub fn has_free_ports(
     u32::try_from(of_range).is_ok_and(|of_range| of_range <= free_ports) && fixed_are_free
 }
 
-/// Whether a port that is asked for takes one of the agent's range: a number in it, or whichever is
-/// free.
-fn is_of_range(port: Option<u16>, range: PortRange) -> bool {
+/// Whether a port request consumes one of the agent's range: a dynamic port, or a static one inside
+/// it.
+fn is_in_range(port: Option<u16>, range: PortRange) -> bool {
     port.is_none_or(|number| (range.first..=range.last).contains(&number))
 }

@@ -8,7 +8,7 @@ use kelson_scheduler_api::{Demand, SeatId};
 use super::volumes::with_volumes;
 use crate::state::State;
 
-/// Whether a launch for this demand could count at all: only then is anything shown for it.
+/// Whether a launch for this demand could be accepted. Only then does it get offers.
 pub fn may_launch(state: &State, seat: &SeatId, demand: &Demand) -> bool {
     state.object_of(demand.workload).is_some_and(|object| {
         let generation = object.generation_of(demand.generation);
@@ -21,8 +21,8 @@ pub fn may_launch(state: &State, seat: &SeatId, demand: &Demand) -> bool {
     })
 }
 
-/// The template whose shape a demand asks for, those of its volumes included that are not there
-/// yet; nothing where the demand names something that is not there any more.
+/// The template of a demand, including the disk for volumes yet to be created. `None` if it no
+/// longer exists.
 pub fn demanded_template(state: &State, demand: &Demand) -> Option<Arc<TaskTemplate>> {
     let object = state.object_of(demand.workload)?;
     let generation = object.generation_of(demand.generation)?;

@@ -1,7 +1,7 @@
-//! Devices: which of an agent's devices a new task is given.
+//! Allocates an agent's devices, such as GPUs, to tasks.
 //!
-//! A resource may be made up of devices, each an individual as a port is. A task takes whole ones,
-//! or a share of one, and never parts of two: what runs on half a gpu cannot run on two quarters.
+//! A resource may consist of individually identified devices. A task takes whole devices or a share
+//! of one, never parts of two: a task that needs half a GPU cannot run on two quarters.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,18 +9,18 @@ use std::sync::Arc;
 use kelson_model::agent::Devices;
 use kelson_model::id::TaskId;
 use kelson_model::object::Namespace;
-use kelson_model::resources::{Amount, Others, Resources};
+use kelson_model::resources::{Amount, CustomResources, Resources};
 
 use crate::record::{Agent, HeldDevice};
-use crate::state::kept_from;
+use crate::state::reserved_from;
 
-/// What is free of each of an agent's devices, by resource and id.
+/// The free share of each of an agent's devices, by resource and ID.
 #[derive(Debug, Clone)]
 pub struct FreeDevices<'a>(BTreeMap<&'a str, BTreeMap<&'a str, Amount>>);
 
 impl<'a> FreeDevices<'a> {
-    /// What the tasks of an agent leave.
-    pub fn of(agent: &'a Agent) -> Self {
+    /// The shares that an agent's tasks leave free.
+    pub fn new(agent: &'a Agent) -> Self {
         let mut free = Self(BTreeMap::new());
         for (resource, ids) in &agent.description.devices {
             let whole = ids.iter().map(|id| (id.as_str(), Amount::ONE));
@@ -32,27 +32,31 @@ impl<'a> FreeDevices<'a> {
         free
     }
 
-    /// What of that is not reserved for others than a namespace.
-    pub fn open_to(agent: &'a Agent, namespace: Option<&Namespace>) -> Self {
-        let mut free = Self::of(agent);
+    /// The free shares that are not reserved for other namespaces.
+    pub fn available_to(agent: &'a Agent, namespace: Option<&Namespace>) -> Self {
+        let mut free = Self::new(agent);
         if !free.0.is_empty() {
-            free.keep(&kept_from(&agent.reservations, &agent.free(), namespace));
+            free.exclude_reserved(&reserved_from(
+                &agent.reservations,
+                &agent.free(),
+                namespace,
+            ));
         }
         free
     }
 
-    /// Leaves out as many devices that are wholly free as are kept for others, the last ones:
-    /// shares on each would leave none for them.
-    pub(crate) fn keep(&mut self, kept: &Resources) {
+    /// Excludes as many completely free devices as are reserved for others, from the end. Otherwise
+    /// shares spread over all devices would leave them no whole one.
+    pub(crate) fn exclude_reserved(&mut self, reserved: &Resources) {
         for (resource, ids) in &mut self.0 {
-            let count = kept.others.of(resource).0 / Amount::ONE.0;
+            let count = reserved.custom.get(resource).0 / Amount::ONE.0;
             let whole = ids.values_mut().rev().filter(|left| **left == Amount::ONE);
             let count = usize::try_from(count).unwrap_or(usize::MAX);
             whole.take(count).for_each(|left| *left = Amount(0));
         }
     }
 
-    /// What is free of each device of a resource.
+    /// The free share of each device of a resource.
     pub fn amounts(&self, resource: &str) -> Vec<Amount> {
         let ids = self.0.get(resource).into_iter().flat_map(BTreeMap::values);
         ids.copied().collect()
@@ -64,15 +68,15 @@ impl<'a> FreeDevices<'a> {
         ids.map(|id| (*id).to_owned()).collect()
     }
 
-    /// The most that is free of one device, for each resource.
-    pub(crate) fn largest(&self) -> Others {
-        let most = |ids: &BTreeMap<&str, Amount>| ids.values().copied().max().unwrap_or_default();
+    /// The largest free share of one device, per resource.
+    pub(crate) fn largest(&self) -> CustomResources {
+        let max = |ids: &BTreeMap<&str, Amount>| ids.values().copied().max().unwrap_or_default();
         let all = self.0.iter();
-        all.map(|(name, ids)| (Arc::from(*name), most(ids)))
+        all.map(|(name, ids)| (Arc::from(*name), max(ids)))
             .collect()
     }
 
-    /// Takes what a task holds.
+    /// Subtracts the shares that a task holds.
     pub(crate) fn take(&mut self, held: &[HeldDevice]) {
         for device in held {
             let ids = self.0.get_mut(device.resource.as_str());
@@ -82,18 +86,18 @@ impl<'a> FreeDevices<'a> {
         }
     }
 
-    /// Picks devices for a task of this shape. For a share it is the one with the least that is
-    /// enough, so that whole ones are left to others. What is counted only needs none.
+    /// Picks devices for a task. A share goes to the best-fitting device, which keeps whole ones
+    /// free. A plain counted resource needs no devices.
     ///
     /// # Errors
-    /// Says of which resource no device fits.
+    /// Names the resource for which no device fits.
     pub fn pick(&self, wanted: &Resources) -> Result<Vec<HeldDevice>, String> {
         let mut picked = Vec::new();
-        for (resource, amount) in wanted.others.iter() {
+        for (resource, amount) in wanted.custom.iter() {
             let Some(ids) = self.0.get(&**resource) else {
                 continue;
             };
-            if !amount.is_of_devices() {
+            if !amount.is_device_amount() {
                 let less = Amount(amount.0 - amount.0 % Amount::ONE.0);
                 let more = Amount(less.0.saturating_add(Amount::ONE.0));
                 return Err(format!(
@@ -133,8 +137,8 @@ pub(crate) fn devices_of(agent: &Agent, task: TaskId) -> Devices {
     devices
 }
 
-/// Says which devices of an agent are given more than once.
-pub(crate) fn overfull_devices(agent: &Agent) -> Vec<String> {
+/// Describes each device that is allocated beyond its capacity.
+pub(crate) fn oversubscribed_devices(agent: &Agent) -> Vec<String> {
     let mut taken: BTreeMap<(&str, &str), u64> = BTreeMap::new();
     for device in agent.used_devices.values().flat_map(|held| held.iter()) {
         let name = (device.resource.as_str(), device.id.as_str());

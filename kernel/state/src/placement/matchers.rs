@@ -4,59 +4,59 @@ use std::collections::BTreeSet;
 
 use kelson_model::capability::Capability;
 use kelson_model::object::{Namespace, ObjectKey};
-use kelson_model::placement::{Constraint, MACHINE, Rule, Rules, is_like};
+use kelson_model::placement::{Constraint, NODE_ATTRIBUTE, Rule, Rules, matches_pattern};
 use kelson_model::template::TaskTemplate;
 
 use crate::record::Agent;
 use crate::state::State;
 
-/// What is asked of one agent alone, with the values that named workloads have.
+/// The per-agent constraints and preferences of a template, with workload references resolved.
 pub struct Matchers<'a> {
     constraints: Vec<Matcher<'a>>,
     preferences: Vec<Matcher<'a>>,
 }
 
 impl<'a> Matchers<'a> {
-    /// Reads the rules; `namespace` is where workloads are sought.
-    pub fn of(state: &State, namespace: Option<&Namespace>, rules: &'a Rules) -> Self {
-        let read = |constraint: &'a Constraint| Matcher::of(state, namespace, constraint);
+    /// Resolves the rules, looking up workloads in `namespace`.
+    pub fn new(state: &State, namespace: Option<&Namespace>, rules: &'a Rules) -> Self {
+        let read = |constraint: &'a Constraint| Matcher::new(state, namespace, constraint);
         Self {
             constraints: rules.constraints.iter().filter_map(read).collect(),
             preferences: rules.preferences.iter().filter_map(read).collect(),
         }
     }
 
-    /// What must hold of one agent alone.
+    /// The per-agent constraints.
     pub fn constraints(&self) -> &[Matcher<'a>] {
         &self.constraints
     }
 
-    /// Whether an agent alone will do.
+    /// Whether an agent meets all per-agent constraints.
     #[inline]
-    pub fn suits(&self, agent: &Agent) -> bool {
-        let mut asked = self.constraints.iter();
-        asked.all(|one| one.suits(|name| attribute(agent, name)))
+    pub fn matches(&self, agent: &Agent) -> bool {
+        let mut matchers = self.constraints.iter();
+        matchers.all(|one| one.matches(|name| attribute(agent, name)))
     }
 
-    /// How many preferences an agent meets, the first one counting for more than all others.
+    /// Scores an agent by the preferences that it meets. Each outweighs all later ones.
     pub fn score(&self, agent: &Agent) -> u32 {
-        let asked = self.preferences.iter();
-        let bits = asked.map(|one| one.suits(|name| attribute(agent, name)));
+        let matchers = self.preferences.iter();
+        let bits = matchers.map(|one| one.matches(|name| attribute(agent, name)));
         bits.fold(0, |score, is_met| score << 1 | u32::from(is_met))
     }
 }
 
-/// One question to an agent.
+/// One per-agent constraint or preference.
 pub struct Matcher<'a> {
     /// The constraint to match.
     pub constraint: &'a Constraint,
-    /// The values of the attribute where tasks of a named workload are.
+    /// The attribute's values on the agents that run the referenced workload.
     values: BTreeSet<String>,
 }
 
 impl<'a> Matcher<'a> {
-    /// Reads one rule; nothing where it is about all agents of a demand together.
-    pub(crate) fn of(
+    /// Resolves one rule; `None` for a topology constraint.
+    pub(crate) fn new(
         state: &State,
         namespace: Option<&Namespace>,
         constraint: &'a Constraint,
@@ -71,14 +71,16 @@ impl<'a> Matcher<'a> {
         Some(Self { constraint, values })
     }
 
-    /// Whether an agent with these attributes will do.
+    /// Whether an agent with these attributes matches.
     #[inline]
-    pub fn suits<'v>(&self, attribute: impl Fn(&str) -> Option<&'v str>) -> bool {
+    pub fn matches<'v>(&self, attribute: impl Fn(&str) -> Option<&'v str>) -> bool {
         let value = attribute(&self.constraint.attribute);
         match self.constraint.rule() {
             Some(Rule::Is(wanted)) => value == Some(wanted),
-            Some(Rule::Like(pattern)) => value.is_some_and(|value| is_like(value, pattern)),
-            Some(Rule::Unlike(pattern)) => !value.is_some_and(|value| is_like(value, pattern)),
+            Some(Rule::Like(pattern)) => value.is_some_and(|value| matches_pattern(value, pattern)),
+            Some(Rule::Unlike(pattern)) => {
+                !value.is_some_and(|value| matches_pattern(value, pattern))
+            }
             Some(Rule::With(_)) => value.is_some_and(|value| self.values.contains(value)),
             Some(Rule::Without(_)) => !value.is_some_and(|value| self.values.contains(value)),
             Some(Rule::MaxPer(_) | Rule::Cluster | Rule::GroupBy(_)) | None => true,
@@ -86,7 +88,7 @@ impl<'a> Matcher<'a> {
     }
 }
 
-/// The values that an attribute has where tasks of a workload are, named as `Service/db`.
+/// The values of an attribute on the agents that run a workload, named like `Service/db`.
 fn values_of(state: &State, namespace: &Namespace, name: &str, wanted: &str) -> BTreeSet<String> {
     let Some((kind, name)) = name.split_once('/') else {
         return BTreeSet::new();
@@ -105,13 +107,12 @@ fn values_of(state: &State, namespace: &Namespace, name: &str, wanted: &str) -> 
         .collect()
 }
 
-/// The value of an attribute of an agent: `machine` is its machine's name, unless it says something
-/// else.
+/// The value of an agent's attribute. `machine` defaults to the node's name.
 #[inline]
 pub fn attribute<'a>(agent: &'a Agent, name: &str) -> Option<&'a str> {
-    let said = agent.attributes.iter().find(|(known, _)| known == name);
-    let own = || (name == MACHINE).then_some(agent.description.name.as_str());
-    said.map(|(_, value)| value.as_str()).or_else(own)
+    let declared = agent.attributes.iter().find(|(known, _)| known == name);
+    let own = || (name == NODE_ATTRIBUTE).then_some(agent.description.name.as_str());
+    declared.map(|(_, value)| value.as_str()).or_else(own)
 }
 
 /// A capability that a template needs and an agent lacks.

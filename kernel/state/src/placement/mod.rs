@@ -7,22 +7,26 @@ mod capacity;
 mod claims;
 mod demand;
 mod devices;
-mod domains;
 mod matchers;
 mod quota;
+mod topology;
 mod victims;
 mod volumes;
 
-pub use self::capacity::{Place, Room, amount, has_free_ports};
+pub use self::capacity::{AgentCapacity, AgentRank, has_free_ports, scalar_size};
 pub use self::demand::{demanded_template, may_launch};
 pub use self::devices::FreeDevices;
-pub(crate) use self::devices::{devices_of, overfull_devices};
-pub use self::domains::{Domain, Domains, is_apart, places_within, still_suits};
+pub(crate) use self::devices::{devices_of, oversubscribed_devices};
 pub use self::matchers::{Matcher, Matchers, attribute, missing_capability};
-pub(crate) use self::quota::Needed;
-pub use self::quota::{Choice, to_be_told};
-pub(crate) use self::victims::MOST_PREEMPTED_AGENTS;
-pub use self::victims::{
-    Budgets, Claimant, Outlook, Spare, Victims, gives_way, room_without, stated_part,
+pub(crate) use self::quota::RequiredEvictions;
+pub use self::quota::{QuotaEviction, quota_victims};
+pub use self::topology::{
+    TopologyConstraint, TopologyConstraints, has_topology_constraints, is_still_eligible,
+    max_tasks_under,
 };
-pub use self::volumes::{awaited_for, homes_after, wanted_of};
+pub(crate) use self::victims::MAX_PREEMPTED_AGENTS;
+pub use self::victims::{
+    DisruptionBudgets, PreemptionOutcome, Preemptor, SpareCapacity, Victims, capacity_without,
+    is_preemptible_by, resolve_count_or_percent,
+};
+pub use self::volumes::{awaited_agent, replacement_agents, requested_volumes};

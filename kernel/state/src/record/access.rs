@@ -11,66 +11,66 @@ use kelson_model::principal::Principal;
 use kelson_model::quantity::Millis;
 use kelson_model::time::{ClusterTime, WallTime};
 
-/// How many tokens may hold at a time, at most.
-pub const MOST_TOKENS: usize = 1000;
+/// Maximum number of valid tokens.
+pub const MAX_TOKENS: usize = 1000;
 
-/// How many names may be locked out at a time, at most.
-pub const MOST_LOCKOUTS: usize = 10_000;
+/// Maximum number of locked-out subjects.
+pub const MAX_LOCKOUTS: usize = 10_000;
 
-/// How long a name is locked out: no certificate and no token lives for longer.
-pub const LOCKED_FOR: Millis = Millis(366 * 24 * 60 * 60 * 1000);
+/// The duration of a lockout. No certificate or token is valid for longer.
+pub const LOCKOUT_DURATION: Millis = Millis(366 * 24 * 60 * 60 * 1000);
 
-/// How many roles may be granted at a time, at most.
-pub const MOST_GRANTS: usize = 10_000;
+/// Maximum number of role grants.
+pub const MAX_GRANTS: usize = 10_000;
 
-/// One token, by which machines join or a person is let in.
+/// A join token for nodes or an access token for a user.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TokenRecord {
-    /// Names it for ever: the index of the entry that made it.
+    /// Its permanent ID: the index of the entry that created it.
     pub id: TokenId,
-    /// What whoever shows it becomes.
+    /// The bearer's role.
     pub role: Role,
-    /// Where the role of a person holds: there and below; absent: everywhere.
+    /// Limits a user's role to this namespace and its descendants; `None` means cluster-wide.
     pub namespace: Option<Namespace>,
-    /// Whom it is for.
+    /// The bearer's name.
     pub name: String,
-    /// The hash of its secret, which is kept nowhere.
+    /// The hash of its secret, which is never stored.
     pub hash: Digest,
-    /// Who made it.
+    /// Its creator.
     pub by: Principal,
-    /// When.
-    pub made: ClusterTime,
-    /// The same, for people.
-    pub made_wall: WallTime,
-    /// How long it holds.
+    /// When it was created.
+    pub created: ClusterTime,
+    /// The wall time of its creation.
+    pub created_wall: WallTime,
+    /// Its lifetime.
     pub ttl: Millis,
-    /// How many machines may join by it; of a person's 0.
+    /// How many nodes may join with it; 0 for a user token.
     pub uses: u32,
-    /// Who has joined by it.
-    pub joined: Vec<Joined>,
+    /// The nodes that have joined with it.
+    pub joined: Vec<JoinedNode>,
 }
 
 impl TokenRecord {
-    /// Whether its time is over: by either clock, so that neither one that stood still nor one that
-    /// was turned back lets it hold for longer.
+    /// Whether it has expired by either clock, so that a clock that stopped or was set back cannot
+    /// extend it.
     pub fn has_expired(&self, now: ClusterTime, wall: WallTime) -> bool {
-        self.left(now, wall) == Millis(0)
+        self.remaining(now, wall) == Millis(0)
     }
 
-    /// How long it still holds.
-    pub fn left(&self, now: ClusterTime, wall: WallTime) -> Millis {
-        let by_cluster = self.ttl.0.saturating_sub(now.since(self.made).0);
-        let end = self.made_wall.0.saturating_add(self.ttl.0);
+    /// The time until it expires.
+    pub fn remaining(&self, now: ClusterTime, wall: WallTime) -> Millis {
+        let by_cluster = self.ttl.0.saturating_sub(now.since(self.created).0);
+        let end = self.created_wall.0.saturating_add(self.ttl.0);
         Millis(by_cluster.min(end.saturating_sub(wall.0)))
     }
 }
 
-/// For whom and where a role was granted.
+/// The subject and scope of a grant.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct GrantKey {
-    /// Who has it.
+    /// The grantee.
     pub who: Subject,
-    /// Where it holds: there and below; absent: everywhere.
+    /// Applies in this namespace and its descendants; `None` means cluster-wide.
     pub namespace: Option<Namespace>,
 }
 
@@ -87,22 +87,22 @@ impl fmt::Display for GrantKey {
 /// A role that was granted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Grant {
-    /// Which.
+    /// The role.
     pub role: Role,
     /// Who granted it.
     pub by: Principal,
-    /// When, for people.
-    pub made: WallTime,
+    /// When it was granted, for display.
+    pub created: WallTime,
 }
 
-/// An identity provider whose tokens let people in.
+/// An identity provider whose tokens authenticate users.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Provider {
-    /// What its tokens say of who has issued them.
+    /// The required issuer claim.
     pub issuer: String,
-    /// For whom they have to be.
+    /// The required audience claim.
     pub audience: String,
-    /// The claim that holds a person's name.
+    /// The claim that holds the user's name.
     pub name_claim: String,
     /// The claim that holds their groups.
     pub groups_claim: String,
@@ -113,88 +113,87 @@ pub struct Provider {
 /// Where the keys of an identity provider are.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum KeySource {
-    /// Where the issuer says, by the rules of OpenID Connect.
+    /// Found by OpenID Connect discovery.
     Discovered,
-    /// At this address.
-    At(String),
-    /// Here: a JWK set.
-    Given(String),
+    /// At this URL.
+    Url(String),
+    /// An inline JWK set.
+    Inline(String),
 }
 
-/// The CAs that a cluster believes, once one was replaced.
+/// The CAs that the cluster trusts, after the first rotation.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Authorities {
-    /// Their certificates as PEM, the oldest first: one, or two while one takes the place of the
-    /// other.
-    pub believed: Vec<String>,
-    /// Whether the newest of them certifies already.
-    pub newest_certifies: bool,
-    /// The entry that has made it so.
+pub struct TrustedCas {
+    /// Their PEM certificates, oldest first: one, or two during a rotation.
+    pub trusted: Vec<String>,
+    /// Whether the newest one already issues certificates.
+    pub newest_issues: bool,
+    /// The entry of the latest rotation step.
     pub since: Index,
 }
 
-/// Somebody who is let in no more.
+/// The record of a locked-out subject.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Lockout {
-    /// Who has locked them out.
+    /// Who imposed it.
     pub by: Principal,
-    /// When, for people.
-    pub made: WallTime,
-    /// Until when it has to be remembered; absent: for ever.
+    /// When it was imposed, for display.
+    pub created: WallTime,
+    /// When it expires; `None` means never.
     pub until: Option<WallTime>,
 }
 
 impl Lockout {
-    /// Whether nothing that it is about can hold any more.
-    pub fn is_past(&self, wall: WallTime) -> bool {
+    /// Whether all credentials that it covers have expired.
+    pub fn has_expired(&self, wall: WallTime) -> bool {
         self.until.is_some_and(|until| until < wall)
     }
 }
 
-/// A machine that has joined by a token.
+/// A node that joined with a token.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Joined {
+pub struct JoinedNode {
     /// The digest of its public key.
     pub key: Digest,
-    /// The number of its id.
+    /// Its numeric ID.
     pub id: u64,
 }
 
-/// One change that somebody asked for.
+/// The audit record of one request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Deed {
+pub struct AuditRecord {
     /// The entry.
     pub index: Index,
-    /// When.
+    /// The time of the request.
     pub at: WallTime,
-    /// Who.
+    /// The caller.
     pub by: Principal,
-    /// From where; absent: from the machine of a member.
+    /// The caller's address; `None` for a caller on a member's node.
     pub from: Option<IpAddr>,
     /// The command, `setField`.
-    pub what: String,
-    /// What it was about, `Service shop/web /spec/instances`. This is no sentence: members compare
-    /// it, so it is spelled in one way for ever.
-    pub about: String,
-    /// Why it was refused; absent: it was done.
+    pub action: String,
+    /// The target, such as `Service shop/web /spec/instances`. Members compare it, so its format
+    /// must never change.
+    pub target: String,
+    /// The error code, if it was rejected.
     pub refused: Option<ToldCode>,
     /// Whose share of the log it counts against; empty for the cluster itself.
     pub tenant: String,
-    /// Which member was asked.
+    /// The member that received the request.
     #[cfg(feature = "next")]
     pub member: kelson_model::id::MemberId,
 }
 
-impl Deed {
-    /// How many are kept, at most.
-    pub const KEPT: usize = 10_000;
-    /// How many bytes they take, at most.
-    pub const KEPT_BYTES: usize = 2 << 20;
+impl AuditRecord {
+    /// Maximum number of retained records.
+    pub const MAX_RETAINED: usize = 10_000;
+    /// Maximum total size of the retained records.
+    pub const MAX_RETAINED_BYTES: usize = 2 << 20;
 
-    /// About what it takes.
+    /// Its approximate size.
     pub(crate) fn bytes(&self) -> usize {
         const FIXED: usize = 160;
         let by = self.by.actor.len() + self.by.via.len();
-        FIXED + by + self.what.len() + self.about.len() + self.tenant.len()
+        FIXED + by + self.action.len() + self.target.len() + self.tenant.len()
     }
 }

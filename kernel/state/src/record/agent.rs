@@ -17,62 +17,62 @@ use serde::Deserialize;
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Agent {
-    /// Names it for ever.
+    /// Its permanent ID.
     pub id: AgentId,
     /// Binds the id to the agent's data directory.
     pub token: Arc<str>,
-    /// The agent whose connections speak for it as well: both have joined with one key.
+    /// The agent whose connections carry this one's session too, because both joined with one key.
     #[serde(default)]
     pub speaker: Option<AgentId>,
-    /// Grows with each start of the agent.
+    /// Increases with each start of the agent.
     pub incarnation: u64,
-    /// The entry since which its sessions count.
+    /// Sessions that began before this entry are invalid.
     #[serde(default)]
     pub session: Index,
-    /// What it says about itself.
+    /// Its self-description.
     pub description: Arc<AgentDescription>,
     /// Its attributes as schedulers see them.
     pub attributes: Arc<Vec<(String, String)>>,
     /// Whether it can be reached.
     pub state: AgentState,
-    /// Since when.
+    /// When it entered that state.
     pub state_since: ClusterTime,
-    /// The same, for people.
+    /// `state_since` in wall time, for display.
     #[serde(default)]
     pub state_at: WallTime,
-    /// Whether its loss is settled: nothing that ran there was left to wait for any more, or was
-    /// replaced. It does not count among those that went at once.
+    /// Whether its loss has been processed: its tasks were replaced, or there were none to wait
+    /// for. It then no longer counts towards the loss limit.
     #[serde(default)]
     pub is_written_off: bool,
-    /// Whether it belongs to another cluster still, with whose state this one has begun, or has
-    /// come over and not said yet which volumes it has. Nothing there counts as lost by itself
-    /// before, and no slot is given new volumes that may have some there.
+    /// After a restore: whether it still belongs to the old cluster, or has rejoined but not yet
+    /// reported its volumes. Until then its tasks are not marked lost automatically, and slots that
+    /// may have volumes there get no new ones.
     #[serde(default)]
     pub is_awaited: bool,
-    /// Who wants its tasks to move off, and why; absent: nobody.
+    /// Present while it is drained.
     #[serde(default)]
     pub drain: Option<Arc<Drain>>,
     /// Present while it is cordoned.
     #[serde(skip)]
     pub cordon: Option<Arc<Cordon>>,
-    /// Room that it makes for somebody; absent: for nobody.
+    /// Its eviction in progress, if any.
     #[serde(skip)]
     pub claim: Option<Arc<Claim>>,
-    /// Room that it keeps for namespaces, those within others first.
+    /// Capacity reserved for namespaces, descendants before their ancestors.
     #[serde(skip)]
     pub reservations: Vec<Reservation>,
-    /// What its tasks take.
+    /// The resources in use.
     pub used: Resources,
     /// The ports that its tasks hold.
     pub used_ports: OrdMap<u16, TaskId>,
-    /// How many of them stand in its own range.
+    /// How many of those ports are in its dynamic range.
     pub used_in_range: u32,
-    /// The port of its range that was given last, so that a port is not used again at once.
+    /// The last dynamic port allocated, so that ports are not reused immediately.
     pub last_port: u16,
-    /// Ports that its machine uses for something else, and until when that is believed.
+    /// Ports that other processes on its node use, each with the expiry of that report.
     #[serde(default)]
     pub taken_ports: OrdMap<u16, ClusterTime>,
-    /// Until when it is believed that its machine can start no task.
+    /// Until when its node is assumed to be unable to start tasks.
     #[serde(skip)]
     pub unfit_until: ClusterTime,
     /// The last report of its network proxy.
@@ -80,30 +80,30 @@ pub struct Agent {
     /// The devices that its tasks hold.
     #[serde(skip)]
     pub used_devices: OrdMap<TaskId, Arc<Vec<HeldDevice>>>,
-    /// How often room was made on it or its description changed: a declined offer is shown again
-    /// after that.
+    /// Increases when capacity is freed on it or its description changes. A declined offer is
+    /// repeated after that.
     pub room_version: u64,
 }
 
 impl Agent {
-    /// Whether new tasks may go there.
-    pub fn takes_tasks(&self) -> bool {
-        self.keeps_tasks() && self.cordon.is_none()
+    /// Whether it accepts new tasks.
+    pub fn is_schedulable(&self) -> bool {
+        self.can_keep_tasks() && self.cordon.is_none()
     }
 
     /// Whether its running tasks can stay.
-    pub fn keeps_tasks(&self) -> bool {
+    pub fn can_keep_tasks(&self) -> bool {
         self.state == AgentState::Ready && self.drain.is_none()
     }
 
-    /// Whether its tasks hold more than it gives, since it gives less than it did.
-    pub fn is_overfull(&self) -> bool {
+    /// Whether its tasks use more than it provides, because its resources have shrunk.
+    pub fn is_overcommitted(&self) -> bool {
         !self.description.resources.fits(&self.used)
     }
 
-    /// What is free on it; nothing while it takes no tasks, or its tasks hold more than it gives.
+    /// Its free resources; zero while it is unschedulable or overcommitted.
     pub fn free(&self) -> Resources {
-        if self.takes_tasks() && !self.is_overfull() {
+        if self.is_schedulable() && !self.is_overcommitted() {
             self.description.resources.minus(&self.used)
         } else {
             Resources::default()
@@ -124,9 +124,9 @@ impl Agent {
 pub struct HeldDevice {
     /// The resource that it belongs to.
     pub resource: String,
-    /// Which it is.
+    /// The device's ID.
     pub id: String,
-    /// How much of it.
+    /// The share held.
     pub share: Amount,
 }
 
@@ -141,62 +141,63 @@ pub struct Cordon {
     pub at: WallTime,
 }
 
-/// A person's word that an agent is offered no more and its tasks move off.
+/// An operator's decision to stop offering an agent and move its tasks off.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Drain {
-    /// Whose.
+    /// Who started it.
     pub by: Principal,
-    /// Why; may be empty.
+    /// The reason, which may be empty.
     pub reason: String,
-    /// Since when.
+    /// When it started.
     pub since: ClusterTime,
-    /// The same, for people.
+    /// `since` in wall time, for display.
     pub at: WallTime,
-    /// How long after that the kernel ends what is left; absent: it does not.
+    /// The time after which the kernel stops the remaining tasks; `None` means never.
     pub deadline: Option<Millis>,
 }
 
 impl Drain {
-    /// When the kernel ends what is left.
-    pub fn ends(&self) -> Option<ClusterTime> {
+    /// When the kernel stops the remaining tasks.
+    pub fn expires_at(&self) -> Option<ClusterTime> {
         self.deadline.map(|span| self.since.after(span))
     }
 }
 
-/// Room that an agent makes. Until it is taken or given up, others go there only where they find
-/// no other place (`allocator/passing.rs`).
+/// An eviction on an agent, with the reservation of the capacity that it frees. Until it is used or
+/// released, other tasks go there only if they fit nowhere else (see the allocator's backfill).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Claim {
-    /// Whose tasks it is for; absent: nobody's. Those that leave are beyond a limit then, where
-    /// `deadline` comes before `until`, and else only stand better elsewhere.
+    /// The preemptor. Without one, the claim enforces a quota if `deadline` precedes `until`, and
+    /// otherwise rebalances.
     pub workload: Option<WorkloadId>,
-    /// From which template.
+    /// The preemptor's template index.
     pub template: u32,
-    /// For how many.
+    /// The number of the preemptor's tasks.
     pub count: u32,
-    /// The tasks that give way.
+    /// The victims.
     pub leaving: Vec<TaskId>,
-    /// When the kernel ends those that are left, unless it is given up then.
+    /// When the kernel stops the remaining victims, unless the claim expires then.
     pub deadline: ClusterTime,
-    /// When it is given up at the latest.
+    /// When the claim expires.
     pub until: ClusterTime,
 }
 
 impl Claim {
-    /// Whether those that are left at its deadline are ended.
-    pub(crate) fn ends_tasks(&self) -> bool {
+    /// Whether the remaining victims are stopped at the deadline.
+    pub(crate) fn stops_tasks(&self) -> bool {
         self.deadline < self.until
     }
 
-    /// Whether those that leave do so for the limit of a namespace.
-    pub fn is_for_limit(&self) -> bool {
-        self.workload.is_none() && self.ends_tasks()
+    /// Whether it enforces a namespace's quota.
+    pub fn is_for_quota(&self) -> bool {
+        self.workload.is_none() && self.stops_tasks()
     }
 
     /// Whether it is for the tasks of a demand.
     pub fn is_for(&self, demand: &Demand) -> bool {
-        let is_its = (self.workload, self.template) == (Some(demand.workload), demand.template);
-        is_its && !demand.spares_others
+        let is_same_template =
+            (self.workload, self.template) == (Some(demand.workload), demand.template);
+        is_same_template && !demand.spares_others
     }
 }

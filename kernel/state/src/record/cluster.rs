@@ -12,35 +12,35 @@ use serde::Deserialize;
 
 use crate::reply::Reply;
 
-/// Objects of a revision that lie beside the state until they are accepted.
+/// The objects of a revision that is staged but not yet accepted.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Staged {
     /// The revision.
     pub revision: Revision,
-    /// How many parts have come.
+    /// The number of parts received.
     pub parts: u32,
-    /// What has come.
+    /// The objects to apply.
     pub objects: Vector<Arc<DesiredObject>>,
-    /// What is to go.
+    /// The objects to prune.
     #[serde(default)]
     pub prune: Vector<ObjectKey>,
 }
 
-/// What the kernel remembers of a client, so that a repeated request is carried out once.
+/// A client session, which ensures that a retried request is applied once.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Client {
     /// The highest sequence of its requests.
     pub sequence: u64,
-    /// What that one was answered.
+    /// The reply to that request.
     pub reply: Reply,
-    /// When it last asked; the longest silent ones are dropped first.
+    /// The time of its last request. The longest idle sessions are evicted first.
     pub at: ClusterTime,
-    /// What those before it were answered, as far as they are kept.
+    /// The retained replies to earlier requests.
     #[serde(skip)]
     pub earlier: OrdMap<u64, Reply>,
-    /// Sequences below the highest that have not come, and that may still come.
+    /// Lower sequence numbers that have not arrived and still may.
     #[serde(skip)]
     pub gaps: OrdSet<u64>,
 }
@@ -48,31 +48,30 @@ pub struct Client {
 /// One member of the kernel.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MemberRecord {
-    /// Names it for ever.
+    /// Its permanent ID.
     pub id: MemberId,
-    /// The key that it joined with; absent: it has founded the cluster, or has not come yet.
+    /// The key that it joined with; `None` if it bootstrapped the cluster or has not joined yet.
     pub key: Option<Digest>,
-    /// What it says about itself.
+    /// Its self-description.
     pub description: MemberDescription,
-    /// Since when it is no member any more, where it is none.
-    pub dismissed: Option<ClusterTime>,
+    /// When it was removed, if it was.
+    pub removed_at: Option<ClusterTime>,
 }
 
 impl MemberRecord {
-    /// Whether it is no member any more.
-    pub fn is_dismissed(&self) -> bool {
-        self.dismissed.is_some()
+    /// Whether it was removed.
+    pub fn is_removed(&self) -> bool {
+        self.removed_at.is_some()
     }
 }
 
-/// What the kernel keeps of one namespace.
+/// The stored record of a namespace.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct NamespaceRecord {
-    /// Its weight in fair share, where no manifest says another one.
+    /// Its fair-share weight, unless a manifest sets one.
     pub weight: u32,
-    /// What its own tasks hold; [`State::held_in`](crate::state::State::held_in) says what those
-    /// below it hold as well.
+    /// The usage of its own tasks. `State::usage_of` includes its descendants.
     pub used: Resources,
 }
 

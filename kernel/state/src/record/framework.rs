@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet, Vector};
-use kelson_model::framework::{Description, FaultCause, Limits, serves};
+use kelson_model::framework::{Description, FrameworkFailureCause, Limits, serves};
 use kelson_model::id::{Digest, Index, TaskId, WorkloadId};
 use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::principal::Principal;
@@ -16,61 +16,61 @@ use serde::Deserialize;
 use crate::object::Status;
 
 /// How long a call waits for an answer.
-pub const CALL_PATIENCE: Millis = Millis(600_000);
+pub const CALL_TIMEOUT: Millis = Millis(600_000);
 
 /// One seat.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Seat {
-    /// What names it.
+    /// Its framework and namespace.
     pub id: SeatId,
-    /// The number of the last turn that counted.
+    /// The number of the last committed turn.
     pub turn_no: u64,
     /// The index up to which that turn had seen changes.
     pub cursor: Index,
-    /// What it wants offers for.
+    /// The tasks for which it requests offers.
     pub demand: Arc<Vec<Demand>>,
-    /// Grows with each change of the demand.
+    /// Increases with each change of the demand.
     pub demand_version: u64,
-    /// When it wants a turn at the latest.
+    /// The latest time for its next turn.
     pub wake_at: Option<ClusterTime>,
-    /// The same, by wall time.
+    /// Like `wake_at`, in wall time.
     #[serde(skip)]
     pub wake_at_wall: Option<WallTime>,
     /// Its own key-value pairs.
     pub pairs: OrdMap<String, Arc<[u8]>>,
     /// Bytes of keys and values.
     pub pairs_size: u64,
-    /// The entry of that turn.
+    /// The entry of the last committed turn.
     #[serde(default)]
     pub said_at: Index,
-    /// What was refused of the last turn.
+    /// The rejected operations of the last turn.
     pub refusals: Arc<Vec<RefusalRow>>,
-    /// What its tasks hold.
+    /// The resources that its tasks use.
     pub used: Resources,
-    /// What was asked of its scheduler, by the entries that say so: all that waits for an answer,
-    /// and what was answered last.
+    /// Calls to its scheduler, by entry: all pending ones and the most recently answered.
     #[serde(skip)]
     pub calls: OrdMap<Index, Arc<Call>>,
-    /// Up to which entry its scheduler has heard what is said to it.
+    /// The entry up to which calls and messages were delivered to its scheduler.
     #[serde(skip)]
     pub heard: Index,
-    /// What its tasks have said and its scheduler has not heard, by the entries that say so.
+    /// Task messages not yet delivered to its scheduler, by entry.
     #[serde(skip)]
     pub messages: OrdMap<Index, Arc<Vec<Message>>>,
-    /// How far it has got with those of its tasks that it talks with.
+    /// The mailboxes of the tasks with which it exchanges messages.
     #[serde(skip)]
-    pub talks: OrdMap<TaskId, Arc<Talk>>,
-    /// What waits for these tasks, in bytes.
+    pub talks: OrdMap<TaskId, Arc<TaskMailbox>>,
+    /// The total size of the messages queued for those tasks.
     #[serde(skip)]
     pub waiting_size: u64,
-    /// Those of them for which something waits, by the entry that has added the newest of it.
+    /// The tasks with queued messages, ordered by the entry that added the newest.
     #[serde(skip)]
     pub told: OrdSet<(Index, TaskId)>,
-    /// Its pairs as they were when a component was put in force that is in probation.
+    /// Its pairs from before the component on probation was activated.
     #[serde(skip)]
     pub pairs_before: OrdMap<String, Arc<[u8]>>,
-    /// Workloads of which its scheduler is told no specification while they have this generation.
+    /// Workloads whose specification is withheld from its scheduler while they have this
+    /// generation.
     #[serde(skip)]
     pub skipped: OrdMap<WorkloadId, u64>,
     /// Workloads that are hidden from its scheduler because they make it fail.
@@ -104,51 +104,54 @@ pub struct Isolation {
 
 impl Seat {
     /// The calls that wait for an answer, oldest first.
-    pub fn waiting_calls(&self, now: ClusterTime) -> impl Iterator<Item = (Index, &Arc<Call>)> {
-        let calls = self.calls.iter().filter(move |(_, call)| call.waits(now));
+    pub fn pending_calls(&self, now: ClusterTime) -> impl Iterator<Item = (Index, &Arc<Call>)> {
+        let calls = self
+            .calls
+            .iter()
+            .filter(move |(_, call)| call.is_pending(now));
         calls.map(|(at, call)| (*at, call))
     }
 
-    /// Whether something was said to its scheduler that it has not heard.
-    pub fn is_called(&self) -> bool {
+    /// Whether it has calls or messages that its scheduler has not received.
+    pub fn has_undelivered(&self) -> bool {
         let call = self.calls.get_max().map(|(at, _)| *at);
         let message = self.messages.get_max().map(|(at, _)| *at);
         call.max(message).is_some_and(|newest| newest > self.heard)
     }
 }
 
-/// How far a task and its scheduler have got with what they say to each other.
+/// The delivery state of the messages between a task and its scheduler.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Talk {
-    /// The number of the task's newest message that is recorded.
-    pub said: u64,
+pub struct TaskMailbox {
+    /// The number of the newest recorded message from the task.
+    pub last_received: u64,
     /// The number of the newest message to the task.
-    pub told: u64,
-    /// The newest messages to it, which it has not taken, oldest first.
+    pub last_sent: u64,
+    /// The unacknowledged messages to the task, oldest first.
     pub waiting: Vector<Arc<str>>,
     /// The entry that has added the newest of them.
-    pub told_at: Index,
+    pub sent_at: Index,
 }
 
-/// Something that somebody has asked of a seat's scheduler.
+/// A call to a seat's scheduler.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Call {
-    /// One of the framework's own verbs.
+    /// A command that the framework defines.
     pub verb: String,
     /// JSON text; empty once it is answered.
     pub arguments: Arc<str>,
-    /// Who asks.
+    /// The caller.
     pub by: Principal,
-    /// When they asked.
+    /// When it was made.
     pub since: ClusterTime,
-    /// What the scheduler has answered.
+    /// The scheduler's answer.
     pub answer: Option<CallAnswer>,
 }
 
 impl Call {
-    /// Whether it waits for an answer; after a while nobody does any more.
-    pub fn waits(&self, now: ClusterTime) -> bool {
-        self.answer.is_none() && now.since(self.since) < CALL_PATIENCE
+    /// Whether it is unanswered and has not timed out.
+    pub fn is_pending(&self, now: ClusterTime) -> bool {
+        self.answer.is_none() && now.since(self.since) < CALL_TIMEOUT
     }
 }
 
@@ -158,30 +161,30 @@ impl Call {
 pub struct Framework {
     /// Its object; a built-in one has a key and no object.
     pub key: ObjectKey,
-    /// The component that is in force; absent while it could not be loaded.
+    /// The active component; `None` until one has loaded.
     pub component: Option<Digest>,
-    /// What the component says about itself.
+    /// The component's self-description.
     pub description: Option<Arc<Description>>,
     /// The namespaces it serves; empty: all.
     pub namespaces: Vec<Namespace>,
-    /// What it may use.
+    /// Its resource limits.
     pub limits: Limits,
-    /// Handed to the component, JSON text.
+    /// The JSON configuration passed to the component.
     pub config: Arc<str>,
-    /// Whether it came in the box.
+    /// Whether it is built in.
     pub is_built_in: bool,
-    /// Why the newest component could not be loaded, and which one that was.
+    /// The newest component that failed, with the error.
     pub fault: Option<(Digest, String)>,
-    /// What kind of fault that is.
+    /// The category of that failure.
     #[serde(default)]
-    pub cause: FaultCause,
-    /// The generation of its object that has the fault, where that is known.
+    pub cause: FrameworkFailureCause,
+    /// The object generation that failed, if known.
     #[serde(default)]
     pub fault_generation: Option<u64>,
 }
 
 impl Framework {
-    /// The place of a kind in its description, with the JSON pointers of its templates.
+    /// The index and description of a kind.
     pub fn kind(&self, kind: &str) -> Option<(u32, &kelson_model::framework::KindDescription)> {
         let kinds = &self.description.as_ref()?.kinds;
         let place = kinds.iter().position(|described| described.kind == kind)?;
@@ -199,18 +202,18 @@ impl Framework {
     }
 }
 
-/// What one task has said and taken.
+/// The messages and acknowledgement from one task.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct TaskWords {
-    /// Which.
+pub struct TaskMessageUpdate {
+    /// The task.
     pub task: TaskId,
-    /// The number of the first of these messages; the next ones have the next numbers.
+    /// The number of the first message. The rest are consecutive.
     pub first: u64,
-    /// The messages, JSON texts.
-    pub said: Vec<String>,
-    /// The number of the last message to it that it has taken; 0: none.
-    pub taken: u64,
-    /// The number of its last message that some kernel has recorded, as far as its agent knows:
-    /// that may have been in another cluster, with whose state this one has begun.
+    /// The messages, as JSON.
+    pub messages: Vec<String>,
+    /// The number of the last message that the task has consumed; 0 if none.
+    pub acknowledged: u64,
+    /// The number of its last message that its agent knows to be recorded, possibly by the cluster
+    /// from which this one was restored.
     pub recorded: u64,
 }

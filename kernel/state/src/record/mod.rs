@@ -12,18 +12,19 @@ mod task;
 pub mod upgrade;
 
 pub use self::access::{
-    Authorities, Deed, Grant, GrantKey, Joined, KeySource, LOCKED_FOR, Lockout, MOST_GRANTS,
-    MOST_LOCKOUTS, MOST_TOKENS, Provider, TokenRecord,
+    AuditRecord, Grant, GrantKey, JoinedNode, KeySource, LOCKOUT_DURATION, Lockout, MAX_GRANTS,
+    MAX_LOCKOUTS, MAX_TOKENS, Provider, TokenRecord, TrustedCas,
 };
 pub use self::acme::{AcmeRecord, IssuedCertificate};
 pub use self::agent::{Agent, Claim, Cordon, Drain, HeldDevice};
 pub use self::cluster::{Client, MemberRecord, NamespaceRecord, Staged};
 pub use self::framework::{
-    CALL_PATIENCE, Call, Framework, Isolation, Seat, Talk, TaskWords, WorkloadFailure,
+    CALL_TIMEOUT, Call, Framework, Isolation, Seat, TaskMailbox, TaskMessageUpdate, WorkloadFailure,
 };
-pub use self::probation::{DryRun, Foretold, MOST_STRIKES, Probation};
+pub use self::probation::{DryRun, MAX_STRIKES, Probation, SeatPrediction};
 pub use self::service::{AddressPool, ServiceRecord, SubsetRecord};
-pub use self::storage::{BlobRecord, MOST_BLOBS, Volume};
+pub use self::storage::{BlobRecord, MAX_BLOBS, Volume};
 pub use self::task::{
-    KEPT_FORGOTTEN, KEPT_TRIES_OF_SLOT, MOST_STRANGERS, STEADY, StopOrder, Stranger, Task,
+    BACKOFF_RESET_AFTER, MAX_UNKNOWN_TASKS, RETAINED_FORGOTTEN, RETAINED_REFUSED_PER_SLOT,
+    StopOrder, Task, UnknownTask,
 };

@@ -8,63 +8,67 @@ use kelson_model::time::ClusterTime;
 
 use super::framework::Framework;
 
-/// After how many void turns of one seat in a row a component in probation goes back.
-pub const MOST_STRIKES: u32 = 5;
+/// The number of consecutive aborted turns in one seat after which a component on probation is
+/// rolled back.
+pub const MAX_STRIKES: u32 = 5;
 
-/// What is kept of a framework while its component is new.
+/// The rollback data of a framework on probation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Probation {
-    /// What was in force before, and was not on probation itself.
+    /// The last active version that was not itself on probation.
     pub before: Arc<Framework>,
-    /// The entry that has switched.
+    /// The entry that switched components.
     pub since: Index,
-    /// When it is over at the earliest.
+    /// The earliest end of the probation.
     pub until: ClusterTime,
     /// What the component did on a fork of the state.
     pub dry_run: DryRun,
 }
 
 impl Probation {
-    /// Whether what goes wrong in a namespace counts against the new component.
-    pub fn counts(&self, namespace: &Namespace) -> bool {
-        !self.dry_run.of(namespace).is_some_and(|it| it.fails_anyway)
+    /// Whether failures in a namespace count against the new component.
+    pub fn counts_failures_in(&self, namespace: &Namespace) -> bool {
+        !self
+            .dry_run
+            .prediction_for(namespace)
+            .is_some_and(|it| it.previous_fails)
     }
 }
 
 /// What a new component has done on a fork of the state.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct DryRun {
-    /// The entry behind which the state was forked.
+    /// The entry after which the state was forked.
     pub index: Index,
     /// Its time.
     pub time: ClusterTime,
-    /// The seats of which there is something to say, in order; the first [`DryRun::MOST_SEATS`].
-    pub seats: Vec<Foretold>,
+    /// The seats with notable results, sorted, up to [`DryRun::MAX_SEATS`].
+    pub seats: Vec<SeatPrediction>,
 }
 
 impl DryRun {
-    /// Of more seats nothing is said, and those are not held to it.
-    pub const MOST_SEATS: usize = 200;
+    /// Further seats are not recorded, and so are not checked against the dry run.
+    pub const MAX_SEATS: usize = 200;
 
-    fn of(&self, namespace: &Namespace) -> Option<&Foretold> {
+    fn prediction_for(&self, namespace: &Namespace) -> Option<&SeatPrediction> {
         self.seats.iter().find(|it| it.namespace == *namespace)
     }
 
-    /// How many tasks were ended in a namespace, where that is known.
-    pub(crate) fn ends_in(&self, namespace: &Namespace) -> Option<u32> {
-        let last = self.seats.get(Self::MOST_SEATS - 1);
-        let is_told = last.is_none_or(|last| *namespace <= last.namespace);
-        is_told.then(|| self.of(namespace).map_or(0, |it| it.ends))
+    /// How many tasks the dry run stopped in a namespace, if recorded.
+    pub(crate) fn stops_in(&self, namespace: &Namespace) -> Option<u32> {
+        let last = self.seats.get(Self::MAX_SEATS - 1);
+        let is_covered = last.is_none_or(|last| *namespace <= last.namespace);
+        is_covered.then(|| self.prediction_for(namespace).map_or(0, |it| it.stops))
     }
 }
 
-/// What a dry run says of one seat.
+/// The result of a dry run for one seat.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Foretold {
+pub struct SeatPrediction {
     /// The seat's namespace.
     pub namespace: Namespace,
-    /// How many of the tasks that were there it has ended.
-    pub ends: u32,
-    /// Whether the component before fails here, so that nothing is won by going back.
-    pub fails_anyway: bool,
+    /// How many existing tasks it stopped.
+    pub stops: u32,
+    /// Whether the previous component fails here too, so that a rollback would not help.
+    pub previous_fails: bool,
 }

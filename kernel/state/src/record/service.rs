@@ -11,7 +11,7 @@ use serde::Deserialize;
 
 /// The name under which a scheduler stores the subsets of a workload.
 const SUBSETS: &str = "kelson.subsets";
-/// The most subsets of one workload.
+/// Maximum number of subsets per workload.
 const MAX_SUBSETS: usize = 1024;
 /// The largest value of [`SUBSETS`].
 const MAX_BYTES: usize = 128 << 10;

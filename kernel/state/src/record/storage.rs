@@ -9,10 +9,10 @@ use kelson_model::resources::Resources;
 use kelson_model::time::{ClusterTime, WallTime};
 use kelson_model::volume::{VolumeLabel, VolumeState};
 
-/// How many blobs the members hold, at most.
-pub const MOST_BLOBS: usize = 100_000;
+/// Maximum number of stored blobs.
+pub const MAX_BLOBS: usize = 100_000;
 
-/// A content beside the state that a quorum of the members holds.
+/// A blob, stored outside the state by a quorum of members.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BlobRecord {
     /// Its length in bytes.
@@ -21,42 +21,42 @@ pub struct BlobRecord {
     pub since: ClusterTime,
 }
 
-/// Disk on one agent that outlives the tasks of a slot.
+/// A persistent volume on one agent, which outlives the tasks of its slot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Volume {
-    /// Names it for ever.
+    /// Its permanent ID.
     pub id: VolumeId,
-    /// The object whose slot has it; one that is made under the same key takes it over.
+    /// The owning object. A new object with the same key adopts it.
     pub object: ObjectKey,
-    /// Which slot.
+    /// The owning slot.
     pub slot: u32,
-    /// What its template calls it.
+    /// Its name in the template.
     pub name: String,
-    /// Where it is: tasks of the slot go there and nowhere else.
+    /// Its agent, to which the slot's tasks are bound.
     pub agent: AgentId,
-    /// The disk that it takes from its agent for as long as it is there.
+    /// The disk that it uses for as long as it exists.
     pub size: Bytes,
-    /// Where it stands.
+    /// Its lifecycle state.
     pub state: VolumeState,
-    /// When it was made, for people.
-    pub made: WallTime,
-    /// Since when no object has it, for people; absent: one has.
+    /// When it was created, for display.
+    pub created: WallTime,
+    /// When it was orphaned, for display; `None` while it has an owner.
     pub orphaned: Option<WallTime>,
-    /// The name that is written on it, where its object was renamed since.
-    pub made_for: Option<String>,
+    /// The object name in its label, if the object has been renamed.
+    pub original_name: Option<String>,
     /// What its scheduler recorded about the slot, kept while the volume is an orphan.
     pub note: Option<Arc<[u8]>>,
 }
 
 impl Volume {
-    /// So much disk, and nothing else.
+    /// Resources that consist only of disk.
     pub(crate) fn disk(size: Bytes) -> Resources {
         Resources::new(MilliCpus(0), Bytes(0), size)
     }
 
-    /// What is written on it.
+    /// The label stored with it on the agent.
     pub fn label(&self) -> VolumeLabel {
-        let name = self.made_for.as_ref().unwrap_or(&self.object.name);
+        let name = self.original_name.as_ref().unwrap_or(&self.object.name);
         VolumeLabel {
             id: self.id,
             object: ObjectKey::new(&self.object.kind, self.object.namespace.clone(), name),
@@ -66,13 +66,12 @@ impl Volume {
         }
     }
 
-    /// What it takes from its agent, and from its namespace.
-    pub fn takes(&self) -> Resources {
+    /// The resources charged to its agent and namespace.
+    pub fn resources(&self) -> Resources {
         Self::disk(self.size)
     }
 
-    /// Of several that one slot has under one name, the highest counts: one in use, else the
-    /// youngest.
+    /// Ranks a slot's volumes of one name. The highest is used: an owned one, else the newest.
     pub(crate) fn rank(&self) -> (bool, VolumeId) {
         (self.orphaned.is_none(), self.id)
     }

@@ -12,102 +12,102 @@ use kelson_model::time::{ClusterTime, WallTime};
 use kelson_scheduler_api::SeatId;
 use serde::Deserialize;
 
-/// A slot whose task stayed healthy for at least this long begins again with its first attempt.
-pub const STEADY: Millis = Millis(60_000);
+/// A slot's attempt count resets if its task stayed healthy for this long.
+pub const BACKOFF_RESET_AFTER: Millis = Millis(60_000);
 
-/// How many tasks of a slot that were refused, and so never ran, are kept beside them: the
-/// youngest, which says how often that happened in a row.
-pub const KEPT_TRIES_OF_SLOT: usize = 1;
+/// How many refused tasks, which never ran, are retained per slot. The newest has the count of
+/// consecutive refusals.
+pub const RETAINED_REFUSED_PER_SLOT: usize = 1;
 
-/// How many of the ended tasks that the scheduler of a workload has done with are kept for people,
-/// at most.
-pub const KEPT_FORGOTTEN: usize = 10;
+/// Maximum number of forgotten tasks retained per workload, for display.
+pub const RETAINED_FORGOTTEN: usize = 10;
 
-/// How many tasks of another cluster are known of one agent, at most.
-pub const MOST_STRANGERS: usize = 1000;
+/// Maximum number of unknown tasks recorded per agent.
+pub const MAX_UNKNOWN_TASKS: usize = 1000;
 
-/// One task, whole, as it is stored and handed on; in a state it is a
+/// The complete record of a task, as stored and transferred. In a state it is read through a
 /// [`TaskRef`](crate::tasks::TaskRef).
 #[cfg_attr(test, derive(serde::Serialize))]
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Task {
-    /// Names it for ever.
+    /// Its permanent ID.
     pub id: TaskId,
-    /// Whose it is.
+    /// Its workload.
     pub workload: WorkloadId,
     /// The object of that workload.
     pub object: ObjectKey,
     /// The seat that launched it.
     pub seat: SeatId,
-    /// What it runs.
+    /// The generation that it runs.
     pub generation: u64,
-    /// Which template of the generation.
+    /// Its template's index in that generation.
     pub template: u32,
     /// Content id of that template.
     pub template_id: u64,
-    /// Which slot of the workload.
+    /// Its slot in the workload.
     pub slot: u32,
-    /// Where.
+    /// Its agent.
     pub agent: AgentId,
-    /// What it takes from its agent until it has ended.
+    /// The resources that it holds until it terminates.
     pub resources: Resources,
-    /// The ports it was given, by name.
+    /// Its allocated ports, by name.
     pub ports: BTreeMap<String, u16>,
-    /// Whether, why and by whom it is asked to end.
+    /// Its stop order, if any.
     pub stop: Option<StopOrder>,
-    /// Grows with each change of its assignment; begins at 1.
+    /// The generation of its assignment, starting at 1.
     pub assignment: u64,
-    /// Where it stands.
+    /// Its lifecycle state.
     pub state: TaskState,
-    /// Since when.
+    /// When it entered that state.
     pub state_since: ClusterTime,
-    /// What its health check says.
+    /// The result of its health check.
     pub health: CheckState,
-    /// Since when it is healthy without a break.
+    /// The start of its current healthy period.
     pub healthy_since: Option<ClusterTime>,
     /// Whether it is ready for traffic.
     pub is_ready: bool,
-    /// The process id of its program.
+    /// Its process ID.
     pub pid: Option<u32>,
-    /// When its program started, for people.
+    /// When its process started, for display.
     pub started_at: Option<WallTime>,
-    /// How it ended.
+    /// How it exited.
     pub exit: Option<Exit>,
     /// The sequence of the last status update that was applied.
     pub sequence: u64,
-    /// How often its slot was tried in a row, this task included.
+    /// The number of consecutive attempts in its slot, including this one.
     pub attempts: u32,
-    /// How often in a row its slot was refused its ports before it; such a try is no attempt.
+    /// The number of consecutive refused launches in its slot before it. They do not count as
+    /// attempts.
     #[serde(default)]
     pub refusals: u32,
-    /// Its scheduler has done with it; it is kept for people only.
+    /// Whether its scheduler has forgotten it. It is then retained only for display.
     pub is_forgotten: bool,
-    /// What is not enforced for it.
+    /// The isolation features that are not enforced for it.
     pub isolation: String,
-    /// What its agent says it does or waits for.
+    /// Its agent's status message.
     pub message: String,
-    /// Variables that its launch has given to it, beside those of its template, until it has ended.
+    /// Variables set by its launch in addition to the template's, retained until it terminates.
     #[serde(default)]
     pub environment: BTreeMap<String, String>,
 }
 
-/// Why and by whom a task is asked to end.
+/// The reason and author of a stop order.
 #[cfg_attr(test, derive(serde::Serialize))]
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct StopOrder {
-    /// Why.
+    /// The reason.
     pub reason: StopReason,
-    /// Who asked.
+    /// Who requested it.
     pub by: Principal,
 }
 
-/// A task that an agent runs and that this cluster has not launched: the agent was taken over.
+/// A task that an adopted agent runs and that this cluster did not launch.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Stranger {
-    /// What it was called: `web.2 of Service default/web`.
+pub struct UnknownTask {
+    /// Its name, such as `web.2 of Service default/web`.
     pub name: String,
-    /// Whether somebody has asked for its end.
-    pub is_ending: bool,
+    /// Whether a user has requested that it stop.
+    pub is_stopping: bool,
 }

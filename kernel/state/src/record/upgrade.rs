@@ -1,133 +1,134 @@
 //! The stored progress of a cluster upgrade.
 
 use imbl::OrdMap;
-use kelson_model::cluster::{Machine, Program, ProgramName};
+use kelson_model::cluster::{Program, ProgramName, UpgradeNode};
 use kelson_model::id::{Digest, MemberId};
 use kelson_model::object::{Health, RolloutState};
 use kelson_model::quantity::Millis;
 use kelson_model::time::{ClusterTime, WallTime};
 
-/// All that is kept of upgrades.
+/// The stored state of cluster upgrades.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Upgrade {
-    /// What was uploaded, the newest last; at most [`Upgrade::KEPT_PROGRAMS`].
-    pub programs: Vec<Program>,
-    /// What the members run that have a signer pinned.
+    /// The uploaded binaries, newest last; at most [`Upgrade::RETAINED_BINARIES`].
+    pub binaries: Vec<Program>,
+    /// The binary of each member that has a pinned signer.
     pub members: OrdMap<MemberId, Digest>,
-    /// The digest of the specification that is followed; absent: there is no Cluster, or several.
+    /// The digest of the tracked specification; `None` unless there is exactly one Cluster.
     pub spec: Option<Digest>,
-    /// Whose turn it is: one member's, or that of some agents.
-    pub replacements: Vec<Replacement>,
-    /// Why nobody else's turn comes, until the specification changes or a person says so.
+    /// The nodes being upgraded: one member, or some agents.
+    pub replacements: Vec<NodeUpgrade>,
+    /// Why no further node is upgraded until the specification changes or a user retries.
     pub halt: Option<String>,
     /// The upgrade that has not soaked yet.
-    pub open: Option<Open>,
-    /// What has soaked last.
+    pub open: Option<ActiveUpgrade>,
+    /// The binaries that last completed a soak.
     pub settled: Option<Settled>,
-    /// What people are told.
-    pub said: Said,
+    /// The status shown to users.
+    pub condition: UpgradeCondition,
 }
 
-/// The programs of a cluster.
+/// The binaries of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Programs {
-    /// Of members.
+pub struct ClusterBinaries {
+    /// The members' binary.
     pub kernel: ProgramName,
-    /// Of agents.
+    /// The agents' binary.
     pub agents: ProgramName,
 }
 
-/// An upgrade from which there is a way back.
+/// An upgrade that can still be rolled back.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Open {
-    /// To what.
-    pub programs: Programs,
-    /// How many workloads were degraded when the specification came.
+pub struct ActiveUpgrade {
+    /// Its target.
+    pub binaries: ClusterBinaries,
+    /// The number of degraded workloads when the specification arrived.
     pub degraded: u64,
-    /// Whether a machine was let go over.
+    /// Whether any node has been released to restart.
     pub has_begun: bool,
-    /// Since when all run these programs, and no member has started again.
+    /// Since when all nodes have run the target without a member restarting.
     pub soaks_since: Option<ClusterTime>,
 }
 
-/// Programs that have soaked.
+/// Binaries that have completed their soak.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settled {
-    /// Which.
-    pub programs: Programs,
-    /// When: an older version counts only with a signature from after that.
+    /// The binaries.
+    pub binaries: ClusterBinaries,
+    /// When the soak ended. A downgrade needs a later signature.
     pub at: WallTime,
 }
 
-/// The turn of one machine.
+/// The upgrade of one node.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Replacement {
-    /// Whose.
-    pub machine: Machine,
-    /// What it is to run.
-    pub program: ProgramName,
-    /// When it was given, which names it.
-    pub given: ClusterTime,
-    /// How far it is.
-    pub step: Step,
-    /// When it has failed, unless it waits to be let go or is held.
+pub struct NodeUpgrade {
+    /// The node.
+    pub node: UpgradeNode,
+    /// Its target binary.
+    pub binary: ProgramName,
+    /// When it was assigned, which also identifies it.
+    pub assigned_at: ClusterTime,
+    /// Its progress.
+    pub step: NodeUpgradeStep,
+    /// Its deadline, which does not apply while it is prepared or held.
     pub until: ClusterTime,
-    /// How long it has to stay once it is back, at the most.
+    /// The longest that it must stay up after restarting.
     pub min_healthy_time: Millis,
 }
 
-/// How far a machine is.
+/// The progress of a node's upgrade.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Step {
-    /// It fetches the program, and tries it.
+pub enum NodeUpgradeStep {
+    /// It is downloading and testing the binary.
     Fetching,
-    /// It waits to be let go.
+    /// It is waiting for permission to restart.
     Prepared,
-    /// It was let go, and may be away.
-    Going,
-    /// It was let go, may not go now, and is there as it was: no time runs for it.
+    /// It was released to restart, and may be down.
+    Restarting,
+    /// It was released but may not restart now, and still runs its old binary. Its deadline is
+    /// paused.
     Held,
-    /// It is there with the program, since then.
-    Back(ClusterTime),
-    /// A member has stayed: it installs the program, and says again what it runs. Until then it
-    /// would start as the program before, which may not know the cluster's next version.
+    /// It has run the new binary since this time.
+    Restarted(ClusterTime),
+    /// A member has stayed up, and now installs the binary and reports it again. Until then it
+    /// would restart with the old binary, which may not support the next cluster version.
     Installing,
 }
 
-/// What people are told of a Cluster.
+/// The status of a Cluster, as shown to users.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Said {
-    /// In a word.
-    pub phase: Phase,
-    /// In a sentence.
+pub struct UpgradeCondition {
+    /// The phase.
+    pub phase: UpgradePhase,
+    /// A one-sentence explanation.
     pub message: String,
 }
 
-/// Where an upgrade stands.
+/// The phase of a cluster upgrade.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Phase {
-    /// All run what is named, and that has soaked.
+pub enum UpgradePhase {
+    /// All nodes run the target, which has soaked.
     #[default]
     Settled,
     /// No member has a signer pinned.
     NoSigner,
-    /// What is named may not be run.
+    /// The target is not permitted.
     Refused,
-    /// It goes on by itself once something else is so.
+    /// It is blocked, and continues automatically.
     Waiting,
-    /// Machines are being replaced.
+    /// Nodes are being upgraded.
     Replacing,
-    /// A machine has failed.
+    /// A node has failed.
     Halted,
-    /// All run what is named, and the way back is open.
+    /// All nodes run the target, and rollback is still possible.
     Soaking,
-    /// Machines run something else than what has soaked.
+    /// Some nodes do not run the soaked binaries.
     Drift,
 }
 
-impl Phase {
-    /// Whether a machine that was let go may still go.
-    pub(crate) fn goes_on(self) -> bool {
+impl UpgradePhase {
+    /// Whether a released node may still restart.
+    pub(crate) fn allows_restart(self) -> bool {
         matches!(self, Self::Replacing | Self::Drift)
     }
 
@@ -145,94 +146,101 @@ impl Phase {
         }
     }
 
-    pub(crate) fn because(self, message: impl Into<String>) -> Said {
-        Said {
+    pub(crate) fn because(self, message: impl Into<String>) -> UpgradeCondition {
+        UpgradeCondition {
             phase: self,
             message: kelson_model::text::message(&message.into()),
         }
     }
 }
 
-impl Programs {
-    pub(crate) fn of(&self, machine: Machine) -> &ProgramName {
-        match machine {
-            Machine::Member(_) => &self.kernel,
-            Machine::Agent(_) => &self.agents,
+impl ClusterBinaries {
+    pub(crate) fn for_node(&self, node: UpgradeNode) -> &ProgramName {
+        match node {
+            UpgradeNode::Member(_) => &self.kernel,
+            UpgradeNode::Agent(_) => &self.agents,
         }
     }
 
-    pub(crate) fn name(&self, digest: &Digest) -> bool {
+    pub(crate) fn contains(&self, digest: &Digest) -> bool {
         self.kernel.digest == *digest || self.agents.digest == *digest
     }
 }
 
-impl Replacement {
-    /// Whether its machine may be away because of it.
-    pub(crate) fn has_gone(&self) -> bool {
+impl NodeUpgrade {
+    /// Whether the node was released to restart, and so may be down.
+    pub(crate) fn is_released(&self) -> bool {
         match self.step {
-            Step::Going | Step::Held | Step::Back(_) | Step::Installing => true,
-            Step::Fetching | Step::Prepared => false,
+            NodeUpgradeStep::Restarting
+            | NodeUpgradeStep::Held
+            | NodeUpgradeStep::Restarted(_)
+            | NodeUpgradeStep::Installing => true,
+            NodeUpgradeStep::Fetching | NodeUpgradeStep::Prepared => false,
         }
     }
 
-    /// Whether it was let go, and its time is up.
+    /// Whether it was released and has missed its deadline.
     pub(crate) fn is_overdue(&self, now: ClusterTime) -> bool {
-        self.has_gone() && self.step != Step::Held && now >= self.until
+        self.is_released() && self.step != NodeUpgradeStep::Held && now >= self.until
     }
 
-    /// Lets its machine go, with all of its time before it.
-    pub(crate) fn let_go(&mut self, now: ClusterTime, deadline: Millis) {
-        self.step = Step::Going;
+    /// Releases the node to restart, with a fresh deadline.
+    pub(crate) fn release(&mut self, now: ClusterTime, deadline: Millis) {
+        self.step = NodeUpgradeStep::Restarting;
         self.until = now.after(deadline).after(self.min_healthy_time);
     }
 }
 
 impl Upgrade {
-    /// How many programs are kept: of members and of agents, the last, the present and the next.
-    pub const KEPT_PROGRAMS: usize = 6;
+    /// The number of retained binaries: the previous, current and next, for members and for agents.
+    pub const RETAINED_BINARIES: usize = 6;
 
-    /// The program that was uploaded with this digest.
-    pub fn program(&self, digest: &Digest) -> Option<&Program> {
-        let mut all = self.programs.iter();
+    /// The uploaded binary with this digest.
+    pub fn binary(&self, digest: &Digest) -> Option<&Program> {
+        let mut all = self.binaries.iter();
         all.find(|it| it.signed.name.digest == *digest)
     }
 
-    /// What machines are taken to: what is being gone over to, else what has soaked.
-    pub(crate) fn named(&self) -> Option<&Programs> {
-        let open = self.open.as_ref().map(|it| &it.programs);
-        open.or(self.settled.as_ref().map(|it| &it.programs))
+    /// The target of the active upgrade, else the soaked binaries.
+    pub(crate) fn target_binaries(&self) -> Option<&ClusterBinaries> {
+        let open = self.open.as_ref().map(|it| &it.binaries);
+        open.or(self.settled.as_ref().map(|it| &it.binaries))
     }
 
-    /// Whether the machine of a turn may go now. Since it was let go, another member may have gone
-    /// away, or a commit may have come that names another program.
-    pub(crate) fn may_go(&self, turn: &Replacement) -> bool {
-        let named = self.named();
-        let is_wanted = named.is_some_and(|it| *it.of(turn.machine) == turn.program);
-        turn.has_gone() && self.halt.is_none() && self.said.phase.goes_on() && is_wanted
+    /// Whether a node may restart now. Since its release, another member may have gone down or a
+    /// commit may have changed the target.
+    pub(crate) fn may_restart(&self, replacement: &NodeUpgrade) -> bool {
+        let named = self.target_binaries();
+        let is_wanted =
+            named.is_some_and(|it| *it.for_node(replacement.node) == replacement.binary);
+        replacement.is_released()
+            && self.halt.is_none()
+            && self.condition.phase.allows_restart()
+            && is_wanted
     }
 
-    /// The member that may go now.
-    pub(crate) fn free_member(&self) -> Option<MemberId> {
+    /// The member that may restart now.
+    pub(crate) fn restartable_member(&self) -> Option<MemberId> {
         self.replacements
             .iter()
-            .find_map(|turn| match turn.machine {
-                Machine::Member(id) => self.may_go(turn).then_some(id),
-                Machine::Agent(_) => None,
+            .find_map(|replacement| match replacement.node {
+                UpgradeNode::Member(id) => self.may_restart(replacement).then_some(id),
+                UpgradeNode::Agent(_) => None,
             })
     }
 
-    /// Halts it, and gives the reason and message of the event. The first cause is kept.
+    /// Halts the upgrade, and returns the event's reason and message. The first cause is retained.
     pub(crate) fn halt_for(&mut self, why: &str) -> (&'static str, String) {
         let why = kelson_model::text::message(why);
         self.halt.get_or_insert_with(|| why.clone());
         ("UpgradeHalted", why)
     }
 
-    /// Follows from a turn that ends overdue. A member that has said its program on trial would
-    /// start as the one before, so the cluster's version waits until it says again what it runs.
-    pub(crate) fn give_up(&mut self, turn: &Replacement) {
-        if let Machine::Member(id) = turn.machine
-            && self.members.get(&id) == Some(&turn.program.digest)
+    /// Abandons an overdue node upgrade. A member that reported a binary it has not installed would
+    /// restart with the old one, so the cluster version waits for its next report.
+    pub(crate) fn abandon(&mut self, replacement: &NodeUpgrade) {
+        if let UpgradeNode::Member(id) = replacement.node
+            && self.members.get(&id) == Some(&replacement.binary.digest)
         {
             self.members.remove(&id);
         }

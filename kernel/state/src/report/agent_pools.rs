@@ -1,12 +1,12 @@
-//! Where agents are not as an AgentPool expects them.
+//! Reports drift between agents and the expectations of an AgentPool.
 //!
-//! Nothing of it is kept: it is read off the agents when somebody asks, so it is never stale, costs
-//! an entry nothing, and leaves no healed item behind.
+//! It is computed on request and not stored, so it is never stale, adds no cost to entries, and
+//! leaves no healed items.
 
 use kelson_model::agent::AgentState;
 use kelson_model::drift::{DriftItem, DriftState, FieldDrift, Plane};
 use kelson_model::object::{DriftPolicy, Namespace};
-use kelson_model::placement::is_like;
+use kelson_model::placement::matches_pattern;
 use kelson_model::pool::{AGENT_POOL, PoolSpec};
 use kelson_model::principal::Principal;
 use serde_json::Value;
@@ -16,21 +16,23 @@ use crate::placement::attribute;
 use crate::record::Agent;
 use crate::state::State;
 
-/// Most attributes that are listed of one pool; of the others the number is.
-const LISTED: usize = 100;
+/// Maximum number of attributes listed per pool. The rest are counted.
+const MAX_LISTED: usize = 100;
 
-/// An item for each pool that is not as expected; `namespace` absent: of all.
+/// One item for each drifted pool in `namespace`, or in all for `None`.
 pub(crate) fn drift(state: &State, namespace: Option<&Namespace>) -> Vec<DriftItem> {
     let pools = state.objects_of_kind(AGENT_POOL);
     let pools = pools.filter(|(key, _)| namespace.is_none_or(|it| *it == key.namespace));
-    pools.filter_map(|(_, pool)| of_pool(state, pool)).collect()
+    pools
+        .filter_map(|(_, pool)| pool_drift(state, pool))
+        .collect()
 }
 
-/// How a pool is not as expected.
-pub fn of_pool(state: &State, pool: &Object) -> Option<DriftItem> {
+/// The drift of one pool, if any.
+pub fn pool_drift(state: &State, pool: &Object) -> Option<DriftItem> {
     let spec: PoolSpec = serde_json::from_str(pool.spec.text()).ok()?;
     let has = |agent: &Agent, (name, pattern): (&String, &String)| {
-        attribute(agent, name).is_some_and(|value| is_like(value, pattern))
+        attribute(agent, name).is_some_and(|value| matches_pattern(value, pattern))
     };
     let field = |path: String, op: &str, desired: Value, live: Value| FieldDrift {
         path,
@@ -47,7 +49,7 @@ pub fn of_pool(state: &State, pool: &Object) -> Option<DriftItem> {
         ready += u64::from(agent.state == AgentState::Ready);
         for (name, pattern) in spec.attributes.iter().filter(|it| !has(agent, *it)) {
             since = since.max(agent.state_at);
-            if fields.len() >= LISTED {
+            if fields.len() >= MAX_LISTED {
                 more += 1;
                 continue;
             }

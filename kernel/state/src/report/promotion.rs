@@ -1,4 +1,4 @@
-//! What an environment waits for that comes after another.
+//! Explains what the next promotion to an environment is waiting for.
 
 use kelson_model::code::Code;
 use kelson_model::overrides::Order;
@@ -13,14 +13,14 @@ use crate::state::State;
 /// The revision that is next to be promoted to a source, and when.
 pub fn explain_promotion(state: &State, source: &str) -> Option<Explanation> {
     let spec = state.declaration(source)?;
-    let before = state.sources.get(&spec.before(source)?)?;
+    let before = state.sources.get(&spec.preceding_environment(source)?)?;
     let next = before.applied.as_ref()?;
     let record = state.sources.get(source)?;
     let mut overrides = record.overrides.iter();
     if overrides.any(|it| matches!(&it.order, Order::Promote(it) if it == next)) {
         return None;
     }
-    // Which of two commits is the older, only git knows.
+    // Only git knows which of two commits is older.
     let mut errors = record.errors.iter();
     if let Some(older) = errors.find(|it| it.code == Code::OlderNotPromoted) {
         return Some(line(HoldReason::Promotion.word(), older.message.clone()));
@@ -30,10 +30,10 @@ pub fn explain_promotion(state: &State, source: &str) -> Option<Explanation> {
         Some((_, due)) => format!(
             "{short} is promoted at {due} if it stays healthy in {name}; `kelson promote` does not wait"
         ),
-        None if before.is_off_trial() => {
+        None if before.deviates_from_branch() => {
             format!(
                 "{short} is not promoted while {name} {}",
-                SourceRecord::off_trial(&before.overrides)
+                SourceRecord::deviation_reason(&before.overrides)
             )
         }
         None => format!(

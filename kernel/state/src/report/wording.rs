@@ -8,8 +8,8 @@ use kelson_model::view::Explanation;
 use crate::record::Volume;
 use crate::state::State;
 
-/// Agents and objects that are told of, at most.
-const TOLD: usize = 3;
+/// Maximum number of names in a list.
+const MAX_LISTED: usize = 3;
 
 /// Builds an explanation from a reason code and a message.
 pub fn line(reason: &str, message: impl Into<String>) -> Explanation {
@@ -19,27 +19,29 @@ pub fn line(reason: &str, message: impl Into<String>) -> Explanation {
     }
 }
 
-/// `a, b, c and 4 more`; nothing where there is none.
-pub fn few(names: &[String]) -> Option<String> {
-    let told = names.get(..TOLD).unwrap_or(names).join(", ");
+/// Formats names as `a, b, c and 4 more`; `None` if there are none.
+pub fn short_list(names: &[String]) -> Option<String> {
+    let listed = names.get(..MAX_LISTED).unwrap_or(names).join(", ");
     match names.len() {
         0 => None,
-        count if count > TOLD => Some(format!("{told} and {} more", count - TOLD)),
-        _ => Some(told),
+        count if count > MAX_LISTED => Some(format!("{listed} and {} more", count - MAX_LISTED)),
+        _ => Some(listed),
     }
 }
 
-/// [`few`] of these objects; those that may not be named count as one.
-pub fn few_objects(state: &State, objects: &BTreeSet<&ObjectKey>) -> Option<String> {
-    let named = objects.iter().filter(|key| state.may_name(&key.namespace));
+/// A [`short_list`] of objects. Redacted ones are merged into one item.
+pub fn short_object_list(state: &State, objects: &BTreeSet<&ObjectKey>) -> Option<String> {
+    let named = objects
+        .iter()
+        .filter(|key| state.is_visible(&key.namespace));
     let mut names: Vec<String> = named.map(ToString::to_string).collect();
     if names.len() < objects.len() {
         names.push("objects of other namespaces".to_owned());
     }
-    few(&names)
+    short_list(&names)
 }
 
 /// `vol_3 (data) of slot 0`.
-pub fn named(volume: &Volume) -> String {
+pub fn describe_volume(volume: &Volume) -> String {
     format!("{} ({}) of slot {}", volume.id, volume.name, volume.slot)
 }

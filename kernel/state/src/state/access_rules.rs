@@ -1,4 +1,5 @@
-//! The rules of who may do what, as rows. Each change of them gives them another revision.
+//! Stores grants, lockouts and the identity provider. Each change increments the revision of the
+//! access rules.
 
 use std::sync::Arc;
 
@@ -9,7 +10,7 @@ use super::State;
 use crate::record::{Grant, GrantKey, Lockout, Provider};
 
 impl State {
-    /// What somebody was granted.
+    /// The grants of a subject.
     pub fn grants_of(&self, who: &Subject) -> impl Iterator<Item = (&GrantKey, &Grant)> {
         let first = GrantKey {
             who: who.clone(),
@@ -22,28 +23,30 @@ impl State {
 
     pub(crate) fn put_grant(&mut self, key: GrantKey, grant: Grant) {
         self.records.grants.insert(key, Arc::new(grant));
-        self.change_rules();
+        self.bump_rules_revision();
     }
 
     pub(crate) fn drop_grant(&mut self, key: &GrantKey) {
         self.records.grants.remove(key);
-        self.change_rules();
+        self.bump_rules_revision();
     }
 
     pub(crate) fn put_lockout(&mut self, who: Subject, lockout: Lockout) {
         self.records.lockouts.insert(who, Arc::new(lockout));
-        self.change_rules();
+        self.bump_rules_revision();
     }
 
     pub(crate) fn drop_lockout(&mut self, who: &Subject) {
         self.records.lockouts.remove(who);
-        self.change_rules();
+        self.bump_rules_revision();
     }
 
-    /// Forgets who was locked out for longer than anything of theirs lives.
-    pub(crate) fn drop_past_lockouts(&mut self, wall: WallTime) {
+    /// Deletes the lockouts that have outlived all credentials of their subjects.
+    pub(crate) fn drop_expired_lockouts(&mut self, wall: WallTime) {
         let lockouts = &mut self.records.lockouts;
-        let past = lockouts.iter().filter(|(_, lockout)| lockout.is_past(wall));
+        let past = lockouts
+            .iter()
+            .filter(|(_, lockout)| lockout.has_expired(wall));
         let past: Vec<Subject> = past.map(|(who, _)| who.clone()).collect();
         for who in past {
             lockouts.remove(&who);
@@ -52,11 +55,11 @@ impl State {
 
     pub(crate) fn set_provider(&mut self, provider: Option<Provider>) {
         self.records.provider = provider.map(Arc::new);
-        self.change_rules();
+        self.bump_rules_revision();
     }
 
-    /// What was allowed by the rules before has to be asked again.
-    pub(super) fn change_rules(&mut self) {
+    /// Forces requests authorized under the previous rules to be authorized again.
+    pub(super) fn bump_rules_revision(&mut self) {
         self.records.rules = self.records.rules.saturating_add(1);
     }
 }

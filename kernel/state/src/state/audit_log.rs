@@ -11,11 +11,11 @@ use imbl::{OrdMap, OrdSet};
 use kelson_model::id::Index;
 
 use super::{Records, State};
-use crate::record::Deed;
+use crate::record::AuditRecord;
 
 /// The retained audit rows, oldest first. An entry of the Raft log adds at most one.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct AuditLog(OrdMap<Index, Arc<Deed>>);
+pub struct AuditLog(OrdMap<Index, Arc<AuditRecord>>);
 
 impl AuditLog {
     /// The number of rows.
@@ -29,31 +29,31 @@ impl AuditLog {
     }
 
     /// All rows.
-    pub fn iter(&self) -> impl Iterator<Item = &Arc<Deed>> {
+    pub fn iter(&self) -> impl Iterator<Item = &Arc<AuditRecord>> {
         self.0.values()
     }
 
     /// The rows of the entries after `index`.
-    pub fn after(&self, index: Index) -> impl Iterator<Item = &Arc<Deed>> {
+    pub fn after(&self, index: Index) -> impl Iterator<Item = &Arc<AuditRecord>> {
         let later = self.0.range((Bound::Excluded(index), Bound::Unbounded));
         later.map(|(_, row)| row)
     }
 
     /// The oldest row.
-    pub fn front(&self) -> Option<&Arc<Deed>> {
+    pub fn front(&self) -> Option<&Arc<AuditRecord>> {
         self.0.get_min().map(|(_, row)| row)
     }
 
     /// The newest row.
-    pub fn last(&self) -> Option<&Arc<Deed>> {
+    pub fn last(&self) -> Option<&Arc<AuditRecord>> {
         self.0.get_max().map(|(_, row)| row)
     }
 
-    pub(crate) fn rows(&self) -> &OrdMap<Index, Arc<Deed>> {
+    pub(crate) fn rows(&self) -> &OrdMap<Index, Arc<AuditRecord>> {
         &self.0
     }
 
-    pub(crate) fn push_back(&mut self, row: Arc<Deed>) {
+    pub(crate) fn push_back(&mut self, row: Arc<AuditRecord>) {
         self.0.insert(row.index, row);
     }
 }
@@ -72,20 +72,20 @@ struct Share {
 }
 
 impl Usage {
-    pub(super) fn of(records: &Records) -> Self {
+    pub(super) fn from_records(records: &Records) -> Self {
         let mut usage = Self::default();
         records.audit.iter().for_each(|row| usage.add(row));
         usage
     }
 
-    fn add(&mut self, row: &Deed) {
+    fn add(&mut self, row: &AuditRecord) {
         self.total += row.bytes();
         let share = self.by_tenant.entry(row.tenant.clone()).or_default();
         share.bytes += row.bytes();
         share.rows.insert(row.index);
     }
 
-    fn remove(&mut self, row: &Deed) {
+    fn remove(&mut self, row: &AuditRecord) {
         self.total = self.total.saturating_sub(row.bytes());
         let Some(share) = self.by_tenant.get_mut(&row.tenant) else {
             return;
@@ -106,11 +106,13 @@ impl Usage {
 
 impl State {
     /// Appends a row, and evicts rows while the log exceeds a limit.
-    pub(crate) fn push_deed(&mut self, deed: Deed) {
+    pub(crate) fn push_audit_record(&mut self, record: AuditRecord) {
         let (records, usage) = (&mut *self.records, &mut self.audit_usage);
-        usage.add(&deed);
-        records.audit.push_back(Arc::new(deed));
-        while records.audit.len() > Deed::KEPT || usage.total > Deed::KEPT_BYTES {
+        usage.add(&record);
+        records.audit.push_back(Arc::new(record));
+        while records.audit.len() > AuditRecord::MAX_RETAINED
+            || usage.total > AuditRecord::MAX_RETAINED_BYTES
+        {
             let oldest = usage.next_to_evict();
             let Some(evicted) = oldest.and_then(|index| records.audit.0.remove(index)) else {
                 break;

@@ -1,9 +1,9 @@
-//! Blobs: which contents beside the state its rows name, and whether the members have them.
+//! Finds the blobs that rows reference, and checks that the members have them.
 //!
-//! *Guarantees:* nothing is staged, accepted or put in force that names a blob which no quorum
-//! holds, and none is forgotten that a row names. *Caveats:* a kind that nobody handles yet names
-//! none; where its framework comes later, its objects may name what is not there, and their tasks
-//! say so.
+//! *Guarantees:* nothing that references a blob without a quorum is staged, accepted or activated,
+//! and no referenced blob is garbage-collected. *Limits:* a kind without a framework references no
+//! blobs. If its framework arrives later, its objects may reference missing ones, which their tasks
+//! report.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use kelson_model::id::Digest;
 use kelson_model::object::ObjectKey;
 use kelson_model::request::Refusal;
 use kelson_model::route::SECRET_POINTER;
-use kelson_model::secret::{OF_SOURCE, SECRET_REF, SecretName};
+use kelson_model::secret::{SECRET_REF, SOURCE_SECRET_POINTERS, SecretName};
 use kelson_model::spec::Spec;
 use kelson_model::template::TaskTemplate;
 use serde_json::Value;
@@ -23,26 +23,25 @@ use super::State;
 use super::workloads::template_of;
 use crate::reply::refusal;
 
-/// The cluster version since which members know of blobs: entries from before it name what one
-/// member alone had.
-const KNOWN_SINCE: u32 = 1;
+/// The cluster version that introduced blob records. Earlier entries reference content that only
+/// one member had.
+const BLOBS_SINCE: u32 = 1;
 const PULL_SECRETS_SINCE: u32 = 3;
 
-/// Every digest begins so in a specification.
-const MARK: &str = "sha256:";
+/// The prefix of every digest in a specification.
+const DIGEST_PREFIX: &str = "sha256:";
 
 impl State {
-    /// The blobs that an object with this specification names: the component of a framework, the
-    /// files of a task, those of secrets.
+    /// The blobs that a specification references: a framework's component, task files and secrets.
     pub fn blobs_of(&self, key: &ObjectKey, spec: &Spec) -> BTreeSet<Digest> {
-        if !spec.text().contains(MARK) {
+        if !spec.text().contains(DIGEST_PREFIX) {
             return BTreeSet::new();
         }
         if is_framework(key) {
-            return of_framework(spec).collect();
+            return framework_blobs(spec).collect();
         }
         if key.kind == SOURCE {
-            return of_source(spec).filter_map(|it| pinned(&it)).collect();
+            return source_secrets(spec).filter_map(|it| pinned(&it)).collect();
         }
         if self.serves_route(key) {
             return spec
@@ -69,8 +68,8 @@ impl State {
         all.filter_map(pinned).collect()
     }
 
-    /// The secrets that may be asked for, each with the blob of its file: those of what is in
-    /// force, and of tasks that have not ended.
+    /// The secrets that may be requested, with their blobs: those of active specifications and of
+    /// live tasks.
     pub fn secrets_in_use(&self) -> BTreeSet<(SecretName, Digest)> {
         let mut used = BTreeSet::new();
         for (key, object) in self.objects.iter() {
@@ -78,14 +77,14 @@ impl State {
             if !(object.history.iter()).any(|it| it.templates.iter().any(has_any)) {
                 continue;
             }
-            // It goes back by itself to what was good, and from what was set by hand.
-            let may_come = |number| [object.generation, object.good_generation].contains(&number);
+            // It may roll back to its last good generation, or revert a manual edit, automatically.
+            let may_run = |number| [object.generation, object.good_generation].contains(&number);
             let newest = object.history.iter();
-            let newest = newest.filter(|it| may_come(it.number) || object.by_hand.is_some());
+            let newest = newest.filter(|it| may_run(it.number) || object.by_hand.is_some());
             let newest = newest.flat_map(|generation| generation.templates.iter().cloned());
-            let living = object.workload.into_iter().flat_map(|it| self.tasks_of(it));
-            let living = living.filter(|task| !task.state().is_terminal());
-            for template in newest.chain(living.filter_map(|task| template_of(self, task))) {
+            let live = object.workload.into_iter().flat_map(|it| self.tasks_of(it));
+            let live = live.filter(|task| !task.state().is_terminal());
+            for template in newest.chain(live.filter_map(|task| template_of(self, task))) {
                 let secrets = template.secrets();
                 used.extend(secrets.filter_map(|(name, digest)| Some(use_of(key, name, digest?))));
             }
@@ -97,7 +96,7 @@ impl State {
 
     fn secrets_of_sources(&self) -> impl Iterator<Item = (SecretName, Digest)> {
         self.objects_of_kind(SOURCE).flat_map(|(key, object)| {
-            of_source(&object.spec).filter_map(move |it| {
+            source_secrets(&object.spec).filter_map(move |it| {
                 Some(use_of(key, it.get(SECRET_REF)?.as_str()?, &pinned(&it)?))
             })
         })
@@ -118,50 +117,50 @@ impl State {
         })
     }
 
-    /// All blobs that a row names: of what is in force, of generations that can be gone back to, of
-    /// what is staged, of programs.
-    pub fn named_blobs(&self) -> BTreeSet<Digest> {
+    /// All blobs referenced by active specifications, retained generations, staged objects and
+    /// uploaded binaries.
+    pub fn referenced_blobs(&self) -> BTreeSet<Digest> {
         let generations = self.objects.values().flat_map(|object| &object.history);
         let templates = generations.flat_map(|generation| &generation.templates);
         let digests = templates.flat_map(|template| {
             let files = template.files().map(|file| file.digest.as_ref());
             files.chain(template.secrets().map(|(_, digest)| digest))
         });
-        let mut named: BTreeSet<Digest> = digests.flatten().cloned().collect();
-        named.extend(self.secrets_of_sources().map(|(_, digest)| digest));
-        named.extend(self.secrets_of_routes().map(|(_, digest)| digest));
+        let mut referenced: BTreeSet<Digest> = digests.flatten().cloned().collect();
+        referenced.extend(self.secrets_of_sources().map(|(_, digest)| digest));
+        referenced.extend(self.secrets_of_routes().map(|(_, digest)| digest));
         let frameworks = self.objects_of_kind("Framework");
         let generations = frameworks.flat_map(|(_, object)| &object.history);
-        named.extend(generations.flat_map(|generation| of_framework(&generation.spec)));
-        // One may be in force whose generation is not kept any more.
+        referenced.extend(generations.flat_map(|generation| framework_blobs(&generation.spec)));
+        // An active component's generation may no longer be retained.
         let from_git = self.frameworks.values().filter(|one| !one.is_built_in);
         let from_git = from_git.chain(self.probations.values().map(|it| &it.before));
-        named.extend(from_git.filter_map(|framework| framework.component.clone()));
-        let programs = self.upgrade.iter().flat_map(|upgrade| &upgrade.programs);
-        named.extend(programs.flat_map(|program| &program.parts).cloned());
+        referenced.extend(from_git.filter_map(|framework| framework.component.clone()));
+        let programs = self.upgrade.iter().flat_map(|upgrade| &upgrade.binaries);
+        referenced.extend(programs.flat_map(|program| &program.parts).cloned());
         for object in self.staged.values().flat_map(|staged| &staged.objects) {
-            named.extend(self.blobs_of(&object.key, &object.spec));
+            referenced.extend(self.blobs_of(&object.key, &object.spec));
         }
-        named
+        referenced
     }
 
-    /// Refuses an object that names a blob which the cluster does not hold.
+    /// Checks that the cluster has every blob that an object references.
     ///
     /// # Errors
-    /// It does.
+    /// One is missing.
     pub(crate) fn check_blobs(&self, key: &ObjectKey, spec: &Spec) -> Result<(), Refusal> {
-        let named = self.blobs_of(key, spec);
-        named
+        let referenced = self.blobs_of(key, spec);
+        referenced
             .iter()
             .try_for_each(|digest| self.check_blob(key, digest))
     }
 
-    /// Refuses a blob which the cluster does not hold, on behalf of an object.
+    /// Checks that the cluster has a blob that `key` references.
     ///
     /// # Errors
-    /// It does not.
+    /// It is missing.
     pub(crate) fn check_blob(&self, key: &ObjectKey, digest: &Digest) -> Result<(), Refusal> {
-        if self.cluster_version < KNOWN_SINCE || self.blobs.contains_key(digest) {
+        if self.cluster_version < BLOBS_SINCE || self.blobs.contains_key(digest) {
             return Ok(());
         }
         Err(refusal(
@@ -176,15 +175,15 @@ fn is_framework(key: &ObjectKey) -> bool {
     key.kind == "Framework"
 }
 
-/// Its component, and the certificate of that.
-fn of_framework(spec: &Spec) -> impl Iterator<Item = Digest> + '_ {
+/// A framework's component and its certificate.
+fn framework_blobs(spec: &Spec) -> impl Iterator<Item = Digest> + '_ {
     let places = ["/digest", "/certified/digest"].into_iter();
     places.filter_map(|place| spec.pointer(place)?.as_str()?.parse().ok())
 }
 
-/// What names a secret in a Source.
-fn of_source(spec: &Spec) -> impl Iterator<Item = Value> + '_ {
-    let places = OF_SOURCE.into_iter();
+/// The secret references of a Source.
+fn source_secrets(spec: &Spec) -> impl Iterator<Item = Value> + '_ {
+    let places = SOURCE_SECRET_POINTERS.into_iter();
     places.filter_map(|place| spec.pointer(place))
 }
 

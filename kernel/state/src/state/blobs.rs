@@ -1,4 +1,4 @@
-//! The records of blobs.
+//! Stores and deletes blob records.
 
 use kelson_model::id::Digest;
 

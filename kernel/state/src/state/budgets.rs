@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use kelson_model::id::WorkloadId;
-use kelson_scheduler_api::MOST_WAITING_BYTES;
+use kelson_scheduler_api::MAX_WAITING_BYTES;
 
 use super::State;
 use crate::record::Seat;
@@ -92,7 +92,7 @@ impl State {
             let owner = self.tasks.get(*task).map(|it| it.workload());
             (owner, seat.talks.get(task).map_or(0, |it| it.size()))
         });
-        self.budget_usage(seat, MOST_WAITING_BYTES, sizes)
+        self.budget_usage(seat, MAX_WAITING_BYTES, sizes)
     }
 
     /// Whether the bytes of a workload are exempt from the budgets of a seat.

@@ -1,5 +1,4 @@
-//! Claims: room that agents make for tasks of a higher priority, or for the sake of those that
-//! leave, or of the limit of their namespace.
+//! Queries about claims: evictions in progress for preemption, rebalancing or quotas.
 
 use kelson_model::object::Namespace;
 use kelson_model::quantity::Millis;
@@ -10,26 +9,24 @@ use super::State;
 use crate::record::{Agent, Claim};
 use crate::tasks::TaskRef;
 
-/// How long tasks that give way have before the kernel ends them: for their schedulers to have
-/// others in their place.
-pub const NOTICE: Millis = Millis(10_000);
-/// How long room is kept, once it has been made, for whoever asked for it.
-pub(crate) const KEPT: Millis = Millis(60_000);
+/// How long victims have before the kernel stops them, so that their schedulers can replace them.
+pub const EVICTION_NOTICE: Millis = Millis(10_000);
+/// How long freed capacity stays reserved for the preemptor.
+pub(crate) const CLAIM_TTL: Millis = Millis(60_000);
 
-/// How long tasks have that might stay and are to go elsewhere; then they stay.
-pub(crate) const MOVING: Millis = Millis(600_000);
+/// How long tasks have to move for rebalancing. After that they stay.
+pub(crate) const REBALANCE_TIMEOUT: Millis = Millis(600_000);
 
 impl State {
-    /// Until when a task is to go that gives way to others, is beyond a limit, or would stand
-    /// better elsewhere; `None`: it need not go.
-    pub fn leaves_by(&self, task: TaskRef<'_>) -> Option<ClusterTime> {
+    /// The deadline of a task that is being preempted, evicted for a quota or rebalanced.
+    pub fn eviction_deadline(&self, task: TaskRef<'_>) -> Option<ClusterTime> {
         self.claim_on(task).map(|claim| claim.deadline)
     }
 
-    /// The claim by which a task is to go.
+    /// The claim that evicts a task.
     pub(crate) fn claim_on(&self, task: TaskRef<'_>) -> Option<&Claim> {
-        // Asked of every task that is shown, and few agents make room for anybody.
-        if !self.directory.unsettled().contains(&task.agent()) {
+        // A fast path: this runs for every task shown, and few agents have a claim.
+        if !self.directory.with_deadlines().contains(&task.agent()) {
             return None;
         }
         let claim = self.agents.get(&task.agent())?.claim.as_ref()?;
@@ -37,18 +34,18 @@ impl State {
         is_leaving.then_some(&**claim)
     }
 
-    /// The room that agents make now, and on which.
+    /// All current claims, with their agents.
     pub fn claims(&self) -> impl Iterator<Item = (&Agent, &Claim)> + '_ {
-        let agents = self.unsettled_agents();
+        let agents = self.agents_with_deadlines();
         agents.filter_map(|agent| Some((agent, &**agent.claim.as_ref()?)))
     }
 
-    /// Whether an agent makes room for the tasks of a demand.
+    /// Whether any agent has a claim for a demand.
     pub fn has_claim(&self, demand: &Demand) -> bool {
         self.claims().any(|(_, claim)| claim.is_for(demand))
     }
 
-    /// The demand that an agent makes room for, as long as something of it is wanted, and where.
+    /// The demand that a claim is for, with its namespace, while it still requests tasks.
     pub fn demand_of(&self, claim: &Claim) -> Option<(&Namespace, &Demand)> {
         let object = self.object_of(claim.workload?)?;
         let seat = self.seats.get(&self.seat_of(&object.key)?)?;

@@ -1,11 +1,10 @@
-//! Clients: what each was answered, so that a request is carried out once however often it comes.
+//! Deduplicates requests by caching the replies of each client session.
 //!
-//! *Guarantees:* a request of a client that is remembered is carried out once, in whatever order
-//! its requests come, as long as they are within the window; one behind it is refused. A client
-//! that was forgotten is told apart from one that never asked by when it began, and is never taken
-//! for new. *Assumes:* a client asks for the first time no earlier than at the time that it was
-//! told when it began. *Caveats:* a client that began long ago and never asked may be taken for a
-//! forgotten one.
+//! *Guarantees:* while a session is retained, each request within the window is applied once, in
+//! any arrival order, and one behind the window is rejected. An evicted session is distinguished
+//! from a new one by its start time, and is never mistaken for new. *Assumes:* a client's first
+//! request is no earlier than the start time it was given. *Limits:* a session that started long
+//! ago and never sent a request may be mistaken for an evicted one.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -18,97 +17,96 @@ use super::State;
 use crate::record::Client;
 use crate::reply::Reply;
 
-/// What is kept of clients, at most.
+/// Retention limits for client sessions.
 #[derive(Debug, Clone, Copy)]
 struct Limits {
-    /// How many are remembered; the longest silent ones are dropped first.
+    /// The number of sessions. The longest idle ones are evicted first.
     clients: usize,
-    /// Bytes of all their answers.
+    /// The total size of all replies.
     bytes: usize,
-    /// Bytes of the answers of one.
-    bytes_of_one: usize,
+    /// The size of one session's replies.
+    bytes_per_client: usize,
 }
 
 const LIMITS: Limits = Limits {
     clients: 10_000,
     bytes: 16 << 20,
-    bytes_of_one: 64 << 10,
+    bytes_per_client: 64 << 10,
 };
 
-/// Derived: clients by how long they are silent, and what their answers take.
+/// Derived: sessions by last activity, and the total size of their replies.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct ClientIndex {
-    by_silence: OrdSet<(ClusterTime, Arc<str>)>,
+    by_last_request: OrdSet<(ClusterTime, Arc<str>)>,
     bytes: usize,
 }
 
 impl ClientIndex {
-    pub(super) fn of(clients: &OrdMap<String, Client>) -> Self {
+    pub(super) fn from_clients(clients: &OrdMap<String, Client>) -> Self {
         Self {
-            by_silence: clients
+            by_last_request: clients
                 .iter()
                 .map(|(name, client)| (client.at, Arc::from(name.as_str())))
                 .collect(),
-            bytes: clients.values().map(answers_bytes).sum(),
+            bytes: clients.values().map(replies_bytes).sum(),
         }
     }
 }
 
-/// What is known of a request before it is carried out.
+/// Whether a request has been applied before.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) enum Standing {
-    /// It was not carried out yet.
+pub(crate) enum DedupStatus {
+    /// It has not been applied.
     New,
-    /// It was, with this answer.
+    /// It was applied, with this reply.
     Answered(Reply),
-    /// It is behind what is remembered; the newest request of its client was this one.
+    /// It is behind the retained window. Holds the client's newest sequence number.
     TooLate(u64),
-    /// Its client was forgotten: whether it was carried out is not known any more.
-    Forgotten,
+    /// Its session was evicted, so the outcome is unknown.
+    SessionExpired,
 }
 
 impl State {
-    /// What is known of a request. `since` is when its client began; entries of the version before
-    /// do not say it.
-    pub(crate) fn standing(
+    /// Looks up a request. `since` is the start of its session, which older entries lack.
+    pub(crate) fn dedup_status(
         &self,
         name: &str,
         sequence: u64,
         since: Option<ClusterTime>,
-    ) -> Standing {
+    ) -> DedupStatus {
         let Some(known) = self.clients.get(name) else {
             let may_be_forgotten = since.is_some() && since <= self.forgotten;
             return if may_be_forgotten {
-                Standing::Forgotten
+                DedupStatus::SessionExpired
             } else {
-                Standing::New
+                DedupStatus::New
             };
         };
         if known.sequence < sequence || known.gaps.contains(&sequence) {
-            return Standing::New;
+            return DedupStatus::New;
         }
         let answer = if known.sequence == sequence {
             Some(&known.reply)
         } else {
             known.earlier.get(&sequence)
         };
-        answer.map_or(Standing::TooLate(known.sequence), |answer| {
-            Standing::Answered(answer.clone())
+        answer.map_or(DedupStatus::TooLate(known.sequence), |answer| {
+            DedupStatus::Answered(answer.clone())
         })
     }
 
-    /// Remembers what a new request was answered.
-    pub(crate) fn remember(
+    /// Caches the reply to a new request.
+    pub(crate) fn cache_reply(
         &mut self,
         name: &str,
         sequence: u64,
         since: Option<ClusterTime>,
         reply: &Reply,
     ) {
-        self.remember_within(LIMITS, name, sequence, since, reply);
+        self.cache_reply_within(LIMITS, name, sequence, since, reply);
     }
 
-    fn remember_within(
+    fn cache_reply_within(
         &mut self,
         limits: Limits,
         name: &str,
@@ -117,7 +115,7 @@ impl State {
         reply: &Reply,
     ) {
         let at = self.records.time;
-        // Taken out, so that its answers are not copied.
+        // Take the replies out so that they are not copied.
         let known = self.records.clients.get_mut(name).map(|known| {
             let earlier = std::mem::take(&mut known.earlier);
             Client {
@@ -127,12 +125,12 @@ impl State {
         });
         if let Some(known) = &known {
             let place = (known.at, Arc::from(name));
-            self.client_index.by_silence.remove(&place);
-            self.client_index.bytes = self.client_index.bytes.saturating_sub(answers_bytes(known));
+            self.client_index.by_last_request.remove(&place);
+            self.client_index.bytes = self.client_index.bytes.saturating_sub(replies_bytes(known));
         }
         let mut client = match known {
             Some(known) if since.is_some() => known.answered(sequence, reply, at),
-            // What was written by the version before remembers the newest request alone.
+            // An older entry without `since` retains only the newest request.
             Some(_) | None => Client {
                 sequence,
                 reply: reply.clone(),
@@ -141,33 +139,35 @@ impl State {
                 gaps: since.map_or_else(OrdSet::new, |_| missing_between(0, sequence).collect()),
             },
         };
-        while answers_bytes(&client) > limits.bytes_of_one {
+        while replies_bytes(&client) > limits.bytes_per_client {
             let (dropped, kept) = client.earlier.without_min();
             client.earlier = kept;
             if dropped.is_none() {
                 break;
             }
         }
-        self.client_index.bytes += answers_bytes(&client);
-        self.client_index.by_silence.insert((at, Arc::from(name)));
+        self.client_index.bytes += replies_bytes(&client);
+        self.client_index
+            .by_last_request
+            .insert((at, Arc::from(name)));
         self.records.clients.insert(name.to_owned(), client);
         while self.records.clients.len() > limits.clients || self.client_index.bytes > limits.bytes
         {
-            let mut oldest_first = self.client_index.by_silence.iter();
+            let mut oldest_first = self.client_index.by_last_request.iter();
             let Some(oldest) = oldest_first.find(|(_, other)| **other != *name).cloned() else {
                 break;
             };
-            self.forget_client(&oldest);
+            self.evict_client(&oldest);
         }
     }
 
-    fn forget_client(&mut self, place: &(ClusterTime, Arc<str>)) {
-        self.client_index.by_silence.remove(place);
+    fn evict_client(&mut self, place: &(ClusterTime, Arc<str>)) {
+        self.client_index.by_last_request.remove(place);
         if let Some(client) = self.records.clients.remove(&*place.1) {
             self.client_index.bytes = self
                 .client_index
                 .bytes
-                .saturating_sub(answers_bytes(&client));
+                .saturating_sub(replies_bytes(&client));
         }
         self.records.forgotten = self.records.forgotten.max(Some(place.0));
     }
@@ -199,26 +199,26 @@ impl Client {
     }
 }
 
-/// The requests between two that have not come yet and that may still come.
+/// The sequence numbers between two requests that may still arrive.
 fn missing_between(before: u64, newest: u64) -> Range<u64> {
     let floor = newest.saturating_sub(Submission::WINDOW).max(before);
     floor + 1..newest
 }
 
-fn answers_bytes(client: &Client) -> usize {
+fn replies_bytes(client: &Client) -> usize {
     bytes(&client.reply) + client.earlier.values().map(bytes).sum::<usize>()
 }
 
-/// About what an answer takes. All sentences count alike: members that word them otherwise must
-/// forget the same answers.
+/// The approximate size of a reply. All messages count the same, so that members that word them
+/// differently evict the same replies.
 fn bytes(reply: &Reply) -> usize {
     const FIXED: usize = 64;
-    /// More than most have, and so few that a whole window of refusals is kept.
-    const SENTENCE: usize = 480;
+    /// Longer than most messages, yet short enough to retain a full window of refusals.
+    const MESSAGE_BYTES: usize = 480;
     match reply {
-        Reply::Refused(_) | Reply::SessionOver { .. } => FIXED + 2 * SENTENCE,
-        Reply::Void { .. } => FIXED + SENTENCE,
-        Reply::Counted { refusals, .. } => FIXED + refusals.len() * (FIXED + SENTENCE),
+        Reply::Refused(_) | Reply::SessionOver { .. } => FIXED + 2 * MESSAGE_BYTES,
+        Reply::Void { .. } => FIXED + MESSAGE_BYTES,
+        Reply::Counted { refusals, .. } => FIXED + refusals.len() * (FIXED + MESSAGE_BYTES),
         Reply::Together(replies) => FIXED + replies.iter().map(bytes).sum::<usize>(),
         Reply::Done { .. }
         | Reply::Attached { .. }

@@ -12,16 +12,17 @@ use crate::reply::refusal;
 const SMALL: Limits = Limits {
     clients: 3,
     bytes: 64 * 40,
-    bytes_of_one: 64 * 20,
+    bytes_per_client: 64 * 20,
 };
 
-/// One request: which client, how far from its newest sequence, and whether time goes on before it.
+/// One request: its client, its distance from the newest sequence number, and whether time advances
+/// first.
 #[derive(Debug, Clone)]
 struct Sent {
     client: u8,
     from_newest: i64,
     ticks: bool,
-    /// The client begins anew under another name.
+    /// The client restarts with a new ID.
     begins: bool,
     is_refused: bool,
 }
@@ -42,7 +43,7 @@ fn sent() -> impl Strategy<Value = Sent> {
     })
 }
 
-/// A client as it knows itself.
+/// A client's own view of its session.
 #[derive(Debug, Clone)]
 struct Own {
     name: String,
@@ -54,7 +55,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(200))]
 
     #[test]
-    fn a_request_is_carried_out_once_and_a_forgotten_client_is_never_taken_for_new(
+    fn a_request_is_applied_once_and_an_evicted_client_is_never_mistaken_for_new(
         requests in prop::collection::vec(sent(), 1..300)
     ) {
         let mut state = State::default();
@@ -66,7 +67,7 @@ proptest! {
             let time = ClusterTime(state.time.0 + u64::from(request.ticks));
             if request.begins || !own.contains_key(&request.client) {
                 names += 1;
-                // Told by a member: the time of the newest entry that it has applied.
+                // A member supplies this: the time of its last applied entry.
                 let begun = Own { name: format!("c{names}"), since: state.time, newest: 0 };
                 own.insert(request.client, begun);
             }
@@ -77,8 +78,8 @@ proptest! {
             state.begin_entry(Index(place), time);
             let before = state.clients.clone();
             let key = (client.name.clone(), sequence);
-            match state.standing(&client.name, sequence, Some(client.since)) {
-                Standing::New => {
+            match state.dedup_status(&client.name, sequence, Some(client.since)) {
+                DedupStatus::New => {
                     prop_assert!(!done.contains_key(&key), "{key:?} is carried out twice");
                     prop_assert!(!dropped.contains(&client.name), "{} was forgotten", client.name);
                     let reply = if request.is_refused {
@@ -86,65 +87,69 @@ proptest! {
                     } else {
                         Reply::Done { index: Index(place), generation: None }
                     };
-                    state.remember_within(SMALL, &client.name, sequence, Some(client.since), &reply);
+                    state.cache_reply_within(SMALL, &client.name, sequence, Some(client.since), &reply);
                     done.insert(key, reply);
                 }
-                Standing::Answered(reply) => prop_assert_eq!(done.get(&key), Some(&reply)),
-                Standing::TooLate(newest) => prop_assert!(newest > sequence && !is_ahead),
-                // Its time may have come although it is new; it begins anew then.
-                Standing::Forgotten => prop_assert!(Some(client.since) <= state.forgotten),
+                DedupStatus::Answered(reply) => prop_assert_eq!(done.get(&key), Some(&reply)),
+                DedupStatus::TooLate(newest) => prop_assert!(newest > sequence && !is_ahead),
+                // Even a new session may appear expired. The client then restarts.
+                DedupStatus::SessionExpired => prop_assert!(Some(client.since) <= state.forgotten),
             }
             dropped.extend(before.keys().filter(|name| !state.clients.contains_key(*name)).cloned());
             prop_assert!(state.clients.len() <= SMALL.clients);
             prop_assert!(state.client_index.bytes <= SMALL.bytes);
-            prop_assert!(state.client_index == ClientIndex::of(&state.clients));
+            prop_assert!(state.client_index == ClientIndex::from_clients(&state.clients));
         }
     }
 }
 
-fn ask(state: &mut State, name: &str, sequence: u64) -> Standing {
-    let standing = state.standing(name, sequence, Some(ClusterTime(0)));
-    if standing == Standing::New {
+fn ask(state: &mut State, name: &str, sequence: u64) -> DedupStatus {
+    let standing = state.dedup_status(name, sequence, Some(ClusterTime(0)));
+    if standing == DedupStatus::New {
         let index = state.index;
         state.begin_entry(Index(index.0 + 1), ClusterTime(state.time.0 + 1));
         let reply = Reply::Done {
             index,
             generation: None,
         };
-        state.remember(name, sequence, Some(ClusterTime(0)), &reply);
+        state.cache_reply(name, sequence, Some(ClusterTime(0)), &reply);
     }
     standing
 }
 
 #[test]
-fn requests_within_the_window_may_come_in_any_order_and_are_answered_again() {
+fn requests_within_the_window_may_arrive_in_any_order_and_be_retried() {
     let mut state = State::default();
     let window = Submission::WINDOW;
     for sequence in (1..=window).rev() {
-        assert_eq!(ask(&mut state, "c", sequence), Standing::New, "{sequence}");
+        assert_eq!(
+            ask(&mut state, "c", sequence),
+            DedupStatus::New,
+            "{sequence}"
+        );
     }
     for sequence in 1..=window {
-        let Standing::Answered(_) = ask(&mut state, "c", sequence) else {
+        let DedupStatus::Answered(_) = ask(&mut state, "c", sequence) else {
             panic!("request {sequence} is not known any more")
         };
     }
-    assert_eq!(ask(&mut state, "c", window + 1), Standing::New);
-    assert_eq!(ask(&mut state, "c", 1), Standing::TooLate(window + 1));
+    assert_eq!(ask(&mut state, "c", window + 1), DedupStatus::New);
+    assert_eq!(ask(&mut state, "c", 1), DedupStatus::TooLate(window + 1));
 }
 
 #[test]
-fn a_request_that_never_came_is_too_late_once_it_is_behind_the_window() {
+fn a_missing_request_is_rejected_once_it_is_behind_the_window() {
     let mut state = State::default();
-    assert_eq!(ask(&mut state, "c", 1), Standing::New);
-    assert_eq!(ask(&mut state, "c", 3), Standing::New);
+    assert_eq!(ask(&mut state, "c", 1), DedupStatus::New);
+    assert_eq!(ask(&mut state, "c", 3), DedupStatus::New);
     let newest = 3 + Submission::WINDOW;
-    assert_eq!(ask(&mut state, "c", newest), Standing::New);
-    assert_eq!(ask(&mut state, "c", 2), Standing::TooLate(newest));
-    assert_eq!(ask(&mut state, "c", 4), Standing::New);
+    assert_eq!(ask(&mut state, "c", newest), DedupStatus::New);
+    assert_eq!(ask(&mut state, "c", 2), DedupStatus::TooLate(newest));
+    assert_eq!(ask(&mut state, "c", 4), DedupStatus::New);
 }
 
 #[test]
-fn what_the_version_before_wrote_remembers_the_newest_request_alone() {
+fn legacy_entries_retain_only_the_newest_request() {
     let mut state = State::default();
     for sequence in [1, 5] {
         state.begin_entry(Index(sequence), ClusterTime(1));
@@ -152,17 +157,20 @@ fn what_the_version_before_wrote_remembers_the_newest_request_alone() {
             index: Index(sequence),
             generation: None,
         };
-        state.remember("old", sequence, None, &reply);
+        state.cache_reply("old", sequence, None, &reply);
     }
     for sequence in [1, 4] {
-        assert_eq!(state.standing("old", sequence, None), Standing::TooLate(5));
+        assert_eq!(
+            state.dedup_status("old", sequence, None),
+            DedupStatus::TooLate(5)
+        );
     }
 }
 
 #[test]
-fn how_long_an_answer_is_kept_does_not_hang_on_its_words() {
+fn reply_retention_does_not_depend_on_message_text() {
     let worded = |words: &str| bytes(&Reply::Refused(refusal(Code::NoSuchTask, words, words)));
     assert_eq!(worded("so"), worded("in other words"));
     let window = usize::try_from(Submission::WINDOW).unwrap();
-    assert!(window * worded("so") <= LIMITS.bytes_of_one);
+    assert!(window * worded("so") <= LIMITS.bytes_per_client);
 }

@@ -1,9 +1,9 @@
-//! Wall time, as a state has it: cluster time, counted from the wall time at which that was 0.
+//! Derives wall time from cluster time and an epoch, the wall time at which cluster time was 0.
 //!
-//! No entry tells that time passes. One does (`command/cluster/set_clock.rs`) where a clock was
-//! set, or where cluster time stood still because nobody led. So the wall time of a moment follows
-//! from the state and the cluster time of that moment, for whoever asks: a turn, the same turn once
-//! more under another leader, or a preview. Unlike cluster time it may go back.
+//! The passing of time needs no entry. One (`command/cluster/set_clock.rs`) is written only if a
+//! clock was set, or cluster time stopped without a leader. Wall time is thus a function of the
+//! state and cluster time, and is the same for a turn, its retry under another leader, and a
+//! preview. Unlike cluster time, it may go backwards.
 
 use kelson_model::time::{ClusterTime, WallTime};
 
@@ -16,8 +16,8 @@ impl Records {
         WallTime(self.epoch.0.saturating_add(now.0))
     }
 
-    /// When a seat wants its next turn at the latest, as clocks are now: a wish for a wall time is
-    /// due sooner or later when they are set.
+    /// The latest time for a seat's next turn under the current epoch. A wall-time wake-up shifts
+    /// when the clock is set.
     pub fn wakes_at(&self, seat: &Seat) -> Option<ClusterTime> {
         let by_wall = seat.wake_at_wall;
         let by_wall = by_wall.map(|at| ClusterTime(at.0.saturating_sub(self.epoch.0)));
@@ -26,7 +26,7 @@ impl Records {
 }
 
 impl State {
-    /// Sets wall time. Seats that wait for a wall time wait for another moment from now on.
+    /// Sets the epoch, which shifts the wake-ups requested in wall time.
     pub(crate) fn set_epoch(&mut self, epoch: WallTime) {
         self.records.epoch = epoch;
         let seats = self.records.seats.values();

@@ -1,4 +1,4 @@
-//! What the drift ledger keeps: it travels as one row, so that the whole of it fits one message.
+//! Size limits of the drift ledger, which is sent as one row and must fit in one message.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -8,18 +8,18 @@ use kelson_model::drift::{DriftItem, DriftState, FieldDrift, Plane};
 use serde::Serialize;
 use serde_json::Value;
 
-/// Longest value of a healed item that is kept whole, in bytes of text.
-const HEALED_VALUE: usize = 1 << 10;
-/// How many characters are kept of a longer one; with its size they take less than that.
-const BEGINNING: usize = 200;
-/// The fields of one healed item together, as JSON; more than a reconciler tells of one.
-const HEALED_FIELDS: usize = 10 << 10;
-/// The open items of the agent plane together, as JSON.
-const AGENT_ITEMS: usize = 512 << 10;
+/// Maximum size of a healed item's value that is stored untruncated.
+const MAX_HEALED_VALUE_BYTES: usize = 1 << 10;
+/// The characters retained of a longer value. With the size suffix, they stay below that maximum.
+const PREFIX_CHARS: usize = 200;
+/// Maximum JSON size of one healed item's fields, which exceeds what a reconciler reports.
+const MAX_HEALED_FIELDS_BYTES: usize = 10 << 10;
+/// Maximum JSON size of all open agent-plane items.
+const MAX_AGENT_ITEMS_BYTES: usize = 512 << 10;
 
-/// Cuts a healed item: long values are told by their beginning and their size, and of too many
-/// fields the first are kept. A second cut changes nothing.
-pub(crate) fn brief_healed(item: &mut Arc<DriftItem>) {
+/// Truncates a healed item: long values become a prefix and a size, and surplus fields are dropped.
+/// It is idempotent.
+pub(crate) fn truncate_healed(item: &mut Arc<DriftItem>) {
     let is_long = |field: &FieldDrift| {
         shortened(&field.desired).is_some() || shortened(&field.live).is_some()
     };
@@ -39,16 +39,16 @@ pub(crate) fn brief_healed(item: &mut Arc<DriftItem>) {
     item.fields.truncate(kept);
 }
 
-/// Keeps, of open items of the agent plane, the most severe ones that fit, and of those alike the
-/// first; they are in the order in which they were seen. Those of other planes all stay.
-pub(super) fn keep_fitting(open: &mut Vec<Arc<DriftItem>>) {
+/// Retains the most severe open agent-plane items that fit, preferring those seen first, which come
+/// first in `open`. Items of other planes all stay.
+pub(super) fn limit_agent_items(open: &mut Vec<Arc<DriftItem>>) {
     let all = open.iter().enumerate();
     let mut of_agents: Vec<_> = all.filter(|(_, it)| it.plane == Plane::Agent).collect();
     of_agents.sort_by_key(|(_, item)| Reverse(item.severity()));
     let (mut bytes, mut dropped) = (0_usize, BTreeSet::new());
     for (place, item) in of_agents {
         let with_it = bytes.saturating_add(size::<DriftItem>(item));
-        if with_it <= AGENT_ITEMS {
+        if with_it <= MAX_AGENT_ITEMS_BYTES {
             bytes = with_it;
         } else {
             dropped.insert(place);
@@ -58,7 +58,7 @@ pub(super) fn keep_fitting(open: &mut Vec<Arc<DriftItem>>) {
     open.retain(|_| places.next().is_some_and(|it| !dropped.contains(&it)));
 }
 
-/// How many bytes open items have together that are not of the agent plane.
+/// The total size of the open items outside the agent plane.
 pub(crate) fn open_bytes<'a>(items: impl IntoIterator<Item = &'a Arc<DriftItem>>) -> usize {
     let open = items
         .into_iter()
@@ -67,11 +67,11 @@ pub(crate) fn open_bytes<'a>(items: impl IntoIterator<Item = &'a Arc<DriftItem>>
         .fold(0, usize::saturating_add)
 }
 
-/// What is kept of a value that is too long.
+/// The truncated value, if it is too long.
 fn shortened(value: &Value) -> Option<Value> {
     let cut = |text: &str| {
-        (text.len() > HEALED_VALUE).then(|| {
-            let beginning: String = text.chars().take(BEGINNING).collect();
+        (text.len() > MAX_HEALED_VALUE_BYTES).then(|| {
+            let beginning: String = text.chars().take(PREFIX_CHARS).collect();
             Value::String(format!("{beginning}… ({} bytes)", text.len()))
         })
     };
@@ -89,7 +89,7 @@ fn fitting(fields: &[FieldDrift]) -> usize {
         .iter()
         .take_while(|field| {
             bytes = bytes.saturating_add(size::<FieldDrift>(field));
-            bytes <= HEALED_FIELDS
+            bytes <= MAX_HEALED_FIELDS_BYTES
         })
         .count()
 }

@@ -1,14 +1,13 @@
-//! The journal: which row changed when, and which rows have gone, so that seats, sessions and
-//! watchers are told what is news to them.
+//! The change journal: when each row changed or was deleted, so that seats, sessions and watchers
+//! get incremental updates.
 //!
-//! *Flow:* each change is one item of a ring, newest last; beside it each row knows the entry that
-//! changed it last (a task in its own record), so an item that a newer one follows is seen to be
-//! old. Whoever follows walks back from the newest item to the one it knows. *Guarantees:* "changed
-//! since" is exact, or the journal says that it does not know any more, and then everything is
-//! told. Every ring has a limit and a floor: what came up to the floor is not known any more.
-//! A snapshot holds what the rings of what has gone hold and when each row changed, so that a state
-//! which was read from one knows as much as the one that was written. *Caveats:* the floor of the
-//! ring of changes depends on when this member was started, the others on the entries alone.
+//! *Flow:* each change is appended to a ring. Each row also has the index of its last change, a
+//! task in its own record, which identifies superseded items. A reader walks back from the newest
+//! item to its cursor. *Guarantees:* "changed since" is either exact or reported as unavailable, in
+//! which case the reader resyncs. Each ring has a size limit and a floor up to which history is
+//! lost. A snapshot contains the tombstones and each row's change index, so a restored state knows
+//! as much as the original. *Limits:* the floor of the change ring depends on when this member
+//! started; the other floors depend only on the log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,47 +20,46 @@ use kelson_scheduler_api::SeatId;
 
 use super::{Records, RowKey, State};
 
-/// How many changes are remembered, at most, where there are not more tasks than that; else as many
-/// as there are tasks.
-const KEPT_CHANGES: usize = 1 << 16;
-/// How many rows that are gone are remembered for watchers, at most.
-const KEPT_TOMBSTONES: usize = 100_000;
-/// How many rows that are gone are remembered for the seats that saw them, at most.
-const KEPT_FAREWELLS: usize = 100_000;
-/// How many changes of seats are remembered, at most.
-const KEPT_SEAT_CHANGES: usize = 1 << 16;
+/// Maximum number of retained changes, or the number of tasks if that is higher.
+const RETAINED_CHANGES: usize = 1 << 16;
+/// Maximum number of tombstones retained for watchers.
+const RETAINED_TOMBSTONES: usize = 100_000;
+/// Maximum number of tombstones retained for seats.
+const RETAINED_SEAT_TOMBSTONES: usize = 100_000;
+/// Maximum number of retained seat changes.
+const RETAINED_SEAT_CHANGES: usize = 1 << 16;
 
-/// A row that is gone and that its seat may still know.
+/// A deleted row that its seat may still know.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Farewell {
+pub enum SeatTombstone {
     /// A workload.
     Workload(WorkloadId),
     /// A task, and where it ran.
     Task(TaskId, AgentId),
 }
 
-/// Which row changed when.
+/// The history of row changes.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Journal {
     /// Changes of rows, oldest first. A row may be in it more than once.
     changes: Vector<(Index, RowKey)>,
-    /// Changes up to this index are not known any more.
+    /// Changes up to this index have been compacted.
     floor: Index,
-    /// Rows that are gone, oldest first.
+    /// Deleted rows, oldest first.
     tombstones: Vector<(Index, RowKey)>,
-    /// Which rows have gone up to this index is not known any more.
+    /// Tombstones up to this index have been compacted.
     tombstone_floor: Index,
-    /// What is gone and whose it was, oldest first.
-    farewells: Vector<(Index, Arc<SeatId>, Farewell)>,
-    /// What has gone up to this index is not known any more.
-    farewell_floor: Index,
+    /// Deleted workloads and tasks with their seats, oldest first.
+    seat_tombstones: Vector<(Index, Arc<SeatId>, SeatTombstone)>,
+    /// Seat tombstones up to this index have been compacted.
+    seat_tombstone_floor: Index,
     /// Changes of seats, oldest first.
     seats: Vector<(Index, Arc<SeatId>)>,
-    /// Seats that changed up to this index are not known any more.
+    /// Seat changes up to this index have been compacted.
     seat_floor: Index,
-    /// Events up to this index are not all kept any more.
+    /// Some events up to this index have been evicted.
     event_floor: Index,
-    /// How many events the newest entry has made.
+    /// The number of events of the newest entry.
     events_of_entry: u32,
     /// When each object changed last.
     objects: OrdMap<Arc<ObjectKey>, Index>,
@@ -72,15 +70,15 @@ pub(super) struct Journal {
 }
 
 impl PartialEq for Journal {
-    /// Whether both know the same of the rows that there are and of those that have gone. How far
-    /// back the rings of changes go is each member's own.
+    /// Compares the history of existing and deleted rows. The length of the change rings is local
+    /// to each member and is ignored.
     fn eq(&self, other: &Self) -> bool {
         let known = |one: &Self| {
             (
                 one.floors(),
                 one.drift,
                 one.tombstones.clone(),
-                one.farewells.clone(),
+                one.seat_tombstones.clone(),
             )
         };
         let rows = |one: &Self| {
@@ -96,43 +94,42 @@ impl PartialEq for Journal {
 }
 
 impl Journal {
-    /// A journal that knows these rows as changed by the newest entry, and nothing before.
+    /// A journal without history, in which every row was changed by the newest entry.
     pub(super) fn beginning_at(records: &Records) -> Self {
         let index = records.index;
         let mut journal = Self::default();
         journal.set_floors(index, index, index, 0);
-        for key in records.keys_but_tasks() {
+        for key in records.keys_except_tasks() {
             journal.set_changed(key, index);
         }
         journal
     }
 
-    /// Up to which index is not known any more what has gone, what was a farewell, and events; and
-    /// how many events the newest entry has made.
+    /// The floors of tombstones, seat tombstones and events, and the newest entry's event count.
     pub(super) fn floors(&self) -> (Index, Index, Index, u32) {
         (
             self.tombstone_floor,
-            self.farewell_floor,
+            self.seat_tombstone_floor,
             self.event_floor,
             self.events_of_entry,
         )
     }
 
-    /// Takes the floors of a journal that is being read, see [`Journal::floors`].
+    /// Restores the floors from a snapshot; see [`Journal::floors`].
     pub(super) fn set_floors(
         &mut self,
         tombstone_floor: Index,
-        farewell_floor: Index,
+        seat_tombstone_floor: Index,
         event_floor: Index,
         events_of_entry: u32,
     ) {
         self.tombstone_floor = tombstone_floor;
-        self.farewell_floor = farewell_floor;
+        self.seat_tombstone_floor = seat_tombstone_floor;
         self.event_floor = event_floor;
         self.events_of_entry = events_of_entry;
     }
 
-    /// Takes when a row changed that neither is a task, which knows it itself, nor an event.
+    /// Restores a row's change index. Tasks and events store their own.
     pub(super) fn set_changed(&mut self, key: RowKey, at: Index) {
         match key {
             RowKey::Object(key) => {
@@ -152,24 +149,25 @@ impl Journal {
         }
     }
 
-    /// Takes the next tombstone of a journal that is being read; `false`: it is older than the one
-    /// before.
+    /// Restores the next tombstone. Returns `false` if it is out of order.
     pub(super) fn restore_tombstone(&mut self, at: Index, key: RowKey) -> bool {
         let is_in_order = self.tombstones.last().is_none_or(|(last, _)| *last <= at);
         self.tombstones.push_back((at, key));
         is_in_order
     }
 
-    /// Takes the next farewell of a journal that is being read; `false`: it is older than the one
-    /// before.
-    pub(super) fn restore_farewell(
+    /// Restores the next seat tombstone. Returns `false` if it is out of order.
+    pub(super) fn restore_seat_tombstone(
         &mut self,
         at: Index,
         seat: Arc<SeatId>,
-        farewell: Farewell,
+        tombstone: SeatTombstone,
     ) -> bool {
-        let is_in_order = self.farewells.last().is_none_or(|(last, ..)| *last <= at);
-        self.farewells.push_back((at, seat, farewell));
+        let is_in_order = self
+            .seat_tombstones
+            .last()
+            .is_none_or(|(last, ..)| *last <= at);
+        self.seat_tombstones.push_back((at, seat, tombstone));
         is_in_order
     }
 
@@ -177,44 +175,44 @@ impl Journal {
         self.events_of_entry = 0;
     }
 
-    /// Notes a change of a row that knows itself when it changed.
-    pub(super) fn note(&mut self, at: Index, key: RowKey) {
+    /// Appends a change of a row whose change index is stored elsewhere.
+    pub(super) fn record_change(&mut self, at: Index, key: RowKey) {
         self.changes.push_back((at, key));
     }
 
-    /// Notes a change of an object.
+    /// Records a change of an object.
     pub(super) fn touch_object(&mut self, at: Index, key: &ObjectKey) {
         if let Some(key) = touch_named(&mut self.objects, at, key) {
-            self.note(at, RowKey::Object(key));
+            self.record_change(at, RowKey::Object(key));
         }
     }
 
     pub(super) fn touch_framework(&mut self, at: Index, key: &ObjectKey) {
         if let Some(key) = touch_named(&mut self.frameworks, at, key) {
-            self.note(at, RowKey::Framework(key));
+            self.record_change(at, RowKey::Framework(key));
         }
     }
 
     pub(super) fn touch_source(&mut self, at: Index, name: &String) {
         if let Some(name) = touch_named(&mut self.sources, at, name) {
-            self.note(at, RowKey::Source(name));
+            self.record_change(at, RowKey::Source(name));
         }
     }
 
     pub(super) fn touch_agent(&mut self, at: Index, id: AgentId) {
         if self.agents.insert(id, at) != Some(at) {
-            self.note(at, RowKey::Agent(id));
+            self.record_change(at, RowKey::Agent(id));
         }
     }
 
     pub(super) fn touch_drift(&mut self, at: Index) {
         if self.drift != Some(at) {
             self.drift = Some(at);
-            self.note(at, RowKey::Drift);
+            self.record_change(at, RowKey::Drift);
         }
     }
 
-    /// Notes a change of a seat.
+    /// Records a change of a seat.
     pub(super) fn touch_seat(&mut self, at: Index, seat: &SeatId) {
         if let Some((index, newest)) = self.seats.back()
             && **newest == *seat
@@ -227,15 +225,15 @@ impl Journal {
         } else {
             self.seats.push_back((at, Arc::new(seat.clone())));
         }
-        while self.seats.len() > KEPT_SEAT_CHANGES {
+        while self.seats.len() > RETAINED_SEAT_CHANGES {
             if let Some((index, _)) = self.seats.pop_front() {
                 self.seat_floor = self.seat_floor.max(index);
             }
         }
     }
 
-    /// Notes that a row is gone.
-    pub(super) fn bury(&mut self, at: Index, key: RowKey) {
+    /// Records the deletion of a row.
+    pub(super) fn add_tombstone(&mut self, at: Index, key: RowKey) {
         match &key {
             RowKey::Object(key) => {
                 self.objects.remove(key);
@@ -252,37 +250,42 @@ impl Journal {
             RowKey::Task(_) | RowKey::Drift | RowKey::Event(..) => {}
         }
         self.tombstones.push_back((at, key));
-        while self.tombstones.len() > KEPT_TOMBSTONES {
+        while self.tombstones.len() > RETAINED_TOMBSTONES {
             if let Some((index, _)) = self.tombstones.pop_front() {
                 self.tombstone_floor = self.tombstone_floor.max(index);
             }
         }
     }
 
-    /// Notes that a row has gone that its seat may still know.
-    pub(super) fn bid_farewell(&mut self, at: Index, seat: Arc<SeatId>, farewell: Farewell) {
-        self.farewells.push_back((at, seat, farewell));
-        while self.farewells.len() > KEPT_FAREWELLS {
-            if let Some((index, ..)) = self.farewells.pop_front() {
-                self.farewell_floor = self.farewell_floor.max(index);
+    /// Records the deletion of a row that its seat may still know.
+    pub(super) fn add_seat_tombstone(
+        &mut self,
+        at: Index,
+        seat: Arc<SeatId>,
+        tombstone: SeatTombstone,
+    ) {
+        self.seat_tombstones.push_back((at, seat, tombstone));
+        while self.seat_tombstones.len() > RETAINED_SEAT_TOMBSTONES {
+            if let Some((index, ..)) = self.seat_tombstones.pop_front() {
+                self.seat_tombstone_floor = self.seat_tombstone_floor.max(index);
             }
         }
     }
 
-    /// The place of the next event among those of the newest entry.
+    /// Allocates the next event's position within the newest entry.
     pub(super) fn next_event(&mut self) -> u32 {
         let place = self.events_of_entry;
         self.events_of_entry += 1;
         place
     }
 
-    /// Notes that an event is not kept any more.
+    /// Records the eviction of an event.
     pub(super) fn drop_event(&mut self, event: &Event) {
         self.event_floor = self.event_floor.max(event.index);
     }
 }
 
-/// Sets when a row changed; its name where that is news.
+/// Sets a row's change index. Returns its key unless this entry has already changed it.
 fn touch_named<K: Ord + Clone + std::fmt::Debug>(
     rows: &mut OrdMap<Arc<K>, Index>,
     at: Index,
@@ -303,11 +306,11 @@ fn touch_named<K: Ord + Clone + std::fmt::Debug>(
 }
 
 impl State {
-    /// Forgets the oldest changes where there are too many. What a newer change of the same row
-    /// follows is no loss.
+    /// Evicts the oldest changes above the limit. Evicting a superseded change does not raise the
+    /// floor.
     pub(super) fn trim_changes(&mut self) {
-        let most = KEPT_CHANGES.max(self.tasks.len());
-        while self.journal.changes.len() > most {
+        let max = RETAINED_CHANGES.max(self.tasks.len());
+        while self.journal.changes.len() > max {
             let Some((index, key)) = self.journal.changes.pop_front() else {
                 break;
             };
@@ -317,8 +320,8 @@ impl State {
         }
     }
 
-    /// The rows changed after `since`, oldest change first, gone ones included; `None` where that
-    /// is not known any more. It costs what has changed.
+    /// The rows changed or deleted after `since`, oldest first; `None` if that history is
+    /// compacted. The cost is proportional to the changes.
     pub fn changed_since(&self, since: Index) -> Option<Vec<RowKey>> {
         let journal = &self.journal;
         if since < journal.floor.max(journal.tombstone_floor) {
@@ -344,9 +347,9 @@ impl State {
         Some(found.into_iter().map(|(_, key)| key).collect())
     }
 
-    /// The same rows, events excepted, in no order and some of them more than once: for whoever
-    /// looks at each of them anyway. This looks at none.
-    pub fn noted_since(&self, since: Index) -> Option<impl Iterator<Item = &RowKey> + '_> {
+    /// Like `changed_since`, but unordered, with duplicates and without events. It looks up no row,
+    /// for callers that read each one anyway.
+    pub fn touched_since(&self, since: Index) -> Option<impl Iterator<Item = &RowKey> + '_> {
         let journal = &self.journal;
         if since < journal.floor.max(journal.tombstone_floor) {
             return None;
@@ -361,43 +364,42 @@ impl State {
         Some(noted)
     }
 
-    /// The tasks that were dropped after `since`, with the agents that they were on: those agents
-    /// may forget them. `None` where that is not known any more: then an agent is told the whole.
+    /// The tasks deleted after `since`, with the agents that may now forget them. `None` if that
+    /// history is compacted, in which case agents get their full assignment.
     pub fn dropped_tasks_since(
         &self,
         since: Index,
     ) -> Option<impl Iterator<Item = (AgentId, TaskId)> + '_> {
         let dropped = self
-            .farewells_since(since)?
-            .filter_map(|(_, farewell)| match farewell {
-                Farewell::Task(task, agent) => Some((agent, task)),
-                Farewell::Workload(_) => None,
+            .seat_tombstones_since(since)?
+            .filter_map(|(_, tombstone)| match tombstone {
+                SeatTombstone::Task(task, agent) => Some((agent, task)),
+                SeatTombstone::Workload(_) => None,
             })
             .filter(|(_, task)| !self.tasks.contains(*task));
         Some(dropped)
     }
 
-    /// The rows that have gone after `since`, with the seats that may know them; `None` where that
-    /// is not known any more.
-    pub fn farewells_since(
+    /// The rows deleted after `since`, with the seats that may know them; `None` if that history is
+    /// compacted.
+    pub fn seat_tombstones_since(
         &self,
         since: Index,
-    ) -> Option<impl Iterator<Item = (&SeatId, Farewell)> + '_> {
-        if since < self.journal.farewell_floor {
+    ) -> Option<impl Iterator<Item = (&SeatId, SeatTombstone)> + '_> {
+        if since < self.journal.seat_tombstone_floor {
             return None;
         }
-        let farewells = self
+        let seat_tombstones = self
             .journal
-            .farewells
+            .seat_tombstones
             .iter()
             .rev()
             .take_while(move |(index, ..)| *index > since)
-            .map(|(_, seat, farewell)| (&**seat, *farewell));
-        Some(farewells)
+            .map(|(_, seat, tombstone)| (&**seat, *tombstone));
+        Some(seat_tombstones)
     }
 
-    /// The seats whose records changed after `since`, some of them more than once; `None` where
-    /// that is not known any more.
+    /// The seats changed after `since`, with duplicates; `None` if that history is compacted.
     pub fn seats_since(&self, since: Index) -> Option<impl Iterator<Item = &SeatId> + '_> {
         if since < self.journal.seat_floor {
             return None;
@@ -407,8 +409,8 @@ impl State {
         Some(seats.map(|(_, seat)| &**seat))
     }
 
-    /// Whether all events after `since` are kept.
-    pub fn knows_events_since(&self, since: Index) -> bool {
+    /// Whether all events after `since` are retained.
+    pub fn retains_events_since(&self, since: Index) -> bool {
         since >= self.journal.event_floor
     }
 
@@ -429,23 +431,24 @@ impl State {
         }
     }
 
-    /// Rows that are gone, oldest first.
+    /// Deleted rows, oldest first.
     pub(crate) fn tombstones(&self) -> impl Iterator<Item = &(Index, RowKey)> + '_ {
         self.journal.tombstones.iter()
     }
 
-    /// What is gone and whose it was, oldest first.
-    pub fn farewells(&self) -> impl Iterator<Item = &(Index, Arc<SeatId>, Farewell)> + '_ {
-        self.journal.farewells.iter()
+    /// Deleted workloads and tasks with their seats, oldest first.
+    pub fn seat_tombstones(
+        &self,
+    ) -> impl Iterator<Item = &(Index, Arc<SeatId>, SeatTombstone)> + '_ {
+        self.journal.seat_tombstones.iter()
     }
 
-    /// Makes the ring of changes of what each row knows of itself: the newest change of each, as
-    /// far back as it is known which rows have gone.
-    pub(super) fn lay_out_changes(&mut self) {
+    /// Rebuilds the change ring from each row's change index, back to the tombstone floor.
+    pub(super) fn rebuild_changes(&mut self) {
         let floor = self.journal.tombstone_floor;
         let tasks = self.tasks.iter();
         let tasks = tasks.map(|task| (task.changed(), RowKey::Task(task.id())));
-        let others = self.keys_but_tasks();
+        let others = self.keys_except_tasks();
         let others = others.filter_map(|key| Some((self.changed_at(&key)?, key)));
         let mut changes: Vec<(Index, RowKey)> =
             tasks.chain(others).filter(|(at, _)| *at > floor).collect();
@@ -455,15 +458,14 @@ impl State {
         self.trim_changes();
     }
 
-    /// Rows of which the journal does not know when they changed, or that it knows too late or too
-    /// long.
+    /// Describes the rows whose journal entries are missing, in the future or left over.
     pub(super) fn broken_journal(&self) -> Vec<String> {
         let journal = &self.journal;
         let mut broken = Vec::new();
         let floor = journal.floor.max(journal.tombstone_floor);
         let noted: BTreeSet<&(Index, RowKey)> = journal.changes.iter().collect();
         let tasks = self.tasks.ids().map(RowKey::Task);
-        for key in self.keys_but_tasks().chain(tasks) {
+        for key in self.keys_except_tasks().chain(tasks) {
             match self.changed_at(&key) {
                 None if key == RowKey::Drift => {}
                 None => broken.push(format!("{key:?} has never changed")),
@@ -494,8 +496,8 @@ impl State {
 }
 
 impl Records {
-    /// The rows that are no tasks and no events.
-    fn keys_but_tasks(&self) -> impl Iterator<Item = RowKey> + '_ {
+    /// The keys of all rows except tasks and events.
+    fn keys_except_tasks(&self) -> impl Iterator<Item = RowKey> + '_ {
         let objects = self.objects.keys().cloned().map(Arc::new);
         let frameworks = self.frameworks.keys().cloned().map(Arc::new);
         let sources = self.sources.keys().cloned().map(Arc::new);
@@ -507,7 +509,7 @@ impl Records {
     }
 }
 
-/// Names the row of an event.
+/// The row key of an event.
 pub(super) fn event_key(event: &Event) -> RowKey {
     RowKey::Event(event.index.0, event.place)
 }
@@ -531,47 +533,47 @@ mod tests {
         }
     }
 
-    /// Two entries for each thing that is kept.
+    /// Two entries for each retained item.
     fn twice(kept: usize) -> (u64, Index) {
         let entries = u64::try_from(kept * 2).unwrap();
         (entries, Index(entries / 2))
     }
 
     #[test]
-    fn what_has_gone_is_known_as_far_as_it_is_kept_and_never_half() {
+    fn seat_tombstones_are_complete_or_reported_as_compacted() {
         let mut state = State::default();
         let seat = Arc::new(seat("seat"));
-        let (entries, oldest) = twice(KEPT_FAREWELLS);
+        let (entries, oldest) = twice(RETAINED_SEAT_TOMBSTONES);
         for number in 1..=entries {
             state.begin_entry(Index(number), ClusterTime(0));
-            let farewell = Farewell::Task(TaskId(number), AgentId(1));
-            state.bid_farewell(Arc::clone(&seat), farewell);
+            let tombstone = SeatTombstone::Task(TaskId(number), AgentId(1));
+            state.add_seat_tombstone(Arc::clone(&seat), tombstone);
         }
         assert_eq!(
             state.dropped_tasks_since(oldest).unwrap().count(),
-            KEPT_FAREWELLS
+            RETAINED_SEAT_TOMBSTONES
         );
         assert!(state.dropped_tasks_since(Index(oldest.0 - 1)).is_none());
     }
 
     #[test]
-    fn rows_that_are_gone_are_told_as_far_as_they_are_kept_and_never_half() {
+    fn tombstones_are_complete_or_reported_as_compacted() {
         let mut state = State::default();
-        let (entries, oldest) = twice(KEPT_TOMBSTONES);
+        let (entries, oldest) = twice(RETAINED_TOMBSTONES);
         for number in 1..=entries {
             state.begin_entry(Index(number), ClusterTime(0));
-            state.bury(RowKey::Task(TaskId(number)));
+            state.add_tombstone(RowKey::Task(TaskId(number)));
         }
         let gone = state.changed_since(oldest).unwrap();
-        assert_eq!(gone.len(), KEPT_TOMBSTONES);
+        assert_eq!(gone.len(), RETAINED_TOMBSTONES);
         assert!(state.changed_since(Index(oldest.0 - 1)).is_none());
-        assert_eq!(state.journal.tombstones.len(), KEPT_TOMBSTONES);
+        assert_eq!(state.journal.tombstones.len(), RETAINED_TOMBSTONES);
     }
 
     #[test]
-    fn changes_are_known_as_far_as_they_are_kept_and_a_row_that_changes_often_costs_none() {
+    fn evicting_superseded_changes_loses_no_history() {
         let mut state = State::default();
-        let (entries, _) = twice(KEPT_CHANGES);
+        let (entries, _) = twice(RETAINED_CHANGES);
         let still = key("still");
         for number in 1..=entries {
             state.begin_entry(Index(number), ClusterTime(0));
@@ -582,8 +584,8 @@ mod tests {
             state.journal.touch_object(index, &key("busy"));
         }
         state.begin_entry(Index(entries + 1), ClusterTime(0));
-        assert!(state.journal.changes.len() <= KEPT_CHANGES);
-        // The one change that is lost is that of the row that has been still since.
+        assert!(state.journal.changes.len() <= RETAINED_CHANGES);
+        // Only the change of the row that has not changed since is lost.
         assert!(state.changed_since(Index(1)).is_none());
         let busy = RowKey::Object(Arc::new(key("busy")));
         let busy = [busy];
@@ -593,9 +595,9 @@ mod tests {
     }
 
     #[test]
-    fn seats_that_change_are_known_as_far_as_they_are_kept() {
+    fn seat_changes_are_available_until_compacted() {
         let mut state = State::default();
-        let (entries, oldest) = twice(KEPT_SEAT_CHANGES);
+        let (entries, oldest) = twice(RETAINED_SEAT_CHANGES);
         let seats = [seat("one"), seat("two")];
         for (number, seat) in (1..=entries).zip(seats.iter().cycle()) {
             state.begin_entry(Index(number), ClusterTime(0));
@@ -605,13 +607,13 @@ mod tests {
             state.put_seat(record);
         }
         let known = state.seats_since(oldest).unwrap().count();
-        assert_eq!(known, KEPT_SEAT_CHANGES);
+        assert_eq!(known, RETAINED_SEAT_CHANGES);
         assert!(state.seats_since(Index(oldest.0 - 1)).is_none());
-        assert_eq!(state.journal.seats.len(), KEPT_SEAT_CHANGES);
+        assert_eq!(state.journal.seats.len(), RETAINED_SEAT_CHANGES);
     }
 
     #[test]
-    fn a_state_without_a_history_takes_every_row_for_changed_by_the_newest_entry() {
+    fn without_history_every_row_counts_as_changed_by_the_newest_entry() {
         let mut state = State::default();
         state.begin_entry(Index(9), ClusterTime(0));
         state.put_source(kelson_model::source::SourceRecord {

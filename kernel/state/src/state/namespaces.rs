@@ -1,8 +1,7 @@
-//! Spaces: the tree of namespaces, with what manifests say of each and what is held in it.
+//! Indexes the namespace tree with each namespace's specification, usage and quota.
 //!
-//! The record of a namespace has what its own tasks hold. What the tasks in all namespaces below it
-//! hold, and what the manifests that are in force say, is derived, so that no row is written for
-//! one that nobody has named.
+//! A namespace's record has only its own usage. The usage of its descendants and the active
+//! specifications are derived, so implicit namespaces need no row.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -10,7 +9,9 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 use kelson_model::code::Code;
-use kelson_model::namespace::{Amounts, NAMESPACE, NamespaceSpec, amount_of, declared};
+use kelson_model::namespace::{
+    Amounts, NAMESPACE, NamespaceSpec, declared_namespace, describe_amount,
+};
 use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::overcommit::{Excess, excesses};
 use kelson_model::request::Refusal;
@@ -24,26 +25,24 @@ use crate::record::NamespaceRecord;
 use crate::reply::refusal;
 use crate::tasks::TaskRef;
 
-/// The cluster version since which members know of `kind: Namespace`: before it, an object of that
-/// kind is one that nobody handles.
-pub(super) const KNOWN_SINCE: u32 = 2;
+/// The cluster version that introduced `kind: Namespace`. Before it, that kind is unhandled.
+pub(super) const NAMESPACES_SINCE: u32 = 2;
 
-/// What is derived of namespaces.
+/// Derived data about namespaces.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(super) struct Spaces {
-    /// What their manifests say.
+pub(super) struct NamespaceIndex {
+    /// Their specifications.
     declared: OrdMap<Namespace, Arc<NamespaceSpec>>,
-    /// Those that have tasks ended for their limits.
+    /// The namespaces that enforce their quota by eviction.
     enforcing: OrdSet<Namespace>,
-    /// What the tasks in all namespaces below one hold, by its path; where that is nothing, nothing
-    /// stands here.
+    /// The usage of each namespace's descendants, by path. Zero usage has no entry.
     below: OrdMap<Arc<str>, Resources>,
-    /// What all tasks hold.
+    /// The total usage.
     held: Resources,
 }
 
-impl Spaces {
-    pub(super) fn of(records: &Records) -> Self {
+impl NamespaceIndex {
+    pub(super) fn from_records(records: &Records) -> Self {
         let mut spaces = Self::default();
         for (key, object) in records.objects_of_kind(NAMESPACE) {
             spaces.declare(key, Some(object), records.cluster_version);
@@ -54,9 +53,9 @@ impl Spaces {
         spaces
     }
 
-    /// Takes what an object says of its namespace; where it is gone, nothing is said any more.
+    /// Indexes a Namespace object, or removes it for `None`.
     fn declare(&mut self, key: &ObjectKey, object: Option<&Arc<Object>>, version: u32) {
-        let Some(namespace) = declared(key) else {
+        let Some(namespace) = declared_namespace(key) else {
             return;
         };
         let spec = object.and_then(|object| read_spec(&object.spec, version).ok());
@@ -71,7 +70,7 @@ impl Spaces {
         };
     }
 
-    /// Changes what is held in all, and below each namespace around this one.
+    /// Changes the total usage and that below each ancestor of `namespace`.
     pub(super) fn account(
         &mut self,
         namespace: &Namespace,
@@ -79,8 +78,8 @@ impl Spaces {
     ) {
         self.held = change(&self.held);
         let nothing = Resources::default();
-        let around = namespace.around();
-        for path in around.filter(|path| *path != namespace.as_str()) {
+        let ancestors = namespace.ancestors();
+        for path in ancestors.filter(|path| *path != namespace.as_str()) {
             let below = change(self.below.get(path).unwrap_or(&nothing));
             if below == nothing {
                 self.below.remove(path);
@@ -99,92 +98,90 @@ fn read_spec(spec: &Spec, version: u32) -> Result<NamespaceSpec, String> {
     NamespaceSpec::from_spec(spec)
 }
 
-/// A limit that keeps a task from starting.
+/// A quota that prevents a task from starting.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct LimitReached {
+pub struct QuotaExceeded {
     /// The namespace that has it.
     namespace: String,
     resource: String,
-    most: u64,
+    max: u64,
     held: u64,
-    /// What the task would take.
+    /// The amount that the task requests.
     wanted: u64,
 }
 
-impl LimitReached {
-    /// The namespace that has it, where it is one of disk.
-    pub(crate) fn of_disk(&self) -> Option<&str> {
+impl QuotaExceeded {
+    /// The quota's namespace, if the resource is disk.
+    pub(crate) fn disk_quota_namespace(&self) -> Option<&str> {
         (self.resource == "disk").then_some(self.namespace.as_str())
     }
 
-    /// For people; `who_takes` stands before what is wanted.
-    pub fn of(&self, who_takes: &str) -> String {
-        let amount = |amount| amount_of(&self.resource, amount);
-        let (namespace, held, most) = (&self.namespace, amount(self.held), amount(self.most));
-        if self.held > self.most {
+    /// Formats a message in which `subject` precedes the requested amount.
+    pub fn describe(&self, subject: &str) -> String {
+        let amount = |amount| describe_amount(&self.resource, amount);
+        let (namespace, held, max) = (&self.namespace, amount(self.held), amount(self.max));
+        if self.held > self.max {
             return format!(
-                "namespace {namespace} uses {held}, which exceeds its quota of {most}: no task starts there until usage drops"
+                "namespace {namespace} uses {held}, which exceeds its quota of {max}: no task starts there until usage drops"
             );
         }
         let wanted = amount(self.wanted);
-        format!(
-            "namespace {namespace} uses {held} of its quota of {most}, and {who_takes} {wanted}"
-        )
+        format!("namespace {namespace} uses {held} of its quota of {max}, and {subject} {wanted}")
     }
 }
 
-impl fmt::Display for LimitReached {
+impl fmt::Display for QuotaExceeded {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.of("a task needs"))
+        f.write_str(&self.describe("a task needs"))
     }
 }
 
 impl State {
-    /// What the manifest of a namespace says, where there is one.
+    /// A namespace's specification, if it has a manifest.
     pub fn declared(&self, path: &str) -> Option<&Arc<NamespaceSpec>> {
-        let spec = self.spaces.declared.get(path);
-        spec.filter(|_| self.cluster_version >= KNOWN_SINCE)
+        let spec = self.namespace_index.declared.get(path);
+        spec.filter(|_| self.cluster_version >= NAMESPACES_SINCE)
     }
 
-    /// The namespaces whose manifests have something reserved for them.
+    /// The namespaces that declare reservations.
     pub(crate) fn reserving(&self) -> impl Iterator<Item = &Namespace> {
-        let declared = self.spaces.declared.iter();
+        let declared = self.namespace_index.declared.iter();
         let reserving = declared.filter(|(_, spec)| !spec.reservations.is_empty());
         reserving.map(|(namespace, _)| namespace)
     }
 
-    /// Whether some namespace has tasks ended for its limit, and all members know what that means.
-    pub fn enforces_limits(&self) -> bool {
-        !self.spaces.enforcing.is_empty() && self.cluster_version >= KNOWN_SINCE
+    /// Whether any namespace enforces its quota, and the cluster version supports that.
+    pub fn enforces_quotas(&self) -> bool {
+        !self.namespace_index.enforcing.is_empty() && self.cluster_version >= NAMESPACES_SINCE
     }
 
-    /// The namespaces whose manifests ask for that, each before those in it.
+    /// The namespaces that enforce their quota, ancestors first.
     pub fn enforcing(&self) -> impl DoubleEndedIterator<Item = &Namespace> {
-        self.spaces.enforcing.iter()
+        self.namespace_index.enforcing.iter()
     }
 
-    /// The limit of a namespace, where tasks are ended for it.
-    pub fn enforced_limit(&self, path: &str) -> Option<&Amounts> {
+    /// A namespace's quota, if it is enforced by eviction.
+    pub fn enforced_quota(&self, path: &str) -> Option<&Amounts> {
         let spec = self.declared(path)?;
         spec.enforce_limit.then_some(&spec.limit)
     }
 
-    /// The innermost namespace around a task that enforces its limit, and has too much of something
-    /// that the task holds.
-    pub fn overfull_around<'a>(&self, task: TaskRef<'a>) -> Option<&'a str> {
-        let around = task.object().namespace.around();
-        let overfull = around.filter(|path| {
-            self.enforced_limit(path).is_some_and(|limit| {
-                let held = self.held_in(path);
-                limit.iter().any(|(name, most)| {
-                    held.amount_of(name) > most && task.resources().amount_of(name) > 0
+    /// The innermost namespace of a task whose enforced quota is exceeded in a resource that the
+    /// task uses.
+    pub fn namespace_over_quota<'a>(&self, task: TaskRef<'a>) -> Option<&'a str> {
+        let ancestors = task.object().namespace.ancestors();
+        let overfull = ancestors.filter(|path| {
+            self.enforced_quota(path).is_some_and(|limit| {
+                let held = self.usage_of(path);
+                limit.iter().any(|(name, max)| {
+                    held.amount_of(name) > max && task.resources().amount_of(name) > 0
                 })
             })
         });
         overfull.last()
     }
 
-    /// The weight of a namespace among its neighbours.
+    /// The weight of a namespace among its siblings.
     pub fn weight_of(&self, path: &str) -> u32 {
         match self.declared(path) {
             Some(spec) => spec.weight,
@@ -192,55 +189,61 @@ impl State {
         }
     }
 
-    /// What the tasks in a namespace and in all below it hold.
-    pub fn held_in(&self, path: &str) -> Resources {
+    /// The usage of a namespace and its descendants.
+    pub fn usage_of(&self, path: &str) -> Resources {
         let own = self.namespaces.get(path).map(|record| &record.used);
-        own.into_iter().chain(self.spaces.below.get(path)).sum()
+        own.into_iter()
+            .chain(self.namespace_index.below.get(path))
+            .sum()
     }
 
-    /// What is free on all agents together, wherever that is and whoever may have it.
+    /// The total free resources, ignoring location and reservations.
     pub fn free(&self) -> Resources {
-        self.capacity().minus(&self.spaces.held)
+        self.capacity().minus(&self.namespace_index.held)
     }
 
-    /// The paths of all namespaces that are declared, or in which objects stand or something is
-    /// held, and of those around them.
-    pub fn spaces(&self) -> BTreeSet<&str> {
-        // A manifest of a namespace stands for the one that it declares.
+    /// The paths of all namespaces that are declared or have objects or usage, and of their
+    /// ancestors.
+    pub fn namespace_paths(&self) -> BTreeSet<&str> {
+        // A Namespace object counts for the namespace that it declares.
         let objects = self.first_of_each().filter(|key| key.kind != NAMESPACE);
         let records = self.namespaces.iter();
         let records = records.filter(|(_, record)| **record != NamespaceRecord::default());
         let known = objects.map(|key| &key.namespace);
         let known = known.chain(records.map(|(namespace, _)| namespace));
-        let known = known.chain(self.spaces.declared.keys());
-        known.flat_map(Namespace::around).collect()
+        let known = known.chain(self.namespace_index.declared.keys());
+        known.flat_map(Namespace::ancestors).collect()
     }
 
-    /// The limit that keeps a task of this shape from starting in a namespace: its own, or that of
-    /// one around it.
-    pub fn limit_reached(&self, namespace: &Namespace, shape: &Resources) -> Option<LimitReached> {
-        namespace.around().find_map(|path| {
+    /// The quota, of the namespace or an ancestor, that a task of this size would exceed.
+    pub fn exceeded_quota(
+        &self,
+        namespace: &Namespace,
+        shape: &Resources,
+    ) -> Option<QuotaExceeded> {
+        namespace.ancestors().find_map(|path| {
             let limit = &self.declared(path)?.limit;
-            let held = self.held_in(path);
-            let (resource, most) = limit.exceeded_by(&held.plus(shape))?;
-            Some(LimitReached {
+            let held = self.usage_of(path);
+            let (resource, max) = limit.exceeded_by(&held.plus(shape))?;
+            Some(QuotaExceeded {
                 namespace: path.to_owned(),
                 resource: resource.to_owned(),
-                most,
+                max,
                 held: held.amount_of(resource),
                 wanted: shape.amount_of(resource),
             })
         })
     }
 
-    /// Refuses a specification of an object that declares a namespace, where it says nothing that
-    /// could be in force, or more would be guaranteed or reserved than there is to give. What is
-    /// too much already, as it may be by several sources, may stay so or become less.
+    /// Validates the specification of a Namespace. An existing excess, which several sources can
+    /// cause together, may stay or shrink.
     ///
     /// # Errors
-    /// Says which it is.
+    /// It is invalid, or would guarantee or reserve more than is available.
     pub(crate) fn check_declared(&self, key: &ObjectKey, spec: &Spec) -> Result<(), Refusal> {
-        let Some(own) = declared(key).filter(|_| self.cluster_version >= KNOWN_SINCE) else {
+        let Some(own) =
+            declared_namespace(key).filter(|_| self.cluster_version >= NAMESPACES_SINCE)
+        else {
             return Ok(());
         };
         let refuse = |why: String| refusal(Code::UnsettableField, why, "nothing was changed");
@@ -250,8 +253,8 @@ impl State {
             ))
         })?;
         let mut tree: BTreeMap<&Namespace, &NamespaceSpec> = BTreeMap::new();
-        for (namespace, known) in self.spaces.declared.iter() {
-            if namespace.around().next() == own.around().next() {
+        for (namespace, known) in self.namespace_index.declared.iter() {
+            if namespace.ancestors().next() == own.ancestors().next() {
                 tree.insert(namespace, known.as_ref());
             }
         }
@@ -268,17 +271,16 @@ impl State {
         }
     }
 
-    /// Puts in force what an object says of its namespace: whoever waits for its limit may have
-    /// room now.
-    pub(super) fn note_declared(&mut self, key: &ObjectKey) {
+    /// Activates a Namespace's specification. Demand that its quota blocked may fit now.
+    pub(super) fn index_namespace(&mut self, key: &ObjectKey) {
         if key.kind == NAMESPACE {
-            self.spaces.declare(
+            self.namespace_index.declare(
                 key,
                 self.records.objects.get(key),
                 self.records.cluster_version,
             );
-            if self.cluster_version >= KNOWN_SINCE {
-                self.next_room_version();
+            if self.cluster_version >= NAMESPACES_SINCE {
+                self.next_capacity_version();
             }
         }
     }

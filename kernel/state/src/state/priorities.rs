@@ -1,27 +1,26 @@
-//! Ranks: which tasks come before others, as their objects ask and their namespaces allow.
+//! Indexes task priorities, as requested by objects and capped by namespaces.
 //!
-//! A task has the priority that the newest generation of its object gives to its template, so that
-//! a change counts at once and for all of them.
+//! A task has the priority of its template in the newest generation, so a change applies to all
+//! tasks immediately.
 
 use imbl::OrdMap;
 use kelson_model::code::Code;
 use kelson_model::id::WorkloadId;
 use kelson_model::object::Namespace;
-use kelson_model::priority::{Allowance, Priority};
+use kelson_model::priority::{Priority, PriorityPolicy};
 use kelson_model::request::Refusal;
 
-use super::namespaces::KNOWN_SINCE;
+use super::namespaces::NAMESPACES_SINCE;
 use super::{Records, State};
 use crate::object::Object;
 use crate::reply::refusal;
 
-/// What templates of workloads ask for that ask for something: where nobody does, a look costs
-/// nothing.
+/// The non-default priorities of templates. Lookups are trivial if there are none.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(super) struct Ranks(OrdMap<(WorkloadId, u32), Priority>);
+pub(super) struct PriorityIndex(OrdMap<(WorkloadId, u32), Priority>);
 
-impl Ranks {
-    pub(super) fn of(records: &Records) -> Self {
+impl PriorityIndex {
+    pub(super) fn from_records(records: &Records) -> Self {
         let mut ranks = Self::default();
         for object in records.objects.values() {
             ranks.put(object);
@@ -29,7 +28,7 @@ impl Ranks {
         ranks
     }
 
-    /// Takes what an object asks for.
+    /// Indexes an object's priorities.
     pub(super) fn put(&mut self, object: &Object) {
         let Some(workload) = object.workload else {
             return;
@@ -55,29 +54,29 @@ impl Ranks {
 }
 
 impl State {
-    /// The priority of the tasks from a template of a workload: what is asked for, as far as the
-    /// namespace may use it.
+    /// The effective priority of a template: the requested one, capped by its namespace.
     pub fn priority_of(&self, workload: WorkloadId, template: u32) -> Priority {
-        let asked = self.ranks.0.get(&(workload, template));
-        let asked = asked.copied().unwrap_or_default();
-        if asked <= Priority::default() {
-            return asked;
+        let requested = self.priority_index.0.get(&(workload, template));
+        let requested = requested.copied().unwrap_or_default();
+        if requested <= Priority::default() {
+            return requested;
         }
         let key = self.workloads.get(&workload);
-        key.map_or(asked, |key| asked.min(self.allowance(&key.namespace).most))
+        key.map_or(requested, |key| {
+            requested.min(self.allowance(&key.namespace).max_priority)
+        })
     }
 
-    /// What the tasks in a namespace may do to others.
-    pub fn allowance(&self, namespace: &Namespace) -> Allowance {
-        let around = namespace.around();
-        Allowance::of(around.map(|path| self.declared(path).map(|spec| &**spec)))
+    /// The maximum priority and preemption setting of a namespace.
+    pub fn allowance(&self, namespace: &Namespace) -> PriorityPolicy {
+        let ancestors = namespace.ancestors();
+        PriorityPolicy::resolve(ancestors.map(|path| self.declared(path).map(|spec| &**spec)))
     }
 
-    /// Refuses a priority of the template at a place that is raised by hand beyond what the
-    /// object's namespace may use.
+    /// Checks a manual edit of the priority of the template at index `place`.
     ///
     /// # Errors
-    /// It is.
+    /// It is raised above the namespace's maximum.
     pub(crate) fn check_priority(
         &self,
         object: &Object,
@@ -85,24 +84,24 @@ impl State {
         wanted: Priority,
     ) -> Result<(), Refusal> {
         let namespace = &object.key.namespace;
-        let most = self.allowance(namespace).most;
+        let max = self.allowance(namespace).max_priority;
         let newest = object.history.last();
         let before = newest.and_then(|newest| newest.templates.get(place));
         let is_raised = before.is_none_or(|before| wanted > before.priority);
-        if wanted <= most || !is_raised || self.cluster_version < KNOWN_SINCE {
+        if wanted <= max || !is_raised || self.cluster_version < NAMESPACES_SINCE {
             return Ok(());
         }
         Err(refusal(
             Code::UnsettableField,
             format!(
-                "priority {wanted} exceeds the maximum for namespace {namespace}, which is {most}"
+                "priority {wanted} exceeds the maximum for namespace {namespace}, which is {max}"
             ),
             "lower the priority, or raise spec.maxPriority of the Namespace",
         ))
     }
 
-    /// Whether some tasks come before others, and all members know what follows from that.
-    pub fn has_ranks(&self) -> bool {
-        !self.ranks.0.is_empty() && self.cluster_version >= KNOWN_SINCE
+    /// Whether any template has a priority, and the cluster version supports priorities.
+    pub fn has_priorities(&self) -> bool {
+        !self.priority_index.0.is_empty() && self.cluster_version >= NAMESPACES_SINCE
     }
 }

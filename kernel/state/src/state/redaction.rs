@@ -1,20 +1,20 @@
-//! What whoever reads one namespace is told of a source that serves others too: its faults quote
-//! their manifests, and its holds name their objects.
+//! Redacts other namespaces for a reader of one. A shared source's errors quote their manifests,
+//! and its holds name their objects.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use kelson_model::code::Code;
-use kelson_model::declared::key_of;
+use kelson_model::declared::source_key;
 use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::overrides::Order;
 use kelson_model::source::{Fault, SourceRecord};
-use kelson_model::text::number;
+use kelson_model::text::pluralize;
 
 use super::State;
 
-/// What an object is called before whoever reads this namespace; absent: all.
-pub(crate) fn name_before(key: &ObjectKey, reader: Option<&Namespace>) -> String {
+/// An object's name as shown to a reader of one namespace, or of all for `None`.
+pub(crate) fn redact_name(key: &ObjectKey, reader: Option<&Namespace>) -> String {
     match reader.is_none_or(|it| key.namespace.is_within(it)) {
         true => key.to_string(),
         false => "an object of another namespace".to_owned(),
@@ -22,63 +22,63 @@ pub(crate) fn name_before(key: &ObjectKey, reader: Option<&Namespace>) -> String
 }
 
 impl State {
-    /// This state, to be told of and no more: its sources say nothing of other namespaces, and
-    /// explanations name nothing of them.
+    /// A copy for reporting only, whose sources and explanations reveal nothing of other
+    /// namespaces.
     #[must_use]
-    pub fn narrowed_to(&self, namespace: &Namespace) -> Self {
-        let mut narrowed = self.read_by(namespace);
+    pub fn redacted_for(&self, namespace: &Namespace) -> Self {
+        let mut narrowed = self.with_reader(namespace);
         for (name, source) in &self.sources {
-            let source = Arc::new(self.source_for(source, namespace));
+            let source = Arc::new(self.redacted_source(source, namespace));
             narrowed.records.sources.insert(name.clone(), source);
         }
         narrowed
     }
 
-    /// The same with its sources as they are, which costs nothing.
+    /// A cheap copy that redacts explanations but leaves the sources intact.
     #[must_use]
-    pub fn read_by(&self, namespace: &Namespace) -> Self {
-        let mut told = self.clone();
-        told.reader = Some(namespace.clone());
-        told
+    pub fn with_reader(&self, namespace: &Namespace) -> Self {
+        let mut redacted = self.clone();
+        redacted.reader = Some(namespace.clone());
+        redacted
     }
 
-    /// Whether a namespace, and what is in it, may be named to whoever is told of this state.
-    pub fn may_name(&self, namespace: &Namespace) -> bool {
+    /// Whether a namespace and its objects may be named to this state's reader.
+    pub fn is_visible(&self, namespace: &Namespace) -> bool {
         self.reader
             .as_ref()
             .is_none_or(|it| namespace.is_within(it))
     }
 
-    /// What an object is called before whoever is told of this state.
-    pub fn told_name(&self, key: &ObjectKey) -> String {
-        name_before(key, self.reader.as_ref())
+    /// An object's name as shown to this state's reader.
+    pub fn display_name(&self, key: &ObjectKey) -> String {
+        redact_name(key, self.reader.as_ref())
     }
 
-    /// A source without what is of other namespaces, unless it is declared in this one. That
-    /// something is at fault is still told: a revision may wait for it.
-    pub fn source_for(&self, source: &SourceRecord, namespace: &Namespace) -> SourceRecord {
-        let mut told = source.clone();
-        if key_of(&source.name).is_some_and(|key| key.namespace == *namespace) {
-            return told;
+    /// A source without details of other namespaces, unless it is declared in this one. The
+    /// existence of errors is still reported, because they may block a revision.
+    pub fn redacted_source(&self, source: &SourceRecord, namespace: &Namespace) -> SourceRecord {
+        let mut redacted = source.clone();
+        if source_key(&source.name).is_some_and(|key| key.namespace == *namespace) {
+            return redacted;
         }
-        told.kept.retain(|it| it.object.namespace == *namespace);
-        told.overrides.retain(|it| match &it.order {
+        redacted.kept.retain(|it| it.object.namespace == *namespace);
+        redacted.overrides.retain(|it| match &it.order {
             Order::Suspend(Some(object)) => object.namespace == *namespace,
             Order::Suspend(None) | Order::Pin(_) | Order::Promote(_) | Order::Approve(_) => true,
         });
-        for held in told.held.iter_mut().chain(&mut told.holds) {
+        for held in redacted.held.iter_mut().chain(&mut redacted.holds) {
             let before = held.objects.len();
             held.objects.retain(|it| it.namespace == *namespace);
             held.more += (before - held.objects.len()) as u64;
         }
         if !source.errors.is_empty() {
-            told.errors = self.faults_for(source, namespace);
+            redacted.errors = self.redacted_errors(source, namespace);
         }
-        told
+        redacted
     }
 
-    /// A fault has no namespace: that of the objects which were accepted from its file counts.
-    fn faults_for(&self, source: &SourceRecord, namespace: &Namespace) -> Vec<Fault> {
+    /// An error has no namespace, so that of the objects accepted from its file is used.
+    fn redacted_errors(&self, source: &SourceRecord, namespace: &Namespace) -> Vec<Fault> {
         let (mut own, mut others) = (BTreeSet::new(), BTreeSet::new());
         let objects = self.objects.values();
         for object in objects.filter(|it| it.source.as_ref() == Some(&source.name)) {
@@ -88,21 +88,21 @@ impl State {
                 false => others.extend(file),
             }
         }
-        let is_own = |fault: &Fault| {
-            // That one names commits and no object, and `why` goes by it.
-            fault.code == Code::OlderNotPromoted
-                || own.contains(&fault.file) && !others.contains(&fault.file)
+        let is_own = |error: &Fault| {
+            // This one names only commits, and `kelson why` depends on it.
+            error.code == Code::OlderNotPromoted
+                || own.contains(&error.file) && !others.contains(&error.file)
         };
-        let (mut told, mut hidden): (Vec<_>, Vec<_>) =
+        let (mut redacted, mut hidden): (Vec<_>, Vec<_>) =
             source.errors.iter().cloned().partition(is_own);
-        hidden.retain(Fault::keeps_back);
-        told.extend(hidden.first().map(|first| {
-            let count = number(hidden.len() as u64, "fault");
+        hidden.retain(Fault::is_blocking);
+        redacted.extend(hidden.first().map(|first| {
+            let count = pluralize(hidden.len() as u64, "fault");
             let message =
                 format!("{count} in files that may affect namespaces other than {namespace}");
             let hint = "run `kelson validate` in a clone to see them";
-            Fault::of_file(first.code.clone(), "", message, hint)
+            Fault::for_file(first.code.clone(), "", message, hint)
         }));
-        told
+        redacted
     }
 }

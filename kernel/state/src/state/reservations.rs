@@ -1,11 +1,10 @@
-//! Reservations: room that agents keep for a namespace, and what of an agent is open to whom.
+//! Computes how reservations divide an agent's free capacity among namespaces.
 //!
-//! *Guarantees:* what is kept for a namespace goes to tasks in it and in all below it alone, and
-//! these take it before what is open to all. Where one namespace is within another and both have
-//! some, its tasks take their own first, then that of the other. *Caveats:* what others held when
-//! it was reserved stays theirs until it ends; what comes free then fills one reservation after the
-//! other, so that no two wait for each other. No particular ports are kept, and of devices whole
-//! ones alone.
+//! *Guarantees:* reserved capacity goes only to the namespace and its descendants, which use it
+//! before shared capacity. With nested reservations, a task uses the innermost first. *Limits:*
+//! other tasks keep what they held when it was reserved. As they exit, reservations fill one at a
+//! time, so that two cannot block each other. Specific ports cannot be reserved, and devices only
+//! whole.
 
 use std::sync::Arc;
 
@@ -17,18 +16,17 @@ use kelson_model::resources::Resources;
 use super::State;
 use crate::record::Agent;
 
-/// Reservations of one agent, at most.
-const MOST: usize = 64;
+/// Maximum number of reservations per agent.
+const MAX_PER_AGENT: usize = 64;
 
-/// What of all that is free on an agent is kept from a namespace by these reservations, or, where
-/// none is named, from those that have nothing reserved there. Those of namespaces within others
-/// stand before those of the others.
-pub(crate) fn kept_from(
+/// The part of `free` that these reservations withhold from a namespace or, for `None`, from one
+/// without reservations. Descendants must precede their ancestors in `reservations`.
+pub(crate) fn reserved_from(
     reservations: &[Reservation],
     free: &Resources,
     namespace: Option<&Namespace>,
 ) -> Resources {
-    let (mut kept, mut left) = (Resources::default(), free.clone());
+    let (mut reserved, mut left) = (Resources::default(), free.clone());
     let mut taken: Vec<(&Namespace, Resources)> = Vec::new();
     for one in reservations {
         let within = taken.iter();
@@ -38,15 +36,15 @@ pub(crate) fn kept_from(
         taken.push((&one.namespace, one.resources.minus(&open)));
         let others = left.minus(&open);
         if namespace.is_none_or(|namespace| !namespace.is_within(&one.namespace)) {
-            kept = kept.plus(&left.minus(&others));
+            reserved = reserved.plus(&left.minus(&others));
         }
         left = others;
     }
-    kept
+    reserved
 }
 
-/// Notes what the tasks of a namespace come to hold of what is kept for them.
-pub(crate) fn note_use(
+/// Updates the usage of the reservations that cover a namespace.
+pub(crate) fn update_usage(
     reservations: &mut [Reservation],
     namespace: &Namespace,
     change: impl Fn(&Resources) -> Resources,
@@ -58,82 +56,82 @@ pub(crate) fn note_use(
 }
 
 impl Agent {
-    /// What is free on it for tasks of a namespace: what others have reserved is not.
+    /// The free resources, excluding those reserved for other namespaces.
     pub fn free_for(&self, namespace: &Namespace) -> Resources {
         let free = self.free();
         if self.reservations.is_empty() {
             return free;
         }
-        free.minus(&kept_from(&self.reservations, &free, Some(namespace)))
+        free.minus(&reserved_from(&self.reservations, &free, Some(namespace)))
     }
 
-    /// What tasks of a namespace could have there if there were no others.
-    pub fn most_for(&self, namespace: &Namespace) -> Resources {
+    /// The resources that a namespace could use if the agent had no tasks.
+    pub fn max_for(&self, namespace: &Namespace) -> Resources {
         let all = self.reservations.iter();
         let others = all.filter(|one| !namespace.is_within(&one.namespace));
         let others: Resources = others.map(|one| &one.resources).sum();
         self.description.resources.minus(&others)
     }
 
-    /// Changes what the tasks and volumes of a namespace hold there.
+    /// Changes a namespace's usage on this agent.
     pub(crate) fn account(
         &mut self,
         namespace: &Namespace,
         change: impl Fn(&Resources) -> Resources,
     ) {
         self.used = change(&self.used);
-        note_use(&mut self.reservations, namespace, change);
+        update_usage(&mut self.reservations, namespace, change);
     }
 
     /// Whether it has this reservation of a namespace.
-    pub fn keeps(&self, namespace: &Namespace, name: &str) -> bool {
+    pub fn has_reservation(&self, namespace: &Namespace, name: &str) -> bool {
         let mut all = self.reservations.iter();
         all.any(|one| one.name == name && one.namespace == *namespace)
     }
 
-    /// What it keeps for all together: more than it has where it has come back with less.
-    pub(crate) fn kept(&self) -> Resources {
+    /// The total reserved. It exceeds the agent's resources if they have shrunk.
+    pub(crate) fn reserved(&self) -> Resources {
         self.reservations.iter().map(|one| &one.resources).sum()
     }
 
-    /// Whether it is large enough to keep so much beside all that it keeps.
-    pub(crate) fn could_keep(&self, amount: &Resources) -> bool {
-        let kept = self.kept().plus(amount);
-        self.reservations.len() < MOST && self.description.resources.fits(&kept)
+    /// Whether it can hold this amount in addition to its other reservations.
+    pub(crate) fn can_reserve(&self, amount: &Resources) -> bool {
+        let reserved = self.reserved().plus(amount);
+        self.reservations.len() < MAX_PER_AGENT && self.description.resources.fits(&reserved)
     }
 
-    /// Keeps room from now on.
-    pub(crate) fn keep(&mut self, reservation: Reservation) {
+    /// Adds a reservation.
+    pub(crate) fn reserve(&mut self, reservation: Reservation) {
         let place = |one: &Reservation| (one.namespace.clone(), one.name.clone());
         let own = place(&reservation);
-        // A namespace comes behind those within it.
+        // A namespace sorts after its descendants.
         let at = self.reservations.partition_point(|one| place(one) > own);
         self.reservations.insert(at, reservation);
     }
 }
 
 impl State {
-    /// The agents that keep room for the namespace with this path, by id.
-    pub fn keepers_of(&self, path: &str) -> impl Iterator<Item = &Arc<Agent>> {
-        let ids = self.directory.keepers_of(path).into_iter();
+    /// The agents that hold reservations of this namespace, by ID.
+    pub fn reservation_holders(&self, path: &str) -> impl Iterator<Item = &Arc<Agent>> {
+        let ids = self.directory.reservation_holders_of(path).into_iter();
         let ids = ids.flat_map(|ids| ids.iter());
         ids.filter_map(|id| self.agents.get(id))
     }
 
-    /// Whether agents keep room for tasks of a namespace, taken or not.
-    pub fn has_keepers(&self, namespace: &Namespace) -> bool {
-        let mut around = namespace.around();
-        around.any(|path| self.directory.keepers_of(path).is_some())
+    /// Whether any reservation, used or not, covers a namespace.
+    pub fn has_reservations(&self, namespace: &Namespace) -> bool {
+        let mut ancestors = namespace.ancestors();
+        ancestors.any(|path| self.directory.reservation_holders_of(path).is_some())
     }
 
-    /// What the tasks and volumes of a namespace, and of all below it, hold on an agent.
-    pub(crate) fn held_on(&self, agent: AgentId, namespace: &Namespace) -> Resources {
+    /// The usage of a namespace and its descendants on an agent, including volumes.
+    pub(crate) fn usage_on(&self, agent: AgentId, namespace: &Namespace) -> Resources {
         let tasks = self.tasks_on(agent).filter(|task| {
             !task.state().is_terminal() && task.object().namespace.is_within(namespace)
         });
         let held = tasks.fold(Resources::default(), |sum, task| sum.plus(task.resources()));
         let volumes = self.volumes_on(agent);
         let volumes = volumes.filter(|volume| volume.object.namespace.is_within(namespace));
-        volumes.fold(held, |sum, volume| sum.plus(&volume.takes()))
+        volumes.fold(held, |sum, volume| sum.plus(&volume.resources()))
     }
 }

@@ -70,7 +70,7 @@ impl State {
             };
             let refuse =
                 |code, why: String, hint| Err(refusal(code, format!("{key}: {why}"), hint));
-            if let Some(why) = tenancy.objection_to_routes() {
+            if let Some(why) = tenancy.route_denial() {
                 return refuse(
                     Code::BeyondRights,
                     why,

@@ -30,7 +30,7 @@ pub(super) struct ServiceIndex {
 }
 
 impl ServiceIndex {
-    pub(super) fn of(records: &Records) -> Self {
+    pub(super) fn from_records(records: &Records) -> Self {
         Self {
             used: allocated(records).collect(),
             stale: OrdSet::new(),
@@ -95,7 +95,7 @@ impl State {
             }
             self.records.services.insert(name, record);
         }
-        self.service_index = ServiceIndex::of(&self.records);
+        self.service_index = ServiceIndex::from_records(&self.records);
         self.touch_all_services();
     }
 
@@ -104,7 +104,7 @@ impl State {
         if self.cluster_version >= SERVICES_SINCE
             && self.objects.get(key).is_some_and(|it| it.has_ports())
         {
-            self.service_index.stale.insert(ScopedName::of(key));
+            self.service_index.stale.insert(ScopedName::from_key(key));
         }
     }
 
@@ -207,7 +207,7 @@ impl State {
 
     pub(super) fn broken_services(&self) -> Vec<String> {
         let mut broken = Vec::new();
-        if self.service_index != ServiceIndex::of(self) {
+        if self.service_index != ServiceIndex::from_records(self) {
             broken.push("the index of virtual IPs does not match the services".to_owned());
         }
         if allocated(self).count() != self.service_index.used.len() {

@@ -1,10 +1,10 @@
-//! Shared: a part of the state that its clones have in common until one of them is written.
+//! A copy-on-write pointer for the parts of the state.
 
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
-/// A part of the state. A clone counts one up, however many maps are in it; the first write after
-/// that takes these over.
+/// A copy-on-write part of the state. Cloning increments one reference count, however many maps it
+/// has. The first write afterwards clones them.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct Shared<T>(Arc<T>);
 
@@ -37,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_after_a_clone_is_not_in_it() {
+    fn a_clone_does_not_see_later_writes() {
         let mut own = Shared::new(vec![1]);
         let before = own.clone();
         own.push(2);

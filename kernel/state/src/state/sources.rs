@@ -1,4 +1,4 @@
-//! Sources: what each may touch, whose an object is, and the history of all.
+//! Stores sources and the deployment history, and answers queries about permissions and ownership.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -15,33 +15,33 @@ use super::{RowKey, State};
 use crate::context::Context;
 use crate::object::Object;
 
-/// The cluster version since which members keep a history.
-const KNOWN_SINCE: u32 = 2;
+/// The cluster version that introduced the history.
+const HISTORY_SINCE: u32 = 2;
 
 impl State {
-    /// What the object says that declares a source, where one does.
+    /// The specification of the object that declares a source, if any.
     pub fn declaration(&self, source: &str) -> Option<SourceSpec> {
-        let object = self.objects.get(&declared::key_of(source)?)?;
+        let object = self.objects.get(&declared::source_key(source)?)?;
         SourceSpec::from_spec(&object.spec).ok()
     }
 
-    /// What a source may touch; `None`: it is declared no more.
+    /// A source's permissions; `None` if it is no longer declared.
     pub fn tenancy(&self, source: &str) -> Option<Tenancy> {
-        Tenancy::of(source, |key| {
+        Tenancy::resolve(source, |key| {
             let object = self.objects.get(key)?;
             Some((&object.spec, object.source.as_deref()))
         })
     }
 
-    /// Whether whoever may read a namespace is told of a source.
-    pub fn is_told_of(&self, source: &str, namespace: &Namespace) -> bool {
+    /// Whether a source is visible to readers of a namespace.
+    pub fn is_source_visible(&self, source: &str, namespace: &Namespace) -> bool {
         self.tenancy(source)
             .is_some_and(|it| it.concerns(namespace))
     }
 
-    /// Whether the source that had an object is declared no more.
+    /// Whether an object's source is no longer declared.
     pub fn is_orphan(&self, object: &Object) -> bool {
-        let declaring = object.source.as_deref().and_then(declared::key_of);
+        let declaring = object.source.as_deref().and_then(declared::source_key);
         declaring.is_some_and(|key| !self.objects.contains_key(&key))
     }
 
@@ -49,15 +49,15 @@ impl State {
     pub fn sources_in_order(&self) -> impl Iterator<Item = &SourceRecord> {
         let some = |is_declared: bool| {
             let all = self.sources.values().map(Arc::as_ref);
-            all.filter(move |it| declared::key_of(&it.name).is_some() == is_declared)
+            all.filter(move |it| declared::source_key(&it.name).is_some() == is_declared)
         };
         some(false).chain(some(true))
     }
 
-    /// The objects that other sources want and may have, each with the first of those; one that has
-    /// applied the revision which wants it comes before one that is held.
-    pub(crate) fn heirs(&self, of: &str) -> BTreeMap<ObjectKey, String> {
-        let mut heirs = BTreeMap::new();
+    /// The objects that other sources claim and are permitted to own, each with the first such
+    /// source. One that has applied the claiming revision precedes one that is held.
+    pub(crate) fn transfer_targets(&self, of: &str) -> BTreeMap<ObjectKey, String> {
+        let mut transfer_targets = BTreeMap::new();
         let mut others: Vec<_> = self.sources_in_order().filter(|it| it.name != of).collect();
         others.sort_by_key(|it| it.observed != it.applied);
         for other in others {
@@ -65,16 +65,16 @@ impl State {
                 continue;
             };
             let claims = other.claims();
-            for key in claims.filter(|key| tenancy.objection_to_key(key).is_none()) {
-                heirs
+            for key in claims.filter(|key| tenancy.key_denial(key).is_none()) {
+                transfer_targets
                     .entry(key.clone())
                     .or_insert_with(|| other.name.clone());
             }
         }
-        heirs
+        transfer_targets
     }
 
-    /// The objects that sources wanted before they were pinned, and may have.
+    /// The objects that sources declared before they were pinned, and are permitted to own.
     pub(crate) fn wanted_before_pins(&self) -> BTreeSet<ObjectKey> {
         let mut wanted = BTreeSet::new();
         for source in self.sources.values() {
@@ -83,7 +83,7 @@ impl State {
             };
             for kept in &source.kept {
                 if kept.reason == KeptReason::WantedBeforePin
-                    && tenancy.objection_to_key(&kept.object).is_none()
+                    && tenancy.key_denial(&kept.object).is_none()
                 {
                     wanted.insert(kept.object.clone());
                 }
@@ -104,8 +104,8 @@ impl State {
     pub(crate) fn put_source(&mut self, source: SourceRecord) {
         let at = self.records.index;
         self.journal.touch_source(at, &source.name);
-        // How its object does is read from it.
-        let declaring = declared::key_of(&source.name);
+        // The health of the declaring object is derived from it.
+        let declaring = declared::source_key(&source.name);
         if let Some(key) = declaring.filter(|key| self.objects.contains_key(key)) {
             self.journal.touch_object(at, &key);
         }
@@ -116,13 +116,13 @@ impl State {
     pub(crate) fn drop_source(&mut self, name: &str) {
         self.drop_staged(name);
         if self.records.sources.remove(name).is_some() {
-            self.bury(RowKey::Source(Arc::new(name.to_owned())));
+            self.add_tombstone(RowKey::Source(Arc::new(name.to_owned())));
         }
     }
 
-    /// Adds a row to the history, and makes room for it.
+    /// Appends a history row, evicting others if needed.
     pub(crate) fn push_history(&mut self, mut row: Happening) {
-        if self.cluster_version < KNOWN_SINCE {
+        if self.cluster_version < HISTORY_SINCE {
             return;
         }
         row.number = self.history.back().map_or(0, |last| last.number) + 1;
@@ -130,16 +130,16 @@ impl State {
         row.more = u64::try_from(surplus).unwrap_or(u64::MAX);
         row.changes.truncate(Happening::MAX_CHANGES);
         row.changes.shrink_to_fit();
-        let going = self.in_the_way_of(&row);
+        let evicted = self.rows_to_evict(&row);
         let history = &mut self.records.history;
-        if !going.is_empty() {
-            let staying = history.iter().filter(|it| !going.contains(&it.number));
+        if !evicted.is_empty() {
+            let staying = history.iter().filter(|it| !evicted.contains(&it.number));
             *history = staying.cloned().collect();
         }
         history.push_back(Arc::new(row));
     }
 
-    /// Adds a row for what a person has done to an object, to the history of its source.
+    /// Records a manual action on an object in its source's history.
     pub(crate) fn push_edit(
         &mut self,
         context: &Context,
@@ -150,76 +150,76 @@ impl State {
         if let Some(source) = self.objects.get(key).and_then(|it| it.source.clone()) {
             self.push_history(Happening {
                 changes: change.into_iter().collect(),
-                ..context.happening(&source, None, Outcome::Edited, message)
+                ..context.history_row(&source, None, Outcome::Edited, message)
             });
         }
     }
 
-    /// Receivers are done with the history up to a row.
-    pub(crate) fn put_told(&mut self, number: u64) {
+    /// Advances the notification cursor.
+    pub(crate) fn set_notified(&mut self, number: u64) {
         self.records.told = self.told.max(number);
     }
 
-    /// The numbers of the rows that go for a new one: the oldest of whichever source has most of
-    /// what there is too much of, so that none takes the way back of another. All sources that are
-    /// gone count as one. What people do by hand counts apart from its source: whoever operates one
-    /// namespace could push out the rows that rollbacks and pins go by.
-    fn in_the_way_of(&self, new: &Happening) -> BTreeSet<u64> {
-        let named: usize = self.history.iter().map(|row| row.named()).sum();
-        let (mut rows, mut changes) = (self.history.len() + 1, named + new.named());
+    /// The rows to evict for a new one: the oldest of the source that uses most of the exceeded
+    /// limit, so that no source evicts another's rollback history. All deleted sources count as
+    /// one. Manual actions count separately from their source, or the operator of one namespace
+    /// could evict the rows that rollbacks and pins rely on.
+    fn rows_to_evict(&self, new: &Happening) -> BTreeSet<u64> {
+        let named: usize = self.history.iter().map(|row| row.change_count()).sum();
+        let (mut rows, mut changes) = (self.history.len() + 1, named + new.change_count());
         let is_over = |rows: usize, changes: usize| {
-            rows > Happening::KEPT || changes > Happening::KEPT_CHANGES
+            rows > Happening::MAX_ROWS || changes > Happening::MAX_TOTAL_CHANGES
         };
-        let mut going = BTreeSet::new();
+        let mut evicted = BTreeSet::new();
         if !is_over(rows, changes) {
-            return going;
+            return evicted;
         }
         let mut shares: BTreeMap<(Option<&str>, bool), Share<'_>> = BTreeMap::new();
         for row in &self.history {
             let source = Some(row.source.as_str()).filter(|it| self.sources.contains_key(*it));
-            let is_by_hand = matches!(
+            let is_manual = matches!(
                 row.outcome,
                 Outcome::Edited | Outcome::Restored | Outcome::Overridden | Outcome::Lifted
             );
-            let share = shares.entry((source, is_by_hand)).or_default();
+            let share = shares.entry((source, is_manual)).or_default();
             share.rows.push_back(row.as_ref());
-            share.changes += row.named();
+            share.changes += row.change_count();
         }
         while is_over(rows, changes) {
-            let most = match rows > Happening::KEPT {
+            let largest = match rows > Happening::MAX_ROWS {
                 true => shares.values_mut().max_by_key(|it| it.rows.len()),
                 false => shares.values_mut().max_by_key(|it| it.changes),
             };
-            let Some(oldest) = most.and_then(|it| it.take_oldest()) else {
+            let Some(oldest) = largest.and_then(|it| it.take_oldest()) else {
                 break;
             };
-            (rows, changes) = (rows - 1, changes - oldest.named());
-            going.insert(oldest.number);
+            (rows, changes) = (rows - 1, changes - oldest.change_count());
+            evicted.insert(oldest.number);
         }
-        going
+        evicted
     }
 }
 
-/// What one source has of the history.
+/// One source's share of the history.
 #[derive(Default)]
 struct Share<'a> {
     /// The oldest first.
     rows: VecDeque<&'a Happening>,
-    /// How many they name together.
+    /// The total number of changes in those rows.
     changes: usize,
 }
 
 impl<'a> Share<'a> {
     fn take_oldest(&mut self) -> Option<&'a Happening> {
         let oldest = self.rows.pop_front()?;
-        self.changes -= oldest.named();
+        self.changes -= oldest.change_count();
         Some(oldest)
     }
 }
 
 impl Context {
     /// A row of the history that touches no object.
-    pub(crate) fn happening(
+    pub(crate) fn history_row(
         &self,
         source: &str,
         revision: Option<&Revision>,

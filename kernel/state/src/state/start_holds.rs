@@ -14,7 +14,7 @@ use kelson_model::view::Explanation;
 
 use super::{State, desired_count};
 use crate::object::Object;
-use crate::record::Stranger;
+use crate::record::UnknownTask;
 use crate::tasks::{Draft, TaskRef};
 
 /// The cluster version that adds holds.
@@ -32,7 +32,7 @@ pub enum StartHold {
 }
 
 /// Parses the name that agents report: `web.2 of Service shop/web`.
-pub(super) fn place_of(task: &Stranger) -> Option<(ObjectKey, u32)> {
+pub(super) fn parse_task_name(task: &UnknownTask) -> Option<(ObjectKey, u32)> {
     let (name, object) = task.name.split_once(" of ")?;
     let (kind, path) = object.split_once(' ')?;
     let (namespace, workload) = path.rsplit_once('/')?;
@@ -64,9 +64,9 @@ impl State {
         }
         // In other workloads, a task in any slot may be an overlapping run or a second primary.
         let is_replicated = desired_count(self, object).is_some_and(|it| it > 1);
-        let is_duplicate = |other: &Stranger| {
+        let is_duplicate = |other: &UnknownTask| {
             other.name.ends_with(&object.key.name)
-                && place_of(other).is_some_and(|(key, slot)| {
+                && parse_task_name(other).is_some_and(|(key, slot)| {
                     key == object.key && (slot == task.slot() || !is_replicated)
                 })
         };
@@ -129,7 +129,7 @@ impl State {
         let released = tasks.filter(|it| was_held(it.id()) && self.start_hold(*it).is_none());
         let released: Vec<Draft> = released.map(TaskRef::draft).collect();
         for mut task in released {
-            task.assign_again();
+            task.bump_assignment();
             self.put_task(task);
         }
     }
@@ -159,7 +159,7 @@ impl State {
             }
             | DiffItem::Remove(_, tasks) = item
             {
-                let places = tasks.values().filter_map(place_of);
+                let places = tasks.values().filter_map(parse_task_name);
                 changed.extend(places.filter_map(|(key, _)| self.objects.get(&key)?.workload));
             }
         }

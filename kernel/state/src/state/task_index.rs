@@ -1,5 +1,5 @@
-//! Which tasks belong to whom: by workload and slot, by agent, and how many by seat. A question
-//! costs what its answer holds.
+//! Indexes tasks by workload, slot and agent, and counts them by seat. A query's cost is
+//! proportional to its result.
 
 use std::sync::Arc;
 
@@ -12,46 +12,46 @@ use kelson_scheduler_api::SeatId;
 use crate::steps;
 use crate::tasks::{Cold, Draft, Shape, Shapes, TaskRef, Tasks};
 
-/// How far a task has gone.
+/// The lifecycle stage by which tasks are indexed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Stage {
-    /// It has not ended.
+    /// It has not terminated.
     Live,
-    /// It has ended.
-    Ended,
-    /// It has ended, and its scheduler has done with it.
+    /// It has terminated.
+    Terminated,
+    /// It has terminated, and its scheduler has forgotten it.
     Forgotten,
 }
 
 impl Stage {
-    fn of(task: TaskRef<'_>) -> Self {
+    fn for_task(task: TaskRef<'_>) -> Self {
         match (task.state().is_terminal(), task.is_forgotten()) {
             (false, _) => Self::Live,
-            (true, false) => Self::Ended,
+            (true, false) => Self::Terminated,
             (true, true) => Self::Forgotten,
         }
     }
 }
 
-/// How many tasks of a workload there are.
+/// The task counts of a workload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Counts {
-    /// Those that have not ended.
+    /// Tasks that have not terminated.
     pub live: u64,
-    /// Those that run.
+    /// Running tasks.
     pub running: u64,
-    /// Those of them that are healthy.
+    /// Running tasks that are healthy.
     pub healthy: u64,
-    /// Those that have ended by themselves with status 0.
+    /// Tasks that exited on their own with status 0.
     pub finished: u64,
-    /// Those that run another template than the first.
+    /// Running tasks of templates other than the first.
     pub others_running: u64,
     /// Those of them that are healthy.
     pub others_healthy: u64,
 }
 
 impl Counts {
-    fn of(task: TaskRef<'_>) -> Self {
+    fn for_task(task: TaskRef<'_>) -> Self {
         let is_running = task.state() == TaskState::Running;
         let is_healthy = is_running && task.health() == CheckState::Healthy;
         Self {
@@ -87,29 +87,29 @@ impl Counts {
     }
 }
 
-type Place = (u32, TaskId);
+type SlotKey = (u32, TaskId);
 
 const FIRST: TaskId = TaskId(0);
 const LAST: TaskId = TaskId(u64::MAX);
 
 /// The tasks of one workload.
 #[derive(Debug, Clone, Default)]
-struct OfWorkload {
-    live: OrdSet<Place>,
-    ended: OrdSet<Place>,
-    forgotten: OrdSet<Place>,
-    /// How many live ones an agent has, where it has some.
+struct WorkloadTasks {
+    live: OrdSet<SlotKey>,
+    ended: OrdSet<SlotKey>,
+    forgotten: OrdSet<SlotKey>,
+    /// The number of live tasks per agent, omitting zeros.
     agents: OrdMap<AgentId, u32>,
     counts: Counts,
-    /// The last entry that has made its object's row news; not part of what is compared.
-    told: Index,
-    /// Shapes that new tasks may share; nor is this.
+    /// The last entry that marked its object changed. Ignored in comparisons.
+    touched_at: Index,
+    /// Shapes that new tasks may share. Ignored in comparisons.
     shapes: Shapes,
-    /// The cold part that was made last, which others may share; nor is this.
+    /// The newest cold part, which other tasks may share. Ignored in comparisons.
     cold: Option<Arc<Cold>>,
 }
 
-impl PartialEq for OfWorkload {
+impl PartialEq for WorkloadTasks {
     fn eq(&self, other: &Self) -> bool {
         let sorted = |one: &Self| {
             let Self {
@@ -130,11 +130,11 @@ impl PartialEq for OfWorkload {
     }
 }
 
-impl OfWorkload {
-    fn stage(&mut self, stage: Stage) -> &mut OrdSet<Place> {
+impl WorkloadTasks {
+    fn stage(&mut self, stage: Stage) -> &mut OrdSet<SlotKey> {
         match stage {
             Stage::Live => &mut self.live,
-            Stage::Ended => &mut self.ended,
+            Stage::Terminated => &mut self.ended,
             Stage::Forgotten => &mut self.forgotten,
         }
     }
@@ -166,22 +166,22 @@ impl OfWorkload {
 
 /// The tasks on one agent.
 #[derive(Debug, Clone, Default, PartialEq)]
-struct OfAgent {
+struct AgentTasks {
     tasks: OrdSet<TaskId>,
     live: u64,
 }
 
-/// Tasks by those that they belong to.
+/// Tasks by workload, agent and seat.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct TaskIndex {
-    workloads: OrdMap<WorkloadId, Arc<OfWorkload>>,
-    agents: OrdMap<AgentId, Arc<OfAgent>>,
-    /// How many live tasks a seat has, where it has some.
+    workloads: OrdMap<WorkloadId, Arc<WorkloadTasks>>,
+    agents: OrdMap<AgentId, Arc<AgentTasks>>,
+    /// The number of live tasks per seat, omitting zeros.
     seats: OrdMap<Arc<SeatId>, u64>,
 }
 
 impl TaskIndex {
-    pub(super) fn of(tasks: &Tasks) -> Self {
+    pub(super) fn from_tasks(tasks: &Tasks) -> Self {
         let mut index = Self::default();
         for task in tasks.iter() {
             index.put(None, task, Index(0));
@@ -193,8 +193,8 @@ impl TaskIndex {
         index
     }
 
-    /// Takes a task in, which was known as `before`. Its object's row tells how many tasks run and
-    /// are healthy: says whether that is news, and was not yet in the entry `at`.
+    /// Indexes a task, replacing its record `before`. Returns whether its object must be marked
+    /// changed: the task counts changed for the first time in entry `at`.
     pub(super) fn put(
         &mut self,
         before: Option<TaskRef<'_>>,
@@ -203,10 +203,10 @@ impl TaskIndex {
     ) -> bool {
         let is_live = |task: TaskRef<'_>| !task.state().is_terminal();
         let counted = |task: TaskRef<'_>| (task.state(), task.health());
-        let (stage, stage_before) = (Stage::of(task), before.map(Stage::of));
-        let is_counted_anew = before.map(counted) != Some(counted(task));
-        let mut is_news = false;
-        if is_counted_anew || stage_before != Some(stage) {
+        let (stage, stage_before) = (Stage::for_task(task), before.map(Stage::for_task));
+        let counts_changed = before.map(counted) != Some(counted(task));
+        let mut needs_touch = false;
+        if counts_changed || stage_before != Some(stage) {
             change_at(&mut self.workloads, &task.workload(), |own| {
                 let own = Arc::make_mut(own);
                 if let Some(before) = stage_before.filter(|before| *before != stage) {
@@ -215,11 +215,11 @@ impl TaskIndex {
                 if stage_before != Some(stage) {
                     own.enter(stage, task);
                 }
-                let counts_before = before.map(Counts::of).unwrap_or_default();
-                own.counts = own.counts.minus(counts_before).plus(Counts::of(task));
-                if is_counted_anew {
-                    is_news = own.told != at;
-                    own.told = at;
+                let counts_before = before.map(Counts::for_task).unwrap_or_default();
+                own.counts = own.counts.minus(counts_before).plus(Counts::for_task(task));
+                if counts_changed {
+                    needs_touch = own.touched_at != at;
+                    own.touched_at = at;
                 }
             });
         }
@@ -235,7 +235,7 @@ impl TaskIndex {
         }
         let shape_before = before.filter(|_| was_live).map(TaskRef::shape);
         let shape = Some(task).filter(|task| is_live(*task)).map(TaskRef::shape);
-        // Mostly both are one.
+        // They are usually the same.
         if shape_before != shape {
             if let Some(before) = shape_before {
                 self.uncount(&before.seat);
@@ -244,7 +244,7 @@ impl TaskIndex {
                 change_at(&mut self.seats, &shape.seat, |live| *live += 1);
             }
         }
-        is_news
+        needs_touch
     }
 
     pub(super) fn remove(&mut self, task: TaskRef<'_>) {
@@ -252,8 +252,8 @@ impl TaskIndex {
         let is_live = !task.state().is_terminal();
         if let Some(own) = self.workloads.get_mut(&workload) {
             let own = Arc::make_mut(own);
-            own.leave(Stage::of(task), task);
-            own.counts = own.counts.minus(Counts::of(task));
+            own.leave(Stage::for_task(task), task);
+            own.counts = own.counts.minus(Counts::for_task(task));
             if own.is_empty() {
                 self.workloads.remove(&workload);
             }
@@ -280,26 +280,26 @@ impl TaskIndex {
         }
     }
 
-    /// The shape of a workload that is as it is asked for.
+    /// Finds a matching shape of a workload.
     pub(super) fn find_shape(
         &self,
         workload: WorkloadId,
-        is_meant: impl Fn(&Shape) -> bool,
+        predicate: impl Fn(&Shape) -> bool,
     ) -> Option<Arc<Shape>> {
         self.workloads
             .get(&workload)?
             .shapes
-            .find(is_meant)
+            .find(predicate)
             .cloned()
     }
 
-    /// The shape like this one that is known, or this one from here on.
+    /// Interns a shape.
     pub(super) fn share_shape(&mut self, shape: Shape) -> Arc<Shape> {
         let own = self.workloads.entry(shape.workload).or_default();
         Arc::make_mut(own).shapes.share(shape)
     }
 
-    /// Lets a task share the cold part that was made last in its workload, where it is the same.
+    /// Makes a task share its workload's newest cold part if they are equal.
     pub(super) fn share_cold(&mut self, task: &mut Draft) {
         let workload = task.as_ref().workload();
         let Some(made) = task.cold_mut() else {
@@ -313,7 +313,7 @@ impl TaskIndex {
     }
 
     /// How many tasks of a workload are shown to its scheduler.
-    pub(super) fn shown(&self, workload: WorkloadId) -> usize {
+    pub(super) fn visible_count(&self, workload: WorkloadId) -> usize {
         let own = self.workloads.get(&workload);
         own.map_or(0, |own| own.live.len() + own.ended.len())
     }
@@ -352,7 +352,7 @@ impl TaskIndex {
     pub(super) fn of_workload(&self, workload: WorkloadId) -> impl Iterator<Item = TaskId> + '_ {
         let own = self.workloads.get(&workload).into_iter();
         let places = own.flat_map(|own| own.live.iter().chain(&own.ended).chain(&own.forgotten));
-        places.map(looked_at)
+        places.map(visit)
     }
 
     pub(super) fn live_of_workload(
@@ -360,7 +360,7 @@ impl TaskIndex {
         workload: WorkloadId,
     ) -> impl Iterator<Item = TaskId> + '_ {
         let own = self.workloads.get(&workload).into_iter();
-        own.flat_map(|own| own.live.iter()).map(looked_at)
+        own.flat_map(|own| own.live.iter()).map(visit)
     }
 
     pub(super) fn forgotten_of_workload(
@@ -368,7 +368,7 @@ impl TaskIndex {
         workload: WorkloadId,
     ) -> impl Iterator<Item = TaskId> + '_ {
         let own = self.workloads.get(&workload).into_iter();
-        own.flat_map(|own| own.forgotten.iter()).map(looked_at)
+        own.flat_map(|own| own.forgotten.iter()).map(visit)
     }
 
     pub(super) fn ended_of_slot(
@@ -379,10 +379,10 @@ impl TaskIndex {
         let own = self.workloads.get(&workload).into_iter();
         own.flat_map(|own| [&own.ended, &own.forgotten])
             .flat_map(move |places| places.range(of_slot(slot)))
-            .map(looked_at)
+            .map(visit)
     }
 
-    /// The tasks of a slot: those that live, then those that have ended.
+    /// The tasks of a slot, live ones before terminated ones.
     pub(super) fn in_slot(
         &self,
         workload: WorkloadId,
@@ -391,19 +391,20 @@ impl TaskIndex {
         let own = self.workloads.get(&workload).into_iter();
         own.flat_map(|own| [&own.live, &own.ended, &own.forgotten])
             .flat_map(move |places| places.range(of_slot(slot)))
-            .map(looked_at)
+            .map(visit)
     }
 
-    /// The youngest task of a slot, whatever became of it.
+    /// The newest task of a slot, in any state.
     pub(super) fn newest_of_slot(&self, workload: WorkloadId, slot: u32) -> Option<TaskId> {
         let own = self.workloads.get(&workload)?;
         [&own.live, &own.ended, &own.forgotten]
             .into_iter()
-            // Mostly a slot is new and beyond all others, and to look back from it costs more.
+            // A slot is usually new and above all others, which is cheaper to check than searching
+            // backwards.
             .filter(|places| places.get_max().is_some_and(|last| last.0 >= slot))
             .filter_map(|places| places.get_prev(&(slot, LAST)))
             .filter(|(of, _)| *of == slot)
-            .map(looked_at)
+            .map(visit)
             .max()
     }
 
@@ -413,8 +414,8 @@ impl TaskIndex {
     }
 }
 
-/// Changes what stands at a key, or the default where nothing does. Where something does, that is
-/// one look; an entry of the map takes two.
+/// Changes the value at a key, inserting the default if needed. For an existing key this takes one
+/// lookup, whereas the entry API takes two.
 fn change_at<K: Ord + Clone, V: Clone + Default>(
     map: &mut OrdMap<K, V>,
     key: &K,
@@ -429,11 +430,11 @@ fn change_at<K: Ord + Clone, V: Clone + Default>(
     map.insert(key.clone(), new);
 }
 
-fn of_slot(slot: u32) -> std::ops::RangeInclusive<Place> {
+fn of_slot(slot: u32) -> std::ops::RangeInclusive<SlotKey> {
     (slot, FIRST)..=(slot, LAST)
 }
 
-fn looked_at(place: &Place) -> TaskId {
+fn visit(place: &SlotKey) -> TaskId {
     steps::count();
     place.1
 }

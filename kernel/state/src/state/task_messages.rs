@@ -1,57 +1,60 @@
-//! Talks: what tasks and their schedulers say to each other.
+//! Queues messages between tasks and their schedulers.
 //!
-//! *Flow:* what a task says waits in its seat until a turn counts that has heard it; what its
-//! scheduler says waits there until the task has taken it or ended. *Guarantees:* the messages of a
-//! task count once each and in their order. *Caveats:* what waits is bounded, for each task and for
-//! each seat; what has no room does not count, and whoever says it keeps it and says it again.
+//! *Flow:* a task's message waits in its seat until a turn that received it is committed. A
+//! scheduler's message waits until the task acknowledges it or terminates. *Guarantees:* a task's
+//! messages are recorded exactly once and in order. *Limits:* queues are bounded per task and per
+//! seat. A message that does not fit is not recorded, and its sender must retain and resend it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use kelson_model::id::{AgentId, Index, TaskId, WorkloadId};
-use kelson_scheduler_api::refusal::{Objection, RefusalCode};
-use kelson_scheduler_api::{MOST_MESSAGES, MOST_WAITING_BYTES, Message, SeatId};
+use kelson_scheduler_api::refusal::{OpRejection, RefusalCode};
+use kelson_scheduler_api::{MAX_MESSAGES, MAX_WAITING_BYTES, Message, SeatId};
 
 use super::State;
-use crate::record::{Seat, Talk, TaskWords};
+use crate::record::{Seat, TaskMailbox, TaskMessageUpdate};
 
-/// What a message counts beside its text.
-const MESSAGE_BYTES: u64 = 256;
+/// The size charged for a message in addition to its body.
+const MESSAGE_OVERHEAD_BYTES: u64 = 256;
 
-/// Bytes of messages after which a turn is told no further entry of them: what a scheduler does
-/// about them has to fit into its answer.
-const TOLD_BYTES: u64 = 64 << 10;
+/// The size after which a turn receives no further entry's messages, because the scheduler's
+/// reaction must fit in its output.
+const MAX_DELIVERY_BYTES: u64 = 64 << 10;
 
 /// Bytes of held messages above which the tasks of an isolated workload have to wait.
-const HELD_BYTES: u64 = 256 << 10;
+const MAX_HELD_BYTES: u64 = 256 << 10;
 
 fn size(body: &str) -> u64 {
-    u64::try_from(body.len()).map_or(u64::MAX, |length| length.saturating_add(MESSAGE_BYTES))
+    u64::try_from(body.len()).map_or(u64::MAX, |length| {
+        length.saturating_add(MESSAGE_OVERHEAD_BYTES)
+    })
 }
 
-impl Talk {
+impl TaskMailbox {
     /// What a message counts towards the budget of its seat.
     pub fn message_bytes(body: &str) -> u64 {
         size(body)
     }
 
-    /// What waits for the task, in bytes.
+    /// The size of the messages queued for the task.
     pub(crate) fn size(&self) -> u64 {
         self.waiting.iter().map(|body| size(body)).sum()
     }
 
-    /// The number of the oldest message that the task has not taken.
+    /// The number of the oldest unacknowledged message to the task.
     pub fn first_waiting(&self) -> Option<u64> {
         let count = u64::try_from(self.waiting.len()).ok();
         let count = count.filter(|count| *count > 0)?;
-        Some(self.told.saturating_sub(count).saturating_add(1))
+        Some(self.last_sent.saturating_sub(count).saturating_add(1))
     }
 }
 
 impl Seat {
-    /// Notes up to which entry its scheduler has heard what is said to it; 0: nothing more.
-    pub(crate) fn hear(&mut self, heard: Index) {
-        self.heard = self.heard.max(heard);
+    /// Records delivery to the scheduler up to an entry, and drops those messages. 0 changes
+    /// nothing.
+    pub(crate) fn mark_delivered(&mut self, delivered: Index) {
+        self.heard = self.heard.max(delivered);
         while let Some((at, _)) = self.messages.get_min()
             && *at <= self.heard
         {
@@ -60,116 +63,125 @@ impl Seat {
         }
     }
 
-    /// The last entry whose messages the next turn is told, where that is not all that wait.
-    pub fn told_until(&self) -> Option<Index> {
+    /// The last entry whose messages the next turn receives; `None` if it receives all.
+    pub fn delivery_cutoff(&self) -> Option<Index> {
         let (mut bytes, mut last) = (0, None);
-        for (at, said) in self.messages.iter() {
-            if bytes >= TOLD_BYTES {
+        for (at, batch) in self.messages.iter() {
+            if bytes >= MAX_DELIVERY_BYTES {
                 return last;
             }
-            bytes += said.iter().map(|it| size(&it.body)).sum::<u64>();
+            bytes += batch.iter().map(|it| size(&it.body)).sum::<u64>();
             last = Some(*at);
         }
         None
     }
 
-    /// The number of the last message of a task that is recorded, here or in the cluster before.
-    fn recorded_of(&self, words: &TaskWords) -> u64 {
-        let talk = self.talks.get(&words.task);
-        talk.map_or(0, |talk| talk.said).max(words.recorded)
+    /// The number of a task's last recorded message, in this cluster or the one before a restore.
+    fn last_recorded(&self, update: &TaskMessageUpdate) -> u64 {
+        let mailbox = self.talks.get(&update.task);
+        mailbox
+            .map_or(0, |mailbox| mailbox.last_received)
+            .max(update.recorded)
     }
 
-    /// Which of these messages of a task count now: those that follow the last one that is
-    /// recorded, as far as there is room.
-    fn next_of<'a>(&self, words: &'a TaskWords, workload: WorkloadId) -> &'a [String] {
-        let next = self.recorded_of(words).saturating_add(1);
-        // One in between has not come.
-        let Some(known) = next.checked_sub(words.first) else {
+    /// The messages that can be recorded now: those after the last recorded one, as far as they
+    /// fit.
+    fn acceptable_messages<'a>(
+        &self,
+        update: &'a TaskMessageUpdate,
+        workload: WorkloadId,
+    ) -> &'a [String] {
+        let next = self.last_recorded(update).saturating_add(1);
+        // There is a gap in the sequence.
+        let Some(known) = next.checked_sub(update.first) else {
             return &[];
         };
         let known = usize::try_from(known).unwrap_or(usize::MAX);
-        let new = words.said.get(known..).unwrap_or_default();
+        let new = update.messages.get(known..).unwrap_or_default();
         let (mut count, mut bytes) = (0, 0);
         let isolation = self.isolated.get(&workload);
-        let most = isolation.map_or(MOST_WAITING_BYTES, |_| HELD_BYTES);
+        let max = isolation.map_or(MAX_WAITING_BYTES, |_| MAX_HELD_BYTES);
         let held = isolation.into_iter().flat_map(|it| &it.messages);
         let queued = self.messages.values().take_while(|_| isolation.is_none());
-        let queued = queued.flat_map(|said| said.iter());
+        let queued = queued.flat_map(|batch| batch.iter());
         for message in queued.chain(held.map(|(_, message)| message)) {
-            count += usize::from(message.task == words.task);
+            count += usize::from(message.task == update.task);
             bytes += size(&message.body);
         }
-        let has_room = |body: &&String| {
+        let fits = |body: &&String| {
             count += 1;
             bytes += size(body);
-            count <= MOST_MESSAGES && bytes <= most
+            count <= MAX_MESSAGES && bytes <= max
         };
-        let counting = new.iter().take_while(has_room).count();
+        let counting = new.iter().take_while(fits).count();
         new.get(..counting).unwrap_or_default()
     }
 
-    /// Takes in how it talks with a task; says whether that is new. What waits for the task is
-    /// accounted for already.
-    pub(crate) fn add_talk(&mut self, task: TaskId, talk: Arc<Talk>) -> bool {
-        if !talk.waiting.is_empty() {
-            self.told.insert((talk.told_at, task));
+    /// Inserts a mailbox whose size is already accounted for. Returns whether it is new.
+    pub(crate) fn add_mailbox(&mut self, task: TaskId, mailbox: Arc<TaskMailbox>) -> bool {
+        if !mailbox.waiting.is_empty() {
+            self.told.insert((mailbox.sent_at, task));
         }
-        self.talks.insert(task, talk).is_none()
+        self.talks.insert(task, mailbox).is_none()
     }
 
-    fn put_talk(&mut self, task: TaskId, talk: Arc<Talk>) {
-        self.take_talk(task);
-        self.waiting_size = self.waiting_size.saturating_add(talk.size());
-        self.add_talk(task, talk);
+    fn put_mailbox(&mut self, task: TaskId, mailbox: Arc<TaskMailbox>) {
+        self.take_mailbox(task);
+        self.waiting_size = self.waiting_size.saturating_add(mailbox.size());
+        self.add_mailbox(task, mailbox);
     }
 
-    fn take_talk(&mut self, task: TaskId) -> Option<Arc<Talk>> {
-        let talk = self.talks.remove(&task)?;
-        self.told.remove(&(talk.told_at, task));
-        self.waiting_size = self.waiting_size.saturating_sub(talk.size());
-        Some(talk)
+    fn take_mailbox(&mut self, task: TaskId) -> Option<Arc<TaskMailbox>> {
+        let mailbox = self.talks.remove(&task)?;
+        self.told.remove(&(mailbox.sent_at, task));
+        self.waiting_size = self.waiting_size.saturating_sub(mailbox.size());
+        Some(mailbox)
     }
 }
 
 impl State {
-    /// How a task and its scheduler talk; `None`: they do not, or nobody knows the task.
-    pub fn talk_of(&self, task: TaskId) -> Option<&Talk> {
+    /// A task's mailbox; `None` if it has none or is unknown.
+    pub fn mailbox_of(&self, task: TaskId) -> Option<&TaskMailbox> {
         let seat = self.seats.get(self.tasks.get(task)?.seat())?;
-        seat.talks.get(&task).map(|talk| &**talk)
+        seat.talks.get(&task).map(|mailbox| &**mailbox)
     }
 
-    /// Whether an entry with this would change anything now.
-    pub fn is_news(&self, agent: AgentId, words: &TaskWords) -> bool {
-        let task = self.tasks.get(words.task);
+    /// Whether recording this update would change anything now.
+    pub fn has_message_changes(&self, agent: AgentId, update: &TaskMessageUpdate) -> bool {
+        let task = self.tasks.get(update.task);
         let task = task.filter(|task| task.agent() == agent);
         let seat = task.and_then(|task| self.seats.get(task.seat()));
         let Some((task, seat)) = task.zip(seat) else {
             return false;
         };
-        let waits = |talk: &Arc<Talk>| talk.first_waiting().is_some_and(|it| it <= words.taken);
-        seat.talks.get(&words.task).is_some_and(waits)
-            || !seat.next_of(words, task.workload()).is_empty()
+        let waits = |mailbox: &Arc<TaskMailbox>| {
+            mailbox
+                .first_waiting()
+                .is_some_and(|it| it <= update.acknowledged)
+        };
+        seat.talks.get(&update.task).is_some_and(waits)
+            || !seat.acceptable_messages(update, task.workload()).is_empty()
     }
 
-    /// Records what a task of an agent has said and taken, as far as that counts.
-    pub(crate) fn record_words(&mut self, agent: AgentId, words: &TaskWords) {
-        if !self.is_news(agent, words) {
+    /// Records a task's acknowledgement and its acceptable messages.
+    pub(crate) fn record_task_messages(&mut self, agent: AgentId, update: &TaskMessageUpdate) {
+        if !self.has_message_changes(agent, update) {
             return;
         }
         let at = self.index;
-        let task = self.tasks.get(words.task);
+        let task = self.tasks.get(update.task);
         let Some((seat, workload)) = task.map(|it| (it.seat().clone(), it.workload())) else {
             return;
         };
-        self.change_talk(&seat, words.task, |seat, talk| {
-            let said = seat.next_of(words, workload);
-            if !said.is_empty() {
-                talk.said = seat.recorded_of(words);
-                for body in said {
-                    talk.said = talk.said.saturating_add(1);
+        self.change_mailbox(&seat, update.task, |seat, mailbox| {
+            let batch = seat.acceptable_messages(update, workload);
+            if !batch.is_empty() {
+                mailbox.last_received = seat.last_recorded(update);
+                for body in batch {
+                    mailbox.last_received = mailbox.last_received.saturating_add(1);
                     let message = Message {
-                        task: words.task,
-                        number: talk.said,
+                        task: update.task,
+                        number: mailbox.last_received,
                         body: body.as_str().into(),
                     };
                     match seat.isolated.get_mut(&workload) {
@@ -178,30 +190,35 @@ impl State {
                     }
                 }
             }
-            while talk.first_waiting().is_some_and(|it| it <= words.taken) {
-                talk.waiting.pop_front();
+            while mailbox
+                .first_waiting()
+                .is_some_and(|it| it <= update.acknowledged)
+            {
+                mailbox.waiting.pop_front();
             }
         });
     }
 
-    /// Says something to a task of a seat.
+    /// Queues a message for a task of a seat.
     ///
     /// # Errors
-    /// Why it is not said.
-    pub(crate) fn tell_task(
+    /// The task is unknown or has terminated, or a queue is full.
+    pub(crate) fn send_to_task(
         &mut self,
         seat: &SeatId,
         task: TaskId,
         body: &str,
         limit: u64,
-    ) -> Result<(), Objection> {
+    ) -> Result<(), OpRejection> {
         let known = self.tasks.get(task).filter(|known| known.seat() == seat);
         let unknown = || RefusalCode::Unknown.because("no task of this seat");
         if known.ok_or_else(unknown)?.state().is_terminal() {
             return Err(RefusalCode::Over.because("the task has ended"));
         }
-        let waiting = self.talk_of(task).map_or(0, |talk| talk.waiting.len());
-        if waiting >= MOST_MESSAGES {
+        let waiting = self
+            .mailbox_of(task)
+            .map_or(0, |mailbox| mailbox.waiting.len());
+        if waiting >= MAX_MESSAGES {
             let reason = format!("the task has not read the last {waiting} messages");
             return Err(RefusalCode::Beyond.because(reason));
         }
@@ -211,49 +228,49 @@ impl State {
             return Err(RefusalCode::Beyond.because(reason));
         }
         let at = self.index;
-        self.change_talk(seat, task, |_, talk| {
-            talk.told += 1;
-            talk.told_at = at;
-            talk.waiting.push_back(body.into());
+        self.change_mailbox(seat, task, |_, mailbox| {
+            mailbox.last_sent += 1;
+            mailbox.sent_at = at;
+            mailbox.waiting.push_back(body.into());
         });
         Ok(())
     }
 
-    /// Drops what waits for a task that has ended.
-    pub(crate) fn end_talk(&mut self, task: TaskId) {
-        let waits = |talk: &Talk| !talk.waiting.is_empty();
-        if !self.talk_of(task).is_some_and(waits) {
+    /// Drops the messages queued for a terminated task.
+    pub(crate) fn clear_mailbox(&mut self, task: TaskId) {
+        let waits = |mailbox: &TaskMailbox| !mailbox.waiting.is_empty();
+        if !self.mailbox_of(task).is_some_and(waits) {
             return;
         }
         if let Some(seat) = self.tasks.get(task).map(|task| task.seat().clone()) {
-            self.change_talk(&seat, task, |_, talk| talk.waiting.clear());
+            self.change_mailbox(&seat, task, |_, mailbox| mailbox.waiting.clear());
         }
     }
 
-    /// Forgets how a seat has talked with a task.
-    pub(super) fn drop_talk(&mut self, seat: &SeatId, task: TaskId) -> Option<Arc<Talk>> {
-        let talks = |seat: &Arc<Seat>| seat.talks.contains_key(&task);
-        if !self.seats.get(seat).is_some_and(talks) {
+    /// Removes a task's mailbox from a seat.
+    pub(super) fn drop_mailbox(&mut self, seat: &SeatId, task: TaskId) -> Option<Arc<TaskMailbox>> {
+        let has_mailbox = |seat: &Arc<Seat>| seat.talks.contains_key(&task);
+        if !self.seats.get(seat).is_some_and(has_mailbox) {
             return None;
         }
-        self.seat_mut(seat)?.take_talk(task)
+        self.seat_mut(seat)?.take_mailbox(task)
     }
 
-    /// Gives the talk with a task to another seat, whose scheduler hears what that one has not.
-    pub(super) fn hand_over_talk(&mut self, task: TaskId, from: &SeatId, to: &SeatId) {
-        let Some(talk) = self.drop_talk(from, task) else {
+    /// Moves a task's mailbox and undelivered messages to another seat.
+    pub(super) fn transfer_mailbox(&mut self, task: TaskId, from: &SeatId, to: &SeatId) {
+        let Some(mailbox) = self.drop_mailbox(from, task) else {
             return;
         };
         if let Some(workload) = self.tasks.get(task).map(|it| it.workload()) {
             self.end_isolation(from, workload);
         }
-        let mut unheard = Vec::new();
+        let mut undelivered = Vec::new();
         if let Some(seat) = self.seat_mut(from) {
             let messages = std::mem::take(&mut seat.messages);
-            for (at, said) in messages {
+            for (at, batch) in messages {
                 let (its, others): (Vec<Message>, Vec<Message>) =
-                    said.iter().cloned().partition(|one| one.task == task);
-                unheard.extend(its);
+                    batch.iter().cloned().partition(|one| one.task == task);
+                undelivered.extend(its);
                 if !others.is_empty() {
                     seat.messages.insert(at, Arc::new(others));
                 }
@@ -261,22 +278,22 @@ impl State {
         }
         let at = self.index;
         if let Some(seat) = self.seat_mut(to) {
-            seat.put_talk(task, talk);
-            if !unheard.is_empty() {
-                Arc::make_mut(seat.messages.entry(at).or_default()).append(&mut unheard);
+            seat.put_mailbox(task, mailbox);
+            if !undelivered.is_empty() {
+                Arc::make_mut(seat.messages.entry(at).or_default()).append(&mut undelivered);
             }
         }
     }
 
-    /// The tasks to which something was said after `since`, with their agents; `None` where that is
-    /// not known any more.
-    pub fn told_since(&self, since: Index) -> Option<Vec<(AgentId, TaskId)>> {
+    /// The tasks that were sent a message after `since`, with their agents; `None` if that history
+    /// is compacted.
+    pub fn messaged_tasks_since(&self, since: Index) -> Option<Vec<(AgentId, TaskId)>> {
         let changed: BTreeSet<&SeatId> = self.seats_since(since)?.collect();
         let seats = changed.into_iter().filter_map(|id| self.seats.get(id));
         let next = (Index(since.0.saturating_add(1)), TaskId(0));
-        let told = seats.flat_map(|seat| seat.told.range(next..));
+        let recipients = seats.flat_map(|seat| seat.told.range(next..));
         let agent_of = |task: TaskId| Some((self.tasks.get(task)?.agent(), task));
-        Some(told.filter_map(|(_, task)| agent_of(*task)).collect())
+        Some(recipients.filter_map(|(_, task)| agent_of(*task)).collect())
     }
 
     fn seat_mut(&mut self, id: &SeatId) -> Option<&mut Seat> {
@@ -284,21 +301,21 @@ impl State {
         self.records.seats.get_mut(id).map(Arc::make_mut)
     }
 
-    /// Changes how a seat talks with a task, and accounts for what waits for it.
-    fn change_talk(
+    /// Changes a task's mailbox and accounts for its size.
+    fn change_mailbox(
         &mut self,
         seat: &SeatId,
         task: TaskId,
-        change: impl FnOnce(&mut Seat, &mut Talk),
+        change: impl FnOnce(&mut Seat, &mut TaskMailbox),
     ) {
         let Some(seat) = self.seat_mut(seat) else {
             return;
         };
-        let mut talk = match seat.talks.get(&task) {
-            Some(talk) => Talk::clone(talk),
-            None => Talk::default(),
+        let mut mailbox = match seat.talks.get(&task) {
+            Some(mailbox) => TaskMailbox::clone(mailbox),
+            None => TaskMailbox::default(),
         };
-        change(seat, &mut talk);
-        seat.put_talk(task, Arc::new(talk));
+        change(seat, &mut mailbox);
+        seat.put_mailbox(task, Arc::new(mailbox));
     }
 }

@@ -20,7 +20,7 @@ impl State {
         namespace: &'a Namespace,
     ) -> impl Iterator<Item = (&'a str, TaskSecurity)> {
         namespace
-            .around()
+            .ancestors()
             .filter_map(|path| Some((path, self.declared(path)?.security?)))
     }
 

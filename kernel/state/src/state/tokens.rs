@@ -1,4 +1,4 @@
-//! Tokens in the state.
+//! Stores, verifies and expires tokens.
 
 use std::sync::Arc;
 
@@ -12,11 +12,11 @@ use crate::record::TokenRecord;
 use crate::reply::refusal;
 
 impl State {
-    /// The token that a machine shows, where it holds.
+    /// Verifies a presented token.
     ///
     /// # Errors
-    /// There is none, the secret is another, or it has expired. All are told alike.
-    pub fn shown_token(
+    /// It is unknown, has another secret or has expired. All cases give the same error.
+    pub fn verify_token(
         &self,
         id: TokenId,
         hash: &Digest,
@@ -25,7 +25,7 @@ impl State {
     ) -> Result<&Arc<TokenRecord>, Refusal> {
         let known = self.tokens.get(&id);
         let known = known.filter(|token| token.hash == *hash && !token.has_expired(now, wall));
-        known.ok_or_else(token_of_no_use)
+        known.ok_or_else(invalid_token)
     }
 
     pub(crate) fn put_token(&mut self, token: TokenRecord) {
@@ -34,10 +34,10 @@ impl State {
 
     pub(crate) fn drop_token(&mut self, id: TokenId) {
         self.records.tokens.remove(&id);
-        self.change_rules();
+        self.bump_rules_revision();
     }
 
-    /// Forgets the tokens that hold no more.
+    /// Deletes the expired tokens.
     pub(crate) fn drop_expired_tokens(&mut self, now: ClusterTime, wall: WallTime) {
         let tokens = &mut self.records.tokens;
         let expired = tokens.values().filter(|token| token.has_expired(now, wall));
@@ -48,8 +48,8 @@ impl State {
     }
 }
 
-/// What whoever shows a token is told that does not hold.
-pub(crate) fn token_of_no_use() -> Refusal {
+/// The error for any invalid token.
+pub(crate) fn invalid_token() -> Refusal {
     refusal(
         Code::TokenRefused,
         "invalid token: it was already used, has expired or was revoked",

@@ -19,7 +19,7 @@ use kelson_model::object::Health;
 use kelson_model::task::{ExitCause, TaskState, TaskStatus};
 use serde::{Deserialize, Serialize};
 
-use super::start_holds::{HOLDS_SINCE, place_of};
+use super::start_holds::{HOLDS_SINCE, parse_task_name};
 use super::{State, desired_count};
 use crate::object::Object;
 use crate::record::Seat;
@@ -191,8 +191,8 @@ impl State {
     /// Accounts for the tasks whose successors are unmanaged on an agent.
     pub(super) fn account_for_unmanaged(&mut self, agent: AgentId) {
         let places: Vec<_> = self
-            .strangers_on(agent)
-            .filter_map(|(_, it)| place_of(it))
+            .unknown_tasks_on(agent)
+            .filter_map(|(_, it)| parse_task_name(it))
             .collect();
         for (key, slot) in places {
             if let Some(object) = self.objects.get(&key)

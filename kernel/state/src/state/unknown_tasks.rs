@@ -1,54 +1,61 @@
-//! Tasks that agents run and nobody here has launched.
+//! Stores the tasks that agents run but this cluster did not launch.
 
 use imbl::OrdMap;
 use kelson_model::id::{AgentId, TaskId};
 
 use super::State;
-use crate::record::Stranger;
+use crate::record::UnknownTask;
 
-/// No cluster gives an id as high as this; whoever says one must not use them up.
-pub(super) const NO_ID: u64 = 1 << 48;
+/// No cluster assigns an ID this high. An agent that reports one must not exhaust the ID space.
+pub(super) const MAX_PLAUSIBLE_ID: u64 = 1 << 48;
 
 impl State {
-    /// The tasks on an agent that are none of this cluster.
-    pub fn strangers_on(&self, agent: AgentId) -> impl Iterator<Item = (TaskId, &Stranger)> + '_ {
+    /// The unknown tasks on an agent.
+    pub fn unknown_tasks_on(
+        &self,
+        agent: AgentId,
+    ) -> impl Iterator<Item = (TaskId, &UnknownTask)> + '_ {
         let known = self.strangers.get(&agent).into_iter().flatten();
-        known.map(|(task, stranger)| (*task, stranger))
+        known.map(|(task, unknown)| (*task, unknown))
     }
 
-    /// Puts these in the place of those that an agent had.
-    pub(crate) fn put_strangers(&mut self, agent: AgentId, told: OrdMap<TaskId, Stranger>) {
-        if told.is_empty() {
+    /// Replaces an agent's unknown tasks.
+    pub(crate) fn put_unknown_tasks(
+        &mut self,
+        agent: AgentId,
+        reported: OrdMap<TaskId, UnknownTask>,
+    ) {
+        if reported.is_empty() {
             self.records.strangers.remove(&agent);
         } else {
-            self.records.strangers.insert(agent, told);
+            self.records.strangers.insert(agent, reported);
             self.account_for_unmanaged(agent);
         }
         self.touch_agent(agent);
     }
 
-    /// Gives no id any more that one of these tasks has.
-    pub(crate) fn pass_ids(&mut self, tasks: impl Iterator<Item = TaskId>) {
-        let highest = tasks.filter(|task| task.0 < NO_ID).max();
+    /// Advances the task ID counter past these IDs.
+    pub(crate) fn skip_task_ids(&mut self, tasks: impl Iterator<Item = TaskId>) {
+        let highest = tasks.filter(|task| task.0 < MAX_PLAUSIBLE_ID).max();
         self.records.last_task = self.last_task.max(highest.unwrap_or_default());
     }
 
-    /// Asks for the end of one; `false`: there is none.
-    pub(crate) fn end_stranger(&mut self, task: TaskId) -> bool {
+    /// Orders an unknown task to stop. Returns `false` if there is none.
+    pub(crate) fn stop_unknown_task(&mut self, task: TaskId) -> bool {
         let mut all = self.strangers.iter();
         let found = all.find(|(_, tasks)| tasks.contains_key(&task));
         let Some(agent) = found.map(|(agent, _)| *agent) else {
             return false;
         };
         let tasks = self.records.strangers.get_mut(&agent);
-        if let Some(stranger) = tasks.and_then(|tasks| tasks.get_mut(&task)) {
-            stranger.is_ending = true;
+        if let Some(unknown) = tasks.and_then(|tasks| tasks.get_mut(&task)) {
+            unknown.is_stopping = true;
         }
         self.touch_agent(agent);
         true
     }
 
-    /// Says that an agent is news as it is.
+    /// Marks an agent changed without modifying it.
     pub(crate) fn touch_agent(&mut self, agent: AgentId) {
         if let Some(agent) = self.agents.get(&agent) {
             self.put_agent((**agent).clone());

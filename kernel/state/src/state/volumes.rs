@@ -1,4 +1,4 @@
-//! Volumes: the records, whose they are and where, and what they take.
+//! Stores volumes, indexes them by owner and agent, and accounts for their disk.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -9,32 +9,32 @@ use kelson_model::agent::AgentDescription;
 use kelson_model::id::{AgentId, Index, VolumeId};
 use kelson_model::object::ObjectKey;
 use kelson_model::template::TaskTemplate;
-use kelson_model::volume::{KEEPS_VOLUMES, VolumeLabel, VolumeState};
+use kelson_model::volume::{VOLUMES_ATTRIBUTE, VolumeLabel, VolumeState};
 
-use super::journal::Farewell;
-use super::unknown_tasks::NO_ID;
+use super::journal::SeatTombstone;
+use super::unknown_tasks::MAX_PLAUSIBLE_ID;
 use super::workloads::template_of;
 use super::{Records, State};
 use crate::object::Object;
 use crate::record::{Agent, Volume};
 use crate::tasks::TaskRef;
 
-/// Since which version of a cluster all members know volumes.
+/// The cluster version that introduced volumes.
 pub(crate) const VOLUMES_SINCE: u32 = 2;
 
 /// A slot of an object, and a volume of it.
-type Place = (u32, VolumeId);
+type SlotKey = (u32, VolumeId);
 
-/// Whose volumes are, and where.
+/// Volumes by owner and by agent.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct VolumeIndex {
-    /// Those that nobody has given up.
-    owned: OrdMap<ObjectKey, OrdSet<Place>>,
+    /// Excludes volumes that are being deleted.
+    owned: OrdMap<ObjectKey, OrdSet<SlotKey>>,
     on_agents: OrdMap<AgentId, OrdSet<VolumeId>>,
 }
 
 impl VolumeIndex {
-    pub(super) fn of(records: &Records) -> Self {
+    pub(super) fn from_records(records: &Records) -> Self {
         let mut index = Self::default();
         for volume in records.volumes.values() {
             index.add(volume);
@@ -47,8 +47,8 @@ impl VolumeIndex {
             let own = self.owned.entry(volume.object.clone()).or_default();
             own.insert((volume.slot, volume.id));
         }
-        let there = self.on_agents.entry(volume.agent).or_default();
-        there.insert(volume.id);
+        let on_agent = self.on_agents.entry(volume.agent).or_default();
+        on_agent.insert(volume.id);
     }
 
     fn remove(&mut self, volume: &Volume) {
@@ -58,9 +58,9 @@ impl VolumeIndex {
                 self.owned.remove(&volume.object);
             }
         }
-        if let Some(there) = self.on_agents.get_mut(&volume.agent) {
-            there.remove(&volume.id);
-            if there.is_empty() {
+        if let Some(on_agent) = self.on_agents.get_mut(&volume.agent) {
+            on_agent.remove(&volume.id);
+            if on_agent.is_empty() {
                 self.on_agents.remove(&volume.agent);
             }
         }
@@ -68,7 +68,7 @@ impl VolumeIndex {
 }
 
 impl State {
-    /// The volumes of an object that nobody has given up, by slot and then by age.
+    /// An object's volumes that are not being deleted, by slot and then by age.
     pub fn volumes_of(&self, object: &ObjectKey) -> impl Iterator<Item = &Arc<Volume>> {
         self.volumes_in(object, (0, VolumeId(0))..=(u32::MAX, VolumeId(u64::MAX)))
     }
@@ -76,14 +76,14 @@ impl State {
     fn volumes_in<'a>(
         &'a self,
         object: &ObjectKey,
-        places: RangeInclusive<Place>,
+        places: RangeInclusive<SlotKey>,
     ) -> impl Iterator<Item = &'a Arc<Volume>> + use<'a> {
         let own = self.volume_index.owned.get(object).into_iter();
         let places = own.flat_map(move |own| own.range(places.clone()));
         places.filter_map(|(_, id)| self.volumes.get(id))
     }
 
-    /// The volumes of a slot that nobody has given up, by age.
+    /// A slot's volumes that are not being deleted, by age.
     pub fn volumes_of_slot<'a>(
         &'a self,
         object: &ObjectKey,
@@ -92,8 +92,8 @@ impl State {
         self.volumes_in(object, (slot, VolumeId(0))..=(slot, VolumeId(u64::MAX)))
     }
 
-    /// The volume that a slot has under a name. Where it has several, since one came back that was
-    /// lost, it is the one that is in use.
+    /// A slot's volume of this name. If a lost one has returned and there are several, the one in
+    /// use.
     pub(crate) fn volume_of(
         &self,
         object: &ObjectKey,
@@ -107,30 +107,29 @@ impl State {
 
     /// The volumes on an agent, by id.
     pub fn volumes_on(&self, agent: AgentId) -> impl Iterator<Item = &Arc<Volume>> {
-        let there = self.volume_index.on_agents.get(&agent).into_iter();
-        let there = there.flat_map(|there| there.iter());
-        there.filter_map(|id| self.volumes.get(id))
+        let on_agent = self.volume_index.on_agents.get(&agent).into_iter();
+        let on_agent = on_agent.flat_map(|on_agent| on_agent.iter());
+        on_agent.filter_map(|id| self.volumes.get(id))
     }
 
-    /// The tasks that have a volume and have not ended; one of which nobody knows any more what it
-    /// runs may have all volumes of its slot.
+    /// The live tasks that use a volume. One whose template is no longer retained is assumed to use
+    /// all volumes of its slot.
     pub fn users_of<'a>(&'a self, volume: &'a Volume) -> impl Iterator<Item = TaskRef<'a>> {
         let is_named = move |template: Arc<TaskTemplate>| {
-            let mut wishes = template.volumes.iter();
-            wishes.any(|wish| wish.name == volume.name)
+            let mut requests = template.volumes.iter();
+            requests.any(|request| request.name == volume.name)
         };
-        let is_its = move |task: &TaskRef<'_>| {
+        let is_user = move |task: &TaskRef<'_>| {
             !task.state().is_terminal()
                 && task.slot() == volume.slot
                 && *task.object() == volume.object
                 && template_of(self, *task).is_none_or(is_named)
         };
-        self.tasks_on(volume.agent).filter(is_its)
+        self.tasks_on(volume.agent).filter(is_user)
     }
 
-    /// An agent that may have the volumes of a slot of which none is known, or further ones of a
-    /// slot that has some on `home`. It belonged to the cluster with whose state this one has
-    /// begun, and may have been given them after that state was kept.
+    /// An awaited agent that may have a slot's volumes: any, if none is known, or else `home`. The
+    /// old cluster may have created them there after the restored backup was taken.
     pub(crate) fn awaited_for_volumes(&self, home: Option<AgentId>) -> Option<AgentId> {
         let awaited = self.directory.awaited();
         match home {
@@ -139,16 +138,18 @@ impl State {
         }
     }
 
-    /// Whether an agent that says this of itself will say which volumes it has.
-    pub(crate) fn tells_volumes(&self, description: &AgentDescription) -> bool {
-        self.cluster_version >= VOLUMES_SINCE && description.attributes.contains_key(KEEPS_VOLUMES)
+    /// Whether an agent with this description will report its volumes.
+    pub(crate) fn reports_volumes(&self, description: &AgentDescription) -> bool {
+        self.cluster_version >= VOLUMES_SINCE
+            && description.attributes.contains_key(VOLUMES_ATTRIBUTE)
     }
 
-    /// Notes that all volumes of an agent are known: whoever waited for that may go on.
-    pub(crate) fn know_volumes(&mut self, agent: AgentId) {
+    /// Records that an agent has reported all its volumes, which unblocks launches that waited for
+    /// it.
+    pub(crate) fn mark_volumes_reported(&mut self, agent: AgentId) {
         let awaited = self.agents.get(&agent).filter(|agent| agent.is_awaited);
         if let Some(agent) = awaited.cloned() {
-            let room_version = self.next_room_version();
+            let room_version = self.next_capacity_version();
             self.put_agent(Agent {
                 is_awaited: false,
                 room_version,
@@ -157,30 +158,30 @@ impl State {
         }
     }
 
-    /// What of the volumes that an agent has, all of them, is not what is known: those that are not
-    /// known to be there, and those that should be.
-    pub fn volume_news(
+    /// Compares an agent's complete volume list with the state. Returns the unexpected and the
+    /// missing ones.
+    pub fn diff_volumes(
         &self,
         agent: AgentId,
         held: Vec<VolumeLabel>,
     ) -> (Vec<VolumeLabel>, Vec<VolumeId>) {
         let labels = held.iter().map(|held| (held.id, held));
         let labels: BTreeMap<VolumeId, &VolumeLabel> = labels.collect();
-        let there = self.volumes_on(agent);
-        let missing = there.filter(|volume| {
+        let on_agent = self.volumes_on(agent);
+        let missing = on_agent.filter(|volume| {
             let is_expected = matches!(volume.state, VolumeState::Ready | VolumeState::Going);
             let held = labels.get(&volume.id);
             is_expected && !held.is_some_and(|held| held.is_same(&volume.label()))
         });
         let missing = missing.map(|volume| volume.id).collect();
-        let is_news = |held: &VolumeLabel| {
+        let is_unexpected = |held: &VolumeLabel| {
             let known = self.volumes.get(&held.id);
             known.is_none_or(|known| {
                 let is_missing = known.agent == agent && known.state == VolumeState::Missing;
                 is_missing && known.label().is_same(held)
             })
         };
-        (held.into_iter().filter(is_news).collect(), missing)
+        (held.into_iter().filter(is_unexpected).collect(), missing)
     }
 
     pub(crate) fn next_volume(&mut self) -> VolumeId {
@@ -188,52 +189,54 @@ impl State {
         self.records.last_volume
     }
 
-    /// Gives no id any more that a volume has which was not made here.
-    pub(crate) fn pass_volume(&mut self, id: VolumeId) {
-        if id.0 < NO_ID {
+    /// Advances the volume ID counter past an ID from another cluster.
+    pub(crate) fn skip_volume_id(&mut self, id: VolumeId) {
+        if id.0 < MAX_PLAUSIBLE_ID {
             self.records.last_volume = self.last_volume.max(id);
         }
     }
 
-    /// Writes a volume, and accounts what it takes.
+    /// Writes a volume and accounts for its disk.
     pub(crate) fn put_volume(&mut self, volume: Volume) {
-        self.take_out(volume.id);
+        self.remove_volume(volume.id);
         self.volume_index.add(&volume);
         self.account(&volume.object.namespace, volume.agent, |used| {
-            used.plus(&volume.takes())
+            used.plus(&volume.resources())
         });
         self.records.volumes.insert(volume.id, Arc::new(volume));
     }
 
-    /// Drops a volume that its agent has no more: room is made there.
+    /// Drops a volume that its agent no longer has, which frees capacity there.
     pub(crate) fn drop_volume(&mut self, id: VolumeId) {
-        let agent = self.take_out(id).and_then(|agent| self.agents.get(&agent));
+        let agent = self
+            .remove_volume(id)
+            .and_then(|agent| self.agents.get(&agent));
         if let Some(agent) = agent.cloned() {
             let mut agent = Arc::unwrap_or_clone(agent);
-            agent.room_version = self.next_room_version();
+            agent.room_version = self.next_capacity_version();
             self.put_agent(agent);
         }
     }
 
-    /// Takes a volume out with what it takes; says where it was.
-    fn take_out(&mut self, id: VolumeId) -> Option<AgentId> {
+    /// Removes a volume and its usage, and returns its agent.
+    fn remove_volume(&mut self, id: VolumeId) -> Option<AgentId> {
         let volume = self.records.volumes.remove(&id)?;
         self.volume_index.remove(&volume);
-        let takes = volume.takes();
+        let takes = volume.resources();
         self.account(&volume.object.namespace, volume.agent, |used| {
             used.minus(&takes)
         });
         Some(volume.agent)
     }
 
-    /// Shows an object to its scheduler again although its row is the same: what is read beside the
-    /// row, the places of its volumes, is not.
-    pub(crate) fn show_again(&mut self, key: &ObjectKey) {
+    /// Resends an unchanged object to its scheduler, because the locations of its volumes, which
+    /// are not in its row, have changed.
+    pub(crate) fn resend_to_scheduler(&mut self, key: &ObjectKey) {
         let Some(object) = self.objects.get(key).cloned() else {
             return;
         };
         if let Some((workload, seat)) = object.workload.zip(self.seat_of(key)) {
-            self.bid_farewell(Arc::new(seat), Farewell::Workload(workload));
+            self.add_seat_tombstone(Arc::new(seat), SeatTombstone::Workload(workload));
             self.put_object(Object {
                 row_changed: Index(0),
                 ..Arc::unwrap_or_clone(object)

@@ -8,10 +8,10 @@ use kelson_model::template::TaskTemplate;
 
 use super::State;
 use crate::object::Object;
-use crate::record::STEADY;
+use crate::record::BACKOFF_RESET_AFTER;
 use crate::tasks::TaskRef;
 
-/// How many tasks an object asks for, where its kind says so.
+/// The desired number of tasks, if the object's kind defines one.
 pub fn desired_count(state: &State, object: &Object) -> Option<u64> {
     let framework = state.framework_for(&object.key.kind, &object.key.namespace)?;
     let (_, kind) = framework.kind(&object.key.kind)?;
@@ -19,19 +19,19 @@ pub fn desired_count(state: &State, object: &Object) -> Option<u64> {
     count.as_u64()
 }
 
-/// Whether tasks of other templates than its first are no instances of an object.
+/// Whether only tasks of an object's first template count as instances.
 pub(crate) fn counts_first_only(state: &State, object: &Object) -> bool {
     let framework = state.framework_for(&object.key.kind, &object.key.namespace);
     let kind = framework.and_then(|it| it.kind(&object.key.kind));
     kind.is_some_and(|(_, kind)| kind.counts_first_only())
 }
 
-/// What a task runs, where that is kept: the template of the newest generation that runs the same.
+/// A task's template, from the newest retained generation that has the same one.
 pub(crate) fn template_of(state: &State, task: TaskRef<'_>) -> Option<Arc<TaskTemplate>> {
-    template_among(state.object_of(task.workload())?, task).cloned()
+    find_template(state.object_of(task.workload())?, task).cloned()
 }
 
-pub(crate) fn template_among<'a>(
+pub(crate) fn find_template<'a>(
     object: &'a Object,
     task: TaskRef<'_>,
 ) -> Option<&'a Arc<TaskTemplate>> {
@@ -54,7 +54,7 @@ fn predecessor(
     if newest.template_id() == template_id || state.cluster_version < 3 {
         return Some(newest);
     }
-    let tasks = || state.known(state.task_index.in_slot(workload, slot));
+    let tasks = || state.resolve_tasks(state.task_index.in_slot(workload, slot));
     let template = tasks()
         .find(|it| it.template_id() == template_id)?
         .template();
@@ -65,11 +65,11 @@ fn predecessor(
     last.filter(|it| it.state() != TaskState::Finished)
 }
 
-/// The attempt that a new task of a slot is: one more than that of its predecessor, unless
-/// that one stayed healthy or was asked to end. A signal from outside asks for nothing: a program
-/// that is killed again and again is no better off than one that fails. One that was refused its
-/// ports, or by its machine, was no attempt; how often that happened in a row is counted beside it.
-pub(crate) fn next_try(
+/// The attempt and refusal counts of a slot's next task. The attempt is one more than its
+/// predecessor's, unless that stayed healthy or was stopped deliberately. An external signal is not
+/// deliberate: being killed repeatedly is as bad as failing. A launch refused for its ports or by
+/// its node is not an attempt, and increments the refusal count instead.
+pub(crate) fn next_attempt(
     state: &State,
     workload: WorkloadId,
     slot: u32,
@@ -86,7 +86,7 @@ pub(crate) fn next_try(
     }
     let was_steady = task
         .healthy_since()
-        .is_some_and(|since| task.state_since().since(since) >= STEADY);
+        .is_some_and(|since| task.state_since().since(since) >= BACKOFF_RESET_AFTER);
     if was_steady {
         (1, 0)
     } else {
@@ -94,7 +94,7 @@ pub(crate) fn next_try(
     }
 }
 
-/// Whether a task ended for no fault of its own: it was asked to, or its agent went away under it.
+/// Whether a task terminated without failing: it was stopped deliberately, or its agent died.
 fn is_blameless(task: TaskRef<'_>) -> bool {
     let is_planned = task.stop().is_some_and(|stop| match stop.reason {
         StopReason::Replaced
@@ -106,5 +106,5 @@ fn is_blameless(task: TaskRef<'_>) -> bool {
         StopReason::Unhealthy => false,
     });
     let cause = task.exit().and_then(|exit| exit.cause);
-    is_planned || cause.is_some_and(ExitCause::is_death_of_the_agent)
+    is_planned || cause.is_some_and(ExitCause::is_agent_loss)
 }

@@ -1,5 +1,4 @@
-//! The one place where rows are written. Each write keeps the journal and the index of tasks in
-//! step.
+//! Writes rows, keeping the journal and the indexes consistent.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,8 +12,8 @@ use kelson_model::resources::Resources;
 use kelson_model::time::ClusterTime;
 use kelson_scheduler_api::SeatId;
 
-use super::drift::{brief_healed, keep_fitting};
-use super::journal::Farewell;
+use super::drift::{limit_agent_items, truncate_healed};
+use super::journal::SeatTombstone;
 use super::{RowKey, State};
 use crate::object::{Object, row_of};
 use crate::record::{Agent, Framework, NamespaceRecord, Probation, Seat, Staged};
@@ -28,25 +27,25 @@ impl State {
         self.trim_changes();
     }
 
-    /// Notes the term of a turn that counts.
-    pub(crate) fn see_term(&mut self, term: u64) {
+    /// Records the term of a committed turn.
+    pub(crate) fn set_term(&mut self, term: u64) {
         self.records.term = term;
     }
 
-    /// Notes up to which entry every seat has seen changes.
+    /// Advances the entry up to which every seat has seen changes.
     pub(crate) fn raise_common_cursor(&mut self, cursor: Index) {
         self.records.common_cursor = self.records.common_cursor.max(cursor);
     }
 
-    /// Raises what all members know.
+    /// Raises the cluster version.
     pub(crate) fn raise_cluster_version(&mut self, version: u32) {
         self.records.cluster_version = self.records.cluster_version.max(version);
-        self.spaces = super::Spaces::of(&self.records);
+        self.namespace_index = super::NamespaceIndex::from_records(&self.records);
         self.touch_all_services();
     }
 
-    /// Names the cluster; a second name is ignored.
-    pub(crate) fn name_cluster(&mut self, name: &str) {
+    /// Sets the cluster ID, unless it is already set.
+    pub(crate) fn set_cluster_id(&mut self, name: &str) {
         if self.records.cluster.is_empty() {
             name.clone_into(&mut self.records.cluster);
         }
@@ -67,18 +66,17 @@ impl State {
         self.records.last_workload
     }
 
-    pub(super) fn bury(&mut self, key: RowKey) {
-        self.journal.bury(self.records.index, key);
+    pub(super) fn add_tombstone(&mut self, key: RowKey) {
+        self.journal.add_tombstone(self.records.index, key);
     }
 
-    pub(super) fn bid_farewell(&mut self, seat: Arc<SeatId>, farewell: Farewell) {
+    pub(super) fn add_seat_tombstone(&mut self, seat: Arc<SeatId>, tombstone: SeatTombstone) {
         self.journal
-            .bid_farewell(self.records.index, seat, farewell);
+            .add_seat_tombstone(self.records.index, seat, tombstone);
     }
 
-    /// Writes an object, and notes whether its scheduler sees a difference; its workload, where it
-    /// has one, is known by it from here on. What its tasks' assignments take from it beside the
-    /// template goes to their agents again where it changes.
+    /// Writes an object, maps its workload to it, and records whether its scheduler's row changed.
+    /// If its drift policy changed, its tasks' assignments are resent.
     pub(crate) fn put_object(&mut self, mut object: Object) {
         let at = self.records.index;
         self.journal.touch_object(at, &object.key);
@@ -97,17 +95,17 @@ impl State {
             known.is_some_and(|known| known.lifecycle.drift != object.lifecycle.drift);
         let workload = object.workload.filter(|_| is_order_new);
         let key = object.key.clone();
-        self.ranks.put(&object);
+        self.priority_index.put(&object);
         let object = Arc::new(object);
         self.directory.put_object(&object);
         // Before and after, because it may lose or gain its ports.
         self.touch_service(&key);
         self.records.objects.insert(key.clone(), object);
         self.touch_service(&key);
-        self.note_leaving(&key);
-        self.note_declared(&key);
+        self.index_terminating(&key);
+        self.index_namespace(&key);
         if let Some(workload) = workload {
-            self.assign_again(workload);
+            self.bump_assignments(workload);
         }
     }
 
@@ -115,7 +113,7 @@ impl State {
     pub(crate) fn rekey_object(&mut self, from: &ObjectKey, to: &ObjectKey) {
         self.touch_service(from);
         if let Some(object) = self.records.objects.remove(from) {
-            self.bury(RowKey::Object(Arc::new(from.clone())));
+            self.add_tombstone(RowKey::Object(Arc::new(from.clone())));
             self.put_object(Object {
                 key: to.clone(),
                 ..Arc::unwrap_or_clone(object)
@@ -123,39 +121,39 @@ impl State {
         }
     }
 
-    /// Gives the running tasks of a workload assignments of a newer generation.
-    pub(crate) fn assign_again(&mut self, workload: WorkloadId) {
+    /// Increments the assignment generation of a workload's running tasks.
+    pub(crate) fn bump_assignments(&mut self, workload: WorkloadId) {
         let is_running = |task: &TaskRef<'_>| task.stop().is_none();
         let live = self.live_tasks_of(workload);
         let drafts: Vec<Draft> = live.filter(is_running).map(TaskRef::draft).collect();
         for mut task in drafts {
-            task.assign_again();
+            task.bump_assignment();
             self.put_task(task);
         }
     }
 
-    /// Drops an object whose tasks have all ended, and those tasks.
+    /// Drops an object whose tasks have all terminated, and those tasks.
     pub(crate) fn drop_object(&mut self, key: &ObjectKey) {
         if !self.objects.contains_key(key) {
             return;
         }
-        self.bury(RowKey::Object(Arc::new(key.clone())));
+        self.add_tombstone(RowKey::Object(Arc::new(key.clone())));
         if let Some(workload) = self.orphan_tasks(key) {
             self.drop_tasks_of(workload);
         }
     }
 
-    /// Drops an object and leaves its tasks, under the old workload, until they have ended. Returns
-    /// that workload.
+    /// Drops an object, leaving its tasks under the old workload ID until they terminate. Returns
+    /// that ID.
     pub(crate) fn orphan_tasks(&mut self, key: &ObjectKey) -> Option<WorkloadId> {
         self.touch_service(key);
         let object = self.records.objects.remove(key)?;
-        self.note_declared(key);
+        self.index_namespace(key);
         let workload = object.workload?;
-        self.ranks.forget(workload);
+        self.priority_index.forget(workload);
         self.directory.forget(workload);
         self.records.workloads.remove(&workload);
-        self.note_leaving(key);
+        self.index_terminating(key);
         let mut seats: BTreeSet<Arc<SeatId>> = BTreeSet::new();
         seats.extend(self.seat_of(key).map(Arc::new));
         seats.extend(
@@ -163,12 +161,12 @@ impl State {
                 .map(|task| Arc::clone(&task.shape().seat)),
         );
         for seat in seats {
-            self.bid_farewell(seat, Farewell::Workload(workload));
+            self.add_seat_tombstone(seat, SeatTombstone::Workload(workload));
         }
         Some(workload)
     }
 
-    /// Drops the tasks of a workload, all of which have ended.
+    /// Drops the tasks of a workload, all of which have terminated.
     pub(crate) fn drop_tasks_of(&mut self, workload: WorkloadId) {
         let tasks: Vec<TaskId> = self.tasks_of(workload).map(|task| task.id()).collect();
         for task in tasks {
@@ -176,36 +174,35 @@ impl State {
         }
     }
 
-    /// Writes a task. Its object's row tells how many tasks run and are healthy, so that one is
-    /// news too where this has changed.
+    /// Writes a task. If the running or healthy count changes, its object is marked changed too.
     pub(crate) fn put_task(&mut self, mut task: Draft) {
         let at = self.records.index;
         let id = task.as_ref().id();
         let known = self.records.tasks.get(id);
-        let is_noted = known.is_some_and(|known| known.changed() == at);
+        let is_journaled = known.is_some_and(|known| known.changed() == at);
         task.set_changed(at);
-        if known.is_none_or(|known| !known.has_cold_of(task.as_ref())) {
+        if known.is_none_or(|known| !known.shares_cold_with(task.as_ref())) {
             self.task_index.share_cold(&mut task);
         }
-        let is_news = self.task_index.put(known, task.as_ref(), at);
-        // Its object may have gone before it.
-        if is_news && self.workloads.contains_key(&task.as_ref().workload()) {
+        let counts_changed = self.task_index.put(known, task.as_ref(), at);
+        // Its object may already be deleted.
+        if counts_changed && self.workloads.contains_key(&task.as_ref().workload()) {
             self.journal.touch_object(at, task.as_ref().object());
         }
         self.records.tasks.put(task);
-        if !is_noted {
-            self.journal.note(at, RowKey::Task(id));
+        if !is_journaled {
+            self.journal.record_change(at, RowKey::Task(id));
         }
     }
 
-    /// Says that a task is news as it is.
+    /// Marks a task changed without modifying it.
     pub(crate) fn touch_task(&mut self, id: TaskId) {
         if let Some(task) = self.tasks.get(id).map(TaskRef::draft) {
             self.put_task(task);
         }
     }
 
-    /// The shape that tasks of a workload share.
+    /// Interns a shape for the tasks of its workload.
     pub(crate) fn share_shape(&mut self, shape: Shape) -> Arc<Shape> {
         self.task_index.share_shape(shape)
     }
@@ -216,11 +213,11 @@ impl State {
         };
         let task = task.as_ref();
         self.task_index.remove(task);
-        self.drop_talk(task.seat(), id);
-        self.bury(RowKey::Task(id));
-        self.bid_farewell(
+        self.drop_mailbox(task.seat(), id);
+        self.add_tombstone(RowKey::Task(id));
+        self.add_seat_tombstone(
             Arc::clone(&task.shape().seat),
-            Farewell::Task(id, task.agent()),
+            SeatTombstone::Task(id, task.agent()),
         );
     }
 
@@ -238,7 +235,7 @@ impl State {
         self.records.seats.insert(seat.id.clone(), Arc::new(seat));
     }
 
-    /// Makes the seat of a workload where there is none yet.
+    /// Creates a seat if it does not exist.
     pub(crate) fn ensure_seat(&mut self, id: &SeatId) {
         if !self.seats.contains_key(id) {
             self.put_seat(Seat {
@@ -270,7 +267,7 @@ impl State {
     pub(crate) fn put_framework(&mut self, framework: Framework) {
         let key = framework.key.clone();
         self.journal.touch_framework(self.records.index, &key);
-        // How its object does is read from it.
+        // The health of its object is derived from it.
         if self.objects.contains_key(&key) {
             self.journal.touch_object(self.records.index, &key);
         }
@@ -280,7 +277,7 @@ impl State {
         self.records
             .frameworks
             .insert(key.clone(), Arc::new(framework));
-        self.note_leaving(&key);
+        self.index_terminating(&key);
     }
 
     pub(crate) fn put_probation(&mut self, key: &ObjectKey, probation: Option<Probation>) {
@@ -296,16 +293,16 @@ impl State {
     pub(crate) fn drop_framework(&mut self, key: &ObjectKey) {
         self.close_probation(key);
         if let Some(framework) = self.records.frameworks.remove(key) {
-            self.bury(RowKey::Framework(Arc::new(key.clone())));
+            self.add_tombstone(RowKey::Framework(Arc::new(key.clone())));
             self.directory.put_framework(Some(&framework), None);
-            self.note_leaving(key);
+            self.index_terminating(key);
         }
     }
 
-    fn note_leaving(&mut self, key: &ObjectKey) {
+    fn index_terminating(&mut self, key: &ObjectKey) {
         if key.kind == "Framework" {
-            let is_leaving = self.records.is_leaving(key);
-            self.directory.note_leaving(key, is_leaving);
+            let is_leaving = self.records.is_terminating(key);
+            self.directory.set_terminating(key, is_leaving);
         }
     }
 
@@ -323,23 +320,23 @@ impl State {
         self.records.namespaces.insert(namespace, record);
     }
 
-    /// Writes the drift ledger: the open items, the first of them where there are too many, and the
-    /// newest healed ones, cut to what one row can carry.
+    /// Writes the drift ledger: the first open items and the newest healed ones, truncated to fit
+    /// in one row.
     pub(crate) fn put_drift(&mut self, items: Vec<Arc<DriftItem>>) {
         let (mut open, mut healed): (Vec<_>, Vec<_>) = items
             .into_iter()
             .partition(|item| item.state == DriftState::Open);
-        keep_fitting(&mut open);
-        open.truncate(DriftItem::KEPT_OPEN);
+        limit_agent_items(&mut open);
+        open.truncate(DriftItem::MAX_OPEN);
         healed.sort_by_key(|item| item.healed_at);
-        let surplus = healed.len().saturating_sub(DriftItem::KEPT_HEALED);
+        let surplus = healed.len().saturating_sub(DriftItem::MAX_HEALED);
         let mut healed = healed.split_off(surplus);
-        healed.iter_mut().for_each(brief_healed);
+        healed.iter_mut().for_each(truncate_healed);
         let ledger = open.into_iter().chain(healed).collect();
         if ledger != self.drift {
             self.journal.touch_drift(self.records.index);
             self.records.drift = ledger;
-            self.directory.note_drift(&self.records);
+            self.directory.index_drift(&self.records);
         }
     }
 
@@ -347,7 +344,7 @@ impl State {
         event.place = self.journal.next_event();
         let events = &mut self.records.events;
         events.push_back(Arc::new(event));
-        while events.len() > Event::KEPT {
+        while events.len() > Event::MAX_RETAINED {
             if let Some(event) = events.pop_front() {
                 self.journal.drop_event(&event);
             }

@@ -1,4 +1,4 @@
-//! A draft: a task that is being changed, before the state writes it.
+//! A mutable copy of a task, to be written back to the state.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -38,7 +38,7 @@ impl Draft {
         Self { id, packed }
     }
 
-    /// As it would be read.
+    /// A read-only view.
     pub(crate) fn as_ref(&self) -> TaskRef<'_> {
         TaskRef::new(self.id, &self.packed)
     }
@@ -65,7 +65,7 @@ impl Draft {
         self.packed.set_flag(flag::FORGOTTEN, true);
     }
 
-    pub(crate) fn set_program(&mut self, pid: Option<u32>, started_at: Option<WallTime>) {
+    pub(crate) fn set_process(&mut self, pid: Option<u32>, started_at: Option<WallTime>) {
         self.packed.set_pid(pid);
         self.packed.set_started_at(started_at);
     }
@@ -88,15 +88,15 @@ impl Draft {
         self.packed.set_sequence(sequence);
     }
 
-    /// Makes its assignment a newer one.
-    pub(crate) fn assign_again(&mut self) {
+    /// Increments its assignment generation.
+    pub(crate) fn bump_assignment(&mut self) {
         let assignment = self.packed.assignment().saturating_add(1);
         self.packed.set_assignment(assignment);
     }
 
-    /// Makes its assignment newer than so many others.
-    pub(crate) fn pass_assignments(&mut self, others: u64) {
-        let assignment = self.packed.assignment().saturating_add(others);
+    /// Advances its assignment generation by `count`.
+    pub(crate) fn advance_assignment(&mut self, count: u64) {
+        let assignment = self.packed.assignment().saturating_add(count);
         self.packed.set_assignment(assignment);
     }
 
@@ -104,7 +104,7 @@ impl Draft {
         self.packed.change_cold(|cold| cold.stop = Some(stop));
     }
 
-    /// Sets how it ended; with what it was started, nobody asks any more.
+    /// Sets its exit, and drops its environment, which is no longer needed.
     pub(crate) fn set_exit(&mut self, exit: Exit) {
         self.packed.change_cold(|cold| {
             cold.exit = Some(exit);
@@ -112,8 +112,8 @@ impl Draft {
         });
     }
 
-    /// Sets what its agent says beside numbers.
-    pub(crate) fn set_words(&mut self, isolation: &str, message: &str) {
+    /// Sets the string fields of its status.
+    pub(crate) fn set_status_text(&mut self, isolation: &str, message: &str) {
         let task = self.as_ref();
         if (task.isolation(), task.message()) != (isolation, message) {
             self.packed.change_cold(|cold| {
@@ -131,7 +131,7 @@ impl Draft {
         self.packed.changed = at;
     }
 
-    /// What few tasks have, where this one has any of it.
+    /// Its rarely used fields, if any are set.
     pub(crate) fn cold_mut(&mut self) -> &mut Option<Arc<Cold>> {
         &mut self.packed.cold
     }

@@ -1,4 +1,4 @@
-//! All tasks, by id: chunks of neighbouring ids in a persistent map.
+//! Stores all tasks by ID, as chunks of adjacent IDs in a persistent map.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -16,10 +16,10 @@ use super::shape::{Shape, Shapes};
 use super::view::TaskRef;
 use crate::record::Task;
 
-/// Ids of one chunk: what is copied where a task changes that a clone holds as well.
+/// The number of IDs per chunk, which is the unit of copy-on-write.
 const CHUNK: u64 = 16;
 
-/// Tasks by id. A clone costs nothing.
+/// Tasks by ID. Cloning is O(1).
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Tasks {
     chunks: OrdMap<u64, Arc<Chunk>>,
@@ -29,26 +29,26 @@ pub struct Tasks {
 /// The tasks of [`CHUNK`] neighbouring ids, in order.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct Chunk {
-    /// Which of the ids have a task, the first one lowest.
+    /// A bitmap of the IDs that have a task, starting at the lowest bit.
     present: u16,
     tasks: Vec<Packed>,
 }
 
-fn place(id: TaskId) -> (u64, u16) {
+fn locate(id: TaskId) -> (u64, u16) {
     (id.0 / CHUNK, 1 << (id.0 % CHUNK))
 }
 
 impl Chunk {
-    /// Where a task lies or would lie.
-    fn at(&self, bit: u16) -> (usize, bool) {
+    /// A task's index or insertion point, and whether it is present.
+    fn position(&self, bit: u16) -> (usize, bool) {
         let before = (self.present & (bit - 1)).count_ones();
         let at = usize::try_from(before).unwrap_or(usize::MAX);
         (at, self.present & bit != 0)
     }
 
     fn get(&self, bit: u16) -> Option<&Packed> {
-        let (at, is_there) = self.at(bit);
-        self.tasks.get(at).filter(|_| is_there)
+        let (at, is_present) = self.position(bit);
+        self.tasks.get(at).filter(|_| is_present)
     }
 
     fn ids(&self, chunk: u64) -> impl DoubleEndedIterator<Item = TaskId> + '_ {
@@ -76,14 +76,14 @@ impl Tasks {
 
     /// One task.
     pub fn get(&self, id: TaskId) -> Option<TaskRef<'_>> {
-        let (chunk, bit) = place(id);
+        let (chunk, bit) = locate(id);
         let packed = self.chunks.get(&chunk)?.get(bit)?;
         Some(TaskRef::new(id, packed))
     }
 
     /// Whether there is a task of this id.
     pub fn contains(&self, id: TaskId) -> bool {
-        let (chunk, bit) = place(id);
+        let (chunk, bit) = locate(id);
         let chunk = self.chunks.get(&chunk);
         chunk.is_some_and(|chunk| chunk.present & bit != 0)
     }
@@ -95,11 +95,11 @@ impl Tasks {
             .flat_map(|(chunk, tasks)| tasks.tasks(*chunk))
     }
 
-    /// Tells the tasks in which two maps differ; chunks that both share are passed over.
+    /// Visits the tasks that differ between two maps, skipping shared chunks.
     pub(crate) fn differences<'a>(
         &'a self,
         other: &'a Self,
-        tell: &mut dyn FnMut(Option<TaskRef<'a>>, Option<TaskRef<'a>>),
+        visit: &mut dyn FnMut(Option<TaskRef<'a>>, Option<TaskRef<'a>>),
     ) {
         for item in self.chunks.diff(&other.chunks) {
             let (number, these, those) = match item {
@@ -113,7 +113,7 @@ impl Tasks {
                 let that = those.and_then(|chunk| chunk.get(1 << place));
                 if this != that {
                     let task = |packed| TaskRef::new(id, packed);
-                    tell(this.map(task), that.map(task));
+                    visit(this.map(task), that.map(task));
                 }
             }
         }
@@ -128,7 +128,7 @@ impl Tasks {
 
     /// The tasks from this id on, by id.
     pub fn since(&self, first: TaskId) -> impl Iterator<Item = TaskRef<'_>> {
-        let (chunk, _) = place(first);
+        let (chunk, _) = locate(first);
         self.chunks
             .range(chunk..)
             .flat_map(|(chunk, tasks)| tasks.tasks(*chunk))
@@ -137,12 +137,12 @@ impl Tasks {
 
     /// Writes a task.
     pub(crate) fn put(&mut self, draft: Draft) {
-        let (chunk, bit) = place(draft.as_ref().id());
+        let (chunk, bit) = locate(draft.as_ref().id());
         let packed = draft.into_packed();
         if let Some(known) = self.chunks.get_mut(&chunk) {
             let known = Arc::make_mut(known);
-            let (at, is_there) = known.at(bit);
-            match known.tasks.get_mut(at).filter(|_| is_there) {
+            let (at, is_present) = known.position(bit);
+            match known.tasks.get_mut(at).filter(|_| is_present) {
                 Some(task) => *task = packed,
                 None => {
                     known.present |= bit;
@@ -160,15 +160,15 @@ impl Tasks {
         }
     }
 
-    /// Takes a task out.
+    /// Removes a task.
     pub(crate) fn remove(&mut self, id: TaskId) -> Option<Draft> {
-        let (chunk, bit) = place(id);
+        let (chunk, bit) = locate(id);
         let known = self.chunks.get_mut(&chunk)?;
         if known.present & bit == 0 {
             return None;
         }
         let known = Arc::make_mut(known);
-        let (at, _) = known.at(bit);
+        let (at, _) = known.position(bit);
         let packed = known.tasks.remove(at);
         known.present &= !bit;
         known.tasks.shrink_to(known.tasks.len() + 1);
@@ -179,7 +179,7 @@ impl Tasks {
         Some(Draft::new(id, packed))
     }
 
-    /// Says of every task that this entry changed it last.
+    /// Sets the change index of every task.
     pub(crate) fn set_changed(&mut self, at: Index) {
         let numbers: Vec<u64> = self.chunks.keys().copied().collect();
         for number in numbers {
@@ -192,16 +192,16 @@ impl Tasks {
     }
 }
 
-/// Tasks that are taken in one after another from where they were stored.
+/// Builds the map from stored tasks, one at a time.
 #[derive(Debug, Default)]
-pub(crate) struct Gathering {
+pub(crate) struct TasksBuilder {
     tasks: Tasks,
-    /// What the tasks of a workload share.
+    /// The interned parts of each workload's tasks.
     shared: BTreeMap<WorkloadId, (Shapes, Option<Arc<Cold>>)>,
 }
 
-impl Gathering {
-    /// Takes a task in, which this entry changed last; `false`: it was there already.
+impl TasksBuilder {
+    /// Adds a task with its change index. Returns `false` for a duplicate.
     pub(crate) fn put(&mut self, task: &Task, changed: Index) -> bool {
         let (shapes, made) = self.shared.entry(task.workload).or_default();
         let shape = shapes.share(Shape {
@@ -214,7 +214,7 @@ impl Gathering {
             resources: task.resources.clone(),
             ports: task.ports.keys().cloned().collect(),
         });
-        let mut draft = Draft::new(task.id, Packed::of(task, shape, changed));
+        let mut draft = Draft::new(task.id, Packed::from_task(task, shape, changed));
         if let Some(cold) = draft.cold_mut() {
             match made {
                 Some(known) if known == cold => *cold = Arc::clone(known),
@@ -233,9 +233,9 @@ impl Gathering {
 }
 
 impl FromIterator<(Task, Index)> for Tasks {
-    /// Takes in tasks, each with the entry that changed it last.
+    /// Collects tasks with their change indexes.
     fn from_iter<I: IntoIterator<Item = (Task, Index)>>(tasks: I) -> Self {
-        let mut all = Gathering::default();
+        let mut all = TasksBuilder::default();
         for (task, changed) in tasks {
             all.put(&task, changed);
         }
@@ -331,7 +331,7 @@ mod tests {
         }
     }
 
-    /// One of each kind of rarity.
+    /// One task for each rarely used field.
     fn rare() -> Vec<Task> {
         let stopped = Task {
             stop: Some(StopOrder {
@@ -366,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn a_task_is_read_as_it_was_written_however_rare_it_is() {
+    fn tasks_with_rare_fields_round_trip() {
         let tasks: Tasks = rare().into_iter().collect();
         for task in rare() {
             assert_eq!(tasks.get(task.id).unwrap().to_task(), task);
@@ -378,14 +378,14 @@ mod tests {
     }
 
     #[test]
-    fn a_task_that_stands_at_another_id_is_refused() {
+    fn a_task_stored_under_another_id_is_rejected() {
         let wrong = BTreeMap::from([(TaskId(2), task(1, 0))]);
         let bytes = rmp_serde::to_vec_named(&wrong).unwrap();
         assert!(rmp_serde::from_slice::<Tasks>(&bytes).is_err());
     }
 
     #[test]
-    fn tasks_come_by_id_from_any_id_on_and_go_one_by_one() {
+    fn tasks_iterate_from_any_id_and_are_removed_individually() {
         let ids = [1, 2, 15, 16, 17, 31, 32, 1000];
         let mut tasks: Tasks = ids.iter().map(|id| task(*id, 0)).collect();
         let all = tasks.clone();

@@ -1,11 +1,10 @@
-//! Tasks in memory: a compact record of each, in chunks that clones share.
+//! Compact in-memory storage of tasks, in chunks that clones share.
 //!
-//! A kernel may hold a million tasks, so each is 80 bytes (`packed.rs`): what all tasks of one
-//! template have in common is held once (`shape.rs`), and what few tasks have lies apart. They lie
-//! by value in chunks of neighbouring ids (`map.rs`). Everything that reads a task reads a
-//! [`TaskRef`] (`view.rs`); what changes one takes a draft of it (`draft.rs`) and has the state
-//! write that. The whole [`Task`](crate::record::Task) is the form in which tasks are stored and
-//! handed on.
+//! A kernel may hold a million tasks, so each takes 80 bytes (`packed.rs`). Fields common to a
+//! template's tasks are shared (`shape.rs`), and rare fields are stored separately. Tasks are
+//! stored by value in chunks of adjacent IDs (`map.rs`). Readers use a [`TaskRef`] (`view.rs`);
+//! writers modify a draft (`draft.rs`) and pass it to the state. The complete
+//! [`Task`](crate::record::Task) is used for storage and transfer.
 
 mod draft;
 mod map;
@@ -14,8 +13,8 @@ mod shape;
 mod view;
 
 pub(crate) use self::draft::Draft;
-pub(crate) use self::map::Gathering;
 pub use self::map::Tasks;
+pub(crate) use self::map::TasksBuilder;
 pub(crate) use self::packed::Cold;
 pub(crate) use self::shape::{Shape, Shapes};
 pub use self::view::TaskRef;

@@ -1,4 +1,4 @@
-//! The compact record of one task: what every task has, and apart from it what few have.
+//! The compact record of a task, with rarely used fields in a separate cold part.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,21 +10,21 @@ use kelson_model::time::{ClusterTime, WallTime};
 use super::shape::Shape;
 use crate::record::{StopOrder, Task};
 
-/// How many ports lie in the record itself.
+/// The number of ports stored inline.
 const INLINE_PORTS: usize = 2;
 
-/// What is said with yes or no, one bit each.
+/// Boolean fields, one bit each.
 pub(super) mod flag {
     pub(in super::super) const READY: u8 = 1;
     pub(in super::super) const FORGOTTEN: u8 = 1 << 1;
     pub(in super::super) const HAS_PID: u8 = 1 << 2;
     pub(in super::super) const WAS_STARTED: u8 = 1 << 3;
     pub(in super::super) const IS_HEALTHY_SINCE: u8 = 1 << 4;
-    /// Its numbers stand in the cold part.
+    /// Its 64-bit counters are in the cold part.
     pub(in super::super) const IS_WIDE: u8 = 1 << 5;
 }
 
-/// One task without its id, which its place says.
+/// A task without its ID, which its position in the map implies.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Packed {
     pub(super) shape: Arc<Shape>,
@@ -46,7 +46,7 @@ pub(crate) struct Packed {
     pub(super) flags: u8,
 }
 
-/// What few tasks have.
+/// The rarely used fields.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Cold {
     pub(super) stop: Option<StopOrder>,
@@ -54,14 +54,14 @@ pub(crate) struct Cold {
     pub(super) refusals: u32,
     pub(super) isolation: String,
     pub(super) message: String,
-    /// Variables that its launch has given to it.
+    /// Variables set by its launch.
     pub(super) environment: BTreeMap<String, String>,
-    /// All ports, where there are more than the record has room for.
+    /// All ports, if they do not fit inline.
     ports: Vec<u16>,
     wide: Wide,
 }
 
-/// The numbers that do not fit 32 bits, with their neighbours.
+/// The counters, stored here together if any exceeds 32 bits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 struct Wide {
     sequence: u64,
@@ -103,8 +103,8 @@ impl Packed {
         packed
     }
 
-    /// A task as it was handed on.
-    pub(super) fn of(task: &Task, shape: Arc<Shape>, changed: Index) -> Self {
+    /// Packs a complete task.
+    pub(super) fn from_task(task: &Task, shape: Arc<Shape>, changed: Index) -> Self {
         let ports: Vec<u16> = task.ports.values().copied().collect();
         let mut packed = Self::new(shape, task.agent, task.slot, &ports);
         packed.state_since = task.state_since;
@@ -137,8 +137,8 @@ impl Packed {
         self.flags & flag != 0
     }
 
-    pub(super) fn set_flag(&mut self, flag: u8, is_so: bool) {
-        if is_so {
+    pub(super) fn set_flag(&mut self, flag: u8, value: bool) {
+        if value {
             self.flags |= flag;
         } else {
             self.flags &= !flag;
@@ -238,7 +238,7 @@ impl Packed {
         });
     }
 
-    /// Changes the cold part; where nothing is left in it, there is none.
+    /// Changes the cold part, and frees it if it becomes empty.
     pub(super) fn change_cold(&mut self, change: impl FnOnce(&mut Cold)) {
         let mut cold = self.cold.take().unwrap_or_default();
         change(Arc::make_mut(&mut cold));

@@ -1,4 +1,4 @@
-//! Shapes: what all tasks of one template have in common, held once.
+//! Interns *shapes*, the fields that all tasks of one template share.
 
 use std::sync::Arc;
 
@@ -26,16 +26,15 @@ pub(crate) struct Shape {
 pub(crate) struct Shapes(Vec<Arc<Shape>>);
 
 impl Shapes {
-    /// How many are remembered: more than a workload has generations. A task whose shape is not
-    /// among them has one of its own.
-    const MOST: usize = 16;
+    /// More than a workload retains generations. A task whose shape is not retained gets its own.
+    const MAX_RETAINED: usize = 16;
 
-    /// The newest shape that is as it is asked for.
-    pub(crate) fn find(&self, is_meant: impl Fn(&Shape) -> bool) -> Option<&Arc<Shape>> {
-        self.0.iter().rev().find(|shape| is_meant(shape))
+    /// The newest matching shape.
+    pub(crate) fn find(&self, predicate: impl Fn(&Shape) -> bool) -> Option<&Arc<Shape>> {
+        self.0.iter().rev().find(|shape| predicate(shape))
     }
 
-    /// The shape like this one that is known, or this one from here on.
+    /// Interns a shape.
     pub(crate) fn share(&mut self, mut shape: Shape) -> Arc<Shape> {
         if let Some(known) = self.find(|known| *known == shape) {
             return Arc::clone(known);
@@ -46,7 +45,7 @@ impl Shapes {
         if let Some(known) = self.find(|known| known.seat == shape.seat) {
             shape.seat = Arc::clone(&known.seat);
         }
-        if self.0.len() >= Self::MOST {
+        if self.0.len() >= Self::MAX_RETAINED {
             self.0.remove(0);
         }
         let shape = Arc::new(shape);

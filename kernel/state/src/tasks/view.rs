@@ -1,4 +1,4 @@
-//! A task as it is read.
+//! A read-only view of a packed task.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -7,7 +7,7 @@ use std::sync::Arc;
 use kelson_model::id::{AgentId, Index, TaskId, WorkloadId};
 use kelson_model::object::ObjectKey;
 use kelson_model::resources::Resources;
-use kelson_model::task::{CheckState, Exit, ExitCause, TaskState, is_ended_by_hand};
+use kelson_model::task::{CheckState, Exit, ExitCause, TaskState, is_manually_stopped};
 use kelson_model::time::{ClusterTime, WallTime};
 use kelson_scheduler_api::SeatId;
 
@@ -16,7 +16,7 @@ use super::packed::{Packed, flag};
 use super::shape::Shape;
 use crate::record::{StopOrder, Task};
 
-/// One task of a state. The fields of [`Task`], which say what they mean, are its methods.
+/// A task in a state. Its methods mirror the fields of [`Task`].
 #[derive(Clone, Copy)]
 pub struct TaskRef<'a> {
     id: TaskId,
@@ -38,8 +38,8 @@ impl<'a> TaskRef<'a> {
         &self.packed.shape
     }
 
-    /// Whether both hold one cold part, or none.
-    pub(crate) fn has_cold_of(self, other: TaskRef<'_>) -> bool {
+    /// Whether both share one cold part, or neither has one.
+    pub(crate) fn shares_cold_with(self, other: TaskRef<'_>) -> bool {
         match (&self.packed.cold, &other.packed.cold) {
             (None, None) => true,
             (Some(one), Some(other)) => Arc::ptr_eq(one, other),
@@ -52,12 +52,12 @@ impl<'a> TaskRef<'a> {
         Draft::new(self.id, self.packed.clone())
     }
 
-    /// Names it for ever.
+    /// Its permanent ID.
     pub fn id(self) -> TaskId {
         self.id
     }
 
-    /// Whose it is.
+    /// Its workload.
     pub fn workload(self) -> WorkloadId {
         self.packed.shape.workload
     }
@@ -72,12 +72,12 @@ impl<'a> TaskRef<'a> {
         &self.packed.shape.seat
     }
 
-    /// What it runs.
+    /// The generation that it runs.
     pub fn generation(self) -> u64 {
         self.packed.shape.generation
     }
 
-    /// Which template of the generation.
+    /// Its template's index in that generation.
     pub fn template(self) -> u32 {
         self.packed.shape.template
     }
@@ -87,17 +87,17 @@ impl<'a> TaskRef<'a> {
         self.packed.shape.template_id
     }
 
-    /// What it takes from its agent until it has ended.
+    /// The resources that it holds until it terminates.
     pub fn resources(self) -> &'a Resources {
         &self.packed.shape.resources
     }
 
-    /// Which slot of the workload.
+    /// Its slot in the workload.
     pub fn slot(self) -> u32 {
         self.packed.slot
     }
 
-    /// Where.
+    /// Its agent.
     pub fn agent(self) -> AgentId {
         self.packed.agent()
     }
@@ -107,44 +107,44 @@ impl<'a> TaskRef<'a> {
         self.packed.ports()
     }
 
-    /// The ports it was given, by name.
+    /// Its allocated ports, by name.
     pub fn ports(self) -> BTreeMap<String, u16> {
         let ports = self.named_ports();
         ports.map(|(name, port)| (name.clone(), port)).collect()
     }
 
-    /// The same, one after the other.
+    /// Iterates over its ports with their names.
     pub fn named_ports(self) -> impl Iterator<Item = (&'a String, u16)> {
         let names = self.packed.shape.ports.iter();
         names.zip(self.port_numbers().iter().copied())
     }
 
-    /// Whether, why and by whom it is asked to end.
+    /// Its stop order, if any.
     pub fn stop(self) -> Option<&'a StopOrder> {
         self.packed.cold.as_ref()?.stop.as_ref()
     }
 
-    /// Grows with each change of its assignment; begins at 1.
+    /// The generation of its assignment, starting at 1.
     pub fn assignment(self) -> u64 {
         self.packed.assignment()
     }
 
-    /// Where it stands.
+    /// Its lifecycle state.
     pub fn state(self) -> TaskState {
         self.packed.state
     }
 
-    /// Since when.
+    /// When it entered that state.
     pub fn state_since(self) -> ClusterTime {
         self.packed.state_since
     }
 
-    /// What its health check says.
+    /// The result of its health check.
     pub fn health(self) -> CheckState {
         self.packed.health
     }
 
-    /// Since when it is healthy without a break.
+    /// The start of its current healthy period.
     pub fn healthy_since(self) -> Option<ClusterTime> {
         self.packed.healthy_since()
     }
@@ -154,17 +154,17 @@ impl<'a> TaskRef<'a> {
         self.packed.has(flag::READY)
     }
 
-    /// The process id of its program.
+    /// Its process ID.
     pub fn pid(self) -> Option<u32> {
         self.packed.pid()
     }
 
-    /// When its program started, for people.
+    /// When its process started, for display.
     pub fn started_at(self) -> Option<WallTime> {
         self.packed.started_at()
     }
 
-    /// How it ended.
+    /// How it exited.
     pub fn exit(self) -> Option<&'a Exit> {
         self.packed.cold.as_ref()?.exit.as_ref()
     }
@@ -174,34 +174,34 @@ impl<'a> TaskRef<'a> {
         self.packed.sequence()
     }
 
-    /// How often its slot was tried in a row, this task included.
+    /// The number of consecutive attempts in its slot, including this one.
     pub fn attempts(self) -> u32 {
         self.packed.attempts
     }
 
-    /// How often in a row tasks of its slot were refused before it.
+    /// The number of consecutive refused launches in its slot before it.
     pub fn refusals(self) -> u32 {
         self.packed.cold.as_ref().map_or(0, |cold| cold.refusals)
     }
 
-    /// Whether its scheduler has done with it.
+    /// Whether its scheduler has forgotten it.
     pub fn is_forgotten(self) -> bool {
         self.packed.has(flag::FORGOTTEN)
     }
 
-    /// What is not enforced for it.
+    /// The isolation features that are not enforced for it.
     pub fn isolation(self) -> &'a str {
         let cold = self.packed.cold.as_ref();
         cold.map_or("", |cold| &cold.isolation)
     }
 
-    /// What its agent says it does or waits for.
+    /// Its agent's status message.
     pub fn message(self) -> &'a str {
         let cold = self.packed.cold.as_ref();
         cold.map_or("", |cold| &cold.message)
     }
 
-    /// Variables that its launch has given to it, beside those of its template.
+    /// Variables set by its launch in addition to the template's.
     pub fn environment(self) -> BTreeMap<String, String> {
         let cold = self.packed.cold.as_ref();
         cold.map(|cold| cold.environment.clone())
@@ -223,24 +223,24 @@ impl<'a> TaskRef<'a> {
         format!("{}.{}", self.object().name, self.slot())
     }
 
-    /// Whether a person ended it.
-    pub fn is_ended_by_hand(self) -> bool {
-        is_ended_by_hand(self.stop().map(|stop| stop.reason), self.exit())
+    /// Whether a user stopped it.
+    pub fn is_stopped_manually(self) -> bool {
+        is_manually_stopped(self.stop().map(|stop| stop.reason), self.exit())
     }
 
-    /// Whether it never ran because others had its ports.
+    /// Whether it never ran because its ports were in use.
     pub fn is_port_taken(self) -> bool {
         self.cause() == Some(ExitCause::PortsTaken)
     }
 
-    /// Whether it never ran because its machine could not start it.
-    pub fn is_machine_unfit(self) -> bool {
+    /// Whether it never ran because its node could not start it.
+    pub fn is_node_unfit(self) -> bool {
         self.cause() == Some(ExitCause::MachineUnfit)
     }
 
-    /// Whether it never ran for one of these reasons, neither of which is its program's fault.
+    /// Whether it never ran for either of those reasons, which its command did not cause.
     pub fn is_refused(self) -> bool {
-        self.is_port_taken() || self.is_machine_unfit()
+        self.is_port_taken() || self.is_node_unfit()
     }
 
     fn cause(self) -> Option<ExitCause> {

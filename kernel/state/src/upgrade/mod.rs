@@ -1,12 +1,11 @@
-//! Upgrades of the cluster: which machine is given which program, and when.
+//! Plans cluster upgrades: which node gets which binary, and when.
 //!
-//! `record/upgrade.rs` is what the state keeps of it, `target.rs` says whether what a Cluster names
-//! may be run at all, `fleet.rs` what machines run and how they do, and `plan.rs` takes the next
-//! steps.
+//! `record/upgrade.rs` has the stored state, `target.rs` validates the binaries that a Cluster
+//! specifies, `inventory.rs` surveys the nodes, and `plan.rs` computes the next steps.
 
-mod fleet;
+mod inventory;
 mod plan;
 mod status;
 mod target;
 
-pub use self::plan::{AdvanceUpgrade, Outlook, plan_upgrade};
+pub use self::plan::{AdvanceUpgrade, UpgradePlan, plan_upgrade};

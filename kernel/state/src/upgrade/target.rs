@@ -1,8 +1,7 @@
-//! What a Cluster names, and whether machines may be given that.
+//! Resolves and validates the binaries that a Cluster specifies.
 //!
-//! Whoever can commit chooses among the programs that the signer has signed and an administrator
-//! has uploaded; and among these, no version below the one that has soaked, unless it was signed
-//! again since.
+//! A committer can choose only binaries that the signer has signed and an administrator has
+//! uploaded. A version below the soaked one must have been signed again since.
 
 use std::cmp::Ordering;
 
@@ -12,52 +11,52 @@ use kelson_model::time::ClusterTime;
 use semver::Version;
 
 use crate::object::Object;
-use crate::record::upgrade::{Phase, Programs, Said, Upgrade};
+use crate::record::upgrade::{ClusterBinaries, Upgrade, UpgradeCondition, UpgradePhase};
 use crate::state::State;
 
-/// What machines are to run, and at which pace.
-pub(super) struct Target {
-    pub(super) programs: Programs,
+/// The binaries to run, and the pace of the upgrade.
+pub(super) struct UpgradeTarget {
+    pub(super) binaries: ClusterBinaries,
     pub(super) spec: ClusterSpec,
     pub(super) drift: DriftPolicy,
-    /// When the specification came, or a person said to try it again.
+    /// When the specification arrived or was last retried.
     pub(super) since: ClusterTime,
 }
 
-/// Whether one version comes before another. Nothing is said of what is no version.
+/// Whether one version precedes another; `false` if either is invalid.
 pub(super) fn is_older(one: &str, other: &str) -> bool {
     let both = Version::parse(one).ok().zip(Version::parse(other).ok());
     both.is_some_and(|(one, other)| one.cmp_precedence(&other) == Ordering::Less)
 }
 
 impl State {
-    /// The one object that says what this cluster runs.
-    pub(crate) fn the_cluster(&self) -> Result<&Object, Said> {
+    /// The single Cluster object.
+    pub(crate) fn cluster_object(&self) -> Result<&Object, UpgradeCondition> {
         let mut all = self.objects_of_kind(CLUSTER);
         match (all.next(), all.next()) {
             (Some((_, only)), None) => Ok(only),
-            (Some((one, _)), Some((other, _))) => Err(Phase::Refused.because(format!(
+            (Some((one, _)), Some((other, _))) => Err(UpgradePhase::Refused.because(format!(
                 "{one} and {other} both set this cluster's version; remove one of them to allow upgrades"
             ))),
-            (None, _) => Err(Said::default()),
+            (None, _) => Err(UpgradeCondition::default()),
         }
     }
 }
 
-impl Target {
-    /// What is to be run, or why nothing is.
-    pub(super) fn of(state: &State, upgrade: &Upgrade) -> Result<Self, Said> {
-        let object = state.the_cluster()?;
+impl UpgradeTarget {
+    /// The target, or the reason why there is none.
+    pub(super) fn resolve(state: &State, upgrade: &Upgrade) -> Result<Self, UpgradeCondition> {
+        let object = state.cluster_object()?;
         if upgrade.members.is_empty() {
-            return Err(Phase::NoSigner.because(
+            return Err(UpgradePhase::NoSigner.because(
                 "no member has a pinned signer for binaries, as under `kelson dev`: upgrades are disabled",
             ));
         }
         let spec = ClusterSpec::from_spec(&object.spec);
-        let spec = spec.map_err(|wrong| Phase::Refused.because(wrong))?;
+        let spec = spec.map_err(|wrong| UpgradePhase::Refused.because(wrong))?;
         let (kernel, agents) = (&spec.kernel, spec.agents.as_ref().unwrap_or(&spec.kernel));
         if is_older(&kernel.version, &agents.version) {
-            return Err(Phase::Refused.because(format!(
+            return Err(UpgradePhase::Refused.because(format!(
                 "agents would run {agents}, which is newer than the kernel's {kernel}"
             )));
         }
@@ -65,7 +64,7 @@ impl Target {
         check(state, upgrade, agents, |soaked| &soaked.agents)?;
         let (kernel, agents) = (kernel.clone(), agents.clone());
         Ok(Self {
-            programs: Programs { kernel, agents },
+            binaries: ClusterBinaries { kernel, agents },
             spec,
             drift: object.lifecycle.drift,
             since: object.generation_since,
@@ -77,33 +76,33 @@ fn check(
     state: &State,
     upgrade: &Upgrade,
     name: &ProgramName,
-    before: fn(&Programs) -> &ProgramName,
-) -> Result<(), Said> {
-    let program = upgrade.program(&name.digest);
-    let program = program.filter(|it| it.parts.iter().all(|part| state.blobs.contains_key(part)));
-    let Some(signed) = program.map(|it| &it.signed) else {
-        return Err(Phase::Waiting.because(format!(
+    before: fn(&ClusterBinaries) -> &ProgramName,
+) -> Result<(), UpgradeCondition> {
+    let binary = upgrade.binary(&name.digest);
+    let binary = binary.filter(|it| it.parts.iter().all(|part| state.blobs.contains_key(part)));
+    let Some(signed) = binary.map(|it| &it.signed) else {
+        return Err(UpgradePhase::Waiting.because(format!(
             "the members do not have {name}; upload it with `kelson cluster upload`"
         )));
     };
     if signed.name != *name {
         let message = format!("{name} is signed as version {}", signed.name.version);
-        return Err(Phase::Refused.because(message));
+        return Err(UpgradePhase::Refused.because(message));
     }
     let Some(settled) = &upgrade.settled else {
         return Ok(());
     };
-    let soaked = before(&settled.programs);
+    let soaked = before(&settled.binaries);
     let is_signed_later = |it: &Program| it.signed.signed_at > signed.signed_at;
     let how = if is_older(&name.version, &soaked.version) && signed.signed_at <= settled.at {
         "is older than"
-    } else if upgrade.program(&soaked.digest).is_some_and(is_signed_later) {
-        // That is how a release is taken back.
+    } else if upgrade.binary(&soaked.digest).is_some_and(is_signed_later) {
+        // Signing another binary later is how a release is withdrawn.
         "was signed before"
     } else {
         return Ok(());
     };
-    Err(Phase::Refused.because(format!(
+    Err(UpgradePhase::Refused.because(format!(
         "{name} {how} {soaked}, which has soaked; to use it, sign and upload it again"
     )))
 }

@@ -6,8 +6,8 @@
     reason = "tests"
 )]
 
-mod access;
 mod agents;
+mod authz;
 mod cluster;
 mod codec;
 mod frameworks;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use kelson_model::id::TaskId;
 use kelson_model::task::TaskState;
 use kelson_scheduler_api::{RefusalRow, SeatId};
-use kelson_state::assignment::{Order, assignment};
+use kelson_state::assignment::{AssignedAction, assignment};
 use kelson_state::codec::{decode_entry, decode_reply, encode_entry, encode_reply};
 use kelson_state::command::{Command, CommitTurn};
 use kelson_state::record::Seat;
@@ -72,7 +72,10 @@ fn assert_tasks_go_forward(one: &Applied) {
         }
         let order = |state: &State, task| assignment(state, task).order;
         let (old, new) = (order(&one.before, before), order(&one.after, after));
-        let is_kept = matches!((&old, &new), (Order::Run(_), Order::Run(_))) || old == new;
+        let is_kept = matches!(
+            (&old, &new),
+            (AssignedAction::Run(_), AssignedAction::Run(_))
+        ) || old == new;
         assert!(
             is_kept || after.assignment() > before.assignment(),
             "{id}: another order under the same generation: {old:?} and {new:?}"
@@ -193,7 +196,7 @@ proptest! {
             assert_not_oversubscribed(&one);
             assert_tasks_go_forward(&one);
             assert_nothing_is_left_behind(&one.after);
-            let noted: BTreeSet<&RowKey> = one.after.noted_since(one.before.index).unwrap().collect();
+            let noted: BTreeSet<&RowKey> = one.after.touched_since(one.before.index).unwrap().collect();
             for key in one.after.changed_since(one.before.index).unwrap() {
                 let is_noted = noted.contains(&key) || matches!(key, RowKey::Event(..));
                 prop_assert!(is_noted, "{:?} is not noted after {:?}", key, one.entry);

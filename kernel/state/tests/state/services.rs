@@ -32,7 +32,7 @@ fn record(world: &World, name: &str) -> Option<ServiceRecord> {
     world
         .state
         .services
-        .get(&ScopedName::of(&service(name)))
+        .get(&ScopedName::from_key(&service(name)))
         .cloned()
 }
 
@@ -78,7 +78,7 @@ fn an_address_comes_with_version_3_and_survives_updates_snapshots_and_restores()
     assert!(
         world
             .state
-            .service(&ScopedName::of(&service("web")))
+            .service(&ScopedName::from_key(&service("web")))
             .is_some()
     );
     world.done(Command::SetClusterVersion(SetClusterVersion { version: 3 }));
@@ -90,7 +90,7 @@ fn an_address_comes_with_version_3_and_survives_updates_snapshots_and_restores()
     let backup = through_snapshot(&world.state);
     world.serve(&service("later"), listening(1));
     let unknown_to_backup = address(&world, "later");
-    world.state = backup.founded_anew("another", 1000, &[]);
+    world.state = backup.restored_as("another", 1000, &[]);
     world.serve(&service("other"), listening(1));
     assert_ne!(address(&world, "other"), unknown_to_backup);
     assert_eq!(record(&world, "web").as_ref(), Some(&first));
@@ -215,6 +215,6 @@ fn endpoints_on_lost_agents_get_traffic_only_while_there_is_no_alternative() {
     world.set_agent(agents[1], AgentState::Unreachable);
     assert_eq!(ready(&world), [0, 1]);
     world.kill(tasks[0], StopReason::Replaced);
-    world.state = world.state.founded_anew("another", 1000, &[]);
+    world.state = world.state.restored_as("another", 1000, &[]);
     assert_eq!(ready(&world), [1]);
 }

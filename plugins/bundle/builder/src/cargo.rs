@@ -1,12 +1,10 @@
-//! The inner cargo: the same program as the outer one, without what the outer one told the build
-//! script about its own package.
+//! Runs a nested cargo without the package-specific environment of the outer build.
 
 use std::ffi::OsStr;
 use std::path::Path;
 use std::process::Command;
 
-/// Variables that begin with `CARGO` and are about the machine, not about the package that is being
-/// built.
+/// Prefixes of the `CARGO` variables that configure the host, not the package being built.
 const KEPT: [&str; 6] = [
     "CARGO_HOME",
     "CARGO_MAKEFLAGS",
@@ -55,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_the_outer_build_says_about_its_package_is_dropped() {
+    fn package_variables_of_the_outer_build_are_dropped() {
         for name in [
             "CARGO_ENCODED_RUSTFLAGS",
             "CARGO_PKG_NAME",
@@ -67,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_about_the_machine_is_kept() {
+    fn host_variables_are_kept() {
         for name in ["CARGO_HOME", "CARGO_NET_OFFLINE", "PATH", "RUSTUP_HOME"] {
             assert!(!is_dropped(OsStr::new(name)), "{name}");
         }

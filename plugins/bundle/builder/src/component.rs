@@ -1,4 +1,4 @@
-//! From a package to a component: cargo makes a core module, wit-component wraps it.
+//! Compiles a package to a core module with cargo, and wraps it as a component with wit-component.
 
 use std::path::{Path, PathBuf};
 
@@ -19,35 +19,35 @@ pub enum BuildError {
     Cargo {
         /// The package.
         package: String,
-        /// What cargo said.
+        /// Cargo's error output.
         output: String,
     },
-    /// The module is not what the treaty asks for.
+    /// The module does not match the scheduler API.
     #[error("cannot convert {package} to a component: {message}")]
     Encode {
         /// The package.
         package: String,
-        /// What is wrong.
+        /// The encoder's error.
         message: String,
     },
     /// A file or program could not be used.
     #[error("{what}: {source}")]
     Io {
-        /// What was tried.
+        /// The operation that failed.
         what: String,
         /// Why it failed.
         source: std::io::Error,
     },
 }
 
-/// Builds `package` of the workspace at `workspace` into a component and returns its file.
+/// Builds `package` of the workspace at `workspace` into a component and returns its path.
 ///
-/// `guests` is the inner target directory, `<target>/guests` by custom; the component lands in
-/// `<guests>/components/<package>.wasm`. When nothing has changed this costs one look by cargo.
-/// Several processes may build at the same time: cargo's lock lines them up.
+/// `guests` is the nested target directory, conventionally `<target>/guests`. The component is
+/// written to `<guests>/components/<package>.wasm`. If nothing has changed, this costs one no-op
+/// cargo run. Concurrent builds are serialized by cargo's lock.
 ///
 /// # Errors
-/// The target is missing, the package does not compile, or it is no scheduler.
+/// The target is missing, or the package does not compile or is not a scheduler.
 pub fn build_component(
     workspace: &Path,
     guests: &Path,
@@ -125,8 +125,8 @@ fn wrap(guests: &Path, package: &str) -> Result<PathBuf, BuildError> {
     write(&guests.join("components"), package, &component)
 }
 
-/// The component of a package of this workspace, built as [`build_component`] does. Under nextest,
-/// where each test is a process, only the first of a run has cargo look at it.
+/// The component of a package of this workspace, built as by [`build_component`]. Under nextest,
+/// where each test is a process, only the first test of a run invokes cargo.
 ///
 /// # Errors
 /// As [`build_component`].
@@ -150,8 +150,8 @@ pub fn test_component(package: &str) -> Result<Vec<u8>, BuildError> {
             &[package, "kelson-test-*", "kelson-component-*"],
         )?;
         wrap(&guests, package)?;
-        // Without it the next test looks again.
-        let _is_noted = run.map(|run| std::fs::write(last, run));
+        // If this write fails, the next test just runs cargo again.
+        let _is_recorded = run.map(|run| std::fs::write(last, run));
     }
     std::fs::read(&built).map_err(|source| BuildError::Io {
         what: format!("cannot read {}", built.display()),
@@ -167,15 +167,15 @@ fn encode(module: &[u8]) -> Result<Vec<u8>, String> {
         .map_err(|error| format!("{error:#}"))
 }
 
-/// Writes the component, unless the file is the same already: then its time stays, and nobody
-/// builds anew because of it.
-fn write(folder: &Path, package: &str, component: &[u8]) -> Result<PathBuf, BuildError> {
-    let path = folder.join(format!("{package}.wasm"));
-    if std::fs::read(&path).is_ok_and(|there| there == component) {
+/// Writes the component unless the file is unchanged, so that its modification time triggers no
+/// rebuild.
+fn write(directory: &Path, package: &str, component: &[u8]) -> Result<PathBuf, BuildError> {
+    let path = directory.join(format!("{package}.wasm"));
+    if std::fs::read(&path).is_ok_and(|existing| existing == component) {
         return Ok(path);
     }
-    let part = folder.join(format!(".{package}.{}", std::process::id()));
-    let done = std::fs::create_dir_all(folder)
+    let part = directory.join(format!(".{package}.{}", std::process::id()));
+    let done = std::fs::create_dir_all(directory)
         .and_then(|()| std::fs::write(&part, component))
         .and_then(|()| std::fs::rename(&part, &path));
     match done {

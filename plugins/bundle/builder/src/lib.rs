@@ -1,9 +1,9 @@
-//! Makes a scheduler component out of a Rust package of the workspace.
+//! Builds a scheduler component from a Rust package of the workspace.
 //!
-//! This room decides how a first-party scheduler is compiled: for `wasm32-unknown-unknown`, so that
-//! no WASI import can slip in, in the profile `guest`, in a target directory of its own, so that a
-//! build script may do it while the outer cargo holds its lock. It never decides which packages are
-//! schedulers. The bundle's build script and the tests use it.
+//! First-party schedulers are compiled for `wasm32-unknown-unknown`, so that they cannot acquire a
+//! WASI import, with the `guest` profile. They use a separate target directory, so that a build
+//! script can compile them while the outer cargo holds its lock. The callers, which are the
+//! bundle's build script and the tests, choose the packages.
 
 mod cargo;
 mod component;

@@ -1,14 +1,14 @@
-//! Demand: columns become rows, checked as they come, with what was said of them before.
+//! Validates demand columns and converts them to rows, with the per-row settings of earlier calls.
 
 use std::collections::BTreeSet;
 
 use kelson_model::id::WorkloadId;
-use kelson_scheduler_api::demand::MOST_DEMANDS;
+use kelson_scheduler_api::demand::MAX_DEMAND_ROWS;
 use kelson_scheduler_api::turn_size::demand_bytes;
 use kelson_scheduler_api::{Demand, Placement};
 
 use super::check_columns;
-use crate::fault::Breach;
+use crate::call_error::ApiViolation;
 use crate::sandbox::Sandbox;
 
 /// The columns of `demand` and `change-demand`.
@@ -23,9 +23,9 @@ pub(super) struct DemandColumns {
 }
 
 impl DemandColumns {
-    /// Checks that the columns have one length, no more than a seat may hold, and that no key
-    /// stands twice; makes rows of them.
-    pub(super) fn rows(self, function: &str) -> Result<Vec<Demand>, Breach> {
+    /// Converts the columns to rows. They must have equal lengths, unique keys, and no more rows
+    /// than a seat may hold.
+    pub(super) fn rows(self, function: &str) -> Result<Vec<Demand>, ApiViolation> {
         let columns = [
             self.workload.len(),
             self.generation.len(),
@@ -38,20 +38,20 @@ impl DemandColumns {
         check_columns(function, rows, &columns)?;
         check_count(function, rows)?;
         if self.key.iter().collect::<BTreeSet<_>>().len() != rows {
-            return Err(Breach::malformed(format!(
+            return Err(ApiViolation::malformed(format!(
                 "{function}: two rows have the same key"
             )));
         }
         let names = (self.key.into_iter().zip(self.workload))
             .zip(self.generation)
             .zip(self.template);
-        let wishes = self
+        let requests = self
             .count
             .into_iter()
             .zip(self.placement)
             .zip(self.priority);
         names
-            .zip(wishes)
+            .zip(requests)
             .map(
                 |((((key, workload), generation), template), ((count, number), priority))| {
                     Ok(Demand {
@@ -73,29 +73,29 @@ impl DemandColumns {
     }
 }
 
-/// Checks that no more rows are stated, or spoken of before they are, than a seat may hold.
-pub(super) fn check_count(function: &str, rows: usize) -> Result<(), Breach> {
-    if rows > MOST_DEMANDS {
-        return Err(Breach::malformed(format!(
-            "{function}: more than {MOST_DEMANDS} demand rows, the limit per seat"
+/// Checks a number of rows, or of pending row settings, against the limit per seat.
+pub(super) fn check_count(function: &str, rows: usize) -> Result<(), ApiViolation> {
+    if rows > MAX_DEMAND_ROWS {
+        return Err(ApiViolation::malformed(format!(
+            "{function}: more than {MAX_DEMAND_ROWS} demand rows, the limit per seat"
         )));
     }
     Ok(())
 }
 
-fn placement(number: u32) -> Result<Placement, Breach> {
+fn placement(number: u32) -> Result<Placement, ApiViolation> {
     match number {
         0 => Ok(Placement::Spread),
         1 => Ok(Placement::Pack),
-        _ => Err(Breach::malformed(format!(
+        _ => Err(ApiViolation::malformed(format!(
             "demand: unknown placement {number}"
         ))),
     }
 }
 
 impl Sandbox {
-    /// Takes what was said of these rows before them.
-    pub(super) fn complete(&mut self, rows: &mut [Demand]) -> Result<(), Breach> {
+    /// Applies and consumes the pending settings for these rows.
+    pub(super) fn apply_row_settings(&mut self, rows: &mut [Demand]) -> Result<(), ApiViolation> {
         let mut agents = std::mem::take(&mut self.outcome.agents);
         let mut choices = std::mem::take(&mut self.outcome.choices);
         let mut together = std::mem::take(&mut self.outcome.together);
@@ -111,17 +111,20 @@ impl Sandbox {
         let together = together.into_keys().map(|key| ("demand-together", key));
         let sparing = sparing.into_iter().map(|key| ("demand-sparing", key));
         match agents.chain(choices).chain(together).chain(sparing).next() {
-            Some((function, key)) => Err(Breach::malformed(format!(
+            Some((function, key)) => Err(ApiViolation::malformed(format!(
                 "{function}: the demand after it has no key {key}"
             ))),
             None => Ok(()),
         }
     }
 
-    /// Notes as many changes of demand as there is room for.
-    pub(super) fn change(&mut self, rows: Vec<Demand>) {
+    /// Records as many demand changes as fit in the turn.
+    pub(super) fn record_demand_changes(&mut self, rows: Vec<Demand>) {
         for row in rows {
-            if !self.said.takes(0, demand_bytes(std::slice::from_ref(&row))) {
+            if !self
+                .output_size
+                .try_add(0, demand_bytes(std::slice::from_ref(&row)))
+            {
                 return;
             }
             self.outcome.demand_changes.push(row);

@@ -13,8 +13,8 @@ use kelson_model::resources::Amount;
 use kelson_model::time::{ClusterTime, WallTime};
 use kelson_plugin_host::{HostConfig, WasmHost};
 use kelson_scheduler_api::{
-    Demand, Endpoint, LoadFault, Offer, Op, SchedulerHost, SeatId, SeatRows, SeatView, TurnFault,
-    TurnOutcome, TurnRequest, WorkloadRow,
+    ComponentLoadError, Demand, Endpoint, Offer, Op, SchedulerHost, SeatId, SeatRows, SeatView,
+    TurnError, TurnOutcome, TurnRequest, WorkloadRow,
 };
 
 /// Builds a scheduler of the workspace.
@@ -46,8 +46,8 @@ impl Bench {
         let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("compiled");
         let mut config = HostConfig::new(folder);
         // Fuel decides; the machine may be as busy as it likes.
-        config.turn_guard = Duration::from_secs(600);
-        config.restore_guard = Duration::from_secs(600);
+        config.turn_cpu_limit = Duration::from_secs(600);
+        config.restore_cpu_limit = Duration::from_secs(600);
         change(&mut config);
         let host = WasmHost::new(config).unwrap();
         let (digest, content) = probe();
@@ -56,7 +56,7 @@ impl Bench {
     }
 
     /// Builds and loads another scheduler of the workspace.
-    pub(crate) fn load(&self, package: &str) -> Result<(Digest, Description), LoadFault> {
+    pub(crate) fn load(&self, package: &str) -> Result<(Digest, Description), ComponentLoadError> {
         let content = component(package);
         let digest = Digest::of(&content);
         let description = self.host.load(&digest, &content, &Limits::default())?;
@@ -85,7 +85,7 @@ pub(crate) fn notes(outcome: &TurnOutcome) -> Vec<String> {
 /// What a turn that breaks the treaty is told.
 pub(crate) fn malformed(bench: &Bench, request: &TurnRequest) -> String {
     match bench.host.turn(request) {
-        Err(TurnFault::Malformed { message }) => message,
+        Err(TurnError::Malformed { message }) => message,
         other => format!("not malformed: {other:?}"),
     }
 }
@@ -123,7 +123,7 @@ impl SeatView for View {
         (agent.0 == 7).then(|| Arc::new(vec![("zone".to_owned(), "a".to_owned())]))
     }
 
-    fn end(&self, task: TaskId) -> Option<String> {
+    fn exit_reason(&self, task: TaskId) -> Option<String> {
         (task.0 == 7).then(|| "exited with status 7".to_owned())
     }
 
@@ -161,7 +161,7 @@ impl SeatView for View {
         }
     }
 
-    fn is_said(&self, status: &Op) -> bool {
+    fn is_status_unchanged(&self, status: &Op) -> bool {
         matches!(status, Op::SetStatus { message, .. } if message == "as-before")
     }
 

@@ -2,7 +2,7 @@
 
 use kelson_model::id::AgentId;
 use kelson_model::time::ClusterTime;
-use kelson_scheduler_api::{Demand, SchedulerHost, Together};
+use kelson_scheduler_api::{Demand, GangSpec, SchedulerHost};
 
 use crate::bench::{Bench, malformed, request};
 
@@ -49,7 +49,7 @@ fn tasks_start_together_of_rows_of_the_next_demand_alone() {
     let twice = "turn demand-together 3 8 9000\nturn demand 3 1 1 0 9 0\nturn change-demand 3 1 2";
     let outcome = bench.host.turn(&request(twice)).unwrap();
     let together = |rows: &[Demand]| rows.iter().map(|row| row.together).collect::<Vec<_>>();
-    let said = Together {
+    let said = GangSpec {
         min: 8,
         until: ClusterTime(9000),
     };

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use crate::bench::{Bench, View, notes, request, seat, workload};
 use kelson_model::quantity::Bytes;
-use kelson_scheduler_api::{SchedulerHost, SeatRows, TurnFault};
+use kelson_scheduler_api::{SchedulerHost, SeatRows, TurnError};
 
 /// Runs a turn that must be void, between two turns of a neighbour that stays warm.
-fn fault_beside_a_neighbour(bench: &Bench, script: &str) -> TurnFault {
+fn fault_beside_a_neighbour(bench: &Bench, script: &str) -> TurnError {
     let mut good = request("turn turns");
     good.seat = seat("neighbour");
     let mut bad = request(script);
@@ -28,26 +28,26 @@ fn fault_beside_a_neighbour(bench: &Bench, script: &str) -> TurnFault {
 fn an_endless_loop_ends_at_its_fuel() {
     let bench = Bench::new();
     let fault = fault_beside_a_neighbour(&bench, "turn loop");
-    assert_eq!(fault, TurnFault::OutOfFuel { call: "turn" });
+    assert_eq!(fault, TurnError::OutOfFuel { call: "turn" });
     let fault = fault_beside_a_neighbour(&bench, "turn set 0 key value\nturn loop");
-    assert_eq!(fault, TurnFault::OutOfFuel { call: "turn" });
+    assert_eq!(fault, TurnError::OutOfFuel { call: "turn" });
 }
 
 #[test]
 fn restore_has_a_budget_of_its_own() {
     let bench = Bench::with(|config| config.restore_fuel = 1_000_000);
     let fault = fault_beside_a_neighbour(&bench, "restore loop");
-    assert_eq!(fault, TurnFault::OutOfFuel { call: "restore" });
+    assert_eq!(fault, TurnError::OutOfFuel { call: "restore" });
 }
 
 #[test]
 fn the_guard_ends_what_fuel_does_not() {
     let bench = Bench::with(|config| {
         config.turn_fuel = u64::MAX;
-        config.turn_guard = Duration::from_millis(20);
+        config.turn_cpu_limit = Duration::from_millis(20);
     });
     let fault = fault_beside_a_neighbour(&bench, "turn loop");
-    assert_eq!(fault, TurnFault::TimedOut { call: "turn" });
+    assert_eq!(fault, TurnError::TimedOut { call: "turn" });
 }
 
 #[test]
@@ -59,7 +59,7 @@ fn keeping_the_host_busy_costs_fuel() {
         ..View::default()
     });
     let fault = bench.host.turn(&turn).unwrap_err();
-    assert_eq!(fault, TurnFault::OutOfFuel { call: "turn" });
+    assert_eq!(fault, TurnError::OutOfFuel { call: "turn" });
 }
 
 #[test]
@@ -67,7 +67,7 @@ fn a_memory_hog_ends_at_its_limit() {
     let bench = Bench::new();
     let fault = fault_beside_a_neighbour(&bench, "turn grow");
     let limit = Bytes(64 << 20);
-    assert_eq!(fault, TurnFault::OutOfMemory { limit });
+    assert_eq!(fault, TurnError::OutOfMemory { limit });
 }
 
 #[test]
@@ -76,7 +76,7 @@ fn whoever_schedules_much_may_hold_more() {
     let mut turn = request("turn hold 80");
     let limit = Bytes(64 << 20);
     let fault = bench.host.turn(&turn).unwrap_err();
-    assert_eq!(fault, TurnFault::OutOfMemory { limit });
+    assert_eq!(fault, TurnError::OutOfMemory { limit });
     let workloads = (0..100_000).map(|id| workload(id, 1));
     turn.view = Arc::new(View {
         rows: SeatRows {
@@ -96,7 +96,7 @@ fn a_component_that_does_not_fit_its_memory_says_so() {
     let limit = Bytes(1 << 16);
     assert_eq!(
         bench.host.turn(&turn).unwrap_err(),
-        TurnFault::OutOfMemory { limit }
+        TurnError::OutOfMemory { limit }
     );
 }
 
@@ -109,11 +109,11 @@ fn a_trap_names_its_call_and_what_was_said_last() {
         ("turn set 0 key value\nturn trap", "turn"),
     ] {
         match fault_beside_a_neighbour(&bench, script) {
-            TurnFault::Trapped { call, message } => {
+            TurnError::Trapped { call, message } => {
                 assert_eq!(call, wanted);
                 assert!(message.starts_with("out of birds (wasm trap"), "{message}");
             }
-            other => assert!(matches!(other, TurnFault::Trapped { .. }), "{other}"),
+            other => assert!(matches!(other, TurnError::Trapped { .. }), "{other}"),
         }
     }
 }
@@ -141,7 +141,7 @@ fn an_error_is_handed_on() {
     let message = "birds are out".to_owned();
     assert_eq!(
         fault,
-        TurnFault::Failed {
+        TurnError::Failed {
             call: "turn",
             message
         }
@@ -257,7 +257,7 @@ fn what_a_turn_says_beyond_an_entry_is_not_noted_and_the_next_turn_begins_anew()
     }
     // What is larger than any turn is the framework's own fault.
     let fault = turn("turn set-large key 260000").unwrap_err();
-    assert!(matches!(fault, TurnFault::Malformed { .. }), "{fault:?}");
+    assert!(matches!(fault, TurnError::Malformed { .. }), "{fault:?}");
     assert!(fault.to_string().contains("258048 bytes"), "{fault}");
 }
 
@@ -296,10 +296,10 @@ fn the_lines_of_a_void_turn_are_kept_with_the_reason() {
         texts[7].starts_with("the turn was aborted: trapped"),
         "{texts:?}"
     );
-    assert!(lines.iter().all(|line| line.is_void));
+    assert!(lines.iter().all(|line| line.is_aborted));
     // A hundred of each turn, and a line that says how many there were.
     let kept = of("good");
     assert_eq!(kept.len(), 300);
-    assert!(kept.iter().all(|line| !line.is_void));
+    assert!(kept.iter().all(|line| !line.is_aborted));
     assert_eq!(bench.host.log_lines(&bad.seat.framework, None).len(), 308);
 }

@@ -7,7 +7,7 @@ use kelson_model::framework::Limits;
 use kelson_model::id::Digest;
 use kelson_model::quantity::Bytes;
 use kelson_scheduler_api::{
-    LoadFault, Op, SchedulerHost, SeatRows, TurnFault, TurnOutcome, TurnRequest,
+    ComponentLoadError, Op, SchedulerHost, SeatRows, TurnError, TurnOutcome, TurnRequest,
 };
 
 use crate::bench::{Bench, View, offer, request, seat, workload};
@@ -40,7 +40,7 @@ fn launches(outcome: &TurnOutcome) -> usize {
 
 /// Runs the misbehaving scheduler between two turns of the birds, which must go on as if it were
 /// not there.
-fn beside_birds(package: &str) -> Result<TurnOutcome, TurnFault> {
+fn beside_birds(package: &str) -> Result<TurnOutcome, TurnError> {
     let bench = Bench::new();
     let (birds, _) = bench.load("kelson-test-birds").unwrap();
     let (hostile, _) = bench.load(package).unwrap();
@@ -74,7 +74,7 @@ fn beside_birds(package: &str) -> Result<TurnOutcome, TurnFault> {
 #[test]
 fn endless_loop() {
     let fault = beside_birds("kelson-test-endless-loop").unwrap_err();
-    assert_eq!(fault, TurnFault::OutOfFuel { call: "turn" });
+    assert_eq!(fault, TurnError::OutOfFuel { call: "turn" });
 }
 
 #[test]
@@ -82,14 +82,14 @@ fn memory_hog() {
     let fault = beside_birds("kelson-test-memory-hog").unwrap_err();
     // It has a workload, and may hold more for that.
     let limit = Bytes((64 << 20) + 512);
-    assert_eq!(fault, TurnFault::OutOfMemory { limit });
+    assert_eq!(fault, TurnError::OutOfMemory { limit });
     assert_eq!(fault.to_string(), "out of memory: the limit is 64Mi");
 }
 
 #[test]
 fn trap() {
     match beside_birds("kelson-test-trap") {
-        Err(TurnFault::Trapped {
+        Err(TurnError::Trapped {
             call: "turn",
             message,
         }) => {
@@ -97,7 +97,7 @@ fn trap() {
             assert!(message.contains("no place for 1"), "{message}");
             assert!(message.contains("src/lib.rs"), "{message}");
         }
-        other => assert!(matches!(other, Err(TurnFault::Trapped { .. })), "{other:?}"),
+        other => assert!(matches!(other, Err(TurnError::Trapped { .. })), "{other:?}"),
     }
 }
 
@@ -105,7 +105,7 @@ fn trap() {
 fn trap_after_set() {
     let fault = beside_birds("kelson-test-trap-after-set").unwrap_err();
     assert!(
-        matches!(&fault, TurnFault::Trapped { call: "turn", message } if message.contains("unreachable")),
+        matches!(&fault, TurnError::Trapped { call: "turn", message } if message.contains("unreachable")),
         "{fault}"
     );
 }
@@ -126,7 +126,7 @@ fn too_many_operations() {
 fn illegal_launch() {
     let fault = beside_birds("kelson-test-illegal-launch").unwrap_err();
     let message = "launch: offer 1000 does not belong to this turn".to_owned();
-    assert_eq!(fault, TurnFault::Malformed { message });
+    assert_eq!(fault, TurnError::Malformed { message });
 }
 
 #[test]
@@ -139,7 +139,7 @@ fn someone_elses_task_is_for_the_kernel_to_refuse() {
 #[test]
 fn a_cheat_does_not_load() {
     match Bench::new().load("kelson-test-cheat") {
-        Err(LoadFault::ForbiddenImport(name)) => {
+        Err(ComponentLoadError::ForbiddenImport(name)) => {
             assert!(name.starts_with("wasi:"), "{name}");
         }
         other => assert!(other.is_err(), "{other:?}"),
@@ -157,7 +157,7 @@ fn what_is_no_component_does_not_load() {
         .host
         .load(&Digest::of(&content), &content, &Limits::default());
     assert!(
-        matches!(loaded, Err(LoadFault::NotAComponent(_))),
+        matches!(loaded, Err(ComponentLoadError::NotAComponent(_))),
         "{loaded:?}"
     );
 }

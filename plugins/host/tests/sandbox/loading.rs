@@ -9,9 +9,9 @@ use crate::bench::{Bench, probe, request};
 use kelson_model::framework::Limits;
 use kelson_model::id::Digest;
 use kelson_plugin_host::{ChildCompiler, CompileLimits, Compiler, HostConfig, WasmHost};
-use kelson_scheduler_api::{LoadFault, SchedulerHost};
+use kelson_scheduler_api::{ComponentLoadError, SchedulerHost};
 
-fn load(content: &[u8]) -> LoadFault {
+fn load(content: &[u8]) -> ComponentLoadError {
     let bench = Bench::new();
     bench
         .host
@@ -63,19 +63,25 @@ fn a_specification_that_its_scheduler_takes_has_to_say_what_a_task_is_made_from(
 
 #[test]
 fn what_is_no_component_is_refused() {
-    assert!(matches!(load(b"#!/bin/sh"), LoadFault::NotAComponent(_)));
-    assert!(matches!(load(b""), LoadFault::NotAComponent(_)));
+    assert!(matches!(
+        load(b"#!/bin/sh"),
+        ComponentLoadError::NotAComponent(_)
+    ));
+    assert!(matches!(load(b""), ComponentLoadError::NotAComponent(_)));
     let module = load(b"\0asm\x01\x00\x00\x00");
     assert!(module.to_string().contains("core module"), "{module}");
     let cut = probe().1.get(..500).unwrap();
-    assert!(matches!(load(cut), LoadFault::NotAComponent(_)));
+    assert!(matches!(load(cut), ComponentLoadError::NotAComponent(_)));
 }
 
 #[test]
 fn a_component_without_the_scheduler_is_refused() {
     // The empty component.
     let fault = load(b"\0asm\x0d\x00\x01\x00");
-    assert!(matches!(fault, LoadFault::MissingExport(_)), "{fault}");
+    assert!(
+        matches!(fault, ComponentLoadError::MissingExport(_)),
+        "{fault}"
+    );
 }
 
 #[test]
@@ -93,7 +99,7 @@ fn an_import_that_the_sandbox_does_not_give_is_named() {
     let fault = load(&content);
     assert_eq!(
         fault,
-        LoadFault::ForbiddenImport("wasi:clocks/wall-clock@0.2.0".to_owned())
+        ComponentLoadError::ForbiddenImport("wasi:clocks/wall-clock@0.2.0".to_owned())
     );
 }
 
@@ -284,7 +290,10 @@ fn what_is_the_machines_fault_is_tried_again() {
         let host = host_with(folder, script, wall);
         for _ in 0..2 {
             let fault = host.load(digest, content, &Limits::default()).unwrap_err();
-            assert!(matches!(fault, LoadFault::NotCompiled(_)), "{fault}");
+            assert!(
+                matches!(fault, ComponentLoadError::NotCompiled(_)),
+                "{fault}"
+            );
             assert!(fault.to_string().contains(words), "{fault}");
         }
         assert_eq!(starts(folder), 2, "{script}");
@@ -299,5 +308,5 @@ fn a_reason_of_any_length_is_cut() {
     let (digest, content) = probe();
     let host = host_with(folder, script, LONG);
     let fault = host.load(digest, content, &Limits::default()).unwrap_err();
-    assert_eq!(fault, LoadFault::NotAComponent("x".repeat(1000)));
+    assert_eq!(fault, ComponentLoadError::NotAComponent("x".repeat(1000)));
 }

@@ -2,7 +2,7 @@
 
 use kelson_scheduler_api::SchedulerHost;
 use kelson_state::codec::recording;
-use kelson_state::codec::recording::Player;
+use kelson_state::codec::recording::TurnReplayer;
 
 use crate::bench::{Bench, request, seat};
 
@@ -29,7 +29,7 @@ fn the_newest_turns_are_kept_from_a_restore_on_and_come_to_the_same_again() {
     assert_eq!((turns.len(), turns[0].is_restored), (599, true));
     assert!(recording::read(&bytes[..bytes.len() - 1]).is_err());
     assert!(bench.host.record(&turn.seat, None));
-    let mut player = Player::default();
+    let mut player = TurnReplayer::default();
     for recorded in &turns {
         if recorded.is_restored {
             bench.host.drop_instance(&turn.seat);

@@ -8,14 +8,14 @@ use kelson_model::framework::LogLevel;
 use kelson_model::id::{AgentId, Index, TaskId, WorkloadId};
 use kelson_model::object::{Health, RolloutState};
 use kelson_model::quantity::{Bytes, MilliCpus};
-use kelson_model::resources::{Amount, Others, Resources};
+use kelson_model::resources::{Amount, CustomResources, Resources};
 use kelson_model::task::{CheckState, StopReason, TaskState};
 use kelson_model::time::{ClusterTime, WallTime};
 use kelson_plugin_host::WasmHost;
-use kelson_scheduler_api::refusal::{RefusalCode, RefusalDetails, RefusedWish};
+use kelson_scheduler_api::refusal::{RefusalCode, RefusalDetails, RefusedOp};
 use kelson_scheduler_api::{
     AgentRow, Availability, CallRow, Demand, Endpoint, Message, Op, Placement, RefusalRow,
-    SchedulerHost, SeatRows, SeatView, TaskRow, TurnFault, TurnRequest,
+    SchedulerHost, SeatRows, SeatView, TaskRow, TurnError, TurnRequest,
 };
 
 fn task(id: u64) -> TaskRow {
@@ -30,12 +30,12 @@ fn task(id: u64) -> TaskRow {
         state: TaskState::Failed,
         health: CheckState::Unhealthy,
         is_ready: true,
-        is_stop_asked: false,
-        is_ended_by_hand: true,
+        is_stop_requested: false,
+        is_stopped_manually: true,
         is_out_of_memory: false,
         is_agent_lost: false,
         is_port_taken: false,
-        is_machine_unfit: false,
+        is_node_unfit: false,
         is_gone: true,
         state_since: ClusterTime(5),
         healthy_since: Some(ClusterTime(6)),
@@ -58,7 +58,7 @@ fn agent(id: u64) -> AgentRow {
 }
 
 /// Amounts of resources that only some agents have.
-fn others(amounts: &[(&str, u64)]) -> Others {
+fn others(amounts: &[(&str, u64)]) -> CustomResources {
     let amounts = amounts.iter();
     let amounts = amounts.map(|(name, amount)| ((*name).into(), Amount(*amount)));
     amounts.collect()
@@ -88,7 +88,7 @@ fn a_turn_sees_changed_rows_offers_and_refusals() {
         subject: 9,
         reason: "no room".to_owned(),
         details: RefusalDetails {
-            wish: RefusedWish::Launch,
+            kind: RefusedOp::Launch,
             code: RefusalCode::NoPlace,
             slot: 4,
         },
@@ -112,10 +112,10 @@ fn what_only_some_agents_have_is_told_beside_their_rows() {
     let bench = Bench::new();
     let mut turn = request("turn resources");
     let mut rows = vec![agent(7), agent(8), agent(9)];
-    rows[0].total.others = others(&[("gpus", 2_000), ("tapes", 4_000)]);
-    rows[0].free.others = others(&[("gpus", 500)]);
-    rows[2].total.others = others(&[("gpus", 1_000)]);
-    rows[2].free.others = others(&[("gpus", 1_000)]);
+    rows[0].total.custom = others(&[("gpus", 2_000), ("tapes", 4_000)]);
+    rows[0].free.custom = others(&[("gpus", 500)]);
+    rows[2].total.custom = others(&[("gpus", 1_000)]);
+    rows[2].free.custom = others(&[("gpus", 1_000)]);
     turn.changed.agents = rows;
     let outcome = bench.host.turn(&turn).unwrap();
     assert_eq!(
@@ -440,7 +440,7 @@ fn wishes_outside_a_turn_trap() {
         "restore kill 0 1 0",
     ] {
         match bench.host.turn(&request(script)) {
-            Err(TurnFault::Trapped { call, message }) => {
+            Err(TurnError::Trapped { call, message }) => {
                 assert_eq!(call, "restore");
                 assert!(message.contains("during `turn` only"), "{message}");
             }
@@ -546,7 +546,7 @@ impl SeatView for Interrupting {
         None
     }
 
-    fn end(&self, _task: TaskId) -> Option<String> {
+    fn exit_reason(&self, _task: TaskId) -> Option<String> {
         None
     }
 
@@ -566,7 +566,7 @@ impl SeatView for Interrupting {
         Vec::new()
     }
 
-    fn is_said(&self, _status: &Op) -> bool {
+    fn is_status_unchanged(&self, _status: &Op) -> bool {
         false
     }
 
@@ -635,14 +635,14 @@ fn a_query_sees_all_rows_and_changes_nothing() {
     let answer = r#"{"asked":{"verb":"show","arguments":[1]},"workloads":1}"#;
     assert_eq!(query("show").unwrap(), answer);
     assert!(
-        matches!(query("fail"), Err(TurnFault::Failed { call: "query", message }) if message == "no such verb")
+        matches!(query("fail"), Err(TurnError::Failed { call: "query", message }) if message == "no such verb")
     );
     assert!(
-        matches!(query("garbage"), Err(TurnFault::Malformed { message }) if message.contains("not JSON"))
+        matches!(query("garbage"), Err(TurnError::Malformed { message }) if message.contains("not JSON"))
     );
     assert!(matches!(
         query("set"),
-        Err(TurnFault::Trapped { call: "query", .. })
+        Err(TurnError::Trapped { call: "query", .. })
     ));
 }
 
@@ -655,14 +655,14 @@ fn validation_sees_nothing_but_the_specification() {
     assert_eq!(problems[0].message, format!("{asked} 0 null 0"));
     assert!(matches!(
         bench.host.validate(digest, "Probe", "\"set\""),
-        Err(TurnFault::Trapped {
+        Err(TurnError::Trapped {
             call: "validate",
             ..
         })
     ));
     assert!(matches!(
         bench.host.validate(digest, "Probe", "\"loop\""),
-        Err(TurnFault::OutOfFuel { call: "validate" })
+        Err(TurnError::OutOfFuel { call: "validate" })
     ));
 }
 

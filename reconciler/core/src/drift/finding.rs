@@ -1,4 +1,4 @@
-//! A finding: a difference, before the ledger has been looked at.
+//! Builds size-limited drift items from detected differences.
 
 use kelson_model::drift::{DriftItem, DriftState, FieldDrift, Plane};
 use kelson_model::object::ObjectKey;
@@ -8,22 +8,22 @@ use serde_json::Value;
 
 use crate::observed::ObservedObject;
 
-/// Most fields that one item names, and the bytes that they may have together, as JSON.
-const FIELDS: usize = 50;
-const FIELD_BYTES: usize = 8 << 10;
-/// Longest value that is told whole, in bytes.
-const VALUE_BYTES: usize = 1 << 10;
+/// Limits on an item's fields: their number, and their total size as JSON.
+const MAX_FIELDS: usize = 50;
+const MAX_FIELDS_BYTES: usize = 8 << 10;
+/// Maximum size of a value that is reported in full, in bytes.
+const MAX_VALUE_BYTES: usize = 1 << 10;
 
-/// One difference, before the ledger has been looked at.
+/// A difference that has not yet been merged with the ledger.
 #[derive(Debug, Clone)]
 pub(super) struct Finding {
     pub(super) item: DriftItem,
-    /// It has come and gone between two scans.
-    pub(super) is_over: bool,
+    /// The difference is already gone when the scan finds it.
+    pub(super) is_resolved: bool,
 }
 
-/// An open item about an object; `live` says what its lifecycle asks and where git has it, where
-/// it is there.
+/// Creates an open item for an object. `live`, if present, supplies the drift policy and the
+/// position in git.
 pub(super) fn finding(
     object: &ObjectKey,
     plane: Plane,
@@ -39,7 +39,7 @@ pub(super) fn finding(
         state: DriftState::Open,
         policy: live.map_or_else(Default::default, |live| live.lifecycle.drift),
         origin: live.and_then(|live| live.origin.clone()),
-        fields: brief(fields),
+        fields: truncate_fields(fields),
         changed_by,
         first_seen: now,
         healed_at: None,
@@ -47,29 +47,29 @@ pub(super) fn finding(
     }
 }
 
-/// Nobody can tell who it was.
-pub(super) fn unknown(via: &str) -> Principal {
+/// The principal for a change whose author is unknown.
+pub(super) fn unknown_principal(via: &str) -> Principal {
     Principal::new("unknown", via)
 }
 
-/// Cuts what an item says to what a ledger of many items can keep: long values are told by their
-/// beginning, and of very many fields the first are told, with how many more there are.
-fn brief(fields: Vec<FieldDrift>) -> Vec<FieldDrift> {
+/// Bounds the size of an item, so that the ledger can hold many. Long values are truncated, and
+/// excess fields are replaced by a count.
+fn truncate_fields(fields: Vec<FieldDrift>) -> Vec<FieldDrift> {
     let count = fields.len();
     let mut bytes = 0_usize;
-    let mut told: Vec<FieldDrift> = Vec::new();
-    for mut field in fields.into_iter().take(FIELDS) {
-        field.desired = brief_value(field.desired);
-        field.live = brief_value(field.live);
-        bytes += serde_json::to_vec(&field).map_or(FIELD_BYTES, |json| json.len());
-        if bytes > FIELD_BYTES {
+    let mut kept: Vec<FieldDrift> = Vec::new();
+    for mut field in fields.into_iter().take(MAX_FIELDS) {
+        field.desired = truncate_value(field.desired);
+        field.live = truncate_value(field.live);
+        bytes += serde_json::to_vec(&field).map_or(MAX_FIELDS_BYTES, |json| json.len());
+        if bytes > MAX_FIELDS_BYTES {
             break;
         }
-        told.push(field);
+        kept.push(field);
     }
-    let more = count - told.len();
+    let more = count - kept.len();
     if more > 0 {
-        told.push(FieldDrift {
+        kept.push(FieldDrift {
             path: "/spec".to_owned(),
             op: "changed".to_owned(),
             desired: Value::Null,
@@ -77,15 +77,15 @@ fn brief(fields: Vec<FieldDrift>) -> Vec<FieldDrift> {
             changed_by: None,
         });
     }
-    told
+    kept
 }
 
-fn brief_value(value: Value) -> Value {
+fn truncate_value(value: Value) -> Value {
     let text = match &value {
         Value::String(text) => text.clone(),
         other => other.to_string(),
     };
-    if text.len() <= VALUE_BYTES {
+    if text.len() <= MAX_VALUE_BYTES {
         return value;
     }
     let beginning: String = text.chars().take(80).collect();
@@ -110,25 +110,25 @@ mod tests {
     }
 
     #[test]
-    fn a_long_value_is_told_by_its_beginning_and_its_size() {
-        let told = brief(vec![field("/spec/a", json!("x".repeat(200_000)))]);
-        let live = told.first().unwrap().live.as_str().unwrap();
+    fn a_long_value_is_reported_as_a_prefix_and_a_size() {
+        let kept = truncate_fields(vec![field("/spec/a", json!("x".repeat(200_000)))]);
+        let live = kept.first().unwrap().live.as_str().unwrap();
         assert!(live.starts_with("xxx") && live.ends_with("(200000 bytes)"));
         assert!(live.len() < 120);
     }
 
     #[test]
-    fn an_item_about_any_difference_is_small() {
+    fn item_size_is_bounded_for_any_difference() {
         let key = ObjectKey::new("Service", Namespace::default_namespace(), "web");
         let values = [
             json!("x".repeat(400_000)),
             json!({"a": vec!["x".repeat(1_000); 400]}),
-            json!("\u{1}".repeat(VALUE_BYTES)),
+            json!("\u{1}".repeat(MAX_VALUE_BYTES)),
         ];
         for value in values {
-            let many = (0..2 * FIELDS).map(|n| field(&format!("/spec/{n}"), value.clone()));
+            let many = (0..2 * MAX_FIELDS).map(|n| field(&format!("/spec/{n}"), value.clone()));
             let fields = many.collect();
-            let who = unknown("api");
+            let who = unknown_principal("api");
             let item = finding(&key, Plane::Specification, None, fields, who, WallTime(1));
             assert!(serde_json::to_vec(&item).unwrap().len() < 10 << 10);
             assert!(!item.fields.is_empty());
@@ -136,14 +136,14 @@ mod tests {
     }
 
     #[test]
-    fn of_very_many_fields_the_first_are_told_with_how_many_more_there_are() {
-        let many = (0..2 * FIELDS).map(|n| field(&format!("/spec/{n}"), json!(2)));
-        let told = brief(many.collect());
-        assert_eq!(told.len(), FIELDS + 1);
-        assert_eq!(told.last().unwrap().live, json!("50 more fields differ"));
+    fn excess_fields_are_replaced_by_a_count() {
+        let many = (0..2 * MAX_FIELDS).map(|n| field(&format!("/spec/{n}"), json!(2)));
+        let kept = truncate_fields(many.collect());
+        assert_eq!(kept.len(), MAX_FIELDS + 1);
+        assert_eq!(kept.last().unwrap().live, json!("50 more fields differ"));
         let long = (0..4).map(|n| field(&format!("/{n}{}", "p".repeat(5_000)), json!(2)));
-        let told = brief(long.collect());
-        assert_eq!(told.len(), 2);
-        assert_eq!(told.last().unwrap().live, json!("3 more fields differ"));
+        let kept = truncate_fields(long.collect());
+        assert_eq!(kept.len(), 2);
+        assert_eq!(kept.last().unwrap().live, json!("3 more fields differ"));
     }
 }

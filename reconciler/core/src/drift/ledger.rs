@@ -1,4 +1,4 @@
-//! The ledger: findings laid over what was known.
+//! Merges the findings of a scan with the drift ledger.
 
 use std::collections::BTreeMap;
 
@@ -7,164 +7,168 @@ use kelson_model::id::TaskId;
 use kelson_model::object::ObjectKey;
 
 use super::finding::Finding;
-use super::sight::{Scan, Sight, Unlisted};
+use super::scan_data::{ScanInput, ScanResult, Unlisted};
 use crate::plan;
 
-/// The open items of a ledger together, as JSON: it travels as one row.
-const LEDGER_BYTES: usize = DriftItem::KEPT_OPEN_BYTES;
+/// Maximum total size of the open items as JSON, because the ledger is sent as one row.
+const MAX_LEDGER_BYTES: usize = DriftItem::MAX_OPEN_BYTES;
 
-/// What is known, by what it is about.
+/// Drift items indexed by object, task and plane.
 #[derive(Debug, Default)]
-struct Known<'a>(BTreeMap<(&'a ObjectKey, Option<TaskId>, Plane), Vec<&'a DriftItem>>);
+struct ItemIndex<'a>(BTreeMap<(&'a ObjectKey, Option<TaskId>, Plane), Vec<&'a DriftItem>>);
 
-impl<'a> Known<'a> {
-    fn of(ledger: &'a [DriftItem]) -> Self {
+impl<'a> ItemIndex<'a> {
+    fn new(ledger: &'a [DriftItem]) -> Self {
         let mut known = Self::default();
         for item in ledger.iter().filter(|item| item.plane != Plane::Agent) {
-            let about = (&item.object, item.task, item.plane);
-            known.0.entry(about).or_default().push(item);
+            let key = (&item.object, item.task, item.plane);
+            known.0.entry(key).or_default().push(item);
         }
         known
     }
 
     /// The items about the same difference.
-    fn same<'b>(&'b self, item: &'b DriftItem) -> impl Iterator<Item = &'a DriftItem> + 'b {
-        let about = (&item.object, item.task, item.plane);
+    fn matching<'b>(&'b self, item: &'b DriftItem) -> impl Iterator<Item = &'a DriftItem> + 'b {
+        let key = (&item.object, item.task, item.plane);
         self.0
-            .get(&about)
+            .get(&key)
             .into_iter()
             .flatten()
             .copied()
             .filter(move |other| other.is_same_as(item))
     }
 
-    fn same_in(&self, item: &DriftItem, state: DriftState) -> Option<&'a DriftItem> {
-        self.same(item).find(|other| other.state == state)
+    fn matching_in_state(&self, item: &DriftItem, state: DriftState) -> Option<&'a DriftItem> {
+        self.matching(item).find(|other| other.state == state)
     }
 }
 
-/// Opens, keeps, counts and heals, and says what of it is news to the ledger.
-pub(super) fn lay(findings: Vec<Finding>, sight: Sight<'_>) -> Scan {
-    let known = Known::of(sight.ledger);
-    let mut room = Room::beside(sight.ledger);
+/// Opens, counts and heals items, and determines which of them the ledger must record.
+pub(super) fn merge(findings: Vec<Finding>, input: ScanInput<'_>) -> ScanResult {
+    let known = ItemIndex::new(input.ledger);
+    let mut room = Capacity::remaining(input.ledger);
     let mut items: Vec<DriftItem> = Vec::new();
     let mut unlisted = Unlisted::default();
-    for Finding { mut item, is_over } in findings {
-        let open = known.same_in(&item, DriftState::Open);
+    for Finding {
+        mut item,
+        is_resolved: is_over,
+    } in findings
+    {
+        let open = known.matching_in_state(&item, DriftState::Open);
         if let Some(open) = open {
             item.first_seen = open.first_seen;
             item.count = open.count;
-            if !room.grows(open, &item) {
-                // What is told of it stays as it was, and is told anew when there is room.
+            if !room.try_grow(open, &item) {
+                // Keep the recorded item until there is capacity for the larger one.
                 item = open.clone();
             }
         } else if is_over {
-            // Come and gone since the last scan: told once, as healed.
-            if known.same_in(&item, DriftState::Healed).is_some() {
+            // It appeared and disappeared since the last scan: report it once, as healed.
+            if known.matching_in_state(&item, DriftState::Healed).is_some() {
                 continue;
             }
         } else {
             let times = known
-                .same(&item)
+                .matching(&item)
                 .map(|other| other.count)
                 .max()
                 .unwrap_or(0);
             item.count = times.saturating_add(1);
             if room.items == 0 {
-                unlisted.by_number += 1;
+                unlisted.by_count += 1;
                 continue;
             }
-            if !room.takes(&item) {
+            if !room.try_add(&item) {
                 unlisted.by_size += 1;
                 continue;
             }
         }
         if is_over {
-            heal(&mut item, sight);
+            heal(&mut item, input);
         }
         items.push(item);
     }
-    let found = Known::of(&items);
-    let gone: Vec<DriftItem> = sight
+    let found = ItemIndex::new(&items);
+    let gone: Vec<DriftItem> = input
         .ledger
         .iter()
         .filter(|item| item.state == DriftState::Open && item.plane != Plane::Agent)
-        .filter(|item| is_ours(item, sight) && found.same(item).next().is_none())
+        .filter(|item| is_ours(item, input) && found.matching(item).next().is_none())
         .map(|item| {
             let mut item = item.clone();
-            heal(&mut item, sight);
+            heal(&mut item, input);
             item
         })
         .collect();
     items.extend(gone);
-    let news = items
+    let updates = items
         .iter()
-        .filter(|item| !known.same(item).any(|other| other == *item))
+        .filter(|item| !known.matching(item).any(|other| other == *item))
         .cloned()
         .collect();
-    Scan {
+    ScanResult {
         items,
-        news,
+        updates,
         unlisted,
     }
 }
 
-/// Whether an item is this source's to close: its object is, or is gone.
-pub(super) fn is_ours(item: &DriftItem, sight: Sight<'_>) -> bool {
-    sight
+/// Whether this source may close an item: it owns the object, or the object is gone.
+pub(super) fn is_ours(item: &DriftItem, input: ScanInput<'_>) -> bool {
+    input
         .observed
         .get(&item.object)
-        .is_none_or(|live| plan::is_ours(live, sight.source))
+        .is_none_or(|live| plan::is_owned_by(live, input.source))
 }
 
-fn heal(item: &mut DriftItem, sight: Sight<'_>) {
+fn heal(item: &mut DriftItem, input: ScanInput<'_>) {
     item.state = DriftState::Healed;
-    item.healed_at = Some(sight.now);
+    item.healed_at = Some(input.now);
 }
 
-/// What a ledger has room for beside the items that it has.
-struct Room {
+/// The ledger's remaining capacity for open items.
+struct Capacity {
     items: usize,
     bytes: usize,
 }
 
-impl Room {
-    fn beside(ledger: &[DriftItem]) -> Self {
+impl Capacity {
+    fn remaining(ledger: &[DriftItem]) -> Self {
         let open = || ledger.iter().filter(|it| it.state == DriftState::Open);
         let bytes: usize = open().map(size).fold(0, usize::saturating_add);
         Self {
-            items: DriftItem::KEPT_OPEN.saturating_sub(open().count()),
-            bytes: LEDGER_BYTES.saturating_sub(bytes),
+            items: DriftItem::MAX_OPEN.saturating_sub(open().count()),
+            bytes: MAX_LEDGER_BYTES.saturating_sub(bytes),
         }
     }
 
-    /// Whether one more item has room.
-    fn takes(&mut self, item: &DriftItem) -> bool {
+    /// Reserves capacity for a new item. Returns whether it fits.
+    fn try_add(&mut self, item: &DriftItem) -> bool {
         let size = size(item);
-        let is_taken = self.items > 0 && size <= self.bytes;
-        if is_taken {
+        let fits = self.items > 0 && size <= self.bytes;
+        if fits {
             self.items -= 1;
             self.bytes -= size;
         }
-        is_taken
+        fits
     }
 
-    /// Whether there is room for what an item that is listed says more than before.
-    fn grows(&mut self, from: &DriftItem, to: &DriftItem) -> bool {
+    /// Reserves capacity for the growth of a listed item. Returns whether it fits.
+    fn try_grow(&mut self, from: &DriftItem, to: &DriftItem) -> bool {
         if from.fields == to.fields {
             return true;
         }
         let growth = size(to).saturating_sub(size(from));
-        let is_taken = growth <= self.bytes;
-        if is_taken {
+        let fits = growth <= self.bytes;
+        if fits {
             self.bytes -= growth;
         }
-        is_taken
+        fits
     }
 }
 
 fn size(item: &DriftItem) -> usize {
-    serde_json::to_vec(item).map_or(LEDGER_BYTES, |json| json.len() + 1)
+    serde_json::to_vec(item).map_or(MAX_LEDGER_BYTES, |json| json.len() + 1)
 }
 
 #[cfg(test)]
@@ -174,11 +178,11 @@ mod tests {
     use kelson_model::time::WallTime;
     use serde_json::Value;
 
-    use super::super::finding::{finding, unknown};
+    use super::super::finding::{finding, unknown_principal};
     use super::*;
 
     #[test]
-    fn an_item_that_says_more_than_before_takes_the_room_of_what_is_new() {
+    fn a_growing_item_uses_capacity_only_for_its_growth() {
         let object = ObjectKey::new("Service", Namespace::default_namespace(), "web");
         let item = |count: usize| {
             let fields = (0..count).map(|n| FieldDrift {
@@ -189,18 +193,18 @@ mod tests {
                 changed_by: None,
             });
             let fields = fields.collect();
-            let by = unknown("api");
+            let by = unknown_principal("api");
             finding(&object, Plane::Specification, None, fields, by, WallTime(1))
         };
         let growth = size(&item(2)) - size(&item(1));
-        let mut room = Room {
+        let mut room = Capacity {
             items: 0,
             bytes: growth,
         };
-        assert!(room.grows(&item(1), &item(1)));
-        assert!(room.grows(&item(1), &item(2)));
+        assert!(room.try_grow(&item(1), &item(1)));
+        assert!(room.try_grow(&item(1), &item(2)));
         assert_eq!(room.bytes, 0);
-        assert!(!room.grows(&item(1), &item(2)));
-        assert!(room.grows(&item(2), &item(1)), "less has always room");
+        assert!(!room.try_grow(&item(1), &item(2)));
+        assert!(room.try_grow(&item(2), &item(1)), "less has always room");
     }
 }

@@ -1,21 +1,21 @@
-//! Drift: what left git's word without a commit.
+//! Detects drift: differences from git that no commit caused.
 //!
-//! *Flow*: [`scan()`] reads which objects differ from what was accepted from git, a fact that the
-//! kernel keeps (specification), looks for tasks that somebody ended (placement), takes in what
-//! agents found (agent), and lays all of it over the ledger, so that an item is opened once,
-//! counted when it comes back, and healed when it is gone.
+//! *Flow*: [`scan()`] collects objects that the kernel records as manually changed (specification
+//! plane), tasks that were stopped externally (placement plane), and the agents' findings (agent
+//! plane). It merges them with the ledger, so that an item is opened once, counted when it recurs,
+//! and healed when it disappears.
 //!
-//! *Guarantees*: pure; nothing is an item unless somebody changed a field that git owns, ended a
-//! task from outside, or moved an image tag. A crash is no drift, and neither is a difference that
-//! a commit, or a newer schema of a kind, brought. It needs no git: that is asked for places only.
+//! *Guarantees*: the scan is pure. An item requires a change to a field that git owns, an
+//! externally stopped task, or a moved image tag. A crash is not drift, and neither is a difference
+//! caused by a commit or a newer schema. Git is optional and only supplies file positions.
 
 mod finding;
 mod ledger;
 mod moved_tags;
 mod placement;
 mod scan;
-mod sight;
+mod scan_data;
 mod specification;
 
 pub use scan::scan;
-pub use sight::{Scan, Sight, Unlisted};
+pub use scan_data::{ScanInput, ScanResult, Unlisted};

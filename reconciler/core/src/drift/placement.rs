@@ -1,8 +1,7 @@
-//! The placement plane: tasks that somebody ended.
+//! Detects placement drift: tasks that were stopped manually or killed externally.
 //!
-//! A task that a person stopped through the kernel names its author; one that died of a signal
-//! which its agent did not send names nobody. A task's own exit, a crash, running out of memory and
-//! whatever its scheduler or agent did is no drift.
+//! A stop through the kernel has a known author. A signal that the agent did not send has none. A
+//! normal exit, a crash, an OOM kill, and any action of the scheduler or agent are not drift.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,34 +9,35 @@ use kelson_model::drift::{DriftItem, DriftState, FieldDrift, Plane};
 use kelson_model::id::TaskId;
 use kelson_model::object::ObjectKey;
 use kelson_model::principal::Principal;
-use kelson_model::task::{StopReason, TaskState, is_ended_by_hand};
+use kelson_model::task::{StopReason, TaskState, is_manually_stopped};
 use kelson_model::time::WallTime;
 use serde_json::json;
 
-use super::finding::{Finding, finding, unknown};
-use super::sight::Sight;
+use super::finding::{Finding, finding, unknown_principal};
+use super::scan_data::ScanInput;
 use crate::observed::ObservedTask;
 
-pub(super) fn find(sight: Sight<'_>) -> Vec<Finding> {
-    let newest = newest_running(sight.tasks);
-    let kept_since = kept_since(sight.ledger);
-    let told = |state| -> BTreeSet<TaskId> {
-        let items = sight.ledger.iter();
+pub(super) fn find(input: ScanInput<'_>) -> Vec<Finding> {
+    let newest = newest_running(input.tasks);
+    let kept_since = complete_since(input.ledger);
+    let recorded = |state| -> BTreeSet<TaskId> {
+        let items = input.ledger.iter();
         items
             .filter(|item| item.plane == Plane::Placement && item.state == state)
             .filter_map(|item| item.task)
             .collect()
     };
-    let (open, healed) = (told(DriftState::Open), told(DriftState::Healed));
-    sight
+    let (open, healed) = (recorded(DriftState::Open), recorded(DriftState::Healed));
+    input
         .tasks
         .iter()
         .filter_map(|task| {
-            let (live, who) = ended_by_hand(task)?;
+            let (live, principal) = manual_stop(task)?;
             let is_open = open.contains(&task.id);
             let ended_at = task.ended_at.unwrap_or_default();
             let is_forgotten = kept_since.is_some_and(|since| ended_at <= since);
-            // A task ends once: what has healed stays so, whatever becomes of its replacement.
+            // A task terminates only once, so a healed item stays healed whatever happens to the
+            // replacement.
             if !is_open && (healed.contains(&task.id) || is_forgotten) {
                 return None;
             }
@@ -50,25 +50,25 @@ pub(super) fn find(sight: Sight<'_>) -> Vec<Finding> {
                 live: json!(live),
                 changed_by: None,
             };
-            let object = sight.observed.get(&task.workload);
+            let object = input.observed.get(&task.workload);
             let mut item = finding(
                 &task.workload,
                 Plane::Placement,
                 object,
                 vec![field],
-                who,
-                task.ended_at.unwrap_or(sight.now),
+                principal,
+                task.ended_at.unwrap_or(input.now),
             );
             item.task = Some(task.id);
             Some(Finding {
                 item,
-                is_over: is_replaced || object.is_none(),
+                is_resolved: is_replaced || object.is_none(),
             })
         })
         .collect()
 }
 
-/// The newest running task of each place of each workload.
+/// The newest running task in each slot of each workload.
 fn newest_running(tasks: &[ObservedTask]) -> BTreeMap<(&ObjectKey, u32), u64> {
     let mut newest = BTreeMap::new();
     for task in tasks.iter().filter(|task| task.state == TaskState::Running) {
@@ -80,33 +80,36 @@ fn newest_running(tasks: &[ObservedTask]) -> BTreeMap<(&ObjectKey, u32), u64> {
     newest
 }
 
-/// Since when the ledger is complete: a full one has dropped older healed items, and a task that is
-/// not in it may have been one of those.
-fn kept_since(ledger: &[DriftItem]) -> Option<WallTime> {
+/// The time since which the ledger is complete. A full ledger has dropped older healed items, so a
+/// task that is missing from it may already have been reported.
+fn complete_since(ledger: &[DriftItem]) -> Option<WallTime> {
     let healed = || {
         ledger
             .iter()
             .filter(|item| item.state == DriftState::Healed)
     };
-    if healed().count() < DriftItem::KEPT_HEALED {
+    if healed().count() < DriftItem::MAX_HEALED {
         return None;
     }
     healed().filter_map(|item| item.healed_at).min()
 }
 
-/// What became of a task that somebody ended, and who it was.
-fn ended_by_hand(task: &ObservedTask) -> Option<(String, Principal)> {
-    let is_by_hand = is_ended_by_hand(task.stop_reason, task.exit.as_ref());
-    if !task.state.is_terminal() || !is_by_hand {
+/// Describes how a task was stopped externally, and by whom.
+fn manual_stop(task: &ObservedTask) -> Option<(String, Principal)> {
+    let is_manual = is_manually_stopped(task.stop_reason, task.exit.as_ref());
+    if !task.state.is_terminal() || !is_manual {
         return None;
     }
     if task.stop_reason == Some(StopReason::ByHand) {
-        let who = task.stopped_by.clone().unwrap_or_else(|| unknown("api"));
-        return Some(("stopped by hand".to_owned(), who));
+        let principal = task
+            .stopped_by
+            .clone()
+            .unwrap_or_else(|| unknown_principal("api"));
+        return Some(("stopped by hand".to_owned(), principal));
     }
     let signal = task.exit.as_ref()?.signal?;
     let what = format!("killed by {}", signal_name(signal));
-    Some((what, unknown("signal")))
+    Some((what, unknown_principal("signal")))
 }
 
 fn signal_name(signal: i32) -> String {

@@ -1,32 +1,32 @@
-//! The specification plane: an object differs from what was accepted from git. That it does is a
-//! fact that the kernel keeps; here it becomes fields, with both values, place and author.
+//! Detects specification drift: objects that differ from what was accepted from git. The kernel
+//! records that an object differs; this module finds the fields, values, position and author.
 
 use kelson_model::drift::{FieldDrift, Plane};
 use kelson_model::object::Origin;
 use kelson_model::principal::Principal;
 
-use super::finding::{Finding, finding, unknown};
-use super::sight::Sight;
-use crate::diff::{Difference, diff_by_hand};
+use super::finding::{Finding, finding, unknown_principal};
+use super::scan_data::ScanInput;
+use crate::diff::{Difference, diff_manual_changes};
 use crate::observed::ObservedObject;
-use crate::plan::is_ours;
+use crate::plan::is_owned_by;
 
-pub(super) fn find(sight: Sight<'_>) -> Vec<Finding> {
-    let by_hand = sight
-        .by_hand
+pub(super) fn find(input: ScanInput<'_>) -> Vec<Finding> {
+    let manual = input
+        .manually_changed
         .values()
-        .filter(|live| live.by_hand.is_some() && is_ours(live, sight.source));
-    by_hand.filter_map(|live| found(live, sight)).collect()
+        .filter(|live| live.by_hand.is_some() && is_owned_by(live, input.source));
+    manual.filter_map(|live| finding_for(live, input)).collect()
 }
 
-fn found(live: &ObservedObject, sight: Sight<'_>) -> Option<Finding> {
-    let differences = diff_by_hand(live, sight.kinds);
+fn finding_for(live: &ObservedObject, input: ScanInput<'_>) -> Option<Finding> {
+    let differences = diff_manual_changes(live, input.kinds);
     let first = differences.first()?;
-    let by = last(live, first);
+    let by = last_author(live, first);
     let fields: Vec<FieldDrift> = differences
         .iter()
         .map(|difference| {
-            let other = Some(who(live, &difference.path)).filter(|who| *who != by);
+            let other = Some(field_author(live, &difference.path)).filter(|who| *who != by);
             difference.as_drift(other)
         })
         .collect();
@@ -36,19 +36,23 @@ fn found(live: &ObservedObject, sight: Sight<'_>) -> Option<Finding> {
         Some(live),
         fields,
         by,
-        sight.now,
+        input.now,
     );
-    item.origin = place(live, first, sight).or(item.origin);
+    item.origin = field_origin(live, first, input).or(item.origin);
     Some(Finding {
         item,
-        is_over: false,
+        is_resolved: false,
     })
 }
 
-/// Where git says otherwise: the field, where the revision that was accepted can be read.
-fn place(live: &ObservedObject, difference: &Difference, sight: Sight<'_>) -> Option<Origin> {
-    let object = sight.places?.object(&live.key)?;
-    // What somebody added stands nowhere in git.
+/// The field's position in git, if the accepted revision can be read.
+fn field_origin(
+    live: &ObservedObject,
+    difference: &Difference,
+    input: ScanInput<'_>,
+) -> Option<Origin> {
+    let object = input.manifests?.object(&live.key)?;
+    // A manually added field has no position in git.
     let is_added = difference.desired.is_none();
     let pointer = if is_added {
         ""
@@ -58,16 +62,19 @@ fn place(live: &ObservedObject, difference: &Difference, sight: Sight<'_>) -> Op
     Some(object.origin_of(pointer))
 }
 
-fn who(live: &ObservedObject, path: &str) -> Principal {
-    let known = live.by_hand.as_ref().and_then(|by_hand| by_hand.who(path));
-    known.cloned().unwrap_or_else(|| unknown("api"))
+fn field_author(live: &ObservedObject, path: &str) -> Principal {
+    let known = live
+        .by_hand
+        .as_ref()
+        .and_then(|manual| manual.author_of(path));
+    known.cloned().unwrap_or_else(|| unknown_principal("api"))
 }
 
-/// The last one of those who set what differs.
-fn last(live: &ObservedObject, first: &Difference) -> Principal {
-    let mut fields = live.by_hand.iter().flat_map(|by_hand| &by_hand.fields);
+/// The author of the latest manual change.
+fn last_author(live: &ObservedObject, first: &Difference) -> Principal {
+    let mut fields = live.by_hand.iter().flat_map(|manual| &manual.fields);
     match fields.next_back() {
         Some(field) => field.by.clone(),
-        None => who(live, &first.path),
+        None => field_author(live, &first.path),
     }
 }

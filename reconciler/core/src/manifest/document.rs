@@ -1,4 +1,4 @@
-//! An object as a document again.
+//! Converts a loaded object back to a manifest document.
 
 use kelson_model::report::API_VERSION;
 use serde_json::{Value, json};
@@ -8,7 +8,7 @@ use super::pointer;
 use super::yaml::spans::Spans;
 
 impl LoadedObject {
-    /// The whole document in its normal form, with all defaults: what a Policy sees.
+    /// The normalized document with all defaults, as a Policy sees it.
     pub fn document(&self) -> Value {
         let desired = &self.desired;
         json!({
@@ -24,8 +24,8 @@ impl LoadedObject {
         })
     }
 
-    /// The same with null in the fields that are ignored, where any are: git does not say what they
-    /// will be.
+    /// The document with its ignored fields set to null, since git does not determine their values.
+    /// `None` if no field is ignored.
     pub(crate) fn without_ignored(&self) -> Option<Value> {
         let ignore = &self.desired.lifecycle.ignore;
         let mut document = ignore.first().map(|_| self.document())?;
@@ -35,24 +35,24 @@ impl LoadedObject {
         Some(document)
     }
 
-    /// The document without what no file spells.
+    /// The document with only the fields that a file sets explicitly.
     pub fn manifest(&self) -> Value {
         let mut document = self.document();
-        keep_written(&mut document, "", &self.spans);
+        retain_explicit(&mut document, "", &self.spans);
         document
     }
 }
 
-fn keep_written(value: &mut Value, at: &str, spans: &Spans) {
+fn retain_explicit(value: &mut Value, at: &str, spans: &Spans) {
     match value {
         Value::Object(fields) => fields.retain(|name, value| {
             let at = pointer::join(at, name);
-            keep_written(value, &at, spans);
-            spans.is_written(&at)
+            retain_explicit(value, &at, spans);
+            spans.is_explicit(&at)
         }),
         Value::Array(items) => {
             for (index, item) in items.iter_mut().enumerate() {
-                keep_written(item, &pointer::join(at, &index.to_string()), spans);
+                retain_explicit(item, &pointer::join(at, &index.to_string()), spans);
             }
         }
         Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {}

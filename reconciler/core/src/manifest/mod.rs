@@ -18,7 +18,7 @@ mod schema;
 mod yaml;
 
 pub use builtin::framework::{FRAMEWORK, check_frameworks, framework_schema};
-pub use builtin::git::{Objection, Selector, check_git, is_held_name};
+pub use builtin::git::{FieldViolation, Selector, check_git, is_credential_name};
 pub use builtin::git_url::Location;
 pub use builtin::lifecycle::check_release;
 pub use builtin::namespace::check_namespaces;
@@ -27,40 +27,43 @@ pub use builtin::resource::check_resource;
 pub use builtin::route::{LiveRoutes, check_routes};
 pub use builtin::signatures::{PublicKey, SignedCommit, check_verify};
 pub use builtin::source::{
-    check_declarations, check_rights, flaws_of_declaration, objection_to_fetching,
+    check_declarations, check_permissions, declaration_errors, fetch_denial,
 };
 pub use builtin::task_security::{check_security, security_rules};
 pub use builtin::version_range::VersionRange;
-pub use diagnostics::error::{MAX_FAULTS, tidy};
+pub use diagnostics::error::{MAX_DIAGNOSTICS, sort_and_truncate};
 pub use diagnostics::fix::{Fixed, fix};
 pub use diagnostics::rejected::rejected;
 pub use diagnostics::route_backends::missing_backends;
-pub use diagnostics::suggestions::{Meant, nearest};
-pub use diagnostics::warnings::{advice, doubts};
+pub use diagnostics::suggestions::{Suggestion, nearest};
+pub use diagnostics::warnings::{commit_warnings, object_warnings};
 pub use loading::commit::{
-    Checker, Loaded, LoadedObject, ManifestFile, ParseCache, Unreadable, fault_at, load,
+    Checker, LoadedCommit, LoadedObject, ManifestFile, ParseCache, UnreadableFile, diagnostic_at,
+    load,
 };
 pub use loading::directories::Directory;
-pub use loading::file::Outcome;
-pub use loading::file_cache::Shelf;
+pub use loading::file::FileOutcome;
+pub use loading::file_cache::FileCache;
 pub use loading::links::SkippedPath;
 pub use loading::objects::Objects;
 pub(crate) use loading::objects::changed_keys;
-pub use loading::pending_kinds::Waiting;
-pub use loading::referenced_files::Named;
-pub use loading::resolve::{BlobNeed, resolve};
-pub use overlay::{Folder, Layout, OVERLAY, Overlays, Tree, amended, is_within};
-pub use patch::patch_of;
+pub use loading::pending_kinds::WaitingObject;
+pub use loading::referenced_files::ReferencedFiles;
+pub use loading::resolve::{FileReference, resolve};
+pub use overlay::{
+    Layout, ManifestListing, ManifestTree, OVERLAY, OverlaySelector, amended, is_within,
+};
+pub use patch::manifest_patch;
 pub use pointer::join as pointer_join;
 pub use policy::Policies;
 pub use scale::scaled;
 pub use schema::editor::editor_schema;
-pub use schema::kinds::{Kinds, KindsError, Standing};
+pub use schema::kinds::{FrameworkScope, Kinds, KindsError};
 pub use schema::reference::{Field, fields_of, reference};
 pub use schema::units::{
     bytes as convert_bytes, cpus as convert_cpus, duration as convert_duration,
 };
-pub use schema::validate::{Changed, Unfit};
+pub use schema::validate::{ChangeValidation, SpecViolation};
 pub use yaml::encoding::Utf16;
 pub use yaml::parse::{
     MAX_DEPTH, MAX_FILE_BYTES, MAX_NODES, decode_lossy, has_manifest, read_document, read_value,

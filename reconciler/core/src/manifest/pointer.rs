@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 pub(crate) use kelson_model::spec::find;
 
-/// The unescaped parts of a pointer; of the empty pointer there are none.
+/// The unescaped segments of a pointer. The empty pointer has none.
 pub(crate) fn parts(pointer: &str) -> impl Iterator<Item = Cow<'_, str>> {
     let path = pointer.strip_prefix('/');
     path.into_iter()
@@ -18,7 +18,7 @@ pub(crate) fn parts(pointer: &str) -> impl Iterator<Item = Cow<'_, str>> {
         })
 }
 
-/// `pointer` with one more part.
+/// Appends a segment to `pointer`.
 pub fn join(pointer: &str, part: &str) -> String {
     if part.contains(['~', '/']) {
         format!("{pointer}/{}", part.replace('~', "~0").replace('/', "~1"))
@@ -27,7 +27,7 @@ pub fn join(pointer: &str, part: &str) -> String {
     }
 }
 
-/// A pointer as people write fields: `/spec/run/args/0` is `spec.run.args[0]`.
+/// Formats a pointer for display: `/spec/run/args/0` becomes `spec.run.args[0]`.
 pub(crate) fn dotted(pointer: &str) -> String {
     let mut text = String::new();
     for part in parts(pointer) {
@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_part_with_a_slash_survives_joining_and_parting() {
+    fn a_segment_with_a_slash_round_trips() {
         let pointer = join(&join("/metadata/labels", "a/b~c"), "0");
         let found: Vec<_> = parts(&pointer).collect();
         assert_eq!(found, ["metadata", "labels", "a/b~c", "0"]);

@@ -24,7 +24,7 @@ pub fn scaled(object: &LoadedObject, text: &str, pointer: &str, count: u32) -> V
         }
         Some(overlay) => {
             let origin = object.origin_of(pointer);
-            let is_patched = origin.file == overlay && object.spans.is_written(pointer);
+            let is_patched = origin.file == overlay && object.spans.is_explicit(pointer);
             let in_place = document_at(origin.line)
                 .filter(|_| is_patched)
                 .and_then(|document| {
@@ -57,7 +57,7 @@ pub fn scaled(object: &LoadedObject, text: &str, pointer: &str, count: u32) -> V
 }
 
 fn replace(value: &Node, lines: &Lines<'_>, count: u32) -> Option<String> {
-    let range = value.through.unwrap_or(value.range());
+    let range = value.alias_range.unwrap_or(value.range());
     let before = lines.text().get(..lines.byte(range.start)?)?;
     let after = lines.text().get(lines.byte(range.end)?..)?;
     Some(format!("{before}{count}{after}"))

@@ -6,7 +6,7 @@ use kelson_model::id::Digest;
 use kelson_model::image_pins::Delay;
 use kelson_model::object::{Namespace, ObjectKey};
 
-/// What one tag of an object is pinned to.
+/// The digest that one tag of an object is pinned to.
 #[derive(Debug)]
 pub(super) struct Pin {
     pub(super) image: String,
@@ -28,7 +28,7 @@ pub(super) struct Release<'a> {
 }
 
 impl<'a> Release<'a> {
-    pub(super) fn of(pins: &'a BTreeMap<ObjectKey, Vec<Pin>>, is_partial: bool) -> Self {
+    pub(super) fn from_pins(pins: &'a BTreeMap<ObjectKey, Vec<Pin>>, is_partial: bool) -> Self {
         let mut release = Self {
             is_partial,
             ..Self::default()

@@ -1,10 +1,10 @@
-//! The comparison of what a source wants with what is, kept from one plan to the next.
+//! Compares a source's desired objects with the observed ones, incrementally from one plan to the
+//! next.
 //!
-//! Of most objects there is nothing to say. This knows of which there is, and a plan looks at those
-//! alone. Nobody tells it what has changed: it keeps both sides as they were, which costs nothing,
-//! and finds the keys at which they differ now.
+//! Most objects need no step, so a plan visits only those that the comparison lists. It needs no
+//! change notifications: it keeps O(1) clones of both sides and diffs them against the new ones.
 //!
-//! *Guarantees*: it depends on the last two sides that it was shown, and on none before.
+//! *Guarantees*: the result depends only on the latest inputs, not on earlier ones.
 
 use std::collections::BTreeSet;
 
@@ -13,49 +13,49 @@ use kelson_model::lifecycle::Lifecycle;
 use kelson_model::object::{DesiredObject, Health, ObjectKey, PrunePolicy};
 
 use super::make::is_settled;
-use super::shape::{Context, is_ours};
-use super::sum::Sum;
-use super::{consent, release};
-use crate::manifest::{Loaded, Objects, changed_keys};
+use super::model::{PlanContext, is_owned_by};
+use super::set_digest::SetDigest;
+use super::{gates, release};
+use crate::manifest::{LoadedCommit, Objects, changed_keys};
 use crate::observed::{Observed, ObservedObject};
 use crate::order::is_ordered;
 
-/// What a source wants and what is, and where a plan has to look.
+/// A source's desired and observed objects, with indexes of those that a plan must visit.
 #[derive(Debug, Default)]
 pub struct Comparison {
     source: String,
     wanted: Objects,
     pub(super) observed: Observed,
-    /// Where something differs, or is told: all that the source wants or has, but what is settled.
-    pub(super) open: BTreeSet<ObjectKey>,
-    /// What says something about order, in git or in the kernel.
+    /// The desired or owned objects that need a step or a report line.
+    pub(super) unsettled: BTreeSet<ObjectKey>,
+    /// The objects with a wave, dependency or hook, in git or in the kernel.
     pub(super) ordered: BTreeSet<ObjectKey>,
-    /// What may keep a step waiting although it is settled: it does not do well, is a hook, or
-    /// depends on others.
+    /// The objects that can delay a step even when settled: unhealthy ones, hooks, and those with
+    /// dependencies.
     pub(super) involved: BTreeSet<ObjectKey>,
-    /// The hooks that are wanted.
+    /// The desired hooks.
     pub(super) hooks: BTreeSet<ObjectKey>,
-    /// How many objects the source has.
-    pub(super) ours: usize,
-    /// How many of those go without a person's word.
-    pub(super) free: usize,
-    /// Of all that is wanted, where the source has approval or windows.
-    pub(super) for_consent: Option<Sum>,
-    /// Of all that hooks run for, where there are any.
-    pub(super) for_hooks: Option<Sum>,
+    /// The number of objects that the source owns.
+    pub(super) owned: usize,
+    /// The number of those that can be pruned without confirmation.
+    pub(super) auto_prunable: usize,
+    /// The digest of all desired objects, if the source has manual approval or windows.
+    pub(super) gate_digest: Option<SetDigest>,
+    /// The digest of the content that triggers hooks, if there are any.
+    pub(super) hook_digest: Option<SetDigest>,
     compared: u64,
 }
 
 impl Comparison {
     /// Compares everything.
-    pub fn of(loaded: &Loaded, observed: &Observed, context: Context<'_>) -> Self {
+    pub fn new(loaded: &LoadedCommit, observed: &Observed, context: PlanContext<'_>) -> Self {
         let mut comparison = Self::default();
         comparison.update(loaded, observed, context);
         comparison
     }
 
     /// Compares what has changed on either side since the last time.
-    pub fn update(&mut self, loaded: &Loaded, observed: &Observed, context: Context<'_>) {
+    pub fn update(&mut self, loaded: &LoadedCommit, observed: &Observed, context: PlanContext<'_>) {
         if self.source != context.source {
             *self = Self::default();
             context.source.clone_into(&mut self.source);
@@ -66,9 +66,10 @@ impl Comparison {
         let mut dirty = changed_keys(&observed_before, observed);
         for key in &dirty {
             let (before, after) = (observed_before.get(*key), observed.get(*key));
-            let ((was_ours, was_free), (is_ours, is_free)) = (self.toll(before), self.toll(after));
-            self.ours = self.ours + is_ours - was_ours;
-            self.free = self.free + is_free - was_free;
+            let ((was_ours, was_prunable), (is_ours, is_prunable)) =
+                (self.counts(before), self.counts(after));
+            self.owned = self.owned + is_ours - was_ours;
+            self.auto_prunable = self.auto_prunable + is_prunable - was_prunable;
         }
         dirty.extend(wanted.changed_since(&wanted_before));
         dirty.sort();
@@ -77,48 +78,58 @@ impl Comparison {
             self.compare(key);
         }
         let sides = (&wanted_before, wanted);
-        let (sum, is_needed) = (self.for_consent.take(), context.terms.is_gated);
-        self.for_consent = is_needed.then(|| summed(sum, sides, consent::part));
-        let (sum, is_needed) = (self.for_hooks.take(), !self.hooks.is_empty());
-        self.for_hooks = is_needed.then(|| summed(sum, sides, release::part));
+        let (sum, is_needed) = (self.gate_digest.take(), context.controls.is_gated);
+        self.gate_digest = is_needed.then(|| updated_digest(sum, sides, gates::object_digest));
+        let (sum, is_needed) = (self.hook_digest.take(), !self.hooks.is_empty());
+        self.hook_digest = is_needed.then(|| updated_digest(sum, sides, release::object_digest));
     }
 
-    /// How often an object was compared so far.
+    /// The number of object comparisons so far.
     pub fn compared(&self) -> u64 {
         self.compared
     }
 
     /// The objects of the source that are not settled, in the order of their keys.
-    pub(super) fn open_ours(&self) -> impl Iterator<Item = &ObservedObject> {
-        let live = self.open.iter().filter_map(|key| self.observed.get(key));
-        live.filter(|live| is_ours(live, &self.source))
+    pub(super) fn unsettled_owned(&self) -> impl Iterator<Item = &ObservedObject> {
+        let live = self
+            .unsettled
+            .iter()
+            .filter_map(|key| self.observed.get(key));
+        live.filter(|live| is_owned_by(live, &self.source))
     }
 
-    /// What an object adds to `ours`, and to `free`.
-    fn toll(&self, live: Option<&ObservedObject>) -> (usize, usize) {
-        let ours = live.filter(|live| is_ours(live, &self.source));
-        let is_free = ours.is_some_and(|live| live.lifecycle.prune == PrunePolicy::Auto);
-        (usize::from(ours.is_some()), usize::from(is_free))
+    /// An object's contribution to `owned` and to `auto_prunable`.
+    fn counts(&self, live: Option<&ObservedObject>) -> (usize, usize) {
+        let owned = live.filter(|live| is_owned_by(live, &self.source));
+        let is_prunable = owned.is_some_and(|live| live.lifecycle.prune == PrunePolicy::Auto);
+        (usize::from(owned.is_some()), usize::from(is_prunable))
     }
 
     fn compare(&mut self, key: &ObjectKey) {
         self.compared += 1;
         let object = self.wanted.get(key);
-        let ours = self.observed.get(key);
-        let ours = ours.filter(|live| is_ours(live, &self.source));
-        let is_open = match object {
-            Some(object) => ours.is_none() || !is_settled(object, &self.observed, &self.source),
-            None => ours.is_some(),
+        let owned = self.observed.get(key);
+        let owned = owned.filter(|live| is_owned_by(live, &self.source));
+        let is_unsettled = match object {
+            Some(object) => owned.is_none() || !is_settled(object, &self.observed, &self.source),
+            None => owned.is_some(),
         };
-        let wished = object.map(|it| &it.desired.lifecycle);
-        let lifecycles = || wished.into_iter().chain(ours.map(|it| &it.lifecycle));
-        let is_tied = |it: &Lifecycle| it.hook.is_some() || !it.depends_on.is_empty();
-        let is_unwell = ours.is_some_and(|live| live.health != Health::Healthy);
-        let is_hook = wished.is_some_and(|it| it.hook.is_some());
+        let desired_lifecycle = object.map(|it| &it.desired.lifecycle);
+        let lifecycles = || {
+            desired_lifecycle
+                .into_iter()
+                .chain(owned.map(|it| &it.lifecycle))
+        };
+        let is_linked = |it: &Lifecycle| it.hook.is_some() || !it.depends_on.is_empty();
+        let is_unhealthy = owned.is_some_and(|live| live.health != Health::Healthy);
+        let is_hook = desired_lifecycle.is_some_and(|it| it.hook.is_some());
         for (keys, belongs) in [
-            (&mut self.open, is_open),
+            (&mut self.unsettled, is_unsettled),
             (&mut self.ordered, lifecycles().any(is_ordered)),
-            (&mut self.involved, is_unwell || lifecycles().any(is_tied)),
+            (
+                &mut self.involved,
+                is_unhealthy || lifecycles().any(is_linked),
+            ),
             (&mut self.hooks, is_hook),
         ] {
             match belongs {
@@ -129,14 +140,14 @@ impl Comparison {
     }
 }
 
-/// The sum of the parts of objects, from that of the objects before where it is known.
-fn summed(
-    known: Option<Sum>,
+/// The digest of the objects' parts, updated incrementally if the previous one is known.
+fn updated_digest(
+    known: Option<SetDigest>,
     (before, after): (&Objects, &Objects),
     part: fn(&DesiredObject) -> Option<Digest>,
-) -> Sum {
+) -> SetDigest {
     let none = Objects::default();
-    let (mut sum, before) = known.map_or((Sum::default(), &none), |sum| (sum, before));
+    let (mut sum, before) = known.map_or((SetDigest::default(), &none), |sum| (sum, before));
     let changed = after.changed_since(before);
     let parts = |side: &Objects| -> Vec<Digest> {
         let objects = changed.iter().filter_map(|key| side.get(key));

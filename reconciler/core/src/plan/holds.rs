@@ -1,4 +1,4 @@
-//! The holds of a plan: what waits for a person, and what a person has released.
+//! Collects the holds of a plan and matches them with users' confirmations.
 
 use kelson_model::declared;
 use kelson_model::id::Digest;
@@ -6,18 +6,18 @@ use kelson_model::object::ObjectKey;
 use kelson_model::reason::HoldReason;
 use kelson_model::source::Held;
 
-use super::shape::Context;
+use super::model::PlanContext;
 use crate::observed::ObservedObject;
 
-/// The holds of a plan, as they are found.
+/// Accumulates the holds of a plan.
 pub(super) struct Holds<'a> {
-    context: Context<'a>,
+    context: PlanContext<'a>,
     found: Vec<Held>,
     released: Vec<Digest>,
 }
 
 impl<'a> Holds<'a> {
-    pub(super) fn new(context: Context<'a>) -> Self {
+    pub(super) fn new(context: PlanContext<'a>) -> Self {
         Self {
             context,
             found: Vec::new(),
@@ -25,14 +25,14 @@ impl<'a> Holds<'a> {
         }
     }
 
-    /// Whether this holds: it does unless a person has released just that.
+    /// Adds a hold unless exactly this one was confirmed. Returns whether it was added.
     pub(super) fn is_held(
         &mut self,
         reason: HoldReason,
-        going: &[&ObservedObject],
+        deleted: &[&ObservedObject],
         message: String,
     ) -> bool {
-        let objects: Vec<ObjectKey> = going.iter().map(|live| live.key.clone()).collect();
+        let objects: Vec<ObjectKey> = deleted.iter().map(|live| live.key.clone()).collect();
         let digest = self
             .context
             .revision
@@ -58,20 +58,20 @@ impl<'a> Holds<'a> {
         true
     }
 
-    /// All of them, each with the command that releases it, and what was released.
-    pub(super) fn end(mut self) -> (Vec<Held>, Vec<Digest>) {
-        name_releases(&mut self.found, self.context);
+    /// Returns the holds, each with its confirm command, and the confirmations that were used.
+    pub(super) fn finish(mut self) -> (Vec<Held>, Vec<Digest>) {
+        set_confirm_commands(&mut self.found, self.context);
         (self.found, self.released)
     }
 }
 
 /// Gives each hold the command that releases it.
-pub(super) fn name_releases(holds: &mut [Held], context: Context<'_>) {
+pub(super) fn set_confirm_commands(holds: &mut [Held], context: PlanContext<'_>) {
     let is_only = holds.len() == 1;
     for held in holds {
         held.confirm = context.revision.map(|revision| {
             let mut command = format!("kelson confirm {revision}");
-            if declared::key_of(context.source).is_some() {
+            if declared::source_key(context.source).is_some() {
                 command = format!("{command} --source {}", context.source);
             }
             match is_only {

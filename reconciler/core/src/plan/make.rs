@@ -1,4 +1,4 @@
-//! Making a plan: object by object what git asks, then what no manifest wants any more.
+//! Builds a plan: first the steps for each desired object, then the deletions.
 
 use kelson_model::id::Revision;
 use kelson_model::object::{DesiredObject, DriftPolicy};
@@ -6,20 +6,24 @@ use kelson_model::reason::HoldReason;
 
 use super::comparison::Comparison;
 use super::holds::Holds;
-use super::prune::{leaving, prune};
-use super::shape::{Context, FieldChange, Plan, Step, StepKind, Why, is_ours, line};
+use super::model::{FieldChange, Plan, PlanContext, SkipReason, Step, StepKind, is_owned_by, line};
+use super::prune::{pending_deletions, prune};
 use super::transfer::is_orphan;
-use crate::diff::{Difference, as_kept, diff, normal, written};
-use crate::manifest::{FRAMEWORK, Kinds, Loaded, LoadedObject};
+use crate::diff::{Difference, diff, explicit_fields, normalized, with_preserved_fields};
+use crate::manifest::{FRAMEWORK, Kinds, LoadedCommit, LoadedObject};
 use crate::observed::{Observed, ObservedObject};
 
-/// Makes the plan that turns what is into what `loaded` asks for; `compared` is of the two.
-pub fn plan(loaded: &Loaded, compared: &Comparison, context: Context<'_>) -> Plan {
+/// Builds the plan that brings the cluster to `loaded`. `compared` must be up to date with both.
+pub fn plan(loaded: &LoadedCommit, compared: &Comparison, context: PlanContext<'_>) -> Plan {
     let observed = &compared.observed;
     let mut plan = Plan::default();
     let mut settled = loaded.objects.len();
-    for object in compared.open.iter().filter_map(|key| loaded.object(key)) {
-        want(object, observed, context, &mut plan);
+    for object in compared
+        .unsettled
+        .iter()
+        .filter_map(|key| loaded.object(key))
+    {
+        plan_object(object, observed, context, &mut plan);
         settled -= 1;
     }
     plan.unchanged += settled;
@@ -27,34 +31,38 @@ pub fn plan(loaded: &Loaded, compared: &Comparison, context: Context<'_>) -> Pla
         plan.report.push(match loaded.held_for(waiting) {
             Some((framework, held)) => line(
                 &waiting.key,
-                Why::FrameworkHeld,
+                SkipReason::FrameworkHeld,
                 format!("the new version of framework {framework} that it needs is held: {held}"),
             ),
-            None => line(&waiting.key, Why::WaitsForFramework, waiting.message()),
+            None => line(
+                &waiting.key,
+                SkipReason::WaitsForFramework,
+                waiting.message(),
+            ),
         });
     }
     let mut holds = Holds::new(context);
     let is_history_held = context.is_rewritten
         && holds.is_held(
             history_reason(context),
-            &leaving(loaded, compared, context.source),
-            rewritten(context),
+            &pending_deletions(loaded, compared, context.source),
+            history_message(context),
         );
     plan.is_blocked |= is_history_held;
     super::moves::block_foreign_renames(loaded, observed, context, &mut plan);
     prune(loaded, compared, context, &mut holds, &mut plan);
     if is_history_held {
-        wait_for_history(&mut plan, &history_reason(context));
+        hold_deletions(&mut plan, &history_reason(context));
     }
-    (plan.holds, plan.released) = holds.end();
+    (plan.holds, plan.released) = holds.finish();
     for key in loaded
-        .in_bad_files
+        .in_invalid_files
         .iter()
         .filter(|(key, _)| !observed.contains_key(*key))
     {
         let (key, file) = key;
         let message = format!("{file} has an error; none of its objects are accepted");
-        plan.report.push(line(key, Why::BadFile, message));
+        plan.report.push(line(key, SkipReason::BadFile, message));
     }
     plan.held = plan.holds.first().cloned();
     plan.steps
@@ -63,19 +71,24 @@ pub fn plan(loaded: &Loaded, compared: &Comparison, context: Context<'_>) -> Pla
     plan
 }
 
-/// Whether a plan has neither a step nor a line for an object that its source has. That depends on
-/// the manifest and the row alone: what the kinds or other objects decide is only which it has.
+/// Whether an owned object needs neither a step nor a report line. This depends only on its
+/// manifest and its row; the kinds and other objects only decide which step or line it gets.
 pub(super) fn is_settled(object: &LoadedObject, observed: &Observed, source: &str) -> bool {
-    let context = Context {
+    let context = PlanContext {
         source,
-        ..Context::default()
+        ..PlanContext::default()
     };
     let mut plan = Plan::default();
-    want(object, observed, context, &mut plan);
+    plan_object(object, observed, context, &mut plan);
     plan.steps.is_empty() && plan.report.is_empty()
 }
 
-fn want(object: &LoadedObject, observed: &Observed, context: Context<'_>, plan: &mut Plan) {
+fn plan_object(
+    object: &LoadedObject,
+    observed: &Observed,
+    context: PlanContext<'_>,
+    plan: &mut Plan,
+) {
     let desired = &object.desired;
     let is_framework = desired.key.kind == FRAMEWORK;
     let step = |kind, fields, is_drift| Step {
@@ -88,19 +101,19 @@ fn want(object: &LoadedObject, observed: &Observed, context: Context<'_>, plan: 
         held: None,
     };
     let Some(live) = observed.get(&desired.key) else {
-        let fields = match context.is_unread {
+        let fields = match context.omits_new_fields {
             true => Vec::new(),
-            false => changes(object, written(object)),
+            false => changes(object, explicit_fields(object)),
         };
         plan.steps.push(step(StepKind::Create, fields, false));
         return;
     };
-    let is_adopted = is_orphan(live, observed) && !is_ours(live, context.source);
-    if !is_ours(live, context.source) && !is_adopted {
+    let is_adopted = is_orphan(live, observed) && !is_owned_by(live, context.source);
+    if !is_owned_by(live, context.source) && !is_adopted {
         let owner = live.source.as_deref().unwrap_or_default();
         plan.report.push(line(
             &desired.key,
-            Why::OtherSource,
+            SkipReason::OtherSource,
             format!(
                 "the source {owner} owns it; it is transferred once that source no longer \
                 declares it"
@@ -114,7 +127,7 @@ fn want(object: &LoadedObject, observed: &Observed, context: Context<'_>, plan: 
         if live.quarantined {
             plan.report.push(line(
                 &desired.key,
-                Why::RolledBack,
+                SkipReason::RolledBack,
                 "its newest version failed and was rolled back; it is tried again when git changes it",
             ));
         } else if live.origin.as_ref() != Some(&desired.origin)
@@ -130,7 +143,7 @@ fn want(object: &LoadedObject, observed: &Observed, context: Context<'_>, plan: 
     if is_drift && desired.lifecycle.drift == DriftPolicy::Report {
         plan.report.push(line(
             &desired.key,
-            Why::DriftReported,
+            SkipReason::DriftReported,
             format!(
                 "{} changed manually; not reverted because of `lifecycle.drift: report`",
                 paths(&differences)
@@ -163,13 +176,13 @@ pub(super) fn changes(object: &LoadedObject, differences: Vec<Difference>) -> Ve
     differences.into_iter().map(change).collect()
 }
 
-/// Whether git asks for something else than when the object was last accepted.
+/// Whether the desired state has changed since the object was last accepted.
 fn has_git_changed(desired: &DesiredObject, live: &ObservedObject, kinds: Option<&Kinds>) -> bool {
-    let desired = as_kept(desired, live);
+    let desired = with_preserved_fields(desired, live);
     let accepted = live.accepted_spec();
     desired.labels != live.labels
         || desired.lifecycle != live.lifecycle
-        || desired.spec != *accepted && desired.spec != normal(live, accepted, kinds)
+        || desired.spec != *accepted && desired.spec != normalized(live, accepted, kinds)
 }
 
 fn paths(differences: &[Difference]) -> String {
@@ -184,8 +197,8 @@ fn paths(differences: &[Difference]) -> String {
     shown.join(", ")
 }
 
-/// Deletions that no other hold stops wait for the word about the history.
-fn wait_for_history(plan: &mut Plan, reason: &HoldReason) {
+/// Puts the deletions that have no other hold under the history hold.
+fn hold_deletions(plan: &mut Plan, reason: &HoldReason) {
     for step in &mut plan.steps {
         if step.kind == StepKind::Delete && step.held.is_none() {
             step.held = Some(reason.clone());
@@ -193,18 +206,18 @@ fn wait_for_history(plan: &mut Plan, reason: &HoldReason) {
     }
 }
 
-fn history_reason(context: Context<'_>) -> HoldReason {
-    match context.terms.is_behind {
+fn history_reason(context: PlanContext<'_>) -> HoldReason {
+    match context.controls.is_behind {
         true => HoldReason::Behind,
         false => HoldReason::ForcePush,
     }
 }
 
-fn rewritten(context: Context<'_>) -> String {
+fn history_message(context: PlanContext<'_>) -> String {
     let short = |revision: Option<&Revision>| {
         revision.map_or("the newest commit".to_owned(), |it| it.short().to_owned())
     };
-    if context.terms.is_behind {
+    if context.controls.is_behind {
         return format!(
             "the repository is at {}, older than the applied {}: a lagging replica catches \
              up automatically, but a branch that was reset needs confirmation",

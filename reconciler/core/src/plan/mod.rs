@@ -1,31 +1,35 @@
-//! Plan: the ordered steps that close the difference between a revision and what is, and a report
-//! of everything that waits and why.
+//! Computes the ordered steps that bring the cluster to a revision, and reports what is skipped or
+//! deferred and why.
 //!
-//! *Flow*: a [`Comparison`] says where to look; then [`plan`], [`consent()`] and [`release()`].
+//! *Flow*: a [`Comparison`] finds the objects that differ; then [`plan`], [`apply_gates`] and
+//! [`release()`] run in that order.
 //!
-//! *Guarantees*: pure; the same input gives the same plan; a plan made after its own steps were
-//! carried out is empty. Nothing is taken away while any file is bad, nothing at all happens while
-//! the prune guard holds or history was rewritten, what is held is in the plan and says so, and
-//! every object that is left as it is although it differs has a line in the report.
+//! *Guarantees*: planning is pure and deterministic, and a plan made after its steps were applied
+//! is empty. Nothing is pruned while any file is invalid. Nothing at all is applied while the prune
+//! guard or rewritten history holds the revision. Held steps appear in the plan and are marked, and
+//! every differing object that is skipped has a report line.
 
 mod comparison;
-mod consent;
+mod gates;
 mod holds;
 mod limits;
 mod make;
+mod model;
 mod moves;
 mod prune;
 mod release;
-mod shape;
-mod sum;
+mod set_digest;
 mod transfer;
 mod volumes;
 
 pub use comparison::Comparison;
-pub use consent::consent;
+pub use gates::apply_gates;
 pub use limits::lowered_limits;
 pub use make::plan;
+pub use model::{
+    FieldChange, Plan, PlanContext, ReportLine, SkipReason, SourceControls, Step, StepKind,
+    is_owned_by,
+};
 pub use release::{Stamps, release};
-pub use shape::{Context, FieldChange, Plan, ReportLine, Step, StepKind, Terms, Why, is_ours};
 pub use transfer::{Reservation, ReservationCause, branch};
-pub use volumes::left_volumes;
+pub use volumes::orphaned_volumes;

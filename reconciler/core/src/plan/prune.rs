@@ -1,57 +1,57 @@
-//! Pruning: what no manifest wants goes, stays, or waits for a person.
+//! Plans pruning: an object without a manifest is deleted, kept, or held for confirmation.
 
 use std::collections::BTreeSet;
 
-use kelson_model::declared::{self, Tenancy, declares};
+use kelson_model::declared::{self, Tenancy, declares_source};
 use kelson_model::object::{ObjectKey, PrunePolicy};
 use kelson_model::overrides::Order;
 use kelson_model::reason::HoldReason;
 
 use super::comparison::Comparison;
 use super::holds::Holds;
-use super::moves::{doubts, follow_moves, put_off};
-use super::shape::{Context, Plan, Step, StepKind, Why, line};
-use super::transfer::{ReservationCause, hand_over};
-use crate::manifest::{FRAMEWORK, Kinds, Loaded};
+use super::model::{Plan, PlanContext, SkipReason, Step, StepKind, line};
+use super::moves::{defer, plan_moves, suspected_renames};
+use super::transfer::{ReservationCause, plan_transfers};
+use crate::manifest::{FRAMEWORK, Kinds, LoadedCommit};
 use crate::observed::{Observed, ObservedObject};
-use kelson_model::guard::{self, Toll};
+use kelson_model::prune_guard::{self, PruneCounts};
 
-/// The objects that the revision takes away, whatever else they wait for: what a person is shown
-/// who is asked about the revision as a whole. None while any file of the source has a fault.
-pub(super) fn leaving<'a>(
-    loaded: &Loaded,
+/// The objects that the revision would delete, regardless of other waits, for showing in a hold on
+/// the whole revision. Empty while any file of the source has an error.
+pub(super) fn pending_deletions<'a>(
+    loaded: &LoadedCommit,
     compared: &'a Comparison,
     source: &str,
 ) -> Vec<&'a ObservedObject> {
     if !loaded.faults.is_empty() {
         return Vec::new();
     }
-    let mut leaving = unwanted(loaded, compared);
-    leaving.retain(|live| live.lifecycle.prune != PrunePolicy::Never);
-    let rights = rights_of(source, &compared.observed);
-    leaving.retain(|live| rights.objection_to_key(&live.key).is_none());
-    leaving
+    let mut deletions = unwanted(loaded, compared);
+    deletions.retain(|live| live.lifecycle.prune != PrunePolicy::Never);
+    let permissions = permissions_of(source, &compared.observed);
+    deletions.retain(|live| permissions.key_denial(&live.key).is_none());
+    deletions
 }
 
-/// What a source may touch now, which may be less than it has.
-fn rights_of(source: &str, observed: &Observed) -> Tenancy {
-    let rights = Tenancy::of(source, |key| {
+/// A source's current permissions, which may no longer cover all objects that it owns.
+fn permissions_of(source: &str, observed: &Observed) -> Tenancy {
+    let permissions = Tenancy::resolve(source, |key| {
         let live = observed.get(key)?;
         Some((&live.spec, live.source.as_deref()))
     });
-    rights.unwrap_or_default()
+    permissions.unwrap_or_default()
 }
 
-/// What the source has, and no manifest wants.
-fn unwanted<'a>(loaded: &Loaded, compared: &'a Comparison) -> Vec<&'a ObservedObject> {
-    let ours = compared.open_ours();
+/// The owned objects that no manifest declares.
+fn unwanted<'a>(loaded: &LoadedCommit, compared: &'a Comparison) -> Vec<&'a ObservedObject> {
+    let ours = compared.unsettled_owned();
     ours.filter(|live| !loaded.wants(&live.key)).collect()
 }
 
 pub(super) fn prune(
-    loaded: &Loaded,
+    loaded: &LoadedCommit,
     compared: &Comparison,
-    context: Context<'_>,
+    context: PlanContext<'_>,
     holds: &mut Holds<'_>,
     plan: &mut Plan,
 ) {
@@ -60,53 +60,60 @@ pub(super) fn prune(
         return;
     }
     let observed = &compared.observed;
-    let replaced = follow_moves(&mut unwanted, loaded, observed, context, plan);
+    let replaced = plan_moves(&mut unwanted, loaded, observed, context, plan);
     let is_lost = |live: &&&ObservedObject| replaced.binary_search(&live.key).is_err();
     let lost: Vec<&ObservedObject> = unwanted.iter().filter(is_lost).copied().collect();
     if !loaded.faults.is_empty() {
-        let doubts = doubts(lost.into_iter(), loaded, observed, plan);
-        put_off(&doubts, Why::FaultsElsewhere, plan);
+        let suspects = suspected_renames(lost.into_iter(), loaded, observed, plan);
+        defer(&suspects, SkipReason::FaultsElsewhere, plan);
         keep_all(loaded, &unwanted, plan);
         return;
     }
-    hand_over(&mut unwanted, loaded, observed, context, plan);
-    let undecided = plan.report.iter().filter(|it| it.why == Why::Transferring);
+    plan_transfers(&mut unwanted, loaded, observed, context, plan);
+    let undecided = plan
+        .report
+        .iter()
+        .filter(|it| it.why == SkipReason::Transferring);
     let undecided: BTreeSet<&ObjectKey> = undecided.map(|it| &it.object).collect();
     let staying = lost.into_iter().filter(|it| undecided.contains(&it.key));
-    let in_doubt = doubts(staying, loaded, observed, plan);
-    put_off(&in_doubt, Why::WaitsForOthers, plan);
-    if let Some(message) = behind_a_link(loaded, &unwanted) {
+    let in_doubt = suspected_renames(staying, loaded, observed, plan);
+    defer(&in_doubt, SkipReason::WaitsForOthers, plan);
+    if let Some(message) = hidden_by_symlink(loaded, &unwanted) {
         let kept = unwanted
             .iter()
-            .map(|live| line(&live.key, Why::FaultsElsewhere, message.as_str()));
+            .map(|live| line(&live.key, SkipReason::FaultsElsewhere, message.as_str()));
         plan.report.extend(kept);
         return;
     }
-    let mut going: Vec<&ObservedObject> = Vec::new();
-    let mut asking: Vec<&ObservedObject> = Vec::new();
-    let (rights, mut free) = (rights_of(context.source, observed), compared.free);
+    let mut deleted: Vec<&ObservedObject> = Vec::new();
+    let mut needing_confirmation: Vec<&ObservedObject> = Vec::new();
+    let (permissions, mut auto_prunable) = (
+        permissions_of(context.source, observed),
+        compared.auto_prunable,
+    );
     for live in &unwanted {
-        if let Some(objection) = rights.objection_to_key(&live.key) {
+        if let Some(denial) = permissions.key_denial(&live.key) {
             let message = format!(
-                "no manifest declares it, but {objection}: it is kept until the permission \
+                "no manifest declares it, but {denial}: it is kept until the permission \
                  is restored or another source declares it"
             );
             plan.report
-                .push(line(&live.key, Why::BeyondRights, message));
-            free = free.saturating_sub(usize::from(live.lifecycle.prune == PrunePolicy::Auto));
+                .push(line(&live.key, SkipReason::BeyondRights, message));
+            auto_prunable = auto_prunable
+                .saturating_sub(usize::from(live.lifecycle.prune == PrunePolicy::Auto));
             continue;
         }
         match live.lifecycle.prune {
             PrunePolicy::Never => plan.report.push(line(
                 &live.key,
-                Why::PruneNever,
+                SkipReason::PruneNever,
                 "no manifest declares it; `lifecycle.prune: never` keeps it",
             )),
-            PrunePolicy::Confirm => asking.push(live),
-            PrunePolicy::Auto => going.push(live),
+            PrunePolicy::Confirm => needing_confirmation.push(live),
+            PrunePolicy::Auto => deleted.push(live),
         }
     }
-    for live in going.iter().filter(|live| live.key.kind == FRAMEWORK) {
+    for live in deleted.iter().filter(|live| live.key.kind == FRAMEWORK) {
         let stays = unwanted
             .iter()
             .filter(|other| other.lifecycle.prune == PrunePolicy::Never)
@@ -115,7 +122,7 @@ pub(super) fn prune(
         if let Some(object) = staying.find(|key| is_handled_by(key, &live.key, context.kinds)) {
             plan.report.push(line(
                 &live.key,
-                Why::InUse,
+                SkipReason::InUse,
                 format!(
                     "no manifest declares it, but {object} needs it: it stays active until \
                      its last object is deleted or another framework provides their kinds"
@@ -123,33 +130,43 @@ pub(super) fn prune(
             ));
         }
     }
-    let toll = Toll {
-        existing: compared.ours,
-        wanted: compared.ours - unwanted.len(),
-        free,
-        going: going.iter().filter(is_lost).count(),
+    let counts = PruneCounts {
+        existing: compared.owned,
+        wanted: compared.owned - unwanted.len(),
+        prunable: auto_prunable,
+        pruned: deleted.iter().filter(is_lost).count(),
         recent: context.recently_pruned,
     };
-    let is_for_nothing = loaded.objects.is_empty() && loaded.waiting.is_empty();
+    let is_empty_revision = loaded.objects.is_empty() && loaded.waiting.is_empty();
     let lost = unwanted.iter().filter(is_lost).copied();
-    // Only the source that the kernel is started with lets its one object go without a word.
-    let empties = is_for_nothing && toll.going > 0 && declared::key_of(context.source).is_some();
-    let too_much = (empties || guard::holds(toll)).then(|| takes_away(toll, is_for_nothing));
-    let doubt = doubts(lost, loaded, observed, plan).into_values().next();
-    let ended = (going.iter().chain(&asking)).find_map(|live| ends_override(&live.key, context));
-    let skipped = in_skipped_file(going.iter().filter(is_lost).copied(), context);
-    let reasons: Vec<String> = [too_much, doubt, ended, skipped]
+    // Only the source that the kernel was started with can delete its last object without
+    // confirmation.
+    let empties =
+        is_empty_revision && counts.pruned > 0 && declared::source_key(context.source).is_some();
+    let too_much = (empties || prune_guard::should_hold(counts))
+        .then(|| guard_message(counts, is_empty_revision));
+    let suspect = suspected_renames(lost, loaded, observed, plan)
+        .into_values()
+        .next();
+    let ended = (deleted.iter().chain(&needing_confirmation))
+        .find_map(|live| ends_override(&live.key, context));
+    let skipped = in_skipped_file(deleted.iter().filter(is_lost).copied(), context);
+    let reasons: Vec<String> = [too_much, suspect, ended, skipped]
         .into_iter()
         .flatten()
         .collect();
     let is_guarded = !reasons.is_empty() && {
         let reasons = reasons.join("; ");
         let message = format!("{reasons}; none of it is applied until confirmed");
-        holds.is_held(HoldReason::PruneGuard, &going, message)
+        holds.is_held(HoldReason::PruneGuard, &deleted, message)
     };
     plan.is_blocked |= is_guarded;
-    let is_asking =
-        !asking.is_empty() && holds.is_held(HoldReason::PruneConfirm, &asking, asks(asking.len()));
+    let awaits_confirmation = !needing_confirmation.is_empty()
+        && holds.is_held(
+            HoldReason::PruneConfirm,
+            &needing_confirmation,
+            confirmation_message(needing_confirmation.len()),
+        );
     let mut delete = |live: &ObservedObject, held: Option<HoldReason>| {
         plan.steps.push(Step {
             wave: if live.key.kind == FRAMEWORK { 3 } else { 2 },
@@ -161,31 +178,34 @@ pub(super) fn prune(
             held,
         });
     };
-    for live in going {
+    for live in deleted {
         delete(live, is_guarded.then_some(HoldReason::PruneGuard));
     }
-    for live in asking {
-        delete(live, is_asking.then_some(HoldReason::PruneConfirm));
+    for live in needing_confirmation {
+        delete(
+            live,
+            awaits_confirmation.then_some(HoldReason::PruneConfirm),
+        );
     }
 }
 
-/// Says so where a pin or a suspension would end with the source that an object declares: whichever
-/// source has its objects next would do what a person has ruled out.
-fn ends_override(key: &ObjectKey, context: Context<'_>) -> Option<String> {
-    let name = declares(&key.kind).then(|| declared::name_of(key))?;
-    let record = context.terms.others.iter().find(|it| it.name == name)?;
+/// The reason for a hold, if deleting this Source or Environment would drop a pin or a suspension.
+/// The next owner of its objects would then apply what a user has blocked.
+fn ends_override(key: &ObjectKey, context: PlanContext<'_>) -> Option<String> {
+    let name = declares_source(&key.kind).then(|| declared::source_name(key))?;
+    let record = context.controls.others.iter().find(|it| it.name == name)?;
     let mut overrides = record.overrides.iter();
-    let said = overrides.find(|it| matches!(it.order, Order::Pin(_) | Order::Suspend(_)))?;
+    let active = overrides.find(|it| matches!(it.order, Order::Pin(_) | Order::Suspend(_)))?;
     Some(format!(
-        "{name} would be deleted along with its override ({said})"
+        "{name} would be deleted along with its override ({active})"
     ))
 }
 
-/// Whether an object is of a kind that this framework from git brings.
+/// Whether this framework is not built in and provides the object's kind.
 fn is_handled_by(object: &ObjectKey, framework: &ObjectKey, kinds: Option<&Kinds>) -> bool {
     let handles = kinds.and_then(|kinds| {
         let name = kinds.framework_of(&object.kind)?;
-        let is_built_in = kinds.standing_of(name).is_some_and(|it| it.is_built_in);
+        let is_built_in = kinds.scope_of(name).is_some_and(|it| it.is_built_in);
         (!is_built_in).then_some(name)
     });
     handles == Some(framework.name.as_str())
@@ -194,10 +214,10 @@ fn is_handled_by(object: &ObjectKey, framework: &ObjectKey, kinds: Option<&Kinds
 /// Why a revision is held, if it deletes an object whose manifest is in a file that is not loaded.
 fn in_skipped_file<'a>(
     deleted: impl Iterator<Item = &'a ObservedObject>,
-    context: Context<'_>,
+    context: PlanContext<'_>,
 ) -> Option<String> {
     let deleted: BTreeSet<&ObjectKey> = deleted.map(|it| &it.key).collect();
-    context.terms.reservations.iter().find_map(|it| {
+    context.controls.reservations.iter().find_map(|it| {
         let key = deleted.get(&it.object)?;
         let why = match &it.cause {
             ReservationCause::Skipped(path) => format!(
@@ -215,7 +235,7 @@ fn in_skipped_file<'a>(
 }
 
 /// Why nothing is pruned, if a symbolic link hides the manifest of an object.
-fn behind_a_link(loaded: &Loaded, unwanted: &[&ObservedObject]) -> Option<String> {
+fn hidden_by_symlink(loaded: &LoadedCommit, unwanted: &[&ObservedObject]) -> Option<String> {
     loaded.links.iter().find_map(|link| {
         let mut prunable = unwanted.iter().filter(|it| it.lifecycle.prune != PrunePolicy::Never);
         let (key, path) = (&prunable.find(|live| link.hides(live))?.key, &link.path);
@@ -225,53 +245,53 @@ fn behind_a_link(loaded: &Loaded, unwanted: &[&ObservedObject]) -> Option<String
     })
 }
 
-/// Nothing goes while any file of the source has a fault.
-fn keep_all(loaded: &Loaded, unwanted: &[&ObservedObject], plan: &mut Plan) {
+/// Keeps all objects, because nothing is pruned while any file of the source has an error.
+fn keep_all(loaded: &LoadedCommit, unwanted: &[&ObservedObject], plan: &mut Plan) {
     for live in unwanted {
         let file = live
             .origin
             .as_ref()
             .map(|origin| origin.file.as_str())
             .unwrap_or_default();
-        plan.report.push(if loaded.bad_files.contains(file) {
+        plan.report.push(if loaded.invalid_files.contains(file) {
             line(
                 &live.key,
-                Why::BadFile,
+                SkipReason::BadFile,
                 format!("{file} has an error; the object is unchanged"),
             )
         } else {
             // A file that failed validation, such as an overlay, may declare it without a trace.
-            let message = match loaded.in_bad_files.get(&live.key) {
+            let message = match loaded.in_invalid_files.get(&live.key) {
                 Some(bad) => format!("{bad} has an error; the object is unchanged"),
                 None => "its manifest is invalid or was removed; the object is unchanged while \
                          any file of the source has an error"
                     .to_owned(),
             };
-            line(&live.key, Why::FaultsElsewhere, message)
+            line(&live.key, SkipReason::FaultsElsewhere, message)
         });
     }
 }
 
-fn takes_away(toll: Toll, is_for_nothing: bool) -> String {
-    let Toll {
+fn guard_message(counts: PruneCounts, is_empty_revision: bool) -> String {
+    let PruneCounts {
         existing,
-        going,
+        pruned: deleted,
         recent,
         ..
-    } = toll;
+    } = counts;
     let before = match recent {
         0 => String::new(),
         recent => format!(", after {recent} deleted by recent revisions"),
     };
-    let what = if is_for_nothing {
+    let what = if is_empty_revision {
         "the revision declares no objects".to_owned()
     } else {
-        format!("the revision deletes {going} of {existing} objects")
+        format!("the revision deletes {deleted} of {existing} objects")
     };
     format!("{what}{before}")
 }
 
-fn asks(count: usize) -> String {
+fn confirmation_message(count: usize) -> String {
     let (objects, wait) = match count {
         1 => ("an object".to_owned(), "waits"),
         count => (format!("{count} objects"), "wait"),

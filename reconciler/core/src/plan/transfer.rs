@@ -1,23 +1,23 @@
-//! Transfers: what one source wants no more and another one does changes hands, and runs on.
+//! Plans ownership transfers: an object that moves from one source to another keeps running.
 //!
 //! An object is transferred only to a source whose applied revision claims it, and is not deleted
 //! while it has a [`Reservation`]. The caller finds reservations in the manifests of the sources on
-//! the same branch. A source with another URL is judged here, by its status.
+//! the same branch. A source with another URL is assessed here, by its status.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kelson_model::declared::{self, Git, SourceSpec, Tenancy, declares};
+use kelson_model::declared::{self, Git, SourceSpec, Tenancy, declares_source};
 use kelson_model::object::{ObjectKey, Sync};
 use kelson_model::overrides::{Order, Override};
 use kelson_model::reason::HoldReason;
 use kelson_model::source::{Fault, SourceRecord};
 
-use super::shape::{Context, Plan, Step, StepKind, Why, is_ours, line};
-use crate::manifest::Loaded;
+use super::model::{Plan, PlanContext, SkipReason, Step, StepKind, is_owned_by, line};
+use crate::manifest::LoadedCommit;
 use crate::observed::{Observed, ObservedObject};
 
-/// The holds of a source that does not see what its branch has.
-const CUT_OFF: [HoldReason; 4] = [
+/// The holds of a source that cannot read its branch.
+const FETCH_FAILURES: [HoldReason; 4] = [
     HoldReason::Unreachable,
     HoldReason::BadCredentials,
     HoldReason::RepositoryMissing,
@@ -78,82 +78,86 @@ impl ReservationCause {
     }
 }
 
-/// Another source, with its rights now and once the plan is carried out.
-struct Other<'a> {
+/// Another source, with its permissions before and after the plan.
+struct OtherSource<'a> {
     record: &'a SourceRecord,
-    rights: [Tenancy; 2],
-    /// What declares it.
+    permissions: [Tenancy; 2],
+    /// Its declaration.
     spec: Option<SourceSpec>,
 }
 
-impl<'a> Other<'a> {
-    fn of(
+impl<'a> OtherSource<'a> {
+    fn new(
         record: &'a SourceRecord,
-        loaded: &Loaded,
+        loaded: &LoadedCommit,
         observed: &Observed,
-        context: Context<'_>,
+        context: PlanContext<'_>,
     ) -> Option<Self> {
         let source = context.source;
-        let rights = |is_after: bool| {
-            Tenancy::of(&record.name, |key| {
+        let permissions = |is_after: bool| {
+            Tenancy::resolve(&record.name, |key| {
                 let live = observed.get(key)?;
                 let set = loaded
                     .object(key)
-                    .filter(|_| is_after && is_ours(live, source));
+                    .filter(|_| is_after && is_owned_by(live, source));
                 let spec = set.map_or(&live.spec, |it| &it.desired.spec);
                 Some((spec, live.source.as_deref()))
             })
         };
-        let rights = [rights(false)?, rights(true)?];
+        let permissions = [permissions(false)?, permissions(true)?];
         Some(Self {
             record,
-            rights,
+            permissions,
             spec: declaration(&record.name, observed),
         })
     }
 
-    fn may_have(&self, key: &ObjectKey) -> bool {
-        self.rights
+    fn may_own(&self, key: &ObjectKey) -> bool {
+        self.permissions
             .iter()
-            .all(|it| it.objection_to_key(key).is_none())
+            .all(|it| it.key_denial(key).is_none())
     }
 
-    /// Whether its claims are those of the revision that it has applied, and stays at.
+    /// Whether its claims come from its applied revision, and no pin will move it to another.
     fn has_applied_its_claims(&self) -> bool {
         let applied = self.record.applied.as_ref();
-        let leads_away = |it: &Override| matches!(&it.order, Order::Pin(to) if Some(to) != applied);
-        self.record.observed.as_ref() == applied && !self.record.overrides.iter().any(leads_away)
+        let pins_elsewhere =
+            |it: &Override| matches!(&it.order, Order::Pin(to) if Some(to) != applied);
+        self.record.observed.as_ref() == applied
+            && !self.record.overrides.iter().any(pins_elsewhere)
     }
 
-    /// A source lists only the first of what it wants. Once it has those, it lists the next.
-    fn wants_more(&self, going: &BTreeSet<&ObjectKey>, observed: &Observed) -> bool {
+    /// Whether it may claim more than it lists. A source lists a limited number of claims, and the
+    /// next ones once it owns those.
+    fn has_unlisted_claims(&self, undeclared: &BTreeSet<&ObjectKey>, observed: &Observed) -> bool {
         let record = self.record;
         let has = |key: &ObjectKey| {
             observed
                 .get(key)
-                .is_some_and(|it| is_ours(it, &record.name))
+                .is_some_and(|it| is_owned_by(it, &record.name))
         };
-        record.waiting_more > 0 && record.claims().any(|it| going.contains(it) || has(it))
+        record.waiting_more > 0 && record.claims().any(|it| undeclared.contains(it) || has(it))
     }
 
-    /// What has to happen before it is known what it wants, where that is not known.
-    fn awaited(&self, observed: &Observed, context: Context<'_>) -> Option<&'static str> {
+    /// What must happen before its claims are known, if they are not.
+    fn awaited(&self, observed: &Observed, context: PlanContext<'_>) -> Option<&'static str> {
         let record = self.record;
         if branch(&record.name, observed) == branch(context.source, observed) {
             return None;
         }
         let is_first = self.spec.as_ref().is_none_or(|it| it.after.is_none());
         let mut orders = record.overrides.iter().map(|it| &it.order);
-        let follows = is_first && !orders.any(|it| matches!(it, Order::Pin(_) | Order::Promote(_)));
+        let tracks_branch =
+            is_first && !orders.any(|it| matches!(it, Order::Pin(_) | Order::Promote(_)));
         let is_here = record.observed.is_some() && record.observed.as_ref() == context.revision;
-        let is_coming = follows && context.terms.earlier.contains(&record.name);
+        let is_coming = tracks_branch && context.controls.earlier.contains(&record.name);
         let is_held = |reason| record.holds.iter().any(|it| it.reason == reason);
         // One repository may have two URLs, so a source that cannot fetch may be on this branch.
-        if (is_here || is_coming) && CUT_OFF.into_iter().any(is_held) {
+        if (is_here || is_coming) && FETCH_FAILURES.into_iter().any(is_held) {
             Some("can read its repository: a commit may transfer the object there")
         } else if !is_here {
             None
-        } else if record.errors.iter().any(Fault::keeps_back) {
+        } else if record.errors.iter().any(Fault::is_blocking) {
             Some("has no errors: an unreadable file may declare it")
         } else if is_held(HoldReason::Suspended) {
             Some("is resumed: a commit may transfer the object there")
@@ -168,14 +172,14 @@ impl<'a> Other<'a> {
 }
 
 fn declaration(source: &str, observed: &Observed) -> Option<SourceSpec> {
-    let live = observed.get(&declared::key_of(source)?)?;
+    let live = observed.get(&declared::source_key(source)?)?;
     SourceSpec::from_spec(&live.spec).ok()
 }
 
-/// The source whose repository and folder one reads, with what declares it.
+/// The source whose repository and directory `source` reads, with its declaration.
 fn repository(source: &str, observed: &Observed) -> (String, Option<SourceSpec>) {
     declared::repository_of(source, |name| {
-        let live = observed.get(&declared::key_of(name)?)?;
+        let live = observed.get(&declared::source_key(name)?)?;
         Some((
             SourceSpec::from_spec(&live.spec).ok()?,
             live.source.clone()?,
@@ -193,39 +197,39 @@ pub fn branch(source: &str, observed: &Observed) -> [Option<String>; 5] {
     [Some(git.url), git.branch, git.tag, git.commit, git.semver]
 }
 
-/// Takes out of `unwanted` what goes over to another source, or may be about to.
-pub(super) fn hand_over(
+/// Removes from `unwanted` the objects that are, or may soon be, transferred to another source.
+pub(super) fn plan_transfers(
     unwanted: &mut Vec<&ObservedObject>,
-    loaded: &Loaded,
+    loaded: &LoadedCommit,
     observed: &Observed,
-    context: Context<'_>,
+    context: PlanContext<'_>,
     plan: &mut Plan,
 ) {
-    let others = context.terms.others.iter();
-    let others: Vec<Other<'_>> = others
-        .filter_map(|it| Other::of(it, loaded, observed, context))
+    let others = context.controls.others.iter();
+    let others: Vec<OtherSource<'_>> = others
+        .filter_map(|it| OtherSource::new(it, loaded, observed, context))
         .collect();
     let claimed = others
         .iter()
         .filter(|it| it.has_applied_its_claims())
-        .flat_map(|it| it.record.claims().filter(|key| it.may_have(key)));
+        .flat_map(|it| it.record.claims().filter(|key| it.may_own(key)));
     let claimed: BTreeSet<&ObjectKey> = claimed.collect();
     let mut reserved = BTreeMap::new();
     for other in &others {
-        let wishes = other.record.kept.iter();
-        let wishes = wishes.filter(|it| it.reason.wants() && other.may_have(&it.object));
+        let claims = other.record.kept.iter();
+        let claims = claims.filter(|it| it.reason.is_claim() && other.may_own(&it.object));
         let wait = (&other.record.name, UNTIL_APPLIED);
-        reserved.extend(wishes.map(|it| (&it.object, wait)));
+        reserved.extend(claims.map(|it| (&it.object, wait)));
     }
-    for it in context.terms.reservations {
+    for it in context.controls.reservations {
         if let Some(until) = it.cause.until() {
             reserved.entry(&it.object).or_insert((&it.source, until));
         }
     }
-    let going: BTreeSet<&ObjectKey> = unwanted.iter().map(|live| &live.key).collect();
-    let mut undecided: Vec<(&Other<'_>, &str)> = Vec::new();
+    let undeclared: BTreeSet<&ObjectKey> = unwanted.iter().map(|live| &live.key).collect();
+    let mut undecided: Vec<(&OtherSource<'_>, &str)> = Vec::new();
     for other in &others {
-        if other.wants_more(&going, observed) {
+        if other.has_unlisted_claims(&undeclared, observed) {
             undecided.push((other, "has adopted all objects that it declares"));
         } else if let Some(until) = other.awaited(observed, context) {
             undecided.push((other, until));
@@ -245,22 +249,23 @@ pub(super) fn hand_over(
             });
             return false;
         }
-        // One that may have everything must not keep a broken source from being taken away.
+        // A source with full permissions must not prevent the deletion of a broken source.
         let possible = undecided
             .iter()
-            .find(|(it, _)| it.may_have(key) && !declares(&key.kind))
+            .find(|(it, _)| it.may_own(key) && !declares_source(&key.kind))
             .map(|(it, until)| (&it.record.name, *until));
         let waits = reserved.get(key).copied().or(possible);
         if let Some((other, until)) = waits {
             let message = format!("it stays until {other} {until}");
-            plan.report.push(line(key, Why::Transferring, message));
+            plan.report
+                .push(line(key, SkipReason::Transferring, message));
         }
         waits.is_none()
     });
 }
 
-/// Whether the source that had an object is declared no more, so that any other may have it.
+/// Whether an object's source no longer exists, so that any other may adopt it.
 pub(super) fn is_orphan(live: &ObservedObject, observed: &Observed) -> bool {
-    let declaring = live.source.as_deref().and_then(declared::key_of);
+    let declaring = live.source.as_deref().and_then(declared::source_key);
     declaring.is_some_and(|key| !observed.contains_key(&key))
 }

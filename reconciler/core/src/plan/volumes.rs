@@ -1,83 +1,107 @@
-//! Volumes that a plan leaves behind. A slot finds its volumes by their names, so an update that
-//! looks like any other may take the data from its tasks.
+//! Warns of volumes that a plan would orphan. A slot finds its volumes by name, so an
+//! ordinary-looking update can detach tasks from their data.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use kelson_model::code::Code;
 use kelson_model::object::ObjectKey;
 use kelson_model::source::Fault;
-use kelson_model::template::places;
-use kelson_model::text::cut;
+use kelson_model::template::template_pointers;
+use kelson_model::text::truncate;
 use serde_json::Value;
 
-use super::shape::{Plan, Step, StepKind};
-use crate::manifest::{Kinds, Loaded, fault_at, tidy};
+use super::model::{Plan, Step, StepKind};
+use crate::manifest::{Kinds, LoadedCommit, diagnostic_at, sort_and_truncate};
 use crate::observed::Observed;
 
-/// Most of a list of names that is told.
-const NAMES: usize = 200;
+/// Maximum length of a list of names in a message.
+const MAX_NAMES_LENGTH: usize = 200;
 
 const HINT: &str = "nothing is copied or deleted: the data stays on its agents and uses disk \
     until `kelson volumes delete`, and restoring the old name reattaches it; to move a volume, \
     change its `path` and keep its `name`";
 
 /// Warns of each object whose tasks have a volume now, and not after the plan.
-pub fn left_volumes(
+pub fn orphaned_volumes(
     plan: &Plan,
-    loaded: &Loaded,
+    loaded: &LoadedCommit,
     observed: &Observed,
     kinds: &Kinds,
 ) -> Vec<Fault> {
     let warnings = plan.all_steps().filter_map(|step| match step.kind {
         StepKind::Update => warning(step, loaded, observed, kinds),
-        StepKind::Delete => of_all(&step.object, "is deleted", observed, kinds),
+        StepKind::Delete => all_orphaned_warning(&step.object, "is deleted", observed, kinds),
         StepKind::Create => {
             let lifecycle = &loaded.object(&step.object)?.desired.lifecycle;
             let what = format!("becomes {}, which starts empty,", step.object);
-            of_all(&lifecycle.former(&step.object)?, &what, observed, kinds)
+            all_orphaned_warning(
+                &lifecycle.previous_key(&step.object)?,
+                &what,
+                observed,
+                kinds,
+            )
         }
         StepKind::Move | StepKind::Transfer => None,
     });
-    tidy(warnings.collect())
+    sort_and_truncate(warnings.collect())
 }
 
-/// Of an object that leaves all its volumes behind.
-fn of_all(key: &ObjectKey, what: &str, observed: &Observed, kinds: &Kinds) -> Option<Fault> {
+/// The warning for an object that orphans all its volumes.
+fn all_orphaned_warning(
+    key: &ObjectKey,
+    what: &str,
+    observed: &Observed,
+    kinds: &Kinds,
+) -> Option<Fault> {
     let pointers = &kinds.get(&key.kind)?.templates;
     let had = volumes(pointers, &observed.get(key)?.spec.value());
-    let left = listed(had.values().flatten())?;
-    let message = format!("{key} {what} and leaves volume {left} behind");
+    let orphaned = listed(had.values().flatten())?;
+    let message = format!("{key} {what} and leaves volume {orphaned} behind");
     let hint = "the data stays on its agents until `kelson volumes delete`; only a rename with \
         `movedFrom` within one namespace keeps it attached";
-    Some(Fault::of_file(Code::VolumeLeft, "", message, hint))
+    Some(Fault::for_file(Code::VolumeLeft, "", message, hint))
 }
 
-fn warning(step: &Step, loaded: &Loaded, observed: &Observed, kinds: &Kinds) -> Option<Fault> {
-    let (object, live) = (loaded.object(&step.object)?, observed.get(&key_now(step))?);
+fn warning(
+    step: &Step,
+    loaded: &LoadedCommit,
+    observed: &Observed,
+    kinds: &Kinds,
+) -> Option<Fault> {
+    let (object, live) = (
+        loaded.object(&step.object)?,
+        observed.get(&current_key(step))?,
+    );
     let pointers = &kinds.get(&step.object.kind)?.templates;
     let before = volumes(pointers, &live.spec.value());
     let after = volumes(pointers, &object.desired.spec.value());
     let had: BTreeSet<String> = before.values().flatten().cloned().collect();
     let has: BTreeSet<String> = after.values().flatten().cloned().collect();
-    // A template that goes may only have got another name.
-    let left = before
+    // A removed template may only have been renamed.
+    let orphaned = before
         .iter()
         .flat_map(|(template, names)| names.difference(after.get(template).unwrap_or(&has)));
-    let left = listed(left)?;
+    let orphaned = listed(orphaned)?;
     let instead = listed(has.difference(&had)).map_or_else(String::new, |new| {
         format!("; {new} starts empty, unless a slot has used that name before")
     });
     let key = &step.object;
-    let message = format!("tasks of {key} start without the data of volume {left}{instead}");
+    let message = format!("tasks of {key} start without the data of volume {orphaned}{instead}");
     let mut written = step.fields.iter().filter(|it| it.after.is_some());
     let field = written.find(|it| it.path.split('/').any(|part| part == "volumes"));
     let pointer = field.map_or("/spec", |it| it.path.as_str());
     let hint = HINT.to_owned();
-    Some(fault_at(object, pointer, Code::VolumeLeft, message, hint))
+    Some(diagnostic_at(
+        object,
+        pointer,
+        Code::VolumeLeft,
+        message,
+        hint,
+    ))
 }
 
-/// What the object of a step is called before it: one that is renamed takes its volumes along.
-fn key_now(step: &Step) -> ObjectKey {
+/// The object's key before the step. A renamed object keeps its volumes.
+fn current_key(step: &Step) -> ObjectKey {
     let mut key = step.object.clone();
     let renamed = step.fields.iter().find(|it| it.path == "/metadata/name");
     if let Some(name) = renamed.and_then(|it| it.before.as_ref()?.as_str()) {
@@ -86,25 +110,25 @@ fn key_now(step: &Step) -> ObjectKey {
     key
 }
 
-/// The names of the volumes of each template. One with a name goes by that, since its place in a
-/// list may shift.
+/// The volume names of each template. Templates are keyed by name if they have one, since their
+/// indices may shift.
 fn volumes(pointers: &[String], spec: &Value) -> BTreeMap<String, BTreeSet<String>> {
     let name_of = |value: &Value| value.get("name")?.as_str().map(str::to_owned);
     let mut all: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
-    for place in places(pointers, spec) {
+    for place in template_pointers(pointers, spec) {
         let Some(template) = spec.pointer(&place) else {
             continue;
         };
-        let wishes = template.get("volumes").and_then(Value::as_array);
+        let declared = template.get("volumes").and_then(Value::as_array);
         let names = all.entry(name_of(template).unwrap_or(place)).or_default();
-        names.extend(wishes.into_iter().flatten().filter_map(name_of));
+        names.extend(declared.into_iter().flatten().filter_map(name_of));
     }
     all
 }
 
-/// Each name once, for people; absent where there is none.
+/// Formats the distinct names for a message. `None` if there are none.
 fn listed<'a>(names: impl Iterator<Item = &'a String>) -> Option<String> {
     let names: BTreeSet<&String> = names.collect();
     let quoted: Vec<String> = names.iter().map(|name| format!("'{name}'")).collect();
-    (!quoted.is_empty()).then(|| cut(&quoted.join(", "), NAMES))
+    (!quoted.is_empty()).then(|| truncate(&quoted.join(", "), MAX_NAMES_LENGTH))
 }

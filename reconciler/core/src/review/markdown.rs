@@ -1,30 +1,30 @@
-//! A review as a comment in Markdown.
+//! Renders a review as a Markdown comment.
 //!
-//! *Guarantees*: it has at most [`MAX_COMMENT`] bytes; every section that has something to say is
-//! there, and says how much it leaves out. What others have written stands in blocks of code only,
-//! where a forge sees no link, mention or HTML, and never at the beginning of a line, where it
-//! could end the block or be a command such as GitLab's `/merge`.
+//! *Guarantees*: the comment has at most [`MAX_COMMENT`] bytes. Every non-empty section appears and
+//! states how much it omits. Untrusted text appears only in code blocks, where a forge renders no
+//! link, mention or HTML, and never at the start of a line, where it could close the block or act
+//! as a command such as GitLab's `/merge`.
 
 use super::sections::{Section, sections};
-use super::subject::Review;
+use super::verdict::Review;
 use crate::render::summary;
 
-/// Most bytes of a comment, and so most characters; GitHub takes 65,536.
+/// Maximum size of a comment in bytes, and so in characters. GitHub accepts 65,536.
 pub const MAX_COMMENT: usize = 65_000;
-/// Bytes that a section takes besides its lines, at most.
-const FRAME: usize = 250;
-/// Most bytes of a line.
+/// An upper bound on the bytes of a section besides its lines.
+const SECTION_OVERHEAD: usize = 250;
+/// Maximum size of a line, in bytes.
 const MAX_LINE: usize = 600;
-/// Most lines of one entry, so that it leaves room for others.
+/// Maximum number of lines per entry, so that one cannot displace the others.
 const MAX_ENTRY: usize = 100;
-/// Most characters of the name of a source.
+/// Maximum length of a source's name, in characters.
 const MAX_NAME: usize = 400;
-/// A section of more lines is folded.
-const UNFOLDED: usize = 25;
-/// How the first line begins and ends by which a comment is found again.
+/// Longer sections are collapsed.
+const MAX_EXPANDED_LINES: usize = 25;
+/// The delimiters of the marker line that identifies a comment.
 const MARKER: (&str, &str) = ("<!-- kelson ", " -->");
 
-/// The line by which a comment is found again: its first, where that is a marker.
+/// The marker that identifies a comment, if its first line is one.
 pub fn marker_of(comment: &str) -> Option<&str> {
     let first = comment.lines().next()?;
     (first.starts_with(MARKER.0) && first.ends_with(MARKER.1)).then_some(first)
@@ -44,38 +44,41 @@ pub fn markdown(review: Review<'_>) -> String {
         "{open}plan {source}{close}\n### {verdict}\n\nKelson's plan of {what} for `{source}`: {}.\n",
         summary(review.plan)
     );
-    let blocks: Vec<Block> = sections(review).into_iter().map(Block::of).collect();
-    let room = MAX_COMMENT.saturating_sub(text.len() + blocks.len() * FRAME);
-    let most = share(blocks.iter().map(Block::size).collect(), room);
+    let blocks: Vec<Block> = sections(review)
+        .into_iter()
+        .map(Block::from_section)
+        .collect();
+    let budget = MAX_COMMENT.saturating_sub(text.len() + blocks.len() * SECTION_OVERHEAD);
+    let max_bytes = fair_share(blocks.iter().map(Block::size).collect(), budget);
     for block in &blocks {
-        text.push_str(&block.written(most));
+        text.push_str(&block.render(max_bytes));
     }
     text
 }
 
-/// How much each may take of a room, where the small ones get all that they want.
-fn share(mut sizes: Vec<usize>, mut room: usize) -> usize {
+/// The max-min fair share of a budget: smaller sizes are granted in full.
+fn fair_share(mut sizes: Vec<usize>, mut budget: usize) -> usize {
     sizes.sort_unstable();
     for (at, size) in sizes.iter().enumerate() {
-        let each = room / (sizes.len() - at);
+        let each = budget / (sizes.len() - at);
         if *size > each {
             return each;
         }
-        room -= size;
+        budget -= size;
     }
     usize::MAX
 }
 
-/// A section as far as a whole comment could hold it.
+/// A section's lines, up to the size of a whole comment.
 struct Block {
     title: &'static str,
     count: usize,
-    /// Each line with its end, and whether it is the last of its entry.
+    /// Each line with its newline, and whether it is the last of its entry.
     lines: Vec<(String, bool)>,
 }
 
 impl Block {
-    fn of(section: Section<'_>) -> Self {
+    fn from_section(section: Section<'_>) -> Self {
         let (mut lines, mut size) = (Vec::new(), 0);
         for mut entry in section.entries {
             if entry.len() > MAX_ENTRY + 1 {
@@ -102,22 +105,22 @@ impl Block {
         self.lines.iter().map(|(line, _)| line.len()).sum()
     }
 
-    fn written(&self, most: usize) -> String {
+    fn render(&self, max_bytes: usize) -> String {
         let Self { title, count, .. } = self;
-        let (mut lines, mut left_out) = (String::new(), *count);
+        let (mut lines, mut omitted) = (String::new(), *count);
         for (line, is_last) in &self.lines {
-            if lines.len() + line.len() > most {
+            if lines.len() + line.len() > max_bytes {
                 break;
             }
             lines.push_str(line);
-            left_out -= usize::from(*is_last);
+            omitted -= usize::from(*is_last);
         }
         let block = format!("```diff\n{lines}```\n");
-        let block = match lines.lines().count() > UNFOLDED {
+        let block = match lines.lines().count() > MAX_EXPANDED_LINES {
             true => format!("<details><summary>Show</summary>\n\n{block}\n</details>\n"),
             false => block,
         };
-        let more = match left_out {
+        let more = match omitted {
             0 => String::new(),
             more => format!("\n**{more} more are omitted**; `kelson plan` shows all.\n"),
         };
@@ -125,11 +128,11 @@ impl Block {
     }
 }
 
-/// One line inside a block of code, with what cannot be seen spelled out.
+/// Escapes a line for a code block, making invisible characters visible.
 fn fenced(line: &str) -> String {
-    // Fewer than four blanks may stand before what ends a block.
-    let is_led = line.starts_with(['+', '-', '~', '=', '!', '#']) || line.starts_with("    ");
-    let mut shown = String::from(if is_led { "" } else { "    " });
+    // A closing fence can be indented by up to three spaces.
+    let has_prefix = line.starts_with(['+', '-', '~', '=', '!', '#']) || line.starts_with("    ");
+    let mut shown = String::from(if has_prefix { "" } else { "    " });
     for c in line.chars() {
         if shown.len() > MAX_LINE {
             shown.push('…');

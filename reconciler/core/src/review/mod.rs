@@ -1,14 +1,14 @@
-//! A plan for whoever reviews a merge request: as a comment, and as remarks beside the code.
+//! Presents a plan for a merge request, as a comment and as inline annotations.
 //!
-//! `subject.rs` has what is told and the verdict, `sections.rs` what is said under which heading,
-//! `markdown.rs` how that becomes a comment that a forge takes and nobody can bend, and
-//! `remarks.rs` what is said at a line of a manifest.
+//! `verdict.rs` has the input and the overall result, `sections.rs` groups the content under
+//! headings, `markdown.rs` renders a size-limited comment that is safe from injection, and
+//! `annotations.rs` builds the annotations on manifest lines.
 
+mod annotations;
 mod markdown;
-mod remarks;
 mod sections;
-mod subject;
+mod verdict;
 
+pub use annotations::{PlanAnnotation, plan_annotations};
 pub use markdown::{MAX_COMMENT, markdown, marker_of};
-pub use remarks::{Remark, remarks};
-pub use subject::Review;
+pub use verdict::Review;

@@ -1,18 +1,18 @@
-//! What a comment says under which heading: what may stop a merge first.
+//! Groups a review into the sections of a comment, with those that may block a merge first.
 
 use kelson_model::code::Code;
 use kelson_model::preview::{self, Preview, StopOf};
 use kelson_model::source::{Fault, Held};
 
-use super::subject::Review;
+use super::verdict::Review;
 use crate::manifest::FRAMEWORK;
-use crate::plan::{ReportLine, Step, StepKind, Why};
-use crate::render::{Line, Mark, Texts, fault_place, shown_source, step_lines};
+use crate::plan::{ReportLine, SkipReason, Step, StepKind};
+use crate::render::{FileContents, Line, Mark, location_prefix, source_snippet, step_lines};
 
-/// One thing that is told, as lines of a diff: the first character of each gives its colour.
+/// One entry, as diff lines. The first character of each line determines its color.
 pub(super) type Entry = Vec<String>;
 
-/// A heading with its entries, which are made only as far as there is room for them.
+/// A heading and its entries, which are rendered lazily, only while they fit.
 pub(super) struct Section<'a> {
     pub(super) title: &'static str,
     pub(super) count: usize,
@@ -32,7 +32,7 @@ fn section<'a, T: 'a>(
     }
 }
 
-/// The heading of a step; `None`: it means nothing to a reviewer.
+/// The heading for a kind of step, or `None` if it is irrelevant to a reviewer.
 pub(super) fn title_of(kind: StepKind) -> Option<&'static str> {
     match kind {
         StepKind::Create => Some("Created"),
@@ -43,7 +43,7 @@ pub(super) fn title_of(kind: StepKind) -> Option<&'static str> {
     }
 }
 
-/// The sections that have something to say, in their order.
+/// The non-empty sections, in order.
 pub(super) fn sections(review: Review<'_>) -> Vec<Section<'_>> {
     let Review { plan, texts, .. } = review;
     let steps = |kind| {
@@ -51,45 +51,56 @@ pub(super) fn sections(review: Review<'_>) -> Vec<Section<'_>> {
         let title = title_of(kind).unwrap_or_default();
         section(title, steps, move |it| step(it, texts))
     };
-    let (denied, errors) = apart(review.errors, Code::PolicyDenies);
-    let (doubted, warnings) = apart(review.warnings, Code::PolicyWarns);
-    let is_later = |line: &&ReportLine| line.why == Why::WaitsForOthers;
-    let (later, left): (Vec<_>, Vec<_>) = plan.report.iter().partition(is_later);
+    let (denied, errors) = partition_by_code(review.errors, Code::PolicyDenies);
+    let (policy_warnings, warnings) = partition_by_code(review.warnings, Code::PolicyWarns);
+    let is_later = |line: &&ReportLine| line.why == SkipReason::WaitsForOthers;
+    let (later, skipped): (Vec<_>, Vec<_>) = plan.report.iter().partition(is_later);
     let mut sections = vec![
-        section("Errors", errors, |it| fault('-', it)),
-        section("Denied by a policy", denied, |it| fault('-', it)),
+        section("Errors", errors, |it| diagnostic_entry('-', it)),
+        section("Denied by a policy", denied, |it| diagnostic_entry('-', it)),
         section("Held", &plan.holds, hold),
         section("Would not start", review.waiting(), |it| {
             vec![format!("! {}: {}: {}", it.workload, it.reason, it.message)]
         }),
         section("Evicted", review.evictions(), |it| vec![stop(it)]),
         steps(StepKind::Delete),
-        section("Policy warnings", doubted, |it| fault('!', it)),
-        section("Warnings", warnings, |it| fault('!', it)),
+        section("Policy warnings", policy_warnings, |it| {
+            diagnostic_entry('!', it)
+        }),
+        section("Warnings", warnings, |it| diagnostic_entry('!', it)),
         steps(StepKind::Update),
         steps(StepKind::Create),
         steps(StepKind::Transfer),
         section("Released later", later, kept),
-        section("Skipped", left, kept),
+        section("Skipped", skipped, kept),
     ];
     if let Some(preview) = review.preview {
-        sections.push(section("Frameworks", tried(review, preview), |it| vec![it]));
-        sections.push(section("Starts and stops", moves(review, preview), |it| it));
+        sections.push(section(
+            "Frameworks",
+            framework_lines(review, preview),
+            |it| vec![it],
+        ));
+        sections.push(section(
+            "Starts and stops",
+            task_entries(review, preview),
+            |it| it,
+        ));
     }
     sections.retain(|section| section.count > 0);
     sections
 }
 
-/// The faults of one code, and the others.
-fn apart(faults: &[Fault], code: Code) -> (Vec<&Fault>, Vec<&Fault>) {
+/// Splits diagnostics into those with `code` and the others.
+fn partition_by_code(faults: &[Fault], code: Code) -> (Vec<&Fault>, Vec<&Fault>) {
     faults.iter().partition(|fault| fault.code == code)
 }
 
-fn step(step: &Step, texts: &Texts) -> Entry {
+fn step(step: &Step, texts: &FileContents) -> Entry {
     let mut lines = Vec::new();
     step_lines(step, texts, &mut lines);
     let coloured = |Line { mark, text }| {
-        // A line of a file has its sign further in, where no forge looks for it.
+        // A file diff line has an indented sign, which forges do not highlight. Move it to the
+        // front.
         let of_file = text.strip_prefix("    ");
         match (mark, of_file.and_then(|it| it.strip_prefix(mark.sign()))) {
             (Mark::Added | Mark::Removed, Some(rest)) => format!("{}    {rest}", mark.sign()),
@@ -101,11 +112,11 @@ fn step(step: &Step, texts: &Texts) -> Entry {
     lines.into_iter().map(coloured).collect()
 }
 
-fn fault(sign: char, fault: &Fault) -> Entry {
-    let place = fault_place(&fault.file, fault.line, fault.column);
+fn diagnostic_entry(sign: char, fault: &Fault) -> Entry {
+    let place = location_prefix(&fault.file, fault.line, fault.column);
     let mut lines = vec![format!("{sign} {place}{} {}", fault.code, fault.message)];
     if !fault.source_line.is_empty() {
-        let shown = shown_source(fault);
+        let shown = source_snippet(fault);
         lines.push(format!("    | {}", shown.line));
         lines.push(format!("    | {}{}", shown.before, shown.mark));
     }
@@ -113,7 +124,7 @@ fn fault(sign: char, fault: &Fault) -> Entry {
         lines.push(format!("    {}", fault.hint));
     }
     for related in &fault.related {
-        let place = fault_place(&related.file, related.line, related.column);
+        let place = location_prefix(&related.file, related.line, related.column);
         lines.push(format!("    {place}{}", related.message));
     }
     lines
@@ -131,7 +142,7 @@ fn kept(line: &ReportLine) -> Entry {
 
 fn stop(stop: &StopOf) -> String {
     let namespace = &stop.workload.namespace;
-    let why = match stop.reason.word() {
+    let why = match stop.reason.as_str() {
         "scaledDown" => "scaled down",
         "byHand" => "stopped manually",
         word => word,
@@ -139,8 +150,8 @@ fn stop(stop: &StopOf) -> String {
     format!("- stop {namespace}/{} ({why})", stop.task)
 }
 
-/// Which new components have decided the placements, and which have not.
-fn tried(review: Review<'_>, preview: &Preview) -> Vec<String> {
+/// Lists which new components were used for the preview and which were not.
+fn framework_lines(review: Review<'_>, preview: &Preview) -> Vec<String> {
     let is_new = |step: &&Step| {
         let has_other = step.fields.iter().any(|field| field.path == "/spec/digest");
         step.object.kind == FRAMEWORK && (step.kind == StepKind::Create || has_other)
@@ -153,8 +164,8 @@ fn tried(review: Review<'_>, preview: &Preview) -> Vec<String> {
     untried.chain(tried).collect()
 }
 
-/// An entry for each task that starts or ends; the first of a step has the step's head.
-fn moves(review: Review<'_>, preview: &Preview) -> Vec<Entry> {
+/// One entry per task start or stop. The first of each step includes the step's heading.
+fn task_entries(review: Review<'_>, preview: &Preview) -> Vec<Entry> {
     let is_shown = |step: &&preview::Step| !(step.launches.is_empty() && step.stops.is_empty());
     let mut entries: Vec<Entry> = Vec::new();
     for (number, step) in (1_usize..).zip(preview.steps.iter().filter(is_shown)) {

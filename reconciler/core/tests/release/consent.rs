@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use kelson_model::id::Digest;
 use kelson_model::object::Health;
 use kelson_model::reason::HoldReason;
-use kelson_reconciler_core::manifest::Loaded;
+use kelson_reconciler_core::manifest::LoadedCommit;
 
 use super::world::*;
 use crate::support::plans::release;
@@ -21,7 +21,7 @@ fn approve(world: &mut World) {
     world.released.push(word);
 }
 
-fn beside_a_typo(objects: &[Object<'_>]) -> Loaded {
+fn beside_a_typo(objects: &[Object<'_>]) -> LoadedCommit {
     let file = |object: &Object<'_>| (format!("{}.yaml", object.0), manifest(*object));
     let mut files: Vec<_> = objects.iter().map(file).collect();
     files.push(("typo.yaml".to_owned(), "kind: [".to_owned()));

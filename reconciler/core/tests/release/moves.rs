@@ -1,7 +1,7 @@
 //! `movedFrom`.
 
 use kelson_model::object::Health;
-use kelson_reconciler_core::render::Texts;
+use kelson_reconciler_core::render::FileContents;
 
 use super::world::*;
 use crate::support::plans::{release, told};
@@ -16,7 +16,7 @@ fn a_rename_is_a_change_and_nothing_goes_whatever_guards_it() {
         (1, 0, 0)
     );
     let line = "~ Service default/www  metadata.name web → www  (www.yaml:4)";
-    assert_eq!(told(&plan, &Texts::new())[0], line);
+    assert_eq!(told(&plan, &FileContents::new())[0], line);
 
     world.commit(&[("web", "", 1), ("www", "movedFrom: {name: web}", 1)]);
     assert!(
@@ -61,7 +61,7 @@ fn a_rename_that_is_taken_back_gives_the_old_name_back() {
     world.commit(&[("web", "", 1)]);
     let plan = world.plan();
     let staged: Vec<_> = plan.to_stage(&world.loaded).collect();
-    let formers = staged.iter().map(|it| it.lifecycle.former(&it.key));
+    let formers = staged.iter().map(|it| it.lifecycle.previous_key(&it.key));
     assert!(formers.eq([Some(world.observed.keys().next().unwrap().clone())]));
     assert_eq!(plan.all_steps().count(), 1);
 }
@@ -126,7 +126,10 @@ fn a_hook_keeps_its_runs_when_it_gets_its_old_name_back() {
     world.commit(&[("old", "hook: before", 1)]);
     let plan = world.plan();
     let staged = plan.to_stage(&world.loaded).next().unwrap();
-    assert_eq!(staged.lifecycle.former(&staged.key).unwrap().name, "new");
+    assert_eq!(
+        staged.lifecycle.previous_key(&staged.key).unwrap().name,
+        "new"
+    );
     let number = staged.spec.pointer("/run/env/KELSON_RELEASE").unwrap();
     assert_eq!(number, (generation + 1).to_string());
 

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use kelson_model::code::Code;
 use kelson_model::object::{Health, Sync};
-use kelson_reconciler_core::manifest::{Loaded, check_release};
+use kelson_reconciler_core::manifest::{LoadedCommit, check_release};
 use kelson_reconciler_core::plan::Plan;
-use kelson_reconciler_core::render::{Texts, summary};
+use kelson_reconciler_core::render::{FileContents, summary};
 use proptest::prelude::*;
 use serde_json::json;
 
@@ -42,7 +42,7 @@ fn a_plan_shows_what_comes_later_in_its_order() {
         then,
         change("web"),
     ];
-    assert_eq!(told(&plan, &Texts::new())[..5], lines);
+    assert_eq!(told(&plan, &FileContents::new())[..5], lines);
     assert_eq!(summary(&plan), "3 to update, 2 of these deferred");
     let saved = serde_json::to_string(&plan).unwrap();
     let mut read: Plan = serde_json::from_str(&saved).unwrap();
@@ -149,7 +149,7 @@ fn drift_is_undone_and_a_move_recorded_while_a_lower_wave_is_sick() {
 }
 
 /// Each depends on the next, and the last on this one.
-fn chain(length: usize, last: usize) -> Loaded {
+fn chain(length: usize, last: usize) -> LoadedCommit {
     let mut loaded = load(&[("a", &on("b"), 1)]);
     let first = std::mem::take(&mut loaded.objects).first().unwrap().clone();
     for n in 0..length {
@@ -187,7 +187,7 @@ fn shape() -> impl Strategy<Value = Shape> {
 }
 
 /// Its objects under names that begin at `turn`, so that two shapes may be of opposite orders.
-fn of_shape(mut shape: Shape, turn: usize, has_hooks: bool) -> Loaded {
+fn of_shape(mut shape: Shape, turn: usize, has_hooks: bool) -> LoadedCommit {
     shape.sort_by_key(|(wave, ..)| *wave);
     let name = |n: usize| format!("s{}", (n + turn) % 7);
     let mut files = Vec::new();

@@ -3,7 +3,7 @@
 use kelson_model::code::Code;
 use kelson_model::declared::Tenancy;
 use kelson_model::spec::Spec;
-use kelson_reconciler_core::manifest::check_rights;
+use kelson_reconciler_core::manifest::check_permissions;
 use serde_json::{Value, json};
 
 use super::world::load_texts;
@@ -11,13 +11,13 @@ use super::world::load_texts;
 /// Whether a manifest is taken of a source with these rights, which one with those has declared.
 fn is_taken(manifest: &str, may: &Value, above: &Value) -> bool {
     let [own, above] = [may, above].map(|may| Spec::from(json!({"may": may})));
-    let tenancy = Tenancy::of("Source/shop/own", |key| match key.name.as_str() {
+    let tenancy = Tenancy::resolve("Source/shop/own", |key| match key.name.as_str() {
         "own" => Some((&own, Some("Source/above"))),
         _ => Some((&above, Some("dev"))),
     });
     let mut loaded = load_texts(&[("a.yaml".to_owned(), manifest.to_owned())]);
     assert_eq!(loaded.faults, []);
-    check_rights(&mut loaded, &tenancy.unwrap());
+    check_permissions(&mut loaded, &tenancy.unwrap());
     assert!(loaded.faults.iter().all(|it| it.code == Code::BeyondRights));
     !loaded.objects.is_empty()
 }
@@ -66,9 +66,9 @@ fn a_tenant_declares_no_source_that_reads_what_is_the_members_own() {
         assert!(!is_taken(&declaring(git), &may, &may), "{git}");
         // A source that has every namespace may.
         let all = Spec::from(json!({"may": may}));
-        let tenancy = Tenancy::of("Source/fleet", |_| Some((&all, Some("hand"))));
+        let tenancy = Tenancy::resolve("Source/fleet", |_| Some((&all, Some("hand"))));
         let mut loaded = load_texts(&[("a.yaml".to_owned(), declaring(git))]);
-        check_rights(&mut loaded, &tenancy.unwrap());
+        check_permissions(&mut loaded, &tenancy.unwrap());
         assert_eq!(loaded.faults, []);
     }
 }

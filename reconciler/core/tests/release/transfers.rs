@@ -1,6 +1,6 @@
 //! What a source lets go of stays while another one may be about to want it.
 
-use kelson_model::declared::key_of;
+use kelson_model::declared::source_key;
 use kelson_model::id::Digest;
 use kelson_model::object::{Namespace, ObjectKey, Sync};
 use kelson_model::overrides::{Order, Override};
@@ -9,7 +9,8 @@ use kelson_model::reason::{HoldReason, KeptReason};
 use kelson_model::source::{Held, Kept, SourceRecord};
 use kelson_model::time::WallTime;
 use kelson_reconciler_core::plan::{
-    Comparison, Context, Plan, Reservation, ReservationCause, StepKind, Terms, Why, consent,
+    Comparison, Plan, PlanContext, Reservation, ReservationCause, SkipReason, SourceControls,
+    StepKind, apply_gates,
 };
 use serde_json::json;
 
@@ -48,18 +49,21 @@ fn stays(reads: Reads, seen: char, sync: Sync, held: Option<HoldReason>) -> bool
         ..SourceRecord::default()
     };
     let earlier = Vec::from_iter((seen == 'a').then(|| other.name.clone()));
-    let context = Context {
+    let context = PlanContext {
         source: "dev",
         revision: Some(&revision('b')),
-        terms: Terms {
+        controls: SourceControls {
             others: &[&other],
             earlier: &earlier,
-            ..Terms::default()
+            ..SourceControls::default()
         },
-        ..Context::default()
+        ..PlanContext::default()
     };
     let plan = plan(&services(&["a", "b", "c"]), &observed, context);
-    let stays = plan.report.iter().any(|it| it.why == Why::Transferring);
+    let stays = plan
+        .report
+        .iter()
+        .any(|it| it.why == SkipReason::Transferring);
     assert_eq!(stays, deletions(&plan).is_empty());
     stays
 }
@@ -125,23 +129,23 @@ fn without_moved_under(
         kept: Vec::from_iter(is_wanted.then_some(claim)),
         ..SourceRecord::default()
     };
-    let context = Context {
+    let context = PlanContext {
         source: "Source/shop",
         revision: Some(&revision('b')),
-        terms: Terms {
+        controls: SourceControls {
             others: &[&other],
             overrides,
             consent: given,
             is_gated: true,
             is_manual: true,
-            ..Terms::default()
+            ..SourceControls::default()
         },
-        ..Context::default()
+        ..PlanContext::default()
     };
     let loaded = services(&["a", "b", "c"]);
-    let compared = Comparison::of(&loaded, &observed, context);
+    let compared = Comparison::new(&loaded, &observed, context);
     let plan = plan(&loaded, &observed, context);
-    consent(plan, &loaded, &compared, context)
+    apply_gates(plan, &loaded, &compared, context)
 }
 
 fn goes_over(plan: &Plan) -> bool {
@@ -170,8 +174,8 @@ fn nor_does_it_become_one_while_the_object_is_suspended() {
 fn what_a_source_may_not_touch_any_more_is_not_removed_and_still_goes_over() {
     let kept = without_moved("bank", false);
     assert!(deletions(&kept).is_empty());
-    let whys: Vec<Why> = kept.report.iter().map(|it| it.why).collect();
-    assert_eq!(whys, [Why::BeyondRights]);
+    let whys: Vec<SkipReason> = kept.report.iter().map(|it| it.why).collect();
+    assert_eq!(whys, [SkipReason::BeyondRights]);
     assert_ne!(kept.consent, without_moved("shop", false).consent);
     let rest = Plan {
         report: kept.report,
@@ -205,19 +209,19 @@ fn at_a(name: &str, order: Option<Order>) -> SourceRecord {
 
 /// What becomes of an object that revision b takes from a source; `None`: it stays for the other.
 fn step_beside(source: &str, other: &SourceRecord) -> Option<StepKind> {
-    let terms = Terms {
+    let terms = SourceControls {
         others: &[other],
         earlier: std::slice::from_ref(&other.name),
-        ..Terms::default()
+        ..SourceControls::default()
     };
     step_under(source, terms)
 }
 
-fn step_under(source: &str, terms: Terms<'_>) -> Option<StepKind> {
+fn step_under(source: &str, terms: SourceControls<'_>) -> Option<StepKind> {
     plan_under(source, terms).steps.first().map(|it| it.kind)
 }
 
-fn plan_under(source: &str, terms: Terms<'_>) -> Plan {
+fn plan_under(source: &str, terms: SourceControls<'_>) -> Plan {
     let mut observed = accepted_all(&services(&["a", "moved"]));
     let mut declaring = observed[&key("a")].clone();
     declaring.lifecycle.prune = kelson_model::object::PrunePolicy::Never;
@@ -230,18 +234,21 @@ fn plan_under(source: &str, terms: Terms<'_>) -> Plan {
         ),
         ("Source/far", json!({"git": {"url": "file:///far"}})),
     ] {
-        declaring.key = key_of(name).unwrap();
+        declaring.key = source_key(name).unwrap();
         declaring.spec = spec.into();
         observed.insert(declaring.key.clone(), declaring.clone());
     }
-    let context = Context {
+    let context = PlanContext {
         source,
         revision: Some(&revision('b')),
-        terms,
-        ..Context::default()
+        controls: terms,
+        ..PlanContext::default()
     };
     let plan = plan(&services(&["a"]), &observed, context);
-    let stays = plan.report.iter().any(|it| it.why == Why::Transferring);
+    let stays = plan
+        .report
+        .iter()
+        .any(|it| it.why == SkipReason::Transferring);
     assert_eq!(stays, plan.steps.is_empty());
     plan
 }
@@ -251,14 +258,14 @@ fn a_pinned_source_of_the_same_branch_keeps_only_what_is_reserved() {
     for order in [Order::Pin(revision('a')), Order::Promote(revision('a'))] {
         let prod = at_a("Environment/prod", Some(order));
         for (name, step) in [("moved", None), ("other", Some(StepKind::Delete))] {
-            let terms = Terms {
+            let terms = SourceControls {
                 others: &[&prod],
                 reservations: &[Reservation {
                     object: key(name),
                     cause: ReservationCause::Declared,
                     source: prod.name.clone(),
                 }],
-                ..Terms::default()
+                ..SourceControls::default()
             };
             assert_eq!(step_under("dev", terms), step);
             assert_eq!(step_under("Environment/staging", terms), step);
@@ -294,7 +301,7 @@ fn a_source_that_is_pinned_or_suspended_goes_only_when_a_person_confirms() {
     let loaded = services(&["a"]);
     let mut observed = accepted_all(&loaded);
     let mut declaring = observed[&key("a")].clone();
-    declaring.key = key_of("Source/far").unwrap();
+    declaring.key = source_key("Source/far").unwrap();
     declaring.spec = json!({"git": {"url": "file:///far"}}).into();
     observed.insert(declaring.key.clone(), declaring);
     for (order, held) in [
@@ -303,13 +310,13 @@ fn a_source_that_is_pinned_or_suspended_goes_only_when_a_person_confirms() {
         (Order::Promote(revision('a')), None),
     ] {
         let far = at_a("Source/far", Some(order));
-        let context = Context {
+        let context = PlanContext {
             source: "dev",
-            terms: Terms {
+            controls: SourceControls {
                 others: &[&far],
-                ..Terms::default()
+                ..SourceControls::default()
             },
-            ..Context::default()
+            ..PlanContext::default()
         };
         let plan = plan(&loaded, &observed, context);
         assert_eq!(deletions(&plan), [("far", held)]);
@@ -323,12 +330,12 @@ fn an_empty_revision_of_a_declared_source_is_held_for_one_object_too() {
     change_all(&mut observed, |it| {
         it.source = Some("Source/far".to_owned())
     });
-    declaring.key = key_of("Source/far").unwrap();
+    declaring.key = source_key("Source/far").unwrap();
     declaring.spec = json!({"git": {"url": "file:///far"}}).into();
     observed.insert(declaring.key.clone(), declaring);
-    let context = Context {
+    let context = PlanContext {
         source: "Source/far",
-        ..Context::default()
+        ..PlanContext::default()
     };
     for (wanted, held) in [(vec![], Some("PruneGuard")), (vec!["b"], None)] {
         let plan = plan(&services(&wanted), &observed, context);

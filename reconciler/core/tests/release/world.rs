@@ -8,9 +8,11 @@ use kelson_model::id::{Digest, Revision};
 use kelson_model::object::{Health, ObjectKey};
 use kelson_model::overrides::Override;
 use kelson_model::source::Release;
-use kelson_reconciler_core::manifest::{Kinds, Loaded, ParseCache, check_release};
+use kelson_reconciler_core::manifest::{Kinds, LoadedCommit, ParseCache, check_release};
 use kelson_reconciler_core::observed::ObservedObject;
-use kelson_reconciler_core::plan::{Comparison, Context, Plan, Terms, Why, consent, plan, release};
+use kelson_reconciler_core::plan::{
+    Comparison, Plan, PlanContext, SkipReason, SourceControls, apply_gates, plan, release,
+};
 
 use crate::support::plans::{Observed, change_all};
 use crate::support::{accepted, load_with};
@@ -47,27 +49,27 @@ pub(crate) fn on(name: &str) -> String {
     format!("dependsOn: [{{kind: Service, name: {name}}}]")
 }
 
-pub(crate) fn load_texts(files: &[(String, String)]) -> Loaded {
+pub(crate) fn load_texts(files: &[(String, String)]) -> LoadedCommit {
     let files = files.iter().map(|(path, text)| (&**path, text.as_bytes()));
     let files: Vec<(&str, &[u8])> = files.collect();
     check_release(load_with(&files, &KINDS, &mut ParseCache::default()))
 }
 
 /// Each in a file of its own.
-pub(crate) fn load(objects: &[Object<'_>]) -> Loaded {
+pub(crate) fn load(objects: &[Object<'_>]) -> LoadedCommit {
     let file = |object: &Object<'_>| (format!("{}.yaml", object.0), manifest(*object));
     load_texts(&objects.iter().map(file).collect::<Vec<_>>())
 }
 
 #[derive(Default)]
 pub(crate) struct World {
-    pub(crate) loaded: Loaded,
+    pub(crate) loaded: LoadedCommit,
     pub(crate) observed: Observed,
     pub(crate) leaving: Vec<ObservedObject>,
     pub(crate) released: Vec<Release>,
     pub(crate) overrides: Vec<Override>,
     pub(crate) revision: Option<Revision>,
-    pub(crate) terms: Terms<'static>,
+    pub(crate) terms: SourceControls<'static>,
     compared: RefCell<Comparison>,
     consent: Option<Digest>,
     applied: Option<Revision>,
@@ -89,7 +91,7 @@ impl World {
         self.commit_loaded(load(objects));
     }
 
-    pub(crate) fn commit_loaded(&mut self, loaded: Loaded) {
+    pub(crate) fn commit_loaded(&mut self, loaded: LoadedCommit) {
         self.loaded = loaded;
         self.commits += 1;
         self.revision = format!("{:040x}", self.commits).parse().ok();
@@ -97,25 +99,25 @@ impl World {
     }
 
     pub(crate) fn plan(&self) -> Plan {
-        let context = Context {
+        let context = PlanContext {
             source: "dev",
             revision: self.revision.as_ref(),
             applied: self.applied.as_ref(),
             released: &self.released,
             kinds: Some(&KINDS),
             recently_pruned: self.pruned,
-            leaving: &self.leaving,
-            terms: Terms {
+            terminating: &self.leaving,
+            controls: SourceControls {
                 overrides: &self.overrides,
                 consent: self.consent.as_ref(),
                 ..self.terms
             },
-            ..Context::default()
+            ..PlanContext::default()
         };
         let mut compared = self.compared.borrow_mut();
         compared.update(&self.loaded, &self.observed, context);
         let plan = plan(&self.loaded, &compared, context);
-        let plan = consent(plan, &self.loaded, &compared, context);
+        let plan = apply_gates(plan, &self.loaded, &compared, context);
         release(plan, &self.loaded, &compared, context)
     }
 
@@ -181,7 +183,7 @@ impl World {
 
     /// What an object waits for.
     pub(crate) fn why(&self, name: &str) -> String {
-        let is_it = |key: &ObjectKey, why| key.name == name && why == Why::WaitsForOthers;
+        let is_it = |key: &ObjectKey, why| key.name == name && why == SkipReason::WaitsForOthers;
         let mut lines = self.plan().report.into_iter();
         let line = lines.find(|line| is_it(&line.object, line.why));
         line.map(|line| line.message).unwrap_or_default()

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
 
 use kelson_model::code::ToldCode;
-use kelson_model::drift::{ByHand, HandField};
+use kelson_model::drift::{ManualChanges, ManualField};
 use kelson_model::framework::{Description, KindDescription};
 use kelson_model::id::Digest;
 use kelson_model::object::{DesiredObject, ObjectKey};
@@ -15,7 +15,7 @@ use kelson_model::principal::Principal;
 use kelson_model::source::Fault;
 use kelson_model::time::WallTime;
 use kelson_reconciler_core::manifest::{
-    Kinds, Loaded, LoadedObject, ManifestFile, ParseCache, load, resolve,
+    Kinds, LoadedCommit, LoadedObject, ManifestFile, ParseCache, load, resolve,
 };
 use kelson_reconciler_core::observed::{Observed, ObservedObject};
 use serde_json::Value;
@@ -46,7 +46,7 @@ fn compiled() -> Kinds {
 /// A commit: paths and bytes.
 pub(crate) type Commit<'a> = &'a [(&'a str, &'a [u8])];
 
-pub(crate) fn load_with(commit: Commit<'_>, kinds: &Kinds, cache: &mut ParseCache) -> Loaded {
+pub(crate) fn load_with(commit: Commit<'_>, kinds: &Kinds, cache: &mut ParseCache) -> LoadedCommit {
     let bytes: BTreeMap<ManifestFile, &[u8]> = commit
         .iter()
         .map(|(path, bytes)| {
@@ -68,19 +68,19 @@ pub(crate) fn load_with(commit: Commit<'_>, kinds: &Kinds, cache: &mut ParseCach
     })
 }
 
-pub(crate) fn load_commit(commit: Commit<'_>) -> Loaded {
+pub(crate) fn load_commit(commit: Commit<'_>) -> LoadedCommit {
     load_with(commit, &kinds(), &mut ParseCache::default())
 }
 
 /// The digest of the one file that commits of these tests have besides manifests,
 /// `site/index.html`.
-pub(crate) fn resolved(loaded: Loaded) -> Loaded {
+pub(crate) fn resolved(loaded: LoadedCommit) -> LoadedCommit {
     resolve(loaded, &mut ParseCache::default(), |path| {
         (path == "site/index.html").then(|| Digest::of(b"<h1>hello</h1>\n"))
     })
 }
 
-pub(crate) fn first_of(loaded: &Loaded) -> &Arc<LoadedObject> {
+pub(crate) fn first_of(loaded: &LoadedCommit) -> &Arc<LoadedObject> {
     loaded.objects.first().unwrap()
 }
 
@@ -142,16 +142,16 @@ pub(crate) fn set_by_hand(live: &mut ObservedObject, path: &str, value: Value, b
             .insert(name.to_owned(), value),
     };
     live.spec = spec.into();
-    fields.push(HandField {
+    fields.push(ManualField {
         path: format!("/spec{path}"),
         by: Principal::new(by, "cli"),
         at: WallTime(1),
     });
     live.changed_by = Some(Principal::new(by, "cli"));
-    live.by_hand = (accepted != live.spec).then(|| Arc::new(ByHand { accepted, fields }));
+    live.by_hand = (accepted != live.spec).then(|| Arc::new(ManualChanges { accepted, fields }));
 }
 
-pub(crate) fn accepted_all(loaded: &Loaded) -> Observed {
+pub(crate) fn accepted_all(loaded: &LoadedCommit) -> Observed {
     loaded
         .objects
         .iter()

@@ -3,17 +3,17 @@
 use kelson_model::id::Revision;
 use kelson_model::reason::HoldReason;
 use kelson_model::source::{Held, Release};
-use kelson_reconciler_core::manifest::Loaded;
+use kelson_reconciler_core::manifest::LoadedCommit;
 pub(crate) use kelson_reconciler_core::observed::Observed;
 use kelson_reconciler_core::observed::ObservedObject;
-use kelson_reconciler_core::plan::{Comparison, Context, Plan, StepKind};
-use kelson_reconciler_core::render::{Texts, plan_lines};
+use kelson_reconciler_core::plan::{Comparison, Plan, PlanContext, StepKind};
+use kelson_reconciler_core::render::{FileContents, plan_lines};
 
 use super::{load_commit, service};
 
 /// The plan of one who remembers nothing.
-pub(crate) fn plan(loaded: &Loaded, observed: &Observed, context: Context<'_>) -> Plan {
-    let compared = Comparison::of(loaded, observed, context);
+pub(crate) fn plan(loaded: &LoadedCommit, observed: &Observed, context: PlanContext<'_>) -> Plan {
+    let compared = Comparison::new(loaded, observed, context);
     kelson_reconciler_core::plan::plan(loaded, &compared, context)
 }
 
@@ -24,7 +24,7 @@ pub(crate) fn change_all(observed: &mut Observed, change: impl Fn(&mut ObservedO
 }
 
 /// One Service of each name, in a file of its own.
-pub(crate) fn services(names: &[&str]) -> Loaded {
+pub(crate) fn services(names: &[&str]) -> LoadedCommit {
     let texts: Vec<(String, String)> = names
         .iter()
         .map(|name| (format!("{name}.yaml"), service(name)))
@@ -42,7 +42,7 @@ pub(crate) fn revision(digit: char) -> Revision {
 
 /// The plan from revision a to revision b.
 pub(crate) fn plan_in(
-    loaded: &Loaded,
+    loaded: &LoadedCommit,
     observed: &Observed,
     released: &[Release],
     is_rewritten: bool,
@@ -51,13 +51,13 @@ pub(crate) fn plan_in(
     plan(
         loaded,
         observed,
-        Context {
+        PlanContext {
             source: "dev",
             revision: Some(&newest),
             applied: Some(&applied),
             is_rewritten,
             released,
-            ..Context::default()
+            ..PlanContext::default()
         },
     )
 }
@@ -84,7 +84,7 @@ pub(crate) fn deletions(plan: &Plan) -> Vec<(&str, Option<&str>)> {
 }
 
 /// The lines that people read.
-pub(crate) fn told(plan: &Plan, texts: &Texts) -> Vec<String> {
+pub(crate) fn told(plan: &Plan, texts: &FileContents) -> Vec<String> {
     plan_lines(plan, texts)
         .into_iter()
         .map(|line| line.text)

@@ -1,11 +1,11 @@
-//! Files that manifests name.
+//! Tests of reading the files that manifests reference.
 
 use std::os::unix::fs::{PermissionsExt, symlink};
 
 use super::fixture::Repository;
 use crate::source::{FileMode, Limits, ManifestSource, SourceError, TreeFile, WorkTree};
 
-/// The same questions to a commit and to the working tree.
+/// A commit and the working tree, to run the same checks on both.
 fn both(repository: &Repository) -> [Box<dyn ManifestSource>; 2] {
     let limits = Limits {
         artifact_bytes: 1000,
@@ -46,7 +46,7 @@ fn any_file_can_be_read_by_its_path() {
 }
 
 #[test]
-fn what_cannot_be_read_says_why() {
+fn an_unreadable_path_reports_the_reason() {
     let repository = Repository::new();
     repository.write("big", vec![0; 1001]);
     repository.write("just", vec![0; 1000]);
@@ -110,7 +110,7 @@ fn what_cannot_be_read_says_why() {
 }
 
 #[test]
-fn contents_are_read_by_name() {
+fn contents_are_read_by_blob_id() {
     let repository = Repository::with(&[("a.yaml", "one")]);
     let source = repository.open();
     let file = source

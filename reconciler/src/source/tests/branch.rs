@@ -1,4 +1,4 @@
-//! What a branch has now.
+//! Tests of opening a repository and reading a branch's tip.
 
 use std::process::Command;
 
@@ -41,7 +41,7 @@ fn a_deleted_branch_is_missing_and_not_unborn() {
 }
 
 #[test]
-fn a_branch_that_never_was_is_missing() {
+fn a_branch_that_never_existed_is_missing() {
     let repository = Repository::with(&[("a.yaml", "1")]);
     let source = GitSource::open(&repository.path, Some("mian"), None).unwrap();
     assert_eq!(source.tip().unwrap(), Tip::Missing);
@@ -61,7 +61,7 @@ fn another_branch_that_is_checked_out_later_changes_nothing() {
 }
 
 #[test]
-fn a_detached_head_asks_for_a_branch() {
+fn a_detached_head_requires_an_explicit_branch() {
     let repository = Repository::with(&[("a.yaml", "1")]);
     repository.git(["checkout", "--quiet", "--detach"]);
     let error = GitSource::open(&repository.path, None, None).unwrap_err();
@@ -71,7 +71,7 @@ fn a_detached_head_asks_for_a_branch() {
 }
 
 #[test]
-fn what_cannot_be_a_branch_is_refused() {
+fn an_invalid_branch_name_is_rejected() {
     let repository = Repository::with(&[]);
     for name in ["", "a..b", "a b", "-\u{7}", "a.lock"] {
         let error = GitSource::open(&repository.path, Some(name), None).unwrap_err();
@@ -119,7 +119,7 @@ fn a_repository_that_goes_away_is_gone_until_it_comes_back() {
 }
 
 #[test]
-fn a_repository_replaced_between_two_looks_is_read_anew() {
+fn a_repository_replaced_between_two_reads_is_reopened() {
     let repository = Repository::with(&[("a.yaml", "1")]);
     let source = repository.open();
     let before = commit_of(source.tip().unwrap());
@@ -134,7 +134,7 @@ fn a_repository_replaced_between_two_looks_is_read_anew() {
 }
 
 #[test]
-fn a_repository_above_a_deleted_one_is_not_taken_for_it() {
+fn a_parent_repository_is_not_mistaken_for_a_deleted_one() {
     let outer = Repository::with(&[("outer.yaml", "1")]);
     let inner = outer.path.join("inner");
     std::fs::create_dir(&inner).unwrap();
@@ -146,7 +146,7 @@ fn a_repository_above_a_deleted_one_is_not_taken_for_it() {
 }
 
 #[test]
-fn a_folder_without_repository_is_said_to_be_one() {
+fn a_directory_without_a_repository_is_reported() {
     let folder = tempfile::tempdir().unwrap();
     let error = GitSource::open(folder.path(), None, None).unwrap_err();
     assert!(matches!(error, SourceError::NotFound { .. }), "{error}");
@@ -155,7 +155,7 @@ fn a_folder_without_repository_is_said_to_be_one() {
 }
 
 #[test]
-fn bare_repositories_and_folders_within_a_work_tree_are_found() {
+fn bare_repositories_and_work_tree_subdirectories_are_found() {
     let repository = Repository::with(&[("deep/down/a.yaml", "1")]);
     let within = GitSource::open(&repository.path.join("deep/down"), None, None).unwrap();
     assert_eq!(within.path(), repository.path);
@@ -200,7 +200,7 @@ fn a_linked_work_tree_has_its_own_branch() {
 }
 
 #[test]
-fn a_branch_that_names_what_is_not_there_is_damaged() {
+fn a_branch_that_points_to_a_missing_object_is_damaged() {
     let repository = Repository::with(&[("a.yaml", "1")]);
     let source = repository.open();
     std::fs::write(
@@ -210,11 +210,11 @@ fn a_branch_that_names_what_is_not_there_is_damaged() {
     .unwrap();
     let error = source.tip().unwrap_err();
     assert!(matches!(error, SourceError::Damaged { .. }), "{error}");
-    assert!(error.may_pass());
+    assert!(error.is_transient());
 }
 
 #[test]
-fn a_repository_of_an_unknown_format_is_named_as_such() {
+fn an_unknown_repository_format_is_reported() {
     let repository = Repository::new();
     repository.git(["config", "core.repositoryformatversion", "1"]);
     repository.git(["config", "extensions.refstorage", "reftable"]);
@@ -226,7 +226,7 @@ fn a_repository_of_an_unknown_format_is_named_as_such() {
 }
 
 #[test]
-fn a_repository_of_another_user_is_refused_with_the_cure() {
+fn another_users_repository_is_rejected_with_a_fix() {
     let repository = Repository::with(&[("a.yaml", "1")]);
     let changed = Command::new("chown")
         .args(["-R", "4242:4242"])

@@ -1,4 +1,4 @@
-//! A repository in a temporary folder, worked on as a person would.
+//! A test repository in a temporary directory, modified with the git CLI.
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
@@ -28,7 +28,7 @@ impl Repository {
         repository
     }
 
-    /// The repository at a path, which belongs to somebody else.
+    /// An existing repository whose directory the fixture does not own.
     pub(crate) fn at(path: PathBuf) -> Self {
         Self {
             _folder: None,
@@ -128,9 +128,9 @@ pub(crate) fn paths(listing: &Listing) -> Vec<&str> {
     listing.files.iter().map(|file| &*file.path).collect()
 }
 
-pub(crate) fn faults(listing: &Listing) -> Vec<(&str, String)> {
+pub(crate) fn listing_errors(listing: &Listing) -> Vec<(&str, String)> {
     listing
-        .faults
+        .errors
         .iter()
         .map(|fault| (&*fault.path, fault.cause.to_string()))
         .collect()

@@ -1,10 +1,10 @@
-//! Commits among each other, and what people call them.
+//! Tests of ancestry, commit metadata and revision specifiers.
 
 use super::fixture::{Repository, commit_of};
 use crate::source::{SourceError, Tip};
 
 #[test]
-fn a_force_push_is_no_fast_forward() {
+fn a_force_push_is_not_a_fast_forward() {
     let repository = Repository::with(&[("a.yaml", "1")]);
     let source = repository.open();
     let base = repository.head();
@@ -29,7 +29,7 @@ fn a_force_push_is_no_fast_forward() {
 }
 
 #[test]
-fn a_merge_has_both_sides_before_it() {
+fn both_sides_of_a_merge_are_its_ancestors() {
     let repository = Repository::with(&[("a.yaml", "1")]);
     let source = repository.open();
     repository.git(["checkout", "--quiet", "-b", "side"]);
@@ -42,7 +42,7 @@ fn a_merge_has_both_sides_before_it() {
 }
 
 #[test]
-fn the_last_change_of_a_file_is_found_behind_a_merge_and_the_commits_of_others() {
+fn the_last_change_of_a_file_is_found_through_merges_and_unrelated_commits() {
     let repository = Repository::with(&[("a.yaml", "1"), ("b.yaml", "1")]);
     let (source, first) = (repository.open(), repository.head());
     repository.git(["checkout", "--quiet", "-b", "side"]);
@@ -62,7 +62,7 @@ fn the_last_change_of_a_file_is_found_behind_a_merge_and_the_commits_of_others()
 }
 
 #[test]
-fn a_commit_says_who_and_what() {
+fn a_commit_reports_its_author_and_summary() {
     let repository = Repository::new();
     repository.write("a.yaml", "1");
     repository.git(["add", "--all"]);
@@ -84,7 +84,7 @@ fn a_commit_says_who_and_what() {
 }
 
 #[test]
-fn people_name_commits_in_many_ways() {
+fn revision_specifiers_are_resolved() {
     let repository = Repository::with(&[("a.yaml", "1")]);
     let first = repository.head();
     repository.git(["tag", "--annotate", "--message", "first", "v1"]);
@@ -114,7 +114,7 @@ fn people_name_commits_in_many_ways() {
 }
 
 #[test]
-fn head_of_a_repository_without_commits_names_none() {
+fn head_does_not_resolve_without_commits() {
     let repository = Repository::new();
     assert!(matches!(
         repository.open().resolve("HEAD"),

@@ -1,4 +1,4 @@
-//! `.kelsonignore` beside git's own idea of the same text.
+//! Differential tests of `.kelsonignore` against git's handling of the same patterns.
 
 use std::io::Write;
 use std::process::{Command, Stdio};
@@ -194,9 +194,9 @@ const PATTERNS: &[&str] = &[
     "**//",
 ];
 
-/// Asks git, for each path, what a `.gitignore` of this text does with it; the paths do not exist,
-/// so none is a folder.
-fn asked_of_git(repository: &Repository, text: &str, paths: &[&str]) -> Vec<bool> {
+/// Whether git ignores each path under this `.gitignore`. The paths do not exist, so none is a
+/// directory.
+fn ignored_by_git(repository: &Repository, text: &str, paths: &[&str]) -> Vec<bool> {
     repository.write(".gitignore", text);
     let mut child = Command::new("git")
         .arg("-C")
@@ -223,15 +223,15 @@ fn asked_of_git(repository: &Repository, text: &str, paths: &[&str]) -> Vec<bool
     let output = child.wait_with_output().unwrap();
     let text = String::from_utf8(output.stdout).unwrap();
     let fields: Vec<_> = text.split('\0').collect();
-    // Each answer: file, line, pattern, path.
+    // Each record has the file, line, pattern and path.
     fields
         .chunks_exact(4)
         .map(|answer| !answer[2].is_empty() && !answer[2].starts_with('!'))
         .collect()
 }
 
-/// The same question to this room: folder by folder, as a listing asks it.
-fn asked_here(text: &str, path: &str) -> bool {
+/// Whether this module ignores a path, checked directory by directory as in a listing.
+fn ignored_by_kelson(text: &str, path: &str) -> bool {
     let file = IgnoreFile::parse(text.as_bytes()).unwrap();
     let stack =
         IgnoreStack::default().with("", BlobId::from_bytes([0; 20]), std::sync::Arc::new(file));
@@ -243,14 +243,14 @@ fn asked_here(text: &str, path: &str) -> bool {
 }
 
 #[test]
-fn each_pattern_means_what_git_means() {
+fn each_pattern_matches_as_in_git() {
     let repository = Repository::new();
     for pattern in PATTERNS {
-        let git = asked_of_git(&repository, &format!("{pattern}\n"), PATHS);
+        let git = ignored_by_git(&repository, &format!("{pattern}\n"), PATHS);
         assert_eq!(git.len(), PATHS.len());
         for (path, wanted) in PATHS.iter().zip(git) {
             assert_eq!(
-                asked_here(&format!("{pattern}\n"), path),
+                ignored_by_kelson(&format!("{pattern}\n"), path),
                 wanted,
                 "pattern `{pattern}`, path `{path}`"
             );
@@ -259,15 +259,15 @@ fn each_pattern_means_what_git_means() {
 }
 
 #[test]
-fn patterns_together_mean_what_git_means() {
+fn combined_patterns_match_as_in_git() {
     let repository = Repository::new();
-    // Every pattern is taken back by another one, in both orders.
+    // Negate each pattern with another, in both orders.
     for (at, pattern) in PATTERNS.iter().enumerate() {
         let other = PATTERNS[(at * 7 + 3) % PATTERNS.len()];
         let text = format!("{pattern}\n!{other}\nfoo/bar\r\n# a comment\n");
-        for (path, wanted) in PATHS.iter().zip(asked_of_git(&repository, &text, PATHS)) {
+        for (path, wanted) in PATHS.iter().zip(ignored_by_git(&repository, &text, PATHS)) {
             assert_eq!(
-                asked_here(&text, path),
+                ignored_by_kelson(&text, path),
                 wanted,
                 "text {text:?}, path `{path}`"
             );

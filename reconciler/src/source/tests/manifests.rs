@@ -1,15 +1,15 @@
-//! Which files of a commit are manifests, and what is wrong with the others.
+//! Tests of listing a commit's manifests and reporting its unreadable entries.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::symlink;
 use std::sync::Arc;
 
-use super::fixture::{Repository, at_tip, faults, paths};
+use super::fixture::{Repository, at_tip, listing_errors, paths};
 use crate::source::{FileMode, GitSource, Limits, ManifestSource, SourceError, WorkTree};
 
 #[test]
-fn without_a_kelson_folder_the_whole_commit_is_looked_at() {
+fn without_a_kelson_directory_the_whole_commit_is_searched() {
     let repository = Repository::with(&[
         ("z.yml", "1"),
         ("a/b/c.yaml", "1"),
@@ -25,11 +25,11 @@ fn without_a_kelson_folder_the_whole_commit_is_looked_at() {
         paths(&listing),
         ["a-b.yaml", "a.yaml", "a/b/c.yaml", "kelson.yaml", "z.yml"]
     );
-    assert_eq!((&*listing.folder, listing.faults.len()), ("", 0));
+    assert_eq!((&*listing.directory, listing.errors.len()), ("", 0));
 }
 
 #[test]
-fn a_kelson_folder_is_where_manifests_are() {
+fn the_kelson_directory_is_the_default() {
     let repository = Repository::with(&[
         ("kelson/a.yaml", "1"),
         ("b.yaml", "1"),
@@ -37,13 +37,13 @@ fn a_kelson_folder_is_where_manifests_are() {
     ]);
     let listing = at_tip(&repository.open());
     assert_eq!(paths(&listing), ["kelson/a.yaml"]);
-    assert_eq!(&*listing.folder, "kelson");
+    assert_eq!(&*listing.directory, "kelson");
     assert_eq!(listing.file("kelson/a.yaml").unwrap().size, 1);
     assert_eq!(listing.file("b.yaml"), None);
 }
 
 #[test]
-fn a_path_that_was_given_wins_over_the_kelson_folder() {
+fn an_explicit_path_overrides_the_kelson_directory() {
     let repository = Repository::with(&[
         ("kelson/a.yaml", "1"),
         ("deploy/prod/b.yaml", "1"),
@@ -71,13 +71,13 @@ fn a_path_that_was_given_wins_over_the_kelson_folder() {
 }
 
 #[test]
-fn a_path_that_the_commit_does_not_have_is_no_empty_wish() {
+fn a_missing_path_is_an_error_not_an_empty_listing() {
     let repository = Repository::with(&[("deploy/a.yaml", "1"), ("file", "1")]);
     for path in ["nowhere", "deploy/prod", "file"] {
         let source = GitSource::open(&repository.path, None, Some(path)).unwrap();
         let error = source.tree(&repository.head()).unwrap_err();
         assert!(
-            matches!(&error, SourceError::NoManifestFolder { path: named, .. } if named == path),
+            matches!(&error, SourceError::NoManifestDirectory { path: named, .. } if named == path),
             "{error}"
         );
         assert!(
@@ -92,7 +92,7 @@ fn an_empty_tree_lists_nothing() {
     let repository = Repository::new();
     let revision = repository.commit(&[]);
     let listing = repository.open().tree(&revision).unwrap();
-    assert!(listing.files.is_empty() && listing.faults.is_empty());
+    assert!(listing.files.is_empty() && listing.errors.is_empty());
 }
 
 #[test]
@@ -120,7 +120,7 @@ fn ignored_manifests_are_skipped_and_deeper_ignore_files_win() {
 }
 
 #[test]
-fn a_changed_ignore_file_changes_what_unchanged_folders_list() {
+fn a_changed_ignore_file_affects_unchanged_directories() {
     let repository = Repository::with(&[("a/b/c.yaml", "1"), ("a/b/d.yaml", "1")]);
     let source = repository.open();
     assert_eq!(paths(&at_tip(&source)).len(), 2);
@@ -132,7 +132,7 @@ fn a_changed_ignore_file_changes_what_unchanged_folders_list() {
 }
 
 #[test]
-fn an_ignore_file_that_cannot_be_used_is_a_fault_with_its_place_and_its_folder_is_not_read() {
+fn an_unusable_ignore_file_is_reported_with_its_position_and_its_directory_is_skipped() {
     let repository = Repository::new();
     repository.write("team/.kelsonignore", b"*.yaml\nx\xff\n");
     repository.commit(&[
@@ -148,31 +148,31 @@ fn an_ignore_file_that_cannot_be_used_is_a_fault_with_its_place_and_its_folder_i
             "what it left out is not applied"
         );
         assert_eq!(
-            faults(&listing),
+            listing_errors(&listing),
             [(
                 "team/.kelsonignore",
                 "it cannot be used, so its directory is not read: it is not UTF-8".to_owned()
             )]
         );
-        assert_eq!(listing.faults[0].cause.position(), (2, 2));
+        assert_eq!(listing.errors[0].cause.position(), (2, 2));
     }
 }
 
 #[test]
-fn an_ignore_file_that_is_too_long_is_a_fault_also_above_the_manifests() {
+fn an_oversized_ignore_file_is_an_error_even_above_the_manifests() {
     let repository = Repository::new();
     let long = "draft-*\n".repeat(2_000);
     repository.commit(&[(".kelsonignore", &long), ("kelson/a.yaml", "1")]);
     let listing = at_tip(&repository.open());
     assert!(paths(&listing).is_empty());
-    assert_eq!(listing.faults[0].cause.position(), (1001, 1));
+    assert_eq!(listing.errors[0].cause.position(), (1001, 1));
     repository.commit(&[(".kelsonignore", &"#".repeat(2 * (64 << 10)))]);
     let listing = at_tip(&repository.open());
-    assert_eq!(&*listing.faults[0].path, ".kelsonignore");
+    assert_eq!(&*listing.errors[0].path, ".kelsonignore");
 }
 
 #[test]
-fn what_is_no_file_is_a_fault_and_the_others_are_listed() {
+fn irregular_entries_are_errors_and_the_others_are_listed() {
     let repository = Repository::with(&[("good.yaml", "1")]);
     symlink("good.yaml", repository.path.join("link.yaml")).unwrap();
     symlink("/etc/passwd", repository.path.join("secret.yml")).unwrap();
@@ -199,11 +199,11 @@ fn what_is_no_file_is_a_fault_and_the_others_are_listed() {
     assert_eq!(paths(&listing), ["good.yaml"]);
     let link = "it is a symbolic link, which is not followed".to_owned();
     let name = "its name is not UTF-8".to_owned();
-    // No .gitmodules names it, so that it is no submodule, and is told without that word.
+    // It is not in .gitmodules, so the message does not call it a submodule.
     let repository_in_it =
         "it is a separate git repository: its manifests are not part of this one".to_owned();
     assert_eq!(
-        faults(&listing),
+        listing_errors(&listing),
         [
             ("bad\\xff.yaml", name.clone()),
             ("f\\xfe", name),
@@ -214,14 +214,14 @@ fn what_is_no_file_is_a_fault_and_the_others_are_listed() {
     );
     assert!(
         listing
-            .faults
+            .errors
             .iter()
             .all(|fault| !fault.cause.hint().is_empty())
     );
 }
 
 #[test]
-fn an_ignored_submodule_or_link_is_no_fault() {
+fn an_ignored_submodule_or_link_is_not_an_error() {
     let repository = Repository::with(&[
         ("good.yaml", "1"),
         (".kelsonignore", "vendor/lib\nlink.yaml\n"),
@@ -237,13 +237,13 @@ fn an_ignored_submodule_or_link_is_no_fault() {
     repository.git(["commit", "--quiet", "--message", "odd"]);
     let listing = at_tip(&repository.open());
     assert_eq!(
-        (paths(&listing), faults(&listing)),
+        (paths(&listing), listing_errors(&listing)),
         (vec!["good.yaml"], vec![])
     );
 }
 
 #[test]
-fn a_manifest_beyond_the_size_limit_is_a_fault() {
+fn an_oversized_manifest_is_an_error() {
     let repository = Repository::new();
     repository.write("big.yaml", vec![b'#'; (1 << 20) + 1]);
     repository.write("just.yaml", vec![b'#'; 1 << 20]);
@@ -251,7 +251,7 @@ fn a_manifest_beyond_the_size_limit_is_a_fault() {
     let listing = at_tip(&repository.open());
     assert_eq!(paths(&listing), ["good.yaml", "just.yaml"]);
     assert_eq!(
-        faults(&listing),
+        listing_errors(&listing),
         [(
             "big.yaml",
             "it has 1048577 bytes; a manifest has at most 1048576".to_owned()
@@ -260,7 +260,7 @@ fn a_manifest_beyond_the_size_limit_is_a_fault() {
 }
 
 #[test]
-fn limits_on_the_whole_are_faults_that_name_them() {
+fn exceeded_overall_limits_are_named_in_errors() {
     let repository = Repository::with(&[
         ("a.yaml", "12345"),
         ("b.yaml", "12345"),
@@ -273,7 +273,7 @@ fn limits_on_the_whole_are_faults_that_name_them() {
         (
             files,
             listing
-                .faults
+                .errors
                 .iter()
                 .map(|fault| fault.cause.to_string())
                 .collect::<Vec<_>>()
@@ -325,7 +325,7 @@ fn limits_on_the_whole_are_faults_that_name_them() {
     assert!(
         with(Limits {
             manifest_bytes: 1,
-            faults: 2,
+            errors: 2,
             ..usual
         })
         .1
@@ -334,7 +334,7 @@ fn limits_on_the_whole_are_faults_that_name_them() {
 }
 
 #[test]
-fn a_tree_of_trees_that_doubles_at_each_level_ends_at_the_limit() {
+fn an_exponentially_expanding_tree_stops_at_the_limit() {
     let repository = Repository::new();
     let git = git2::Repository::open(&repository.path).unwrap();
     let blob = git.blob(b"1").unwrap();
@@ -365,13 +365,13 @@ fn a_tree_of_trees_that_doubles_at_each_level_ends_at_the_limit() {
     });
     let listing = at_tip(&source);
     assert_eq!(
-        faults(&listing),
+        listing_errors(&listing),
         [("", "there are more than 10000 files and folders".to_owned())]
     );
 }
 
 #[test]
-fn a_listing_costs_what_has_changed() {
+fn a_listing_reads_only_changed_trees() {
     let repository = Repository::new();
     for folder in 0..50 {
         repository.write(&format!("team-{folder}/web.yaml"), format!("{folder}"));
@@ -401,7 +401,7 @@ fn a_listing_costs_what_has_changed() {
 }
 
 #[test]
-fn what_is_remembered_does_not_grow_with_history() {
+fn the_cache_does_not_grow_with_history() {
     let repository = Repository::with(&[("a/b.yaml", "0")]);
     let git = git2::Repository::open(&repository.path).unwrap();
     let who = git2::Signature::now("Ada", "ada@example.org").unwrap();
@@ -418,7 +418,7 @@ fn what_is_remembered_does_not_grow_with_history() {
             .unwrap();
         assert_eq!(paths(&at_tip(&source)), ["a/b.yaml"]);
     }
-    let (folders, sizes) = source.remembered();
+    let (folders, sizes) = source.cache_sizes();
     assert!(
         folders < 300 && sizes < 300,
         "{folders} folders and {sizes} sizes"
@@ -442,7 +442,7 @@ fn one_commit_is_a_source_of_manifests() {
 }
 
 #[test]
-fn a_link_in_the_place_of_the_kelson_folder_is_a_fault() {
+fn a_link_in_place_of_the_kelson_directory_is_an_error() {
     let repository = Repository::with(&[("deploy/a.yaml", "1")]);
     symlink("deploy", repository.path.join("kelson")).unwrap();
     repository.commit(&[]);
@@ -453,11 +453,11 @@ fn a_link_in_the_place_of_the_kelson_folder_is_a_fault() {
         .unwrap();
     assert_eq!(commit, disk);
     let link = "it is a symbolic link, which is not followed".to_owned();
-    assert_eq!(faults(&commit), [("kelson", link)]);
+    assert_eq!(listing_errors(&commit), [("kelson", link)]);
 }
 
 #[test]
-fn a_renamed_file_keeps_its_content_name() {
+fn a_renamed_file_keeps_its_blob_id() {
     let repository = Repository::with(&[("a.yaml", "one")]);
     let before = at_tip(&repository.open()).files.get_min().unwrap().clone();
     repository.git(["mv", "a.yaml", "b.yaml"]);
@@ -467,7 +467,7 @@ fn a_renamed_file_keeps_its_content_name() {
 }
 
 #[test]
-fn many_may_ask_one_source_at_once() {
+fn a_source_supports_concurrent_readers() {
     let repository = Repository::with(&[("a.yaml", "one"), ("b/c.yaml", "two")]);
     let source = repository.open();
     let revision = repository.head();
@@ -488,7 +488,7 @@ fn many_may_ask_one_source_at_once() {
 }
 
 #[test]
-fn a_tree_that_git_would_not_write_gives_no_path_two_meanings() {
+fn a_malformed_tree_yields_no_ambiguous_path() {
     let repository = Repository::with(&[("a.yaml", "one"), ("b.yaml", "two")]);
     let mut tree = Vec::new();
     for (name, like) in [("a.yaml", "a"), ("a.yaml", "b"), ("c/d.yaml", "a")] {
@@ -501,6 +501,6 @@ fn a_tree_that_git_would_not_write_gives_no_path_two_meanings() {
     let commit = repository.git(["commit-tree", "-m", "odd", &tree]);
     let listing = repository.open().tree(&commit.parse().unwrap()).unwrap();
     assert_eq!(paths(&listing), ["a.yaml"]);
-    let faulty: Vec<&str> = listing.faults.iter().map(|it| &*it.path).collect();
+    let faulty: Vec<&str> = listing.errors.iter().map(|it| &*it.path).collect();
     assert_eq!(faulty, ["a.yaml", "c/d.yaml"]);
 }

@@ -1,4 +1,4 @@
-//! Real repositories, made by the git program and by git2.
+//! Tests against real repositories, created with the git CLI and with git2.
 #![expect(
     clippy::unwrap_used,
     clippy::panic,

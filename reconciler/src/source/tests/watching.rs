@@ -1,20 +1,20 @@
-//! Being told that a branch may have changed. Every wait is for an event, with a deadline.
+//! Tests of the reference watcher. Every wait is for an event and has a deadline.
 
 use std::time::Duration;
 
 use super::fixture::{Repository, git_in};
-use crate::source::{BeatCause, GitSource, RefWatcher, Tip, WatchMode};
+use crate::source::{GitSource, RefWatcher, Tip, WakeupCause, WatchMode};
 
 const DEADLINE: Duration = Duration::from_secs(30);
-/// Longer than any test waits: what is noticed, is notified.
+/// Longer than any test waits, so a detected change must come from a notification.
 const NEVER: Duration = Duration::from_secs(3600);
 const SOON: Duration = Duration::from_millis(20);
 
-/// Looks after each beat, as the sync loop does, until the tip is what is wanted.
+/// Checks the tip after each wakeup, as the sync loop does, until it matches.
 async fn until(watcher: &mut RefWatcher, source: &GitSource, wanted: impl Fn(Option<Tip>) -> bool) {
     let looked = async {
         while !wanted(source.tip().ok()) {
-            assert!(watcher.look_again().await);
+            assert!(watcher.changed().await);
         }
     };
     tokio::time::timeout(DEADLINE, looked).await.unwrap();
@@ -22,7 +22,7 @@ async fn until(watcher: &mut RefWatcher, source: &GitSource, wanted: impl Fn(Opt
 
 async fn armed(source: &GitSource, interval: Duration) -> RefWatcher {
     let mut watcher = RefWatcher::spawn(source.watch_paths(), interval).unwrap();
-    tokio::time::timeout(DEADLINE, watcher.look_again())
+    tokio::time::timeout(DEADLINE, watcher.changed())
         .await
         .unwrap();
     assert_eq!(watcher.subscribe().borrow().mode, WatchMode::Notify);
@@ -37,7 +37,7 @@ async fn a_commit_is_noticed_by_notification() {
     for number in 0..3 {
         let next = Tip::Commit(repository.commit(&[("a.yaml", &format!("{number}"))]));
         until(&mut watcher, &source, |tip| tip.as_ref() == Some(&next)).await;
-        assert_eq!(watcher.subscribe().borrow().cause, BeatCause::Change);
+        assert_eq!(watcher.subscribe().borrow().cause, WakeupCause::Change);
     }
     watcher.stop();
 }
@@ -57,7 +57,7 @@ async fn packing_and_deleting_a_branch_are_noticed() {
     let source = repository.open();
     let mut watcher = armed(&source, NEVER).await;
     repository.git(["pack-refs", "--all"]);
-    tokio::time::timeout(DEADLINE, watcher.look_again())
+    tokio::time::timeout(DEADLINE, watcher.changed())
         .await
         .unwrap();
     assert!(matches!(source.tip().unwrap(), Tip::Commit(_)));
@@ -66,10 +66,10 @@ async fn packing_and_deleting_a_branch_are_noticed() {
 }
 
 #[tokio::test]
-async fn a_branch_in_a_folder_that_is_new_is_noticed() {
+async fn a_branch_in_a_new_directory_is_noticed() {
     let repository = Repository::with(&[("a.yaml", "1")]);
     let source = GitSource::open(&repository.path, Some("team/deep/one"), None).unwrap();
-    // Folders that have just been made are watched a moment later; what is missed then is polled.
+    // A new directory is watched only after a short delay. Polling covers that gap.
     let mut watcher = armed(&source, SOON).await;
     repository.git(["branch", "team/deep/one"]);
     until(&mut watcher, &source, |tip| {
@@ -112,14 +112,14 @@ async fn a_repository_that_comes_back_is_watched_again() {
     until(&mut watcher, &source, |tip| tip.is_none()).await;
     let polling = async {
         while watcher.subscribe().borrow().mode != WatchMode::Polling {
-            assert!(watcher.look_again().await);
+            assert!(watcher.changed().await);
         }
     };
     tokio::time::timeout(DEADLINE, polling).await.unwrap();
     repository.init();
     let notified = async {
         while watcher.subscribe().borrow().mode != WatchMode::Notify {
-            assert!(watcher.look_again().await);
+            assert!(watcher.changed().await);
         }
     };
     tokio::time::timeout(DEADLINE, notified).await.unwrap();
@@ -128,7 +128,7 @@ async fn a_repository_that_comes_back_is_watched_again() {
 }
 
 #[tokio::test]
-async fn who_does_not_wait_gets_one_beat_for_many_changes() {
+async fn unreceived_wakeups_are_coalesced() {
     let repository = Repository::with(&[("a.yaml", "1")]);
     let source = repository.open();
     let mut watcher = armed(&source, NEVER).await;
@@ -139,7 +139,7 @@ async fn who_does_not_wait_gets_one_beat_for_many_changes() {
 }
 
 #[tokio::test]
-async fn a_watcher_that_stops_tells_those_who_wait() {
+async fn stopping_a_watcher_wakes_its_subscribers() {
     let repository = Repository::with(&[("a.yaml", "1")]);
     let watcher = armed(&repository.open(), NEVER).await;
     let mut other = watcher.subscribe();

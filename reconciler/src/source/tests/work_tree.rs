@@ -1,11 +1,11 @@
-//! Files as they are on disk.
+//! Tests of reading manifests from the working tree.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::symlink;
 use std::os::unix::net::UnixListener;
 
-use super::fixture::{Repository, at_tip, faults, git_in, paths};
+use super::fixture::{Repository, at_tip, git_in, listing_errors, paths};
 use crate::source::{Change, GitSource, Limits, ManifestSource, SourceError, WorkTree};
 
 #[test]
@@ -29,13 +29,13 @@ fn a_clean_work_tree_lists_what_its_commit_lists() {
         b"two"
     );
     assert_eq!(
-        (tree.revision(), tree.top()),
+        (tree.revision(), tree.root()),
         (None, repository.path.as_path())
     );
 }
 
 #[test]
-fn what_is_not_committed_is_listed_too() {
+fn uncommitted_files_are_listed() {
     let repository = Repository::with(&[("a.yaml", "one")]);
     repository.write("a.yaml", "changed");
     repository.write("new.yaml", "new");
@@ -57,7 +57,7 @@ fn what_is_not_committed_is_listed_too() {
 }
 
 #[test]
-fn what_git_ignores_is_left_out_unless_it_is_tracked() {
+fn git_ignored_files_are_excluded_unless_tracked() {
     let repository = Repository::with(&[
         ("a.yaml", "1"),
         ("out/kept.yaml", "1"),
@@ -77,7 +77,7 @@ fn what_git_ignores_is_left_out_unless_it_is_tracked() {
 }
 
 #[test]
-fn a_folder_without_repository_is_read_as_it_is() {
+fn a_directory_without_a_repository_is_read() {
     let folder = tempfile::tempdir().unwrap();
     std::fs::create_dir(folder.path().join("kelson")).unwrap();
     std::fs::write(folder.path().join("kelson/a.yaml"), "one").unwrap();
@@ -90,7 +90,7 @@ fn a_folder_without_repository_is_read_as_it_is() {
     );
     assert!(matches!(
         listing(Some("nowhere")),
-        Err(SourceError::NoManifestFolder { .. })
+        Err(SourceError::NoManifestDirectory { .. })
     ));
 }
 
@@ -104,7 +104,7 @@ fn a_bare_repository_has_no_work_tree() {
 }
 
 #[test]
-fn what_is_no_file_on_disk_is_a_fault() {
+fn an_irregular_file_on_disk_is_an_error() {
     let repository = Repository::with(&[("good.yaml", "1")]);
     symlink("good.yaml", repository.path.join("link.yaml")).unwrap();
     symlink("..", repository.path.join("loop")).unwrap();
@@ -123,7 +123,7 @@ fn what_is_no_file_on_disk_is_a_fault() {
         .files()
         .unwrap();
     assert_eq!(paths(&listing), ["good.yaml"]);
-    let places: Vec<_> = faults(&listing)
+    let places: Vec<_> = listing_errors(&listing)
         .into_iter()
         .map(|(path, _)| path.to_owned())
         .collect();
@@ -140,7 +140,7 @@ fn what_is_no_file_on_disk_is_a_fault() {
 }
 
 #[test]
-fn limits_hold_on_disk_too() {
+fn limits_also_apply_on_disk() {
     let repository = Repository::with(&[
         ("a.yaml", "12345"),
         ("b.yaml", "12345"),
@@ -152,7 +152,7 @@ fn limits_hold_on_disk_too() {
             .files()
             .unwrap();
         listing
-            .faults
+            .errors
             .iter()
             .map(|fault| fault.cause.to_string())
             .collect::<Vec<_>>()
@@ -185,7 +185,7 @@ fn limits_hold_on_disk_too() {
 }
 
 #[test]
-fn uncommitted_manifests_are_named() {
+fn uncommitted_manifests_are_reported() {
     let repository = Repository::with(&[
         (".kelsonignore", "draft-*\n"),
         ("kelson/changed.yaml", "1"),

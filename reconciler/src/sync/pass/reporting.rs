@@ -7,38 +7,43 @@ use kelson_model::time::WallTime;
 
 use super::Reconciler;
 use crate::apply::size_limits;
-use crate::apply::source_status::{Makers, Verdict};
-use crate::sync::retry::Trouble;
+use crate::apply::source_status::{CommitAuthors, StatusUpdate};
+use crate::sync::retry::PassError;
 
 impl Reconciler {
-    /// Who has made a commit, and who has signed it where that is known.
-    async fn maker(&mut self, revision: Option<&Revision>) -> Result<Option<String>, Trouble> {
-        let author = self.authors.of(&self.git, revision).await?;
-        Ok(author.map(|author| match self.aiming.signer(revision) {
+    /// A commit's author and, if known, its signer.
+    async fn attribution(
+        &mut self,
+        revision: Option<&Revision>,
+    ) -> Result<Option<String>, PassError> {
+        let author = self.authors.author_of(&self.git, revision).await?;
+        Ok(author.map(|author| match self.selector.signer(revision) {
             Some(signer) => format!("{author}, signed by {signer}"),
             None => author,
         }))
     }
 
-    /// Says what the source shows, unless the kernel knows that already.
-    pub(super) async fn say(
+    /// Reports the source's status, unless the kernel's record is up to date.
+    pub(super) async fn report_status(
         &mut self,
-        mut verdict: Verdict,
+        mut status: StatusUpdate,
         record: &SourceRecord,
         now: WallTime,
-    ) -> Result<(), Trouble> {
-        verdict.errors.extend(self.aiming.passed_over.clone());
-        size_limits::wanted_before_pin(&mut verdict.kept, record, self.mirror.objects(), now);
-        self.drifting.tell_pauses(&self.mirror, &mut verdict);
-        let makers = Makers {
-            observed: self.maker(verdict.observed.as_ref()).await?,
-            applied: match self.maker(record.applied.as_ref()).await? {
+    ) -> Result<(), PassError> {
+        status
+            .errors
+            .extend(self.selector.skipped_promotion.clone());
+        size_limits::add_claims_before_pin(&mut status.kept, record, self.mirror.objects(), now);
+        self.drift.report_pauses(&self.mirror, &mut status);
+        let authors = CommitAuthors {
+            observed: self.attribution(status.observed.as_ref()).await?,
+            applied: match self.attribution(record.applied.as_ref()).await? {
                 // A new leader may not have the commit.
-                None if self.aiming.upstream.is_some() => record.applied_by.clone(),
-                maker => maker,
+                None if self.selector.upstream.is_some() => record.applied_by.clone(),
+                author => author,
             },
         };
-        if let Some(report) = self.voice.report(record, verdict, makers, now) {
+        if let Some(report) = self.reporter.report(record, status, authors, now) {
             // A refusal has been logged, and the next pass tries again.
             let _ = self.submitter.change(Request::ReportSource(report)).await?;
         }

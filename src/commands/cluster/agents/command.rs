@@ -1,9 +1,9 @@
-//! What may be typed behind `agents`.
+//! Parses and dispatches the subcommands of `kelson agents`.
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
 
-use super::change::{Change, Cordon, Drain, Gone, Limit, Resume};
+use super::lifecycle::{AgentAdmin, Cordon, Drain, Gone, Limit, Resume};
 use super::list;
 use crate::commands::options::selector::Selecting;
 use crate::commands::options::stale::Freshness;
@@ -45,7 +45,7 @@ enum Verb {
 
 pub(crate) async fn run(arguments: &Agents, context: &Context) -> Result<Exit> {
     let Some(verb) = &arguments.verb else {
-        let client = arguments.freshness.of(context.client().await?);
+        let client = arguments.freshness.apply(context.client().await?);
         return list::run(
             &client,
             arguments.watching,
@@ -55,7 +55,7 @@ pub(crate) async fn run(arguments: &Agents, context: &Context) -> Result<Exit> {
         )
         .await;
     };
-    let change = Change::new(context).await?;
+    let change = AgentAdmin::new(context).await?;
     match verb {
         Verb::Drain(drain) => change.drain(drain).await,
         Verb::Cordon(cordon) => change.cordon(cordon).await,

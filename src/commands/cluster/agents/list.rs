@@ -1,22 +1,22 @@
-//! The table of machines.
+//! Prints the table of agents.
 
 use anyhow::Result;
 use kelson_client::Client;
 use kelson_model::agent::AgentState;
-use kelson_model::text::number;
+use kelson_model::text::pluralize;
 use kelson_model::view::{AgentView, List};
 
 use crate::commands::options::selector::Selecting;
 use crate::commands::options::watch::Watching;
 use crate::context::Context;
 use crate::exit::Exit;
-use crate::output::{Cell, Palette, Table, Tint, clock, plain, say};
+use crate::output::{Cell, Palette, Table, Tint, eprint_line, sanitize, time_of_day};
 
-/// Lists them; those that are gone and have no tasks are in the table only if `is_whole`.
+/// Lists agents. Gone agents without tasks appear in the table only with `show_all`.
 pub(crate) async fn run(
     client: &Client,
     watching: Watching,
-    is_whole: bool,
+    show_all: bool,
     selecting: &Selecting,
     context: &Context,
 ) -> Result<Exit> {
@@ -28,7 +28,7 @@ pub(crate) async fn run(
     };
     let list: List<AgentView> = watching
         .show(client, context, None, fetch, |list, is_wide| {
-            if is_whole {
+            if show_all {
                 return table(list, is_wide, palette);
             }
             let (shown, left_out) = without_gone(list);
@@ -36,14 +36,14 @@ pub(crate) async fn run(
         })
         .await?;
     if list.items.is_empty() && selecting.is_set() {
-        say("no agents match the selector");
+        eprint_line("no agents match the selector");
     } else if list.items.is_empty() {
-        say("no agents; run `kelson agent` to start one on this node");
+        eprint_line("no agents; run `kelson agent` to start one on this node");
     }
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
-/// The same without agents that are gone and have no tasks, and a line that says so.
+/// Removes gone agents without tasks, and returns a line that counts them.
 fn without_gone(list: &List<AgentView>) -> (List<AgentView>, String) {
     let mut shown = list.clone();
     shown
@@ -52,7 +52,7 @@ fn without_gone(list: &List<AgentView>) -> (List<AgentView>, String) {
     let left_out = match list.items.len().saturating_sub(shown.items.len()) {
         0 => String::new(),
         count => {
-            let count = number(u64::try_from(count).unwrap_or(u64::MAX), "agent");
+            let count = pluralize(u64::try_from(count).unwrap_or(u64::MAX), "agent");
             format!("not shown: {count} declared gone; use --all to include them\n")
         }
     };
@@ -60,26 +60,26 @@ fn without_gone(list: &List<AgentView>) -> (List<AgentView>, String) {
 }
 
 fn table(list: &List<AgentView>, is_wide: bool, palette: Palette) -> String {
-    let mut heads = vec!["ID", "NAME", "STATE", "TASKS", "CPUS", "MEMORY"];
-    // What no agent has needs no column.
-    let has_others = |agent: &AgentView| !agent.resources.others.is_empty();
-    let has_others = list.items.iter().any(has_others);
-    if has_others {
-        heads.push("OTHERS");
+    let mut headers = vec!["ID", "NAME", "STATE", "TASKS", "CPUS", "MEMORY"];
+    // Omit columns that are empty for every agent.
+    let has_custom_resources = |agent: &AgentView| !agent.resources.custom.is_empty();
+    let has_custom_resources = list.items.iter().any(has_custom_resources);
+    if has_custom_resources {
+        headers.push("OTHERS");
     }
     let has_reserved = list.items.iter().any(|it| !it.reservations.is_empty());
     if has_reserved {
-        heads.push("RESERVED");
+        headers.push("RESERVED");
     }
-    heads.push("ADDRESS");
+    headers.push("ADDRESS");
     let has_devices = is_wide && list.items.iter().any(|agent| !agent.devices.is_empty());
     if has_devices {
-        heads.push("DEVICES");
+        headers.push("DEVICES");
     }
     if is_wide {
-        heads.extend(["PORTS", "PID", "VERSION", "ATTRIBUTES"]);
+        headers.extend(["PORTS", "PID", "VERSION", "ATTRIBUTES"]);
     }
-    let mut table = Table::new(heads);
+    let mut table = Table::new(headers);
     for agent in &list.items {
         let (state, tint) = state_of(agent);
         let mut row: Vec<Cell> = vec![
@@ -90,13 +90,13 @@ fn table(list: &List<AgentView>, is_wide: bool, palette: Palette) -> String {
             format!("{}/{}", agent.used.cpus, agent.resources.cpus).into(),
             format!(
                 "{}/{}",
-                agent.used.memory.for_people(),
-                agent.resources.memory.for_people()
+                agent.used.memory.humanize(),
+                agent.resources.memory.humanize()
             )
             .into(),
         ];
-        if has_others {
-            row.push(others(agent).into());
+        if has_custom_resources {
+            row.push(custom_resources(agent).into());
         }
         if has_reserved {
             row.push(reserved(agent).into());
@@ -130,14 +130,14 @@ fn table(list: &List<AgentView>, is_wide: bool, palette: Palette) -> String {
             let reason = drain.reason.as_ref();
             let reason = reason.map_or_else(String::new, |reason| format!(": {reason}"));
             let until = drain.deadline.as_ref().map_or_else(String::new, |at| {
-                format!("; remaining tasks are stopped at {}", clock(at))
+                format!("; remaining tasks are stopped at {}", time_of_day(at))
             });
             let by = format!("{} is drained by {}{reason}{until}", agent.id, drain.by);
-            text.push_str(&plain(&by));
+            text.push_str(&sanitize(&by));
             text.push('\n');
         }
     }
-    text + &strangers(list)
+    text + &unknown_tasks(list)
 }
 
 pub(crate) fn state_of(agent: &AgentView) -> (&'static str, Tint) {
@@ -152,9 +152,9 @@ pub(crate) fn state_of(agent: &AgentView) -> (&'static str, Tint) {
 }
 
 /// `1.5/2 gpus, 0/4 tapes`.
-fn others(agent: &AgentView) -> String {
-    let all = agent.resources.others.iter();
-    let all = all.map(|(name, amount)| format!("{}/{amount} {name}", agent.used.others.of(name)));
+fn custom_resources(agent: &AgentView) -> String {
+    let all = agent.resources.custom.iter();
+    let all = all.map(|(name, amount)| format!("{}/{amount} {name}", agent.used.custom.get(name)));
     all.collect::<Vec<_>>().join(", ")
 }
 
@@ -174,12 +174,12 @@ pub(crate) fn devices(agent: &AgentView) -> String {
     all.collect::<Vec<_>>().join(" ")
 }
 
-/// What agents that were taken over run for the cluster before.
-fn strangers(list: &List<AgentView>) -> String {
+/// Lists the tasks that agents still run for their previous cluster after a takeover.
+fn unknown_tasks(list: &List<AgentView>) -> String {
     let mut lines = String::new();
     for agent in &list.items {
         for task in &agent.strangers {
-            let (agent, id, name) = (&agent.id, &task.id, plain(&task.name));
+            let (agent, id, name) = (&agent.id, &task.id, sanitize(&task.name));
             lines += &match task.ending {
                 true => format!("{agent} is stopping unmanaged task {id}, {name}\n"),
                 false => format!(
@@ -199,7 +199,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn an_agent_is_shown_with_what_it_has_and_what_is_taken() {
+    fn an_agent_shows_its_capacity_and_usage() {
         let answer = json!({"apiVersion": "kelson/v1", "kind": "AgentList", "items": [
             {"id": "agt_1", "name": "laptop", "state": "ready", "address": "127.0.0.1", "pid": 9, "version": "0.1.0",
              "resources": {"cpus": "8", "memory": "16Gi", "disk": "0"}, "used": {"cpus": "0.5", "memory": "256Mi", "disk": "0"},
@@ -237,7 +237,7 @@ agt_1  laptop  ready  3      0.5/8  256Mi/16Gi  127.0.0.1  20000-31999  9    0.1
     }
 
     #[test]
-    fn what_only_some_agents_have_is_shown_where_one_has_it() {
+    fn optional_columns_appear_if_any_agent_uses_them() {
         let agent = |id: &str, others: &str| {
             let resources = format!(r#"{{"cpus": "8", "memory": "16Gi", "disk": "0"{others}}}"#);
             let mut agent = json!({"id": id, "name": "a", "state": "ready", "address": "10.0.0.1", "pid": 9, "version": "0.1.0",
@@ -266,7 +266,7 @@ agt_2  a     ready  0      0/8   0/16Gi  -                      -          10.0.
     }
 
     #[test]
-    fn an_agent_that_is_drained_is_told_with_who_wants_it_and_until_when() {
+    fn a_drain_shows_its_requester_and_deadline() {
         let answer = json!({"apiVersion": "kelson/v1", "kind": "AgentList", "items": [
             {"id": "agt_1", "name": "a", "state": "ready", "address": "127.0.0.1", "pid": 9, "version": "0.1.0",
              "drain": {"by": {"actor": "alice", "via": "cli"}, "reason": "new disk", "at": "2026-01-01T10:00:00Z", "deadline": "2026-01-01T10:10:00Z"},
@@ -287,7 +287,7 @@ agt_2  a     ready  0      0/8   0/16Gi  -                      -          10.0.
     #[test]
     fn memory_is_shown_in_its_largest_unit() {
         for (exact, shown) in [("24684084Ki", "23.5Gi"), ("256Mi", "256Mi"), ("0", "0")] {
-            assert_eq!(exact.parse::<Bytes>().unwrap().for_people(), shown);
+            assert_eq!(exact.parse::<Bytes>().unwrap().humanize(), shown);
         }
     }
 }

@@ -1,8 +1,8 @@
-//! `kelson agents`: the machines, and what people decide about them.
+//! `kelson agents`: lists and manages nodes.
 
-mod change;
 mod command;
+mod lifecycle;
 pub(crate) mod list;
 
-pub(crate) use change::{Cordon, Resume};
 pub(crate) use command::{Agents, run};
+pub(crate) use lifecycle::{Cordon, Resume};

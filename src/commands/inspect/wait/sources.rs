@@ -1,4 +1,4 @@
-//! Which of several sources have a say in what is waited for.
+//! Selects the sources that `kelson wait` must consider, and evaluates the condition for each.
 
 use anyhow::Result;
 use kelson_model::declared;
@@ -11,101 +11,113 @@ use kelson_model::source::SourceRecord;
 use kelson_model::time::WallTime;
 use kelson_reconciler::source::GitSource;
 
-use super::verdict::{Question, Verdict, Wanted, judge};
-use crate::commands::gitops::source::{meant, source_names};
+use super::verdict::{Verdict, WaitCondition, Wanted, evaluate};
+use crate::commands::gitops::source::{resolve_name, source_names};
 
-/// What tells the sources apart that are meant.
-pub(super) struct Sources<'a> {
-    /// What was typed behind `--source`.
+/// The criteria that select the relevant sources.
+pub(super) struct SourceSelector<'a> {
+    /// The value of `--source`.
     pub(super) named: Option<&'a str>,
-    /// The repository here.
+    /// The local repository.
     pub(super) repository: Option<&'a GitSource>,
-    /// Whether the wanted revision was not typed, and is the newest here.
+    /// Whether the wanted revision is implied by the local head instead of given.
     pub(super) is_implied: bool,
 }
 
-impl Sources<'_> {
-    /// Judges by each source that is meant, and leaves the one in `report.source` that has the last
-    /// word.
-    pub(super) fn judge(
+impl SourceSelector<'_> {
+    /// Evaluates the condition for each selected source, and leaves the deciding one in
+    /// `report.source`.
+    pub(super) fn evaluate(
         &self,
         report: &mut StatusReport,
-        question: &Question<'_>,
+        condition: &WaitCondition<'_>,
     ) -> Result<Verdict> {
-        let mut chosen = self.chosen(report, question)?;
-        if chosen.is_empty() {
-            chosen.extend(report.source.clone());
+        let mut selected = self.select(report, condition)?;
+        if selected.is_empty() {
+            selected.extend(report.source.clone());
         }
         if self.named.is_some() {
-            let name = chosen.first().map(|source| &source.name);
+            let name = selected.first().map(|source| &source.name);
             report
                 .objects
                 .retain(|object| object.source.as_ref() == name);
         }
-        let mut verdict = Verdict::NotYet("no source has been read yet".to_owned());
-        for source in chosen {
-            // The newest commit here says nothing of another repository, nor of a pin.
-            let is_chosen = chosen_of(&source).is_some();
-            let is_foreign = self.is_implied && (is_chosen || !self.is_here(&source))
-                || is_chosen && question.revision.is_none();
+        let mut verdict = Verdict::Pending("no source has been read yet".to_owned());
+        for source in selected {
+            // The local head is irrelevant to another repository or a pinned source.
+            let is_chosen = pinned_revision(&source).is_some();
+            let is_foreign = self.is_implied && (is_chosen || !self.is_local(&source))
+                || is_chosen && condition.revision.is_none();
             let revision = match is_foreign {
-                true => chosen_of(&source).or_else(|| source.observed.clone()),
-                false => question.revision.map(str::to_owned),
+                true => pinned_revision(&source).or_else(|| source.observed.clone()),
+                false => condition.revision.map(str::to_owned),
             };
             let is_that = |other: &str| Some(other) == revision.as_deref();
-            let question = Question {
+            let condition = WaitCondition {
                 revision: revision.as_deref(),
-                limit: question.limit.clone(),
-                is_in: if is_foreign { &is_that } else { question.is_in },
-                ..*question
+                namespace: condition.namespace.clone(),
+                includes_revision: if is_foreign {
+                    &is_that
+                } else {
+                    condition.includes_revision
+                },
+                ..*condition
             };
             let why = source.held.as_ref().map(|it| it.message.clone());
             let why = why.or_else(|| source.overrides.last().map(ToString::to_string));
-            // What follows, such as a promotion, goes by what the kernel has been told.
+            // Later steps, such as a promotion, depend on the source health that the kernel has
+            // recorded.
             let is_whole =
-                self.named.is_some() && question.target.is_none() && question.limit.is_none();
-            let is_untold =
-                is_whole && question.what == Wanted::Healthy && source.health != Health::Healthy;
-            let suspended = suspended(&source, &question).filter(|_| is_whole);
+                self.named.is_some() && condition.target.is_none() && condition.namespace.is_none();
+            let is_unconfirmed =
+                is_whole && condition.what == Wanted::Healthy && source.health != Health::Healthy;
+            let suspended = suspended(&source, &condition).filter(|_| is_whole);
             report.source = Some(source);
-            verdict = match judge(report, &question)? {
-                Verdict::Yes if is_untold => {
-                    Verdict::NotYet("the source is not healthy yet".to_owned())
+            verdict = match evaluate(report, &condition)? {
+                Verdict::Satisfied if is_unconfirmed => {
+                    Verdict::Pending("the source is not healthy yet".to_owned())
                 }
                 verdict => verdict,
             };
-            if let (Verdict::NotYet(_), Some(why)) = (&verdict, suspended) {
-                verdict = Verdict::No(why);
+            if let (Verdict::Pending(_), Some(why)) = (&verdict, suspended) {
+                verdict = Verdict::Failed(why);
             }
-            if let (Verdict::NotYet(words), Some(why), Some(_)) = (&mut verdict, why, self.named) {
-                words.push_str(&format!(" ({why})"));
+            if let (Verdict::Pending(message), Some(why), Some(_)) = (&mut verdict, why, self.named)
+            {
+                message.push_str(&format!(" ({why})"));
             }
-            if verdict != Verdict::Yes {
+            if verdict != Verdict::Satisfied {
                 break;
             }
         }
         match report.source {
             Some(_) => Ok(verdict),
-            None => judge(report, question),
+            None => evaluate(report, condition),
         }
     }
 
-    /// The one that is named, or has the object; else those that follow the repository here.
-    fn chosen(&self, report: &StatusReport, question: &Question<'_>) -> Result<Vec<SourceStatus>> {
+    /// The named source, or the object's; otherwise those that track the local repository.
+    fn select(
+        &self,
+        report: &StatusReport,
+        condition: &WaitCondition<'_>,
+    ) -> Result<Vec<SourceStatus>> {
         let all = report.sources.iter();
-        let is_meant = |kind: &str, namespace: &str, name: &str| {
-            question
-                .limit
+        let is_target = |kind: &str, namespace: &str, name: &str| {
+            condition
+                .namespace
                 .as_ref()
                 .is_none_or(|limit| limit.as_str() == namespace)
-                && question.target.is_some_and(|target| target.is(kind, name))
+                && condition
+                    .target
+                    .is_some_and(|target| target.matches(kind, name))
         };
         let object = report
             .objects
             .iter()
-            .find(|it| is_meant(&it.kind, &it.namespace, &it.name));
+            .find(|it| is_target(&it.kind, &it.namespace, &it.name));
         let name = match self.named {
-            Some(typed) => {
+            Some(input) => {
                 let names = source_names(report)?;
                 // The first revision of the cluster may be about to declare it.
                 let is_early = report
@@ -113,8 +125,8 @@ impl Sources<'_> {
                     .as_ref()
                     .is_some_and(|it| it.applied.is_none() && it.held.is_none())
                     || names.is_empty();
-                let name = match meant(Some(typed), names.iter().map(String::as_str)) {
-                    Err(_) if is_early => typed.to_owned(),
+                let name = match resolve_name(Some(input), names.iter().map(String::as_str)) {
+                    Err(_) if is_early => input.to_owned(),
                     name => name?.to_owned(),
                 };
                 let known = all.clone().find(|it| it.name == name).cloned();
@@ -125,21 +137,24 @@ impl Sources<'_> {
             }
             None => object.and_then(|object| object.source.as_ref()),
         };
-        let branch = all.clone().find(|it| self.is_here(it)).map(|it| &it.branch);
-        let follows = |source: &&SourceStatus| {
+        let branch = all
+            .clone()
+            .find(|it| self.is_local(it))
+            .map(|it| &it.branch);
+        let tracks_branch = |source: &&SourceStatus| {
             let is_promoted = source
                 .overrides
                 .iter()
                 .any(|it| matches!(it.order, Order::Promote(_)));
-            self.is_here(source) && Some(&source.branch) == branch && !is_promoted
+            self.is_local(source) && Some(&source.branch) == branch && !is_promoted
         };
         let is_chosen =
-            |it: &&SourceStatus| name.map_or_else(|| follows(it), |name| it.name == *name);
+            |it: &&SourceStatus| name.map_or_else(|| tracks_branch(it), |name| it.name == *name);
         Ok(all.filter(is_chosen).cloned().collect())
     }
 
-    /// Whether a source reads the repository here, as far as that can be told.
-    fn is_here(&self, source: &SourceStatus) -> bool {
+    /// Whether a source appears to read the local repository.
+    fn is_local(&self, source: &SourceStatus) -> bool {
         let observed = source
             .observed
             .as_ref()
@@ -148,21 +163,22 @@ impl Sources<'_> {
             .repository
             .zip(observed)
             .is_some_and(|(git, it)| git.commit(&it).is_ok());
-        is_known || self.is_implied && declared::key_of(&source.name).is_none()
+        is_known || self.is_implied && declared::source_key(&source.name).is_none()
     }
 }
 
-/// Why the wanted revision is not released as a whole until a person resumes an object.
-fn suspended(source: &SourceStatus, question: &Question<'_>) -> Option<String> {
+/// Explains that a suspended object blocks the full release of the wanted revision, if so.
+fn suspended(source: &SourceStatus, condition: &WaitCondition<'_>) -> Option<String> {
     let applied = source.applied.as_deref()?;
-    let is_in = question.revision.is_none() || (question.is_in)(applied);
-    // What is kept is of the revision that was seen last.
-    if question.what == Wanted::Gone || !is_in || source.observed != source.applied {
+    let is_applied = condition.revision.is_none() || (condition.includes_revision)(applied);
+    // The deferred changes belong to the last observed revision.
+    if condition.what == Wanted::Gone || !is_applied || source.observed != source.applied {
         return None;
     }
     let kept = source.kept.iter();
     let mut kept = kept.filter(|it| it.reason == KeptReason::Suspended);
-    // Its line outlasts a suspension by a moment. That of a rename has the old name in its words.
+    // An entry briefly outlasts its suspension, and that of a rename has the old name only in its
+    // message.
     let by = kept.find_map(|kept| {
         source.overrides.iter().find(|it| {
             matches!(it.order, Order::Suspend(Some(_)))
@@ -172,13 +188,13 @@ fn suspended(source: &SourceStatus, question: &Question<'_>) -> Option<String> {
     Some(format!("a change waits for `kelson resume`: {by}"))
 }
 
-/// The revision that a source follows in place of the newest.
-fn chosen_of(source: &SourceStatus) -> Option<String> {
+/// The revision that a source is pinned or promoted to.
+fn pinned_revision(source: &SourceStatus) -> Option<String> {
     let record = SourceRecord {
         overrides: source.overrides.clone(),
         ..SourceRecord::default()
     };
-    // Those that are told are in force.
+    // All reported overrides are active.
     record
         .pin(WallTime(0))
         .map(|(revision, _)| revision.to_string())

@@ -1,5 +1,5 @@
-//! What a status report says about what is waited for: it is so, not yet, or never without somebody
-//! doing something.
+//! Evaluates a wait condition against a status report: satisfied, pending, or blocked until a user
+//! intervenes.
 
 use anyhow::Result;
 use clap::ValueEnum;
@@ -10,10 +10,10 @@ use kelson_model::report::{ObjectStatus, SourceStatus, Standing, StatusReport};
 use kelson_model::source::{Fault, Kept};
 use kelson_reconciler_core::manifest::FRAMEWORK;
 
-use crate::commands::inspect::status::short;
+use crate::commands::inspect::status::short_revision;
 use crate::commands::options::target::Target;
 use crate::exit::Failure;
-use kelson_model::text::number;
+use kelson_model::text::pluralize;
 
 /// What to wait for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -27,7 +27,7 @@ pub(super) enum Wanted {
 }
 
 impl Wanted {
-    pub(super) fn word(self) -> &'static str {
+    pub(super) fn label(self) -> &'static str {
         match self {
             Self::Healthy => "healthy",
             Self::Synced => "synced",
@@ -36,52 +36,56 @@ impl Wanted {
     }
 }
 
-/// How things stand.
+/// The result of evaluating a wait condition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// It is so.
-    Yes,
-    /// It is not so yet, because of this.
-    NotYet(String),
-    /// It will not be so without somebody doing something.
-    No(String),
-    /// A person must release the revision first.
+    /// The condition holds.
+    Satisfied,
+    /// It does not hold yet, for this reason.
+    Pending(String),
+    /// It cannot hold without user intervention.
+    Failed(String),
+    /// A user must release the revision first.
     Held(String, Option<String>),
-    /// The framework that it waits for is held. Where that lasts, somebody has to do what the
-    /// second part says; it goes by itself where all that it needs is tasks that are ending.
+    /// The required framework is held: the reason and a hint. The hold clears by itself if it only
+    /// waits for terminating tasks; otherwise a user must follow the hint.
     FrameworkHeld(String, String),
 }
 
-/// What is waited for, and where to look.
-pub(super) struct Question<'a> {
+/// The condition to wait for, and its scope.
+pub(super) struct WaitCondition<'a> {
     pub(super) target: Option<&'a Target>,
     pub(super) what: Wanted,
     pub(super) revision: Option<&'a str>,
-    pub(super) limit: Option<Namespace>,
-    /// Whether the wanted revision is part of another one.
-    pub(super) is_in: &'a dyn Fn(&str) -> bool,
+    pub(super) namespace: Option<Namespace>,
+    /// Whether a given revision contains the wanted one.
+    pub(super) includes_revision: &'a dyn Fn(&str) -> bool,
 }
 
-impl Question<'_> {
+impl WaitCondition<'_> {
     fn covers(&self, key: &ObjectKey) -> bool {
-        self.limit.as_ref().is_none_or(|it| key.namespace == *it)
-            && self.target.is_none_or(|it| it.is(&key.kind, &key.name))
+        self.namespace
+            .as_ref()
+            .is_none_or(|it| key.namespace == *it)
+            && self
+                .target
+                .is_none_or(|it| it.matches(&key.kind, &key.name))
     }
 }
 
-pub(super) fn judge(report: &StatusReport, question: &Question<'_>) -> Result<Verdict> {
-    let is_meant = |object: &&ObjectStatus| {
-        let is_here = question
-            .limit
+pub(super) fn evaluate(report: &StatusReport, condition: &WaitCondition<'_>) -> Result<Verdict> {
+    let is_target = |object: &&ObjectStatus| {
+        let is_in_scope = condition
+            .namespace
             .as_ref()
             .is_none_or(|limit| object.namespace == limit.as_str());
-        is_here
-            && question
+        is_in_scope
+            && condition
                 .target
-                .is_none_or(|target| target.is(&object.kind, &object.name))
+                .is_none_or(|target| target.matches(&object.kind, &object.name))
     };
-    let objects: Vec<&ObjectStatus> = report.objects.iter().filter(is_meant).collect();
-    if let (Some(target), [_, _, ..]) = (question.target, objects.as_slice()) {
+    let objects: Vec<&ObjectStatus> = report.objects.iter().filter(is_target).collect();
+    if let (Some(target), [_, _, ..]) = (condition.target, objects.as_slice()) {
         let names = objects.iter().take(5);
         let names = names.map(|it| format!("{} {}/{}", it.kind, it.namespace, it.name));
         let names = Vec::from_iter(names).join(", ");
@@ -91,316 +95,338 @@ pub(super) fn judge(report: &StatusReport, question: &Question<'_>) -> Result<Ve
                 .into(),
         );
     }
-    if let Some(verdict) = of_revision(report.source.as_ref(), &objects, question) {
+    if let Some(verdict) = revision_verdict(report.source.as_ref(), &objects, condition) {
         return Ok(verdict);
     }
-    if let Some(held) = held_deletion(report.source.as_ref(), &objects, question) {
+    if let Some(held) = held_deletion(report.source.as_ref(), &objects, condition) {
         return Ok(held);
     }
-    // A framework whose component is still being loaded may bring the kinds that nobody handles
-    // yet.
-    let is_awaited = report.objects.iter().any(|object| {
+    // A framework whose component is still loading may provide the unhandled kinds.
+    let is_framework_loading = report.objects.iter().any(|object| {
         let is_loading = object.health == Health::Progressing && object.standing.is_none();
         object.kind == FRAMEWORK && is_loading
     });
     let verdicts = objects
         .iter()
-        .map(|object| of_object(object, question.what, is_awaited));
-    // What is final is told first.
-    let mut not_yet = None;
-    let mut no = Vec::new();
+        .map(|object| object_verdict(object, condition.what, is_framework_loading));
+    // A final verdict takes precedence.
+    let mut pending = None;
+    let mut failures = Vec::new();
     for verdict in verdicts {
         match verdict {
-            Verdict::Yes => {}
-            Verdict::NotYet(why) => not_yet = not_yet.or(Some(why)),
-            Verdict::No(why) => no.push(why),
+            Verdict::Satisfied => {}
+            Verdict::Pending(why) => pending = pending.or(Some(why)),
+            Verdict::Failed(why) => failures.push(why),
             held @ (Verdict::Held(..) | Verdict::FrameworkHeld(..)) => return Ok(held),
         }
     }
-    if !no.is_empty() {
-        no.truncate(10);
-        return Ok(Verdict::No(no.join("; ")));
+    if !failures.is_empty() {
+        failures.truncate(10);
+        return Ok(Verdict::Failed(failures.join("; ")));
     }
     let source = report.source.as_ref();
-    let newer = source.and_then(|source| newer_in_the_way(source, &objects, question));
-    if let Some(why) = not_yet {
-        let newer = newer.filter(|_| source.is_some_and(is_overtaken));
-        return Ok(newer.unwrap_or(Verdict::NotYet(why)));
+    let newer = source.and_then(|source| blocked_by_newer_revision(source, &objects, condition));
+    if let Some(why) = pending {
+        let newer = newer.filter(|_| source.is_some_and(is_superseded));
+        return Ok(newer.unwrap_or(Verdict::Pending(why)));
     }
     let is_source_synced = source.is_some_and(|source| source.sync == Sync::Synced);
-    if objects.is_empty() && question.what != Wanted::Gone {
-        if let Some(target) = question.target {
-            return Ok(Verdict::NotYet(format!("\"{target}\" not found")));
+    if objects.is_empty() && condition.what != Wanted::Gone {
+        if let Some(target) = condition.target {
+            return Ok(Verdict::Pending(format!("\"{target}\" not found")));
         }
-        // A revision that asks for nothing is in as soon as it is applied.
+        // A revision without objects is complete once it is applied.
         let is_applied = source.is_some_and(|source| source.applied.is_some());
         if !(is_applied && is_source_synced) {
-            return Ok(newer.unwrap_or(Verdict::NotYet("there are no objects".to_owned())));
+            return Ok(newer.unwrap_or(Verdict::Pending("there are no objects".to_owned())));
         }
         if let Some(waiting) =
-            source.and_then(|source| waits_for_framework(source, &objects, question))
+            source.and_then(|source| waits_for_framework(source, &objects, condition))
         {
             return Ok(waiting);
         }
     }
-    if question.what == Wanted::Synced && question.target.is_none() && !is_source_synced {
-        return Ok(newer.unwrap_or(Verdict::NotYet("the source is not synced".to_owned())));
+    if condition.what == Wanted::Synced && condition.target.is_none() && !is_source_synced {
+        return Ok(newer.unwrap_or(Verdict::Pending("the source is not synced".to_owned())));
     }
-    Ok(Verdict::Yes)
+    Ok(Verdict::Satisfied)
 }
 
-/// Whether all of the applied revision is released and does well, and another one has been seen:
-/// what is said to wait is of that one.
-fn is_overtaken(source: &SourceStatus) -> bool {
+/// Whether the applied revision is fully released and healthy, and a newer one was observed.
+/// Waiting changes then belong to the newer one.
+fn is_superseded(source: &SourceStatus) -> bool {
     source.observed != source.applied && source.health == Health::Healthy
 }
 
-/// Why a source is not synced without somebody doing something, although the wanted revision is in.
-fn newer_in_the_way(
+/// The verdict if a held or invalid newer revision keeps the source out of sync, although the
+/// wanted one is applied.
+fn blocked_by_newer_revision(
     source: &SourceStatus,
     objects: &[&ObjectStatus],
-    question: &Question<'_>,
+    condition: &WaitCondition<'_>,
 ) -> Option<Verdict> {
-    let wanted = question
+    let wanted = condition
         .revision
-        .filter(|_| question.what == Wanted::Synced)?;
-    // A revision is accepted before it is told of: until then, the one before is.
-    let is_newer = |it: &&str| *it != wanted && (question.is_in)(it);
-    let newer = short(source.observed.as_deref().filter(is_newer)?);
+        .filter(|_| condition.what == Wanted::Synced)?;
+    // A revision is accepted before it is reported, so the observed one may still be older.
+    let is_newer = |it: &&str| *it != wanted && (condition.includes_revision)(it);
+    let newer = short_revision(source.observed.as_deref().filter(is_newer)?);
     if let Some(held) = &source.held {
         let why = format!("the newer revision {newer} is held: {}", held.message);
         return Some(Verdict::Held(why, held.confirm.clone()));
     }
     let is_refused =
-        source.errors.iter().any(Fault::keeps_back) && concerns(source, objects, question);
-    is_refused.then(|| Verdict::No(format!("the newer revision {newer} has errors")))
+        source.errors.iter().any(Fault::is_blocking) && errors_affect(source, objects, condition);
+    is_refused.then(|| Verdict::Failed(format!("the newer revision {newer} has errors")))
 }
 
-/// Whether all objects are waited for and there is none: nothing became healthy or synced.
-pub(super) fn is_nothing_asked(report: &StatusReport, question: &Question<'_>) -> bool {
-    let is_here = |object: &ObjectStatus| {
-        let limit = question.limit.as_ref();
+/// Whether the wait covers all objects and there are none.
+pub(super) fn has_nothing_to_await(report: &StatusReport, condition: &WaitCondition<'_>) -> bool {
+    let is_in_scope = |object: &ObjectStatus| {
+        let limit = condition.namespace.as_ref();
         limit.is_none_or(|limit| object.namespace == limit.as_str())
     };
-    question.target.is_none()
-        && question.what != Wanted::Gone
-        && !report.objects.iter().any(is_here)
+    condition.target.is_none()
+        && condition.what != Wanted::Gone
+        && !report.objects.iter().any(is_in_scope)
 }
 
-/// The hold that keeps what is waited for from going.
+/// The hold that blocks the awaited deletion.
 fn held_deletion(
     source: Option<&SourceStatus>,
     objects: &[&ObjectStatus],
-    question: &Question<'_>,
+    condition: &WaitCondition<'_>,
 ) -> Option<Verdict> {
-    let source = source.filter(|_| question.what == Wanted::Gone)?;
-    let is_meant = |key: &ObjectKey| {
+    let source = source.filter(|_| condition.what == Wanted::Gone)?;
+    let is_target = |key: &ObjectKey| {
         objects.iter().any(|it| {
             it.kind == key.kind && it.name == key.name && it.namespace == key.namespace.as_str()
         })
     };
     let mut holds = source.holds.iter().chain(&source.held);
-    let held = holds.find(|held| held.objects.iter().any(is_meant))?;
+    let held = holds.find(|held| held.objects.iter().any(is_target))?;
     Some(Verdict::Held(
         format!("it is held: {}", held.message),
         held.confirm.clone(),
     ))
 }
 
-/// What stands in the way of the wanted revision; nothing when it is in, or none was named.
-fn of_revision(
+/// The verdict if something blocks the wanted revision; `None` if it is applied or none was named.
+fn revision_verdict(
     source: Option<&SourceStatus>,
     objects: &[&ObjectStatus],
-    question: &Question<'_>,
+    condition: &WaitCondition<'_>,
 ) -> Option<Verdict> {
-    let wanted = question.revision?;
+    let wanted = condition.revision?;
     let Some(source) = source else {
-        return Some(Verdict::NotYet("no source has been read yet".to_owned()));
+        return Some(Verdict::Pending("no source has been read yet".to_owned()));
     };
-    let is_applied = source.applied.as_deref().is_some_and(question.is_in);
-    // What was looked at is the wanted revision, or one that comes after it.
-    let seen = source
-        .observed
+    let is_applied = source
+        .applied
         .as_deref()
-        .filter(|observed| *observed == wanted || (!is_applied && (question.is_in)(observed)));
-    // A history that goes back has been applied once, and is held all the same.
+        .is_some_and(condition.includes_revision);
+    // The observed revision, if it is the wanted one or a descendant.
+    let seen = source.observed.as_deref().filter(|observed| {
+        *observed == wanted || (!is_applied && (condition.includes_revision)(observed))
+    });
+    // After a branch reset, a revision that was applied once can still be held.
     let is_current = source.applied.as_deref() == Some(wanted);
-    // So is the applied revision where it would take away too much, as under another overlay.
+    // So can the applied revision if it would prune too much, for example under another overlay.
     if let (Some(seen), Some(held)) = (seen, &source.held)
         && (!is_applied || seen == wanted && (!is_current || held.reason == HoldReason::PruneGuard))
     {
         return Some(Verdict::Held(
-            format!("revision {} is held: {}", short(seen), held.message),
+            format!(
+                "revision {} is held: {}",
+                short_revision(seen),
+                held.message
+            ),
             held.confirm.clone(),
         ));
     }
-    let errors = source.errors.iter().filter(|error| error.keeps_back());
+    let errors = source.errors.iter().filter(|error| error.is_blocking());
     let count = u64::try_from(errors.count()).unwrap_or(u64::MAX);
     if let (Some(seen), 1..) = (seen, count) {
-        // Errors are told once the good files have gone ahead, so that nothing is left to wait for
-        // but the objects themselves.
-        let errors = number(count, "error");
-        return match question.what {
+        // Errors are reported after the valid files are applied, so only the objects themselves are
+        // left to wait for.
+        let errors = pluralize(count, "error");
+        return match condition.what {
             Wanted::Gone
                 if objects
                     .iter()
                     .any(|object| object.standing != Some(Standing::Removed)) =>
             {
-                Some(Verdict::No(format!(
+                Some(Verdict::Failed(format!(
                     "revision {} has {errors}, and is blocked until they are fixed",
-                    short(seen)
+                    short_revision(seen)
                 )))
             }
-            Wanted::Healthy | Wanted::Synced if concerns(source, objects, question) => {
+            Wanted::Healthy | Wanted::Synced if errors_affect(source, objects, condition) => {
                 let outcome = match source.applied.as_deref() == Some(seen) {
                     true => "only partly applied",
                     false => "refused",
                 };
-                Some(Verdict::No(format!(
+                Some(Verdict::Failed(format!(
                     "revision {} is {outcome}: it has {errors}",
-                    short(seen)
+                    short_revision(seen)
                 )))
             }
             Wanted::Gone | Wanted::Healthy | Wanted::Synced => {
-                waits_for_framework(source, objects, question)
+                waits_for_framework(source, objects, condition)
             }
         };
     }
     if is_applied
         && seen.is_some()
-        && let Some(kept) = unpruned(source, question)
+        && let Some(kept) = unpruned(source, condition)
     {
-        return Some(Verdict::No(format!(
+        return Some(Verdict::Failed(format!(
             "revision {} is only partly applied: {}",
-            short(wanted),
+            short_revision(wanted),
             kept.message
         )));
     }
-    if is_applied && is_overtaken(source) {
+    if is_applied && is_superseded(source) {
         return None;
     }
     if is_applied {
-        let waiting = waits_for_framework(source, objects, question)?;
-        return Some(failure(source, objects, question).unwrap_or(waiting));
+        let waiting = waits_for_framework(source, objects, condition)?;
+        return Some(permanent_failure(source, objects, condition).unwrap_or(waiting));
     }
-    Some(Verdict::NotYet(format!(
+    Some(Verdict::Pending(format!(
         "revision {} is not applied; {} is",
-        short(wanted),
-        source.applied.as_deref().map_or("none", short)
+        short_revision(wanted),
+        source.applied.as_deref().map_or("none", short_revision)
     )))
 }
 
 /// An object in question that is not pruned although its revision has no error, for example because
 /// of a symbolic link.
-fn unpruned<'a>(source: &'a SourceStatus, question: &Question<'_>) -> Option<&'a Kept> {
+fn unpruned<'a>(source: &'a SourceStatus, condition: &WaitCondition<'_>) -> Option<&'a Kept> {
     // While it is unknown, errors may still be reported.
     let mut kept = source.kept.iter().filter(|_| source.sync != Sync::Unknown);
-    kept.find(|it| it.reason == KeptReason::FaultsElsewhere && question.covers(&it.object))
+    kept.find(|it| it.reason == KeptReason::FaultsElsewhere && condition.covers(&it.object))
 }
 
-/// What has failed for good of a release, so that what waits behind it need not be waited for. One
-/// whose own change still waits may be mended by that, unless it is of a revision that is held.
-fn failure(
+/// A permanent failure in a release, which makes waiting for the changes behind it pointless. An
+/// object whose own change is still pending is excluded, since that may fix it, unless the change
+/// is in a held revision.
+fn permanent_failure(
     source: &SourceStatus,
     objects: &[&ObjectStatus],
-    question: &Question<'_>,
+    condition: &WaitCondition<'_>,
 ) -> Option<Verdict> {
     let is_newer_held = source.observed != source.applied && source.held.is_some();
-    let is_told = |it: &&&ObjectStatus| {
+    let is_settled = |it: &&&ObjectStatus| {
         source.waiting_more == 0 && it.sync == Sync::Synced
             || is_newer_held && it.revision == source.applied
     };
-    let verdicts = objects.iter().filter(is_told);
-    let mut verdicts = verdicts.map(|object| of_object(object, question.what, true));
-    verdicts.find(|verdict| matches!(verdict, Verdict::No(_)))
+    let verdicts = objects.iter().filter(is_settled);
+    let mut verdicts = verdicts.map(|object| object_verdict(object, condition.what, true));
+    verdicts.find(|verdict| matches!(verdict, Verdict::Failed(_)))
 }
 
-/// How a framework that is held is released.
-const UNHOLD: &str =
+/// The hint for a held framework.
+const FRAMEWORK_HOLD_HINT: &str =
     "commit the fix that the message describes, then check `kelson why Framework/NAME`";
 
-/// What is accepted without an object that waits: for the framework of its kind, or for its turn,
-/// which does not come while the windows are closed.
+/// The verdict if an object of the accepted revision still waits for its framework or for its turn,
+/// which does not come while the sync windows are closed.
 fn waits_for_framework(
     source: &SourceStatus,
     objects: &[&ObjectStatus],
-    question: &Question<'_>,
+    condition: &WaitCondition<'_>,
 ) -> Option<Verdict> {
-    if question.what == Wanted::Gone {
+    if condition.what == Wanted::Gone {
         return None;
     }
     let mut holds = source.holds.iter();
     let window = holds.find(|held| held.reason == HoldReason::Window);
     // Otherwise it is the hold of a newer revision.
     let window = window.filter(|_| source.observed == source.applied);
-    let not_yet = |why: String| match window {
+    let pending = |why: String| match window {
         Some(held) => Verdict::Held(format!("the release is held: {}", held.message), None),
-        None => Verdict::NotYet(why),
+        None => Verdict::Pending(why),
     };
-    let mut waiting = source.kept.iter().filter(|kept| kept.reason.waits());
-    if let Some(kept) = waiting.find(|it| question.covers(&it.object)) {
+    let mut waiting = source.kept.iter().filter(|kept| kept.reason.is_waiting());
+    if let Some(kept) = waiting.find(|it| condition.covers(&it.object)) {
         let why = format!("{}: {}", kept.object, kept.message);
         return Some(match kept.reason {
-            KeptReason::FrameworkHeld => Verdict::FrameworkHeld(why, UNHOLD.to_owned()),
-            _ => not_yet(why),
+            KeptReason::FrameworkHeld => {
+                Verdict::FrameworkHeld(why, FRAMEWORK_HOLD_HINT.to_owned())
+            }
+            _ => pending(why),
         });
     }
-    // What waits and is not listed may be any object that is not of the wanted revision.
-    let is_in = |object: &&ObjectStatus| object.revision.as_deref().is_some_and(question.is_in);
+    // The list is truncated, so any object that is not at the wanted revision may be waiting.
+    let is_in = |object: &&ObjectStatus| {
+        object
+            .revision
+            .as_deref()
+            .is_some_and(condition.includes_revision)
+    };
     let may_be = objects.is_empty() || !objects.iter().all(is_in);
     (source.waiting_more > 0 && may_be).then(|| {
         let more = source.waiting_more;
-        not_yet(format!("{more} more objects are waiting"))
+        pending(format!("{more} more objects are waiting"))
     })
 }
 
-/// Whether the errors of a source are in the way of what is waited for: those of its own file are,
-/// and those of no file stop everything.
-fn concerns(source: &SourceStatus, objects: &[&ObjectStatus], question: &Question<'_>) -> bool {
-    let is_whole = |error: &Fault| {
-        error.file.is_empty() && error.code != Code::TooManyFaults && error.keeps_back()
+/// Whether a source's errors affect the awaited objects. Errors in their own files do, and errors
+/// without a file block everything.
+fn errors_affect(
+    source: &SourceStatus,
+    objects: &[&ObjectStatus],
+    condition: &WaitCondition<'_>,
+) -> bool {
+    let is_global = |error: &Fault| {
+        error.file.is_empty() && error.code != Code::TooManyErrors && error.is_blocking()
     };
     // A failed download does not affect the other objects of its file.
     let may_wait =
-        source.waiting_more > 0 || source.kept.iter().any(|it| question.covers(&it.object));
+        source.waiting_more > 0 || source.kept.iter().any(|it| condition.covers(&it.object));
     let is_in = |file: &str| {
         let mut errors = source.errors.iter();
         errors.any(|it| it.file == file && (may_wait || it.code != Code::DownloadFailed))
     };
-    question.target.is_none()
+    condition.target.is_none()
         || objects.is_empty()
-        || source.errors.iter().any(is_whole)
+        || source.errors.iter().any(is_global)
         || objects
             .iter()
             .filter_map(|object| object.origin.as_ref())
             .any(|origin| is_in(&origin.file))
 }
 
-fn of_object(object: &ObjectStatus, what: Wanted, is_awaited: bool) -> Verdict {
+fn object_verdict(object: &ObjectStatus, what: Wanted, is_framework_loading: bool) -> Verdict {
     let name = format!("{} {}/{}", object.kind, object.namespace, object.name);
     let because = [object.reason.as_deref(), object.message.as_deref()]
         .into_iter()
         .flatten()
-        .map(|words| format!(": {words}"))
+        .map(|part| format!(": {part}"))
         .collect::<String>();
     let is = |what: &str| format!("{name} is {what}{because}");
     if what == Wanted::Gone {
-        return Verdict::NotYet(is("still present"));
+        return Verdict::Pending(is("still present"));
     }
     match object.standing {
-        Some(Standing::Refused) => return Verdict::No(is("not active")),
-        Some(Standing::Unhandled) if !is_awaited => return Verdict::No(is("unhandled")),
-        // It stays in force for as long as somebody leaves objects to it.
-        Some(Standing::Removed) if object.kind == FRAMEWORK => return Verdict::Yes,
+        Some(Standing::Refused) => return Verdict::Failed(is("not active")),
+        Some(Standing::Unhandled) if !is_framework_loading => {
+            return Verdict::Failed(is("unhandled"));
+        }
+        // A removed framework stays active for as long as it has objects.
+        Some(Standing::Removed) if object.kind == FRAMEWORK => return Verdict::Satisfied,
         Some(Standing::Unhandled | Standing::Removed) | None => {}
     }
     match object.rollout.map(|rollout| rollout.state) {
-        Some(RolloutState::RolledBack) => return Verdict::No(is("rolled back")),
-        Some(RolloutState::Paused) => return Verdict::No(is("paused, and needs a manual step")),
+        Some(RolloutState::RolledBack) => return Verdict::Failed(is("rolled back")),
+        Some(RolloutState::Paused) => {
+            return Verdict::Failed(is("paused, and needs a manual step"));
+        }
         Some(RolloutState::Progressing | RolloutState::Complete) | None => {}
     }
-    let is_so = match what {
-        // What is suspended and waits for nobody is as it was asked for.
+    let is_satisfied = match what {
+        // A suspended workload with a complete rollout is in its desired state.
         Wanted::Healthy => match object.rollout.map(|rollout| rollout.state) {
             Some(RolloutState::Complete) if object.health == Health::Suspended => true,
             _ => object.gating_health() == Health::Healthy,
@@ -408,11 +434,11 @@ fn of_object(object: &ObjectStatus, what: Wanted, is_awaited: bool) -> Verdict {
         Wanted::Synced => object.sync == Sync::Synced,
         Wanted::Gone => false,
     };
-    if is_so {
-        Verdict::Yes
+    if is_satisfied {
+        Verdict::Satisfied
     } else {
         let health = object.health.to_string();
-        Verdict::NotYet(is(&format!("{health} and {}", object.sync)))
+        Verdict::Pending(is(&format!("{health} and {}", object.sync)))
     }
 }
 

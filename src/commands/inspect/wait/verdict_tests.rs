@@ -1,7 +1,7 @@
-//! What `kelson wait` takes for yes, no and not yet.
+//! Tests of the verdicts of `kelson wait`.
 #![expect(clippy::unwrap_used, reason = "tests")]
 use super::*;
-use crate::commands::inspect::wait::sources::Sources;
+use crate::commands::inspect::wait::sources::SourceSelector;
 use kelson_model::overrides::{Order, Override};
 use kelson_model::principal::Principal;
 use kelson_model::time::WallTime;
@@ -25,16 +25,16 @@ fn report(source: serde_json::Value, object: serde_json::Value) -> StatusReport 
             .unwrap()
 }
 
-fn asked(report: &StatusReport, target: Option<&str>, what: Wanted) -> Verdict {
+fn verdict_for(report: &StatusReport, target: Option<&str>, what: Wanted) -> Verdict {
     let target: Option<Target> = target.map(|text| text.parse().unwrap());
-    let question = Question {
+    let question = WaitCondition {
         target: target.as_ref(),
         what,
         revision: Some(NEW),
-        limit: None,
-        is_in: &|other| other == NEW || other == NEWER,
+        namespace: None,
+        includes_revision: &|other| other == NEW || other == NEWER,
     };
-    judge(report, &question).unwrap()
+    evaluate(report, &question).unwrap()
 }
 
 fn fault() -> serde_json::Value {
@@ -42,50 +42,66 @@ fn fault() -> serde_json::Value {
 }
 
 #[test]
-fn what_is_healthy_at_the_wanted_revision_is_there() {
+fn a_healthy_object_at_the_wanted_revision_satisfies_the_wait() {
     let report = report(json!({}), json!({}));
-    assert_eq!(asked(&report, Some("web"), Wanted::Healthy), Verdict::Yes);
-    assert_eq!(asked(&report, None, Wanted::Synced), Verdict::Yes);
+    assert_eq!(
+        verdict_for(&report, Some("web"), Wanted::Healthy),
+        Verdict::Satisfied
+    );
+    assert_eq!(
+        verdict_for(&report, None, Wanted::Synced),
+        Verdict::Satisfied
+    );
     assert!(matches!(
-        asked(&report, Some("web"), Wanted::Gone),
-        Verdict::NotYet(_)
+        verdict_for(&report, Some("web"), Wanted::Gone),
+        Verdict::Pending(_)
     ));
-    assert_eq!(asked(&report, Some("api"), Wanted::Gone), Verdict::Yes);
+    assert_eq!(
+        verdict_for(&report, Some("api"), Wanted::Gone),
+        Verdict::Satisfied
+    );
     assert!(matches!(
-        asked(&report, Some("api"), Wanted::Healthy),
-        Verdict::NotYet(_)
+        verdict_for(&report, Some("api"), Wanted::Healthy),
+        Verdict::Pending(_)
     ));
 }
 
 #[test]
-fn what_waits_behind_a_failure_is_not_waited_for_unless_the_mend_is_what_waits() {
+fn a_failure_ends_the_wait_unless_its_fix_is_pending() {
     let api = json!({"kind": "Service", "namespace": "shop", "name": "api"});
     let source = json!({"kept": [{"object": api, "reason": "WaitsForOthers", "message": ""}]});
     for (sync, is_final) in [("Synced", true), ("OutOfSync", false)] {
         let failed =
             json!({"sync": sync, "health": "Degraded", "rollout": {"state": "rolledBack"}});
-        let verdict = asked(&report(source.clone(), failed), None, Wanted::Healthy);
-        assert_eq!(matches!(verdict, Verdict::No(_)), is_final, "{verdict:?}");
+        let verdict = verdict_for(&report(source.clone(), failed), None, Wanted::Healthy);
+        assert_eq!(
+            matches!(verdict, Verdict::Failed(_)),
+            is_final,
+            "{verdict:?}"
+        );
     }
 }
 
 #[test]
-fn what_waits_in_a_release_that_a_window_has_frozen_is_held_and_what_is_released_is_not() {
+fn a_closed_window_holds_only_unreleased_objects() {
     let api = json!({"kind": "Service", "namespace": "shop", "name": "api"});
     let held = json!({"reason": "Window", "confirm": null, "message": "it is Friday"});
     let kept = json!([{"object": api, "reason": "WaitsForOthers", "message": ""}]);
     let source = json!({"sync": "OutOfSync", "held": held, "holds": [held], "kept": kept});
     let report = report(source, json!({}));
     for target in [None, Some("api")] {
-        let verdict = asked(&report, target, Wanted::Healthy);
+        let verdict = verdict_for(&report, target, Wanted::Healthy);
         let is_held = matches!(&verdict, Verdict::Held(why, None) if why.contains("Friday"));
         assert!(is_held, "{verdict:?}");
     }
-    assert_eq!(asked(&report, Some("web"), Wanted::Healthy), Verdict::Yes);
+    assert_eq!(
+        verdict_for(&report, Some("web"), Wanted::Healthy),
+        Verdict::Satisfied
+    );
 }
 
 #[test]
-fn a_source_is_not_waited_for_while_a_change_of_a_suspended_object_waits() {
+fn a_pending_change_to_a_suspended_object_fails_the_wait() {
     let web = ObjectKey::new("Service", "shop".parse().unwrap(), "web");
     let suspension = Override {
         order: Order::Suspend(Some(web.clone())),
@@ -99,20 +115,20 @@ fn a_source_is_not_waited_for_while_a_change_of_a_suspended_object_waits() {
         let source = json!({"health": "Progressing", "kept": kept, "overrides": overrides});
         let mut report = report(source, json!({"source": "dev"}));
         report.sources = report.source.iter().cloned().collect();
-        let sources = Sources {
+        let sources = SourceSelector {
             named: Some("dev"),
             repository: None,
             is_implied: false,
         };
-        let question = Question {
+        let question = WaitCondition {
             target: None,
             what: Wanted::Healthy,
             revision: Some(wanted),
-            limit: None,
-            is_in: &|other| other == wanted,
+            namespace: None,
+            includes_revision: &|other| other == wanted,
         };
-        let verdict = sources.judge(&mut report, &question).unwrap();
-        matches!(verdict, Verdict::No(why) if why.ends_with("load"))
+        let verdict = sources.evaluate(&mut report, &question).unwrap();
+        matches!(verdict, Verdict::Failed(why) if why.ends_with("load"))
     };
     let suspended = [suspension];
     assert!(is_no(&suspended, NEW));
@@ -132,36 +148,36 @@ fn an_object_is_not_healthy_until_the_pinned_revision_is_applied() {
         };
         let mut report = report(json!({"overrides": [pin]}), json!({"source": "dev"}));
         report.sources = report.source.iter().cloned().collect();
-        let sources = Sources {
+        let sources = SourceSelector {
             named: None,
             repository: None,
             is_implied: false,
         };
-        let question = Question {
+        let question = WaitCondition {
             target: Some(&"web".parse().unwrap()),
             what: Wanted::Healthy,
             revision: None,
-            limit: None,
-            is_in: &|_| true,
+            namespace: None,
+            includes_revision: &|_| true,
         };
-        sources.judge(&mut report, &question).unwrap()
+        sources.evaluate(&mut report, &question).unwrap()
     };
-    assert!(matches!(verdict(OLD), Verdict::NotYet(_)));
-    assert_eq!(verdict(NEW), Verdict::Yes);
+    assert!(matches!(verdict(OLD), Verdict::Pending(_)));
+    assert_eq!(verdict(NEW), Verdict::Satisfied);
 }
 
 #[test]
-fn the_window_that_holds_a_newer_revision_is_no_hold_of_the_applied_one() {
+fn a_window_hold_on_a_newer_revision_does_not_affect_the_applied_one() {
     let api = json!({"kind": "Service", "namespace": "shop", "name": "api"});
     let held = json!({"reason": "Window", "confirm": null, "message": "it is Friday"});
     let kept = json!([{"object": api, "reason": "WaitsForOthers", "message": ""}]);
     let source = json!({"observed": "3".repeat(40), "held": held, "holds": [held], "kept": kept});
-    let verdict = asked(&report(source, json!({})), None, Wanted::Healthy);
+    let verdict = verdict_for(&report(source, json!({})), None, Wanted::Healthy);
     assert!(!matches!(verdict, Verdict::Held(..)), "{verdict:?}");
 }
 
 #[test]
-fn a_revision_that_asks_for_nothing_is_in_once_it_is_applied() {
+fn an_empty_revision_is_complete_once_applied() {
     let empty = |source: serde_json::Value| {
         let mut report = report(source, json!({}));
         report.objects.clear();
@@ -169,75 +185,82 @@ fn a_revision_that_asks_for_nothing_is_in_once_it_is_applied() {
     };
     let applied = empty(json!({}));
     for what in [Wanted::Healthy, Wanted::Synced, Wanted::Gone] {
-        assert_eq!(asked(&applied, None, what), Verdict::Yes, "{what:?}");
+        assert_eq!(
+            verdict_for(&applied, None, what),
+            Verdict::Satisfied,
+            "{what:?}"
+        );
     }
     for source in [
         json!({"sync": "OutOfSync"}),
         json!({"applied": null, "sync": "OutOfSync"}),
         json!({"applied": OLD, "sync": "OutOfSync"}),
     ] {
-        let verdict = asked(&empty(source), None, Wanted::Healthy);
-        assert!(matches!(verdict, Verdict::NotYet(_)), "{verdict:?}");
+        let verdict = verdict_for(&empty(source), None, Wanted::Healthy);
+        assert!(matches!(verdict, Verdict::Pending(_)), "{verdict:?}");
     }
-    let named = asked(&applied, Some("web"), Wanted::Healthy);
-    assert!(matches!(named, Verdict::NotYet(_)), "{named:?}");
+    let named = verdict_for(&applied, Some("web"), Wanted::Healthy);
+    assert!(matches!(named, Verdict::Pending(_)), "{named:?}");
 }
 
 #[test]
-fn without_a_revision_nothing_is_in_before_something_was_applied() {
+fn without_a_revision_the_wait_needs_one_to_be_applied() {
     let of = |source: serde_json::Value| {
         let mut report = report(source, json!({}));
         report.objects.clear();
-        let question = Question {
+        let question = WaitCondition {
             target: None,
             what: Wanted::Healthy,
             revision: None,
-            limit: None,
-            is_in: &|_| true,
+            namespace: None,
+            includes_revision: &|_| true,
         };
-        assert!(is_nothing_asked(&report, &question));
-        judge(&report, &question).unwrap()
+        assert!(has_nothing_to_await(&report, &question));
+        evaluate(&report, &question).unwrap()
     };
-    assert_eq!(of(json!({})), Verdict::Yes);
+    assert_eq!(of(json!({})), Verdict::Satisfied);
     for source in [json!({"applied": null}), json!({"sync": "OutOfSync"})] {
         let verdict = of(source);
-        assert!(matches!(verdict, Verdict::NotYet(_)), "{verdict:?}");
+        assert!(matches!(verdict, Verdict::Pending(_)), "{verdict:?}");
     }
 }
 
 #[test]
-fn an_older_revision_is_not_yet() {
+fn an_older_applied_revision_is_pending() {
     let report = report(json!({"applied": OLD, "observed": OLD}), json!({}));
     assert!(matches!(
-        asked(&report, Some("web"), Wanted::Healthy),
-        Verdict::NotYet(_)
+        verdict_for(&report, Some("web"), Wanted::Healthy),
+        Verdict::Pending(_)
     ));
 }
 
 #[test]
-fn a_held_revision_that_is_not_applied_is_held_whatever_else_is_wrong_with_it() {
+fn a_hold_on_an_unapplied_revision_takes_precedence_over_errors() {
     let report = report(
         json!({"applied": OLD, "sync": "OutOfSync", "errors": fault(),
                 "held": {"reason": "ForcePush", "confirm": "kelson confirm 2222222", "message": "rewritten", "objects": []}}),
         json!({"revision": OLD, "origin": {"file": "other.yaml", "line": 1}}),
     );
     for target in [None, Some("web")] {
-        let verdict = asked(&report, target, Wanted::Healthy);
+        let verdict = verdict_for(&report, target, Wanted::Healthy);
         assert!(matches!(verdict, Verdict::Held(..)), "{verdict:?}");
     }
 }
 
 #[test]
-fn an_error_that_keeps_nothing_back_is_in_nobodys_way() {
+fn a_non_blocking_error_is_ignored() {
     let drift = json!([{"code": Code::TooMuchDrift, "file": "", "line": 0, "column": 0, "message": "", "hint": ""}]);
     let report = report(json!({"errors": drift}), json!({}));
     for target in [None, Some("web")] {
-        assert_eq!(asked(&report, target, Wanted::Healthy), Verdict::Yes);
+        assert_eq!(
+            verdict_for(&report, target, Wanted::Healthy),
+            Verdict::Satisfied
+        );
     }
 }
 
 #[test]
-fn what_waits_for_a_framework_is_not_yet_and_a_framework_that_is_held_is_told() {
+fn waiting_for_a_framework_is_pending_and_a_held_framework_is_reported() {
     let of = |reason: &str, errors: serde_json::Value| {
         let web = json!({"kind": "Service", "namespace": "shop", "name": "web"});
         let kept = json!([{"object": web, "reason": reason, "message": "so it is"}]);
@@ -248,44 +271,50 @@ fn what_waits_for_a_framework_is_not_yet_and_a_framework_that_is_held_is_told() 
     };
     for errors in [json!([]), fault()] {
         let waits = of("WaitsForFramework", errors.clone());
-        let verdict = asked(&waits, Some("web"), Wanted::Healthy);
-        assert!(matches!(verdict, Verdict::NotYet(_)), "{verdict:?}");
+        let verdict = verdict_for(&waits, Some("web"), Wanted::Healthy);
+        assert!(matches!(verdict, Verdict::Pending(_)), "{verdict:?}");
         let held = of("FrameworkHeld", errors);
-        let verdict = asked(&held, Some("web"), Wanted::Healthy);
+        let verdict = verdict_for(&held, Some("web"), Wanted::Healthy);
         assert!(matches!(verdict, Verdict::FrameworkHeld(..)), "{verdict:?}");
     }
 }
 
 #[test]
-fn what_may_wait_behind_the_end_of_the_list_is_not_yet_unless_it_is_of_the_revision() {
+fn with_a_truncated_list_objects_at_other_revisions_are_pending() {
     let of = |revision: &str| report(json!({"waitingMore": 3}), json!({"revision": revision}));
     for target in [None, Some("web")] {
-        let verdict = asked(&of(OLD), target, Wanted::Healthy);
-        assert!(matches!(verdict, Verdict::NotYet(_)), "{verdict:?}");
-        assert_eq!(asked(&of(NEW), target, Wanted::Healthy), Verdict::Yes);
+        let verdict = verdict_for(&of(OLD), target, Wanted::Healthy);
+        assert!(matches!(verdict, Verdict::Pending(_)), "{verdict:?}");
+        assert_eq!(
+            verdict_for(&of(NEW), target, Wanted::Healthy),
+            Verdict::Satisfied
+        );
     }
 }
 
 #[test]
-fn a_refused_revision_is_no_at_once() {
+fn a_rejected_revision_fails_immediately() {
     let report = report(json!({"errors": fault()}), json!({}));
     assert!(matches!(
-        asked(&report, None, Wanted::Synced),
-        Verdict::No(_)
+        verdict_for(&report, None, Wanted::Synced),
+        Verdict::Failed(_)
     ));
     assert!(matches!(
-        asked(&report, Some("web"), Wanted::Healthy),
-        Verdict::No(_)
+        verdict_for(&report, Some("web"), Wanted::Healthy),
+        Verdict::Failed(_)
     ));
 }
 
 #[test]
-fn a_fault_in_another_file_does_not_concern_an_object() {
+fn an_error_in_another_file_does_not_affect_an_object() {
     let report = report(
         json!({"errors": fault()}),
         json!({"origin": {"file": "other.yaml", "line": 1}}),
     );
-    assert_eq!(asked(&report, Some("web"), Wanted::Healthy), Verdict::Yes);
+    assert_eq!(
+        verdict_for(&report, Some("web"), Wanted::Healthy),
+        Verdict::Satisfied
+    );
 }
 
 #[test]
@@ -294,32 +323,35 @@ fn a_revision_that_breaks_another_file_and_changes_nothing_else_is_not_waited_fo
         json!({"applied": OLD, "errors": fault(), "sync": "OutOfSync"}),
         json!({"origin": {"file": "other.yaml", "line": 1}, "revision": OLD}),
     );
-    assert_eq!(asked(&report, Some("web"), Wanted::Healthy), Verdict::Yes);
+    assert_eq!(
+        verdict_for(&report, Some("web"), Wanted::Healthy),
+        Verdict::Satisfied
+    );
     assert!(matches!(
-        asked(&report, None, Wanted::Healthy),
-        Verdict::No(_)
+        verdict_for(&report, None, Wanted::Healthy),
+        Verdict::Failed(_)
     ));
     assert!(matches!(
-        asked(&report, Some("web"), Wanted::Gone),
-        Verdict::No(_)
+        verdict_for(&report, Some("web"), Wanted::Gone),
+        Verdict::Failed(_)
     ));
 }
 
 #[test]
-fn what_is_refused_as_a_whole_is_refused_for_every_object() {
+fn a_revision_wide_error_affects_every_object() {
     let whole = json!([{"code": Code::NotStaged, "file": "", "line": 0, "column": 0, "message": "too large", "hint": ""}]);
     let report = report(
         json!({"applied": OLD, "errors": whole, "sync": "OutOfSync"}),
         json!({"origin": {"file": "other.yaml", "line": 1}}),
     );
     assert!(matches!(
-        asked(&report, Some("web"), Wanted::Healthy),
-        Verdict::No(_)
+        verdict_for(&report, Some("web"), Wanted::Healthy),
+        Verdict::Failed(_)
     ));
 }
 
 #[test]
-fn a_refused_component_and_a_kind_that_nobody_handles_are_answers() {
+fn a_rejected_component_or_an_unhandled_kind_fails_the_wait() {
     let of = |kind: &str, standing: Option<Standing>| {
         report(
             json!({}),
@@ -331,9 +363,9 @@ fn a_refused_component_and_a_kind_that_nobody_handles_are_answers() {
         (FRAMEWORK, Standing::Refused),
         ("Bird", Standing::Unhandled),
     ] {
-        let verdict = asked(&of(kind, Some(standing)), Some("web"), Wanted::Healthy);
+        let verdict = verdict_for(&of(kind, Some(standing)), Some("web"), Wanted::Healthy);
         assert!(
-            matches!(verdict, Verdict::No(_)),
+            matches!(verdict, Verdict::Failed(_)),
             "{standing:?}: {verdict:?}"
         );
     }
@@ -341,11 +373,11 @@ fn a_refused_component_and_a_kind_that_nobody_handles_are_answers() {
     let mut crows = two.objects.clone();
     crows.iter_mut().for_each(|it| it.name = "crows".to_owned());
     two.objects.append(&mut crows);
-    let told = asked(&two, None, Wanted::Healthy);
-    assert!(matches!(told, Verdict::No(why) if why.contains("web") && why.contains("crows")));
-    // A scheduler's own words are no refusal, whichever it uses.
-    let said = asked(&of("Bird", None), Some("web"), Wanted::Healthy);
-    assert!(matches!(said, Verdict::NotYet(_)), "{said:?}");
+    let told = verdict_for(&two, None, Wanted::Healthy);
+    assert!(matches!(told, Verdict::Failed(why) if why.contains("web") && why.contains("crows")));
+    // A scheduler's own reason never counts as a rejection, whatever its text.
+    let said = verdict_for(&of("Bird", None), Some("web"), Wanted::Healthy);
+    assert!(matches!(said, Verdict::Pending(_)), "{said:?}");
     let mut awaited = of("Bird", Some(Standing::Unhandled));
     let mut framework = of(FRAMEWORK, None).objects;
     for object in &mut framework {
@@ -353,88 +385,94 @@ fn a_refused_component_and_a_kind_that_nobody_handles_are_answers() {
         object.health = Health::Progressing;
     }
     awaited.objects.append(&mut framework);
-    let verdict = asked(&awaited, Some("web"), Wanted::Healthy);
-    assert!(matches!(verdict, Verdict::NotYet(_)), "{verdict:?}");
+    let verdict = verdict_for(&awaited, Some("web"), Wanted::Healthy);
+    assert!(matches!(verdict, Verdict::Pending(_)), "{verdict:?}");
 }
 
 #[test]
-fn what_only_has_tasks_to_end_is_not_kept_by_a_fault() {
+fn an_error_does_not_block_an_object_that_is_already_terminating() {
     let removed = |standing: Option<Standing>| {
         report(
             json!({"errors": fault()}),
             json!({"reason": "Removed", "standing": standing}),
         )
     };
-    let verdict = |standing| asked(&removed(standing), Some("web"), Wanted::Gone);
+    let verdict = |standing| verdict_for(&removed(standing), Some("web"), Wanted::Gone);
     assert!(matches!(
         verdict(Some(Standing::Removed)),
-        Verdict::NotYet(_)
+        Verdict::Pending(_)
     ));
-    assert!(matches!(verdict(None), Verdict::No(_)));
+    assert!(matches!(verdict(None), Verdict::Failed(_)));
 }
 
 #[test]
-fn a_rolled_back_object_is_no_at_once() {
+fn a_rolled_back_object_fails_immediately() {
     let report = report(
         json!({"sync": "OutOfSync"}),
         json!({"sync": "OutOfSync", "health": "Degraded", "reason": "RolledBack", "rollout": {"state": "rolledBack"}}),
     );
     assert!(matches!(
-        asked(&report, Some("Service/web"), Wanted::Synced),
-        Verdict::No(_)
+        verdict_for(&report, Some("Service/web"), Wanted::Synced),
+        Verdict::Failed(_)
     ));
 }
 
 #[test]
-fn a_branch_that_was_set_back_is_held_though_its_commit_was_applied_once() {
+fn a_reset_branch_is_held_even_if_its_commit_was_applied_before() {
     let held = json!({"reason": "ForcePush", "confirm": null, "message": "history was rewritten", "objects": []});
     let report = report(
         json!({"applied": OLD, "sync": "OutOfSync", "held": held}),
         json!({}),
     );
-    let question = Question {
+    let question = WaitCondition {
         target: None,
         what: Wanted::Healthy,
         revision: Some(NEW),
-        limit: None,
-        // What is applied comes after the commit that is wanted.
-        is_in: &|_| true,
+        namespace: None,
+        // The applied revision is a descendant of the wanted one.
+        includes_revision: &|_| true,
     };
-    let verdict = judge(&report, &question).unwrap();
+    let verdict = evaluate(&report, &question).unwrap();
     assert!(matches!(verdict, Verdict::Held(..)), "{verdict:?}");
 }
 
 #[test]
-fn an_object_that_goes_only_with_a_persons_word_is_held() {
+fn a_deletion_that_needs_confirmation_is_held() {
     let key = json!({"kind": "Service", "namespace": "shop", "name": "web"});
     let hold = |key: serde_json::Value| json!([{"reason": "PruneConfirm", "confirm": "kelson confirm 2222222", "message": "web would go", "objects": [key]}]);
     let held = report(json!({"holds": hold(key)}), json!({}));
-    let verdict = asked(&held, Some("web"), Wanted::Gone);
+    let verdict = verdict_for(&held, Some("web"), Wanted::Gone);
     assert!(matches!(verdict, Verdict::Held(_, Some(_))), "{verdict:?}");
-    assert_eq!(asked(&held, Some("web"), Wanted::Healthy), Verdict::Yes);
+    assert_eq!(
+        verdict_for(&held, Some("web"), Wanted::Healthy),
+        Verdict::Satisfied
+    );
     let other = json!({"kind": "Service", "namespace": "shop", "name": "api"});
-    let verdict = asked(
+    let verdict = verdict_for(
         &report(json!({"holds": hold(other)}), json!({})),
         Some("web"),
         Wanted::Gone,
     );
-    assert!(matches!(verdict, Verdict::NotYet(_)), "{verdict:?}");
+    assert!(matches!(verdict, Verdict::Pending(_)), "{verdict:?}");
 }
 
 #[test]
-fn a_framework_that_stays_for_its_objects_keeps_nobody_waiting() {
+fn a_framework_retained_for_its_objects_does_not_block_the_wait() {
     let mut leaving = report(
         json!({}),
         json!({"kind": FRAMEWORK, "health": "Progressing", "reason": "Held", "standing": "removed", "rollout": null}),
     );
-    assert_eq!(asked(&leaving, None, Wanted::Healthy), Verdict::Yes);
+    assert_eq!(
+        verdict_for(&leaving, None, Wanted::Healthy),
+        Verdict::Satisfied
+    );
     let nobodys = report(
         json!({}),
         json!({"kind": "Bird", "standing": "unhandled", "rollout": null}),
     );
     leaving.objects.extend(nobodys.objects);
-    let verdict = asked(&leaving, None, Wanted::Healthy);
-    assert!(matches!(verdict, Verdict::No(_)), "{verdict:?}");
+    let verdict = verdict_for(&leaving, None, Wanted::Healthy);
+    assert!(matches!(verdict, Verdict::Failed(_)), "{verdict:?}");
 }
 
 #[test]
@@ -444,7 +482,7 @@ fn a_held_revision_names_the_command_that_releases_it() {
         json!({}),
     );
     assert_eq!(
-        asked(&report, None, Wanted::Synced),
+        verdict_for(&report, None, Wanted::Synced),
         Verdict::Held(
             "revision 2222222 is held: all would go".into(),
             Some("kelson confirm 2222222".into())
@@ -453,22 +491,25 @@ fn a_held_revision_names_the_command_that_releases_it() {
 }
 
 #[test]
-fn what_a_newer_revision_that_is_held_would_do_keeps_nobody_waiting() {
+fn the_changes_of_a_newer_held_revision_do_not_block_the_wait() {
     let held = json!({"reason": "Approval", "confirm": null, "message": "it waits"});
     let web = json!({"kind": "Service", "namespace": "shop", "name": "web"});
     let kept = json!([{"object": web, "reason": "WaitsForOthers", "message": ""}]);
     let of = |health: &str, kept: &serde_json::Value, object: serde_json::Value, what| {
         let source = json!({"observed": NEWER, "sync": "OutOfSync", "held": held,
             "kept": kept, "health": health});
-        asked(&report(source, object), None, what)
+        verdict_for(&report(source, object), None, what)
     };
     let waits = || json!({"sync": "OutOfSync"});
-    assert_eq!(of("Healthy", &kept, waits(), Wanted::Healthy), Verdict::Yes);
+    assert_eq!(
+        of("Healthy", &kept, waits(), Wanted::Healthy),
+        Verdict::Satisfied
+    );
     let under_way = of("Progressing", &kept, waits(), Wanted::Healthy);
-    assert!(matches!(under_way, Verdict::NotYet(_)), "{under_way:?}");
+    assert!(matches!(under_way, Verdict::Pending(_)), "{under_way:?}");
     let failed = json!({"sync": "OutOfSync", "rollout": {"state": "rolledBack"}});
     let failed = of("Degraded", &kept, failed, Wanted::Healthy);
-    assert!(matches!(failed, Verdict::No(_)), "{failed:?}");
+    assert!(matches!(failed, Verdict::Failed(_)), "{failed:?}");
     for synced in [
         of("Healthy", &kept, waits(), Wanted::Synced),
         of("Progressing", &json!([]), json!({}), Wanted::Synced),
@@ -482,17 +523,20 @@ fn a_source_is_not_synced_behind_a_newer_revision_that_is_refused() {
     let source = json!({"observed": NEWER, "sync": "OutOfSync", "errors": fault()});
     let report = report(source, json!({}));
     assert!(matches!(
-        asked(&report, None, Wanted::Synced),
-        Verdict::No(_)
+        verdict_for(&report, None, Wanted::Synced),
+        Verdict::Failed(_)
     ));
-    assert_eq!(asked(&report, None, Wanted::Healthy), Verdict::Yes);
+    assert_eq!(
+        verdict_for(&report, None, Wanted::Healthy),
+        Verdict::Satisfied
+    );
 }
 
 #[test]
-fn the_errors_of_the_revision_before_are_no_answer_while_the_next_is_not_told_of() {
+fn stale_errors_of_the_previous_revision_are_ignored() {
     let source = json!({"observed": OLD, "sync": "OutOfSync", "errors": fault()});
-    let verdict = asked(&report(source, json!({})), None, Wanted::Synced);
-    assert!(matches!(verdict, Verdict::NotYet(_)), "{verdict:?}");
+    let verdict = verdict_for(&report(source, json!({})), None, Wanted::Synced);
+    assert!(matches!(verdict, Verdict::Pending(_)), "{verdict:?}");
 }
 
 #[test]
@@ -500,16 +544,16 @@ fn an_error_of_a_newer_revision_in_another_file_does_not_concern_an_object() {
     let source =
         json!({"observed": NEWER, "sync": "OutOfSync", "errors": fault(), "health": "Healthy"});
     let drifted = json!({"sync": "OutOfSync", "origin": {"file": "other.yaml", "line": 1}});
-    let verdict = asked(&report(source, drifted), Some("web"), Wanted::Synced);
-    assert!(matches!(verdict, Verdict::NotYet(_)), "{verdict:?}");
+    let verdict = verdict_for(&report(source, drifted), Some("web"), Wanted::Synced);
+    assert!(matches!(verdict, Verdict::Pending(_)), "{verdict:?}");
 }
 
 #[test]
-fn the_applied_revision_is_held_where_it_would_now_take_away_too_much() {
+fn the_applied_revision_is_held_if_it_would_now_prune_too_much() {
     for (reason, is_held) in [("PruneGuard", true), ("Unreachable", false)] {
         let held = json!({"reason": reason, "confirm": null, "message": ""});
         let report = report(json!({"held": held}), json!({}));
-        let verdict = asked(&report, None, Wanted::Healthy);
+        let verdict = verdict_for(&report, None, Wanted::Healthy);
         assert_eq!(matches!(verdict, Verdict::Held(..)), is_held, "{reason}");
     }
 }

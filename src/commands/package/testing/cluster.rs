@@ -33,12 +33,12 @@ const BLOCKS: u16 = 10;
 const BLOCK: u16 = 1_000;
 const PORTS_PER_AGENT: u16 = 100;
 /// A first start compiles the schedulers.
-const STARTING: Duration = Duration::from_secs(180);
-const STOPPING: Duration = Duration::from_secs(90);
-pub(super) const POLL: Duration = Duration::from_millis(200);
+const START_TIMEOUT: Duration = Duration::from_secs(180);
+const STOP_TIMEOUT: Duration = Duration::from_secs(90);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const CACHE: &str = "KELSON_DEPENDENCY_CACHE";
 /// Variables that would point a command at another cluster or repository.
-const FOREIGN: [&str; 11] = [
+const CLEARED_VARIABLES: [&str; 11] = [
     "KELSON_ADDR",
     "KELSON_CONTEXT",
     "KELSON_CREDENTIALS",
@@ -171,7 +171,7 @@ impl TestCluster {
                 .into_iter()
                 .chain(std::env::split_paths(&path)),
         );
-        for name in FOREIGN {
+        for name in CLEARED_VARIABLES {
             command.env_remove(name);
         }
         command
@@ -192,12 +192,12 @@ impl TestCluster {
     async fn output(&self, program: &str, arguments: &[&str]) -> Result<String> {
         let output = self.command(program).args(arguments).output().await;
         let output = output.with_context(|| format!("cannot run {program}"))?;
-        let said = String::from_utf8_lossy(&output.stderr);
+        let printed = String::from_utf8_lossy(&output.stderr);
         ensure!(
             output.status.success(),
             "`{program} {}` failed: {}",
             arguments.join(" "),
-            said.trim()
+            printed.trim()
         );
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     }
@@ -210,7 +210,7 @@ impl TestCluster {
     /// Starts a node. Agents keep the user's environment, which configures Maven, pip and conda.
     fn spawn(&self, name: &str, arguments: &[&str]) -> Result<Child> {
         let mut command = Command::new(self.path("bin/kelson"));
-        for name in FOREIGN {
+        for name in CLEARED_VARIABLES {
             command.env_remove(name);
         }
         if std::env::var_os(CACHE).is_none() {
@@ -252,13 +252,13 @@ impl TestCluster {
         self.kernel = Some(self.spawn("kernel", &arguments)?);
         let started = Instant::now();
         loop {
-            let said = fs::read_to_string(self.path("logs/kernel.out"))?;
-            if let Some((line, _)) = said.split_once('\n') {
+            let printed = fs::read_to_string(self.path("logs/kernel.out"))?;
+            if let Some((line, _)) = printed.split_once('\n') {
                 self.address = serde_json::from_str::<Listening>(line)?.address;
                 return Ok(());
             }
             self.check_starting(started)?;
-            sleep(POLL / 4).await;
+            sleep(POLL_INTERVAL / 4).await;
         }
     }
 
@@ -302,7 +302,7 @@ impl TestCluster {
                 return Ok(());
             }
             self.check_starting(started)?;
-            sleep(POLL).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -328,14 +328,14 @@ impl TestCluster {
             }
         }
         ensure!(
-            started.elapsed() < STARTING,
+            started.elapsed() < START_TIMEOUT,
             "the cluster did not start in {} s",
-            STARTING.as_secs()
+            START_TIMEOUT.as_secs()
         );
         Ok(())
     }
 
-    /// The tasks that have not ended.
+    /// The live tasks.
     pub(super) async fn live_tasks(&self) -> Result<Vec<TaskRow>> {
         let list: TaskList = self.client()?.get_as("/v1/tasks", &[]).await?;
         Ok(list.items.into_iter().filter(|it| !it.is_ended).collect())
@@ -379,7 +379,7 @@ impl TestCluster {
         agents.iter_mut().for_each(|it| await_exit(&mut it.process));
     }
 
-    /// Leaves it running, and says how to use and stop it.
+    /// Leaves it running, and returns instructions for using and stopping it.
     pub(super) fn keep(mut self) -> String {
         self.directory.disable_cleanup(true);
         let agents =
@@ -445,8 +445,8 @@ pub(super) fn kill_all(tasks: &[TaskRow]) {
 /// Blocks, because it also runs in `drop`.
 fn await_exit(process: &mut Child) {
     let started = Instant::now();
-    while process.try_wait().is_ok_and(|it| it.is_none()) && started.elapsed() < STOPPING {
-        std::thread::sleep(POLL / 4);
+    while process.try_wait().is_ok_and(|it| it.is_none()) && started.elapsed() < STOP_TIMEOUT {
+        std::thread::sleep(POLL_INTERVAL / 4);
     }
     drop(process.kill());
     drop(process.wait());

@@ -18,7 +18,7 @@ use crate::commands::inspect::wait::parse_duration;
 use crate::commands::package::authoring::Lint;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
-use crate::output::{Cell, Table, Tint, plain_lines, print, say};
+use crate::output::{Cell, Table, Tint, eprint_line, print, sanitize_lines};
 
 /// The arguments of `package test`.
 #[derive(Debug, Args)]
@@ -98,7 +98,7 @@ pub(in crate::commands::package) async fn run(arguments: &Test, context: &Contex
                 Cell::plain(&it.name),
                 result,
                 took.into(),
-                Cell::maybe(it.error.as_ref()),
+                Cell::optional(it.error.as_ref()),
             ]);
         }
         format!(
@@ -107,7 +107,11 @@ pub(in crate::commands::package) async fn run(arguments: &Test, context: &Contex
             level.map_or("none", Level::word)
         )
     })?;
-    Ok(if passed { Exit::Done } else { Exit::No })
+    Ok(if passed {
+        Exit::Success
+    } else {
+        Exit::CheckFailed
+    })
 }
 
 fn selected(package: &Package, only: &[String]) -> Result<Vec<PackageTest>> {
@@ -115,7 +119,7 @@ fn selected(package: &Package, only: &[String]) -> Result<Vec<PackageTest>> {
     let names = Vec::from_iter(tests.iter().map(|it| it.name.clone()));
     if names.is_empty() {
         let failure = Failure::new(
-            Exit::No,
+            Exit::CheckFailed,
             format!("the package {} has no test", package.name),
         );
         bail!(failure.with_hint("add a PackageTest in tests/"));
@@ -156,16 +160,18 @@ async fn run_one(
     let mut run = Run::new(&mut cluster, package, test, timeout);
     let outcome = run.all().await;
     if let Err(error) = &outcome {
-        say(plain_lines(&format!(
-            "{}: {error:#}\n{}",
-            test.name,
-            run.diagnosis().await
-        ))
-        .trim_end());
+        eprint_line(
+            sanitize_lines(&format!(
+                "{}: {error:#}\n{}",
+                test.name,
+                run.diagnosis().await
+            ))
+            .trim_end(),
+        );
     }
     drop(run);
     match arguments.keep && outcome.is_err() {
-        true => say(&cluster.keep()),
+        true => eprint_line(&cluster.keep()),
         false => cluster.stop().await,
     }
     outcome

@@ -17,16 +17,16 @@ use rustix::process::{Pid, Signal, kill_process_group, test_kill_process_group};
 use serde_json::{Map, Value, json};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::cluster::{POLL, TestCluster, kill_all};
+use super::cluster::{POLL_INTERVAL, TestCluster, kill_all};
 use crate::commands::options::target::{status, tasks};
 use crate::commands::package::connections::service;
-use crate::output::{plain, say};
+use crate::output::{eprint_line, sanitize};
 
 /// The prefix of the client Jobs' names.
 const CLIENT: &str = "test-client-";
 /// How long everything must stay healthy, so that a scheduler has noticed the last failure.
 const STABLE: Duration = Duration::from_millis(1500);
-/// Most tasks whose logs a failure shows.
+/// Maximum number of tasks whose logs a failure shows.
 const MAX_LOGS: usize = 6;
 
 pub(super) struct Run<'a> {
@@ -76,7 +76,7 @@ impl<'a> Run<'a> {
         for step in [None].into_iter().chain(test.steps.iter().map(Some)) {
             let label = step.map_or("install".to_owned(), describe);
             let started = Instant::now();
-            say(&plain(&format!("{}: {label}", test.name)));
+            eprint_line(&sanitize(&format!("{}: {label}", test.name)));
             let outcome = match step {
                 None => timeout(limit, self.install()).await,
                 Some(step) => timeout(limit, self.step(step)).await,
@@ -84,7 +84,7 @@ impl<'a> Run<'a> {
             let outcome =
                 outcome.unwrap_or_else(|_| Err(anyhow!("timed out after {} s", limit.as_secs())));
             outcome.with_context(|| label.clone())?;
-            say(&format!("  ok in {:.1} s", started.elapsed().as_secs_f64()));
+            eprint_line(&format!("  ok in {:.1} s", started.elapsed().as_secs_f64()));
         }
         Ok(())
     }
@@ -104,7 +104,7 @@ impl<'a> Run<'a> {
                             || it.health == Health::Degraded)
                 };
                 while !self.status().await?.objects.iter().any(has_begun) {
-                    sleep(POLL).await;
+                    sleep(POLL_INTERVAL).await;
                 }
                 Ok(())
             }
@@ -119,7 +119,7 @@ impl<'a> Run<'a> {
                 kill_all(&victims);
                 let is_victim = |it: &TaskRow| victims.iter().any(|victim| victim.id == it.id);
                 while self.cluster.live_tasks().await?.iter().any(is_victim) {
-                    sleep(POLL / 4).await;
+                    sleep(POLL_INTERVAL / 4).await;
                 }
                 Ok(())
             }
@@ -194,7 +194,7 @@ impl<'a> Run<'a> {
     async fn status(&self) -> Result<StatusReport> {
         let report = status(&self.cluster.client()?, None).await?;
         let mut errors = report.sources.iter().flat_map(|it| &it.errors);
-        match errors.find(|it| it.keeps_back()) {
+        match errors.find(|it| it.is_blocking()) {
             Some(error) => bail!("{}:{}: {}", error.file, error.line, error.message),
             None => Ok(report),
         }
@@ -253,13 +253,13 @@ impl<'a> Run<'a> {
             .get("commit")
             .and_then(Value::as_str)
             .context("nothing was committed")?;
-        let folder = format!("kelson/packages/{}/", self.package.name);
+        let directory = format!("kelson/packages/{}/", self.package.name);
         loop {
             let report = self.status().await?;
             let is_own = |it: &ObjectStatus| {
                 it.origin
                     .as_ref()
-                    .is_some_and(|at| at.file.starts_with(&folder))
+                    .is_some_and(|at| at.file.starts_with(&directory))
             };
             if !report.objects.iter().any(is_own) {
                 return Ok(());
@@ -275,7 +275,7 @@ impl<'a> Run<'a> {
                         .await,
                 );
             }
-            sleep(POLL).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -300,7 +300,7 @@ impl<'a> Run<'a> {
                 .await?;
         }
         while !self.volumes_of(slot).await?.is_empty() {
-            sleep(POLL).await;
+            sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }
@@ -308,7 +308,7 @@ impl<'a> Run<'a> {
     async fn await_healthy(&self) -> Result<()> {
         let mut since = Instant::now();
         while since.elapsed() < STABLE {
-            sleep(POLL).await;
+            sleep(POLL_INTERVAL).await;
             let objects = self.status().await?.objects;
             let mut own = objects.iter().filter(|it| !it.name.starts_with(CLIENT));
             if !own.all(|it| it.gating_health() == Health::Healthy && it.sync == Sync::Synced) {
@@ -320,12 +320,12 @@ impl<'a> Run<'a> {
 
     async fn start_client(&mut self, arguments: &[Value]) -> Result<String> {
         self.clients += 1;
-        let (name, folder) = (
+        let (name, directory) = (
             format!("{CLIENT}{}", self.clients),
             format!("../catalog/{}", self.package.name),
         );
         let overlay = self.test.client_overlay(
-            (self.package, &folder),
+            (self.package, &directory),
             (&name, arguments),
             &self.values()?,
             &self.environment(),
@@ -354,7 +354,7 @@ impl<'a> Run<'a> {
                         job.message.as_deref().unwrap_or_default()
                     )
                 }
-                _ => sleep(POLL).await,
+                _ => sleep(POLL_INTERVAL).await,
             }
         }
         let arguments = [
@@ -370,7 +370,7 @@ impl<'a> Run<'a> {
         let last = self.cluster.kelson(&arguments).await.unwrap_or_default();
         last.lines()
             .take(1)
-            .for_each(|it| say(&plain(&format!("  {it}"))));
+            .for_each(|it| eprint_line(&sanitize(&format!("  {it}"))));
         Ok(())
     }
 
@@ -395,7 +395,7 @@ impl<'a> Run<'a> {
             if !tasks.is_empty() {
                 return Ok(tasks);
             }
-            sleep(POLL).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -405,7 +405,7 @@ impl<'a> Run<'a> {
         plan: &str,
         parameters: Map<String, Value>,
     ) -> Result<()> {
-        let ask = async |verb: &str, command: &str, arguments: Value| {
+        let invoke = async |verb: &str, command: &str, arguments: Value| {
             let (arguments, namespace) = (arguments.to_string(), key.namespace.as_str());
             self.cluster
                 .kelson(&[
@@ -419,7 +419,7 @@ impl<'a> Run<'a> {
                 ])
                 .await
         };
-        ask(
+        invoke(
             "call",
             "start",
             json!({"name": key.name, "plan": plan, "parameters": parameters}),
@@ -427,7 +427,7 @@ impl<'a> Run<'a> {
         .await?;
         loop {
             let plans: Value =
-                serde_json::from_str(&ask("query", "plans", json!({"name": key.name})).await?)?;
+                serde_json::from_str(&invoke("query", "plans", json!({"name": key.name})).await?)?;
             let mut plans = plans
                 .get("items")
                 .and_then(Value::as_array)
@@ -444,7 +444,7 @@ impl<'a> Run<'a> {
             if let Some(failing) = own.find(|it| it.reason.as_deref() == Some("CrashLoop")) {
                 bail!("{}", failing.message.as_deref().unwrap_or_default());
             }
-            sleep(POLL * 3).await;
+            sleep(POLL_INTERVAL * 3).await;
         }
     }
 

@@ -1,4 +1,4 @@
-//! What may be typed behind `kelson secret`, and what each of it does.
+//! The subcommands of `kelson secret`.
 
 use std::collections::BTreeSet;
 use std::io::{IsTerminal as _, Write as _};
@@ -12,23 +12,25 @@ use kelson_model::code::Code;
 use kelson_model::object::is_valid_name;
 use kelson_model::principal::Principal;
 use kelson_model::secret::{
-    Kept, KeysChange, KeysReport, KeysRequest, MAX_FILE, SecretName, ShowAnswer, ShowRequest,
-    key_id,
+    KeysChange, KeysReport, KeysRequest, MAX_FILE, SecretName, SecretStorage, ShowAnswer,
+    ShowRequest, key_id,
 };
 use kelson_node::files;
 use kelson_trust::{AgeKey, Plaintext, encrypt, on_members};
 use serde_json::json;
 use tokio::time::timeout;
 
-use super::folder::{Folder, Recipients};
-use super::typing::{edited, typed};
+use super::directory::{Recipients, SecretsDirectory};
+use super::input::{edit_value, read_value};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
-use crate::output::{Format, Palette, Table, emit, failure, now, plain, plain_lines, print, say};
+use crate::output::{
+    Format, Palette, Table, emit, eprint_line, now, print, render_error, sanitize, sanitize_lines,
+};
 
 const KEYS: &str = "/v1/secrets/keys";
-/// How long `encrypt`, which needs no cluster, waits for one to tell its keys.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// How long `encrypt`, which also works offline, waits for the cluster's keys.
+const KEY_CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What may be typed behind `secret`.
 #[derive(Debug, Args)]
@@ -104,46 +106,52 @@ struct Opener {
 pub(crate) async fn run(arguments: &Secret, context: &Context) -> Result<Exit> {
     match &arguments.verb {
         SecretVerb::Encrypt { name, on_members } => {
-            let (folder, secret) = (Folder::here()?, named(name, context)?);
+            let (directory, secret) = (SecretsDirectory::nearest()?, named(name, context)?);
             let path = if *on_members {
-                mark(&folder, &secret)?
+                write_marker(&directory, &secret)?
             } else {
-                let recipients = recipients(&folder, &secret, context).await?;
+                let recipients = recipients(&directory, &secret, context).await?;
                 refuse_dropped(&recipients, &secret, context).await?;
-                seal(&folder, &secret, &typed(&secret)?, &recipients)?
+                write_encrypted(&directory, &secret, &read_value(&secret)?, &recipients)?
             };
-            let exit = written(&[path], context);
+            let exit = print_written(&[path], context);
             if *on_members {
-                say(&format!(
+                eprint_line(&format!(
                     "each member needs the value, as secrets/{secret}.value in its data folder"
                 ));
             }
-            tell_namesakes(&folder, &secret);
+            warn_of_duplicates(&directory, &secret);
             exit
         }
         SecretVerb::Show { name, identity } => {
             reveal(&named(name, context)?, identity.clone(), context).await
         }
         SecretVerb::Edit { name, opener } => {
-            let (folder, secret) = (Folder::here()?, named(name, context)?);
-            let (Kept::Encrypted, file) = folder.read(&secret)? else {
+            let (directory, secret) = (SecretsDirectory::nearest()?, named(name, context)?);
+            let (SecretStorage::Encrypted, file) = directory.read(&secret)? else {
                 let hint = "change it on each member, then run `kelson secret rotate NAME`";
                 let failure = Failure::usage(format!(
                     "the value of {secret} is stored on the members, not in git"
                 ));
                 return Err(failure.with_hint(hint).into());
             };
-            let recipients = recipients(&folder, &secret, context).await?;
-            let cluster = opener.cluster(context).await?;
-            admit(&recipients, &secret, cluster.as_ref(), &opener.named()?)?;
-            let before = opener.open(&secret, file, context).await?;
-            let after = edited(&secret, &before)?;
-            let changed = (after != before).then(|| seal(&folder, &secret, &after, &recipients));
+            let recipients = recipients(&directory, &secret, context).await?;
+            let cluster = opener.cluster_keys(context).await?;
+            check_recipients(
+                &recipients,
+                &secret,
+                cluster.as_ref(),
+                &opener.allowed_keys()?,
+            )?;
+            let before = opener.decrypt(&secret, file, context).await?;
+            let after = edit_value(&secret, &before)?;
+            let changed = (after != before)
+                .then(|| write_encrypted(&directory, &secret, &after, &recipients));
             let changed = changed.transpose()?;
             if changed.is_some() {
-                tell_namesakes(&folder, &secret);
+                warn_of_duplicates(&directory, &secret);
             }
-            written(changed.as_slice(), context)
+            print_written(changed.as_slice(), context)
         }
         SecretVerb::Rotate {
             names,
@@ -153,7 +161,7 @@ pub(crate) async fn run(arguments: &Secret, context: &Context) -> Result<Exit> {
         SecretVerb::Keys { public: false } => show(&keys(None, context).await?, context),
         SecretVerb::Keys { public: true } => {
             emit(&(keys(None, context).await?.recipient + "\n"))?;
-            Ok(Exit::Done)
+            Ok(Exit::Success)
         }
         SecretVerb::DropKey { key, anyway } => {
             let (key, anyway) = (key.clone(), *anyway);
@@ -163,16 +171,16 @@ pub(crate) async fn run(arguments: &Secret, context: &Context) -> Result<Exit> {
     }
 }
 
-/// Prints a value from the nearest folder of secrets, or from the only other one that has it.
+/// Prints a value from the nearest secrets directory, or from the only other one that has it.
 async fn reveal(secret: &SecretName, identity: Option<PathBuf>, context: &Context) -> Result<Exit> {
-    let here = Folder::here()?;
+    let here = SecretsDirectory::nearest()?;
     let mut others = here.others();
-    others.retain(|it| here.has(secret).is_none() && it.has(secret).is_some());
-    let folder = match others.as_slice() {
+    others.retain(|it| here.storage_of(secret).is_none() && it.storage_of(secret).is_some());
+    let directory = match others.as_slice() {
         [only] => only,
         _ => &here,
     };
-    let (Kept::Encrypted, file) = folder.read(secret)? else {
+    let (SecretStorage::Encrypted, file) = directory.read(secret)? else {
         return Err(Failure::usage(format!(
             "the value of {secret} is stored on the members, not in git"
         ))
@@ -180,7 +188,7 @@ async fn reveal(secret: &SecretName, identity: Option<PathBuf>, context: &Contex
     };
     let also = Vec::new();
     let value = Opener { identity, also }
-        .open(secret, file, context)
+        .decrypt(secret, file, context)
         .await?;
     match (value.as_text(), context.format()) {
         (Some(text), Format::Json | Format::Yaml) => {
@@ -190,18 +198,18 @@ async fn reveal(secret: &SecretName, identity: Option<PathBuf>, context: &Contex
         (None, Format::Json | Format::Yaml) => {
             return Err(Failure::usage(format!("{secret} is binary; leave out -o")).into());
         }
-        (Some(text), _) if std::io::stdout().is_terminal() => emit(&(plain_lines(text) + "\n"))?,
+        (Some(text), _) if std::io::stdout().is_terminal() => emit(&(sanitize_lines(text) + "\n"))?,
         _ => {
             let mut stdout = std::io::stdout().lock();
             stdout.write_all(value.expose())?;
             stdout.flush()?;
         }
     }
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
 fn named(name: &str, context: &Context) -> Result<SecretName> {
-    // It is not repeated: somebody may have typed the value in its place.
+    // Do not echo the name: the user may have typed the value in its place.
     if !is_valid_name(name) {
         return Err(Failure::usage(
             "invalid secret name: use 1 to 63 characters of a-z, 0-9 and -",
@@ -212,7 +220,7 @@ fn named(name: &str, context: &Context) -> Result<SecretName> {
     Ok(SecretName { namespace, name })
 }
 
-/// The keys of the cluster, after a change.
+/// Applies a change, if given, and returns the cluster's keys.
 async fn keys(change: Option<KeysChange>, context: &Context) -> Result<KeysReport> {
     let client = context.client().await?;
     let Some(change) = change else {
@@ -223,83 +231,91 @@ async fn keys(change: Option<KeysChange>, context: &Context) -> Result<KeysRepor
     Ok(client.post_as(KEYS, &request).await?)
 }
 
-/// For whom a secret is encrypted. The cluster is asked only where the repository does not say.
-async fn recipients(folder: &Folder, secret: &SecretName, context: &Context) -> Result<Recipients> {
-    if let Some(recipients) = folder.recipients(&secret.namespace)? {
+/// A secret's recipients. The cluster is contacted only if the repository has no list.
+async fn recipients(
+    directory: &SecretsDirectory,
+    secret: &SecretName,
+    context: &Context,
+) -> Result<Recipients> {
+    if let Some(recipients) = directory.recipients(&secret.namespace)? {
         return Ok(recipients);
     }
-    let recipients = folder.begin_recipients(&keys(None, context).await?.recipient)?;
-    say(&format!(
+    let recipients = directory.create_recipients(&keys(None, context).await?.recipient)?;
+    eprint_line(&format!(
         "wrote the cluster's public key to {}",
         recipients.path.display()
     ));
     Ok(recipients)
 }
 
-/// Refuses a list with a key that the cluster has dropped, where one answers.
+/// Rejects a list with a key that the cluster has dropped, if the cluster is reachable.
 async fn refuse_dropped(list: &Recipients, secret: &SecretName, context: &Context) -> Result<()> {
-    let Ok(Ok(cluster)) = timeout(PATIENCE, keys(None, context)).await else {
+    let Ok(Ok(cluster)) = timeout(KEY_CHECK_TIMEOUT, keys(None, context)).await else {
         return Ok(());
     };
     let all: Vec<String> = list.keys().iter().map(|key| key_id(key)).collect();
-    admit(list, secret, Some(&cluster), &all)
+    check_recipients(list, secret, Some(&cluster), &all)
 }
 
-fn seal(
-    folder: &Folder,
+fn write_encrypted(
+    directory: &SecretsDirectory,
     secret: &SecretName,
     value: &Plaintext,
     recipients: &Recipients,
 ) -> Result<PathBuf> {
     let wrong = |error| Failure::usage(format!("{}: {error}", recipients.path.display()));
     let file = encrypt(secret, value, &recipients.keys()).map_err(wrong)?;
-    folder.write(secret, Kept::Encrypted, &file)
+    directory.write(secret, SecretStorage::Encrypted, &file)
 }
 
-fn mark(folder: &Folder, secret: &SecretName) -> Result<PathBuf> {
-    folder.write(secret, Kept::OnMembers, &on_members(&now().to_string()))
+fn write_marker(directory: &SecretsDirectory, secret: &SecretName) -> Result<PathBuf> {
+    directory.write(
+        secret,
+        SecretStorage::OnMembers,
+        &on_members(&now().to_string()),
+    )
 }
 
-/// Says where the repository has another file of a secret, which has its old value still.
-fn tell_namesakes(folder: &Folder, secret: &SecretName) {
-    for other in folder.others() {
-        if let Some(kept) = other.has(secret) {
-            say(&format!(
+/// Warns of other files for the same secret, which still have the old value.
+fn warn_of_duplicates(directory: &SecretsDirectory, secret: &SecretName) {
+    for other in directory.others() {
+        if let Some(storage) = other.storage_of(secret) {
+            eprint_line(&format!(
                 "{} is unchanged, and applies to the manifests in and below its directory: run \
                  the same command there",
-                plain(&other.path(secret, kept).display().to_string())
+                sanitize(&other.path(secret, storage).display().to_string())
             ));
         }
     }
 }
 
 impl Opener {
-    /// The keys of the cluster. With a key of one's own, none has to answer.
-    async fn cluster(&self, context: &Context) -> Result<Option<KeysReport>> {
+    /// The cluster's keys. With `--identity`, the cluster need not be reachable.
+    async fn cluster_keys(&self, context: &Context) -> Result<Option<KeysReport>> {
         match keys(None, context).await {
             Err(_) if self.identity.is_some() => {
-                say("cannot get the cluster's keys, so dropped keys are not detected");
+                eprint_line("cannot get the cluster's keys, so dropped keys are not detected");
                 Ok(None)
             }
             report => report.map(Some),
         }
     }
 
-    /// The ids of the keys that the person has named.
-    fn named(&self) -> Result<Vec<String>> {
-        let own = self.identity.as_deref().map(key_in).transpose()?;
+    /// The IDs of the keys given with `--also` and `--identity`.
+    fn allowed_keys(&self) -> Result<Vec<String>> {
+        let own = self.identity.as_deref().map(read_key).transpose()?;
         let own = own.map(|key| key_id(&key.public()));
         Ok(self.also.iter().cloned().chain(own).collect())
     }
 
-    async fn open(
+    async fn decrypt(
         &self,
         secret: &SecretName,
         file: Vec<u8>,
         context: &Context,
     ) -> Result<Plaintext> {
         let (key, file) = match &self.identity {
-            Some(path) => (key_in(path)?, file),
+            Some(path) => (read_key(path)?, file),
             None => {
                 let key = AgeKey::generate();
                 let request = ShowRequest {
@@ -308,8 +324,9 @@ impl Opener {
                     file: String::from_utf8_lossy(&file).into_owned(),
                     recipient: key.public(),
                 };
-                // A file that somebody has left plain goes nowhere.
-                kelson_trust::kept_in(&file).map_err(|error| unopened(secret, &error))?;
+                // Never send an unencrypted file.
+                kelson_trust::storage_of(&file)
+                    .map_err(|error| decryption_failure(secret, &error))?;
                 let client = context.client().await?;
                 let answer: ShowAnswer = client.post_as("/v1/secrets/show", &request).await?;
                 (key, answer.file.into_bytes())
@@ -317,141 +334,146 @@ impl Opener {
         };
         Ok(key
             .open(secret, &file)
-            .map_err(|error| unopened(secret, &error))?)
+            .map_err(|error| decryption_failure(secret, &error))?)
     }
 }
 
-fn unopened(secret: &SecretName, error: &kelson_trust::SecretError) -> Failure {
+fn decryption_failure(secret: &SecretName, error: &kelson_trust::SecretError) -> Failure {
     let message = format!("cannot decrypt the secret {secret}: {error}");
     Failure::new(Exit::Refused, message).with_code(Code::SecretRefused)
 }
 
-fn key_in(path: &Path) -> Result<AgeKey> {
+fn read_key(path: &Path) -> Result<AgeKey> {
     let text = String::from_utf8(files::read_bounded(path, MAX_FILE as u64)?);
     let key = AgeKey::from_text(&kelson_trust::Secret::new(text.unwrap_or_default()));
     Ok(key.map_err(|error| Failure::usage(format!("{}: {error}", path.display())))?)
 }
 
-/// The files that a rotation is about: those of these names, else all within the limit.
-fn meant<'a>(
+/// The secrets to rotate: the named ones, or else all in the selected namespaces.
+fn select_secrets<'a>(
     names: &[String],
-    here: &'a Folder,
-    others: &'a [Folder],
+    here: &'a SecretsDirectory,
+    others: &'a [SecretsDirectory],
     context: &Context,
-) -> Result<Vec<(&'a Folder, SecretName)>> {
-    let limit = context.explicit_limit()?;
-    let folders = || [here].into_iter().chain(others);
+) -> Result<Vec<(&'a SecretsDirectory, SecretName)>> {
+    let limit = context.explicit_namespace_filter()?;
+    let directories = || [here].into_iter().chain(others);
     let mut secrets = Vec::new();
     for name in names {
         let secret = named(name, context)?;
-        if folders().all(|it| it.has(&secret).is_none()) {
-            return Err(here.lacks(&secret).into());
+        if directories().all(|it| it.storage_of(&secret).is_none()) {
+            return Err(here.not_found(&secret).into());
         }
-        let having = folders().filter(|it| it.has(&secret).is_some());
-        secrets.extend(having.map(|folder| (folder, secret.clone())));
+        let having = directories().filter(|it| it.storage_of(&secret).is_some());
+        secrets.extend(having.map(|directory| (directory, secret.clone())));
     }
-    for folder in folders().filter(|_| names.is_empty()) {
-        let is_meant = |it: &SecretName| limit.as_ref().is_none_or(|limit| *limit == it.namespace);
-        let meant = folder.encrypted()?.into_iter().filter(is_meant);
-        secrets.extend(meant.map(|secret| (folder, secret)));
+    for directory in directories().filter(|_| names.is_empty()) {
+        let is_selected =
+            |it: &SecretName| limit.as_ref().is_none_or(|limit| *limit == it.namespace);
+        let selected = directory.encrypted()?.into_iter().filter(is_selected);
+        secrets.extend(selected.map(|secret| (directory, secret)));
     }
     Ok(secrets)
 }
 
-/// Encrypts secrets anew, each for its list as that was admitted before a key was made.
+/// Re-encrypts secrets, each for its recipient list as validated before any new key is created.
 ///
-/// *Guarantees*: one secret or list that is refused, such as a tenant's or that of another cluster,
-/// keeps no other back; where none is admitted, no key is made.
+/// *Guarantees*: a rejected secret or list, such as a tenant's or another cluster's, does not block
+/// the others. If all are rejected, no key is created.
 async fn rotate(
     names: &[String],
     new_key: bool,
     opener: &Opener,
     context: &Context,
 ) -> Result<Exit> {
-    let here = Folder::here()?;
+    let here = SecretsDirectory::nearest()?;
     let others = here.others();
-    let secrets = meant(names, &here, &others, context)?;
-    let mut kinds = secrets.iter().map(|(folder, secret)| folder.has(secret));
+    let secrets = select_secrets(names, &here, &others, context)?;
+    let mut kinds = secrets
+        .iter()
+        .map(|(directory, secret)| directory.storage_of(secret));
     let mut cluster = None;
-    if kinds.any(|kept| kept == Some(Kept::Encrypted)) {
-        cluster = opener.cluster(context).await?;
+    if kinds.any(|storage| storage == Some(SecretStorage::Encrypted)) {
+        cluster = opener.cluster_keys(context).await?;
     }
-    let named = opener.named()?;
-    let mut faults = BTreeSet::new();
-    let mut tell = |error: anyhow::Error| {
-        let text = failure(&error, Palette::of_stderr());
-        if faults.insert(text.clone()) {
-            say(text.trim_end());
+    let named = opener.allowed_keys()?;
+    let mut errors = BTreeSet::new();
+    let mut report_error = |error: anyhow::Error| {
+        let text = render_error(&error, Palette::for_stderr());
+        if errors.insert(text.clone()) {
+            eprint_line(text.trim_end());
         }
     };
     let (mut ready, mut lists) = (Vec::new(), BTreeSet::new());
-    for (folder, secret) in &secrets {
-        let admitted = folder.read(secret).and_then(|(kept, file)| {
-            let list = match kept {
-                Kept::Encrypted => folder.recipients(&secret.namespace)?,
-                Kept::OnMembers => None,
+    for (directory, secret) in &secrets {
+        let admitted = directory.read(secret).and_then(|(storage, file)| {
+            let list = match storage {
+                SecretStorage::Encrypted => directory.recipients(&secret.namespace)?,
+                SecretStorage::OnMembers => None,
             };
             if let Some(list) = &list {
                 let cluster = cluster.as_ref();
-                admit(&list.renewed(cluster), secret, cluster, &named)?;
+                check_recipients(&list.renewed(cluster), secret, cluster, &named)?;
                 lists.insert(list.path.clone());
             }
-            Ok((*folder, secret, kept, file, list))
+            Ok((*directory, secret, storage, file, list))
         });
-        ready.extend(admitted.map_err(&mut tell).ok());
+        ready.extend(admitted.map_err(&mut report_error).ok());
     }
     if ready.is_empty() && !secrets.is_empty() {
-        return written(&[], context).map(|_| Exit::Refused);
+        return print_written(&[], context).map(|_| Exit::Refused);
     }
-    // Also those by which no secret goes yet.
-    if names.is_empty() && context.explicit_limit()?.is_none() {
-        for folder in [&here].into_iter().chain(&others) {
-            lists.extend(folder.lists()?);
+    // Include lists that no secret uses yet.
+    if names.is_empty() && context.explicit_namespace_filter()?.is_none() {
+        for directory in [&here].into_iter().chain(&others) {
+            lists.extend(directory.lists()?);
         }
     }
     if new_key {
         cluster = Some(keys(Some(KeysChange::New), context).await?);
-        say("your backups of `secret-keys` lack the new key: back it up again");
+        eprint_line("your backups of `secret-keys` lack the new key: back it up again");
     }
     let mut paths = Vec::new();
     for path in lists {
         let renewed = Recipients::renew(path, cluster.as_ref());
-        paths.extend(renewed.map_err(&mut tell).ok().flatten());
+        paths.extend(renewed.map_err(&mut report_error).ok().flatten());
     }
-    for (folder, secret, kept, file, list) in ready {
-        let anew = async {
-            if kept == Kept::OnMembers {
-                return mark(folder, secret);
+    for (directory, secret, storage, file, list) in ready {
+        let reencrypt = async {
+            if storage == SecretStorage::OnMembers {
+                return write_marker(directory, secret);
             }
-            let value = opener.open(secret, file, context).await?;
+            let value = opener.decrypt(secret, file, context).await?;
             let list = match &list {
                 Some(list) => list.renewed(cluster.as_ref()),
-                None => recipients(folder, secret, context).await?,
+                None => recipients(directory, secret, context).await?,
             };
-            seal(folder, secret, &value, &list)
+            write_encrypted(directory, secret, &value, &list)
         };
-        paths.extend(anew.await.map_err(&mut tell).ok());
+        paths.extend(reencrypt.await.map_err(&mut report_error).ok());
     }
-    if faults.is_empty() {
-        return written(&paths, context);
+    if errors.is_empty() {
+        return print_written(&paths, context);
     }
     if new_key {
-        say("the new key was created; to rotate the remaining secrets, rerun without --new-key");
+        eprint_line(
+            "the new key was created; to rotate the remaining secrets, rerun without --new-key",
+        );
     }
-    written(&paths, context).map(|_| Exit::Refused)
+    print_written(&paths, context).map(|_| Exit::Refused)
 }
 
-/// Lets a value go to the keys of the cluster and to those that a person has named, and says who
-/// these are: whoever can commit can copy in the file of another namespace, and write their own key
-/// beside it.
-fn admit(
+/// Allows only the cluster's keys and those that the user named as recipients, and prints the
+/// latter. Otherwise any committer could copy another namespace's secret file and list their own
+/// key next to it.
+fn check_recipients(
     list: &Recipients,
     secret: &SecretName,
     cluster: Option<&KeysReport>,
     named: &[String],
 ) -> Result<()> {
     let file = list.path.display();
-    let mut strangers = Vec::new();
+    let mut external_keys = Vec::new();
     for id in list.keys().iter().map(|key| key_id(key)) {
         let known = cluster.and_then(|report| report.items.iter().find(|it| it.key == id));
         let (what, hint) = match known {
@@ -461,7 +483,7 @@ fn admit(
                 "run `kelson secret rotate` to replace it with the newest key".to_owned(),
             ),
             None if named.contains(&id) => {
-                strangers.push(id);
+                external_keys.push(id);
                 continue;
             }
             None => (
@@ -472,26 +494,26 @@ fn admit(
         let message = format!("{file} would encrypt {secret} for the key {id}, which {what}");
         return Err(Failure::new(Exit::Refused, message).with_hint(hint).into());
     }
-    for id in strangers {
+    for id in external_keys {
         let line = format!("{file} also encrypts {secret} for the key {id}");
-        say(&plain(&line));
+        eprint_line(&sanitize(&line));
     }
     Ok(())
 }
 
-fn written(paths: &[PathBuf], context: &Context) -> Result<Exit> {
+fn print_written(paths: &[PathBuf], context: &Context) -> Result<Exit> {
     let lines = |_| {
         paths
             .iter()
-            .map(|it| plain(&it.display().to_string()) + "\n")
+            .map(|it| sanitize(&it.display().to_string()) + "\n")
             .collect()
     };
     print(context.format(), &json!({"written": paths}), lines)?;
-    say(match paths {
+    eprint_line(match paths {
         [] => "nothing has changed",
         [..] => "commit the change to start a rolling restart of the workloads that use it",
     });
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }
 
 fn show(report: &KeysReport, context: &Context) -> Result<Exit> {
@@ -503,14 +525,14 @@ fn show(report: &KeysReport, context: &Context) -> Result<Exit> {
                 (false, 0) => "newest",
                 (false, _) => "older",
             };
-            table.push([plain(&item.key).into(), state.into()]);
+            table.push([sanitize(&item.key).into(), state.into()]);
         }
         table.render(context.palette())
     })?;
     for member in &report.lacking {
-        say(&format!(
+        eprint_line(&format!(
             "{member} has not received this change; it will when it reconnects"
         ));
     }
-    Ok(Exit::Done)
+    Ok(Exit::Success)
 }

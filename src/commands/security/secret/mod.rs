@@ -1,7 +1,7 @@
-//! `kelson secret`: the files of secrets in a working tree, and the keys of the cluster.
+//! `kelson secret`: manages secret files in a working tree, and the cluster's encryption keys.
 
 mod command;
-mod folder;
-mod typing;
+mod directory;
+mod input;
 
 pub(crate) use command::{Secret, run};

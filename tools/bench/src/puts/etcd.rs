@@ -6,7 +6,7 @@ use std::process::{Child, Command, Stdio};
 
 use anyhow::{Context as _, Result, bail};
 use kelson_testkit::{Members, PortRange};
-use kelson_trust::{ClientTls, TrustFolder};
+use kelson_trust::{ClientTls, TrustDirectory};
 use prost::Message;
 use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
@@ -43,7 +43,7 @@ impl Etcd {
         let mut started = Vec::new();
         for number in 0..count {
             let beside = members.data_dir(number)?;
-            let trust = TrustFolder::of(beside);
+            let trust = TrustDirectory::new(beside);
             let data = beside.with_file_name(format!("etcd-{number}"));
             let (client, peer) = (format!("https://{}", address(number)), of_peers(number));
             let mut command = Command::new("etcd");

@@ -20,7 +20,7 @@ use kelson_model::resources::Amount;
 use kelson_model::time::{ClusterTime, WallTime};
 use kelson_plugin_host::{HostConfig, WasmHost};
 use kelson_scheduler_api::{
-    Demand, Endpoint, Offer, Op, Operation, SchedulerHost, SeatId, SeatRows, SeatView, TurnFault,
+    Demand, Endpoint, Offer, Op, Operation, SchedulerHost, SeatId, SeatRows, SeatView, TurnError,
     TurnRequest, WorkloadRow,
 };
 use kelson_testkit::programs;
@@ -55,7 +55,7 @@ impl SeatView for View {
         None
     }
 
-    fn end(&self, _task: TaskId) -> Option<String> {
+    fn exit_reason(&self, _task: TaskId) -> Option<String> {
         None
     }
 
@@ -75,7 +75,7 @@ impl SeatView for View {
         Vec::new()
     }
 
-    fn is_said(&self, _status: &Op) -> bool {
+    fn is_status_unchanged(&self, _status: &Op) -> bool {
         false
     }
 
@@ -96,8 +96,8 @@ pub(super) fn main() -> Result<()> {
     let folder = tempfile::tempdir_in(options.scratch()?)?;
     let mut config = HostConfig::new(folder.path());
     // The machine may be busy: only fuel ends a turn here.
-    config.turn_guard = Duration::from_secs(600);
-    config.restore_guard = Duration::from_secs(600);
+    config.turn_cpu_limit = Duration::from_secs(600);
+    config.restore_cpu_limit = Duration::from_secs(600);
     let turn_fuel = config.turn_fuel;
     let host = WasmHost::new(config)?;
     let content = std::fs::read(build()?)?;
@@ -278,7 +278,7 @@ fn offers(count: u32) -> Vec<Offer> {
 
 impl Bench {
     /// Turns of one warm instance, one after the other.
-    fn turn(&self, script: &str, offers: Vec<Offer>) -> Result<Series, TurnFault> {
+    fn turn(&self, script: &str, offers: Vec<Offer>) -> Result<Series, TurnError> {
         let mut turn = self.base.clone();
         turn.config = script.into();
         turn.offers = offers;
@@ -307,7 +307,7 @@ impl Bench {
 
     /// An instance that is made for one call: a validation, which sees no rows. Its answer cannot
     /// be read, and so the instance is not kept for the next one.
-    fn fresh_instance(&self) -> Result<Series, TurnFault> {
+    fn fresh_instance(&self) -> Result<Series, TurnError> {
         micros(self.samples, || {
             let component = &self.base.component;
             let (answer, took, _) = timed(|| self.host.validate(component, "Probe", "\"garbage\""));
@@ -317,7 +317,7 @@ impl Bench {
     }
 
     /// A fresh instance, a restore of this many rows, and a turn without any.
-    fn restore(&self, rows: u32) -> Result<Series, TurnFault> {
+    fn restore(&self, rows: u32) -> Result<Series, TurnError> {
         let mut turn = self.base.clone();
         turn.is_throw_away = true;
         turn.changed = SeatRows::default();
@@ -338,7 +338,7 @@ impl Bench {
         turn.config = "turn loop".into();
         self.host.drop_instance(&turn.seat);
         match timed(|| self.host.turn(&turn)) {
-            (Err(TurnFault::OutOfFuel { .. }), took, _) => Ok(took),
+            (Err(TurnError::OutOfFuel { .. }), took, _) => Ok(took),
             (other, _, _) => bail!("an endless loop ended otherwise: {other:?}"),
         }
     }

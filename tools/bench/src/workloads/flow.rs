@@ -22,12 +22,12 @@ use kelson_model::task::{CheckState, TaskState, TaskStatus};
 use kelson_model::time::{ClusterTime, WallTime};
 use kelson_plugin_host::{HostConfig, WasmHost};
 use kelson_scheduler_api::{SchedulerHost, TurnOutcome, TurnRequest};
-use kelson_scheduling::round::{RoundMemory, plan_round, says_nothing};
+use kelson_scheduling::round::{RoundMemory, is_no_op, plan_round};
 use kelson_state::assignment::assignment;
 use kelson_state::codec::{decode_entry, encode_entry};
-use kelson_state::command::{Command, OfAgent, RecordStatuses, SetClusterVersion, Together};
+use kelson_state::command::{AgentBatch, AgentCommand, Command, RecordStatuses, SetClusterVersion};
 use kelson_state::version::CLUSTER_VERSION;
-use kelson_state::{Entry, Reply, RowKey, State, apply_form, report};
+use kelson_state::{Entry, Reply, RowKey, State, apply_versioned, report};
 use serde_json::json;
 
 /// Agents whose words share an entry.
@@ -133,8 +133,8 @@ pub(super) fn main() -> Result<()> {
     let tasks = services * instances;
     let cache = tempfile::tempdir_in(options.scratch()?)?;
     let mut config = HostConfig::new(cache.path());
-    config.turn_guard = GUARD;
-    config.restore_guard = GUARD;
+    config.turn_cpu_limit = GUARD;
+    config.restore_cpu_limit = GUARD;
     let host = WasmHost::new(config)?;
     let component = kelson_plugins_bundle::component("service").context("no service")?;
     let digest = Digest::of(component);
@@ -241,9 +241,9 @@ impl Flow {
             let is_full = outcome.is_full;
             let command = self.stages.time(Stage::Round, || {
                 let (state, memory) = (&self.crowd.state, &mut self.memory);
-                memory.turn_wishes(&turn, &outcome);
-                if says_nothing(state, &turn.request.seat, &outcome, now) {
-                    memory.turn_counted(&turn, state);
+                memory.record_outcome(&turn, &outcome);
+                if is_no_op(state, &turn.request.seat, &outcome, now) {
+                    memory.turn_succeeded(&turn, state);
                     return None;
                 }
                 Some(turn.commit(outcome, memory))
@@ -275,16 +275,16 @@ impl Flow {
         for (sequence, stands) in [(1, TaskState::Starting), (2, TaskState::Running)] {
             let said = by_agent.iter().map(|(agent, tasks)| {
                 let statuses = tasks.iter().map(|task| status(*task, sequence, stands));
-                OfAgent::Statuses(RecordStatuses {
+                AgentCommand::Statuses(RecordStatuses {
                     agent: *agent,
                     incarnation: 1,
                     statuses: statuses.collect(),
                 })
             });
-            let said: Vec<OfAgent> = said.collect();
+            let said: Vec<AgentCommand> = said.collect();
             for commands in said.chunks(TOGETHER) {
                 let commands = commands.to_vec();
-                self.carry(Command::Together(Together { commands }), Stage::Statuses)?;
+                self.carry(Command::Together(AgentBatch { commands }), Stage::Statuses)?;
             }
         }
         Ok(by_agent.values().map(Vec::len).sum())
@@ -328,7 +328,7 @@ impl Flow {
         })?;
         let before = self.shown.index;
         let reply = self.stages.time(applied, || {
-            let reply = apply_form(&mut self.crowd.state, index, &read.entry, read.since);
+            let reply = apply_versioned(&mut self.crowd.state, index, &read.entry, read.since);
             self.shown = self.crowd.state.clone();
             reply
         });
@@ -344,7 +344,11 @@ impl Flow {
                     && let Some(task) = self.shown.tasks.get(id)
                 {
                     let (workload, slot) = (task.workload(), task.slot());
-                    black_box(self.shown.tasks_of_touched_slot(workload, slot).count());
+                    black_box(
+                        self.shown
+                            .tasks_of_manually_stopped_slot(workload, slot)
+                            .count(),
+                    );
                 }
             }
         });

@@ -18,7 +18,7 @@ use kelson_model::id::Digest;
 use kelson_model::object::DesiredObject;
 use kelson_model::quantity::Millis;
 use kelson_scheduler_api::{
-    Demand, ForkTurns, LoadFault, Placement, Problem, SchedulerHost, SeatId, TurnFault,
+    ComponentLoadError, Demand, ForkTurns, Placement, Problem, SchedulerHost, SeatId, TurnError,
     TurnOutcome, TurnRequest, WorkloadRow,
 };
 use kelson_sim::object;
@@ -111,7 +111,7 @@ impl Picky {
 }
 
 impl SchedulerHost for Picky {
-    fn load(&self, _: &Digest, _: &[u8], _: &Limits) -> Result<Description, LoadFault> {
+    fn load(&self, _: &Digest, _: &[u8], _: &Limits) -> Result<Description, ComponentLoadError> {
         Ok(Description {
             name: "picky".to_owned(),
             version: "1".to_owned(),
@@ -127,11 +127,11 @@ impl SchedulerHost for Picky {
 
     fn unload(&self, _: &Digest) {}
 
-    fn validate(&self, _: &Digest, _: &str, _: &str) -> Result<Vec<Problem>, TurnFault> {
+    fn validate(&self, _: &Digest, _: &str, _: &str) -> Result<Vec<Problem>, TurnError> {
         Ok(Vec::new())
     }
 
-    fn turn(&self, request: &TurnRequest) -> Result<TurnOutcome, TurnFault> {
+    fn turn(&self, request: &TurnRequest) -> Result<TurnOutcome, TurnError> {
         let rows = request.changed.workloads.iter();
         let demand: Vec<Demand> = rows.map(|row| self.wish(row)).collect();
         Ok(TurnOutcome {
@@ -140,7 +140,7 @@ impl SchedulerHost for Picky {
         })
     }
 
-    fn query(&self, _: &TurnRequest, _: &str, _: &str) -> Result<String, TurnFault> {
+    fn query(&self, _: &TurnRequest, _: &str, _: &str) -> Result<String, TurnError> {
         Ok(String::new())
     }
 
@@ -152,7 +152,7 @@ impl SchedulerHost for Picky {
 }
 
 impl ForkTurns for Picky {
-    fn turn(&self, request: &TurnRequest) -> Result<TurnOutcome, TurnFault> {
+    fn turn(&self, request: &TurnRequest) -> Result<TurnOutcome, TurnError> {
         SchedulerHost::turn(self, request)
     }
 }

@@ -38,7 +38,7 @@ pub(super) fn main() -> Result<()> {
 
 fn measure(options: Options, keeper: &Keeper, samples: usize) -> Result<Vec<(String, Series)>> {
     let cache = tempfile::tempdir_in(options.scratch()?)?;
-    let host = WasmHost::new(HostConfig::new(cache.path()).patient())?;
+    let host = WasmHost::new(HostConfig::new(cache.path()).with_relaxed_cpu_limits())?;
     let digest = Digest::of(&keeper.component);
     let load = || host.load(&digest, &keeper.component, &Crowd::limits());
     let mut all = Vec::new();
@@ -117,9 +117,9 @@ fn launch(host: &WasmHost, mut crowd: Crowd, tasks: u64) -> Result<(Series, Turn
             times.push(took);
             let all = outcome.operations.iter();
             launched += all.filter(|it| matches!(it.op, Op::Launch { .. })).count() as u64;
-            memory.turn_wishes(&turn, &outcome);
+            memory.record_outcome(&turn, &outcome);
             crowd.put(turn.commit(outcome, &memory))?;
-            memory.turn_counted(&turn, &crowd.state);
+            memory.turn_succeeded(&turn, &crowd.state);
             if let Some(offer) = request.offers.first().filter(|_| launched >= tasks) {
                 let mut after = plan_query(&crowd.state, &request.seat, crowd.state.time)
                     .context("the seat is gone")?;

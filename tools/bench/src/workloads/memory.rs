@@ -29,8 +29,8 @@ pub(super) fn main() -> Result<()> {
     let scratch = options.scratch()?;
     let cache = tempfile::tempdir_in(&scratch)?;
     let mut config = HostConfig::new(cache.path());
-    config.turn_guard = GUARD;
-    config.restore_guard = GUARD;
+    config.turn_cpu_limit = GUARD;
+    config.restore_cpu_limit = GUARD;
     let host = WasmHost::new(config)?;
     let component = kelson_plugins_bundle::component("service").context("no service")?;
     let digest = Digest::of(component);
@@ -67,7 +67,7 @@ pub(super) fn main() -> Result<()> {
         let mut operations = outcome.operations.iter();
         let moved = operations.find(|operation| moves(&operation.op));
         anyhow::ensure!(moved.is_none(), "all runs, and {moved:?} is asked for");
-        rounds.turn_counted(&turn, &crowd.state);
+        rounds.turn_succeeded(&turn, &crowd.state);
     }
     let restored = begun.elapsed();
     let with_guest = per_task("the same with the scheduler's instance")?;

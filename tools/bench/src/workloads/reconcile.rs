@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use crate::{Bar, Measure, Options, Plot, Report, Series, peak_memory, timed};
 use anyhow::{Context as _, Result, bail, ensure};
-use kelson_model::drift::ByHand;
+use kelson_model::drift::ManualChanges;
 use kelson_model::framework::Limits;
 use kelson_model::id::{Digest, Revision};
 use kelson_model::object::{DesiredObject, Health, ObjectKey};
@@ -21,12 +21,12 @@ use kelson_model::principal::Principal;
 use kelson_model::time::WallTime;
 use kelson_plugin_host::{HostConfig, WasmHost};
 use kelson_reconciler::source::{GitSource, ManifestSource, Tip};
-use kelson_reconciler::{Desired, Loader, Problem, SchemaOnly, Validator};
-use kelson_reconciler_core::drift::{Sight, scan};
+use kelson_reconciler::{DesiredState, Loader, Problem, SchemaOnly, Validator};
+use kelson_reconciler_core::drift::{ScanInput, scan};
 use kelson_reconciler_core::manifest::Kinds;
 use kelson_reconciler_core::observed::{Observed, ObservedObject};
 use kelson_reconciler_core::plan::{
-    Comparison, Context, Plan as SyncPlan, Terms, consent, plan, release,
+    Comparison, Plan as SyncPlan, PlanContext, SourceControls, apply_gates, plan, release,
 };
 use kelson_scheduler_api::SchedulerHost;
 use kelson_testkit::TestRepo;
@@ -268,13 +268,13 @@ impl Bench {
             .iter()
             .map(|it| accepted(&it.desired));
         let observed: Observed = all.map(|live| (live.key.clone(), live)).collect();
-        let mut compared = Comparison::of(&desired.loaded, &observed, context(first, first));
+        let mut compared = Comparison::new(&desired.loaded, &observed, context(first, first));
         let mut applied = (first, observed);
         let mut warm = Warm::default();
         for sample in 0..samples {
             let next = if sample % 2 == 0 { second } else { first };
             let before = loader.parsed();
-            let (made, total, total_cpu) = timed(|| -> Result<(Desired, SyncPlan)> {
+            let (made, total, total_cpu) = timed(|| -> Result<(DesiredState, SyncPlan)> {
                 let (looked, took, _) = timed(|| -> Result<bool> {
                     tip(&source)?;
                     Ok(source.is_ancestor(applied.0, next)?)
@@ -293,7 +293,7 @@ impl Bench {
                     let loaded = &desired.loaded;
                     compared.update(loaded, &applied.1, context);
                     let made =
-                        consent(plan(loaded, &compared, context), loaded, &compared, context);
+                        apply_gates(plan(loaded, &compared, context), loaded, &compared, context);
                     release(made, loaded, &compared, context)
                 });
                 warm.planning.push(took);
@@ -325,13 +325,13 @@ impl Bench {
     /// Looks for drift where one object was changed by hand.
     fn scan(
         &self,
-        desired: &Desired,
+        desired: &DesiredState,
         applied: &(&Revision, Observed),
         warm: &mut Warm,
     ) -> Result<()> {
         let mut observed = applied.1.clone();
         let (key, mut live) = observed.get_min().context("nothing is observed")?.clone();
-        live.by_hand = Some(Arc::new(ByHand {
+        live.by_hand = Some(Arc::new(ManualChanges {
             accepted: live.spec.clone(),
             fields: Vec::new(),
         }));
@@ -343,13 +343,13 @@ impl Bench {
         let by_hand = Observed::unit(key.clone(), live.clone());
         observed.insert(key, live);
         let (found, wall, cpu) = timed(|| {
-            scan(Sight {
+            scan(ScanInput {
                 moved_tags: &[],
                 source: SOURCE,
-                places: Some(&desired.loaded),
+                manifests: Some(&desired.loaded),
                 kinds: None,
                 observed: &observed,
-                by_hand: &by_hand,
+                manually_changed: &by_hand,
                 tasks: &[],
                 agents: &[],
                 ledger: &[],
@@ -367,7 +367,7 @@ impl Bench {
     }
 
     /// Fails where not all of it is good.
-    fn check(&self, desired: &Desired) -> Result<()> {
+    fn check(&self, desired: &DesiredState) -> Result<()> {
         let loaded = &desired.loaded;
         if let Some(fault) = loaded.faults.first() {
             bail!("{}:{}: {}", fault.file, fault.line, fault.message);
@@ -469,7 +469,7 @@ fn foreign(size: usize, samples: usize, kinds: &Kinds) -> Result<Cold> {
     import(repo.path(), files)?;
     let mut cold = Cold::default();
     for _ in 0..samples {
-        let (desired, wall, cpu) = timed(|| -> Result<Desired> {
+        let (desired, wall, cpu) = timed(|| -> Result<DesiredState> {
             let source = Arc::new(GitSource::open(repo.path(), None, None)?);
             let files = source.at(tip(&source)?);
             Ok(Loader::new(Arc::new(SchemaOnly)).load(&files, kinds)?)
@@ -489,17 +489,17 @@ fn tip(source: &GitSource) -> Result<Revision> {
     }
 }
 
-fn context<'a>(revision: &'a Revision, applied: &'a Revision) -> Context<'a> {
-    Context {
+fn context<'a>(revision: &'a Revision, applied: &'a Revision) -> PlanContext<'a> {
+    PlanContext {
         source: SOURCE,
         revision: Some(revision),
         applied: Some(applied),
-        terms: Terms {
+        controls: SourceControls {
             is_gated: true,
             is_manual: true,
-            ..Terms::default()
+            ..SourceControls::default()
         },
-        ..Context::default()
+        ..PlanContext::default()
     }
 }
 

@@ -14,13 +14,16 @@ use std::time::{Duration, Instant};
 use crate::{Insider, Measure, Native, Options, Placed, Report, Series, Tenant, config_alone};
 use anyhow::{Context as _, Result, ensure};
 use kelson_fleet::{Admission, Fleet, Plan};
-use kelson_kernel::leader::{Duty, run_leader};
-use kelson_kernel::{BuiltIn, Kernel, api, run_attendance, run_components, run_record};
+use kelson_kernel::leader::{LeaderLoop, run_leader};
+use kelson_kernel::{
+    BuiltIn, Kernel, api, run_component_loader, run_heartbeats, run_self_registration,
+};
 use kelson_model::framework::{Description, Limits};
 use kelson_model::id::Digest;
 use kelson_plugin_host::{HostConfig, WasmHost};
 use kelson_scheduler_api::{
-    ForkTurns, LoadFault, Problem, SchedulerHost, SeatId, TurnFault, TurnOutcome, TurnRequest,
+    ComponentLoadError, ForkTurns, Problem, SchedulerHost, SeatId, TurnError, TurnOutcome,
+    TurnRequest,
 };
 
 /// Tasks of one Service.
@@ -33,7 +36,7 @@ const PATIENCE: Duration = Duration::from_secs(120);
 const LOOK: Duration = Duration::from_millis(20);
 
 /// What a turn came to, and its processor time.
-type Taken = (Result<TurnOutcome, TurnFault>, Duration);
+type Taken = (Result<TurnOutcome, TurnError>, Duration);
 
 /// The sandbox, but for turns where there is a native scheduler.
 struct Host {
@@ -50,7 +53,7 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl SchedulerHost for Host {
-    fn turn(&self, request: &TurnRequest) -> Result<TurnOutcome, TurnFault> {
+    fn turn(&self, request: &TurnRequest) -> Result<TurnOutcome, TurnError> {
         let (outcome, took) = match &self.native {
             Some(native) => {
                 let (answer, answered) = channel();
@@ -64,7 +67,12 @@ impl SchedulerHost for Host {
         outcome.inspect_err(|fault| eprintln!("a turn is void: {fault}"))
     }
 
-    fn load(&self, digest: &Digest, all: &[u8], limits: &Limits) -> Result<Description, LoadFault> {
+    fn load(
+        &self,
+        digest: &Digest,
+        all: &[u8],
+        limits: &Limits,
+    ) -> Result<Description, ComponentLoadError> {
         self.sandbox.load(digest, all, limits)
     }
 
@@ -72,11 +80,11 @@ impl SchedulerHost for Host {
         self.sandbox.unload(digest);
     }
 
-    fn validate(&self, digest: &Digest, kind: &str, spec: &str) -> Result<Vec<Problem>, TurnFault> {
+    fn validate(&self, digest: &Digest, kind: &str, spec: &str) -> Result<Vec<Problem>, TurnError> {
         self.sandbox.validate(digest, kind, spec)
     }
 
-    fn query(&self, request: &TurnRequest, verb: &str, with: &str) -> Result<String, TurnFault> {
+    fn query(&self, request: &TurnRequest, verb: &str, with: &str) -> Result<String, TurnError> {
         self.sandbox.query(request, verb, with)
     }
 
@@ -89,14 +97,14 @@ impl SchedulerHost for Host {
     }
 }
 
-fn failed(error: impl std::fmt::Display) -> TurnFault {
-    TurnFault::Failed {
+fn failed(error: impl std::fmt::Display) -> TurnError {
+    TurnError::Failed {
         call: "turn",
         message: error.to_string(),
     }
 }
 
-fn take(turn: impl FnOnce() -> Result<TurnOutcome, TurnFault>) -> Taken {
+fn take(turn: impl FnOnce() -> Result<TurnOutcome, TurnError>) -> Taken {
     let now = || rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
     let (begun, outcome) = (now(), turn());
     (outcome, (now() - begun).try_into().unwrap_or_default())
@@ -174,13 +182,13 @@ async fn run(options: Options, host: &Arc<Host>, agents: usize, count: usize) ->
     let listener = kelson_trust::Listener::plain(listener)?;
     tokio::spawn(api::serve_api(kernel.clone(), listener, None, pending()));
     tokio::spawn(api::run_dispatch(kernel.clone()));
-    tokio::spawn(run_attendance(kernel.clone()));
-    tokio::spawn(run_components(kernel.clone()));
-    tokio::spawn(run_record(kernel.clone()));
-    tokio::spawn(run_leader(kernel.clone(), Duty::common()));
+    tokio::spawn(run_heartbeats(kernel.clone()));
+    tokio::spawn(run_component_loader(kernel.clone()));
+    tokio::spawn(run_self_registration(kernel.clone()));
+    tokio::spawn(run_leader(kernel.clone(), LeaderLoop::defaults()));
     let begun = Instant::now();
-    let fleet = Fleet::raise(Plan::new(agents, EACH), Admission::Open(address.parse()?)).await?;
-    let tally = || fleet.board().tally(begun);
+    let fleet = Fleet::start(Plan::new(agents, EACH), Admission::Open(address.parse()?)).await?;
+    let tally = || fleet.metrics().tally(begun);
     until(|| tally().renewed == tally().agents).await?;
     until(|| (kernel.state().frameworks.values()).any(|it| it.component.is_some())).await?;
     let (mut insider, mut took) = (Insider::new(&kernel, "bench".to_owned()), Duration::ZERO);
@@ -188,10 +196,10 @@ async fn run(options: Options, host: &Arc<Host>, agents: usize, count: usize) ->
         let (tenant, before) = (Tenant::new(name, count, TASKS)?, tally().acknowledged);
         let objects = Vec::from_iter(tenant.objects());
         *locked(&host.turns) = Duration::ZERO;
-        fleet.board().time_tasks();
+        fleet.metrics().time_tasks();
         let since = insider.accept(number, &objects).await?;
         until(|| tally().acknowledged >= before + tenant.all_tasks()).await?;
-        let running = fleet.board().running(since);
+        let running = fleet.metrics().running(since);
         took = Placed::new(&running, tenant.all_tasks(), Duration::ZERO).took();
     }
     kernel.member().shutdown().await;

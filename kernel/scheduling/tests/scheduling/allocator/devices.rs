@@ -7,7 +7,7 @@ use kelson_model::task::TaskState;
 use kelson_scheduler_api::SeatView;
 use kelson_scheduling::explain::explain_demand;
 use kelson_scheduling::view::StateView;
-use kelson_state::assignment::{Order, assignment};
+use kelson_state::assignment::{AssignedAction, assignment};
 use kelson_state::command::{Command, RegisterAgent, SetClusterVersion};
 use proptest::prelude::*;
 use serde_json::{Value, json};
@@ -41,7 +41,7 @@ fn wanting(gpus: &str) -> Value {
 /// The gpus that a task is told to use.
 fn given(world: &World, task: TaskId) -> Vec<String> {
     match assignment(&world.state, world.seen(task)).order {
-        Order::Run(run) => run.devices.get("gpus").cloned().unwrap_or_default(),
+        AssignedAction::Run(run) => run.devices.get("gpus").cloned().unwrap_or_default(),
         other => panic!("{other:?}"),
     }
 }
@@ -189,9 +189,9 @@ fn an_agent_tells_a_cluster_of_an_older_version_what_that_knows() {
         description: with_gpus(&["a"]),
         cluster: String::new(),
     };
-    assert!(register.is_known_since(2) && !register.is_known_since(1));
-    assert_eq!(register.clone().known_since(2), register);
-    assert_eq!(register.known_since(1).description, machine(8, 1024));
+    assert!(register.is_supported_by(2) && !register.is_supported_by(1));
+    assert_eq!(register.clone().restricted_to(2), register);
+    assert_eq!(register.restricted_to(1).description, machine(8, 1024));
 }
 
 /// Attaches an agent again, with these gpus.

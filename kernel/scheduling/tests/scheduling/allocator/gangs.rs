@@ -7,7 +7,7 @@ use kelson_model::agent::AgentState;
 use kelson_model::id::TaskId;
 use kelson_model::task::TaskState;
 use kelson_model::time::ClusterTime;
-use kelson_scheduler_api::{Demand, Offer, Operation, Together};
+use kelson_scheduler_api::{Demand, GangSpec, Offer, Operation};
 use kelson_scheduling::explain::explain_object;
 use kelson_scheduling::round::{PlannedTurn, overlooked_seats};
 use kelson_state::command::{Command, CommitTurn};
@@ -19,8 +19,8 @@ use crate::leader::Leader;
 use crate::support::world::{counted, demand, keeper, launch, seat, service_in, template};
 
 /// So many start together, and room may be held back for them until this time.
-pub(crate) fn gang(min: u32, until: u64) -> Option<Together> {
-    Some(Together {
+pub(crate) fn gang(min: u32, until: u64) -> Option<GangSpec> {
+    Some(GangSpec {
         min,
         until: ClusterTime(until),
     })
@@ -32,7 +32,7 @@ pub(crate) fn want(
     namespace: &str,
     cpus: u64,
     count: u32,
-    together: Option<Together>,
+    together: Option<GangSpec>,
 ) {
     want_such(
         leader,
@@ -49,7 +49,7 @@ pub(crate) fn want_such(
     namespace: &str,
     spec: Value,
     count: u32,
-    together: Option<Together>,
+    together: Option<GangSpec>,
 ) {
     let key = service_in(namespace, "web");
     let workload = leader.world.serve(&key, spec);
@@ -302,7 +302,7 @@ fn why_says_how_many_of_a_gang_have_a_place_and_for_whom_room_is_held_back() {
         "{b:?}"
     );
     let (world, key) = (&leader.world, service_in("b", "web"));
-    let state = world.state.narrowed_to(&key.namespace);
+    let state = world.state.redacted_for(&key.namespace);
     let lines = explain_object(&state, &leader.memory, &key, world.now);
     let b = format!("{lines:?}");
     assert!(b.contains("of another namespace first"), "{b}");
@@ -405,7 +405,7 @@ impl Scene {
             return 0;
         }
         let id = &turn.request.seat;
-        let wanted = self.leader.world.state.seats[id].demand[0].least();
+        let wanted = self.leader.world.state.seats[id].demand[0].min_count();
         assert!(count >= wanted, "{id} is offered {count} of {wanted}");
         let operations = launches(&self.leader, turn);
         let first = self.leader.world.state.last_task.0 + 1;

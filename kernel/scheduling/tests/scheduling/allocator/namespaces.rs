@@ -12,9 +12,9 @@ use kelson_model::task::TaskState;
 use kelson_scheduling::explain::explain_object;
 use kelson_scheduling::round::RoundMemory;
 use kelson_state::Reply;
-use kelson_state::access::Place;
+use kelson_state::authz::AccessScope;
 use kelson_state::command::{Command, SetClusterVersion};
-use kelson_state::report::{explain_limits, object_status};
+use kelson_state::report::{explain_quota, object_status};
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
@@ -101,10 +101,10 @@ fn where_a_limit_is_lowered_below_use_nothing_starts_and_it_is_said() {
     let why = explain_object(&world.state, &memory, &shop, world.now).unwrap();
     assert_eq!((&*why[0].reason, &*why[0].message), ("Limit", told));
     let none = Resources::default();
-    assert!(explain_limits(&world.state, &key.namespace, &none).is_some());
+    assert!(explain_quota(&world.state, &key.namespace, &none).is_some());
     // What no manifest declares has no limit.
     world.commit(Vec::new(), vec![shop.clone()]);
-    assert!(explain_limits(&world.state, &key.namespace, &none).is_none());
+    assert!(explain_quota(&world.state, &key.namespace, &none).is_none());
     assert_eq!(try_launch(&mut world, &key, 2, agent), None);
 }
 
@@ -114,7 +114,7 @@ fn a_namespace_is_there_as_long_as_something_stands_in_it_or_a_manifest_declares
     upgrade(&mut world);
     let agent = world.agent(4, 1024);
     let is_there = |world: &World, expected: &[&str]| {
-        let spaces: Vec<&str> = world.state.spaces().into_iter().collect();
+        let spaces: Vec<&str> = world.state.namespace_paths().into_iter().collect();
         assert_eq!(spaces, expected);
     };
     let web = service_in("shop/checkout", "web");
@@ -145,7 +145,7 @@ fn a_limit_that_is_full_of_volumes_without_an_owner_says_so() {
     world.say(task, TaskState::Running);
     declare(&mut world, "shop", json!({"limit": {"disk": "300Mi"}}));
     let shape = Resources::new(MilliCpus(0), Bytes(0), Bytes(200 << 20));
-    let why = |world: &World| explain_limits(&world.state, &ns("shop"), &shape).unwrap();
+    let why = |world: &World| explain_quota(&world.state, &ns("shop"), &shape).unwrap();
     let full = why(&world).message;
     assert!(full.ends_with("a task needs 200Mi disk"), "{full}");
     world.commit(Vec::new(), vec![key]);
@@ -215,11 +215,14 @@ fn what_a_namespace_may_hold_is_for_whoever_administers_the_one_around_it() {
             path: "/spec/limit".to_owned(),
             value: json!({}),
         };
-        Command::SetField(set).wants(&world.state)
+        Command::SetField(set).required_role(&world.state)
     };
-    let shop = Place::In(ns("shop"));
+    let shop = AccessScope::In(ns("shop"));
     assert_eq!(wanted("shop/checkout"), Some((Role::Admin, shop)));
-    assert_eq!(wanted("shop"), Some((Role::Admin, Place::Everywhere)));
+    assert_eq!(
+        wanted("shop"),
+        Some((Role::Admin, AccessScope::ClusterWide))
+    );
 }
 
 #[test]
@@ -278,10 +281,10 @@ proptest! {
                     if try_launch(&mut world, key, slot, agent).is_some() {
                         continue;
                     }
-                    for path in key.namespace.around() {
+                    for path in key.namespace.ancestors() {
                         let declared = world.state.declared(path);
                         let most = declared.and_then(|spec| spec.limit.get("cpus"));
-                        let held = world.state.held_in(path).cpus.0;
+                        let held = world.state.usage_of(path).cpus.0;
                         prop_assert!(most.is_none_or(|most| held <= most), "{}: {}", path, held);
                     }
                 }

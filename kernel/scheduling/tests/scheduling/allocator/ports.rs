@@ -45,12 +45,12 @@ fn a_try_that_found_its_ports_taken_is_no_attempt_of_the_program() {
         let rows = view.all_rows().tasks;
         let row = rows.iter().find(|row| row.id == task).unwrap();
         assert_eq!((row.is_port_taken, row.attempts), (true, refusals + 1));
-        assert!(view.end(task).unwrap().contains("8080"));
+        assert!(view.exit_reason(task).unwrap().contains("8080"));
         let other = StateView {
             seat: crate::support::world::seat("other"),
             ..view
         };
-        assert_eq!(other.end(task), None);
+        assert_eq!(other.exit_reason(task), None);
     }
     let ran = world.launch(&service("web"), 0, agent);
     assert_eq!(world.task(ran).attempts, 2);

@@ -9,9 +9,9 @@ use kelson_model::resources::Resources;
 use kelson_model::task::TaskState;
 use kelson_scheduler_api::{Demand, Op, Placement};
 use kelson_scheduling::explain::{explain_demand, explain_object};
-use kelson_scheduling::rebalance::{Wish, plan_moves};
+use kelson_scheduling::rebalance::{RebalanceOptions, plan_moves};
 use kelson_scheduling::round::RoundMemory;
-use kelson_state::access::Place;
+use kelson_state::authz::AccessScope;
 use kelson_state::command::{Command, CommitTurn, RegisterAgent};
 use kelson_state::report::object_status;
 use proptest::prelude::*;
@@ -336,7 +336,10 @@ fn nothing_is_to_move_off_an_agent_that_keeps_room_for_it() {
             let task = world.launch(&shop, slot, first);
             world.say(task, TaskState::Running);
         }
-        assert_eq!(plan_moves(&world.state, Wish::default()).len(), moves);
+        assert_eq!(
+            plan_moves(&world.state, RebalanceOptions::default()).len(),
+            moves
+        );
     }
 }
 
@@ -348,8 +351,8 @@ fn what_is_kept_from_the_whole_cluster_is_for_its_administrators() {
         path: "/spec/reservations".to_owned(),
         value: json!([]),
     };
-    let wanted = Command::SetField(set).wants(&world.state);
-    assert_eq!(wanted, Some((Role::Admin, Place::Everywhere)));
+    let wanted = Command::SetField(set).required_role(&world.state);
+    assert_eq!(wanted, Some((Role::Admin, AccessScope::ClusterWide)));
 }
 
 const PATHS: [&str; 4] = ["a", "a/b", "c", "d"];

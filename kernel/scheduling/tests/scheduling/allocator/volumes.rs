@@ -16,7 +16,7 @@ use kelson_scheduling::round::RoundMemory;
 use kelson_scheduling::view::StateView;
 use kelson_state::Reply;
 use kelson_state::command::{
-    Command, RecordVolumes, RegisterAgent, SetClusterVersion, SettleAgents,
+    Command, ProcessAgentDeadlines, RecordVolumes, RegisterAgent, SetClusterVersion,
 };
 use kelson_state::record::Volume;
 use kelson_state::report::object_status;
@@ -290,7 +290,9 @@ fn a_task_with_a_volume_is_waited_for_until_the_volume_is_given_up() {
     world.say(task, TaskState::Running);
     world.set_agent(one, AgentState::Unreachable);
     world.wait(24 * 60 * 60 * 1000);
-    world.done(Command::SettleAgents(SettleAgents { agents: vec![one] }));
+    world.done(Command::SettleAgents(ProcessAgentDeadlines {
+        agents: vec![one],
+    }));
     assert_eq!(world.task(task).state, TaskState::Running);
     world.delete(1);
     assert_eq!(world.task(task).state, TaskState::Lost);
@@ -351,17 +353,17 @@ fn what_an_agent_lost_is_said_and_what_nobody_knew_is_kept() {
     let workload = world.serve(&service("db"), with_volume(spec("a", 1), 256));
     let task = world.launch(&service("db"), 0, agent);
     world.run_and_end(task);
-    assert_eq!(world.state.volume_news(agent, Vec::new()).1, [VolumeId(1)]);
+    assert_eq!(world.state.diff_volumes(agent, Vec::new()).1, [VolumeId(1)]);
     world.tell(agent, Vec::new(), &[1]);
     assert_eq!(world.volume(1).state, VolumeState::Missing);
     assert_eq!(world.homes(workload), [(0, None)]);
     let lost = world.refusal(0, agent).unwrap();
     assert!(lost.contains("no longer has its volume vol_1"), "{lost}");
     let held = vec![label(1, 0), label(9, 1)];
-    let (found, missing) = world.state.volume_news(agent, held.clone());
+    let (found, missing) = world.state.diff_volumes(agent, held.clone());
     assert_eq!((&found, missing.len()), (&held, 0));
     world.tell(agent, found, &[]);
-    assert_eq!(world.state.volume_news(agent, held), (vec![], vec![]));
+    assert_eq!(world.state.diff_volumes(agent, held), (vec![], vec![]));
     let homes = [(0, Some(agent)), (1, Some(agent))];
     assert_eq!(world.homes(workload), homes);
     assert!(world.volume(9).orphaned.is_some());
@@ -379,7 +381,7 @@ fn what_has_the_number_of_a_volume_and_is_anothers_is_not_taken_for_it() {
         object: service("web"),
         ..label(1, 0)
     };
-    let (found, missing) = world.state.volume_news(agent, vec![anothers.clone()]);
+    let (found, missing) = world.state.diff_volumes(agent, vec![anothers.clone()]);
     assert_eq!((found, missing), (vec![], vec![VolumeId(1)]));
     world.tell(agent, vec![anothers], &[1]);
     assert_eq!(world.volume(1).state, VolumeState::Missing);
@@ -394,7 +396,7 @@ fn after_a_restore_a_slot_waits_for_each_agent_that_may_have_its_volume() {
     let key = service("db");
     let workload = leader.world.serve(&key, with_volume(spec("a", 1), 1));
     // Its first task was launched after the backup: of that nobody knows here.
-    leader.world.state = leader.world.state.founded_anew("another", 1000, &[]);
+    leader.world.state = leader.world.state.restored_as("another", 1000, &[]);
     let wanted = demand(1, workload, 1, 1);
     let turn = leader.one();
     leader.count(&turn, |wish| wish.demand = Some(vec![wanted.clone()]));

@@ -7,11 +7,11 @@ use kelson_model::object::ObjectKey;
 use kelson_model::request::DrainAgent;
 use kelson_model::task::{CheckState, StopReason, TaskState};
 use kelson_model::time::ClusterTime;
-use kelson_scheduler_api::{Demand, Together};
+use kelson_scheduler_api::{Demand, GangSpec};
 use kelson_scheduling::explain::explain_object;
-use kelson_scheduling::preemption::Lookout;
+use kelson_scheduling::preemption::PreemptionPlanner;
 use kelson_scheduling::round::RoundMemory;
-use kelson_state::command::{Command, CommitTurn, Preempt, SettleAgents};
+use kelson_state::command::{Command, CommitTurn, Preempt, ProcessAgentDeadlines};
 use kelson_state::report::task_row;
 use serde_json::{Value, json};
 
@@ -49,12 +49,12 @@ fn sparing(instances: u32, priority: i32, most: Value) -> Value {
 
 /// Has room made wherever the leader would ask for it.
 pub(super) fn look(world: &mut World) -> usize {
-    look_with(&mut Lookout::default(), world)
+    look_with(&mut PreemptionPlanner::default(), world)
 }
 
 /// The same, by a leader that has looked before.
-fn look_with(lookout: &mut Lookout, world: &mut World) -> usize {
-    let wanted = lookout.look(&world.state, world.now);
+fn look_with(lookout: &mut PreemptionPlanner, world: &mut World) -> usize {
+    let wanted = lookout.plan(&world.state, world.now);
     let count = wanted.len();
     for preempt in wanted {
         world.done(Command::Preempt(preempt));
@@ -64,7 +64,7 @@ fn look_with(lookout: &mut Lookout, world: &mut World) -> usize {
 
 pub(super) fn settle(world: &mut World, agent: AgentId) {
     let agents = vec![agent];
-    world.done(Command::SettleAgents(SettleAgents { agents }));
+    world.done(Command::SettleAgents(ProcessAgentDeadlines { agents }));
 }
 
 /// The tasks that give way on an agent.
@@ -117,7 +117,7 @@ fn others_give_way_after_a_notice_and_the_room_is_for_whoever_asked() {
         "1 task to start on agt_1 once tasks of Service data/web are preempted"
     );
     for (key, other) in [(&data, "shop"), (&shop, "data")] {
-        let state = world.state.narrowed_to(&key.namespace);
+        let state = world.state.redacted_for(&key.namespace);
         let told = explain_object(&state, &RoundMemory::default(), key, world.now);
         let told = format!("{told:?}");
         assert!(
@@ -128,7 +128,7 @@ fn others_give_way_after_a_notice_and_the_room_is_for_whoever_asked() {
     let row = task_row(&world.state, world.seen(young));
     assert_eq!(row.message.unwrap(), "is preempted by Service shop/web");
     let unnamed = "is preempted by an object of another namespace";
-    let row = task_row(&world.state.read_by(&data.namespace), world.seen(young));
+    let row = task_row(&world.state.with_reader(&data.namespace), world.seen(young));
     assert_eq!(row.message.unwrap(), unnamed);
     let event = world.state.events.iter().find(|it| it.reason == "GivesWay");
     assert!(event.unwrap().message.contains(unnamed), "{event:?}");
@@ -325,17 +325,17 @@ fn whoever_has_not_gone_stays_where_the_room_is_not_wanted_any_more() {
         let task = fill(&mut world, "data", ranked(1, 0), agent, 1)[0];
         want(&mut world, "shop", 1, 100);
         look(&mut world);
-        assert!(world.state.leaves_by(world.seen(task)).is_some());
+        assert!(world.state.eviction_deadline(world.seen(task)).is_some());
         let before = world.state.index;
         end(&mut world, agent);
-        let due = world.state.settles_at(&world.the_agent(agent));
+        let due = world.state.next_deadline(&world.the_agent(agent));
         assert!(
             due.is_some_and(|at| at <= world.now),
             "it is noticed at once"
         );
         settle(&mut world, agent);
         assert_eq!(world.the_agent(agent).claim, None);
-        assert_eq!(world.state.leaves_by(world.seen(task)), None);
+        assert_eq!(world.state.eviction_deadline(world.seen(task)), None);
         assert!(world.seen(task).changed() > before, "its scheduler is told");
         assert_eq!(world.task(task).stop, None);
     };
@@ -398,7 +398,7 @@ fn restate(world: &mut World, change: impl FnOnce(&mut Demand)) {
 fn want_together(world: &mut World, count: u32) {
     restate(world, |row| {
         row.count = count;
-        row.together = Some(Together {
+        row.together = Some(GangSpec {
             min: count,
             until: ClusterTime(u64::MAX),
         });
@@ -523,7 +523,7 @@ fn room_is_held_back_for_nobody_to_whom_others_give_way() {
         leader.settle();
         leader.wanting("other", 1);
         leader.settle();
-        assert_eq!(leader.memory.held_back_for().is_none(), is_made);
+        assert_eq!(leader.memory.precedence_holder().is_none(), is_made);
     }
 }
 
@@ -554,7 +554,7 @@ fn nobody_gives_way_again_soon_to_whoever_has_left_the_room_that_was_made() {
     let mut world = urgent_shop().world;
     let agent = world.agent(1, 4096);
     want(&mut world, "shop", 1, 100);
-    let mut lookout = Lookout::default();
+    let mut lookout = PreemptionPlanner::default();
     let mut rests = Vec::new();
     for _ in 0..7 {
         let task = fill(&mut world, "data", ranked(1, 0), agent, 1)[0];
@@ -589,7 +589,7 @@ fn ten_thousand_hopeless_rows_of_one_seat_keep_no_other_waiting() {
         ..world.turn(&seat("a"))
     };
     counted(world.apply(Command::CommitTurn(turn)));
-    let mut lookout = Lookout::default();
+    let mut lookout = PreemptionPlanner::default();
     assert_eq!(look_with(&mut lookout, &mut world), 0);
     want(&mut world, "b", 1, 0);
     look_with(&mut lookout, &mut world);
@@ -643,7 +643,7 @@ fn whoever_was_to_give_way_stays_where_what_was_free_beside_it_is_taken_meanwhil
         ..world.turn(&seat("shop"))
     };
     counted(world.apply(Command::CommitTurn(turn)));
-    let mut lookout = Lookout::default();
+    let mut lookout = PreemptionPlanner::default();
     assert_eq!(look_with(&mut lookout, &mut world), 1);
     settle(&mut world, agent);
     assert_eq!(leaving(&world, agent), [tasks[1]], "what ends is room");

@@ -5,10 +5,10 @@ use kelson_model::id::{AgentId, TaskId};
 use kelson_model::object::ObjectKey;
 use kelson_model::task::{StopReason, TaskState};
 use kelson_scheduling::explain::explain_object;
-use kelson_scheduling::quota::limits_to_enforce;
+use kelson_scheduling::quota::quotas_to_enforce;
 use kelson_scheduling::round::RoundMemory;
-use kelson_state::NOTICE;
-use kelson_state::command::{Command, SettleAgents};
+use kelson_state::EVICTION_NOTICE;
+use kelson_state::command::{Command, ProcessAgentDeadlines};
 use kelson_state::report::task_row;
 use serde_json::{Value, json};
 
@@ -47,7 +47,7 @@ fn enforced(cpus: u32) -> Value {
 
 /// Gives notice wherever the leader would; says how many entries that takes.
 pub(crate) fn look(world: &mut World) -> usize {
-    let wanted = limits_to_enforce(&world.state);
+    let wanted = quotas_to_enforce(&world.state);
     let count = wanted.len();
     for enforce in wanted {
         world.done(Command::EnforceLimit(enforce));
@@ -58,18 +58,18 @@ pub(crate) fn look(world: &mut World) -> usize {
 /// Lets time pass, and carries out what is due then.
 pub(crate) fn settle_after(world: &mut World, millis: u64) {
     world.wait(millis);
-    let due = world.state.unsettled_agents().filter(|agent| {
-        let at = world.state.settles_at(agent);
+    let due = world.state.agents_with_deadlines().filter(|agent| {
+        let at = world.state.next_deadline(agent);
         at.is_some_and(|at| at <= world.now)
     });
     let agents: Vec<AgentId> = due.map(|agent| agent.id).collect();
-    world.done(Command::SettleAgents(SettleAgents { agents }));
+    world.done(Command::SettleAgents(ProcessAgentDeadlines { agents }));
 }
 
 /// The tasks that have notice.
 fn told(world: &World) -> Vec<TaskId> {
     let tasks = world.state.tasks.iter();
-    let tasks = tasks.filter(|task| world.state.leaves_by(*task).is_some());
+    let tasks = tasks.filter(|task| world.state.eviction_deadline(*task).is_some());
     tasks.map(|task| task.id()).collect()
 }
 
@@ -99,10 +99,10 @@ fn what_is_beyond_a_limit_is_ended_after_a_notice_where_that_is_asked_for() {
     let world = &mut world;
     let [_, young] = run(world, "shop", spec("a", 2), [agent; 2]);
     declare(world, "shop", json!({"limit": {"cpus": "1"}}));
-    assert!(!world.state.enforces_limits());
+    assert!(!world.state.enforces_quotas());
     assert_eq!(look(world), 0);
     declare(world, "shop", enforced(1));
-    assert!(world.state.enforces_limits());
+    assert!(world.state.enforces_quotas());
     assert_eq!(look(world), 1);
     assert_eq!(told(world), [young]);
     assert_eq!(look(world), 0, "who has notice counts as gone");
@@ -121,7 +121,7 @@ fn what_is_beyond_a_limit_is_ended_after_a_notice_where_that_is_asked_for() {
         row.message.unwrap(),
         "is evicted for the quota of namespace shop"
     );
-    settle_after(world, NOTICE.0 - 1);
+    settle_after(world, EVICTION_NOTICE.0 - 1);
     assert!(stopped(world).is_empty());
     settle_after(world, 1);
     assert_eq!(stopped(world), [young]);
@@ -173,9 +173,9 @@ fn who_has_notice_stays_as_far_as_the_limit_is_raised_or_not_enforced_any_more()
         declare(world, "shop", then);
         settle_after(world, 0);
         assert_eq!(told(world).is_empty(), goes == 0);
-        settle_after(world, NOTICE.0);
+        settle_after(world, EVICTION_NOTICE.0);
         assert_eq!(stopped(world), vec![young; goes]);
-        assert_eq!(world.state.unsettled_agents().count(), 0);
+        assert_eq!(world.state.agents_with_deadlines().count(), 0);
         assert_eq!(look(world), 0);
     }
 }
@@ -194,7 +194,7 @@ fn no_more_go_than_their_workload_can_spare_and_that_is_said() {
         if fails {
             world.say(old, TaskState::Failed);
         }
-        settle_after(world, NOTICE.0);
+        settle_after(world, EVICTION_NOTICE.0);
         assert_eq!(stopped(world).is_empty(), fails);
         if !fails {
             world.say(young, TaskState::Killed);
@@ -238,7 +238,7 @@ fn an_agent_gives_notice_for_one_limit_at_a_time_and_takes_tasks_of_others_meanw
     let offers: Vec<(AgentId, u32)> = turns.iter().flat_map(offered).collect();
     assert_eq!(offers, [(agent, 1)]);
     let world = &mut leader.world;
-    settle_after(world, NOTICE.0);
+    settle_after(world, EVICTION_NOTICE.0);
     look(world);
     assert_eq!((stopped(world), told(world)), (vec![first], vec![second]));
 }

@@ -6,21 +6,21 @@ use kelson_model::id::{AgentId, TaskId};
 use kelson_model::moves::Move;
 use kelson_model::request::{DrainAgent, MoveTasks, ResumeAgent};
 use kelson_model::task::{StopReason, TaskState};
-use kelson_scheduling::rebalance::{Wish, plan_moves};
+use kelson_scheduling::rebalance::{RebalanceOptions, plan_moves};
 use kelson_state::Reply;
-use kelson_state::command::{Command, RegisterAgent, SetClusterVersion, SettleAgents};
+use kelson_state::command::{Command, ProcessAgentDeadlines, RegisterAgent, SetClusterVersion};
 use serde_json::{Value, json};
 
 use crate::allocator::namespaces::{declare, upgrade};
 use crate::leader::{Leader, offered};
 use crate::support::world::{World, keeper, service, spec, through_snapshot, with_volume};
 
-const USUAL: Wish = Wish {
-    most: 20,
-    empties: false,
+const USUAL: RebalanceOptions = RebalanceOptions {
+    max_moves: 20,
+    consolidates: false,
 };
-const EMPTIES: Wish = Wish {
-    empties: true,
+const EMPTIES: RebalanceOptions = RebalanceOptions {
+    consolidates: true,
     ..USUAL
 };
 
@@ -54,7 +54,7 @@ fn run(world: &mut World, name: &str, wanted: Value, agents: &[AgentId]) {
 }
 
 /// `web.0 agt_1 agt_2 Fuller`.
-fn plan(world: &World, wish: Wish) -> Vec<String> {
+fn plan(world: &World, wish: RebalanceOptions) -> Vec<String> {
     let moves = plan_moves(&world.state, wish).into_iter();
     let line = |it: Move| format!("{} {} {} {}", it.name, it.from, it.to, it.reason);
     moves.map(line).collect()
@@ -78,7 +78,16 @@ fn a_task_goes_where_its_constraint_holds_once_it_does_not_where_it_is() {
     assert_eq!(plan(&world, USUAL), ["web.0 agt_1 agt_3 Constraints"]);
     let message = &plan_moves(&world.state, USUAL)[0].message;
     assert_eq!(message, "`zone is a` does not hold on agt_1");
-    assert_eq!(plan(&world, Wish { most: 0, ..USUAL }), [""; 0]);
+    assert_eq!(
+        plan(
+            &world,
+            RebalanceOptions {
+                max_moves: 0,
+                ..USUAL
+            }
+        ),
+        [""; 0]
+    );
 }
 
 #[test]
@@ -259,7 +268,7 @@ fn with_one_that_moves() -> (Leader, AgentId, TaskId) {
 
 fn settle(world: &mut World, agent: AgentId) {
     let agents = vec![agent];
-    world.done(Command::SettleAgents(SettleAgents { agents }));
+    world.done(Command::SettleAgents(ProcessAgentDeadlines { agents }));
 }
 
 /// How many tasks are offered room in the next round.
@@ -277,7 +286,7 @@ fn nothing_comes_to_an_agent_that_a_task_is_to_leave_and_what_has_not_gone_in_ti
         leader
             .world
             .state
-            .leaves_by(leader.world.seen(task))
+            .eviction_deadline(leader.world.seen(task))
             .is_some()
     );
     leader.wanting("other", 1);
@@ -287,7 +296,13 @@ fn nothing_comes_to_an_agent_that_a_task_is_to_leave_and_what_has_not_gone_in_ti
     assert_eq!(offers(&mut leader), 0);
     leader.world.wait(1);
     settle(&mut leader.world, agent);
-    assert_eq!(leader.world.state.leaves_by(leader.world.seen(task)), None);
+    assert_eq!(
+        leader
+            .world
+            .state
+            .eviction_deadline(leader.world.seen(task)),
+        None
+    );
     assert_eq!(leader.world.task(task).stop, None);
     assert_eq!(offers(&mut leader), 1);
 }

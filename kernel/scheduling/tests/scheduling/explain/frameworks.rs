@@ -1,12 +1,12 @@
 //! Explanations of framework installation.
 
-use kelson_model::framework::FaultCause;
+use kelson_model::framework::FrameworkFailureCause;
 use kelson_model::object::Health;
 use kelson_model::report::Standing;
 use kelson_model::task::TaskState;
 use kelson_scheduling::explain::explain_object;
 use kelson_scheduling::round::RoundMemory;
-use kelson_state::command::{Command, FailFramework, framework_objection};
+use kelson_state::command::{Command, FailFramework, activation_error};
 use kelson_state::report::object_status;
 
 use crate::support::frameworks::{flock, from_git, leaving, put_in_force, world_with};
@@ -18,8 +18,8 @@ fn a_framework_from_git_takes_no_place_of_one_in_the_box() {
     thief.key = framework();
     let mut world = world_with(&[&thief]);
     let before = world.state.frameworks[&framework()].clone();
-    let (cause, reason) = framework_objection(&world.state, &thief).unwrap();
-    assert_eq!(cause, FaultCause::NotAllowed);
+    let (cause, reason) = activation_error(&world.state, &thief).unwrap();
+    assert_eq!(cause, FrameworkFailureCause::NotAllowed);
     assert_eq!(
         reason,
         "framework default/service is built in, and cannot be replaced from git"
@@ -31,7 +31,7 @@ fn a_framework_from_git_takes_no_place_of_one_in_the_box() {
     world.done(Command::FailFramework(FailFramework::new(
         framework(),
         component("2"),
-        FaultCause::BadComponent,
+        FrameworkFailureCause::BadComponent,
         "is not a WebAssembly component",
     )));
     assert_eq!(world.state.frameworks[&framework()], before);

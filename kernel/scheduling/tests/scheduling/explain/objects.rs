@@ -48,10 +48,10 @@ fn a_launch_that_was_refused_is_told_for_a_minute_though_later_turns_ask_for_not
 fn a_service_that_does_not_get_on_is_told_what_its_seat_waits_for() {
     let mut leader = Leader::new();
     let workload = leader.world.serve(&service("web"), spec("a", 1));
-    leader.memory.note_components(Arc::default());
+    leader.memory.set_loaded_components(Arc::default());
     assert_eq!(reasons(&leader), ["SchedulerLoading"]);
     let components = Arc::new([component("1")].into());
-    leader.memory.note_components(components);
+    leader.memory.set_loaded_components(components);
     let turn = leader.one();
     assert_eq!(reasons(&leader), ["TurnUnderWay"]);
     let due = ClusterTime(leader.world.now.0 + 5000);
@@ -78,7 +78,7 @@ fn a_service_that_does_not_get_on_is_told_what_its_seat_waits_for() {
     let turn = leader.one();
     leader
         .memory
-        .turn_was_void(&turn, &trapped(), leader.world.now);
+        .turn_aborted(&turn, &trapped(), leader.world.now);
     assert_eq!(reasons(&leader), ["SchedulerPaused"]);
 }
 

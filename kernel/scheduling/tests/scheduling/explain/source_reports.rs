@@ -57,7 +57,7 @@ fn an_object_that_was_never_accepted_is_explained_by_what_its_source_says() {
     let told = absent(&world, "wren").unwrap();
     assert_eq!(reasons(told), ["NotKnown", "NotAccepted"]);
     // Where all is accepted, there is no such object, whatever else is said of the source.
-    let drift = Fault::of_file(Code::TooMuchDrift, "", "5 more drift items", "");
+    let drift = Fault::for_file(Code::TooMuchDrift, "", "5 more drift items", "");
     world.done(Command::ReportSource(SourceReport {
         observed: world.applied(SOURCE),
         errors: vec![drift],

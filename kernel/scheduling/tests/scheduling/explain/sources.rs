@@ -3,7 +3,7 @@
 use kelson_model::declared::SOURCE as KIND;
 use kelson_model::overrides::Order;
 use kelson_model::time::ClusterTime;
-use kelson_scheduling::explain::{explain_object, explain_unwell};
+use kelson_scheduling::explain::{explain_object, explain_unhealthy};
 use kelson_state::command::Command;
 use kelson_state::report::object_status;
 use serde_json::json;
@@ -21,10 +21,10 @@ fn a_source_is_explained_by_its_pin_and_by_the_objects_that_one_may_read() {
         lines.unwrap().into_iter().map(|it| it.reason).collect()
     };
     assert_eq!(reasons(&world), ["NotHealthy"]);
-    let unwell = explain_unwell(&world.state, &key, None);
+    let unwell = explain_unhealthy(&world.state, &key, None);
     let cause = "Service shop/web is Progressing: its scheduler has not processed";
     assert!(unwell[0].message.starts_with(cause), "{unwell:?}");
-    assert!(explain_unwell(&world.state, &key, Some(&ns("default"))).is_empty());
+    assert!(explain_unhealthy(&world.state, &key, Some(&ns("default"))).is_empty());
     let pin = Order::Pin(world.applied(SHOP).unwrap());
     world.done(Command::SetOverride(order(SHOP, pin)));
     assert_eq!(reasons(&world), ["Overridden", "NotHealthy"]);

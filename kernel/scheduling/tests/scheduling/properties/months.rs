@@ -12,10 +12,10 @@ use kelson_model::request::{DeclareGone, DrainAgent, ResumeAgent};
 use kelson_model::resources::Resources;
 use kelson_model::task::{StopReason, TaskState};
 use kelson_model::time::ClusterTime;
-use kelson_scheduler_api::{Demand, NOT_OFFERED, Op, Operation, Together};
+use kelson_scheduler_api::{Demand, GangSpec, NOT_OFFERED, Op, Operation};
 use kelson_scheduling::round::{PlannedTurn, RoundMemory, overlooked_seats};
 use kelson_state::command::{Command, CommitTurn, SetAgentState};
-use kelson_state::{NOTICE, Reply, State};
+use kelson_state::{EVICTION_NOTICE, Reply, State};
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
@@ -88,10 +88,10 @@ fn check_holdings(state: &State, namespace: &Namespace) {
         }
         assert!(has.resources.fits(&held), "{held} on {agent:?}");
     }
-    for path in namespace.around() {
-        let within = live().filter(|it| it.object().namespace.around().any(|one| one == path));
+    for path in namespace.ancestors() {
+        let within = live().filter(|it| it.object().namespace.ancestors().any(|one| one == path));
         let held = within.fold(Resources::default(), |sum, it| sum.plus(it.resources()));
-        assert_eq!(state.held_in(path), held, "{path}");
+        assert_eq!(state.usage_of(path), held, "{path}");
         let beyond = state
             .declared(path)
             .and_then(|it| it.limit.exceeded_by(&held));
@@ -232,8 +232,8 @@ impl Scene {
                 let now = self.leader.world.now;
                 let is_liar = turn.request.seat.namespace.as_str() == "liar";
                 match (luck + round + place) % 8 {
-                    0 => self.leader.memory.turn_was_void(turn, &trapped(), now),
-                    1 => self.leader.memory.turn_was_lost(turn),
+                    0 => self.leader.memory.turn_aborted(turn, &trapped(), now),
+                    1 => self.leader.memory.turn_lost(turn),
                     _ if is_liar => self.lie(turn, luck),
                     2 => self.take(turn, true),
                     _ => self.take(turn, false),
@@ -254,7 +254,10 @@ impl Scene {
         let (workload, generation) = (object.workload.unwrap(), object.generation);
         let offered: u32 = offers.iter().map(|offer| offer.count).sum();
         let before = &state.seats[id].demand;
-        assert!(offered == 0 || offered >= before[0].least(), "{id}: a part");
+        assert!(
+            offered == 0 || offered >= before[0].min_count(),
+            "{id}: a part"
+        );
 
         let live = state.live_tasks_of(workload);
         let slots: BTreeSet<u32> = live.map(|task| task.slot()).collect();
@@ -276,7 +279,7 @@ impl Scene {
         operations.extend(surplus.map(|task| alone(Op::Kill { task, reason })));
 
         let left = u32::try_from(missing - launched).unwrap();
-        let together = Together {
+        let together = GangSpec {
             min: left,
             until: ClusterTime(u64::MAX),
         };
@@ -314,7 +317,7 @@ impl Scene {
     fn lie(&mut self, turn: &PlannedTurn, luck: usize) {
         let world = &self.leader.world;
         let own = world.workload(&service_in("liar", "web"));
-        let gang = Together {
+        let gang = GangSpec {
             min: 2000,
             until: ClusterTime(u64::MAX),
         };
@@ -368,7 +371,7 @@ impl Scene {
         // A namespace may have to wait for the agents of another one, and no longer.
         for _ in PATHS {
             if look(world) > 0 {
-                settle_after(world, NOTICE.0);
+                settle_after(world, EVICTION_NOTICE.0);
             }
         }
         assert_eq!(look(world), 0, "there is no end of notices");

@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use kelson_model::id::{AgentId, TaskId, WorkloadId};
 use kelson_model::task::TaskState;
 use kelson_model::time::ClusterTime;
-use kelson_scheduler_api::{Demand, Operation, SeatId, Together};
-use kelson_scheduling::preemption::Lookout;
-use kelson_state::command::{Command, SettleAgents};
+use kelson_scheduler_api::{Demand, GangSpec, Operation, SeatId};
+use kelson_scheduling::preemption::PreemptionPlanner;
+use kelson_state::command::{Command, ProcessAgentDeadlines};
 use proptest::prelude::*;
 use serde_json::json;
 
@@ -55,7 +55,7 @@ fn namespace(place: usize) -> String {
 /// A cluster with schedulers that take whatever they are offered, and agents that obey.
 struct Scene {
     leader: Leader,
-    lookout: Lookout,
+    lookout: PreemptionPlanner,
     wishes: Vec<Wish>,
     slots: u32,
     /// Who was ever told to give way.
@@ -93,7 +93,7 @@ impl Scene {
                 let live = live.filter(|task| task.stop().is_none()).count() + operations.len();
                 let wish = &self.wishes[self.place_of(workload)];
                 let left = wish.count.saturating_sub(u32::try_from(live).unwrap());
-                let together = Together {
+                let together = GangSpec {
                     min: left,
                     until: ClusterTime(0),
                 };
@@ -123,10 +123,10 @@ impl Scene {
         }
         for preempt in self
             .lookout
-            .look(&self.leader.world.state, self.leader.world.now)
+            .plan(&self.leader.world.state, self.leader.world.now)
         {
             let seat = preempt.seat.clone();
-            let least = self.leader.world.state.seats[&seat].demand[0].least();
+            let least = self.leader.world.state.seats[&seat].demand[0].min_count();
             let before = self.claimed_for(&seat);
             self.leader.world.done(Command::Preempt(preempt));
             let after = self.claimed_for(&seat);
@@ -178,7 +178,7 @@ impl Scene {
         let count = |workload: &WorkloadId| {
             let live = state.live_tasks_of(*workload);
             let stays = live.filter(|task| {
-                task.is_ready() && task.stop().is_none() && state.leaves_by(*task).is_none()
+                task.is_ready() && task.stop().is_none() && state.eviction_deadline(*task).is_none()
             });
             u32::try_from(stays.count()).unwrap()
         };
@@ -200,14 +200,14 @@ impl Scene {
             world.say(*task, *state);
         }
         world.wait(1000);
-        let due = world.state.unsettled_agents().filter(|agent| {
-            let at = world.state.settles_at(agent);
+        let due = world.state.agents_with_deadlines().filter(|agent| {
+            let at = world.state.next_deadline(agent);
             at.is_some_and(|at| at <= world.now)
         });
         let agents: Vec<AgentId> = due.map(|agent| agent.id).collect();
         let is_quiet = moves.is_empty() && agents.is_empty();
         if !agents.is_empty() {
-            world.done(Command::SettleAgents(SettleAgents { agents }));
+            world.done(Command::SettleAgents(ProcessAgentDeadlines { agents }));
         }
         !is_quiet
     }
@@ -230,7 +230,7 @@ proptest! {
         }
         let mut scene = Scene {
             leader,
-            lookout: Lookout::default(),
+            lookout: PreemptionPlanner::default(),
             wishes: wishes.clone(),
             slots: 0,
             told: BTreeSet::new(),

@@ -38,7 +38,7 @@ proptest! {
                 prop_assert!(one.after.agents[&agent].free().fits(&held));
             }
             for turn in &round.turns {
-                memory.turn_counted(turn, &one.after);
+                memory.turn_succeeded(turn, &one.after);
             }
         }
         let last = run(&steps).pop().unwrap().after;
@@ -51,7 +51,7 @@ proptest! {
             for turn in &round.turns {
                 // A turn that says nothing while refusals are shown would be committed; it is none
                 // of these.
-                memory.turn_counted(turn, &last);
+                memory.turn_succeeded(turn, &last);
             }
             rounds += 1;
             prop_assert!(rounds < 50, "there is no end of turns");
@@ -73,7 +73,7 @@ proptest! {
             for (first, second) in first.turns.iter().zip(&second.turns) {
                 prop_assert_eq!(&first.request.changed, &second.request.changed);
                 prop_assert_eq!(first.request.seed, second.request.seed);
-                memory.turn_counted(first, &one.after);
+                memory.turn_succeeded(first, &one.after);
             }
         }
     }

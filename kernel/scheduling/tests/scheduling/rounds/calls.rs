@@ -4,7 +4,7 @@ use kelson_model::code::Code;
 use kelson_model::id::Index;
 use kelson_scheduler_api::{CallAnswer, Op, RefusalRow, TurnOutcome};
 use kelson_scheduling::explain::explain_object;
-use kelson_scheduling::round::{PlannedTurn, RoundMemory, overlooked_seats, says_nothing};
+use kelson_scheduling::round::{PlannedTurn, RoundMemory, is_no_op, overlooked_seats};
 use kelson_state::command::{CallFramework, Command, SetClusterVersion};
 
 use crate::leader::{Leader, trapped};
@@ -49,14 +49,14 @@ fn commit(leader: &mut Leader, turn: &PlannedTurn, ops: Vec<Op>) -> Vec<RefusalR
         ..TurnOutcome::default()
     };
     let seat = &turn.request.seat;
-    assert!(!says_nothing(
+    assert!(!is_no_op(
         &leader.world.state,
         seat,
         &outcome,
         leader.world.now
     ));
     let refusals = counted(leader.world.apply(turn.commit(outcome, &leader.memory)));
-    leader.memory.turn_counted(turn, &leader.world.state);
+    leader.memory.turn_succeeded(turn, &leader.world.state);
     refusals
 }
 
@@ -104,7 +104,7 @@ fn a_call_that_voids_turns_is_told_ever_later_and_keeps_nothing_else_back() {
                 others.push(second);
             } else {
                 let now = leader.world.now;
-                leader.memory.turn_was_void(turn, &trapped(), now);
+                leader.memory.turn_aborted(turn, &trapped(), now);
                 told.push(second);
             }
         }
@@ -134,9 +134,9 @@ fn play(
                     ..TurnOutcome::default()
                 };
                 counted(leader.world.apply(turn.commit(outcome, &leader.memory)));
-                leader.memory.turn_counted(turn, &leader.world.state);
+                leader.memory.turn_succeeded(turn, &leader.world.state);
             } else {
-                leader.memory.turn_was_void(turn, &trapped(), now);
+                leader.memory.turn_aborted(turn, &trapped(), now);
             }
             all.extend(calls.first().map(|_| (second, calls.clone())));
         }
@@ -185,7 +185,7 @@ fn calls_that_void_turns_only_together_are_told_ever_later() {
     assert_eq!(seconds, [0, 2, 5, 10, 19]);
     let failing = leader
         .memory
-        .deafness(&leader.world.state, &seat("default"));
+        .delivery_failure(&leader.world.state, &seat("default"));
     assert_eq!(failing.unwrap().strikes, 5);
 }
 
@@ -239,7 +239,7 @@ fn why_tells_of_a_call_that_voids_turns_until_one_is_answered() {
     };
     let call = ask(&mut leader, "trap");
     let (turn, now) = (leader.one(), leader.world.now);
-    leader.memory.turn_was_void(&turn, &trapped(), now);
+    leader.memory.turn_aborted(&turn, &trapped(), now);
     leader.world.wait(1000);
     let without_it = leader.one();
     commit(&mut leader, &without_it, Vec::new());
@@ -258,7 +258,7 @@ fn so_many_calls_wait_at_most_and_after_ten_minutes_they_give_way() {
     }
     let one_more = Command::CallFramework(call("feed"));
     let refusal = leader.world.refused(one_more);
-    assert_eq!(refusal.code, Code::TooMuchAtOnce);
+    assert_eq!(refusal.code, Code::RequestLimitExceeded);
     leader.world.wait(600_000);
     let newest = ask(&mut leader, "feed");
     assert_eq!(shown(&leader.one()), [newest]);
@@ -282,7 +282,7 @@ fn what_is_too_long_or_for_nobody_or_nowhere_is_refused() {
         ..call("feed")
     };
     for (call, code) in [
-        (long, Code::TooMuchAtOnce),
+        (long, Code::RequestLimitExceeded),
         (nobody, Code::NoSuchObject),
         (nowhere, Code::NoSuchObject),
     ] {

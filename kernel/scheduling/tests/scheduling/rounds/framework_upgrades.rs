@@ -1,12 +1,12 @@
 //! Scheduling with framework upgrades.
 
 use kelson_model::request::SkipWorkload;
-use kelson_scheduler_api::{SeatView, TurnFault, TurnOutcome};
-use kelson_scheduling::round::{RoundMemory, plan_round, says_nothing};
+use kelson_scheduler_api::{SeatView, TurnError, TurnOutcome};
+use kelson_scheduling::round::{RoundMemory, is_no_op, plan_round};
 use kelson_scheduling::view::StateView;
 use kelson_state::Reply;
 use kelson_state::command::{CallFramework, Command};
-use kelson_state::record::MOST_STRIKES;
+use kelson_state::record::MAX_STRIKES;
 
 use crate::support::framework_upgrades::{PROBATION, end, flock, on_probation, seat, turn};
 use crate::support::world::{counted, desired, ns, spec};
@@ -15,11 +15,11 @@ use crate::support::world::{counted, desired, ns, spec};
 fn a_probation_lasts_its_time_and_until_each_seat_has_had_a_turn() {
     let (mut world, _) = on_probation(0);
     let silence = TurnOutcome::default();
-    assert!(!says_nothing(&world.state, &seat(), &silence, world.now));
+    assert!(!is_no_op(&world.state, &seat(), &silence, world.now));
     world.wait(PROBATION);
     world.refused(end(&world, None));
     counted(turn(&mut world, Vec::new(), &[]));
-    assert!(says_nothing(&world.state, &seat(), &silence, world.now));
+    assert!(is_no_op(&world.state, &seat(), &silence, world.now));
     world.done(end(&world, None));
     assert!(world.state.seats[&seat()].pairs_before.is_empty());
     let (mut world, _) = on_probation(0);
@@ -42,9 +42,9 @@ fn turns_that_fail_over_what_is_said_are_strikes_though_others_count_in_between(
         let turns = plan_round(&world.state, &mut memory, world.now).turns;
         for turn in turns {
             match turn.request.calls.is_empty() {
-                true => memory.turn_counted(&turn, &world.state),
+                true => memory.turn_succeeded(&turn, &world.state),
                 false => {
-                    memory.turn_was_void(&turn, &TurnFault::OutOfFuel { call: "turn" }, world.now)
+                    memory.turn_aborted(&turn, &TurnError::OutOfFuel { call: "turn" }, world.now)
                 }
             }
         }
@@ -52,7 +52,7 @@ fn turns_that_fail_over_what_is_said_are_strikes_though_others_count_in_between(
     }
     assert_eq!(
         memory.failing(&world.state, &seat()).unwrap().strikes,
-        MOST_STRIKES
+        MAX_STRIKES
     );
 }
 
@@ -61,10 +61,10 @@ fn a_guard_that_is_tripped_is_no_strike() {
     let (mut world, _) = on_probation(0);
     let mut memory = RoundMemory::default();
     let call = "turn";
-    for fault in [TurnFault::OutOfFuel { call }, TurnFault::TimedOut { call }] {
+    for fault in [TurnError::OutOfFuel { call }, TurnError::TimedOut { call }] {
         let round = plan_round(&world.state, &mut memory, world.now);
         let own = round.turns.iter().find(|it| it.request.seat == seat());
-        memory.turn_was_void(own.unwrap(), &fault, world.now);
+        memory.turn_aborted(own.unwrap(), &fault, world.now);
         world.wait(10_000);
     }
     let pause = &memory.pauses()[&seat()];
@@ -84,7 +84,7 @@ fn a_workload_that_is_skipped_has_rows_and_no_specification_until_it_changes() {
     plan_round(&world.state, &mut memory, world.now);
     world.done(skip("tits"));
     assert_eq!(
-        plan_round(&world.state, &mut memory, world.now).unsure,
+        plan_round(&world.state, &mut memory, world.now).stale_instances,
         [seat()]
     );
     let (view, workload) = (

@@ -7,7 +7,7 @@ use kelson_model::object::{Health, ObjectKey, RolloutState};
 use kelson_model::task::TaskState;
 use kelson_model::time::ClusterTime;
 use kelson_scheduler_api::{Op, TurnOutcome};
-use kelson_scheduling::round::{PlannedTurn, RoundMemory, Standing, overlooked_seats};
+use kelson_scheduling::round::{PlannedTurn, RoundMemory, TurnEligibility, overlooked_seats};
 use kelson_state::command::{Command, CommitTurn, InstallFramework};
 use serde_json::json;
 
@@ -44,10 +44,11 @@ fn a_seat_whose_turn_is_under_way_is_left_alone_and_sees_later_what_has_come_mea
     assert_eq!(other.request.seat, seat("other"));
     leader.nothing(&other);
     assert!(leader.is_quiet());
-    let standing = leader
-        .memory
-        .standing(&leader.world.state, &seat("default"), leader.world.now);
-    assert!(matches!(standing, Standing::UnderWay { .. }));
+    let standing =
+        leader
+            .memory
+            .eligibility(&leader.world.state, &seat("default"), leader.world.now);
+    assert!(matches!(standing, TurnEligibility::InFlight { .. }));
     leader.nothing(&turn);
     let turn = leader.one();
     assert_eq!(turn.request.changed.workloads[0].generation, 2);
@@ -74,13 +75,13 @@ fn a_component_that_is_still_being_loaded_keeps_its_own_seats_waiting_and_no_oth
     leader.world.serve(&snail, spec("a", 1));
     leader.world.serve(&service("web"), spec("a", 1));
     let mut components = Arc::new([component("1")].into());
-    leader.memory.note_components(Arc::clone(&components));
+    leader.memory.set_loaded_components(Arc::clone(&components));
     let turn = leader.one();
     assert_eq!(turn.request.seat, seat("default"));
     leader.nothing(&turn);
     assert_eq!(overlooked(&mut leader), [] as [String; 0]);
     Arc::make_mut(&mut components).insert(component("slow"));
-    leader.memory.note_components(components);
+    leader.memory.set_loaded_components(components);
     assert_eq!(leader.one().request.component, component("slow"));
 }
 
@@ -171,7 +172,7 @@ fn what_tasks_leave_that_take_less_than_was_offered_is_shown_to_whoever_waits() 
         demand: Some(Vec::new()),
         ..TurnOutcome::default()
     };
-    leader.memory.turn_wishes(&first, &outcome);
+    leader.memory.record_outcome(&first, &outcome);
     leader.count(&first, |wish| {
         wish.operations = outcome.operations;
         wish.demand = outcome.demand;
@@ -399,7 +400,7 @@ fn room_of_a_void_turn_is_free_again() {
     leader.nothing(&second);
     leader
         .memory
-        .turn_was_void(&first, &trapped(), leader.world.now);
+        .turn_aborted(&first, &trapped(), leader.world.now);
     assert_eq!(offered(&leader.one()), [(agent, 2)]);
 }
 
@@ -479,7 +480,7 @@ fn a_wish_that_was_taken_for_nothing_is_noticed() {
     leader.world.now = due;
     let turn = leader.one();
     let outcome = wake_up(Some(due));
-    leader.memory.turn_wishes(&turn, &outcome);
+    leader.memory.record_outcome(&turn, &outcome);
     assert_eq!(overlooked(&mut leader), [] as [String; 0]);
     // As a leader would that writes no entry for it.
     leader.nothing(&turn);
@@ -548,7 +549,7 @@ fn launches_from_offers_are_never_refused_however_turns_overlap() {
             }
             let turn = under_way.swap_remove(dice.below(under_way.len()));
             match dice.below(4) {
-                0 => leader.memory.turn_was_lost(&turn),
+                0 => leader.memory.turn_lost(&turn),
                 1 => leader.nothing(&turn),
                 _ => {
                     let mut ops = Vec::new();

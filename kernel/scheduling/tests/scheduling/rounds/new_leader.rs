@@ -99,7 +99,7 @@ fn what_a_turn_was_shown_that_has_not_ended_well_is_not_lost_with_its_leader() {
         let turn = leader.one();
         if is_void {
             let now = leader.world.now;
-            leader.memory.turn_was_void(&turn, &trapped(), now);
+            leader.memory.turn_aborted(&turn, &trapped(), now);
         }
         for command in ["second", "third"] {
             serve(&mut leader, "b", command);

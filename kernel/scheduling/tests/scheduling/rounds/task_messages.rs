@@ -3,8 +3,10 @@
 use kelson_model::id::{AgentId, TaskId};
 use kelson_model::task::TaskState;
 use kelson_scheduler_api::{Op, TaskRow, TurnOutcome};
-use kelson_scheduling::round::{PlannedTurn, says_nothing};
-use kelson_state::command::{CallFramework, Command, RecordWords, SetClusterVersion, TaskWords};
+use kelson_scheduling::round::{PlannedTurn, is_no_op};
+use kelson_state::command::{
+    CallFramework, Command, RecordTaskMessages, SetClusterVersion, TaskMessageUpdate,
+};
 
 use crate::leader::{Leader, trapped};
 use crate::support::world::{ns, service, spec, through_snapshot};
@@ -21,18 +23,18 @@ fn leader() -> (Leader, AgentId, [TaskId; 2]) {
     (leader, agent, tasks)
 }
 
-fn words(task: TaskId, first: u64, said: &[&str], taken: u64) -> TaskWords {
-    TaskWords {
+fn words(task: TaskId, first: u64, said: &[&str], taken: u64) -> TaskMessageUpdate {
+    TaskMessageUpdate {
         task,
         first,
-        said: said.iter().map(|body| (*body).to_owned()).collect(),
-        taken,
+        messages: said.iter().map(|body| (*body).to_owned()).collect(),
+        acknowledged: taken,
         recorded: 0,
     }
 }
 
-fn record(leader: &mut Leader, agent: AgentId, tasks: Vec<TaskWords>) {
-    leader.world.done(Command::RecordWords(RecordWords {
+fn record(leader: &mut Leader, agent: AgentId, tasks: Vec<TaskMessageUpdate>) {
+    leader.world.done(Command::RecordWords(RecordTaskMessages {
         agent,
         incarnation: 1,
         tasks,
@@ -54,9 +56,9 @@ fn commit(leader: &mut Leader, turn: &PlannedTurn, is_full: bool) {
         ..TurnOutcome::default()
     };
     let (state, now) = (&leader.world.state, leader.world.now);
-    assert!(!says_nothing(state, &turn.request.seat, &outcome, now));
+    assert!(!is_no_op(state, &turn.request.seat, &outcome, now));
     leader.world.apply(turn.commit(outcome, &leader.memory));
-    leader.memory.turn_counted(turn, &leader.world.state);
+    leader.memory.turn_succeeded(turn, &leader.world.state);
 }
 
 #[test]
@@ -83,7 +85,7 @@ fn what_tasks_say_is_heard_in_their_order_by_one_turn_that_counts_whole() {
     assert_eq!(heard(&turn), [(one, 3, "4")], "what it did may be missing");
     commit(&mut leader, &turn, false);
     assert!(leader.is_quiet());
-    assert_eq!(leader.world.state.talk_of(one).unwrap().said, 3);
+    assert_eq!(leader.world.state.mailbox_of(one).unwrap().last_received, 3);
 }
 
 #[test]
@@ -112,14 +114,17 @@ fn a_burst_is_heard_in_parts_and_the_end_of_its_task_comes_with_the_last() {
 fn what_a_task_says_goes_on_where_the_cluster_before_had_got() {
     let (mut leader, agent, [task, _]) = leader();
     record(&mut leader, agent, vec![words(task, 1, &["1"], 0)]);
-    let later = TaskWords {
+    let later = TaskMessageUpdate {
         recorded: 9,
         ..words(task, 10, &["10"], 0)
     };
     record(&mut leader, agent, vec![later]);
     assert_eq!(heard(&leader.one()), [(task, 1, "1"), (task, 10, "10")]);
     record(&mut leader, agent, vec![words(task, 10, &["10", "11"], 0)]);
-    assert_eq!(leader.world.state.talk_of(task).unwrap().said, 11);
+    assert_eq!(
+        leader.world.state.mailbox_of(task).unwrap().last_received,
+        11
+    );
 }
 
 #[test]
@@ -133,7 +138,7 @@ fn messages_that_void_turn_after_turn_are_given_up() {
                 commit(&mut leader, turn, false);
             } else {
                 let now = leader.world.now;
-                leader.memory.turn_was_void(turn, &trapped(), now);
+                leader.memory.turn_aborted(turn, &trapped(), now);
                 void += 1;
             }
         }
@@ -165,11 +170,11 @@ fn a_call_that_voids_turns_costs_no_message() {
             if turn.request.calls.is_empty() {
                 let commit = turn.commit(TurnOutcome::default(), &leader.memory);
                 leader.world.apply(commit);
-                leader.memory.turn_counted(turn, &leader.world.state);
+                leader.memory.turn_succeeded(turn, &leader.world.state);
                 hearings.extend(heard(turn).iter().map(|_| second));
             } else {
                 let now = leader.world.now;
-                leader.memory.turn_was_void(turn, &trapped(), now);
+                leader.memory.turn_aborted(turn, &trapped(), now);
             }
         }
         leader.world.wait(1000);
@@ -182,12 +187,12 @@ fn what_finds_no_room_does_not_count_and_counts_when_it_is_said_again() {
     let (mut leader, agent, [task, other]) = leader();
     let many = ["0"; 70];
     record(&mut leader, agent, vec![words(task, 1, &many, 0)]);
-    let said = |leader: &Leader| leader.world.state.talk_of(task).unwrap().said;
+    let said = |leader: &Leader| leader.world.state.mailbox_of(task).unwrap().last_received;
     assert_eq!(said(&leader), 64);
     let rest = words(task, 65, &["0"; 6], 0);
-    assert!(!leader.world.state.is_news(agent, &rest));
+    assert!(!leader.world.state.has_message_changes(agent, &rest));
     let others = words(other, 1, &["0"], 0);
-    assert!(leader.world.state.is_news(agent, &others));
+    assert!(leader.world.state.has_message_changes(agent, &others));
     let turn = leader.one();
     assert_eq!(turn.request.messages.len(), 64);
     commit(&mut leader, &turn, false);
@@ -213,16 +218,16 @@ fn what_is_said_to_a_task_waits_until_it_has_taken_it_or_ended() {
     let refused: Vec<u64> = refusals.iter().map(|row| row.subject).collect();
     assert_eq!(refused, [999]);
     let state = &leader.world.state;
-    let told = state.told_since(before).unwrap();
+    let told = state.messaged_tasks_since(before).unwrap();
     assert_eq!(told, [(agent, task), (agent, other)]);
-    assert!(state.told_since(state.index).unwrap().is_empty());
+    assert!(state.messaged_tasks_since(state.index).unwrap().is_empty());
     record(&mut leader, agent, vec![words(task, 1, &[], 1)]);
-    let talk = leader.world.state.talk_of(task).unwrap();
+    let talk = leader.world.state.mailbox_of(task).unwrap();
     let waiting: Vec<&str> = talk.waiting.iter().map(|body| &**body).collect();
     assert_eq!((talk.first_waiting(), waiting), (Some(2), vec!["2"]));
     leader.world.say(task, TaskState::Finished);
     assert_eq!(
-        leader.world.state.talk_of(task).unwrap().first_waiting(),
+        leader.world.state.mailbox_of(task).unwrap().first_waiting(),
         None
     );
     let mut ops = vec![send(task, "5")];
@@ -247,7 +252,7 @@ fn messages_that_abort_a_turn_only_together_are_all_delivered() {
             if turn.request.messages.len() > 2 {
                 leader
                     .memory
-                    .turn_was_void(turn, &trapped(), leader.world.now);
+                    .turn_aborted(turn, &trapped(), leader.world.now);
             } else {
                 delivered.extend(turn.request.messages.iter().map(|it| it.number));
                 commit(&mut leader, turn, false);

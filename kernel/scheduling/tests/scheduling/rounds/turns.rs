@@ -5,8 +5,8 @@ use kelson_model::quantity::Bytes;
 use kelson_model::request::SetNamespace;
 use kelson_model::task::TaskState;
 use kelson_model::time::ClusterTime;
-use kelson_scheduler_api::{Availability, Op, SeatRows, SeatView, TurnFault};
-use kelson_scheduling::round::{Round, plan_round, says_nothing};
+use kelson_scheduler_api::{Availability, Op, SeatRows, SeatView, TurnError};
+use kelson_scheduling::round::{Round, is_no_op, plan_round};
 use kelson_scheduling::view::StateView;
 use kelson_state::command::{Command, CommitTurn, RegisterAgent};
 use serde_json::json;
@@ -57,13 +57,13 @@ fn what_a_void_or_lost_turn_was_shown_is_shown_again() {
     leader.world.agent(4, 1024);
     leader.wanting("default", 2);
     let lost = leader.one();
-    leader.memory.turn_was_lost(&lost);
+    leader.memory.turn_lost(&lost);
     let void = leader.one();
     assert_eq!(void.request.changed, lost.request.changed);
     assert_eq!(void.request.offers, lost.request.offers);
     leader
         .memory
-        .turn_was_void(&void, &trapped(), leader.world.now);
+        .turn_aborted(&void, &trapped(), leader.world.now);
     assert!(leader.is_quiet());
     leader.world.wait(1000);
     let again = leader.one();
@@ -200,7 +200,7 @@ fn room_that_a_void_turn_left_goes_to_the_next() {
             true => leader.nothing(&turn),
             false => leader
                 .memory
-                .turn_was_void(&turn, &trapped(), leader.world.now),
+                .turn_aborted(&turn, &trapped(), leader.world.now),
         }
     }
     let next = leader.one();
@@ -216,7 +216,7 @@ fn void_turns_are_tried_again_after_1_second_doubling_to_60() {
         let turn = leader.one();
         leader
             .memory
-            .turn_was_void(&turn, &trapped(), leader.world.now);
+            .turn_aborted(&turn, &trapped(), leader.world.now);
         let due = ClusterTime(leader.world.now.0 + pause * 1000);
         let round = leader.plan();
         assert!(round.turns.is_empty());
@@ -236,8 +236,8 @@ fn trips_of_the_guard_pause_ever_longer_as_any_other_fault() {
     leader.world.serve(&service("web"), spec("a", 1));
     for (failures, pause) in [(1, 1000), (2, 2000), (3, 4000)] {
         let turn = leader.one();
-        let guard = TurnFault::TimedOut { call: "turn" };
-        leader.memory.turn_was_void(&turn, &guard, leader.world.now);
+        let guard = TurnError::TimedOut { call: "turn" };
+        leader.memory.turn_aborted(&turn, &guard, leader.world.now);
         let known = &leader.memory.pauses()[&seat("default")];
         assert_eq!(known.failures, failures);
         assert_eq!(known.until.0, leader.world.now.0 + pause);
@@ -255,7 +255,7 @@ fn a_paused_seat_leaves_the_others_their_turns() {
         match turn.request.seat == seat("a") {
             true => leader
                 .memory
-                .turn_was_void(&turn, &trapped(), leader.world.now),
+                .turn_aborted(&turn, &trapped(), leader.world.now),
             false => leader.nothing(&turn),
         }
     }
@@ -273,13 +273,13 @@ fn a_new_component_is_tried_at_once_and_counted_anew() {
         let turn = leader.one();
         leader
             .memory
-            .turn_was_void(&turn, &trapped(), leader.world.now);
+            .turn_aborted(&turn, &trapped(), leader.world.now);
         leader.world.wait(60_000);
     }
     let turn = leader.one();
     leader
         .memory
-        .turn_was_void(&turn, &trapped(), leader.world.now);
+        .turn_aborted(&turn, &trapped(), leader.world.now);
     assert!(leader.is_quiet());
     leader
         .world
@@ -291,7 +291,7 @@ fn a_new_component_is_tried_at_once_and_counted_anew() {
     );
     leader
         .memory
-        .turn_was_void(&turn, &trapped(), leader.world.now);
+        .turn_aborted(&turn, &trapped(), leader.world.now);
     assert_eq!(leader.memory.pauses()[&seat("default")].failures, 1);
 }
 
@@ -302,7 +302,7 @@ fn a_seat_that_is_reset_is_tried_at_once() {
     let turn = leader.one();
     leader
         .memory
-        .turn_was_void(&turn, &trapped(), leader.world.now);
+        .turn_aborted(&turn, &trapped(), leader.world.now);
     leader.memory.reset(&seat("default"));
     leader.one();
 }
@@ -329,7 +329,7 @@ fn a_wake_up_that_was_lost_comes_again() {
     let (mut leader, due) = Leader::with_wake_up();
     leader.world.now = due;
     let turn = leader.one();
-    leader.memory.turn_was_lost(&turn);
+    leader.memory.turn_lost(&turn);
     let turn = leader.one();
     leader.nothing(&turn);
     assert!(leader.is_quiet());
@@ -564,7 +564,7 @@ fn the_seed_differs_from_turn_to_turn_and_is_the_same_for_the_same_turn() {
     let mut leader = Leader::new();
     leader.world.serve(&service("web"), spec("a", 1));
     let first = leader.one();
-    leader.memory.turn_was_lost(&first);
+    leader.memory.turn_lost(&first);
     let again = leader.one();
     assert_eq!(first.request.seed, again.request.seed);
     assert!(first.request.seed < 1 << 53);
@@ -623,12 +623,7 @@ fn a_wish_to_be_woken_that_is_due_is_never_the_same_as_the_one_before() {
     let turn = leader.one();
     let wish = wake_up(Some(due));
     let state = &leader.world.state;
-    assert!(!says_nothing(
-        state,
-        &seat("default"),
-        &wish,
-        turn.request.now
-    ));
+    assert!(!is_no_op(state, &seat("default"), &wish, turn.request.now));
     leader.count(&turn, |commit| commit.wake_at = wish.wake_at);
     leader.world.wait(1000);
     assert_eq!(leader.one().request.turn_no, 3, "it is woken once more");
@@ -637,8 +632,7 @@ fn a_wish_to_be_woken_that_is_due_is_never_the_same_as_the_one_before() {
 #[test]
 fn a_wish_for_the_wake_up_that_stands_says_nothing() {
     let (leader, due) = Leader::with_wake_up();
-    let says_nothing =
-        |at, now| says_nothing(&leader.world.state, &seat("default"), &wake_up(at), now);
+    let says_nothing = |at, now| is_no_op(&leader.world.state, &seat("default"), &wake_up(at), now);
     let now = leader.world.now;
     assert!(says_nothing(Some(due), now));
     assert!(!says_nothing(None, now), "the wake-up is taken back");

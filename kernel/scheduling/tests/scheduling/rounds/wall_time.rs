@@ -4,7 +4,7 @@
 use kelson_model::quantity::Millis;
 use kelson_model::time::WallTime;
 use kelson_scheduler_api::TurnOutcome;
-use kelson_scheduling::round::{RoundMemory, overlooked_seats, plan_round, says_nothing};
+use kelson_scheduling::round::{RoundMemory, is_no_op, overlooked_seats, plan_round};
 use kelson_state::command::{Command, CommitTurn, SetClock, SetClusterVersion};
 
 use crate::leader::Leader;
@@ -85,7 +85,7 @@ fn a_wish_for_a_wall_time_is_written_when_it_is_new_and_when_it_is_over_early() 
             ..TurnOutcome::default()
         };
         let world = &leader.world;
-        says_nothing(&world.state, &seat("default"), &outcome, world.now)
+        is_no_op(&world.state, &seat("default"), &outcome, world.now)
     };
     assert!(is_nothing(&leader, Some(TWO)));
     assert!(!is_nothing(&leader, Some(TWO + 1)));

@@ -1,4 +1,4 @@
-//! GrantRole: gives somebody a role in a namespace, or everywhere.
+//! Grants a role in a namespace or cluster-wide.
 
 use kelson_model::access::{Role, Subject};
 use kelson_model::code::Code;
@@ -7,18 +7,18 @@ use kelson_model::object::Namespace;
 use kelson_model::request::Refusal;
 
 use crate::context::Context;
-use crate::record::{Grant, GrantKey, MOST_GRANTS};
+use crate::record::{Grant, GrantKey, MAX_GRANTS};
 use crate::reply::{Reply, refusal};
 use crate::state::State;
 
-/// Gives a role; one that was given to the same for the same place is replaced.
+/// Grants a role, replacing any grant to the same subject in the same scope.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GrantRole {
-    /// Who gets it.
+    /// The grantee.
     pub who: Subject,
-    /// Which: one of people.
+    /// The role, which must be a user role.
     pub role: Role,
-    /// Where it holds: there and below; absent: everywhere.
+    /// Applies in this namespace and its descendants; `None` means cluster-wide.
     pub namespace: Option<Namespace>,
 }
 
@@ -32,9 +32,9 @@ pub(crate) fn apply(
         role,
         namespace,
     } = command;
-    let is_machine =
+    let is_node =
         who.as_str().parse::<AgentId>().is_ok() || who.as_str().parse::<MemberId>().is_ok();
-    if is_machine || !role.is_of_people() {
+    if is_node || !role.is_user_role() {
         return Err(refusal(
             Code::GrantRefused,
             format!("{who} cannot be given the role {role}"),
@@ -45,10 +45,10 @@ pub(crate) fn apply(
         who: who.clone(),
         namespace: namespace.clone(),
     };
-    if state.grants.len() >= MOST_GRANTS && !state.grants.contains_key(&key) {
+    if state.grants.len() >= MAX_GRANTS && !state.grants.contains_key(&key) {
         return Err(refusal(
-            Code::TooMuchAtOnce,
-            format!("the limit of {MOST_GRANTS} role grants is reached"),
+            Code::RequestLimitExceeded,
+            format!("the limit of {MAX_GRANTS} role grants is reached"),
             "grant roles to groups, or revoke some: kelson access list",
         ));
     }
@@ -57,7 +57,7 @@ pub(crate) fn apply(
     let grant = Grant {
         role: *role,
         by: context.principal.clone(),
-        made: context.wall,
+        created: context.wall,
     };
     state.put_grant(key, grant);
     Ok(context.done(None))

@@ -1,4 +1,4 @@
-//! LockOut: nobody of a name is let in any more, whatever they show.
+//! Denies a subject all access, regardless of its credentials.
 
 use kelson_model::access::Subject;
 use kelson_model::code::Code;
@@ -7,14 +7,14 @@ use kelson_model::request::Refusal;
 use kelson_model::time::WallTime;
 
 use crate::context::Context;
-use crate::record::{LOCKED_FOR, Lockout, MOST_LOCKOUTS};
+use crate::record::{LOCKOUT_DURATION, Lockout, MAX_LOCKOUTS};
 use crate::reply::{Reply, refusal};
 use crate::state::State;
 
-/// Locks a person, a machine or a group out.
+/// Locks out a user, node or group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LockOut {
-    /// Who.
+    /// The subject to lock out.
     pub who: Subject,
 }
 
@@ -25,31 +25,31 @@ pub(crate) fn apply(
 ) -> Result<Reply, Refusal> {
     let who = &command.who;
     let member: Option<MemberId> = who.as_str().parse().ok();
-    if member.is_some_and(|member| state.living_members().any(|known| known.id == member)) {
+    if member.is_some_and(|member| state.active_members().any(|known| known.id == member)) {
         return Err(refusal(
             Code::GrantRefused,
             format!("{who} is a member of the cluster"),
             format!("remove it to revoke its access: kelson members remove {who}"),
         ));
     }
-    if state.lockouts.len() >= MOST_LOCKOUTS {
-        state.drop_past_lockouts(context.wall);
+    if state.lockouts.len() >= MAX_LOCKOUTS {
+        state.drop_expired_lockouts(context.wall);
     }
-    if state.lockouts.len() >= MOST_LOCKOUTS && !state.lockouts.contains_key(who) {
+    if state.lockouts.len() >= MAX_LOCKOUTS && !state.lockouts.contains_key(who) {
         return Err(refusal(
-            Code::TooMuchAtOnce,
-            format!("the limit of {MOST_LOCKOUTS} locked-out names is reached"),
+            Code::RequestLimitExceeded,
+            format!("the limit of {MAX_LOCKOUTS} locked-out names is reached"),
             "unlock some: kelson access unlock",
         ));
     }
-    // Of whom the cluster has certified nothing can be left by then; a provider's people and groups
-    // may come for ever.
+    // All credentials that the cluster issued have expired by then. An identity provider can issue
+    // new ones indefinitely, so its users and groups stay locked.
     let is_own = !who.as_str().contains(':');
-    let until = is_own.then(|| WallTime(context.wall.0.saturating_add(LOCKED_FOR.0)));
+    let until = is_own.then(|| WallTime(context.wall.0.saturating_add(LOCKOUT_DURATION.0)));
     state.push_event(context.event("LockedOut", None, format!("{who} is locked out")));
     let lockout = Lockout {
         by: context.principal.clone(),
-        made: context.wall,
+        created: context.wall,
         until,
     };
     state.put_lockout(who.clone(), lockout);

@@ -1,31 +1,31 @@
-//! RecordDeed: leaves a row in the audit, and changes nothing else. It stands for what somebody has
-//! had a member do beside the state.
+//! Adds an audit record for an action that a member performed outside the state. It changes nothing
+//! else.
 
 use kelson_model::id::MemberId;
 use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::secret::SecretName;
 
-/// Says what somebody has had done.
+/// An action that a user requested.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum RecordDeed {
-    /// A learner was made a voter.
+pub enum RecordAudit {
+    /// A learner was promoted to voter.
     Promote(MemberId),
-    /// A voter was made the leader.
+    /// Leadership was transferred to a voter.
     Transfer(MemberId),
-    /// Seats of a framework were told to try again.
+    /// The seats of a framework were reset so that they retry.
     Reset {
         /// The framework's name.
         framework: String,
         /// The seat's namespace; absent: all.
         namespace: Option<Namespace>,
     },
-    /// All that the cluster holds was given out as one file.
-    Save,
-    /// The value of a secret was given to a person.
+    /// A backup of the cluster was downloaded.
+    SaveSnapshot,
+    /// A secret's value was shown to a user.
     ShowSecret(SecretName),
-    /// A key for secrets was made, which is called so.
-    MakeKey(String),
-    /// One was destroyed.
+    /// The secret encryption key with this name was created.
+    CreateKey(String),
+    /// A secret encryption key was destroyed.
     DropKey(String),
     /// The logs of an object's tasks were read.
     ReadLogs(ObjectKey),
@@ -33,19 +33,19 @@ pub enum RecordDeed {
     ReadUsage(Option<Namespace>),
 }
 
-impl RecordDeed {
+impl RecordAudit {
     /// The cluster version from which reads of logs and usage are recorded.
     pub const READS_SINCE: u32 = 3;
 
-    /// What it is called in the audit.
+    /// Its name in the audit log.
     pub fn name(&self) -> &'static str {
         match self {
             Self::Promote(_) => "promoteMember",
             Self::Transfer(_) => "transferLeadership",
             Self::Reset { .. } => "resetFramework",
-            Self::Save => "saveSnapshot",
+            Self::SaveSnapshot => "saveSnapshot",
             Self::ShowSecret(_) => "showSecret",
-            Self::MakeKey(_) => "makeSecretKey",
+            Self::CreateKey(_) => "makeSecretKey",
             Self::DropKey(_) => "dropSecretKey",
             Self::ReadLogs(_) => "logs",
             Self::ReadUsage(_) => "top",

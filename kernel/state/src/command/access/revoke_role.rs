@@ -1,4 +1,4 @@
-//! RevokeRole: takes back what somebody was granted.
+//! Revokes role grants.
 
 use kelson_model::access::Subject;
 use kelson_model::code::Code;
@@ -10,12 +10,12 @@ use crate::record::GrantKey;
 use crate::reply::{Reply, refusal};
 use crate::state::State;
 
-/// Takes back a role. What a certificate or a token says stays.
+/// Revokes a grant. Roles in certificates and tokens are unaffected.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RevokeRole {
-    /// Who loses it.
+    /// The grantee.
     pub who: Subject,
-    /// For which place it was granted; absent: all that they were granted.
+    /// The grant's namespace; `None` revokes all of the subject's grants.
     pub namespace: Option<Namespace>,
 }
 
@@ -25,17 +25,17 @@ pub(crate) fn apply(
     command: &RevokeRole,
 ) -> Result<Reply, Refusal> {
     let RevokeRole { who, namespace } = command;
-    let is_meant = |key: &&GrantKey| namespace.is_none() || key.namespace == *namespace;
+    let is_selected = |key: &&GrantKey| namespace.is_none() || key.namespace == *namespace;
     let granted = state.grants_of(who).map(|(key, _)| key);
-    let meant: Vec<GrantKey> = granted.filter(is_meant).cloned().collect();
-    if meant.is_empty() {
+    let selected: Vec<GrantKey> = granted.filter(is_selected).cloned().collect();
+    if selected.is_empty() {
         return Err(refusal(
             Code::GrantRefused,
             format!("{who} has no role grant in that scope"),
             "see `kelson access list`; to revoke a token, use `kelson token revoke`",
         ));
     }
-    for key in &meant {
+    for key in &selected {
         state.push_event(context.event(
             "RoleRevoked",
             None,

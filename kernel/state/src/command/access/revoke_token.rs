@@ -1,4 +1,4 @@
-//! RevokeToken: a token holds no more.
+//! Revokes a token.
 
 use kelson_model::code::Code;
 use kelson_model::id::TokenId;
@@ -8,10 +8,10 @@ use crate::context::Context;
 use crate::reply::{Reply, refusal};
 use crate::state::State;
 
-/// Takes a token away. Machines that have joined by it stay what they are.
+/// Revokes a token. Nodes that joined with it are unaffected.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RevokeToken {
-    /// Which one.
+    /// The token to revoke.
     pub token: TokenId,
 }
 

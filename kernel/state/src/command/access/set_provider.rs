@@ -1,4 +1,4 @@
-//! SetProvider: whose tokens let people in beside the cluster's own.
+//! Configures the identity provider whose tokens authenticate users.
 
 use kelson_model::code::Code;
 use kelson_model::request::Refusal;
@@ -8,15 +8,15 @@ use crate::record::{KeySource, Provider};
 use crate::reply::{Reply, refusal};
 use crate::state::State;
 
-/// Longest text of a setting, in bytes.
-const TEXT_BYTES: usize = 1000;
-/// Longest set of keys that is given in place, in bytes.
-const KEYS_BYTES: usize = 64 << 10;
+/// Maximum length of a setting.
+const MAX_SETTING_BYTES: usize = 1000;
+/// Maximum size of an inline key set.
+const MAX_KEYS_BYTES: usize = 64 << 10;
 
-/// Believes an identity provider, instead of the one before; or none.
+/// Sets, replaces or removes the identity provider.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SetProvider {
-    /// Which one.
+    /// The provider; `None` removes it.
     pub provider: Option<Provider>,
 }
 
@@ -25,9 +25,9 @@ pub(crate) fn apply(
     context: &Context,
     command: &SetProvider,
 ) -> Result<Reply, Refusal> {
-    if let Some(objection) = command.provider.as_ref().and_then(objection) {
+    if let Some(error) = command.provider.as_ref().and_then(validation_error) {
         let hint = "see `kelson access provider set --help`";
-        return Err(refusal(Code::GrantRefused, objection, hint));
+        return Err(refusal(Code::GrantRefused, error, hint));
     }
     let message = match &command.provider {
         Some(provider) => format!("users of {} can now authenticate", provider.issuer),
@@ -38,8 +38,8 @@ pub(crate) fn apply(
     Ok(context.done(None))
 }
 
-/// What is wrong with it, where something is.
-fn objection(provider: &Provider) -> Option<String> {
+/// Why the configuration is invalid, if it is.
+fn validation_error(provider: &Provider) -> Option<String> {
     let Provider {
         issuer,
         audience,
@@ -47,21 +47,24 @@ fn objection(provider: &Provider) -> Option<String> {
         groups_claim,
         keys,
     } = provider;
-    let texts = [issuer, audience, name_claim, groups_claim];
-    let is_text = |text: &str| !text.is_empty() && text.len() <= TEXT_BYTES;
-    if !texts.iter().all(|text| is_text(text)) {
-        return Some(format!("each setting must be 1 to {TEXT_BYTES} bytes"));
+    let settings = [issuer, audience, name_claim, groups_claim];
+    let has_valid_length = |text: &str| !text.is_empty() && text.len() <= MAX_SETTING_BYTES;
+    if !settings.iter().all(|text| has_valid_length(text)) {
+        return Some(format!(
+            "each setting must be 1 to {MAX_SETTING_BYTES} bytes"
+        ));
     }
-    // In plain, members fetch keys from their own machine only.
-    let is_address =
-        |text: &str| is_text(text) && (text.starts_with("https://") || text.starts_with("http://"));
+    // Members fetch keys over plain HTTP only from their own host.
+    let is_address = |text: &str| {
+        has_valid_length(text) && (text.starts_with("https://") || text.starts_with("http://"))
+    };
     let is_found = match keys {
         KeySource::Discovered => is_address(issuer),
-        KeySource::At(url) => is_address(url),
-        KeySource::Given(keys) if keys.len() > KEYS_BYTES => {
-            return Some(format!("inline keys are limited to {KEYS_BYTES} bytes"));
+        KeySource::Url(url) => is_address(url),
+        KeySource::Inline(keys) if keys.len() > MAX_KEYS_BYTES => {
+            return Some(format!("inline keys are limited to {MAX_KEYS_BYTES} bytes"));
         }
-        KeySource::Given(_) => true,
+        KeySource::Inline(_) => true,
     };
     (!is_found).then(|| "the key URL must use https".to_owned())
 }

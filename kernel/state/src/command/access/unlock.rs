@@ -1,4 +1,4 @@
-//! LetIn: whoever was locked out may come again, with what they had.
+//! Lifts a lockout. The subject regains its previous access.
 
 use kelson_model::access::Subject;
 use kelson_model::code::Code;
@@ -8,17 +8,17 @@ use crate::context::Context;
 use crate::reply::{Reply, refusal};
 use crate::state::State;
 
-/// Lets somebody in again.
+/// Unlocks a subject.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct LetIn {
-    /// Who.
+pub struct Unlock {
+    /// The subject to unlock.
     pub who: Subject,
 }
 
 pub(crate) fn apply(
     state: &mut State,
     context: &Context,
-    command: &LetIn,
+    command: &Unlock,
 ) -> Result<Reply, Refusal> {
     let who = &command.who;
     if !state.lockouts.contains_key(who) {

@@ -1,4 +1,4 @@
-//! UseToken: a machine joins by a token.
+//! Joins a node to the cluster with a join token.
 
 use std::sync::Arc;
 
@@ -13,39 +13,39 @@ use kelson_model::time::{ClusterTime, WallTime};
 
 use crate::command::cluster::member;
 use crate::context::Context;
-use crate::record::{Agent, Joined};
+use crate::record::{Agent, JoinedNode};
 use crate::reply::{Reply, refusal};
-use crate::state::{State, token_of_no_use};
+use crate::state::{State, invalid_token};
 
-/// Longest name of a machine or of a data directory, in bytes.
-const NAME_BYTES: usize = 64;
+/// Maximum length of a node name or data directory ID.
+const MAX_NAME_BYTES: usize = 64;
 
-/// A machine joins. Asked again under the same token and key, it is given the same id; an agent
-/// with another directory is one more agent then, for which the connections of the first one speak.
+/// Joins a node. A retry with the same token and key gets the same ID. With a different data
+/// directory it adds another agent, which uses the first one's connections.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UseToken {
-    /// Which token.
+    /// The join token's ID.
     pub token: TokenId,
-    /// The hash of the secret that was shown.
+    /// The hash of the presented secret.
     pub hash: Digest,
-    /// The digest of the machine's public key.
+    /// The digest of the node's public key.
     pub key: Digest,
-    /// What it joins as.
+    /// Whether it joins as an agent or a member.
     pub joining: Joining,
 }
 
 impl UseToken {
-    /// The id that this machine was given before; `None` where it may join now.
+    /// The ID that this node already has; `None` if it may join now.
     ///
     /// # Errors
-    /// The token does not hold, is for another role, or is used up.
+    /// The token is invalid, is for another role, or is used up.
     pub fn joined_as(
         &self,
         state: &State,
         now: ClusterTime,
         wall: WallTime,
     ) -> Result<Option<u64>, Refusal> {
-        let token = state.shown_token(self.token, &self.hash, now, wall)?;
+        let token = state.verify_token(self.token, &self.hash, now, wall)?;
         let role = self.joining.role();
         if token.role != role {
             let message = format!("this token is for an {}, not for an {role}", token.role);
@@ -55,7 +55,7 @@ impl UseToken {
                 "create a token for that role: kelson token create",
             ));
         }
-        let is_same = |joined: &&Joined| match &self.joining {
+        let is_same = |joined: &&JoinedNode| match &self.joining {
             Joining::Agent { directory, .. } => {
                 let agent = state.agents.get(&AgentId(joined.id));
                 agent.is_some_and(|agent| *agent.token == **directory)
@@ -68,7 +68,7 @@ impl UseToken {
         }
         let used = u32::try_from(token.joined.len()).unwrap_or(u32::MAX);
         if used >= token.uses {
-            return Err(token_of_no_use());
+            return Err(invalid_token());
         }
         Ok(None)
     }
@@ -83,7 +83,7 @@ pub(crate) fn apply(
     if let Some(id) = command.joined_as(state, now, wall)? {
         return Ok(Reply::Joined { id });
     }
-    let token = state.shown_token(command.token, &command.hash, now, wall)?;
+    let token = state.verify_token(command.token, &command.hash, now, wall)?;
     let mut token = (**token).clone();
     let first = token.joined.iter().find(|one| one.key == command.key);
     let first = first.map(|first| AgentId(first.id));
@@ -95,7 +95,7 @@ pub(crate) fn apply(
             member::admit(state, context, Some(&command.key), description)?.0
         }
     };
-    token.joined.push(Joined {
+    token.joined.push(JoinedNode {
         key: command.key.clone(),
         id,
     });
@@ -103,7 +103,7 @@ pub(crate) fn apply(
     Ok(Reply::Joined { id })
 }
 
-/// Gives an agent its id; it has nothing to offer until it attaches.
+/// Assigns an ID to an agent. It has no capacity until it attaches.
 fn admit_agent(
     state: &mut State,
     context: &Context,
@@ -112,15 +112,15 @@ fn admit_agent(
     directory: &str,
     speaker: Option<AgentId>,
 ) -> Result<AgentId, Refusal> {
-    if name.len() > NAME_BYTES || directory.len() > NAME_BYTES {
+    if name.len() > MAX_NAME_BYTES || directory.len() > MAX_NAME_BYTES {
         return Err(refusal(
             Code::TokenRefused,
-            format!("node and directory names are limited to {NAME_BYTES} bytes"),
+            format!("node and directory names are limited to {MAX_NAME_BYTES} bytes"),
             "give another name with --name",
         ));
     }
-    if let Some(known) = state.agent_of(directory).cloned() {
-        // Its tasks are there, and nobody else has its data directory.
+    if let Some(known) = state.agent_by_token(directory).cloned() {
+        // The data directory identifies the agent, and its tasks are still there.
         let id = known.id;
         let message = format!("{id} ({}) rejoined with {}", name, token);
         state.push_event(context.event("AgentJoined", None, message));
@@ -133,7 +133,7 @@ fn admit_agent(
     let id = state.next_agent();
     let message = format!("{id} ({name}) joined with {token}");
     state.push_event(context.event("AgentJoined", None, message));
-    let room_version = state.next_room_version();
+    let room_version = state.next_capacity_version();
     state.put_agent(Agent {
         id,
         token: directory.into(),

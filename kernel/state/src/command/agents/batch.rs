@@ -1,60 +1,60 @@
-//! Together: what agents say at the same time, in one entry.
+//! Applies concurrent agent commands as one log entry.
 
 use super::agent_state::SetAgentState;
 use super::record_agent_drift::RecordAgentDrift;
 use super::register_agent::RegisterAgent;
 use super::{agent_state, record_agent_drift, register_agent};
-use crate::command::catalogue::Command;
+use crate::command::dispatch::Command;
 use crate::command::tasks::record_statuses;
 use crate::command::tasks::record_statuses::RecordStatuses;
 use crate::context::Context;
-use crate::lifecycle::{Step, tell_of};
+use crate::lifecycle::{TaskMilestone, emit_task_events};
 use crate::reply::Reply;
 use crate::state::State;
 
-/// Commands of agents that came together. Each counts for itself, in their order.
+/// A batch of agent commands, applied independently and in order.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Together {
+pub struct AgentBatch {
     /// The commands.
-    pub commands: Vec<OfAgent>,
+    pub commands: Vec<AgentCommand>,
 }
 
-/// A command about one agent. None can be refused, so that no state of before has to be kept.
+/// A command about one agent. None can be rejected, so a batch needs no rollback.
 #[derive(Debug, Clone, PartialEq)]
-pub enum OfAgent {
-    /// It attaches.
+pub enum AgentCommand {
+    /// The agent attaches.
     Register(RegisterAgent),
-    /// It can or cannot be reached.
+    /// Its reachability changes.
     State(SetAgentState),
-    /// What it says of its tasks.
+    /// It reports task statuses.
     Statuses(RecordStatuses),
-    /// What it sees differ on its machine.
+    /// It reports drift on its node.
     Drift(RecordAgentDrift),
 }
 
-impl From<OfAgent> for Command {
-    fn from(command: OfAgent) -> Self {
+impl From<AgentCommand> for Command {
+    fn from(command: AgentCommand) -> Self {
         match command {
-            OfAgent::Register(command) => Self::RegisterAgent(command),
-            OfAgent::State(command) => Self::SetAgentState(command),
-            OfAgent::Statuses(command) => Self::RecordStatuses(command),
-            OfAgent::Drift(command) => Self::RecordAgentDrift(command),
+            AgentCommand::Register(command) => Self::RegisterAgent(command),
+            AgentCommand::State(command) => Self::SetAgentState(command),
+            AgentCommand::Statuses(command) => Self::RecordStatuses(command),
+            AgentCommand::Drift(command) => Self::RecordAgentDrift(command),
         }
     }
 }
 
-/// Carries out each command as an entry of its own would; replies with one reply for each.
-pub(crate) fn apply(state: &mut State, context: &Context, command: &Together) -> Reply {
+/// Applies each command as if it had its own entry, and returns one reply for each.
+pub(crate) fn apply(state: &mut State, context: &Context, command: &AgentBatch) -> Reply {
     let mut running = Vec::new();
     let replies = command.commands.iter().map(|command| match command {
-        OfAgent::Register(command) => register_agent::apply(state, context, command),
-        OfAgent::State(command) => agent_state::apply(state, context, command),
-        OfAgent::Statuses(command) => {
+        AgentCommand::Register(command) => register_agent::apply(state, context, command),
+        AgentCommand::State(command) => agent_state::apply(state, context, command),
+        AgentCommand::Statuses(command) => {
             record_statuses::record(state, context, command, &mut running)
         }
-        OfAgent::Drift(command) => record_agent_drift::apply(state, context, command),
+        AgentCommand::Drift(command) => record_agent_drift::apply(state, context, command),
     });
     let replies = replies.collect();
-    tell_of(state, context, Step::Running, &running);
+    emit_task_events(state, context, TaskMilestone::Running, &running);
     Reply::Together(replies)
 }

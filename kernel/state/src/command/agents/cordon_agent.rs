@@ -5,7 +5,7 @@ use std::sync::Arc;
 use kelson_model::request::{CordonAgent, Refusal};
 use kelson_model::text;
 
-use super::declare_gone::known;
+use super::declare_gone::require_agent;
 use crate::context::Context;
 use crate::record::{Agent, Cordon};
 use crate::reply::Reply;
@@ -16,7 +16,7 @@ pub(crate) fn apply(
     context: &Context,
     command: &CordonAgent,
 ) -> Result<Reply, Refusal> {
-    let agent = known(state, command.agent)?;
+    let agent = require_agent(state, command.agent)?;
     let cordon = Cordon {
         by: context.principal.clone(),
         reason: text::message(&command.reason),
@@ -26,7 +26,7 @@ pub(crate) fn apply(
         "" => format!("{} is cordoned", command.agent),
         reason => format!("{} is cordoned: {reason}", command.agent),
     };
-    let room_version = state.next_room_version();
+    let room_version = state.next_capacity_version();
     state.put_agent(Agent {
         cordon: Some(Arc::new(cordon)),
         room_version,

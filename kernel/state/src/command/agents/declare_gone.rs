@@ -1,5 +1,5 @@
-//! DeclareGone: a person says that an agent will not come back; what ran there is lost at once.
-//! It is refused until what is fenced there has ended.
+//! Declares an agent permanently gone, which immediately marks its tasks lost. It is rejected until
+//! the agent's fenced tasks have stopped.
 
 use std::sync::Arc;
 
@@ -8,24 +8,24 @@ use kelson_model::agent::AgentState;
 use kelson_model::code::Code;
 use kelson_model::id::AgentId;
 use kelson_model::request::{DeclareGone, Refusal};
-use kelson_model::text::number;
+use kelson_model::text::pluralize;
 use kelson_model::time::WallTime;
 
 use crate::context::Context;
-use crate::lifecycle::{live_on, lose, move_reservations};
+use crate::lifecycle::{live_on, mark_lost, move_reservations};
 use crate::record::Agent;
 use crate::reply::{Reply, refusal};
 use crate::state::State;
 
-/// The cluster version since which a fence is waited for: all members have to decide alike.
-const WAITS_SINCE: u32 = 2;
+/// The cluster version from which the command waits for fencing. All members must decide alike.
+const FENCE_WAIT_SINCE: u32 = 2;
 
 pub(crate) fn apply(
     state: &mut State,
     context: &Context,
     command: &DeclareGone,
 ) -> Result<Reply, Refusal> {
-    let agent = known(state, command.agent)?;
+    let agent = require_agent(state, command.agent)?;
     match agent.state {
         AgentState::Ready => Err(refusal(
             Code::AgentReachable,
@@ -42,7 +42,7 @@ pub(crate) fn apply(
             for task in live_on(state, command.agent) {
                 state.account_for(task);
             }
-            give_up(state, context, command.agent);
+            mark_gone(state, context, command.agent);
             Ok(context.done(None))
         }
     }
@@ -50,7 +50,7 @@ pub(crate) fn apply(
 
 /// Refuses while a fenced task may still run on an agent that cannot be reached.
 fn ensure_fenced_off(state: &State, context: &Context, agent: &Agent) -> Result<(), Refusal> {
-    if state.cluster_version < WAITS_SINCE {
+    if state.cluster_version < FENCE_WAIT_SINCE {
         return Ok(());
     }
     let last = state.last_fenced(agent);
@@ -64,17 +64,17 @@ fn ensure_fenced_off(state: &State, context: &Context, agent: &Agent) -> Result<
         format!(
             "{task} is fenced, and may run on {} for {} more, until {until}",
             agent.id,
-            left.for_people()
+            left.rounded()
         ),
         "retry after that time: the task stops itself, and must not overlap with its replacement",
     ))
 }
 
-/// The agent that a person names.
+/// Looks up an agent named by a user.
 ///
 /// # Errors
-/// There is none.
-pub(crate) fn known(state: &State, id: AgentId) -> Result<Arc<Agent>, Refusal> {
+/// There is no such agent.
+pub(crate) fn require_agent(state: &State, id: AgentId) -> Result<Arc<Agent>, Refusal> {
     state.agents.get(&id).cloned().ok_or_else(|| {
         refusal(
             Code::NoSuchAgent,
@@ -84,8 +84,8 @@ pub(crate) fn known(state: &State, id: AgentId) -> Result<Arc<Agent>, Refusal> {
     })
 }
 
-/// Takes an agent for gone, with all that ran there.
-pub(crate) fn give_up(state: &mut State, context: &Context, id: AgentId) {
+/// Marks an agent gone and its tasks lost.
+pub(crate) fn mark_gone(state: &mut State, context: &Context, id: AgentId) {
     let Some(agent) = state.agents.get(&id).cloned() else {
         return;
     };
@@ -94,21 +94,21 @@ pub(crate) fn give_up(state: &mut State, context: &Context, id: AgentId) {
     agent.state_since = context.now;
     agent.state_at = context.wall;
     agent.is_awaited = false;
-    // No session that began before counts any more, wherever it is held.
+    // Invalidates all earlier sessions, on any member.
     agent.session = context.index;
-    agent.room_version = state.next_room_version();
+    agent.room_version = state.next_capacity_version();
     state.put_agent(agent);
-    // Should it come back, it says again what it runs.
-    state.put_strangers(id, OrdMap::new());
+    // If it returns, it reports its tasks again.
+    state.put_unknown_tasks(id, OrdMap::new());
     let tasks = live_on(state, id);
     let count = u64::try_from(tasks.len()).unwrap_or(u64::MAX);
     let message = format!(
         "{id} was declared gone; {} there lost",
-        number(count, "task")
+        pluralize(count, "task")
     );
     state.push_event(context.event("AgentGone", None, message));
     for task in tasks {
-        lose(state, context, task, "its agent is gone");
+        mark_lost(state, context, task, "its agent is gone");
     }
     move_reservations(state, context, id);
 }

@@ -1,12 +1,12 @@
-//! DrainAgent and ResumeAgent: an agent is offered no more and its tasks move off, at the pace that
-//! their schedulers keep; or it is offered again.
+//! Drains or resumes an agent. A drained agent is not offered, and its tasks move off at their
+//! schedulers' pace.
 
 use std::sync::Arc;
 
 use kelson_model::request::{DrainAgent, Refusal, ResumeAgent};
 use kelson_model::text;
 
-use super::declare_gone::known;
+use super::declare_gone::require_agent;
 use crate::context::Context;
 use crate::lifecycle::fill_reservations;
 use crate::record::{Agent, Drain};
@@ -18,7 +18,7 @@ pub(crate) fn apply(
     context: &Context,
     command: &DrainAgent,
 ) -> Result<Reply, Refusal> {
-    let agent = known(state, command.agent)?;
+    let agent = require_agent(state, command.agent)?;
     let drain = Drain {
         by: context.principal.clone(),
         reason: text::message(&command.reason),
@@ -33,7 +33,7 @@ pub(crate) fn apply(
     let until = drain.deadline.map_or_else(String::new, |span| {
         format!("; remaining tasks are stopped after {span}")
     });
-    put(state, &agent, Some(drain));
+    set_drain(state, &agent, Some(drain));
     let message = format!(
         "{} is drained{why}; its tasks move off{until}",
         command.agent
@@ -47,9 +47,9 @@ pub(crate) fn apply_resume(
     context: &Context,
     command: &ResumeAgent,
 ) -> Result<Reply, Refusal> {
-    let agent = known(state, command.agent)?;
+    let agent = require_agent(state, command.agent)?;
     if agent.drain.is_some() || agent.cordon.is_some() {
-        put(state, &agent, None);
+        set_drain(state, &agent, None);
         let message = format!("{} accepts tasks again", command.agent);
         state.push_event(context.event("AgentResumed", None, message));
         fill_reservations(state, context, Some(command.agent));
@@ -58,8 +58,8 @@ pub(crate) fn apply_resume(
 }
 
 /// A drain replaces a cordon, and resuming ends both.
-fn put(state: &mut State, agent: &Agent, drain: Option<Drain>) {
-    let room_version = state.next_room_version();
+fn set_drain(state: &mut State, agent: &Agent, drain: Option<Drain>) {
+    let room_version = state.next_capacity_version();
     state.put_agent(Agent {
         drain: drain.map(Arc::new),
         cordon: None,

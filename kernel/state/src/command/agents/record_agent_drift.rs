@@ -1,4 +1,4 @@
-//! RecordAgentDrift: what really runs differs from its assignment, or does so no more.
+//! Records that a running task differs from its assignment, or matches it again.
 
 use std::sync::Arc;
 
@@ -8,33 +8,33 @@ use kelson_model::principal::Principal;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::session::refuse_older;
+use super::session::reject_stale_incarnation;
 use crate::context::Context;
 use crate::reply::Reply;
 use crate::state::State;
 
-/// Records what an agent sees differ on its machine.
+/// Drift that an agent detected on its node.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RecordAgentDrift {
-    /// Who says so.
+    /// The reporting agent.
     pub agent: AgentId,
     /// The incarnation of its session.
     pub incarnation: u64,
-    /// About which task.
+    /// The affected task.
     pub task: TaskId,
     /// `cgroup/memory.limit_in_bytes`.
     pub field: String,
-    /// What was assigned.
+    /// The assigned value.
     pub desired: Value,
-    /// What is.
+    /// The observed value.
     pub live: Value,
     /// Whether the difference is gone.
     pub is_healed: bool,
 }
 
 pub(crate) fn apply(state: &mut State, context: &Context, command: &RecordAgentDrift) -> Reply {
-    if let Some(over) = refuse_older(state, command.agent, command.incarnation) {
+    if let Some(over) = reject_stale_incarnation(state, command.agent, command.incarnation) {
         return over;
     }
     let Some(task) = state

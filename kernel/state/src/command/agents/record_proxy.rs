@@ -5,7 +5,7 @@ use std::sync::Arc;
 use kelson_model::agent::ProxyReport;
 use kelson_model::id::AgentId;
 
-use super::session::{refuse_older, unknown};
+use super::session::{reject_stale_incarnation, unknown_agent};
 use crate::context::Context;
 use crate::record::Agent;
 use crate::reply::Reply;
@@ -24,11 +24,11 @@ pub struct RecordProxy {
 
 pub(crate) fn apply(state: &mut State, context: &Context, command: &RecordProxy) -> Reply {
     let RecordProxy { agent, report, .. } = command;
-    if let Some(over) = refuse_older(state, *agent, command.incarnation) {
+    if let Some(over) = reject_stale_incarnation(state, *agent, command.incarnation) {
         return over;
     }
     let Some(known) = state.agents.get(agent).cloned() else {
-        return unknown(*agent);
+        return unknown_agent(*agent);
     };
     let before = known.proxy.clone().unwrap_or_default();
     let mut announce = |reason: &'static str, what: &str| {

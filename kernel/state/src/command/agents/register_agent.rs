@@ -5,12 +5,12 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use kelson_model::agent::{AgentDescription, AgentState, Devices};
 use kelson_model::id::AgentId;
-use kelson_model::resources::{Others, Resources};
+use kelson_model::resources::{CustomResources, Resources};
 use kelson_model::session::SessionEnd;
 use kelson_model::time::ClusterTime;
 use serde::Deserialize;
 
-use super::session::{over, unknown};
+use super::session::{session_over, unknown_agent};
 use crate::context::Context;
 use crate::lifecycle::fill_reservations;
 use crate::record::Agent;
@@ -21,32 +21,32 @@ use crate::state::State;
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RegisterAgent {
-    /// The id it was given before; absent: it is new.
+    /// Its existing ID; `None` for a new agent.
     pub agent: Option<AgentId>,
-    /// Names its data directory.
+    /// Identifies its data directory.
     pub token: String,
-    /// Grows with each start of the agent.
+    /// Increases with each start of the agent.
     pub incarnation: u64,
-    /// What it says about itself.
+    /// Its self-description.
     pub description: AgentDescription,
-    /// The cluster that it belongs to; empty: it has not been told yet.
+    /// The ID of its cluster; empty if it has not learned it yet.
     #[serde(default)]
     pub cluster: String,
 }
 
 impl RegisterAgent {
-    /// Whether a cluster of this version knows all that the agent has.
-    pub fn is_known_since(&self, cluster_version: u32) -> bool {
-        self.clone().known_since(cluster_version) == *self
+    /// Whether this cluster version supports all of the agent's resources.
+    pub fn is_supported_by(&self, cluster_version: u32) -> bool {
+        self.clone().restricted_to(cluster_version) == *self
     }
 
-    /// The same as far as a cluster of this version knows what an agent may have. One that has more
-    /// attaches again when that is known.
+    /// Strips the resources that this cluster version does not support. The agent attaches again
+    /// once they are supported.
     #[must_use]
-    pub fn known_since(mut self, cluster_version: u32) -> Self {
+    pub fn restricted_to(mut self, cluster_version: u32) -> Self {
         if cluster_version < 2 {
             self.description.devices = Devices::new();
-            self.description.resources.others = Others::default();
+            self.description.resources.custom = CustomResources::default();
         }
         self
     }
@@ -58,33 +58,33 @@ pub(crate) fn apply(state: &mut State, context: &Context, command: &RegisterAgen
             "the agent belongs to the cluster {}, and this one is {}",
             command.cluster, state.cluster
         );
-        return over(SessionEnd::OtherCluster, message);
+        return session_over(SessionEnd::OtherCluster, message);
     }
     let known = match command.agent {
-        // An agent that lost the answer to its first registration asks again under the same token.
-        None => state.agent_of(&command.token).cloned(),
+        // An agent that lost the reply to its first registration retries with the same token.
+        None => state.agent_by_token(&command.token).cloned(),
         Some(id) => match state.agents.get(&id) {
             Some(known) => Some(known.clone()),
-            None => return unknown(id),
+            None => return unknown_agent(id),
         },
     };
     let description = Arc::new(command.description.clone());
     let attributes = Arc::new(description.attributes.clone().into_iter().collect());
-    let was_given_up = known
+    let was_lost = known
         .as_ref()
         .filter(|known| known.incarnation > 0)
         .is_some_and(|known| known.is_written_off || known.state == AgentState::Gone);
     let agent = match known {
         Some(known) if *known.token != command.token => {
             let message = format!("{} belongs to another data directory", known.id);
-            return over(SessionEnd::OtherDirectory, message);
+            return session_over(SessionEnd::OtherDirectory, message);
         }
         Some(known) if known.incarnation > command.incarnation => {
             let message = format!(
                 "incarnation {} of {} is stale; {} has attached",
                 command.incarnation, known.id, known.incarnation
             );
-            return over(SessionEnd::Superseded, message);
+            return session_over(SessionEnd::Superseded, message);
         }
         Some(known) => {
             let range = description.ports;
@@ -93,7 +93,7 @@ pub(crate) fn apply(state: &mut State, context: &Context, command: &RegisterAgen
                 .keys()
                 .filter(|port| (range.first..=range.last).contains(*port))
                 .count();
-            let is_awaited = known.is_awaited && state.tells_volumes(&description);
+            let is_awaited = known.is_awaited && state.reports_volumes(&description);
             Agent {
                 incarnation: command.incarnation,
                 session: context.index,
@@ -105,7 +105,7 @@ pub(crate) fn apply(state: &mut State, context: &Context, command: &RegisterAgen
                 is_written_off: false,
                 is_awaited,
                 used_in_range: u32::try_from(used_in_range).unwrap_or(u32::MAX),
-                room_version: state.next_room_version(),
+                room_version: state.next_capacity_version(),
                 ..(*known).clone()
             }
         }
@@ -134,17 +134,17 @@ pub(crate) fn apply(state: &mut State, context: &Context, command: &RegisterAgen
             used_devices: OrdMap::new(),
             reservations: Vec::new(),
             description,
-            room_version: state.next_room_version(),
+            room_version: state.next_capacity_version(),
         },
     };
     let (id, name) = (agent.id, agent.description.name.clone());
     let mut resources = agent.description.resources.to_string();
-    if agent.is_overfull() {
+    if agent.is_overcommitted() {
         resources.push_str(
             "; its tasks use more than that and keep running, and no new tasks start there until capacity is free",
         );
     }
-    let event = if was_given_up {
+    let event = if was_lost {
         let message = format!(
             "{id} ({name}) is back with {resources}; lost tasks that still run there are stopped"
         );

@@ -1,4 +1,4 @@
-//! Whose word counts: the newest process of an agent, and the newest of its sessions.
+//! Rejects commands from stale agents. Only an agent's newest process and newest session count.
 
 use kelson_model::code::Code;
 use kelson_model::id::AgentId;
@@ -7,8 +7,8 @@ use kelson_model::session::SessionEnd;
 use crate::reply::{Reply, refusal};
 use crate::state::State;
 
-/// Says that a session is over.
-pub(crate) fn over(end: SessionEnd, message: String) -> Reply {
+/// The reply that ends a session.
+pub(crate) fn session_over(end: SessionEnd, message: String) -> Reply {
     let hint = match end {
         SessionEnd::UnknownAgent | SessionEnd::OtherCluster => {
             "give the agent an empty data directory to register it again; to stop its remaining tasks, start it on the old one with --stop-tasks"
@@ -28,22 +28,26 @@ pub(crate) fn over(end: SessionEnd, message: String) -> Reply {
     }
 }
 
-/// What an agent is told that this cluster does not know.
-pub(crate) fn unknown(agent: AgentId) -> Reply {
+/// The reply to an agent that this cluster does not know.
+pub(crate) fn unknown_agent(agent: AgentId) -> Reply {
     let message = format!("{agent} is not an agent of this cluster");
-    over(SessionEnd::UnknownAgent, message)
+    session_over(SessionEnd::UnknownAgent, message)
 }
 
-/// What a process of an agent is told whose reports do not count any more; nothing where they do.
-pub(crate) fn refuse_older(state: &State, agent: AgentId, incarnation: u64) -> Option<Reply> {
+/// The reply to a stale or unknown agent process; `None` if it is the current one.
+pub(crate) fn reject_stale_incarnation(
+    state: &State,
+    agent: AgentId,
+    incarnation: u64,
+) -> Option<Reply> {
     let Some(known) = state.agents.get(&agent) else {
-        return Some(unknown(agent));
+        return Some(unknown_agent(agent));
     };
     (known.incarnation != incarnation).then(|| {
         let message = format!(
             "incarnation {incarnation} of {agent} is stale; {} has attached",
             known.incarnation
         );
-        over(SessionEnd::Superseded, message)
+        session_over(SessionEnd::Superseded, message)
     })
 }

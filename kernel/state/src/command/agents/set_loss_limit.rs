@@ -1,5 +1,5 @@
-//! SetLossLimit: how large a share of all agents may be lost at once before nothing there counts as
-//! lost by itself.
+//! Sets the share of agents that may be lost at once. Above it, tasks are not automatically marked
+//! lost.
 
 use kelson_model::code::Code;
 use kelson_model::request::{Refusal, SetLossLimit};

@@ -1,4 +1,4 @@
-//! AdmitMember: gives a further member its id before it comes.
+//! Assigns an ID to a new member before it joins.
 
 use kelson_model::member::MemberDescription;
 use kelson_model::request::Refusal;
@@ -8,10 +8,10 @@ use crate::context::Context;
 use crate::reply::Reply;
 use crate::state::State;
 
-/// Makes room for a member: the one that joins from this address first.
+/// Reserves an ID for the first member that joins from this address.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AdmitMember {
-    /// What is known of it; it has no version before it comes.
+    /// Its description, which has no version until it joins.
     pub description: MemberDescription,
 }
 

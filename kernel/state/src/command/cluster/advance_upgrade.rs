@@ -1,55 +1,64 @@
-//! AdvanceUpgrade: takes the steps of an upgrade that are due.
+//! Performs the steps of a cluster upgrade that are due.
 
 use kelson_model::cluster::CLUSTER;
 
 use super::change_upgrade::ChangeUpgrade;
-use super::set_cluster_version::raise;
-use crate::command::catalogue::Command;
+use super::set_cluster_version::raise_version;
+use crate::command::dispatch::Command;
 use crate::context::Context;
 use crate::reply::Reply;
 use crate::state::State;
-use crate::upgrade::{AdvanceUpgrade, Outlook, plan_upgrade};
+use crate::upgrade::{AdvanceUpgrade, UpgradePlan, plan_upgrade};
 
 pub(crate) fn apply(state: &mut State, context: &Context, command: &AdvanceUpgrade) -> Reply {
-    let outlook = plan_upgrade(state, command, context.now);
-    take_steps(state, context, outlook)
+    let plan = plan_upgrade(state, command, context.now);
+    apply_plan(state, context, plan)
 }
 
-/// The same where the leader has not made sure that a member may go. If one would by now, nothing
-/// is done, and its next look finds that.
-pub(crate) fn apply_glance(state: &mut State, context: &Context, sight: &AdvanceUpgrade) -> Reply {
-    let outlook = plan_upgrade(state, sight, context.now);
-    match outlook.lets_go {
+/// Like `apply`, for when the leader has not verified that a member may restart. If a restart is
+/// due by now, nothing happens, and the leader's next check finds it.
+pub(crate) fn apply_without_restart(
+    state: &mut State,
+    context: &Context,
+    view: &AdvanceUpgrade,
+) -> Reply {
+    let plan = plan_upgrade(state, view, context.now);
+    match plan.released_member {
         Some(_) => context.done(None),
-        None => take_steps(state, context, outlook),
+        None => apply_plan(state, context, plan),
     }
 }
 
-fn take_steps(state: &mut State, context: &Context, outlook: Outlook) -> Reply {
-    state.put_upgrade(outlook.upgrade);
-    for (reason, message) in outlook.events {
-        tell(state, context, reason, message);
+fn apply_plan(state: &mut State, context: &Context, plan: UpgradePlan) -> Reply {
+    state.put_upgrade(plan.upgrade);
+    for (reason, message) in plan.events {
+        emit_cluster_event(state, context, reason, message);
     }
-    if let Some(version) = outlook.version {
-        raise(state, context, version);
+    if let Some(version) = plan.version {
+        raise_version(state, context, version);
     }
     context.done(None)
 }
 
-/// Makes an event of the Cluster.
-pub(crate) fn tell(state: &mut State, context: &Context, reason: &str, message: String) {
+/// Emits an event for the Cluster object.
+pub(crate) fn emit_cluster_event(
+    state: &mut State,
+    context: &Context,
+    reason: &str,
+    message: String,
+) {
     let key = state.objects_of_kind(CLUSTER).next().map(|(key, _)| key);
     let event = context.event(reason, key, message);
     state.push_event(event);
 }
 
-impl Outlook {
-    /// The entry that takes these steps. Others may come before it, so it lets a member go only
-    /// where this does: for that the leader looks more closely.
-    pub fn command(&self, sight: AdvanceUpgrade) -> Command {
-        match self.lets_go {
-            Some(_) => Command::AdvanceUpgrade(sight),
-            None => Command::ChangeUpgrade(Box::new(ChangeUpgrade::Glance(sight))),
+impl UpgradePlan {
+    /// The command that performs these steps. Other entries may precede it, so it can restart a
+    /// member only if this plan does, in which case the leader runs stricter checks.
+    pub fn command(&self, view: AdvanceUpgrade) -> Command {
+        match self.released_member {
+            Some(_) => Command::AdvanceUpgrade(view),
+            None => Command::ChangeUpgrade(Box::new(ChangeUpgrade::AdvanceWithoutRestart(view))),
         }
     }
 }

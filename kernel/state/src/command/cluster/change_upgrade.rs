@@ -1,6 +1,6 @@
-//! ChangeUpgrade: what people and machines say of programs.
+//! Records uploaded binaries, retries, halts and nodes' progress in a cluster upgrade.
 
-use kelson_model::cluster::{ClusterChange, Machine, Program, ProgramNews};
+use kelson_model::cluster::{ClusterChange, Program, ProgramNews, UpgradeNode};
 use kelson_model::code::Code;
 use kelson_model::id::Digest;
 use kelson_model::member::MemberDescription;
@@ -8,24 +8,24 @@ use kelson_model::request::Refusal;
 use kelson_model::text;
 use semver::Version;
 
-use super::advance_upgrade::{apply_glance, tell};
+use super::advance_upgrade::{apply_without_restart, emit_cluster_event};
 use crate::context::Context;
-use crate::record::upgrade::{Step, Upgrade};
+use crate::record::upgrade::{NodeUpgradeStep, Upgrade};
 use crate::reply::{Reply, refusal};
 use crate::state::State;
 use crate::upgrade::AdvanceUpgrade;
 
-/// Changes what an upgrade goes by. Signatures are for the machines to check.
+/// Changes the inputs of an upgrade. Signatures are verified by the nodes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ChangeUpgrade {
-    /// A person asks.
-    Asked(ClusterChange),
-    /// A machine says something of itself; of an order that is over it changes nothing.
-    Told(Machine, ProgramNews),
-    /// The leader cannot go on, and says why.
+    /// A user's request.
+    Requested(ClusterChange),
+    /// A node's progress report. One about an outdated order is ignored.
+    Reported(UpgradeNode, ProgramNews),
+    /// The leader cannot continue, for this reason.
     Halt(String),
-    /// The leader has found steps due by which no member goes, and lets none go by this.
-    Glance(AdvanceUpgrade),
+    /// Performs the steps that are due, unless they would restart a member.
+    AdvanceWithoutRestart(AdvanceUpgrade),
 }
 
 pub(crate) fn apply(
@@ -33,15 +33,16 @@ pub(crate) fn apply(
     context: &Context,
     command: &ChangeUpgrade,
 ) -> Result<Reply, Refusal> {
-    let mut upgrade = state.upgrade_to_change();
+    let mut upgrade = state.upgrade_or_default();
     match command {
-        ChangeUpgrade::Asked(ClusterChange::Upload(program)) => {
-            check(state, program)?;
-            keep(&mut upgrade, program);
+        ChangeUpgrade::Requested(ClusterChange::Upload(binary)) => {
+            check(state, binary)?;
+            store_binary(&mut upgrade, binary);
         }
-        ChangeUpgrade::Asked(ClusterChange::Retry) => {
-            // Without one, an upgrade that was left is given up, and holds the version no more.
-            if state.the_cluster().is_err() && upgrade.open.take().is_none() {
+        ChangeUpgrade::Requested(ClusterChange::Retry) => {
+            // Without a Cluster object, an unfinished upgrade is abandoned and stops holding back
+            // the cluster version.
+            if state.cluster_object().is_err() && upgrade.open.take().is_none() {
                 let message = "an upgrade requires exactly one Cluster object";
                 return Err(refusal(
                     Code::UpgradeRefused,
@@ -49,45 +50,50 @@ pub(crate) fn apply(
                     "see `kelson status -A`",
                 ));
             }
-            // It is as if the specification had just come.
+            // Treat the specification as new.
             (upgrade.spec, upgrade.halt) = (None, None);
-            if let Ok(mut cluster) = state.the_cluster().cloned() {
+            if let Ok(mut cluster) = state.cluster_object().cloned() {
                 cluster.generation_since = context.now;
                 state.put_object(cluster);
             }
         }
-        ChangeUpgrade::Told(machine, news) => hear(state, context, &mut upgrade, *machine, news),
-        ChangeUpgrade::Glance(sight) => return Ok(apply_glance(state, context, sight)),
+        ChangeUpgrade::Reported(node, report) => {
+            record_report(state, context, &mut upgrade, *node, report)
+        }
+        ChangeUpgrade::AdvanceWithoutRestart(view) => {
+            return Ok(apply_without_restart(state, context, view));
+        }
         ChangeUpgrade::Halt(why) => halt(state, context, &mut upgrade, why),
     }
     state.put_upgrade(upgrade);
     Ok(context.done(None))
 }
 
-fn check(state: &State, program: &Program) -> Result<(), Refusal> {
-    let signed = &program.signed;
+fn check(state: &State, binary: &Program) -> Result<(), Refusal> {
+    let signed = &binary.signed;
     let version = &signed.name.version;
     let refuse = |message: String| {
         let hint = "sign it with `kelson cluster sign`, and upload it again";
         Err(refusal(Code::UpgradeRefused, message, hint))
     };
-    if version.len() > MemberDescription::VERSION_BYTES || Version::parse(version).is_err() {
+    if version.len() > MemberDescription::MAX_VERSION_BYTES || Version::parse(version).is_err() {
         return refuse(format!(
             "invalid version '{version}': expected a version such as 1.2.3"
         ));
     }
-    let parts = u64::try_from(program.parts.len()).unwrap_or(u64::MAX);
-    let sizes = program.parts.iter().map(|part| state.blobs.get(part));
+    let parts = u64::try_from(binary.parts.len()).unwrap_or(u64::MAX);
+    let sizes = binary.parts.iter().map(|part| state.blobs.get(part));
     let size: Option<u64> = sizes.map(|part| Some(part?.size)).sum();
-    if signed.size > Program::MOST_BYTES
+    if signed.size > Program::MAX_BYTES
         || parts != signed.size.div_ceil(Program::PART_BYTES)
         || size != Some(signed.size)
     {
         return refuse(format!("the upload of {} is incomplete", signed.name));
     }
-    // Which releases are taken back goes by the newest signature of what has soaked.
+    // Which releases may be rolled back to depends on the newest signature among those that have
+    // soaked.
     let upgrade = state.upgrade.as_ref();
-    let known = upgrade.and_then(|it| it.program(&signed.name.digest));
+    let known = upgrade.and_then(|it| it.binary(&signed.name.digest));
     if known.is_some_and(|it| it.signed.signed_at > signed.signed_at) {
         return refuse(format!(
             "{} is already stored with a newer signature",
@@ -97,70 +103,75 @@ fn check(state: &State, program: &Program) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Keeps a program. Where there is no room, the oldest goes that nothing is on its way to or from.
-fn keep(upgrade: &mut Upgrade, program: &Program) {
-    let mut programs = std::mem::take(&mut upgrade.programs);
-    programs.retain(|it| it.signed.name.digest != program.signed.name.digest);
+/// Stores a binary. At the limit, it evicts the oldest that is neither the source nor the target of
+/// an upgrade.
+fn store_binary(upgrade: &mut Upgrade, binary: &Program) {
+    let mut programs = std::mem::take(&mut upgrade.binaries);
+    programs.retain(|it| it.signed.name.digest != binary.signed.name.digest);
     let is_needed = |digest: &Digest| {
-        let open = upgrade.open.iter().map(|it| &it.programs);
-        let mut named = open.chain(upgrade.settled.iter().map(|it| &it.programs));
-        named.any(|programs| programs.name(digest))
+        let open = upgrade.open.iter().map(|it| &it.binaries);
+        let mut named = open.chain(upgrade.settled.iter().map(|it| &it.binaries));
+        named.any(|programs| programs.contains(digest))
     };
-    let mut surplus = (programs.len() + 1).saturating_sub(Upgrade::KEPT_PROGRAMS);
+    let mut surplus = (programs.len() + 1).saturating_sub(Upgrade::RETAINED_BINARIES);
     programs.retain(|it| {
-        let goes = surplus > 0 && !is_needed(&it.signed.name.digest);
-        surplus -= usize::from(goes);
-        !goes
+        let is_evicted = surplus > 0 && !is_needed(&it.signed.name.digest);
+        surplus -= usize::from(is_evicted);
+        !is_evicted
     });
-    programs.push(program.clone());
-    upgrade.programs = programs;
+    programs.push(binary.clone());
+    upgrade.binaries = programs;
 }
 
 fn halt(state: &mut State, context: &Context, upgrade: &mut Upgrade, why: &str) {
     let (reason, message) = upgrade.halt_for(why);
-    tell(state, context, reason, message);
+    emit_cluster_event(state, context, reason, message);
 }
 
-fn hear(
+fn record_report(
     state: &mut State,
     context: &Context,
     upgrade: &mut Upgrade,
-    machine: Machine,
-    news: &ProgramNews,
+    node: UpgradeNode,
+    report: &ProgramNews,
 ) {
-    let Some(called) = state.called(machine) else {
+    let Some(node_name) = state.node_label(node) else {
         return;
     };
-    let turns = &mut upgrade.replacements;
-    match (news, machine) {
-        (ProgramNews::Runs(digest), Machine::Member(id)) => {
+    let replacements = &mut upgrade.replacements;
+    match (report, node) {
+        (ProgramNews::Runs(digest), UpgradeNode::Member(id)) => {
             upgrade.members.insert(id, digest.clone());
-            turns.retain(|it| {
-                it.machine != machine || it.step != Step::Installing || it.program.digest != *digest
+            replacements.retain(|it| {
+                it.node != node
+                    || it.step != NodeUpgradeStep::Installing
+                    || it.binary.digest != *digest
             });
-            // A program under which members start again and again never soaks.
+            // A binary under which members keep restarting never completes its soak.
             if let Some(open) = &mut upgrade.open {
                 open.soaks_since = None;
             }
         }
-        (ProgramNews::Runs(_), Machine::Agent(_)) => {}
+        (ProgramNews::Runs(_), UpgradeNode::Agent(_)) => {}
         (ProgramNews::Prepared(given), _) => {
-            let mut turns = turns.iter_mut();
-            let turn = turns.find(|it| it.machine == machine && it.given == *given);
-            if let Some(turn) = turn.filter(|it| it.step == Step::Fetching) {
-                turn.step = Step::Prepared;
+            let mut replacements = replacements.iter_mut();
+            let replacement = replacements.find(|it| it.node == node && it.assigned_at == *given);
+            if let Some(replacement) = replacement.filter(|it| it.step == NodeUpgradeStep::Fetching)
+            {
+                replacement.step = NodeUpgradeStep::Prepared;
             }
         }
         (ProgramNews::Failed(given, why), _) => {
-            let failed = turns.extract_if(.., |it| it.machine == machine && it.given == *given);
-            let Some(turn) = failed.last() else {
+            let failed =
+                replacements.extract_if(.., |it| it.node == node && it.assigned_at == *given);
+            let Some(replacement) = failed.last() else {
                 return;
             };
-            let why = text::cut(why, text::MESSAGE_BYTES / 2);
-            let why = format!("{called} cannot run {}: {why}", turn.program);
-            // The failure of what is named no more does not halt the way back.
-            let named = upgrade.named();
-            if named.is_some_and(|it| it.name(&turn.program.digest)) {
+            let why = text::truncate(why, text::MESSAGE_BYTES / 2);
+            let why = format!("{node_name} cannot run {}: {why}", replacement.binary);
+            // The failure of a binary that is no longer the target must not halt the rollback.
+            let named = upgrade.target_binaries();
+            if named.is_some_and(|it| it.contains(&replacement.binary.digest)) {
                 halt(state, context, upgrade, &why);
             }
         }

@@ -1,4 +1,4 @@
-//! What the commands about members share.
+//! Admission and validation shared by the membership commands.
 
 use kelson_model::code::Code;
 use kelson_model::id::{Digest, MemberId};
@@ -9,20 +9,20 @@ use crate::context::Context;
 use crate::record::MemberRecord;
 use crate::reply::refusal;
 use crate::state::State;
-use crate::version::keep_up;
+use crate::version::ensure_supported;
 
-/// The member that founds a cluster.
-pub(crate) const FOUNDER: MemberId = MemberId(1);
-/// How many members a cluster has at a time, at most.
-const MOST_MEMBERS: usize = 9;
+/// The member that bootstraps a cluster.
+pub(crate) const BOOTSTRAP_MEMBER: MemberId = MemberId(1);
+/// Maximum number of members at a time.
+const MAX_MEMBERS: usize = 9;
 
-/// Refuses something about members.
+/// Rejects a membership change.
 pub(crate) fn refuse(message: impl Into<String>, hint: &str) -> Refusal {
     refusal(Code::MemberRefused, message, hint)
 }
 
-/// Gives a member its id: the one that it was given before under its key, else the one that was
-/// kept for its address, else the next one. Without a key, it is kept for whoever comes from there.
+/// Assigns a member ID: the one already bound to its key, else the one reserved for its address,
+/// else a new one. Without a key, the ID is reserved for the address.
 pub(crate) fn admit(
     state: &mut State,
     context: &Context,
@@ -31,7 +31,7 @@ pub(crate) fn admit(
 ) -> Result<MemberId, Refusal> {
     let is_known = |member: &MemberRecord| key.is_some() && member.key.as_ref() == key;
     let is_awaited = |member: &MemberRecord| {
-        !member.is_dismissed()
+        !member.is_removed()
             && member.key.is_none()
             && member.description.version.is_empty()
             && member.description.address == description.address
@@ -43,9 +43,9 @@ pub(crate) fn admit(
     let found = find(&is_known).or_else(|| find(&is_awaited));
     let id = match found {
         Some(id) => id,
-        None if state.living_members().count() >= MOST_MEMBERS => {
+        None if state.active_members().count() >= MAX_MEMBERS => {
             return Err(refuse(
-                format!("this cluster has {MOST_MEMBERS} members already"),
+                format!("this cluster has {MAX_MEMBERS} members already"),
                 "remove one first: kelson members remove",
             ));
         }
@@ -56,7 +56,7 @@ pub(crate) fn admit(
         id,
         key: key.cloned(),
         description: description.clone(),
-        dismissed: None,
+        removed_at: None,
     });
     if found.is_none() {
         let MemberDescription { name, address, .. } = description;
@@ -66,28 +66,28 @@ pub(crate) fn admit(
     Ok(id)
 }
 
-/// Refuses what a member says about itself where it cannot be so, where the member was removed or
-/// runs a program that is too old, or where another one has its name or address.
+/// Rejects a description that is invalid, belongs to a removed member, reports a binary that is too
+/// old, or duplicates another member's name or address.
 pub(crate) fn check(
     state: &State,
     id: MemberId,
     description: &MemberDescription,
 ) -> Result<(), Refusal> {
-    if let Some(objection) = description.objection() {
+    if let Some(objection) = description.validation_error() {
         return Err(refuse(objection, "choose another with --name or --listen"));
     }
     let known = state.members.get(&id);
-    if known.is_some_and(|known| known.is_dismissed()) {
+    if known.is_some_and(|known| known.is_removed()) {
         return Err(refuse(
             format!("{id} was removed from this cluster"),
             "a removed member must rejoin with an empty data directory",
         ));
     }
-    // One that has not come yet says nothing of its program.
+    // A member that has not joined yet has no version.
     if !description.version.is_empty() {
-        keep_up(description.supports.newest, state.cluster_version)?;
+        ensure_supported(description.supports.newest, state.cluster_version)?;
     }
-    for other in state.living_members().filter(|other| other.id != id) {
+    for other in state.active_members().filter(|other| other.id != id) {
         let taken = if other.description.name == description.name {
             format!("the name {}", description.name)
         } else if other.description.address == description.address {

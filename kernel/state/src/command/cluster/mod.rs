@@ -4,12 +4,12 @@ pub(super) mod admit_member;
 pub(super) mod advance_upgrade;
 pub(super) mod bootstrap;
 pub(super) mod change_upgrade;
-pub(super) mod dismiss_member;
 pub(super) mod finish_restore;
 pub(super) mod member;
 #[cfg(feature = "next")]
 pub(super) mod note;
 pub(super) mod record_member;
+pub(super) mod remove_member;
 pub(super) mod set_clock;
 pub(super) mod set_cluster_version;
 pub(super) mod set_virtual_ip_range;

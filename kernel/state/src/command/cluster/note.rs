@@ -1,12 +1,12 @@
-//! Note: keeps a sentence in the audit, where the program is one version newer than it says.
+//! A test-only command that adds a note to the audit log.
 //!
-//! It is so behind the feature `next`, for tests alone: under them a cluster goes from one version
-//! to the other. What is new is this command, and one field more in the heads of entries and in the
-//! rows of the audit: which member was asked.
+//! The `next` feature builds a binary that is one cluster version ahead, so that tests can upgrade
+//! a cluster. It adds this command, and a field in entry headers and audit records for the member
+//! that received the request.
 
-/// Keeps a sentence.
+/// Records a note.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Note {
-    /// The sentence.
+    /// The note's text.
     pub text: String,
 }

@@ -1,21 +1,21 @@
-//! RecordMember: what a member says about itself, whenever it starts.
+//! Records a member's description each time it starts.
 
 use kelson_model::id::MemberId;
 use kelson_model::member::MemberDescription;
 use kelson_model::request::Refusal;
 
-use super::member::{FOUNDER, check, refuse};
+use super::member::{BOOTSTRAP_MEMBER, check, refuse};
 use crate::context::Context;
 use crate::record::MemberRecord;
 use crate::reply::Reply;
 use crate::state::State;
 
-/// Records what a member says about itself.
+/// Updates a member's description.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RecordMember {
-    /// Which one.
+    /// The member.
     pub member: MemberId,
-    /// What it says.
+    /// Its self-description.
     pub description: MemberDescription,
 }
 
@@ -26,8 +26,8 @@ pub(crate) fn apply(
 ) -> Result<Reply, Refusal> {
     let key = match state.members.get(&command.member) {
         Some(known) => known.key.clone(),
-        // Nobody has admitted the one that founded the cluster.
-        None if command.member == FOUNDER => None,
+        // The bootstrap member was never admitted.
+        None if command.member == BOOTSTRAP_MEMBER => None,
         None => {
             return Err(refuse(
                 format!("{} is not a member of this cluster", command.member),
@@ -40,7 +40,7 @@ pub(crate) fn apply(
         id: command.member,
         key,
         description: command.description.clone(),
-        dismissed: None,
+        removed_at: None,
     };
     if state.members.get(&command.member).map(AsRef::as_ref) != Some(&record) {
         state.put_member(record);

@@ -1,4 +1,4 @@
-//! SetClock: what time it is on the wall, by the clock of whoever leads.
+//! Maps cluster time to wall time, using the leader's clock.
 
 use kelson_model::time::WallTime;
 
@@ -6,7 +6,7 @@ use crate::context::Context;
 use crate::reply::Reply;
 use crate::state::State;
 
-/// Sets the wall time that schedulers are told; it may go back by that.
+/// Sets the wall time that schedulers see, which may move it backwards.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SetClock {
     /// The wall time at which cluster time was 0.
@@ -18,7 +18,7 @@ pub(crate) fn apply(state: &mut State, context: &Context, command: &SetClock) ->
     let was_set = state.epoch != WallTime::default();
     let before = state.wall_at(context.now);
     state.set_epoch(*epoch);
-    // Where nobody had said it yet, nothing has changed for anybody.
+    // Setting it for the first time is not a change worth an event.
     if was_set {
         let wall = state.wall_at(context.now);
         let message = format!("the schedulers' clock was set to {wall} (was {before})");

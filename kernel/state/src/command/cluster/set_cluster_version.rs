@@ -1,4 +1,4 @@
-//! SetClusterVersion: all members know what is new since a version; it may be used from here on.
+//! Raises the cluster version, which enables the features that all members now support.
 
 use kelson_model::code::Code;
 use kelson_model::request::Refusal;
@@ -8,10 +8,10 @@ use crate::lifecycle::{bind_new_fields, fill_reservations};
 use crate::reply::{Reply, refusal};
 use crate::state::State;
 
-/// Raises what all members know.
+/// Raises the cluster version.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SetClusterVersion {
-    /// The version, above the present one. Members that do not know it stop.
+    /// The new version, which must be higher. Members that do not support it stop.
     pub version: u32,
 }
 
@@ -21,9 +21,9 @@ pub(crate) fn apply(
     command: &SetClusterVersion,
 ) -> Result<Reply, Refusal> {
     let SetClusterVersion { version } = command;
-    let present = state.cluster_version;
-    if *version <= present {
-        let message = format!("the cluster has version {present}, and {version} is not above it");
+    let current = state.cluster_version;
+    if *version <= current {
+        let message = format!("the cluster has version {current}, and {version} is not above it");
         return Err(refusal(
             Code::ClusterVersion,
             message,
@@ -35,20 +35,20 @@ pub(crate) fn apply(
         let hint = "see `kelson why Cluster/NAME`";
         return Err(refusal(Code::UpgradeRefused, message, hint));
     }
-    raise(state, context, *version);
+    raise_version(state, context, *version);
     Ok(context.done(None))
 }
 
-/// Takes a version that is above the present one.
-pub(crate) fn raise(state: &mut State, context: &Context, version: u32) {
-    let present = state.cluster_version;
+/// Adopts a higher cluster version.
+pub(crate) fn raise_version(state: &mut State, context: &Context, version: u32) {
+    let current = state.cluster_version;
     state.raise_cluster_version(version);
-    // Where it had none yet, nothing has changed for anybody.
-    if present > 0 {
-        let message = format!("the cluster version is now {version} (was {present})");
+    // Setting it for the first time is not a change worth an event.
+    if current > 0 {
+        let message = format!("the cluster version is now {version} (was {current})");
         state.push_event(context.event("ClusterVersionRaised", None, message));
     }
-    // What manifests said before is in force from here on.
-    bind_new_fields(state, present);
+    // Fields that manifests already set take effect now.
+    bind_new_fields(state, current);
     fill_reservations(state, context, None);
 }

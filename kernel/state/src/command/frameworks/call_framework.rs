@@ -1,10 +1,10 @@
-//! CallFramework: somebody asks a framework's scheduler for something that may change something.
+//! Queues a call to a framework's scheduler that may have side effects.
 //!
-//! *Flow:* the call waits in its seat, and the turns of that are shown it until one answers
-//! (`kernel/scheduling/src/round/delivery.rs`); whoever asked reads the answer from the state.
-//! *Guarantees:* a call has one answer, which becomes true together with the turn that gives it; it
-//! may be shown to more turns than one, since a turn can be void. *Assumes:* whoever asks repeats a
-//! request under its number, so that it stays one call.
+//! *Flow:* the call waits in its seat and is shown to each turn until one answers it
+//! (`kernel/scheduling/src/round/delivery.rs`). The caller reads the answer from the state.
+//! *Guarantees:* a call has one answer, committed with the turn that gives it. Several turns may
+//! see it, because a turn can be aborted. *Assumes:* the caller retries with the same sequence
+//! number, so that the call is deduplicated.
 
 use std::sync::Arc;
 
@@ -13,25 +13,25 @@ use kelson_model::id::Index;
 use kelson_model::object::Namespace;
 use kelson_model::request;
 use kelson_model::request::Refusal;
-use kelson_scheduler_api::refusal::{Objection, RefusalCode};
-use kelson_scheduler_api::{CallAnswer, MOST_CALL_BYTES, MOST_CALLS, SeatId};
+use kelson_scheduler_api::refusal::{OpRejection, RefusalCode};
+use kelson_scheduler_api::{CallAnswer, MAX_CALL_BYTES, MAX_CALLS, SeatId};
 
 use crate::context::Context;
 use crate::record::{Call, Seat};
 use crate::reply::{Reply, refusal};
 use crate::state::State;
 
-/// Longest verb, in bytes.
-const MOST_VERB_BYTES: usize = 128;
+/// Maximum length of a command name.
+const MAX_COMMAND_BYTES: usize = 128;
 
-/// Asks a framework's scheduler for something.
+/// A call to a framework's scheduler.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CallFramework {
     /// The framework's name.
     pub framework: String,
     /// The seat's namespace.
     pub namespace: Namespace,
-    /// One of the framework's own verbs.
+    /// A command that the framework defines.
     pub verb: String,
     /// JSON text.
     pub arguments: String,
@@ -53,17 +53,17 @@ pub(crate) fn apply(
     context: &Context,
     command: &CallFramework,
 ) -> Result<Reply, Refusal> {
-    let too_much = |message: String| {
+    let limit_exceeded = |message: String| {
         Err(refusal(
-            Code::TooMuchAtOnce,
+            Code::RequestLimitExceeded,
             message,
             "shorten the command or its arguments",
         ))
     };
     let (verb, arguments) = (command.verb.len(), command.arguments.len());
-    if verb > MOST_VERB_BYTES || arguments > MOST_CALL_BYTES {
-        return too_much(format!(
-            "the command has {verb} bytes and its arguments {arguments}; the limits are {MOST_VERB_BYTES} and {MOST_CALL_BYTES}"
+    if verb > MAX_COMMAND_BYTES || arguments > MAX_CALL_BYTES {
+        return limit_exceeded(format!(
+            "the command has {verb} bytes and its arguments {arguments}; the limits are {MAX_COMMAND_BYTES} and {MAX_CALL_BYTES}"
         ));
     }
     let framework = state.frameworks.values().find(|framework| {
@@ -83,11 +83,11 @@ pub(crate) fn apply(
         framework: framework.key.clone(),
         namespace: command.namespace.clone(),
     };
-    // A seat is there for good: nobody makes as many as there are names.
+    // Seats are permanent, so a caller must not be able to create one for an arbitrary namespace.
     let is_known = state.seats.contains_key(&id)
         || framework.key.namespace == id.namespace
         || framework.namespaces.contains(&id.namespace)
-        || state.spaces().contains(id.namespace.as_str());
+        || state.namespace_paths().contains(id.namespace.as_str());
     if !is_known {
         return Err(refusal(
             Code::NoSuchObject,
@@ -99,8 +99,8 @@ pub(crate) fn apply(
     let Some(mut seat) = state.seats.get(&id).map(|seat| Seat::clone(seat)) else {
         return Ok(context.done(None));
     };
-    if seat.waiting_calls(context.now).count() >= MOST_CALLS {
-        return too_much(format!("{MOST_CALLS} calls of {id} are already pending"));
+    if seat.pending_calls(context.now).count() >= MAX_CALLS {
+        return limit_exceeded(format!("{MAX_CALLS} calls of {id} are already pending"));
     }
     let call = Call {
         verb: command.verb.clone(),
@@ -110,7 +110,7 @@ pub(crate) fn apply(
         answer: None,
     };
     seat.calls.insert(context.index, Arc::new(call));
-    drop_settled(&mut seat, context);
+    evict_finished_calls(&mut seat, context);
     state.put_seat(seat);
     Ok(context.done(None))
 }
@@ -118,36 +118,36 @@ pub(crate) fn apply(
 /// Answers a call of a seat.
 ///
 /// # Errors
-/// It does not wait for an answer.
+/// The call is not pending.
 pub(crate) fn answer(
     state: &mut State,
     context: &Context,
     seat: &SeatId,
     call: Index,
     answer: &CallAnswer,
-) -> Result<(), Objection> {
+) -> Result<(), OpRejection> {
     let over = || RefusalCode::Over.because("no such pending call");
     let mut seat = Seat::clone(state.seats.get(seat).ok_or_else(over)?);
-    let waits = seat.calls.get_mut(&call);
-    let waits = waits.filter(|call| call.answer.is_none());
-    let waits = Arc::make_mut(waits.ok_or_else(over)?);
-    waits.answer = Some(answer.clone());
-    waits.arguments = "".into();
-    drop_settled(&mut seat, context);
+    let pending = seat.calls.get_mut(&call);
+    let pending = pending.filter(|call| call.answer.is_none());
+    let pending = Arc::make_mut(pending.ok_or_else(over)?);
+    pending.answer = Some(answer.clone());
+    pending.arguments = "".into();
+    evict_finished_calls(&mut seat, context);
     state.put_seat(seat);
     Ok(())
 }
 
-/// Drops the oldest calls that wait no more, where there are too many.
-fn drop_settled(seat: &mut Seat, context: &Context) {
-    let waiting = seat.waiting_calls(context.now).count();
-    let surplus = (seat.calls.len() - waiting).saturating_sub(MOST_CALLS);
-    let settled = seat
+/// Evicts the oldest calls that are no longer pending, if there are too many.
+fn evict_finished_calls(seat: &mut Seat, context: &Context) {
+    let waiting = seat.pending_calls(context.now).count();
+    let surplus = (seat.calls.len() - waiting).saturating_sub(MAX_CALLS);
+    let finished = seat
         .calls
         .iter()
-        .filter(|(_, call)| !call.waits(context.now));
-    let settled: Vec<Index> = settled.map(|(at, _)| *at).take(surplus).collect();
-    for at in settled {
+        .filter(|(_, call)| !call.is_pending(context.now));
+    let finished: Vec<Index> = finished.map(|(at, _)| *at).take(surplus).collect();
+    for at in finished {
         seat.calls.remove(&at);
     }
 }

@@ -1,8 +1,8 @@
-//! CommitTurn: the one place where what a scheduler wants becomes true.
+//! Commits a scheduler turn. This is the only way for a scheduler's output to take effect.
 //!
 //! *Guarantees:* a turn that is not the next of its seat, or comes from another component or an
-//! older term, is void and changes nothing; a group other than 0 is accepted or refused whole; no
-//! agent is ever given more than it has; a launch makes a new task id.
+//! older term, is aborted and changes nothing. Each group other than 0 is atomic. No agent is
+//! oversubscribed, and every launch gets a new task ID.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,83 +12,83 @@ use kelson_model::object::RolloutState;
 use kelson_model::quantity::Millis;
 use kelson_model::time::{ClusterTime, WallTime};
 use kelson_scheduler_api::demand::demand_after;
-use kelson_scheduler_api::refusal::{Objection, RefusalCode, RefusalDetails, RefusedWish};
+use kelson_scheduler_api::refusal::{OpRejection, RefusalCode, RefusalDetails, RefusedOp};
 use kelson_scheduler_api::{
-    Demand, MOST_KEY_BYTES, MOST_REFUSALS, Op, Operation, RefusalRow, SeatId, StateWrite,
+    Demand, MAX_KEY_BYTES, MAX_REFUSALS, Op, Operation, RefusalRow, SeatId, StateWrite,
 };
 use serde::Deserialize;
 
 use super::call_framework;
 use crate::context::Context;
-use crate::lifecycle::{Launch, Step, forget, launch, order_stop, tell_of};
+use crate::lifecycle::{Launch, TaskMilestone, emit_task_events, forget, launch, order_stop};
 use crate::object::{Object, Quarantine, Status};
 use crate::record::{Seat, SubsetRecord};
 use crate::reply::Reply;
 use crate::state::{SERVICES_SINCE, State};
 
-/// Since which cluster version refusals are kept with their details.
+/// The cluster version from which refusals are stored with their details.
 const DETAILS_SINCE: u32 = 2;
-/// Since which cluster version a state above its limit, which was lowered, may shrink bit by bit.
+/// The cluster version from which a seat's state may shrink gradually while above a lowered limit.
 const SHRINKS_SINCE: u32 = 2;
-/// Shortest time to a wake-up that a scheduler asks for.
-const SHORTEST_WAKE: Millis = Millis(10);
+/// Minimum delay of a wake-up that a scheduler requests.
+const MIN_WAKE_DELAY: Millis = Millis(10);
 
-/// Makes a turn true.
+/// Commits a turn.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct CommitTurn {
-    /// Whose turn.
+    /// The seat that ran it.
     pub seat: SeatId,
-    /// One more than the last that counted.
+    /// One more than the last committed turn.
     pub turn_no: u64,
-    /// The component that answered.
+    /// The component that ran it.
     pub component: Digest,
     /// The index up to which it had seen changes.
     pub cursor: Index,
-    /// The index up to which every seat had seen changes once this turn counts.
+    /// The index up to which every seat has seen changes once this turn is committed.
     #[serde(default)]
     pub common_cursor: Index,
-    /// What it wants done.
+    /// The requested operations.
     pub operations: Vec<Operation>,
-    /// What it wants kept.
+    /// Writes to the seat's key-value state.
     pub writes: Vec<StateWrite>,
-    /// Absent: the demand stays.
+    /// The complete new demand; `None` leaves it unchanged.
     pub demand: Option<Vec<Demand>>,
-    /// Rows of demand that replace, end (`count` 0) or join the others, after `demand`.
+    /// Demand rows to replace, remove (`count` 0) or add, applied after `demand`.
     #[serde(default)]
     pub demand_changes: Vec<Demand>,
-    /// When it wants the next turn at the latest.
+    /// The latest time for the next turn.
     pub wake_at: Option<ClusterTime>,
-    /// The same, by wall time.
+    /// Like `wake_at`, in wall time.
     #[serde(skip)]
     pub wake_at_wall: Option<WallTime>,
-    /// The index up to which it has heard what is said to it; 0: nothing more than before.
+    /// The index up to which calls and messages were delivered to it; 0 if unchanged.
     #[serde(default)]
     pub heard: Index,
 }
 
 pub(crate) fn apply(state: &mut State, context: &Context, command: &CommitTurn) -> Reply {
-    let void = |reason: &str| Reply::Void {
+    let abort = |reason: &str| Reply::Void {
         reason: reason.to_owned(),
     };
     if context.term < state.term {
-        return void("a newer leader has taken over");
+        return abort("a newer leader has taken over");
     }
     let Some(seat) = state.seats.get(&command.seat) else {
-        return void("the seat no longer exists");
+        return abort("the seat no longer exists");
     };
     if command.turn_no != seat.turn_no + 1 {
-        return void("it is not the next turn of its seat");
+        return abort("it is not the next turn of its seat");
     }
     let component = state
         .frameworks
         .get(&command.seat.framework)
         .and_then(|framework| framework.component.as_ref());
     if component != Some(&command.component) {
-        return void("another component is now active");
+        return abort("another component is now active");
     }
-    if let Err(fault) = state.check_foretold(&command.seat, &command.operations) {
-        return void(&fault.to_string());
+    if let Err(fault) = state.check_against_dry_run(&command.seat, &command.operations) {
+        return abort(&fault.to_string());
     }
     let size_limit = state.state_limit(seat);
     let is_send = |it: &Operation| matches!(it.op, Op::Send { .. });
@@ -98,21 +98,21 @@ pub(crate) fn apply(state: &mut State, context: &Context, command: &CommitTurn) 
     } else {
         0
     };
-    state.see_term(context.term);
+    state.set_term(context.term);
     state.raise_common_cursor(command.common_cursor);
     let mut refusals = Vec::new();
     let mut launched = Vec::new();
     let mut has_changed = false;
     for (group, (operations, writes)) in by_group(command) {
-        // One that is refused alone has changed nothing.
-        let is_joined = group != 0 && operations.len() + writes.len() > 1;
-        let before = is_joined.then(|| state.clone());
+        // A single rejected operation changes nothing, so it needs no rollback.
+        let is_atomic = group != 0 && operations.len() + writes.len() > 1;
+        let before = is_atomic.then(|| state.clone());
         let (refused_before, launched_before) = (refusals.len(), launched.len());
         let mut changes = false;
         for operation in operations {
             let (seat, op) = (&command.seat, &operation.op);
-            match carry_out(state, context, seat, op, message_limit, &mut launched) {
-                // What people are told changes nothing.
+            match apply_operation(state, context, seat, op, message_limit, &mut launched) {
+                // A note for users does not count as a change.
                 Ok(_) => changes |= !matches!(operation.op, Op::Note { .. }),
                 Err(objection) => refusals.push(objection.refuse(group, &operation.op)),
             }
@@ -120,7 +120,7 @@ pub(crate) fn apply(state: &mut State, context: &Context, command: &CommitTurn) 
         for write in writes {
             match write_pair(state, &command.seat, write, size_limit) {
                 Ok(_) => changes = true,
-                Err(objection) => refusals.push(objection.row(group, RefusedWish::Write)),
+                Err(objection) => refusals.push(objection.row(group, RefusedOp::Write)),
             }
         }
         if let Some(before) = before.filter(|_| refusals.len() > refused_before) {
@@ -130,17 +130,17 @@ pub(crate) fn apply(state: &mut State, context: &Context, command: &CommitTurn) 
         }
         has_changed |= changes;
     }
-    tell_of(state, context, Step::Launched, &launched);
+    emit_task_events(state, context, TaskMilestone::Launched, &launched);
     let Some(seat) = state.seats.get(&command.seat) else {
-        return void("the seat no longer exists");
+        return abort("the seat no longer exists");
     };
     let mut seat = Seat::clone(seat);
     seat.turn_no = command.turn_no;
     seat.cursor = command.cursor;
     seat.said_at = state.index;
-    seat.hear(command.heard);
-    // A scheduler that always asks for a turn at once does not fill the log.
-    let earliest = context.now.after(SHORTEST_WAKE);
+    seat.mark_delivered(command.heard);
+    // Keeps a scheduler that always requests an immediate turn from flooding the log.
+    let earliest = context.now.after(MIN_WAKE_DELAY);
     seat.wake_at = command.wake_at.map(|at| at.max(earliest));
     let earliest = state.wall_at(earliest);
     seat.wake_at_wall = command.wake_at_wall.map(|at| at.max(earliest));
@@ -157,35 +157,35 @@ pub(crate) fn apply(state: &mut State, context: &Context, command: &CommitTurn) 
         }
         Err(reason) => {
             let objection = RefusalCode::Beyond.because(reason);
-            refusals.push(objection.row(0, RefusedWish::Demand));
+            refusals.push(objection.row(0, RefusedOp::Demand));
         }
     }
-    let refusals = kept_refusals(refusals);
-    // Whoever has proposed the turn is told the reasons alone.
-    let mut told = refusals.clone();
-    for row in &mut told {
+    let refusals = truncate_refusals(refusals);
+    // The reply to the proposer omits the details.
+    let mut summaries = refusals.clone();
+    for row in &mut summaries {
         row.details = RefusalDetails::default();
     }
     let knows_details = state.cluster_version >= DETAILS_SINCE;
     seat.refusals = Arc::new(if knows_details {
         refusals
     } else {
-        told.clone()
+        summaries.clone()
     });
     state.put_seat(seat);
     Reply::Counted {
-        refusals: told,
+        refusals: summaries,
         has_changed,
     }
 }
 
 /// The first refusals, and a row that counts the rest.
-fn kept_refusals(mut refusals: Vec<RefusalRow>) -> Vec<RefusalRow> {
-    let more = refusals.len().saturating_sub(MOST_REFUSALS);
+fn truncate_refusals(mut refusals: Vec<RefusalRow>) -> Vec<RefusalRow> {
+    let more = refusals.len().saturating_sub(MAX_REFUSALS);
     if more > 0 {
-        refusals.truncate(MOST_REFUSALS);
+        refusals.truncate(MAX_REFUSALS);
         let rest = RefusalCode::Other.because(format!("{more} more were refused"));
-        refusals.push(rest.row(0, RefusedWish::Several));
+        refusals.push(rest.row(0, RefusedOp::Several));
     }
     refusals
 }
@@ -204,16 +204,15 @@ fn by_group(command: &CommitTurn) -> BTreeMap<u32, (Vec<&Operation>, Vec<&StateW
     groups
 }
 
-/// Carries out one operation, and adds the task that it has launched, if it has, to those that
-/// people are told of.
-fn carry_out(
+/// Applies one operation. A task that it launches is added to `launched`, for events.
+fn apply_operation(
     state: &mut State,
     context: &Context,
     seat: &SeatId,
     op: &Op,
     message_limit: u64,
     launched: &mut Vec<TaskId>,
-) -> Result<(), Objection> {
+) -> Result<(), OpRejection> {
     match op {
         Op::Launch {
             workload,
@@ -279,7 +278,7 @@ fn carry_out(
                 message: message.clone(),
             };
             if object.status != status {
-                let said = format!("{} is {health}: {message}", object.key);
+                let summary = format!("{} is {health}: {message}", object.key);
                 if object.status.rollout != *rollout || object.status.generation != *generation {
                     let name = match rollout {
                         RolloutState::Progressing => "RolloutProgressing",
@@ -287,7 +286,7 @@ fn carry_out(
                         RolloutState::RolledBack => "RolledBack",
                         RolloutState::Paused => "RolloutPaused",
                     };
-                    state.push_event(context.event(name, Some(&object.key), said));
+                    state.push_event(context.event(name, Some(&object.key), summary));
                 }
                 object.status = status;
                 state.put_object(object);
@@ -318,7 +317,8 @@ fn carry_out(
                 .generation_of(*generation)
                 .ok_or_else(|| RefusalCode::Unknown.because("the generation is not known"))?;
             let spec = known.spec.digest();
-            // What runs may be what somebody set by hand; then git has not written it.
+            // The specification may come from a manual edit, and then has no digest as written in
+            // git.
             let written = object
                 .written
                 .clone()
@@ -344,11 +344,11 @@ fn carry_out(
             Ok(())
         }
         Op::Reply { call, answer } => call_framework::answer(state, context, seat, *call, answer),
-        Op::Send { task, body } => state.tell_task(seat, *task, body, message_limit),
+        Op::Send { task, body } => state.send_to_task(seat, *task, body, message_limit),
     }
 }
 
-/// What a pair with a value of so many bytes counts as in the limit of a seat.
+/// The size that a pair counts towards a seat's limit, given its value's length.
 pub(crate) fn pair_size(key: &str, value: usize) -> u64 {
     u64::try_from(key.len() + value).unwrap_or(u64::MAX)
 }
@@ -358,9 +358,9 @@ fn write_pair(
     seat: &SeatId,
     write: &StateWrite,
     limit: u64,
-) -> Result<(), Objection> {
-    if !(1..=MOST_KEY_BYTES).contains(&write.key.len()) {
-        let reason = format!("a key must be 1 to {MOST_KEY_BYTES} bytes");
+) -> Result<(), OpRejection> {
+    if !(1..=MAX_KEY_BYTES).contains(&write.key.len()) {
+        let reason = format!("a key must be 1 to {MAX_KEY_BYTES} bytes");
         return Err(RefusalCode::Beyond.because(reason));
     }
     if let Some(workload) = SubsetRecord::workload_of(&write.key)

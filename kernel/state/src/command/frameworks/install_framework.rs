@@ -1,12 +1,12 @@
-//! InstallFramework and FailFramework: a component is in force, or could not be loaded.
+//! Activates a framework's component, or records why it cannot be activated.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use kelson_model::code::Code;
 use kelson_model::framework::{
-    Ceiling, Claim, Description, FaultCause, KindDescription, Limits, kind_objection,
-    name_objection, serves,
+    Ceiling, Description, FrameworkClaim, FrameworkFailureCause, KindDescription, Limits,
+    kind_conflict, name_conflict, serves,
 };
 use kelson_model::id::Digest;
 use kelson_model::object::{Namespace, ObjectKey};
@@ -17,14 +17,16 @@ use serde::Deserialize;
 
 use super::commit_turn::pair_size;
 use crate::context::Context;
-use crate::lifecycle::{bind_objects, end_unordered, is_leaving, kinds_of, objects_of};
+use crate::lifecycle::{
+    bind_objects, finish_unordered_removals, is_terminating, kinds_of, objects_of,
+};
 use crate::object::Object;
 use crate::record::Framework;
 use crate::reply::{Reply, refusal};
 use crate::state::State;
-use crate::version::waits_for_lists;
+use crate::version::template_lists_unsupported;
 
-/// Puts a component in force.
+/// Activates a component.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct InstallFramework {
@@ -32,25 +34,26 @@ pub struct InstallFramework {
     pub key: ObjectKey,
     /// The component; its blob is stored.
     pub component: Digest,
-    /// What it says about itself.
+    /// Its self-description.
     pub description: Description,
     /// The namespaces it serves.
     pub namespaces: Vec<Namespace>,
-    /// What it may use.
+    /// Its resource limits.
     pub limits: Limits,
     /// JSON text.
     pub config: String,
-    /// Whether it came in the box.
+    /// Whether it is built in.
     pub is_built_in: bool,
-    /// What the proposer's operator allows frameworks from git; absent: anything.
+    /// The limits that the proposer's operator sets for frameworks from git; `None` means
+    /// unlimited.
     #[serde(default)]
     pub ceiling: Option<Ceiling>,
-    /// The generation of the object that was looked at; absent: it has none.
+    /// The generation of the object that was evaluated; `None` if there is no object.
     #[serde(default)]
     pub generation: Option<u64>,
 }
 
-/// Says that a component could not be loaded; the one before stays in force.
+/// Records that a component could not be loaded. The previous one stays active.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct FailFramework {
@@ -58,22 +61,27 @@ pub struct FailFramework {
     pub key: ObjectKey,
     /// The component.
     pub component: Digest,
-    /// Why. Of [`FaultCause::Failing`], none says that it is over.
+    /// The error message. With [`FrameworkFailureCause::Failing`], an empty one clears the failure.
     pub reason: String,
-    /// What kind of reason that is.
+    /// The category of the failure.
     #[serde(default)]
-    pub cause: FaultCause,
-    /// Whether it came in the box.
+    pub cause: FrameworkFailureCause,
+    /// Whether it is built in.
     #[serde(default)]
     pub is_built_in: bool,
-    /// The generation of the object that was looked at; absent: it has none.
+    /// The generation of the object that was evaluated; `None` if there is no object.
     #[serde(default)]
     pub generation: Option<u64>,
 }
 
 impl FailFramework {
-    /// Says why, cut to what is kept of a reason.
-    pub fn new(key: ObjectKey, component: Digest, cause: FaultCause, reason: &str) -> Self {
+    /// Creates the command, truncating `reason` to the stored length.
+    pub fn new(
+        key: ObjectKey,
+        component: Digest,
+        cause: FrameworkFailureCause,
+        reason: &str,
+    ) -> Self {
         Self {
             key,
             component,
@@ -85,9 +93,9 @@ impl FailFramework {
     }
 }
 
-/// Whether the framework is still wanted: one from git may have left it while its component was
-/// loaded.
-fn check_wanted(state: &State, key: &ObjectKey, is_built_in: bool) -> Result<(), Refusal> {
+/// Checks that the framework is still declared. It may have been removed from git while its
+/// component was loading.
+fn ensure_declared(state: &State, key: &ObjectKey, is_built_in: bool) -> Result<(), Refusal> {
     let object = state.objects.get(key);
     if is_built_in || object.is_some_and(|object| !object.is_removed) {
         return Ok(());
@@ -99,34 +107,35 @@ fn check_wanted(state: &State, key: &ObjectKey, is_built_in: bool) -> Result<(),
     ))
 }
 
-/// Why a framework cannot be put in force as things stand; `None`: it can.
+/// Why a framework cannot be activated now; `None` if it can.
 ///
-/// A framework has a name and kinds that no other one in force has. One from git is none of the
-/// box, serves the namespace of its object and those below, stays within what the operator allows,
-/// and keeps the kinds that have living tasks. One that is leaving gives up a kind to whoever
-/// serves all objects of it.
-pub fn framework_objection(
+/// Its name and kinds must be unique among active frameworks. One from git must not replace a
+/// built-in one, may serve only its own namespace and descendants, must stay within the operator's
+/// limits, and must keep the kinds that have live tasks. A terminating framework yields a kind to
+/// one that serves all objects of that kind.
+pub fn activation_error(
     state: &State,
     command: &InstallFramework,
-) -> Option<(FaultCause, String)> {
-    let not_allowed = |reason| (FaultCause::NotAllowed, reason);
+) -> Option<(FrameworkFailureCause, String)> {
+    let not_allowed = |reason| (FrameworkFailureCause::NotAllowed, reason);
     let others = || {
         let all = state.frameworks.values();
         all.filter(|other| other.key != command.key)
     };
-    if let Some(reason) = place_objection(state, &command.key).filter(|_| !command.is_built_in) {
+    if let Some(reason) = built_in_conflict(state, &command.key).filter(|_| !command.is_built_in) {
         return Some(not_allowed(reason));
     }
     let keeps_its_name = |other: &&Arc<Framework>| {
         let mut kinds = other.description.iter().flat_map(|it| &it.kinds);
-        !is_leaving(state, &other.key) || kinds.any(|kind| keeps(state, other, command, &kind.kind))
+        !is_terminating(state, &other.key)
+            || kinds.any(|kind| retains_kind(state, other, command, &kind.kind))
     };
     let kind_taken = |kind: &KindDescription| {
-        let keeping = others().filter(|other| keeps(state, other, command, &kind.kind));
-        kind_objection(std::slice::from_ref(kind), keeping.map(claim))
+        let keeping = others().filter(|other| retains_kind(state, other, command, &kind.kind));
+        kind_conflict(std::slice::from_ref(kind), keeping.map(claim))
     };
     let named = others().filter(keeps_its_name).map(claim);
-    let taken = name_objection(&command.key, named)
+    let taken = name_conflict(&command.key, named)
         .or_else(|| command.description.kinds.iter().find_map(kind_taken))
         .or_else(|| displaces_routes(state, command));
     if let Some(reason) = taken {
@@ -140,15 +149,16 @@ pub fn framework_objection(
                 "it requests namespace {foreign}, but a framework in namespace {own} can serve only that namespace and its children"
             )));
         }
-        let in_force = others().filter(|other| !other.is_built_in && other.component.is_some());
-        let limits = in_force.map(|other| &other.limits);
+        let active = others().filter(|other| !other.is_built_in && other.component.is_some());
+        let limits = active.map(|other| &other.limits);
         let ceiling = command.ceiling.as_ref();
-        if let Some(reason) = ceiling.and_then(|most| most.objection(&command.limits, limits)) {
+        if let Some(reason) = ceiling.and_then(|most| most.violation(&command.limits, limits)) {
             return Some(not_allowed(reason));
         }
     }
-    let held = held_kind(state, command).or_else(|| waits_for_lists(state, &command.description));
-    held.map(|reason| (FaultCause::Held, reason))
+    let held = dropped_kind_in_use(state, command)
+        .or_else(|| template_lists_unsupported(state, &command.description));
+    held.map(|reason| (FrameworkFailureCause::Held, reason))
 }
 
 /// A framework's kind Route replaces the built-in one in all namespaces. So that must be unused,
@@ -175,34 +185,35 @@ fn displaces_routes(state: &State, command: &InstallFramework) -> Option<String>
     ))
 }
 
-/// What a framework has that no other may have.
-fn claim(framework: &Arc<Framework>) -> Claim<'_> {
-    Claim {
+/// The name and kinds that a framework holds exclusively.
+fn claim(framework: &Arc<Framework>) -> FrameworkClaim<'_> {
+    FrameworkClaim {
         namespace: &framework.key.namespace,
         name: &framework.key.name,
-        is_in_force: framework.component.is_some(),
+        is_active: framework.component.is_some(),
         description: framework.description.as_deref(),
     }
 }
 
-/// Whether another framework has a kind and does not give it up to this one.
-fn keeps(state: &State, other: &Framework, command: &InstallFramework, kind: &str) -> bool {
-    let mut brought = command.description.kinds.iter();
-    let is_brought = brought.any(|it| it.kind == kind);
+/// Whether another framework has a kind and does not yield it to this one.
+fn retains_kind(state: &State, other: &Framework, command: &InstallFramework, kind: &str) -> bool {
+    let mut provided = command.description.kinds.iter();
+    let is_provided = provided.any(|it| it.kind == kind);
     let takes_over = |object: &Object| {
         let (key, namespaces) = (&command.key.namespace, &command.namespaces);
-        is_brought && serves(key, namespaces, command.is_built_in, &object.key.namespace)
+        is_provided && serves(key, namespaces, command.is_built_in, &object.key.namespace)
     };
     other.kind(kind).is_some()
-        && (!is_leaving(state, &other.key) || !objects_of(state, &other.key, kind).all(takes_over))
+        && (!is_terminating(state, &other.key)
+            || !objects_of(state, &other.key, kind).all(takes_over))
 }
 
-/// Takes the kinds that a framework brings from those that are leaving.
-fn take_over(state: &mut State, by: &ObjectKey, kinds: &BTreeSet<String>) {
+/// Removes these kinds from terminating frameworks.
+fn take_over_kinds(state: &mut State, by: &ObjectKey, kinds: &BTreeSet<String>) {
     let has_one = |it: &&Arc<Framework>| {
         it.key != *by
             && kinds.iter().any(|kind| it.kind(kind).is_some())
-            && is_leaving(state, &it.key)
+            && is_terminating(state, &it.key)
     };
     let leaving: Vec<Arc<Framework>> = state.frameworks.values().filter(has_one).cloned().collect();
     for framework in leaving {
@@ -215,8 +226,8 @@ fn take_over(state: &mut State, by: &ObjectKey, kinds: &BTreeSet<String>) {
     }
 }
 
-/// Why a framework from git cannot have this key at all.
-pub(crate) fn place_objection(state: &State, key: &ObjectKey) -> Option<String> {
+/// The error for a framework from git that has the key of a built-in one.
+pub(crate) fn built_in_conflict(state: &State, key: &ObjectKey) -> Option<String> {
     let known = state.frameworks.get(key);
     known.is_some_and(|known| known.is_built_in).then(|| {
         format!(
@@ -226,8 +237,8 @@ pub(crate) fn place_objection(state: &State, key: &ObjectKey) -> Option<String> 
     })
 }
 
-/// A kind that has living tasks, and that the framework would handle no more.
-fn held_kind(state: &State, command: &InstallFramework) -> Option<String> {
+/// The error for a kind that has live tasks and that the framework would no longer handle.
+fn dropped_kind_in_use(state: &State, command: &InstallFramework) -> Option<String> {
     let kept: BTreeSet<&str> = command
         .description
         .kinds
@@ -239,17 +250,17 @@ fn held_kind(state: &State, command: &InstallFramework) -> Option<String> {
         .iter()
         .filter(|kind| !kept.contains(kind.as_str()))
         .find_map(|kind| {
-            let living = living_tasks(state, kind, &command.key);
-            (living > 0).then(|| {
+            let live = live_task_count(state, kind, &command.key);
+            (live > 0).then(|| {
                 format!(
-                    "it no longer handles kind {kind}, which has {living} active tasks; remove those objects first"
+                    "it no longer handles kind {kind}, which has {live} active tasks; remove those objects first"
                 )
             })
         })
 }
 
-/// How many tasks of a kind have not ended, where this framework is the one that handles it.
-fn living_tasks(state: &State, kind: &str, framework: &ObjectKey) -> u64 {
+/// The number of live tasks of a kind that this framework handles.
+fn live_task_count(state: &State, kind: &str, framework: &ObjectKey) -> u64 {
     objects_of(state, framework, kind)
         .filter_map(|object| object.workload)
         .map(|workload| state.counts_of(workload).live)
@@ -261,11 +272,11 @@ pub(crate) fn apply(
     context: &Context,
     command: &InstallFramework,
 ) -> Result<Reply, Refusal> {
-    check_wanted(state, &command.key, command.is_built_in)?;
+    ensure_declared(state, &command.key, command.is_built_in)?;
     if !command.is_built_in {
         state.check_blob(&command.key, &command.component)?;
     }
-    if !command.is_built_in && has_gone_back(state, &command.key, command.generation) {
+    if !command.is_built_in && was_rolled_back(state, &command.key, command.generation) {
         let message = format!("{} was rolled back from this component", command.key);
         return Err(refusal(
             Code::NoSuchObject,
@@ -273,28 +284,30 @@ pub(crate) fn apply(
             "commit a different component",
         ));
     }
-    if let Some((cause, reason)) = framework_objection(state, command) {
+    if let Some((cause, reason)) = activation_error(state, command) {
         let (key, component) = (command.key.clone(), command.component.clone());
         let fault = FailFramework {
             is_built_in: command.is_built_in,
             generation: command.generation,
             ..FailFramework::new(key, component, cause, &reason)
         };
-        return apply_fault(state, context, &fault);
+        return apply_failure(state, context, &fault);
     }
-    put_in_force(state, context, command);
+    activate(state, context, command);
     Ok(context.done(None))
 }
 
-/// Whether this generation of a Framework has failed in its probation: it is not tried again.
-pub fn has_gone_back(state: &State, key: &ObjectKey, generation: Option<u64>) -> bool {
+/// Whether this generation of a Framework failed its probation, and so is not retried.
+pub fn was_rolled_back(state: &State, key: &ObjectKey, generation: Option<u64>) -> bool {
     let known = state.frameworks.get(key);
-    known.is_some_and(|it| it.cause == FaultCause::WentBack && it.fault_generation == generation)
+    known.is_some_and(|it| {
+        it.cause == FrameworkFailureCause::WentBack && it.fault_generation == generation
+    })
 }
 
-/// Puts in force what nothing speaks against. The component from before a probation ends that, and
-/// finds the pairs that it has left.
-pub(crate) fn put_in_force(state: &mut State, context: &Context, command: &InstallFramework) {
+/// Activates a validated component. Reactivating the one from before a probation ends the probation
+/// and restores its key-value state.
+pub(crate) fn activate(state: &mut State, context: &Context, command: &InstallFramework) {
     let framework = Framework {
         key: command.key.clone(),
         component: Some(command.component.clone()),
@@ -304,7 +317,7 @@ pub(crate) fn put_in_force(state: &mut State, context: &Context, command: &Insta
         config: command.config.as_str().into(),
         is_built_in: command.is_built_in,
         fault: None,
-        cause: FaultCause::default(),
+        cause: FrameworkFailureCause::default(),
         fault_generation: None,
     };
     if state
@@ -319,7 +332,7 @@ pub(crate) fn put_in_force(state: &mut State, context: &Context, command: &Insta
         command.key.name, command.description.name, command.description.version
     );
     state.push_event(context.event("FrameworkInstalled", Some(&command.key), message));
-    if state.would_go_back(&command.key, &command.component) {
+    if state.is_rollback_target(&command.key, &command.component) {
         state.change_seats(&command.key, |seat| {
             seat.pairs = seat.pairs_before.clone();
             let sizes = seat.pairs.iter().map(|(key, it)| pair_size(key, it.len()));
@@ -327,29 +340,29 @@ pub(crate) fn put_in_force(state: &mut State, context: &Context, command: &Insta
         });
         state.close_probation(&command.key);
     }
-    // Kinds that it handled until now may fall to another framework.
+    // Kinds that it handled until now may pass to another framework.
     let mut kinds = kinds_of(state, &command.key);
     state.put_framework(framework);
-    let brought = kinds_of(state, &command.key);
-    take_over(state, &command.key, &brought);
-    kinds.extend(brought);
+    let provided = kinds_of(state, &command.key);
+    take_over_kinds(state, &command.key, &provided);
+    kinds.extend(provided);
     bind_objects(state, &kinds);
-    end_unordered(state, context, &kinds);
+    finish_unordered_removals(state, context, &kinds);
 }
 
-pub(crate) fn apply_fault(
+pub(crate) fn apply_failure(
     state: &mut State,
     context: &Context,
     command: &FailFramework,
 ) -> Result<Reply, Refusal> {
-    if command.cause == FaultCause::Failing {
-        // It is about what is in force, whatever git wants by now.
-        note_failing(state, context, command);
+    if command.cause == FrameworkFailureCause::Failing {
+        // This concerns the active component, whatever git declares by now.
+        record_failing(state, context, command);
         return Ok(context.done(None));
     }
-    check_wanted(state, &command.key, command.is_built_in)?;
-    if !command.is_built_in && place_objection(state, &command.key).is_some() {
-        // The record is that of the one in the box, which has no fault.
+    ensure_declared(state, &command.key, command.is_built_in)?;
+    if !command.is_built_in && built_in_conflict(state, &command.key).is_some() {
+        // The record belongs to the built-in framework, which has not failed.
         let message = format!(
             "framework {} from git cannot be activated: {}",
             command.key.name, command.reason
@@ -357,38 +370,38 @@ pub(crate) fn apply_fault(
         state.push_event(context.event("FrameworkFailed", Some(&command.key), message));
         return Ok(context.done(None));
     }
-    note_fault(state, context, command);
+    record_failure(state, context, command);
     Ok(context.done(None))
 }
 
-/// Records that the active component fails, or clears that. It hides no other fault. Before cluster
-/// version 3 it applies only during a probation.
-fn note_failing(state: &mut State, context: &Context, command: &FailFramework) {
+/// Records that the active component is failing, or clears that. It hides no other failure. Before
+/// cluster version 3 it applies only during a probation.
+fn record_failing(state: &mut State, context: &Context, command: &FailFramework) {
     let Some(known) = state.frameworks.get(&command.key).map(Arc::clone) else {
         return;
     };
-    let is_meant = (state.cluster_version >= 3 || state.probations.contains_key(&command.key))
+    let applies = (state.cluster_version >= 3 || state.probations.contains_key(&command.key))
         && known.component.as_ref() == Some(&command.component)
-        && (known.fault.is_none() || known.cause == FaultCause::Failing);
-    if is_meant && command.reason.is_empty() {
-        drop_fault(state, &known);
-    } else if is_meant {
-        note_fault(state, context, command);
+        && (known.fault.is_none() || known.cause == FrameworkFailureCause::Failing);
+    if applies && command.reason.is_empty() {
+        clear_failure(state, &known);
+    } else if applies {
+        record_failure(state, context, command);
     }
 }
 
-/// Keeps a framework without its fault.
-pub(crate) fn drop_fault(state: &mut State, framework: &Framework) {
+/// Clears a framework's failure.
+pub(crate) fn clear_failure(state: &mut State, framework: &Framework) {
     state.put_framework(Framework {
         fault: None,
-        cause: FaultCause::default(),
+        cause: FrameworkFailureCause::default(),
         fault_generation: None,
         ..framework.clone()
     });
 }
 
-/// Keeps a fault, and tells people where it is news.
-pub(crate) fn note_fault(state: &mut State, context: &Context, command: &FailFramework) {
+/// Records a failure, and emits an event if it is new.
+pub(crate) fn record_failure(state: &mut State, context: &Context, command: &FailFramework) {
     let mut framework = match state.frameworks.get(&command.key) {
         Some(framework) => Framework::clone(framework),
         None => Framework {
@@ -400,13 +413,13 @@ pub(crate) fn note_fault(state: &mut State, context: &Context, command: &FailFra
             config: "null".into(),
             is_built_in: command.is_built_in,
             fault: None,
-            cause: FaultCause::default(),
+            cause: FrameworkFailureCause::default(),
             fault_generation: None,
         },
     };
     let reason = text::message(&command.reason);
     let fault = Some((command.component.clone(), reason.clone()));
-    // Not by its words, which another program may have made.
+    // Ignore the message, which another release may word differently.
     let failed = framework.fault.as_ref().map(|(component, _)| component);
     let is_known = failed == Some(&command.component) && framework.cause == command.cause;
     if is_known && framework.fault == fault && framework.fault_generation == command.generation {
@@ -415,25 +428,27 @@ pub(crate) fn note_fault(state: &mut State, context: &Context, command: &FailFra
     framework.fault_generation = command.generation;
     framework.fault = fault;
     if is_known {
-        // Of another generation of its object, or in other words, and no news for people.
+        // Only the generation or the wording differs, so there is no event.
         state.put_framework(framework);
         return;
     }
     framework.cause = command.cause;
     let message = match command.cause {
-        FaultCause::BadComponent => format!(
+        FrameworkFailureCause::BadComponent => format!(
             "the component of framework {} cannot be used: {reason}",
             command.key.name
         ),
-        FaultCause::TooLarge | FaultCause::NotAllowed | FaultCause::NotCertified => format!(
+        FrameworkFailureCause::TooLarge
+        | FrameworkFailureCause::NotAllowed
+        | FrameworkFailureCause::NotCertified => format!(
             "framework {} cannot be activated: {reason}",
             command.key.name
         ),
-        FaultCause::Held | FaultCause::Unconfirmed => {
+        FrameworkFailureCause::Held | FrameworkFailureCause::Unconfirmed => {
             format!("framework {} waits: {reason}", command.key.name)
         }
-        FaultCause::Failing => format!("framework {} fails: {reason}", command.key.name),
-        FaultCause::WentBack => format!(
+        FrameworkFailureCause::Failing => format!("framework {} fails: {reason}", command.key.name),
+        FrameworkFailureCause::WentBack => format!(
             "framework {} was rolled back to the previous component: {reason}",
             command.key.name
         ),

@@ -29,7 +29,7 @@ impl IsolateWorkload {
     /// The cluster version that added isolation.
     pub const SINCE: u32 = crate::state::ISOLATION_SINCE;
     /// The limit per seat. With more failing workloads, the scheduler as a whole counts as failing.
-    pub const MOST: usize = 100;
+    pub const MAX_PER_SEAT: usize = 100;
 }
 
 pub(crate) fn apply(

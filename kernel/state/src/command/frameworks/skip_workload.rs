@@ -1,7 +1,7 @@
-//! SkipWorkload: a scheduler that fails over one workload goes on with the others.
+//! Skips a workload that makes its scheduler fail, so that the others proceed.
 //!
-//! The workload's rows are shown as before, so that its tasks and what is kept of it stay; its
-//! specification is not.
+//! The scheduler still sees the workload's rows, so its tasks and state remain, but not its
+//! specification.
 
 use kelson_model::code::Code;
 use kelson_model::request::{Refusal, SkipWorkload};
@@ -13,7 +13,7 @@ use crate::reply::{Reply, refusal};
 use crate::state::State;
 
 /// How many workloads of one seat may be skipped at a time.
-const MOST: usize = 100;
+const MAX_PER_SEAT: usize = 100;
 
 pub(crate) fn apply(
     state: &mut State,
@@ -34,9 +34,9 @@ pub(crate) fn apply(
         **other != workload && object.is_some_and(|it| state.is_skipped(&seat.id, it))
     });
     seat.skipped = others.map(|(id, generation)| (*id, *generation)).collect();
-    if command.skips && seat.skipped.len() >= MOST {
+    if command.skips && seat.skipped.len() >= MAX_PER_SEAT {
         let message = format!(
-            "the limit of {MOST} skipped workloads in {} is reached",
+            "the limit of {MAX_PER_SEAT} skipped workloads in {} is reached",
             seat.id
         );
         let hint = "fix the scheduler, or roll back to a working component";

@@ -1,4 +1,4 @@
-//! UpgradeFramework: another component takes over, on probation.
+//! Replaces a framework's component and starts its probation.
 
 use std::sync::Arc;
 
@@ -8,27 +8,27 @@ use kelson_model::quantity::Millis;
 use kelson_model::request::Refusal;
 
 use super::install_framework;
-use super::install_framework::{InstallFramework, framework_objection};
+use super::install_framework::{InstallFramework, activation_error};
 use crate::context::Context;
 use crate::record::{DryRun, Probation};
 use crate::reply::{Reply, refusal};
 use crate::state::State;
 
-/// Puts a component in force in place of another, which can come back.
+/// Activates a new component, retaining the previous one for rollback.
 #[derive(Debug, Clone, PartialEq)]
 pub struct UpgradeFramework {
-    /// The new one.
+    /// The new component.
     pub install: InstallFramework,
-    /// The one that its dry run was held against.
+    /// The component that the dry run compared it with.
     pub replaces: Digest,
-    /// What that has come to.
+    /// The result of the dry run.
     pub dry_run: DryRun,
-    /// For how long it goes back where it fails.
+    /// The period in which a failure causes a rollback.
     pub probation: Millis,
 }
 
 impl UpgradeFramework {
-    /// Since which cluster version there are probations.
+    /// The cluster version that introduced probations.
     pub const SINCE: u32 = 2;
 }
 
@@ -39,9 +39,9 @@ pub(crate) fn apply(
 ) -> Result<Reply, Refusal> {
     let (install, key) = (&command.install, &command.install.key);
     let before = state.frameworks.get(key).map(Arc::clone);
-    let is_as_tried = state.objects.get(key).map(|it| it.generation) == install.generation;
+    let is_unchanged = state.objects.get(key).map(|it| it.generation) == install.generation;
     let before =
-        before.filter(|it| is_as_tried && it.component.as_ref() == Some(&command.replaces));
+        before.filter(|it| is_unchanged && it.component.as_ref() == Some(&command.replaces));
     let Some(before) = before else {
         let message = format!("{key} has changed since the dry run");
         return Err(refusal(
@@ -50,11 +50,11 @@ pub(crate) fn apply(
             "the upgrade is retried automatically",
         ));
     };
-    let is_new = framework_objection(state, install).is_none()
-        && !state.would_go_back(key, &install.component);
+    let is_new = activation_error(state, install).is_none()
+        && !state.is_rollback_target(key, &install.component);
     let reply = install_framework::apply(state, context, install)?;
     if is_new {
-        // One that has not passed its own probation is nothing to go back to.
+        // A component that has not passed its own probation is not a rollback target.
         let proven = state.probations.get(key).map(|it| Arc::clone(&it.before));
         if proven.is_none() {
             state.change_seats(key, |seat| seat.pairs_before = seat.pairs.clone());

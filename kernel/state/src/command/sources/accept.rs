@@ -1,9 +1,9 @@
-//! Accept: flips to a staged revision. Objects, inventory and revision change in one step.
+//! Switches a source to a staged revision. Objects, inventory and revision change atomically.
 
 use std::sync::Arc;
 
 use kelson_model::code::Code;
-use kelson_model::declared::{Approving, Tenancy, declares};
+use kelson_model::declared::{ApprovalMode, Tenancy, declares_source};
 use kelson_model::drift;
 use kelson_model::history::{Happening, Outcome};
 use kelson_model::id::Digest;
@@ -14,11 +14,12 @@ use kelson_model::request::{Accept, Refusal};
 use kelson_model::source::{Pruned, Release, SourceRecord};
 use kelson_model::time::WallTime;
 
-use super::report_source::of_source;
-use super::set_override::end_expired;
+use super::report_source::with_source_prefix;
+use super::set_override::expire_overrides;
 use crate::context::Context;
 use crate::lifecycle::{
-    check_source_count, hand_over, let_go, remove_object, rename, set_object, why_it_stays,
+    check_source_count, delete_unused_frameworks, deletion_blocker, remove_object, rename,
+    set_object, transfer_object,
 };
 use crate::record::Staged;
 use crate::reply::{Reply, refusal};
@@ -29,7 +30,7 @@ pub(crate) fn apply(
     context: &Context,
     command: &Accept,
 ) -> Result<Reply, Refusal> {
-    end_expired(state, context, &command.source);
+    expire_overrides(state, context, &command.source);
     let source = state
         .sources
         .get(&command.source)
@@ -61,7 +62,7 @@ pub(crate) fn apply(
         ));
     }
     let staged = match state.staged.get(&command.source) {
-        // Whatever lies there is of another revision, or was given up.
+        // Anything staged belongs to another revision or was abandoned.
         _ if command.parts == 0 => Arc::new(Staged {
             revision: command.revision.clone(),
             parts: 0,
@@ -101,12 +102,12 @@ pub(crate) fn apply(
             "stage the revision again from part 0",
         ));
     }
-    let going = || staged.prune.iter().chain(&command.prune);
-    let tenancy = check_rights(state, command, &staged)?;
+    let removals = || staged.prune.iter().chain(&command.prune);
+    let tenancy = check_permissions(state, command, &staged)?;
     check_overrides(state, context, command, &source, &staged)?;
     let set = staged.objects.iter().map(|desired| &desired.key);
     let seen = command.hands.as_ref();
-    if seen.is_some_and(|seen| *seen != hands_on(state, set.chain(going()))) {
+    if seen.is_some_and(|seen| *seen != manual_edits_digest(state, set.chain(removals()))) {
         return Err(refusal(
             Code::StalePlan,
             "an object in the plan was changed manually after the plan was made",
@@ -114,15 +115,15 @@ pub(crate) fn apply(
         ));
     }
     let is_new = source.applied.as_ref() != Some(&command.revision);
-    // After a suspension, the applied revision may ask for something that is new to an object.
-    let goes_back = |it: &Arc<DesiredObject>| {
+    // After a suspension, the applied revision may contain changes that an object has never had.
+    let is_revert = |it: &Arc<DesiredObject>| {
         let object = state.objects.get(&it.key);
-        let by_hand = object.and_then(|object| object.by_hand.as_ref());
-        let accepted = by_hand.map(|by_hand| &by_hand.accepted);
-        accepted.is_some_and(|spec| it.lifecycle.keeping_ignored(&it.spec, spec) == *spec)
+        let edits = object.and_then(|object| object.by_hand.as_ref());
+        let accepted = edits.map(|edits| &edits.accepted);
+        accepted.is_some_and(|spec| it.lifecycle.preserve_ignored(&it.spec, spec) == *spec)
     };
-    let only_goes_back = staged.objects.iter().all(goes_back) && going().next().is_none();
-    let outcome = match !is_new && only_goes_back {
+    let only_reverts = staged.objects.iter().all(is_revert) && removals().next().is_none();
+    let outcome = match !is_new && only_reverts {
         true => Outcome::Restored,
         false => Outcome::Applied,
     };
@@ -135,30 +136,38 @@ pub(crate) fn apply(
         let from = (command.source.as_str(), Some(&command.revision));
         changes.extend(set_object(state, context, from, desired));
     }
-    let heirs = state.heirs(&command.source);
-    if going().filter(|key| heirs.contains_key(key)).count() < announced(command.transfers) {
+    let new_owners = state.transfer_targets(&command.source);
+    if removals()
+        .filter(|key| new_owners.contains_key(key))
+        .count()
+        < announced(command.transfers)
+    {
         return Err(stale(
             "the plan adopts an object that another source no longer declares".to_owned(),
         ));
     }
-    let mut unasked = 0_u32;
-    for key in going() {
-        if let Some(heir) = heirs.get(key) {
-            changes.extend(hand_over(state, context, key, heir));
-        } else if let Some(objection) = tenancy.objection_to_key(key) {
-            return Err(beyond_rights(objection));
+    let mut auto_pruned = 0_u32;
+    for key in removals() {
+        if let Some(new_owner) = new_owners.get(key) {
+            changes.extend(transfer_object(state, context, key, new_owner));
+        } else if let Some(objection) = tenancy.key_denial(key) {
+            return Err(permission_denied(objection));
         } else if let Some((policy, change)) = remove_object(state, context, key) {
-            unasked += u32::from(policy == PrunePolicy::Auto);
+            auto_pruned += u32::from(policy == PrunePolicy::Auto);
             changes.push(change);
         }
     }
-    if staged.objects.iter().any(|it| declares(&it.key.kind)) {
+    if staged
+        .objects
+        .iter()
+        .any(|it| declares_source(&it.key.kind))
+    {
         check_source_count(state)?;
     }
     state.check_routes(staged.objects.iter().map(|it| &it.key), &tenancy)?;
-    let_go(state);
-    for key in going() {
-        if let Some(reason) = why_it_stays(state, key) {
+    delete_unused_frameworks(state);
+    for key in removals() {
+        if let Some(reason) = deletion_blocker(state, key) {
             let message = format!("framework {} stays: {reason}", key.name);
             state.push_event(context.event("FrameworkHeld", Some(key), message));
         }
@@ -168,13 +177,15 @@ pub(crate) fn apply(
         "revision {} accepted: {} applied, {} removed",
         command.revision.short(),
         staged.objects.len(),
-        going().filter(|key| !heirs.contains_key(key)).count()
+        removals()
+            .filter(|key| !new_owners.contains_key(key))
+            .count()
     );
-    // How other objects have done says nothing of these.
+    // The recorded health describes the previous objects, not changed ones.
     let is_same = !is_new && (changes.is_empty() || outcome == Outcome::Restored);
     if is_new || !changes.is_empty() {
         let (name, revision) = (&command.source, Some(&command.revision));
-        let row = context.happening(name, revision, outcome, &message);
+        let row = context.history_row(name, revision, outcome, &message);
         let mut released = command.released.iter();
         let plan = released.find(|it| source.has_approval(it, context.wall));
         state.push_history(Happening {
@@ -187,11 +198,11 @@ pub(crate) fn apply(
         state.push_event(context.event(
             "RevisionAccepted",
             None,
-            of_source(&command.source, message),
+            with_source_prefix(&command.source, message),
         ));
     }
     let accepted = Some(command.revision.clone());
-    // A confirmation is for one hold: the same revision may be held again later.
+    // A confirmation covers one hold. The same revision may be held again later.
     let (used, released): (Vec<Release>, Vec<Release>) = source
         .released
         .iter()
@@ -201,10 +212,10 @@ pub(crate) fn apply(
         .iter()
         .any(|release| release.reason == HoldReason::PruneGuard)
     {
-        // A person has seen what went and what goes: the count begins anew.
+        // A user has reviewed the past and pending deletions, so the count restarts.
         Vec::new()
     } else {
-        count_pruned(source.pruned.clone(), unasked, context.wall)
+        count_pruned(source.pruned.clone(), auto_pruned, context.wall)
     };
     let mut overrides = source.overrides.clone();
     overrides
@@ -228,28 +239,29 @@ fn stale(message: String) -> Refusal {
     refusal(Code::StalePlan, message, "plan again")
 }
 
-fn beyond_rights(objection: String) -> Refusal {
+fn permission_denied(objection: String) -> Refusal {
     let hint = "extend `spec.may` in the source's declaration";
     refusal(Code::BeyondRights, objection, hint)
 }
 
-/// A source sets what it was given, and touches nothing that another one has. Gives its rights:
-/// what it lets go of needs them only where it is removed.
-fn check_rights(state: &State, command: &Accept, staged: &Staged) -> Result<Tenancy, Refusal> {
+/// Checks that the source may apply these objects and touches none that another source owns.
+/// Returns its permissions, which a pruned object needs only if it is deleted rather than
+/// transferred.
+fn check_permissions(state: &State, command: &Accept, staged: &Staged) -> Result<Tenancy, Refusal> {
     let source = &command.source;
     let Some(tenancy) = state.tenancy(source) else {
         return Err(stale(format!("the source {source} is no longer declared")));
     };
-    if let Some(why) = tenancy.orphaned() {
+    if let Some(why) = tenancy.orphan_denial() {
         return Err(stale(why));
     }
     for desired in &staged.objects {
         let before = state.objects.get(&desired.key).map(|it| it.accepted_spec());
-        let kept = before.map(|before| desired.lifecycle.keeping_ignored(&desired.spec, before));
+        let kept = before.map(|before| desired.lifecycle.preserve_ignored(&desired.spec, before));
         if let Some(objection) =
-            tenancy.objection(&desired.key, kept.as_ref().unwrap_or(&desired.spec))
+            tenancy.object_denial(&desired.key, kept.as_ref().unwrap_or(&desired.spec))
         {
-            return Err(beyond_rights(objection));
+            return Err(permission_denied(objection));
         }
     }
     let others = |key: &ObjectKey| {
@@ -258,8 +270,8 @@ fn check_rights(state: &State, command: &Accept, staged: &Staged) -> Result<Tena
     };
     let set = staged.objects.iter().filter_map(|it| others(&it.key));
     let taken = set.filter(|it| !it.is_removed && !state.is_orphan(it));
-    let going = staged.prune.iter().chain(&command.prune);
-    match taken.chain(going.filter_map(others)).next() {
+    let removals = staged.prune.iter().chain(&command.prune);
+    match taken.chain(removals.filter_map(others)).next() {
         Some(object) => Err(refusal(
             Code::StalePlan,
             format!("{} belongs to another source", object.key),
@@ -269,7 +281,7 @@ fn check_rights(state: &State, command: &Accept, staged: &Staged) -> Result<Tena
     }
 }
 
-/// What a person has said holds from its entry on, whatever was planned before.
+/// An override applies from its entry on, even to a plan made earlier.
 fn check_overrides(
     state: &State,
     context: &Context,
@@ -279,16 +291,19 @@ fn check_overrides(
 ) -> Result<(), Refusal> {
     let set = staged.objects.iter().map(|it| &it.key);
     let touched = || set.clone().chain(&staged.prune).chain(&command.prune);
-    let suspending = record.in_force(context.wall).find(|it| match &it.order {
-        Order::Suspend(None) => true,
-        Order::Suspend(Some(object)) => {
-            let is_moved =
-                |it: &Arc<DesiredObject>| it.lifecycle.former(&it.key).as_ref() == Some(object);
-            let is_there = state.objects.contains_key(object);
-            touched().any(|key| key == object) || is_there && staged.objects.iter().any(is_moved)
-        }
-        Order::Pin(_) | Order::Promote(_) | Order::Approve(_) => false,
-    });
+    let suspending = record
+        .active_overrides(context.wall)
+        .find(|it| match &it.order {
+            Order::Suspend(None) => true,
+            Order::Suspend(Some(object)) => {
+                let is_moved = |it: &Arc<DesiredObject>| {
+                    it.lifecycle.previous_key(&it.key).as_ref() == Some(object)
+                };
+                let exists = state.objects.contains_key(object);
+                touched().any(|key| key == object) || exists && staged.objects.iter().any(is_moved)
+            }
+            Order::Pin(_) | Order::Promote(_) | Order::Approve(_) => false,
+        });
     if let Some(suspending) = suspending {
         return Err(stale(suspending.to_string()));
     }
@@ -297,38 +312,38 @@ fn check_overrides(
         Some((pinned, by)) if *pinned != command.revision && !is_applied => {
             return Err(stale(by.to_string()));
         }
-        // Who pins a revision approves it.
+        // Pinning a revision approves it.
         Some((pinned, by)) if *pinned == command.revision && matches!(by.order, Order::Pin(_)) => {
             return Ok(());
         }
         Some(_) | None => {}
     }
     let declaration = state.declaration(&command.source);
-    let is_manual = declaration.is_some_and(|it| it.approve == Approving::Manual);
+    let is_manual = declaration.is_some_and(|it| it.approve == ApprovalMode::Manual);
     let approves = |plan: &Digest| record.has_approval(plan, context.wall);
-    let goes_on = (command.consent.is_none() || command.consent == record.consent)
+    let needs_no_approval = (command.consent.is_none() || command.consent == record.consent)
         && (is_applied || command.consent.is_some() || touched().next().is_none());
-    if is_manual && !goes_on && !command.released.iter().any(approves) {
+    if is_manual && !needs_no_approval && !command.released.iter().any(approves) {
         return Err(stale("the plan has not been approved".to_owned()));
     }
     Ok(())
 }
 
-/// Names what of these objects is changed by hand.
-fn hands_on<'a>(state: &State, keys: impl Iterator<Item = &'a ObjectKey>) -> Digest {
+/// A digest of the manual edits to these objects.
+fn manual_edits_digest<'a>(state: &State, keys: impl Iterator<Item = &'a ObjectKey>) -> Digest {
     let known = keys.filter_map(|key| state.objects.get_key_value(key));
     let changed = known.filter(|(_, object)| object.by_hand.is_some() && !object.is_removed);
-    drift::hands(changed.map(|(key, object)| (key, object.generation)))
+    drift::manual_changes_digest(changed.map(|(key, object)| (key, object.generation)))
 }
 
-/// Adds what a revision took away to what is known of those before it.
+/// Adds a revision's deletions to the prune guard's history.
 fn count_pruned(mut pruned: Vec<Pruned>, objects: u32, at: WallTime) -> Vec<Pruned> {
     if objects > 0 {
         pruned.push(Pruned { at, objects });
     }
-    if pruned.len() > SourceRecord::KEPT_PRUNED {
-        // The two oldest become one, as new as the newer: they are counted for too long rather than
-        // too short a time.
+    if pruned.len() > SourceRecord::MAX_PRUNE_RECORDS {
+        // Merge the two oldest under the newer timestamp, so that they count for too long rather
+        // than too briefly.
         let oldest = pruned.remove(0);
         if let Some(next) = pruned.first_mut() {
             next.objects = next.objects.saturating_add(oldest.objects);

@@ -1,4 +1,4 @@
-//! Confirm: a person releases one hold of a revision.
+//! Releases one hold of a revision on a user's confirmation.
 
 use kelson_model::code::Code;
 use kelson_model::history::{Happening, Outcome};
@@ -11,7 +11,7 @@ use crate::context::Context;
 use crate::reply::{Reply, refusal};
 use crate::state::State;
 
-/// Most confirmations that are kept of one revision; there are fewer kinds of holds.
+/// Maximum number of confirmations stored per revision. There are fewer kinds of holds.
 const MAX_RELEASED: usize = 8;
 
 pub(crate) fn apply(
@@ -30,7 +30,7 @@ pub(crate) fn apply(
         return Err(refusal(
             Code::NotHeld,
             format!("no held revision begins with '{}'", command.revision),
-            held_now(state),
+            held_revisions_hint(state),
         ));
     };
     if let Some((other, _)) = named.next() {
@@ -39,7 +39,7 @@ pub(crate) fn apply(
         return Err(refusal(Code::NotHeld, message, "select one with --source"));
     }
     drop(named);
-    let release = chosen(record, revision, &command.hold)?;
+    let release = select_hold(record, revision, &command.hold)?;
     let mut record = SourceRecord::clone(record);
     let message = format!(
         "{} released revision {} from {}",
@@ -53,14 +53,14 @@ pub(crate) fn apply(
     let surplus = record.released.len().saturating_sub(MAX_RELEASED);
     record.released.drain(..surplus);
     let revision = record.observed.as_ref();
-    let row = context.happening(&record.name, revision, Outcome::Confirmed, &message);
+    let row = context.history_row(&record.name, revision, Outcome::Confirmed, &message);
     state.push_history(Happening { plan, ..row });
     state.push_event(context.event("RevisionConfirmed", None, message));
     state.put_source(record);
     Ok(context.done(None))
 }
 
-fn held_now(state: &State) -> String {
+fn held_revisions_hint(state: &State) -> String {
     let held: Vec<&str> = state
         .sources
         .values()
@@ -74,8 +74,8 @@ fn held_now(state: &State) -> String {
     }
 }
 
-/// The hold that is meant; of several, one has to be named.
-fn chosen(record: &SourceRecord, revision: &Revision, hold: &str) -> Result<Release, Refusal> {
+/// Selects the hold to release. If there are several, `hold` must name one.
+fn select_hold(record: &SourceRecord, revision: &Revision, hold: &str) -> Result<Release, Refusal> {
     let holds: Vec<Release> = holds(record)
         .filter_map(|held| {
             Some(Release {
@@ -126,16 +126,16 @@ fn chosen(record: &SourceRecord, revision: &Revision, hold: &str) -> Result<Rele
     }
 }
 
-/// All holds; of a record from before there was more than one, that one.
+/// All holds, including the single one of a legacy record.
 fn holds(record: &SourceRecord) -> impl Iterator<Item = &Held> {
     let only = record.held.iter().filter(|_| record.holds.is_empty());
     record.holds.iter().chain(only)
 }
 
-/// What a confirmation of the hold names; `None` where none releases it.
+/// The digest that a confirmation refers to; `None` if the hold cannot be confirmed.
 fn digest(held: &Held, revision: &Revision) -> Option<Digest> {
-    let is_older = held.digest.is_none() && held.confirm.is_some();
-    is_older
+    let is_legacy = held.digest.is_none() && held.confirm.is_some();
+    is_legacy
         .then(|| Held::digest_of(&held.reason, revision, &held.objects))
         .or_else(|| held.digest.clone())
 }

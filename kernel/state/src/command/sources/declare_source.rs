@@ -1,7 +1,7 @@
-//! DeclareSource: a source that no manifest declares, such as the first of a cluster.
+//! Declares a source without a manifest, such as a cluster's first one.
 
 use kelson_model::code::Code;
-use kelson_model::declared::{BY_HAND, SourceSpec, declares};
+use kelson_model::declared::{MANUAL_OWNER, SourceSpec, declares_source};
 use kelson_model::object::DesiredObject;
 use kelson_model::request::{DeclareSource, Refusal};
 use kelson_model::spec::Spec;
@@ -20,7 +20,7 @@ pub(crate) fn apply(
     let key = &desired.key;
     let fits =
         desired.size() <= DesiredObject::MAX_BYTES && desired.spec.depth() <= Spec::MAX_DEPTH;
-    if !fits || !declares(&key.kind) || SourceSpec::from_spec(&desired.spec).is_err() {
+    if !fits || !declares_source(&key.kind) || SourceSpec::from_spec(&desired.spec).is_err() {
         let message = format!("{key} declares no source");
         return Err(refusal(
             Code::UnsettableField,
@@ -30,7 +30,7 @@ pub(crate) fn apply(
     }
     let known = state.objects.get(key).filter(|it| !state.is_orphan(it));
     let owner = known.and_then(|it| it.source.as_deref());
-    if let Some(owner) = owner.filter(|owner| *owner != BY_HAND) {
+    if let Some(owner) = owner.filter(|owner| *owner != MANUAL_OWNER) {
         let message = format!("{key} is managed by the source {owner}");
         return Err(refusal(
             Code::OwnedBySource,
@@ -38,7 +38,7 @@ pub(crate) fn apply(
             "change it in that source's repository",
         ));
     }
-    let change = set_object(state, context, (BY_HAND, None), desired);
+    let change = set_object(state, context, (MANUAL_OWNER, None), desired);
     check_source_count(state)?;
     let generation = change.as_ref().map(|change| change.generation);
     if change.is_some() {

@@ -12,22 +12,22 @@ use kelson_model::request::{DriftReportUpdate, Refusal};
 
 use crate::context::Context;
 use crate::reply::{Reply, refusal};
-use crate::state::{State, brief_healed, open_bytes};
+use crate::state::{State, open_bytes, truncate_healed};
 
-/// What an item is about: more than one may differ in their fields.
-type About<'a> = (&'a ObjectKey, Option<TaskId>, Plane);
+/// The subject of an item. Several items may share one and differ in their fields.
+type DriftSubject<'a> = (&'a ObjectKey, Option<TaskId>, Plane);
 
-fn about(item: &DriftItem) -> About<'_> {
+fn subject_of(item: &DriftItem) -> DriftSubject<'_> {
     (&item.object, item.task, item.plane)
 }
 
-/// Items by what they are about.
+/// Groups items by subject.
 fn by_subject<'a>(
     items: impl IntoIterator<Item = &'a Arc<DriftItem>>,
-) -> BTreeMap<About<'a>, Vec<&'a Arc<DriftItem>>> {
-    let mut found: BTreeMap<About<'_>, Vec<&Arc<DriftItem>>> = BTreeMap::new();
+) -> BTreeMap<DriftSubject<'a>, Vec<&'a Arc<DriftItem>>> {
+    let mut found: BTreeMap<DriftSubject<'_>, Vec<&Arc<DriftItem>>> = BTreeMap::new();
     for item in items {
-        found.entry(about(item)).or_default().push(item);
+        found.entry(subject_of(item)).or_default().push(item);
     }
     found
 }
@@ -37,89 +37,89 @@ pub(crate) fn apply(
     context: &Context,
     command: &DriftReportUpdate,
 ) -> Result<Reply, Refusal> {
-    let known_open = by_subject(of(state, DriftState::Open));
-    let known_healed = by_subject(of(state, DriftState::Healed));
-    let told: Vec<Arc<DriftItem>> = command
+    let known_open = by_subject(items_in_state(state, DriftState::Open));
+    let known_healed = by_subject(items_in_state(state, DriftState::Healed));
+    let reported: Vec<Arc<DriftItem>> = command
         .items
         .iter()
         .filter(|item| item.plane != Plane::Agent)
         .map(|item| {
             let mut item = Arc::new(item.clone());
             if item.state == DriftState::Healed {
-                // As it is kept, so that it is known when it is told again.
-                brief_healed(&mut item);
+                // Truncate it as when stored, so that a repeated report is recognised.
+                truncate_healed(&mut item);
             }
             item
         })
         .collect();
     let mut open: Vec<Arc<DriftItem>> = Vec::new();
-    let mut healed: Vec<Arc<DriftItem>> = of(state, DriftState::Healed).cloned().collect();
+    let mut healed: Vec<Arc<DriftItem>> =
+        items_in_state(state, DriftState::Healed).cloned().collect();
     let mut events = Vec::new();
-    for item in &told {
+    for item in &reported {
         match item.state {
             DriftState::Open => {
-                // A field that is new to a difference that goes on is told as well.
-                let is_known = known_open.get(&about(item)).is_some_and(|known| {
+                // A new field in ongoing drift gets an event too.
+                let is_known = known_open.get(&subject_of(item)).is_some_and(|known| {
                     known
                         .iter()
                         .any(|known| known.is_same_as(item) && item.is_covered_by(known))
                 });
                 if !is_known {
-                    events.push(context.event("DriftSeen", Some(&item.object), what(item)));
+                    events.push(context.event("DriftSeen", Some(&item.object), describe(item)));
                 }
                 open.push(item.clone());
             }
             DriftState::Healed => {
                 let is_known = known_healed
-                    .get(&about(item))
+                    .get(&subject_of(item))
                     .is_some_and(|known| known.contains(&item));
                 if is_known {
                     continue;
                 }
-                let said = format!("healed: {}", what(item));
-                events.push(context.event("DriftHealed", Some(&item.object), said));
+                let message = format!("healed: {}", describe(item));
+                events.push(context.event("DriftHealed", Some(&item.object), message));
                 healed.push(item.clone());
             }
         }
     }
-    // What agents see on their machines is theirs to close, and other sources see to their own
-    // objects.
-    let is_others = |item: &DriftItem| {
+    // Agents close the drift on their nodes, and other sources that of their own objects.
+    let is_foreign = |item: &DriftItem| {
         let owner = state
             .objects
             .get(&item.object)
             .and_then(|object| object.source.as_ref());
         item.plane == Plane::Agent || owner.is_some_and(|owner| *owner != command.source)
     };
-    let told_of = by_subject(&told);
-    let is_told = |item: &Arc<DriftItem>| {
-        let told = told_of.get(&about(item));
-        told.is_some_and(|told| told.iter().any(|told| told.is_same_as(item)))
+    let reported_by_subject = by_subject(&reported);
+    let is_reported = |item: &Arc<DriftItem>| {
+        let reported = reported_by_subject.get(&subject_of(item));
+        reported.is_some_and(|reported| reported.iter().any(|reported| reported.is_same_as(item)))
     };
     open.extend(
-        of(state, DriftState::Open)
-            .filter(|item| is_others(item) || command.is_delta && !is_told(item))
+        items_in_state(state, DriftState::Open)
+            .filter(|item| is_foreign(item) || command.is_delta && !is_reported(item))
             .cloned(),
     );
-    if open.len() > DriftItem::KEPT_OPEN {
+    if open.len() > DriftItem::MAX_OPEN {
         return Err(refusal(
-            Code::TooMuchAtOnce,
+            Code::RequestLimitExceeded,
             format!(
                 "the drift report would have {} items; the limit is {}",
                 open.len(),
-                DriftItem::KEPT_OPEN
+                DriftItem::MAX_OPEN
             ),
             "revert some manual changes, or commit them to git",
         ));
     }
     let bytes = open_bytes(&open);
-    // A ledger that is larger already may still shrink.
-    if bytes > DriftItem::KEPT_OPEN_BYTES && bytes > open_bytes(state.drift.iter()) {
+    // A ledger that already exceeds the limit may still shrink.
+    if bytes > DriftItem::MAX_OPEN_BYTES && bytes > open_bytes(state.drift.iter()) {
         return Err(refusal(
-            Code::TooMuchAtOnce,
+            Code::RequestLimitExceeded,
             format!(
                 "the drift report would have {bytes} bytes; the limit is {}",
-                DriftItem::KEPT_OPEN_BYTES
+                DriftItem::MAX_OPEN_BYTES
             ),
             "truncate long values, or revert some manual changes",
         ));
@@ -132,12 +132,12 @@ pub(crate) fn apply(
     Ok(context.done(None))
 }
 
-fn of(state: &State, wanted: DriftState) -> impl Iterator<Item = &Arc<DriftItem>> {
+fn items_in_state(state: &State, wanted: DriftState) -> impl Iterator<Item = &Arc<DriftItem>> {
     state.drift.iter().filter(move |item| item.state == wanted)
 }
 
-/// An item in a sentence: each field with both values, and who set it.
-fn what(item: &DriftItem) -> String {
+/// Describes an item: each field with both values and its author.
+fn describe(item: &DriftItem) -> String {
     let fields: Vec<String> = item
         .fields
         .iter()

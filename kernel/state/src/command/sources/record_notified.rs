@@ -1,17 +1,17 @@
-//! RecordTold: how far receivers have been told of the history, for whoever leads next.
+//! Records the notification cursor in the history, so that the next leader resumes there.
 
 use crate::context::Context;
 use crate::reply::Reply;
 use crate::state::State;
 
-/// Says that each notification up to a row of the history has arrived, or was given up.
+/// Records that all notifications up to a history row were delivered or abandoned.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RecordTold {
+pub struct RecordNotified {
     /// The row's number.
     pub number: u64,
 }
 
-pub(crate) fn apply(state: &mut State, context: &Context, command: &RecordTold) -> Reply {
-    state.put_told(command.number);
+pub(crate) fn apply(state: &mut State, context: &Context, command: &RecordNotified) -> Reply {
+    state.set_notified(command.number);
     context.done(None)
 }

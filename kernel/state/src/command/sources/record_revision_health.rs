@@ -1,9 +1,9 @@
-//! RecordFate: how the applied revision of a source has turned out.
+//! Records the health of a source's applied revision.
 
 use kelson_model::history::Outcome;
 use kelson_model::object::Health;
 use kelson_model::request::RecordFate;
-use kelson_model::source::{Fate, SourceRecord};
+use kelson_model::source::{RevisionHealth, SourceRecord};
 
 use crate::context::Context;
 use crate::reply::Reply;
@@ -26,16 +26,16 @@ pub(crate) fn apply(state: &mut State, context: &Context, command: &RecordFate) 
     let mut record = SourceRecord::clone(record);
     let before = record.fate.map_or(Health::Unknown, |fate| fate.settled);
     let (outcome, settled) = match health {
-        // One that is off trial does well too.
+        // A revision whose evaluation is suspended counts as healthy too.
         Health::Healthy | Health::Suspended => (Some(Outcome::Healthy), Health::Healthy),
         Health::Degraded => (Some(Outcome::Degraded), Health::Degraded),
         Health::Progressing | Health::Missing | Health::Unknown => (None, before),
     };
-    // A task that is replaced makes no row.
+    // A temporary change, such as a task replacement, adds no history row.
     if let Some(outcome) = outcome.filter(|_| before != settled) {
-        state.push_history(context.happening(source, Some(revision), outcome, message));
+        state.push_history(context.history_row(source, Some(revision), outcome, message));
     }
-    record.fate = Some(Fate {
+    record.fate = Some(RevisionHealth {
         health: *health,
         since: context.wall,
         settled,

@@ -1,12 +1,12 @@
-//! RemoveObject: an orphan goes, or a source that was declared by hand.
+//! Removes an orphan or a manually declared source.
 
 use kelson_model::code::Code;
-use kelson_model::declared::BY_HAND;
+use kelson_model::declared::MANUAL_OWNER;
 use kelson_model::history::{Happening, Outcome};
 use kelson_model::request::{Refusal, RemoveObject};
 
 use crate::context::Context;
-use crate::lifecycle::{let_go, remove_object};
+use crate::lifecycle::{delete_unused_frameworks, remove_object};
 use crate::reply::{Reply, refusal};
 use crate::state::State;
 
@@ -21,17 +21,17 @@ pub(crate) fn apply(
         return Err(refusal(Code::NoSuchObject, message, "see `kelson status`"));
     };
     let owner = object.source.clone().unwrap_or_default();
-    if owner != BY_HAND && !state.is_orphan(object) {
+    if owner != MANUAL_OWNER && !state.is_orphan(object) {
         let message = format!("{key} is managed by the source {owner}");
         let hint = "remove its manifest from git";
         return Err(refusal(Code::OwnedBySource, message, hint));
     }
     let changes = remove_object(state, context, key).map(|(_, change)| change);
-    let_go(state);
+    delete_unused_frameworks(state);
     let message = format!("{key} was removed manually");
     state.push_history(Happening {
         changes: changes.into_iter().collect(),
-        ..context.happening(&owner, None, Outcome::Removed, &message)
+        ..context.history_row(&owner, None, Outcome::Removed, &message)
     });
     Ok(context.done(None))
 }

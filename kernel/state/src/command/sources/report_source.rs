@@ -1,4 +1,4 @@
-//! ReportSource: what the reconciler sees of its source.
+//! Records the reconciler's status of a source.
 
 use kelson_model::code::Code;
 use kelson_model::declared;
@@ -8,19 +8,19 @@ use kelson_model::reason::HoldReason;
 use kelson_model::request::{Refusal, SourceReport};
 use kelson_model::source::{Fault, Held, SourceRecord};
 
-use super::set_override::end_expired;
+use super::set_override::expire_overrides;
 use crate::context::Context;
 use crate::reply::{Reply, refusal};
 use crate::state::State;
 
-/// Most faults that are kept of one revision.
-const MAX_FAULTS: usize = 1000;
-/// Most holds of one revision; there are fewer kinds of them.
+/// Maximum number of errors stored per revision.
+const MAX_ERRORS: usize = 1000;
+/// Maximum number of holds per revision. There are fewer kinds of holds.
 const MAX_HOLDS: usize = 8;
 
-/// The message of an event, with the source that it is about where that is a declared one.
-pub(crate) fn of_source(source: &str, message: String) -> String {
-    match declared::key_of(source) {
+/// Prefixes an event message with its source, if that is a declared one.
+pub(crate) fn with_source_prefix(source: &str, message: String) -> String {
+    match declared::source_key(source) {
         Some(_) => format!("{source}: {message}"),
         None => message,
     }
@@ -36,7 +36,7 @@ pub(crate) fn apply(
         let message = format!("the source {source} is no longer declared");
         return Err(refusal(Code::StalePlan, message, "refresh and retry"));
     }
-    end_expired(state, context, source);
+    expire_overrides(state, context, source);
     let before = state
         .sources
         .get(&command.source)
@@ -48,8 +48,8 @@ pub(crate) fn apply(
     };
     let mut released = before.released.clone();
     if before.observed == command.observed {
-        // A person's word is for what was shown: a hold that is about something else now waits
-        // again.
+        // A confirmation covers what the user saw. A hold whose content has changed needs a new
+        // one.
         released.retain(|release| {
             !holds.iter().any(|held| {
                 held.reason == release.reason && held.digest.as_ref() != Some(&release.digest)
@@ -66,7 +66,7 @@ pub(crate) fn apply(
         held: holds.first().cloned(),
         holds,
         released,
-        errors: command.errors.iter().take(MAX_FAULTS).cloned().collect(),
+        errors: command.errors.iter().take(MAX_ERRORS).cloned().collect(),
         prune_window: command.prune_window.or(before.prune_window),
         kept: command
             .kept
@@ -86,59 +86,63 @@ pub(crate) fn apply(
         Some(revision) => format!("revision {} ", revision.short()),
         None => "the source ".to_owned(),
     };
-    let keeping = |record: &SourceRecord| -> Vec<Fault> {
+    let blocking_errors = |record: &SourceRecord| -> Vec<Fault> {
         record
             .errors
             .iter()
-            .filter(|it| it.keeps_back())
+            .filter(|it| it.is_blocking())
             .cloned()
             .collect()
     };
-    let errors = keeping(&after);
-    let is_another = before.observed != after.observed;
-    let is_news = is_another || errors != keeping(&before);
-    if let Some(first) = errors.first().filter(|_| is_news) {
+    let errors = blocking_errors(&after);
+    let is_new_revision = before.observed != after.observed;
+    let has_changed = is_new_revision || errors != blocking_errors(&before);
+    if let Some(first) = errors.first().filter(|_| has_changed) {
         let count = errors.len();
         let noun = if count == 1 { "error" } else { "errors" };
         let message = format!("{revision}has {count} {noun}; running tasks are unaffected");
-        let told = format!("{message}: {} {} {}", first.file, first.code, first.message);
-        state.push_history(context.happening(source, observed, Outcome::Refused, &told));
-        state.push_event(context.event("RevisionRefused", None, of_source(source, message)));
+        let detail = format!("{message}: {} {} {}", first.file, first.code, first.message);
+        state.push_history(context.history_row(source, observed, Outcome::Refused, &detail));
+        state.push_event(context.event(
+            "RevisionRefused",
+            None,
+            with_source_prefix(source, message),
+        ));
     }
-    // A revision that has turned out waits for nothing: the hold is of its source. A forge would
-    // show the commit as pending, and no later row would take that back.
-    let has_turned_out = after.fate.is_some_and(|it| it.settled != Health::Unknown);
-    let waiting = observed.filter(|_| !has_turned_out || after.observed != after.applied);
-    // Nor does an earlier one, which a repository shows that is behind.
+    // A revision that already has an outcome is not waiting: the hold belongs to its source.
+    // Otherwise a forge would show the commit as pending, and no later row would correct that.
+    let has_outcome = after.fate.is_some_and(|it| it.settled != Health::Unknown);
+    let waiting = observed.filter(|_| !has_outcome || after.observed != after.applied);
+    // The same applies to an earlier revision seen in a repository that is behind.
     let is_behind = after.holds.iter().any(|it| it.reason == HoldReason::Behind);
     let waiting = waiting.filter(|_| !is_behind);
     for held in after
         .holds
         .iter()
-        .filter(|held| is_another || !before.holds.contains(held))
+        .filter(|held| is_new_revision || !before.holds.contains(held))
     {
         let message = format!("{revision}is held ({}): {}", held.reason, held.message);
         let is_approval = held.reason == HoldReason::Approval;
         let plan = held.digest.clone().filter(|_| is_approval);
-        let row = context.happening(source, waiting, Outcome::Held, &message);
+        let row = context.history_row(source, waiting, Outcome::Held, &message);
         state.push_history(Happening { plan, ..row });
-        state.push_event(context.event("RevisionHeld", None, of_source(source, message)));
+        state.push_event(context.event("RevisionHeld", None, with_source_prefix(source, message)));
     }
-    let changes = taken_over(state, &before, &after);
+    let changes = completed_transfers(state, &before, &after);
     if !changes.is_empty() && after.applied.is_some() && after.applied == after.observed {
         let message = format!("{revision}has taken over from another source");
-        let row = context.happening(source, observed, Outcome::Applied, &message);
+        let row = context.history_row(source, observed, Outcome::Applied, &message);
         state.push_history(Happening { changes, ..row });
-        // How other objects have done says nothing of these.
+        // The recorded health does not cover the transferred objects.
         after.fate = None;
     }
     state.put_source(after);
     Ok(context.done(None))
 }
 
-/// What a source claims no more because it has it. That is a change of its revision, which no
-/// accept of its own need show, and a rollback goes by changes.
-fn taken_over(state: &State, before: &SourceRecord, after: &SourceRecord) -> Vec<Change> {
+/// The objects that a source no longer claims because it now owns them. They are changes of its
+/// revision that no accept of its own need record, and rollback relies on recorded changes.
+fn completed_transfers(state: &State, before: &SourceRecord, after: &SourceRecord) -> Vec<Change> {
     let claimed = before.claims().filter_map(|key| state.objects.get(key));
     let own = claimed.filter(|it| it.source.as_ref() == Some(&after.name));
     let settled = own.filter(|it| !after.claims().any(|key| *key == it.key));

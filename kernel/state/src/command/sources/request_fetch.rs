@@ -1,5 +1,5 @@
-//! AskFetch: somebody knows that a repository has moved. It goes through the log, so that any
-//! member can take a webhook, and the one that leads hears of it.
+//! Requests an immediate fetch of a source. It goes through the log, so that any member can receive
+//! a webhook and the leader learns of it.
 
 use kelson_model::request::{AskFetch, Refusal};
 use kelson_model::source::SourceRecord;

@@ -1,24 +1,24 @@
-//! SetField: changes one field of an object by hand. It is drift until git says the same.
+//! Edits one field of an object manually. The edit is drift until git matches it.
 
 use kelson_model::code::Code;
-use kelson_model::drift::HandField;
+use kelson_model::drift::ManualField;
 use kelson_model::history::{Change, Happening, Operation, Outcome};
 use kelson_model::image_pins::{TagUse, unpin_changed};
 use kelson_model::object::DesiredObject;
 use kelson_model::request::{Refusal, SetField};
-use kelson_model::spec::{Spec, list_place, plain_numbers};
+use kelson_model::spec::{Spec, array_index, normalize_numbers};
 use serde_json::Value;
 
 use crate::context::Context;
-use crate::lifecycle::{changed_fields, grow_volumes, settle_reservations};
+use crate::lifecycle::{changed_fields, grow_volumes, reconcile_reservations};
 use crate::object::Object;
 use crate::reply::{Reply, refusal};
 use crate::state::State;
 
-/// What a client asks for, with the value in the form that git's values have. An entry of the log
-/// holds what it was made with, and so gives the same state whenever it is applied.
-pub(crate) fn of_request(mut request: SetField) -> SetField {
-    plain_numbers(&mut request.value);
+/// Normalises a client's value like values from git. This happens before the entry is created, so
+/// that the entry gives the same state whenever it is applied.
+pub(crate) fn normalize(mut request: SetField) -> SetField {
+    normalize_numbers(&mut request.value);
     request
 }
 
@@ -115,21 +115,21 @@ pub(crate) fn apply(
         .lifecycle
         .is_owned_by(changed, &context.principal.actor);
     if object.put_spec(&spec, reader, context.now, &context.principal, context.wall) {
-        let field = HandField {
+        let field = ManualField {
             path: changed.to_owned(),
             by: context.principal.clone(),
             at: context.wall,
         };
-        object.note_hand(&accepted, field);
+        object.record_manual_edit(&accepted, field);
         let message = format!(
             "{} set {} of {} to {}",
             context.principal,
             command.path,
             command.object,
-            shown(&command.value)
+            truncated(&command.value)
         );
         state.push_event(context.event("ChangedByHand", Some(&command.object), message));
-        // An owner may be a program, whose rows would push out those that a rollback goes by.
+        // An owner may be a controller, whose rows would evict those that rollback relies on.
         if !is_owner {
             let change = Change {
                 object: command.object.clone(),
@@ -150,14 +150,14 @@ pub(crate) fn apply(
                 pointer,
                 &programs,
             );
-            object.take_owners_word(accepted.into(), changed);
+            object.accept_ignored_field(accepted.into(), changed);
         }
     }
     let generation = object.generation;
     state.put_object(object);
     state.check_edited_route(&command.object)?;
     grow_volumes(state, context, &command.object);
-    settle_reservations(state, context, &command.object);
+    reconcile_reservations(state, context, &command.object);
     Ok(context.done(Some(generation)))
 }
 
@@ -171,22 +171,23 @@ fn check_pinned(before: &Value, after: &Value, programs: &[String]) -> Result<()
     match unpinned(after).find(|image| !unpinned(before).any(|it| it == *image)) {
         Some(image) => Err(refusal(
             Code::UnsettableField,
-            format!("image {} would have no digest", shown(&image.into())),
+            format!("image {} would have no digest", truncated(&image.into())),
             "set `image` to NAME:TAG@sha256:DIGEST; `kelson set` adds the digest to a new tag",
         )),
         None => Ok(()),
     }
 }
 
-/// Puts back all that was set by hand in one generation: one field alone may make no sense.
+/// Reverts all manual edits in one generation, because reverting a single field may be
+/// inconsistent.
 fn revert(state: &mut State, context: &Context, mut object: Object) -> Result<Reply, Refusal> {
     let key = object.key.clone();
-    let Some(by_hand) = object.by_hand.take() else {
+    let Some(edits) = object.by_hand.take() else {
         let message = format!("no field of {key} differs from git");
         let hint = "see `kelson drift`";
         return Err(refusal(Code::UnsettableField, message, hint));
     };
-    let spec = &by_hand.accepted;
+    let spec = &edits.accepted;
     state.check_blobs(&key, spec)?;
     state.check_declared(&key, spec)?;
     let fields = changed_fields(&object.spec, spec);
@@ -203,28 +204,28 @@ fn revert(state: &mut State, context: &Context, mut object: Object) -> Result<Re
                 generation,
                 fields,
             }],
-            ..context.happening(source, revision, Outcome::Restored, &message)
+            ..context.history_row(source, revision, Outcome::Restored, &message)
         });
     }
     state.push_event(context.event("ObjectChanged", Some(&key), message));
     state.put_object(object);
     grow_volumes(state, context, &key);
-    settle_reservations(state, context, &key);
+    reconcile_reservations(state, context, &key);
     Ok(context.done(Some(generation)))
 }
 
-/// A value in an event; of a long one, its beginning.
-fn shown(value: &Value) -> String {
-    const LONGEST: usize = 200;
+/// Formats a value for an event, truncating a long one.
+fn truncated(value: &Value) -> String {
+    const MAX_CHARS: usize = 200;
     let text = value.to_string();
-    match text.char_indices().nth(LONGEST) {
+    match text.char_indices().nth(MAX_CHARS) {
         Some((end, _)) => format!("{}…", text.get(..end).unwrap_or_default()),
         None => text,
     }
 }
 
-/// What has changed: the field, or the whole list that an item was taken from, since all items
-/// after it have moved.
+/// The changed path: the field, or the whole list if an item was removed, because later items
+/// shift.
 fn changed_path<'a>(before: &Value, command: &'a SetField) -> &'a str {
     let path = command.path.as_str();
     let parent = path.rsplit_once('/').map_or(path, |(parent, _)| parent);
@@ -251,7 +252,7 @@ pub(crate) fn set_at(spec: &mut Value, pointer: &str, value: &Value) -> Option<(
             Some(())
         }
         Value::Array(items) => {
-            let place = list_place(&name)?;
+            let place = array_index(&name)?;
             let item = items.get_mut(place)?;
             if value.is_null() {
                 items.remove(place);

@@ -1,4 +1,4 @@
-//! SetNamespace: the weight of a namespace in fair share that no manifest declares.
+//! Sets the fair-share weight of a namespace that has no manifest.
 
 use kelson_model::code::Code;
 use kelson_model::request::{Refusal, SetNamespace};

@@ -1,4 +1,4 @@
-//! SetOverride: begins or ends a suspension, a pin, a promotion or an approval.
+//! Sets or lifts a suspension, pin, promotion or approval.
 
 use kelson_model::code::Code;
 use kelson_model::history::{Happening, Outcome};
@@ -18,7 +18,7 @@ pub(crate) fn apply(
     command: &SetOverride,
 ) -> Result<Reply, Refusal> {
     let SetOverride { source, order, .. } = command;
-    end_expired(state, context, source);
+    expire_overrides(state, context, source);
     let Some(record) = state.sources.get(source) else {
         return Err(no_source(source));
     };
@@ -30,7 +30,7 @@ pub(crate) fn apply(
     let before = before.map(|place| record.overrides.remove(place));
     let (outcome, order, message) = match (command.lifts, before) {
         (true, Some(before)) => {
-            let message = before.order.ended();
+            let message = before.order.lifted_message();
             (Outcome::Lifted, before.order, message)
         }
         (true, None) => {
@@ -51,34 +51,37 @@ pub(crate) fn apply(
             (Outcome::Overridden, order.clone(), message)
         }
     };
-    tell(state, context, source, outcome, &order, &message);
+    record_change(state, context, source, outcome, &order, &message);
     state.put_source(record);
     Ok(context.done(None))
 }
 
-/// Drops the overrides of a source whose time is over, each with a row. None of them has held
-/// since then, whenever this comes.
-pub(crate) fn end_expired(state: &mut State, context: &Context, source: &str) {
-    let is_over = |it: &Override| !it.holds(context.wall);
+/// Deletes a source's expired overrides, with a history row for each. They lost effect on expiry,
+/// however late this runs.
+pub(crate) fn expire_overrides(state: &mut State, context: &Context, source: &str) {
+    let is_expired = |it: &Override| !it.is_active(context.wall);
     let record = state.sources.get(source);
-    let Some(record) = record.filter(|it| it.overrides.iter().any(is_over)) else {
+    let Some(record) = record.filter(|it| it.overrides.iter().any(is_expired)) else {
         return;
     };
     let mut record = SourceRecord::clone(record);
-    let by_itself = Context {
+    let as_kernel = Context {
         principal: Principal::kernel(),
         ..context.clone()
     };
-    for Override { order, by, .. } in record.overrides.iter().filter(|it| is_over(it)) {
-        let message = format!("{}: the override by {by} has expired", order.ended());
-        tell(state, &by_itself, source, Outcome::Lifted, order, &message);
+    for Override { order, by, .. } in record.overrides.iter().filter(|it| is_expired(it)) {
+        let message = format!(
+            "{}: the override by {by} has expired",
+            order.lifted_message()
+        );
+        record_change(state, &as_kernel, source, Outcome::Lifted, order, &message);
     }
-    record.overrides.retain(|it| !is_over(it));
+    record.overrides.retain(|it| !is_expired(it));
     state.put_source(record);
 }
 
-/// Makes the event and the row of an override that begins or ends.
-fn tell(
+/// Emits the event and history row for an override that is set or lifted.
+fn record_change(
     state: &mut State,
     context: &Context,
     source: &str,
@@ -97,7 +100,7 @@ fn tell(
         "Overridden"
     };
     state.push_event(context.event(reason, object, format!("source {source}: {message}")));
-    let row = context.happening(source, revision, outcome, message);
+    let row = context.history_row(source, revision, outcome, message);
     state.push_history(Happening { plan, ..row });
 }
 
@@ -108,9 +111,9 @@ fn check(
     record: &SourceRecord,
 ) -> Result<(), Refusal> {
     let source = &command.source;
-    // Whoever may suspend single objects leaves room for a pin, and for a stop of the whole.
+    // Per-object suspensions must leave capacity for a pin and for suspending the whole source.
     let is_one_of_many = matches!(command.order, Order::Suspend(Some(_)) | Order::Approve(_));
-    if is_one_of_many && record.overrides.len() + 3 >= Override::MOST {
+    if is_one_of_many && record.overrides.len() + 3 >= Override::MAX_PER_SOURCE {
         let message = format!("{source} has reached its limit of overrides");
         return Err(refused(message, "remove some, or suspend the whole source"));
     }
@@ -128,7 +131,7 @@ fn check(
     }
 }
 
-/// A revision is promoted from the environment before, as that stands now.
+/// Checks a promotion against the current state of the preceding environment.
 fn check_promotion(
     state: &State,
     context: &Context,
@@ -136,7 +139,10 @@ fn check_promotion(
     revision: &Revision,
 ) -> Result<(), Refusal> {
     let source = &command.source;
-    let Some(before) = state.declaration(source).and_then(|it| it.before(source)) else {
+    let Some(before) = state
+        .declaration(source)
+        .and_then(|it| it.preceding_environment(source))
+    else {
         let message = format!("{source} has no preceding environment");
         return Err(refused(message, "set `after:`, or pin it"));
     };
@@ -155,8 +161,11 @@ fn check_promotion(
     }
     let message = match healthy {
         Some(_) => format!("{short} has not been healthy in {before} for {soak}"),
-        None if record.is_off_trial() => {
-            format!("{before} {}", SourceRecord::off_trial(&record.overrides))
+        None if record.deviates_from_branch() => {
+            format!(
+                "{before} {}",
+                SourceRecord::deviation_reason(&record.overrides)
+            )
         }
         None => format!("{short} is not healthy in {before}"),
     };

@@ -1,5 +1,4 @@
-//! Stage: lays one part of a revision's objects beside the state. Nothing that runs sees them
-//! before they are accepted.
+//! Stages one part of a revision's objects. They have no effect until the revision is accepted.
 
 use std::sync::Arc;
 
@@ -49,10 +48,10 @@ pub(crate) fn apply(
         ));
     }
     let set = staged.objects.len() + command.objects.len();
-    let going = staged.prune.len() + command.prune.len();
-    if set.max(going) > Stage::MAX_OBJECTS {
+    let pruned = staged.prune.len() + command.prune.len();
+    if set.max(pruned) > Stage::MAX_OBJECTS {
         return Err(refusal(
-            Code::TooMuchAtOnce,
+            Code::RequestLimitExceeded,
             format!(
                 "a revision can apply at most {} objects and remove as many",
                 Stage::MAX_OBJECTS
@@ -64,7 +63,7 @@ pub(crate) fn apply(
         let depth = desired.spec.depth();
         if depth > Spec::MAX_DEPTH {
             return Err(refusal(
-                Code::TooMuchAtOnce,
+                Code::RequestLimitExceeded,
                 format!(
                     "{} is nested {depth} deep; the limit is {}",
                     desired.key,

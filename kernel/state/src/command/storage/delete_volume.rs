@@ -1,4 +1,4 @@
-//! DeleteVolume: a person gives a volume up. Nothing else ever deletes one.
+//! Deletes a volume at a user's request. Nothing else deletes one.
 
 use kelson_model::agent::AgentState;
 use kelson_model::code::Code;
@@ -9,7 +9,7 @@ use kelson_model::task::StopReason;
 use kelson_model::volume::VolumeState;
 
 use crate::context::Context;
-use crate::lifecycle::{clear_notes, lose, order_stop};
+use crate::lifecycle::{clear_notes, mark_lost, order_stop};
 use crate::record::Volume;
 use crate::reply::{Reply, refusal};
 use crate::state::State;
@@ -44,11 +44,11 @@ pub(crate) fn apply(
     }
     let users: Vec<TaskId> = state.users_of(&volume).map(|task| task.id()).collect();
     for task in users {
-        // Where nobody can end it, nobody waits for it any more.
+        // A task that cannot be stopped is marked lost instead of awaited.
         if agent == Some(AgentState::Ready) {
             order_stop(state, context, task, StopReason::ByHand);
         } else {
-            lose(
+            mark_lost(
                 state,
                 context,
                 task,
@@ -66,25 +66,26 @@ pub(crate) fn apply(
             state: VolumeState::Going,
             ..Volume::clone(&volume)
         });
-        // Its session tells it so.
+        // Makes the agent's session send the deletion.
         state.touch_agent(volume.agent);
     } else {
         state.drop_volume(id);
     }
     clear_notes(state, &volume.object, Some(volume.slot));
-    state.show_again(&volume.object);
-    show_successors(state, &volume.object);
+    state.resend_to_scheduler(&volume.object);
+    touch_successors(state, &volume.object);
     Ok(context.done(None))
 }
 
-/// The row of an object says whether volumes are left under its former name.
-fn show_successors(state: &mut State, former: &ObjectKey) {
+/// An object's row reports whether volumes remain under its former name, so it changes with the
+/// last one.
+fn touch_successors(state: &mut State, former: &ObjectKey) {
     if state.objects.contains_key(former) || state.volumes_of(former).next().is_some() {
         return;
     }
     let all = state.objects.values();
-    let successors = all.filter(|it| it.lifecycle.former(&it.key).as_ref() == Some(former));
+    let successors = all.filter(|it| it.lifecycle.previous_key(&it.key).as_ref() == Some(former));
     for key in successors.map(|it| it.key.clone()).collect::<Vec<_>>() {
-        state.show_again(&key);
+        state.resend_to_scheduler(&key);
     }
 }

@@ -1,5 +1,4 @@
-//! ForgetBlobs: drops the records of contents that nothing names any more; each member then drops
-//! the contents.
+//! Garbage-collects the records of unreferenced blobs. Each member then deletes the contents.
 
 use kelson_model::id::Digest;
 use kelson_model::quantity::Millis;
@@ -9,7 +8,7 @@ use crate::context::Context;
 use crate::reply::Reply;
 use crate::state::State;
 
-/// Lets blobs go. One that a row names again, or that was stored lately, stays.
+/// Deletes blob records, except those that are referenced again or were stored recently.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ForgetBlobs {
     /// Their digests.
@@ -17,8 +16,8 @@ pub struct ForgetBlobs {
 }
 
 impl ForgetBlobs {
-    /// How long a blob stays although nothing names it: whoever stores one names it soon.
-    pub const KEPT: Millis = Millis(60 * 60 * 1000);
+    /// How long an unreferenced blob is retained, so that its uploader has time to reference it.
+    pub const GRACE_PERIOD: Millis = Millis(60 * 60 * 1000);
 }
 
 pub(crate) fn apply(
@@ -26,11 +25,12 @@ pub(crate) fn apply(
     context: &Context,
     command: &ForgetBlobs,
 ) -> Result<Reply, Refusal> {
-    let named = state.named_blobs();
+    let referenced = state.referenced_blobs();
     for digest in &command.blobs {
         let known = state.blobs.get(digest);
-        let is_old = known.is_some_and(|it| context.now.since(it.since) >= ForgetBlobs::KEPT);
-        if is_old && !named.contains(digest) {
+        let is_old =
+            known.is_some_and(|it| context.now.since(it.since) >= ForgetBlobs::GRACE_PERIOD);
+        if is_old && !referenced.contains(digest) {
             state.drop_blob(digest);
         }
     }

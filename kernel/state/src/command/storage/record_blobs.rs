@@ -1,25 +1,24 @@
-//! RecordBlobs: a quorum of the members holds these contents durably, so that commands may name
-//! them.
+//! Records blobs that a quorum of members has stored durably, so that commands may reference them.
 
 use kelson_model::code::Code;
 use kelson_model::id::Digest;
 use kelson_model::request::Refusal;
 
 use crate::context::Context;
-use crate::record::{BlobRecord, MOST_BLOBS};
+use crate::record::{BlobRecord, MAX_BLOBS};
 use crate::reply::{Reply, refusal};
 use crate::state::State;
 
-/// Says which blobs the cluster holds. One that is known counts as new again.
+/// Records stored blobs. Recording a known one resets its age.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RecordBlobs {
-    /// Their digests and sizes in bytes; at most [`RecordBlobs::MOST`].
+    /// Their digests and sizes in bytes; at most [`RecordBlobs::MAX_PER_ENTRY`].
     pub blobs: Vec<(Digest, u64)>,
 }
 
 impl RecordBlobs {
-    /// How many one entry may name.
-    pub const MOST: usize = 1000;
+    /// Maximum number of blobs per entry.
+    pub const MAX_PER_ENTRY: usize = 1000;
 }
 
 pub(crate) fn apply(
@@ -27,18 +26,21 @@ pub(crate) fn apply(
     context: &Context,
     command: &RecordBlobs,
 ) -> Result<Reply, Refusal> {
-    if command.blobs.len() > RecordBlobs::MOST {
+    if command.blobs.len() > RecordBlobs::MAX_PER_ENTRY {
         return Err(refusal(
-            Code::TooMuchAtOnce,
-            format!("at most {} blobs are recorded at once", RecordBlobs::MOST),
+            Code::RequestLimitExceeded,
+            format!(
+                "at most {} blobs are recorded at once",
+                RecordBlobs::MAX_PER_ENTRY
+            ),
             "record them in smaller batches",
         ));
     }
     for (digest, size) in &command.blobs {
-        if !state.blobs.contains_key(digest) && state.blobs.len() >= MOST_BLOBS {
+        if !state.blobs.contains_key(digest) && state.blobs.len() >= MAX_BLOBS {
             return Err(refusal(
-                Code::TooMuchAtOnce,
-                format!("the limit of {MOST_BLOBS} stored files and components is reached"),
+                Code::RequestLimitExceeded,
+                format!("the limit of {MAX_BLOBS} stored files and components is reached"),
                 "unreferenced ones are garbage-collected within a few hours",
             ));
         }

@@ -1,23 +1,23 @@
-//! RecordVolumes: what an agent has of its volumes, where that is not what is known.
+//! Records differences between an agent's volumes and those in the state.
 
 use kelson_model::id::{AgentId, VolumeId};
 use kelson_model::request::Refusal;
 use kelson_model::text;
 use kelson_model::volume::{VolumeLabel, VolumeState};
 
-use crate::command::agents::session::refuse_older;
+use crate::command::agents::session::reject_stale_incarnation;
 use crate::context::Context;
 use crate::record::Volume;
 use crate::reply::Reply;
 use crate::state::State;
 
-/// Says which volumes an agent has and has not. One that nobody here has made belongs to the slot
-/// that is written on it. With nothing in it, it says that all that the agent has are known.
+/// The volumes that an agent has found or is missing. An unknown volume belongs to the slot in its
+/// label. An empty report confirms that all of the agent's volumes are known.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RecordVolumes {
-    /// Who says so.
+    /// The reporting agent.
     pub agent: AgentId,
-    /// Its present start.
+    /// Its current incarnation.
     pub incarnation: u64,
     /// Volumes that it has.
     pub found: Vec<VolumeLabel>,
@@ -26,8 +26,8 @@ pub struct RecordVolumes {
 }
 
 impl RecordVolumes {
-    /// Volumes of one entry, at most.
-    pub const MOST: usize = 500;
+    /// Maximum number of volumes per entry.
+    pub const MAX_PER_ENTRY: usize = 500;
 }
 
 pub(crate) fn apply(
@@ -36,23 +36,23 @@ pub(crate) fn apply(
     command: &RecordVolumes,
 ) -> Result<Reply, Refusal> {
     let agent = command.agent;
-    if let Some(over) = refuse_older(state, agent, command.incarnation) {
+    if let Some(over) = reject_stale_incarnation(state, agent, command.incarnation) {
         return Ok(over);
     }
     if command.missing.is_empty() && command.found.is_empty() {
-        state.know_volumes(agent);
+        state.mark_volumes_reported(agent);
     }
     for id in &command.missing {
-        miss(state, context, agent, *id);
+        record_missing(state, context, agent, *id);
     }
     for label in &command.found {
-        find(state, context, agent, label);
+        record_found(state, context, agent, label);
     }
     Ok(context.done(None))
 }
 
-/// An agent does not have a volume: it has deleted it as it should, or it is gone.
-fn miss(state: &mut State, context: &Context, agent: AgentId, id: VolumeId) {
+/// Handles a volume that the agent lacks: it was either deleted as ordered or lost.
+fn record_missing(state: &mut State, context: &Context, agent: AgentId, id: VolumeId) {
     let known = state.volumes.get(&id).cloned();
     let Some(volume) = known.filter(|volume| volume.agent == agent) else {
         return;
@@ -69,14 +69,14 @@ fn miss(state: &mut State, context: &Context, agent: AgentId, id: VolumeId) {
                 state: VolumeState::Missing,
                 ..Volume::clone(&volume)
             });
-            state.show_again(&volume.object);
+            state.resend_to_scheduler(&volume.object);
         }
         VolumeState::Creating | VolumeState::Missing => {}
     }
 }
 
-/// An agent has a volume that was missing, or that nobody here knows.
-fn find(state: &mut State, context: &Context, agent: AgentId, label: &VolumeLabel) {
+/// Handles a volume that the agent has and that was missing or unknown.
+fn record_found(state: &mut State, context: &Context, agent: AgentId, label: &VolumeLabel) {
     let VolumeLabel {
         id,
         object,
@@ -105,13 +105,13 @@ fn find(state: &mut State, context: &Context, agent: AgentId, label: &VolumeLabe
                 id: *id,
                 object: object.clone(),
                 slot: *slot,
-                name: text::cut(name, 63),
+                name: text::truncate(name, 63),
                 agent,
                 size: *size,
                 state: VolumeState::Ready,
-                made: context.wall,
+                created: context.wall,
                 orphaned: Some(context.wall),
-                made_for: None,
+                original_name: None,
                 note: None,
             };
             let message = format!(
@@ -122,7 +122,7 @@ fn find(state: &mut State, context: &Context, agent: AgentId, label: &VolumeLabe
         }
     };
     state.push_event(context.event("VolumeFound", Some(object), message));
-    state.pass_volume(*id);
+    state.skip_volume_id(*id);
     state.put_volume(volume);
-    state.show_again(object);
+    state.resend_to_scheduler(object);
 }

@@ -1,6 +1,6 @@
 //! Commands for task status, task messages, eviction and preemption.
 
-pub(super) mod enforce_limit;
+pub(super) mod enforce_quota;
 pub(super) mod move_tasks;
 pub(super) mod preempt;
 pub(super) mod record_statuses;

@@ -1,5 +1,5 @@
-//! Preempt: agents make room for a demand of higher priority that finds none. Who gives way is
-//! found out here, whatever the leader thought; of tasks that start together for all, or nobody.
+//! Preempts tasks for an unplaceable demand of higher priority. The victims are selected here,
+//! regardless of what the leader computed. For a gang, preemption is all-or-nothing.
 
 use std::sync::Arc;
 
@@ -7,26 +7,28 @@ use kelson_model::id::AgentId;
 use kelson_scheduler_api::SeatId;
 
 use crate::context::Context;
-use crate::lifecycle::claim_room;
-use crate::placement::{Budgets, Claimant, MOST_PREEMPTED_AGENTS, Outlook, Spare};
+use crate::lifecycle::claim_capacity;
+use crate::placement::{
+    DisruptionBudgets, MAX_PREEMPTED_AGENTS, PreemptionOutcome, Preemptor, SpareCapacity,
+};
 use crate::record::Agent;
 use crate::reply::Reply;
 use crate::state::State;
 
-/// Has agents make room for a demand.
+/// Frees capacity on agents for a demand.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Preempt {
-    /// Whose demand.
+    /// The seat that has the demand.
     pub seat: SeatId,
-    /// Its key.
+    /// The demand's key.
     pub key: u64,
-    /// Where, in the order in which they are asked until there is room for all.
+    /// The candidate agents, tried in order until all tasks fit.
     pub agents: Vec<AgentId>,
 }
 
 impl Preempt {
-    /// Agents of one entry, at most: what runs there is gone through at once.
-    pub const MOST: usize = MOST_PREEMPTED_AGENTS;
+    /// Maximum number of agents per entry, because all their tasks are scanned at once.
+    pub const MAX_AGENTS: usize = MAX_PREEMPTED_AGENTS;
 }
 
 pub(crate) fn apply(state: &mut State, context: &Context, command: &Preempt) -> Reply {
@@ -35,43 +37,44 @@ pub(crate) fn apply(state: &mut State, context: &Context, command: &Preempt) -> 
         let mut rows = seat.demand.iter();
         rows.find(|row| row.key == command.key).cloned()
     });
-    let claimant = demand.and_then(|demand| Claimant::of(state, &command.seat, &demand));
+    let claimant = demand.and_then(|demand| Preemptor::for_demand(state, &command.seat, &demand));
     let Some(claimant) = claimant else {
         return context.done(None);
     };
     let matchers = claimant.matchers(state, &command.seat);
-    let mut budgets = Budgets::of(state);
+    let mut budgets = DisruptionBudgets::new(state);
     if claimant.is_gang() {
-        let agents = command.agents.iter().take(Preempt::MOST);
+        let agents = command.agents.iter().take(Preempt::MAX_AGENTS);
         let agents = agents.filter_map(|id| state.agents.get(id).cloned());
-        let agents: Vec<Arc<Agent>> = agents.filter(|agent| matchers.suits(agent)).collect();
-        let victims = claimant.gather(state, &agents, &mut budgets);
-        claim_room(state, context, &claimant.demand, &victims);
+        let agents: Vec<Arc<Agent>> = agents.filter(|agent| matchers.matches(agent)).collect();
+        let victims = claimant.gang_victims(state, &agents, &mut budgets);
+        claim_capacity(state, context, &claimant.demand, &victims);
         return context.done(None);
     }
-    // Only the leader knows who else counts on what is spare: each agent that it names is needed
-    // for one task at least. Where that is too few, it asks again.
+    // Only the leader knows which other demands rely on the spare capacity, so assume that each
+    // listed agent is needed for at least one task. If that is too few, the leader proposes again.
     let named = u32::try_from(command.agents.len()).unwrap_or(u32::MAX);
-    let mut left = claimant.left;
+    let mut left = claimant.unclaimed;
     if left > named {
-        // What is not counted here is too much on the last agent alone: the leader counts all.
-        let mut spare = Spare::of(state, Preempt::MOST);
-        let missing = claimant.count_on(&mut spare, |agent| matchers.suits(agent));
+        // Spare capacity that is missed here causes excess preemption only on the last agent,
+        // because the leader counts all of it.
+        let mut spare = SpareCapacity::from_claims(state, Preempt::MAX_AGENTS);
+        let missing = claimant.consume_spare(&mut spare, |agent| matchers.matches(agent));
         left = missing.max(named);
     }
-    for id in command.agents.iter().take(Preempt::MOST) {
+    for id in command.agents.iter().take(Preempt::MAX_AGENTS) {
         let agent = state.agents.get(id).cloned();
-        let Some(agent) = agent.filter(|agent| left > 0 && matchers.suits(agent)) else {
+        let Some(agent) = agent.filter(|agent| left > 0 && matchers.matches(agent)) else {
             continue;
         };
-        match claimant.look_at(state, &agent, (left, 1), &mut budgets) {
-            Outlook::Room(count) => left = left.saturating_sub(count),
-            Outlook::Victims(victims) => {
+        match claimant.evaluate_agent(state, &agent, (left, 1), &mut budgets) {
+            PreemptionOutcome::Fits(count) => left = left.saturating_sub(count),
+            PreemptionOutcome::Victims(victims) => {
                 left = left.saturating_sub(victims.count);
                 budgets.spend(state, &victims.tasks);
-                claim_room(state, context, &claimant.demand, &[victims]);
+                claim_capacity(state, context, &claimant.demand, &[victims]);
             }
-            Outlook::Nothing => {}
+            PreemptionOutcome::Infeasible => {}
         }
     }
     context.done(None)

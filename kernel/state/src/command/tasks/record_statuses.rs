@@ -1,14 +1,14 @@
-//! RecordStatuses: what an agent says of its tasks; each (task, sequence) counts once, and terminal
-//! is terminal.
+//! Records an agent's task status updates. Each (task, sequence) is applied once, and a terminal
+//! state is final.
 
 use kelson_model::id::{AgentId, TaskId};
 use kelson_model::task::{CheckState, ExitCause, TaskState, TaskStatus};
 use kelson_model::time::ClusterTime;
 use serde::Deserialize;
 
-use crate::command::agents::session::refuse_older;
+use crate::command::agents::session::reject_stale_incarnation;
 use crate::context::Context;
-use crate::lifecycle::{Step, end_task, settle_volumes, tell_of};
+use crate::lifecycle::{TaskMilestone, emit_task_events, finish_volume_creation, terminate_task};
 use crate::reply::Reply;
 use crate::state::State;
 
@@ -16,18 +16,18 @@ use crate::state::State;
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RecordStatuses {
-    /// Who says so.
+    /// The reporting agent.
     pub agent: AgentId,
     /// The incarnation of its session; an older one is refused.
     pub incarnation: u64,
-    /// What it says.
+    /// The updates.
     pub statuses: Vec<TaskStatus>,
 }
 
 impl RecordStatuses {
-    /// The same as far as a cluster of this version knows why tasks end.
+    /// Strips the exit causes that this cluster version does not support.
     #[must_use]
-    pub fn known_since(mut self, cluster_version: u32) -> Self {
+    pub fn restricted_to(mut self, cluster_version: u32) -> Self {
         let statuses = self.statuses.iter_mut();
         for exit in statuses.filter_map(|status| status.exit.as_mut()) {
             if cluster_version < 2 && exit.cause == Some(ExitCause::MachineUnfit) {
@@ -41,19 +41,19 @@ impl RecordStatuses {
 pub(crate) fn apply(state: &mut State, context: &Context, command: &RecordStatuses) -> Reply {
     let mut running = Vec::new();
     let reply = record(state, context, command, &mut running);
-    tell_of(state, context, Step::Running, &running);
+    emit_task_events(state, context, TaskMilestone::Running, &running);
     reply
 }
 
-/// Records a batch, and adds the tasks that run since it to those that people are told of: agents
-/// that say so together are told of together.
+/// Records a batch and adds the tasks that started running to `running`, so that events can be
+/// aggregated across the agents of one entry.
 pub(crate) fn record(
     state: &mut State,
     context: &Context,
     command: &RecordStatuses,
     running: &mut Vec<TaskId>,
 ) -> Reply {
-    if let Some(over) = refuse_older(state, command.agent, command.incarnation) {
+    if let Some(over) = reject_stale_incarnation(state, command.agent, command.incarnation) {
         return over;
     }
     for status in &command.statuses {
@@ -65,8 +65,8 @@ pub(crate) fn record(
     context.done(None)
 }
 
-/// Applies one update; unknown tasks, repeated sequences and updates after the end change nothing.
-/// Returns whether the task runs since then.
+/// Applies one update. Unknown tasks, repeated sequence numbers and updates after termination are
+/// ignored. Returns whether the task started running.
 fn record_one(state: &mut State, context: &Context, agent: AgentId, status: &TaskStatus) -> bool {
     let Some(task) = state.tasks.get(status.task) else {
         return false;
@@ -75,41 +75,41 @@ fn record_one(state: &mut State, context: &Context, agent: AgentId, status: &Tas
         return false;
     }
     let healthy_since = match (status.health, task.healthy_since()) {
-        // A task that ends has no health any more; how long it was healthy still counts for the
-        // next attempt.
+        // A stopping task has no health, but how long it was healthy still matters for the next
+        // attempt.
         (_, since) if matches!(status.state, TaskState::Stopping) || status.state.is_terminal() => {
             since
         }
         (CheckState::Healthy, Some(since)) => Some(since),
-        // Cluster time stands still while no member leads, so a task may have been healthy for
-        // longer than the cluster has had time; and to schedulers, the time 0 is none.
+        // Cluster time stops while there is no leader, so a task may have been healthy for longer
+        // than all elapsed cluster time. Schedulers read time 0 as unset.
         (CheckState::Healthy, None) => Some(ClusterTime(
             context.now.0.saturating_sub(status.healthy_for).max(1),
         )),
         (CheckState::Unknown | CheckState::Unhealthy, _) => None,
     };
-    let is_moved = task.state() != status.state;
-    let has_begun = status.pid.is_some() && task.pid().is_none();
+    let state_changed = task.state() != status.state;
+    let has_started = status.pid.is_some() && task.pid().is_none();
     let mut draft = task.draft();
     draft.set_sequence(status.sequence);
     draft.set_health(status.health, healthy_since);
     draft.set_ready(status.ready && !status.state.is_terminal());
-    draft.set_program(status.pid, status.started_at.or(task.started_at()));
-    draft.set_words(&status.isolation, &status.message);
-    if has_begun {
-        settle_volumes(state, draft.as_ref(), true);
+    draft.set_process(status.pid, status.started_at.or(task.started_at()));
+    draft.set_status_text(&status.isolation, &status.message);
+    if has_started {
+        finish_volume_creation(state, draft.as_ref(), true);
     }
     if status.state.is_terminal() {
         let exit = status.exit.clone().unwrap_or_default();
         if let Some(has_run) = exit.has_run() {
-            settle_volumes(state, draft.as_ref(), has_run);
+            finish_volume_creation(state, draft.as_ref(), has_run);
         }
-        end_task(state, context, draft, status.state, exit);
+        terminate_task(state, context, draft, status.state, exit);
         return false;
     }
-    if is_moved {
+    if state_changed {
         draft.set_state(status.state, context.now);
     }
     state.put_task(draft);
-    is_moved && status.state == TaskState::Running
+    state_changed && status.state == TaskState::Running
 }

@@ -1,36 +1,37 @@
-//! RecordWords: what tasks of an agent have said to their schedulers, and what they have taken of
-//! what these say; see `state/task_messages.rs`.
+//! Records messages from tasks to their schedulers, and acknowledgements in the other direction.
+//! See `state/task_messages.rs`.
 
 use kelson_model::id::AgentId;
 use kelson_model::request::Refusal;
 
-use crate::command::agents::session::refuse_older;
+use crate::command::agents::session::reject_stale_incarnation;
 use crate::context::Context;
-use crate::record::TaskWords;
+use crate::record::TaskMessageUpdate;
 use crate::reply::Reply;
 use crate::state::State;
 
-/// Records what tasks of one agent say.
+/// Records the messages of one agent's tasks.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RecordWords {
-    /// Whose they are.
+pub struct RecordTaskMessages {
+    /// The reporting agent.
     pub agent: AgentId,
     /// The incarnation of its session; an older one is refused.
     pub incarnation: u64,
-    /// What they say. What does not count now changes nothing; the state tells what did.
-    pub tasks: Vec<TaskWords>,
+    /// The updates. Messages that cannot be accepted now are ignored; the state shows which were
+    /// accepted.
+    pub tasks: Vec<TaskMessageUpdate>,
 }
 
 pub(crate) fn apply(
     state: &mut State,
     context: &Context,
-    command: &RecordWords,
+    command: &RecordTaskMessages,
 ) -> Result<Reply, Refusal> {
-    if let Some(over) = refuse_older(state, command.agent, command.incarnation) {
+    if let Some(over) = reject_stale_incarnation(state, command.agent, command.incarnation) {
         return Ok(over);
     }
-    for words in &command.tasks {
-        state.record_words(command.agent, words);
+    for update in &command.tasks {
+        state.record_task_messages(command.agent, update);
     }
     Ok(context.done(None))
 }

@@ -1,4 +1,4 @@
-//! StopTask: ends one task by hand. Its scheduler replaces it; the drift report names who did it.
+//! Stops one task manually. Its scheduler replaces it, and the drift report names the user.
 
 use kelson_model::code::Code;
 use kelson_model::request::{Refusal, StopTask};
@@ -14,7 +14,7 @@ pub(crate) fn apply(
     context: &Context,
     command: &StopTask,
 ) -> Result<Reply, Refusal> {
-    if !state.tasks.contains(command.task) && state.end_stranger(command.task) {
+    if !state.tasks.contains(command.task) && state.stop_unknown_task(command.task) {
         return Ok(context.done(None));
     }
     let key = match state.tasks.get(command.task) {

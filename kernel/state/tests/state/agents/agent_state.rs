@@ -34,7 +34,7 @@ fn the_tasks_of_a_gone_agent_are_lost_and_hold_nothing() {
     world.set_agent(agent, AgentState::Gone);
     assert_eq!(world.task(ended).state, TaskState::Finished);
     assert_eq!(world.task(running).state, TaskState::Lost);
-    assert!(!world.seen(running).is_ended_by_hand());
+    assert!(!world.seen(running).is_stopped_manually());
     assert_eq!(world.the_agent(agent).used.cpus.0, 0);
 }
 

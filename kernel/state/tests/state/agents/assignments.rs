@@ -7,7 +7,9 @@ use kelson_model::object::DriftPolicy;
 use kelson_model::task::TaskState;
 use kelson_scheduler_api::Op;
 use kelson_state::RowKey;
-use kelson_state::assignment::{Order, assignment, full_assignment, needs_file, secret_of};
+use kelson_state::assignment::{
+    AssignedAction, assignment, full_assignment, needs_file, secret_of,
+};
 use kelson_state::report::task_row;
 use serde_json::json;
 
@@ -20,16 +22,16 @@ fn a_task_is_told_what_to_run_then_to_end_then_to_be_forgotten_under_growing_gen
     world.serve(&service("web"), spec("a", 1));
     let task = world.launch(&service("web"), 2, agent);
     let run = assignment(&world.state, world.seen(task));
-    let Order::Run(order) = &run.order else {
+    let AssignedAction::Run(order) = &run.order else {
         panic!("{run:?}");
     };
     assert_eq!(order.template.run.command, "a");
     world.kill(task, kelson_model::task::StopReason::ScaledDown);
     let stop = assignment(&world.state, world.seen(task));
-    assert!(matches!(stop.order, Order::Stop(_)));
+    assert!(matches!(stop.order, AssignedAction::Stop(_)));
     world.say(task, TaskState::Killed);
     let forget = assignment(&world.state, world.seen(task));
-    assert_eq!(forget.order, Order::Forget);
+    assert_eq!(forget.order, AssignedAction::Forget);
     assert!(run.generation < stop.generation && stop.generation < forget.generation);
     assert!(full_assignment(&world.state, agent).is_empty());
 }
@@ -113,7 +115,7 @@ fn a_task_takes_less_where_its_launch_says_so_and_never_more_than_its_template_a
     assert_eq!(world.task(small).template_id, world.task(whole).template_id);
 
     let told = |task| match assignment(&world.state, world.seen(task)).order {
-        Order::Run(order) => order.resources,
+        AssignedAction::Run(order) => order.resources,
         other => panic!("it is not told to run: {other:?}"),
     };
     assert_eq!(told(small), [("cpus".to_owned(), 250)].into());
@@ -174,7 +176,7 @@ fn a_secret_is_for_the_agent_of_a_task_that_names_it_and_while_that_has_to_run()
     assert_eq!(given(&world, one, "db"), None);
     assert_eq!(in_use(&world), 1);
     // It can be gone back to.
-    assert!(world.state.named_blobs().contains(&old));
+    assert!(world.state.referenced_blobs().contains(&old));
 }
 
 #[test]
@@ -211,7 +213,7 @@ fn a_task_runs_on_while_a_kept_generation_has_its_template() {
     }
     assert!(world.object(&web).generation_of(1).is_none());
     let order = assignment(&world.state, world.seen(task)).order;
-    assert!(matches!(order, Order::Run(_)), "{order:?}");
+    assert!(matches!(order, AssignedAction::Run(_)), "{order:?}");
 }
 
 #[test]
@@ -230,7 +232,7 @@ fn a_task_of_the_good_generation_runs_on_however_old_it_is() {
         world.serve(&web, spec(&format!("b{number}"), 1));
     }
     let order = assignment(&world.state, world.seen(task)).order;
-    assert!(matches!(order, Order::Run(_)), "{order:?}");
+    assert!(matches!(order, AssignedAction::Run(_)), "{order:?}");
 }
 
 #[test]
@@ -241,7 +243,7 @@ fn enforced_drift_is_told_to_the_agent() {
     world.serve(&web, spec("a", 1));
     let task = world.launch(&web, 0, agent);
     let order = assignment(&world.state, world.seen(task)).order;
-    assert!(matches!(order, Order::Run(run) if run.is_drift_enforced));
+    assert!(matches!(order, AssignedAction::Run(run) if run.is_drift_enforced));
     world.set_by_hand(&web, "/spec/instances", json!(2));
     assert_eq!(
         world.task(task).assignment,
@@ -265,7 +267,7 @@ fn a_change_of_the_drift_policy_reaches_the_tasks_that_run() {
     world.commit(vec![reported], Vec::new());
     let told = assignment(&world.state, world.seen(task));
     assert_eq!(told.generation, 2);
-    assert!(matches!(told.order, Order::Run(run) if !run.is_drift_enforced));
+    assert!(matches!(told.order, AssignedAction::Run(run) if !run.is_drift_enforced));
     let changed = world.state.changed_since(before.1).unwrap();
     assert!(changed.contains(&RowKey::Task(task)));
     assert_eq!(world.task(stopped), before.0, "it is asked to end already");

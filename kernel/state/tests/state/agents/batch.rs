@@ -3,12 +3,12 @@ use kelson_model::id::AgentId;
 use kelson_model::session::SessionEnd;
 use kelson_model::task::TaskState;
 use kelson_state::Reply;
-use kelson_state::command::{Command, OfAgent, RecordStatuses, SetAgentState, Together};
+use kelson_state::command::{AgentBatch, AgentCommand, Command, RecordStatuses, SetAgentState};
 
 use crate::support::world::{World, service, session_over, spec, status};
 
-fn unreachable(agent: AgentId) -> OfAgent {
-    OfAgent::State(SetAgentState {
+fn unreachable(agent: AgentId) -> AgentCommand {
+    AgentCommand::State(SetAgentState {
         agent,
         incarnation: 1,
         session: None,
@@ -25,7 +25,7 @@ fn what_comes_together_counts_each_for_itself_and_in_its_order() {
     world.serve(&web, spec("true", 1));
     let task = world.launch(&web, 0, two);
     let statuses = |agent, incarnation, sequence, state| {
-        OfAgent::Statuses(RecordStatuses {
+        AgentCommand::Statuses(RecordStatuses {
             agent,
             incarnation,
             statuses: vec![status(task, sequence, state)],
@@ -38,7 +38,7 @@ fn what_comes_together_counts_each_for_itself_and_in_its_order() {
         statuses(two, 9, 2, TaskState::Failed),
         statuses(two, 1, 3, TaskState::Stopping),
     ];
-    let Reply::Together(replies) = world.apply(Command::Together(Together { commands })) else {
+    let Reply::Together(replies) = world.apply(Command::Together(AgentBatch { commands })) else {
         panic!("one reply for each");
     };
     let [first, second, unknown, older, last] = replies.try_into().unwrap();

@@ -6,8 +6,8 @@ use kelson_model::id::AgentId;
 use kelson_model::quantity::Millis;
 use kelson_model::request::{CordonAgent, DeclareGone, DrainAgent, ResumeAgent};
 use kelson_model::task::{StopReason, TaskState};
-use kelson_state::assignment::{Order, assignment};
-use kelson_state::command::{Command, SetClusterVersion, SettleAgents};
+use kelson_state::assignment::{AssignedAction, assignment};
+use kelson_state::command::{Command, ProcessAgentDeadlines, SetClusterVersion};
 
 use crate::support::world::{World, launch, service, spec, through_snapshot};
 
@@ -33,7 +33,7 @@ fn a_drained_agent_gets_nothing_new_and_ends_nothing_by_itself() {
     assert_eq!(refused[0].reason, "the agent is drained");
     world.wait(10_000_000);
     let agents = vec![agent];
-    world.done(Command::SettleAgents(SettleAgents { agents }));
+    world.done(Command::SettleAgents(ProcessAgentDeadlines { agents }));
     assert_eq!(world.task(task).stop, None);
     world.done(Command::ResumeAgent(ResumeAgent { agent }));
     world.launch(&service("web"), 1, agent);
@@ -65,7 +65,7 @@ fn what_a_drain_has_left_is_ended_at_its_deadline_and_not_before() {
     world.done(drain(agent, Some(Millis(60_000))));
     let settle = || {
         let agents = vec![agent];
-        Command::SettleAgents(SettleAgents { agents })
+        Command::SettleAgents(ProcessAgentDeadlines { agents })
     };
     world.wait(59_999);
     world.done(settle());
@@ -74,10 +74,10 @@ fn what_a_drain_has_left_is_ended_at_its_deadline_and_not_before() {
     world.done(settle());
     assert_eq!(world.task(task).stop.unwrap().reason, StopReason::Drained);
     let order = assignment(&world.state, world.seen(task)).order;
-    assert_eq!(order, Order::Stop(StopReason::Drained));
-    assert!(!world.seen(task).is_ended_by_hand());
+    assert_eq!(order, AssignedAction::Stop(StopReason::Drained));
+    assert!(!world.seen(task).is_stopped_manually());
     // Nothing more is due.
-    assert_eq!(world.state.settles_at(&world.the_agent(agent)), None);
+    assert_eq!(world.state.next_deadline(&world.the_agent(agent)), None);
     world.say(task, TaskState::Killed);
     world.done(Command::ResumeAgent(ResumeAgent { agent }));
     let next = world.launch(&service("web"), 0, agent);

@@ -5,7 +5,7 @@ use kelson_model::id::{AgentId, Index, TaskId};
 use kelson_model::request::{DeclareGone, SetLossLimit};
 use kelson_model::task::{ExitCause, TaskState};
 use kelson_state::assignment::full_assignment;
-use kelson_state::command::{Command, RegisterAgent, SetClusterVersion, SettleAgents};
+use kelson_state::command::{Command, ProcessAgentDeadlines, RegisterAgent, SetClusterVersion};
 use kelson_state::{Entry, LEASE, State, apply};
 use serde_json::{Value, json};
 
@@ -19,7 +19,7 @@ fn waiting(replace_after: &str) -> Value {
 
 impl World {
     fn settle(&mut self, agent: AgentId) {
-        self.done(Command::SettleAgents(SettleAgents {
+        self.done(Command::SettleAgents(ProcessAgentDeadlines {
             agents: vec![agent],
         }));
     }
@@ -64,7 +64,7 @@ fn a_task_is_lost_when_its_workload_waits_no_longer_and_never_before() {
         (u64::from(u32::MAX), [true, true, false]),
     ] {
         world.wait(wait);
-        let due = world.state.settles_at(&world.the_agent(agent));
+        let due = world.state.next_deadline(&world.the_agent(agent));
         world.settle(agent);
         assert_eq!(lost(&world), expected);
         let is_due = due.is_some_and(|due| due <= world.now);
@@ -221,9 +221,9 @@ fn where_too_many_go_at_once_nothing_is_lost_until_enough_are_back() {
         for agent in 1..=most {
             mark(&mut world, agent, AgentState::Unreachable);
         }
-        assert!(!world.state.losses().are_held(), "{most} of {count}");
+        assert!(!world.state.losses().exceed_limit(), "{most} of {count}");
         mark(&mut world, most + 1, AgentState::Unreachable);
-        assert!(world.state.losses().are_held());
+        assert!(world.state.losses().exceed_limit());
         assert!(world.has_event("LossesHeld"));
         world.wait(10_000_000);
         world.settle(AgentId(1));
@@ -247,8 +247,8 @@ fn how_many_may_be_lost_at_once_is_a_setting() {
     for agent in 1..=5 {
         mark(&mut world, agent, AgentState::Unreachable);
     }
-    assert!(world.state.losses().are_held());
+    assert!(world.state.losses().exceed_limit());
     world.done(Command::SetLossLimit(SetLossLimit { percent: 50 }));
-    assert!(!world.state.losses().are_held());
+    assert!(!world.state.losses().exceed_limit());
     world.refused(Command::SetLossLimit(SetLossLimit { percent: 101 }));
 }

@@ -3,7 +3,7 @@
 use kelson_model::id::{AgentId, Index, TaskId, WorkloadId};
 use kelson_model::request::{DeclareGone, FinishRestore};
 use kelson_model::task::TaskState;
-use kelson_state::command::{Command, RecordStrangers, RecordVolumes, SetClusterVersion};
+use kelson_state::command::{Command, RecordUnknownTasks, RecordVolumes, SetClusterVersion};
 use kelson_state::report::object_status;
 use kelson_state::{Records, StartHold};
 
@@ -31,7 +31,7 @@ fn restored(instances: u32) -> (World, [AgentId; 2], Vec<TaskId>) {
     let tasks = (0..instances)
         .map(|slot| world.launch(&service("web"), slot, agents[0]))
         .collect();
-    world.state = world.state.founded_anew("another", 1000, &[]);
+    world.state = world.state.restored_as("another", 1000, &[]);
     (world, agents, tasks)
 }
 
@@ -40,7 +40,7 @@ fn report(world: &mut World, agent: AgentId, unmanaged: Option<&str>) {
         .iter()
         .map(|it| (TaskId(99), (*it).to_owned()))
         .collect();
-    world.done(Command::RecordStrangers(RecordStrangers {
+    world.done(Command::RecordStrangers(RecordUnknownTasks {
         agent,
         incarnation: 1,
         tasks,
@@ -110,7 +110,7 @@ fn no_member_with_a_volume_starts_beside_an_unmanaged_one() {
     let agent = world.attach(keeper(4, 1024));
     world.serve(&service("db"), with_volume(template("a", 100, 16), 1));
     let primary = world.launch(&service("db"), 0, agent);
-    world.state = world.state.founded_anew("another", 1000, &[]);
+    world.state = world.state.restored_as("another", 1000, &[]);
     report(&mut world, agent, Some("db.1 of Service default/db"));
     assert_eq!(
         hold(&world, primary),
@@ -203,7 +203,7 @@ fn a_run_waits_for_the_finish_and_for_unmanaged_tasks_in_any_slot() {
     let (agent, job) = (world.agent(4, 1024), service("job"));
     world.serve(&job, template("a", 100, 16));
     let first = world.launch(&job, 0, agent);
-    world.state = world.state.founded_anew("another", 1000, &[]);
+    world.state = world.state.restored_as("another", 1000, &[]);
     world.state.hold_until_finished();
     report(&mut world, agent, None);
     // The old cluster may have started other indexes while this one ran.
@@ -229,7 +229,7 @@ fn a_snapshot_of_an_older_version_is_held_once_the_version_rises() {
     let agent = world.agent(4, 1024);
     world.serve(&service("web"), spec("a", 1));
     let task = world.launch(&service("web"), 0, agent);
-    world.state = through_snapshot(&world.state.founded_anew("another", 1000, &[]));
+    world.state = through_snapshot(&world.state.restored_as("another", 1000, &[]));
     world.done(Command::SetClusterVersion(SetClusterVersion { version: 3 }));
     report(&mut world, agent, None);
     assert_eq!(hold(&world, task), Some(StartHold::Unaccounted));

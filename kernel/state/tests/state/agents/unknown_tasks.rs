@@ -3,13 +3,13 @@ use kelson_model::code::Code;
 use kelson_model::id::{AgentId, Index, TaskId};
 use kelson_model::request::StopTask;
 use kelson_model::task::TaskState;
-use kelson_state::command::{Command, RecordStrangers};
-use kelson_state::record::MOST_STRANGERS;
+use kelson_state::command::{Command, RecordUnknownTasks};
+use kelson_state::record::MAX_UNKNOWN_TASKS;
 
 use crate::support::world::{World, service, spec};
 
 fn told(agent: AgentId, tasks: impl Iterator<Item = u64>) -> Command {
-    Command::RecordStrangers(RecordStrangers {
+    Command::RecordStrangers(RecordUnknownTasks {
         agent,
         incarnation: 1,
         tasks: tasks
@@ -26,7 +26,7 @@ fn tasks_that_nobody_here_launched_are_known_and_end_by_name_alone() {
     let own = world.launch(&service("web"), 0, agent);
     world.done(told(agent, [own.0, 4711, 4712].into_iter()));
     let ids = |world: &World| -> Vec<u64> {
-        let strangers = world.state.strangers_on(agent);
+        let strangers = world.state.unknown_tasks_on(agent);
         strangers.map(|(task, _)| task.0).collect()
     };
     assert_eq!(ids(&world), [4711, 4712], "its own is none");
@@ -34,20 +34,20 @@ fn tasks_that_nobody_here_launched_are_known_and_end_by_name_alone() {
     let before = world.state.index;
     // It says so again, and what was asked for stays so.
     world.done(told(agent, [4711, 4712].into_iter()));
-    let ending = |task| world.state.strangers[&agent][&TaskId(task)].is_ending;
+    let ending = |task| world.state.strangers[&agent][&TaskId(task)].is_stopping;
     assert!(ending(4711) && !ending(4712));
     assert!(world.state.index > before);
     world.done(told(agent, [4712].into_iter()));
     assert_eq!(ids(&world), [4712]);
     let gone = world.refused(Command::StopTask(StopTask { task: TaskId(4711) }));
     assert_eq!(gone.code, Code::NoSuchTask);
-    world.done(told(agent, 10_000..10_000 + 2 * MOST_STRANGERS as u64));
-    assert_eq!(ids(&world).len(), MOST_STRANGERS);
+    world.done(told(agent, 10_000..10_000 + 2 * MAX_UNKNOWN_TASKS as u64));
+    assert_eq!(ids(&world).len(), MAX_UNKNOWN_TASKS);
     world.done(told(agent, [u64::MAX].into_iter()));
     let next = world.launch(&service("web"), 0, agent);
     assert_eq!(
         next.0,
-        10_000 + 2 * MOST_STRANGERS as u64,
+        10_000 + 2 * MAX_UNKNOWN_TASKS as u64,
         "no id is there twice"
     );
 }
@@ -61,7 +61,7 @@ fn a_new_cluster_waits_for_the_agents_and_its_orders_and_ids_are_newer() {
     world.say(task, TaskState::Running);
     let skipped = 1_000_000;
     let before = world.state.clone();
-    let after = before.founded_anew("another", skipped, &[]);
+    let after = before.restored_as("another", skipped, &[]);
     assert_eq!(after.cluster, "another");
     assert_eq!(after.agents[&agent].state, AgentState::Unreachable);
     let (old, new) = (before.tasks.get(task), after.tasks.get(task));

@@ -1,4 +1,4 @@
-use kelson_state::command::{Command, FoundCluster};
+use kelson_state::command::{BootstrapCluster, Command};
 
 use crate::support::world::World;
 
@@ -6,7 +6,7 @@ use crate::support::world::World;
 fn a_cluster_keeps_the_name_that_it_was_given_first() {
     let mut world = World::empty();
     for name in ["one", "two"] {
-        world.done(Command::FoundCluster(FoundCluster {
+        world.done(Command::FoundCluster(BootstrapCluster {
             cluster: name.to_owned(),
         }));
     }

@@ -60,7 +60,10 @@ fn requests_under_way_at_once_may_come_in_any_order_and_one_behind_the_window_is
     assert_eq!(world.object(&service("web")).spec.value()["instances"], 3);
     world.apply_entry(&asked(&world, "c", 2 + Submission::WINDOW, scale(4)));
     let before = world.state.clone();
-    assert_eq!(refused(world.apply_entry(&earlier)).code, Code::TooLate);
+    assert_eq!(
+        refused(world.apply_entry(&earlier)).code,
+        Code::SequenceTooOld
+    );
     assert!(is_unchanged(&before, &world.state));
     let other = asked(&world, "d", 1, scale(3));
     assert!(matches!(world.apply_entry(&other), Reply::Done { .. }));
@@ -87,7 +90,7 @@ fn a_client_that_was_forgotten_is_refused_and_a_new_one_is_not() {
     }
     let before = world.state.clone();
     let refusal = refused(world.apply_entry(&asked_first));
-    assert_eq!(refusal.code, Code::ClientForgotten);
+    assert_eq!(refusal.code, Code::ClientExpired);
     assert!(is_unchanged(&before, &world.state));
     let new = Entry {
         since: Some(before.time),

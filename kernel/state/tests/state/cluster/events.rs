@@ -3,7 +3,7 @@
 use kelson_model::event::Event;
 use kelson_model::id::{Index, TaskId};
 use kelson_model::task::TaskState;
-use kelson_state::command::{Command, OfAgent, RecordStatuses, Together};
+use kelson_state::command::{AgentBatch, AgentCommand, Command, RecordStatuses};
 use kelson_state::{Records, Reply, RowKey, State};
 
 use crate::support::world::{World, desired, launch, service, spec, status};
@@ -12,11 +12,12 @@ use crate::support::world::{World, desired, launch, service, spec, status};
 fn a_row_names_its_event_also_where_earlier_ones_of_its_entry_are_not_kept() {
     let mut world = World::new();
     let before = world.state.index;
-    let objects = (0..Event::KEPT + 200).map(|n| desired(&service(&format!("s{n}")), spec("a", 0)));
+    let objects =
+        (0..Event::MAX_RETAINED + 200).map(|n| desired(&service(&format!("s{n}")), spec("a", 0)));
     world.commit(objects.collect(), Vec::new());
     let state = &world.state;
-    assert!(!state.knows_events_since(before));
-    assert!(state.knows_events_since(state.index));
+    assert!(!state.retains_events_since(before));
+    assert!(state.retains_events_since(state.index));
     let rows: Vec<(u64, u32)> = state
         .changed_since(before)
         .unwrap()
@@ -55,7 +56,7 @@ fn events_of_a_snapshot_that_does_not_number_them_are_numbered() {
     }
     let read = State::from(older);
     assert_eq!(read.events, world.state.events);
-    assert!(!read.knows_events_since(Index(0)));
+    assert!(!read.retains_events_since(Index(0)));
 }
 
 /// What the newest entry has told, by reason.
@@ -97,7 +98,7 @@ fn many_tasks_of_a_workload_that_start_at_once_are_one_event_and_a_few_are_told_
     let statuses = agents.map(|agent| {
         let tasks = (1..=12).map(TaskId);
         let own = tasks.filter(|task| world.seen(*task).agent() == agent);
-        OfAgent::Statuses(RecordStatuses {
+        AgentCommand::Statuses(RecordStatuses {
             agent,
             incarnation: 1,
             statuses: own
@@ -106,7 +107,7 @@ fn many_tasks_of_a_workload_that_start_at_once_are_one_event_and_a_few_are_told_
         })
     });
     let commands = statuses.into();
-    let reply = world.apply(Command::Together(Together { commands }));
+    let reply = world.apply(Command::Together(AgentBatch { commands }));
     assert!(matches!(reply, Reply::Together(_)), "{reply:?}");
     let running = "12 tasks of generation 1, web.0 among them, run on 2 agents";
     assert_eq!(told(&world.state), [("TaskRunning", running)]);

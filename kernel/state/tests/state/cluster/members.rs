@@ -8,7 +8,7 @@ use kelson_model::member::{MemberDescription, Supports};
 use kelson_model::quantity::Millis;
 use kelson_state::Reply;
 use kelson_state::command::{
-    AdmitMember, Command, CreateToken, DismissMember, RecordMember, SetClusterVersion, UseToken,
+    AdmitMember, Command, CreateToken, RecordMember, RemoveMember, SetClusterVersion, UseToken,
 };
 
 use crate::support::world::{World, refused, secret_of, through_snapshot};
@@ -66,7 +66,7 @@ fn record(world: &mut World, id: u64, name: &str, port: u16) -> Reply {
 
 fn dismiss(world: &mut World, id: u64) -> Reply {
     let member = MemberId(id);
-    world.apply(Command::DismissMember(DismissMember { member }))
+    world.apply(Command::DismissMember(RemoveMember { member }))
 }
 
 fn admitted(reply: Reply) -> u64 {
@@ -86,7 +86,7 @@ fn each_member_has_an_id_of_its_own_and_is_given_it_again_for_its_key() {
     assert_eq!(admitted(join(&mut world, "x", "b", 20)), 2);
     let names: Vec<String> = world
         .state
-        .living_members()
+        .active_members()
         .map(|member| member.description.name.clone())
         .collect();
     assert_eq!(names, ["a", "b", "c"]);
@@ -146,7 +146,7 @@ fn a_member_whose_program_is_older_than_the_cluster_is_not_let_in_and_its_place_
     world.done(Command::SetClusterVersion(SetClusterVersion { version: 3 }));
     assert_eq!(admitted(make_room(&mut world, "b", 2)), 2);
     for reply in [join(&mut world, "x", "b", 2), record(&mut world, 1, "a", 1)] {
-        assert_eq!(refused(reply).code, Code::ProgramTooOld);
+        assert_eq!(refused(reply).code, Code::BinaryTooOld);
     }
     assert!(world.state.members.get(&MemberId(2)).unwrap().key.is_none());
 }

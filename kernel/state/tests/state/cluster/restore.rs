@@ -15,7 +15,7 @@ fn a_restored_state_can_be_encoded_at_every_cluster_version() {
         let agent = world.agent(4, 1024);
         world.serve(&service("web"), spec("a", 1));
         world.launch(&service("web"), 0, agent);
-        let restored = world.state.founded_anew("another", 1000, &[]);
+        let restored = world.state.restored_as("another", 1000, &[]);
         assert_eq!(*through_snapshot(&restored), *restored, "version {version}");
         assert_eq!(restored.last_volume.0, if version < 2 { 0 } else { 1000 });
     }

@@ -2,7 +2,8 @@
 
 use kelson_model::agent::{AgentDescription, AgentState};
 use kelson_model::cluster::{
-    CLUSTER, ClusterChange, Machine, PROGRAM, Program, ProgramName, ProgramNews, SignedProgram,
+    BINARY_DIGEST_ATTRIBUTE, CLUSTER, ClusterChange, Program, ProgramName, ProgramNews,
+    SignedProgram, UpgradeNode,
 };
 use kelson_model::code::Code;
 use kelson_model::id::{AgentId, Digest, MemberId};
@@ -36,12 +37,12 @@ fn name(number: u32) -> ProgramName {
     ProgramName { version, digest }
 }
 
-fn member(id: u64) -> Machine {
-    Machine::Member(MemberId(id))
+fn member(id: u64) -> UpgradeNode {
+    UpgradeNode::Member(MemberId(id))
 }
 
-fn agent(id: u64) -> Machine {
-    Machine::Agent(AgentId(id))
+fn agent(id: u64) -> UpgradeNode {
+    UpgradeNode::Agent(AgentId(id))
 }
 
 fn key(name: &str) -> ObjectKey {
@@ -68,7 +69,7 @@ fn upload(number: u32, signed_at: WallTime) -> Command {
     };
     let parts = vec![name(number).digest];
     let program = Program { signed, parts };
-    change(ChangeUpgrade::Asked(ClusterChange::Upload(program)))
+    change(ChangeUpgrade::Requested(ClusterChange::Upload(program)))
 }
 
 /// One of each command, for their forms.
@@ -172,7 +173,7 @@ impl Fleet {
         self.world.wait(millis);
         self.look();
         for who in self.turns() {
-            let told = self.world.state.told_to(who);
+            let told = self.world.state.upgrade_order_for(who);
             if let (Some(digest), None) = (told.runs, told.order) {
                 self.tell(who, ProgramNews::Runs(digest));
                 self.look();
@@ -181,10 +182,10 @@ impl Fleet {
     }
 
     /// A machine starts with a program.
-    fn start(&mut self, who: Machine, number: u32) {
+    fn start(&mut self, who: UpgradeNode, number: u32) {
         let ProgramName { version, digest } = name(number);
         match who {
-            Machine::Member(member) => {
+            UpgradeNode::Member(member) => {
                 let description = describe(member.0, number);
                 let record = RecordMember {
                     member,
@@ -193,13 +194,14 @@ impl Fleet {
                 self.world.done(Command::RecordMember(record));
                 self.tell(who, ProgramNews::Runs(digest));
             }
-            Machine::Agent(id) => {
+            UpgradeNode::Agent(id) => {
                 self.world.apply(Command::RegisterAgent(RegisterAgent {
                     agent: None,
                     token: id.to_string(),
                     incarnation: 1,
                     description: AgentDescription {
-                        attributes: [(PROGRAM.to_owned(), digest.to_string())].into(),
+                        attributes: [(BINARY_DIGEST_ATTRIBUTE.to_owned(), digest.to_string())]
+                            .into(),
                         version,
                         ..machine(4, 1024)
                     },
@@ -209,37 +211,37 @@ impl Fleet {
         }
     }
 
-    fn tell(&mut self, who: Machine, news: ProgramNews) {
-        self.world.done(change(ChangeUpgrade::Told(who, news)));
+    fn tell(&mut self, who: UpgradeNode, news: ProgramNews) {
+        self.world.done(change(ChangeUpgrade::Reported(who, news)));
     }
 
-    fn prepare(&mut self, who: Machine) {
-        let given = self.world.state.told_to(who).order.unwrap().given;
+    fn prepare(&mut self, who: UpgradeNode) {
+        let given = self.world.state.upgrade_order_for(who).order.unwrap().given;
         self.tell(who, ProgramNews::Prepared(given));
         self.look();
     }
 
-    fn fail(&mut self, who: Machine, why: &str) {
-        let given = self.world.state.told_to(who).order.unwrap().given;
+    fn fail(&mut self, who: UpgradeNode, why: &str) {
+        let given = self.world.state.upgrade_order_for(who).order.unwrap().given;
         self.tell(who, ProgramNews::Failed(given, why.to_owned()));
         self.look();
     }
 
-    fn may_go(&self, who: Machine) -> bool {
-        let order = self.world.state.told_to(who).order;
+    fn may_go(&self, who: UpgradeNode) -> bool {
+        let order = self.world.state.upgrade_order_for(who).order;
         order.is_some_and(|order| order.may_go)
     }
 
     /// A machine does as it is told, and is back.
-    fn replace(&mut self, who: Machine) {
+    fn replace(&mut self, who: UpgradeNode) {
         self.prepare(who);
         assert!(self.may_go(who), "{who}: {}", self.message());
-        let order = self.world.state.told_to(who).order.unwrap();
+        let order = self.world.state.upgrade_order_for(who).order.unwrap();
         self.start(who, order.program.name.version[..1].parse().unwrap());
     }
 
     /// All do as they are told; gives who went together, in their order.
-    fn play(&mut self) -> Vec<Vec<Machine>> {
+    fn play(&mut self) -> Vec<Vec<UpgradeNode>> {
         let mut order = Vec::new();
         while !self.turns().is_empty() {
             let together = self.turns();
@@ -252,8 +254,8 @@ impl Fleet {
         order
     }
 
-    fn turns(&self) -> Vec<Machine> {
-        self.world.state.replaced_machines()
+    fn turns(&self) -> Vec<UpgradeNode> {
+        self.world.state.upgrading_nodes()
     }
 
     fn reason(&self) -> String {
@@ -340,7 +342,7 @@ fn without_a_soak_the_version_still_waits_until_the_last_member_has_installed_it
     fleet.look();
     fleet.world.wait(STAY);
     fleet.look();
-    let told = fleet.world.state.told_to(member(1));
+    let told = fleet.world.state.upgrade_order_for(member(1));
     assert_eq!((told.runs, told.order), (Some(name(NEW).digest), None));
     assert_eq!(fleet.world.state.cluster_version, 2);
 
@@ -349,7 +351,7 @@ fn without_a_soak_the_version_still_waits_until_the_last_member_has_installed_it
     fleet.look();
     fleet.fail(member(1), "its process has ended");
     fleet.assert_says("Halted", "its process has ended");
-    let retry = change(ChangeUpgrade::Asked(ClusterChange::Retry));
+    let retry = change(ChangeUpgrade::Requested(ClusterChange::Retry));
     fleet.world.done(retry);
     fleet.look();
     assert_eq!(fleet.play(), [[member(1)]]);
@@ -366,7 +368,12 @@ fn the_deadline_of_a_member_that_is_held_begins_anew_when_it_may_go_or_is_away()
         fleet.look();
         fleet.wait(HOUR);
         fleet.assert_says("Waiting", "mbr_3 (m3) is unreachable");
-        let order = fleet.world.state.told_to(member(2)).order.unwrap();
+        let order = fleet
+            .world
+            .state
+            .upgrade_order_for(member(2))
+            .order
+            .unwrap();
         assert_eq!(serde_json::from_value(json!(order)).ok(), Some(order));
         fleet.sight.present = present.into_iter().map(MemberId).collect();
         fleet.look();
@@ -429,7 +436,7 @@ fn a_machine_that_fails_or_stays_away_halts_all_until_a_person_says_so() {
     fleet.assert_says("Halted", "Exec format error");
     assert_eq!(fleet.turns(), []);
 
-    let retry = change(ChangeUpgrade::Asked(ClusterChange::Retry));
+    let retry = change(ChangeUpgrade::Requested(ClusterChange::Retry));
     fleet.world.done(retry.clone());
     fleet.look();
     fleet.wait(DEADLINE);
@@ -480,7 +487,7 @@ fn a_cluster_that_is_taken_out_of_git_in_its_soak_leaves_the_way_back_open() {
     assert!(!fleet.world.state.has_upgrades(), "the leader may sleep");
     fleet
         .world
-        .done(change(ChangeUpgrade::Asked(ClusterChange::Retry)));
+        .done(change(ChangeUpgrade::Requested(ClusterChange::Retry)));
     fleet.world.done(raise(3));
 }
 
@@ -587,7 +594,7 @@ fn few_programs_are_kept_with_their_blobs_and_the_one_that_runs_is_among_them() 
     fleet
         .world
         .done(Command::ForgetBlobs(ForgetBlobs { blobs }));
-    assert_eq!(fleet.world.state.blobs.len(), Upgrade::KEPT_PROGRAMS);
+    assert_eq!(fleet.world.state.blobs.len(), Upgrade::RETAINED_BINARIES);
     assert!(fleet.world.state.blobs.contains_key(&name(OLD).digest));
 }
 
@@ -599,7 +606,7 @@ fn one_agent_that_is_ahead_sends_no_other_ahead_of_the_members() {
     fleet.fail(member(1), "its disk is full");
     fleet
         .world
-        .done(change(ChangeUpgrade::Asked(ClusterChange::Retry)));
+        .done(change(ChangeUpgrade::Requested(ClusterChange::Retry)));
     fleet.look();
     assert_eq!(fleet.turns(), [member(1)]);
 }
@@ -644,7 +651,14 @@ fn a_machine_that_was_let_go_and_has_not_gone_stays_once_its_program_is_reverted
     fleet.prepare(member(2));
     fleet.degrade("web");
     assert!(!fleet.may_go(member(2)));
-    let order = |fleet: &Fleet| fleet.world.state.told_to(member(2)).order.unwrap();
+    let order = |fleet: &Fleet| {
+        fleet
+            .world
+            .state
+            .upgrade_order_for(member(2))
+            .order
+            .unwrap()
+    };
     assert!(!order(&fleet).is_withdrawn);
     fleet.declare(naming(OLD));
     assert!(!fleet.may_go(member(2)), "{}", fleet.message());

@@ -5,8 +5,8 @@
 use std::collections::BTreeMap;
 
 use kelson_state::codec::{
-    COMMANDS, Chunk, Rebuild, TABLES, Table, TableForm, chunks, command_form, decode_entry,
-    decode_reply, encode_entry, encode_reply,
+    COMMANDS, Chunk, SnapshotDecoder, TABLES, Table, TableEncoding, chunks, command_form,
+    decode_entry, decode_reply, encode_entry, encode_reply,
 };
 use kelson_state::version::CLUSTER_VERSION;
 
@@ -117,7 +117,7 @@ fn each_reply_has_the_bytes_of_its_golden() {
 fn golden_chunks() -> Vec<Chunk> {
     let golden = lines(include_str!("golden/tables.hex"));
     let chunk = |table: &Table| {
-        let TableForm {
+        let TableEncoding {
             number,
             name,
             since,
@@ -150,7 +150,7 @@ fn each_unreleased_table_has_the_bytes_of_its_golden() {
 #[test]
 fn the_rows_of_each_table_are_read_and_written_as_their_golden_has_them() {
     let golden = golden_chunks();
-    let mut state = Rebuild::default();
+    let mut state = SnapshotDecoder::default();
     for chunk in &golden {
         assert!(chunk.rows > 0, "table {} has no row", chunk.table);
         state.add(chunk).unwrap();

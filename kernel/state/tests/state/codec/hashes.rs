@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use kelson_model::code::Code;
-use kelson_model::framework::FaultCause;
+use kelson_model::framework::FrameworkFailureCause;
 use kelson_model::id::Index;
 use kelson_model::request::{Refusal, SetNamespace, Stage};
 use kelson_model::task::{Exit, TaskState};
@@ -18,7 +18,7 @@ use crate::support::world::{
 
 fn rows(state: &State, table: Table) -> Vec<(String, StateHash)> {
     let mut rows = Vec::new();
-    state.tell_row_hashes(&mut |of, name, hash| {
+    state.for_each_row_hash(&mut |of, name, hash| {
         if of == table {
             rows.push((name, hash));
         }
@@ -80,7 +80,7 @@ fn every_table_of_rows_is_in_it_and_a_state_from_a_snapshot_has_the_same() {
     );
     for (table, hash) in state.hashed().tables() {
         // The journal is not in it.
-        let is_journal = matches!(table, Table::Tombstones | Table::Farewells);
+        let is_journal = matches!(table, Table::Tombstones | Table::SeatTombstones);
         assert_eq!(hash == Default::default(), is_journal, "{table:?}");
     }
 }
@@ -155,7 +155,7 @@ fn the_words_of_events_history_refusals_and_upgrades_are_not_in_it() {
         });
         let upgrade = Arc::make_mut(records.upgrade.as_mut().unwrap());
         upgrade.halt = Some(words.to_owned());
-        say(&mut upgrade.said.message);
+        say(&mut upgrade.condition.message);
         State::from(records)
     };
     let differ = differences(&worded("so"), &worded("in other words"));
@@ -177,7 +177,7 @@ fn the_words_for_the_end_of_a_task_and_the_fault_of_a_framework_change_nothing_t
         world.report(ended);
         // The second is news for no member, whatever words it has kept of the first.
         for reason in [words, "so"] {
-            let cause = FaultCause::BadComponent;
+            let cause = FrameworkFailureCause::BadComponent;
             world.done(Command::FailFramework(FailFramework {
                 is_built_in: true,
                 ..FailFramework::new(framework(), component("2"), cause, reason)

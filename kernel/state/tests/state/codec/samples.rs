@@ -6,7 +6,9 @@ use kelson_model::access::Role;
 use kelson_model::agent::{AgentDescription, AgentState, Devices, PortRange};
 use kelson_model::drift::{DriftItem, DriftState, FieldDrift, Plane};
 use kelson_model::enrol::Joining;
-use kelson_model::framework::{Ceiling, Description, FaultCause, KindDescription, Limits};
+use kelson_model::framework::{
+    Ceiling, Description, FrameworkFailureCause, KindDescription, Limits,
+};
 use kelson_model::id::{AgentId, Digest, Index, MemberId, TaskId, TokenId, VolumeId, WorkloadId};
 use kelson_model::member::{MemberDescription, Supports};
 use kelson_model::namespace::NAMESPACE;
@@ -26,15 +28,16 @@ use kelson_model::task::{CheckState, Exit, ExitCause, TaskState, TaskStatus};
 use kelson_model::time::{ClusterTime, WallTime};
 use kelson_scheduler_api::Op;
 use kelson_state::command::{
-    AdmitMember, CallFramework, Command, CommitTurn, CreateToken, DismissMember, EndProbation,
-    EnforceLimit, FailFramework, FollowAuthorities, ForgetBlobs, FoundCluster, GrantRole,
-    InstallFramework, LetIn, LockOut, OfAgent, Preempt, RecordAgentDrift, RecordBlobs, RecordDeed,
-    RecordMember, RecordStatuses, RecordStrangers, RecordVolumes, RecordWords, RegisterAgent,
-    ReplaceAuthority, RevokeRole, RevokeToken, SetAgentState, SetClock, SetClusterVersion,
-    SetProvider, SettleAgents, TaskWords, Together, UpgradeFramework, UseToken,
+    AcknowledgeCaRotation, AdmitMember, AgentBatch, AgentCommand, BootstrapCluster, CallFramework,
+    Command, CommitTurn, CreateToken, EndProbation, EnforceQuota, FailFramework, ForgetBlobs,
+    GrantRole, InstallFramework, LockOut, Preempt, ProcessAgentDeadlines, RecordAgentDrift,
+    RecordAudit, RecordBlobs, RecordMember, RecordStatuses, RecordTaskMessages, RecordUnknownTasks,
+    RecordVolumes, RegisterAgent, RemoveMember, RevokeRole, RevokeToken, RotateCa, SetAgentState,
+    SetClock, SetClusterVersion, SetProvider, TaskMessageUpdate, Unlock, UpgradeFramework,
+    UseToken,
 };
-use kelson_state::record::{DryRun, Foretold, KeySource, Provider};
-use kelson_state::{Asked, Entry, Reply, State};
+use kelson_state::record::{DryRun, KeySource, Provider, SeatPrediction};
+use kelson_state::{Entry, Reply, RequestOrigin, State};
 use serde_json::json;
 
 use super::sources::{fault, held};
@@ -53,8 +56,8 @@ pub(crate) fn entry(command: Command) -> Entry {
         term: 3,
         client: Some(("client-1".to_owned(), 9)),
         since: Some(ClusterTime(0)),
-        asked: Some(Asked {
-            rules: 5,
+        asked: Some(RequestOrigin {
+            rules_revision: 5,
             from: Some([10, 0, 0, 1].into()),
         }),
         command,
@@ -219,7 +222,7 @@ fn gpus() -> Devices {
 /// One of each command, with all that it can say.
 pub(crate) fn commands() -> Vec<Command> {
     vec![
-        Command::FoundCluster(FoundCluster {
+        Command::FoundCluster(BootstrapCluster {
             cluster: "c1".to_owned(),
         }),
         Command::RegisterAgent(RegisterAgent {
@@ -265,7 +268,7 @@ pub(crate) fn commands() -> Vec<Command> {
             key: framework(),
             component: digest(),
             reason: "it is none".to_owned(),
-            cause: FaultCause::NotAllowed,
+            cause: FrameworkFailureCause::NotAllowed,
             is_built_in: true,
             generation: Some(3),
         }),
@@ -346,22 +349,22 @@ pub(crate) fn commands() -> Vec<Command> {
                 ..member()
             },
         }),
-        Command::DismissMember(DismissMember {
+        Command::DismissMember(RemoveMember {
             member: MemberId(2),
         }),
         token(),
         Command::UseToken(joining()),
         Command::RevokeToken(RevokeToken { token: TokenId(88) }),
-        Command::Together(Together {
+        Command::Together(AgentBatch {
             commands: vec![
-                OfAgent::State(SetAgentState {
+                AgentCommand::State(SetAgentState {
                     agent: AgentId(7),
                     incarnation: 3,
                     session: Some(Index(80)),
                     state: AgentState::Unreachable,
                     is_leaving: false,
                 }),
-                OfAgent::Statuses(statuses()),
+                AgentCommand::Statuses(statuses()),
             ],
         }),
         Command::RecordBlobs(RecordBlobs {
@@ -370,7 +373,7 @@ pub(crate) fn commands() -> Vec<Command> {
         Command::ForgetBlobs(ForgetBlobs {
             blobs: vec![digest()],
         }),
-        Command::SettleAgents(SettleAgents {
+        Command::SettleAgents(ProcessAgentDeadlines {
             agents: vec![AgentId(17), AgentId(18)],
         }),
         Command::DrainAgent(DrainAgent {
@@ -381,7 +384,7 @@ pub(crate) fn commands() -> Vec<Command> {
         Command::ResumeAgent(ResumeAgent { agent: AgentId(17) }),
         Command::DeclareGone(DeclareGone { agent: AgentId(17) }),
         Command::SetLossLimit(SetLossLimit { percent: 30 }),
-        Command::RecordStrangers(RecordStrangers {
+        Command::RecordStrangers(RecordUnknownTasks {
             agent: AgentId(1),
             incarnation: 1,
             tasks: vec![(TaskId(4711), "web.2 of Service default/web".to_owned())],
@@ -392,22 +395,22 @@ pub(crate) fn commands() -> Vec<Command> {
             namespace: grant().namespace,
         }),
         Command::LockOut(LockOut { who: grant().who }),
-        Command::LetIn(LetIn { who: grant().who }),
+        Command::LetIn(Unlock { who: grant().who }),
         Command::SetProvider(Box::new(SetProvider {
             provider: Some(Provider {
                 issuer: "https://id.example.com".to_owned(),
                 audience: "kelson".to_owned(),
                 name_claim: "email".to_owned(),
                 groups_claim: "groups".to_owned(),
-                keys: KeySource::At("https://id.example.com/keys".to_owned()),
+                keys: KeySource::Url("https://id.example.com/keys".to_owned()),
             }),
         })),
-        Command::ReplaceAuthority(Box::new(ReplaceAuthority::Begin {
-            present: "old".to_owned(),
+        Command::ReplaceAuthority(Box::new(RotateCa::Begin {
+            current: "old".to_owned(),
             next: "new".to_owned(),
         })),
-        Command::FollowAuthorities(FollowAuthorities {
-            machine: "agt_1".parse().unwrap(),
+        Command::FollowAuthorities(AcknowledgeCaRotation {
+            node: "agt_1".parse().unwrap(),
             since: Index(7),
         }),
         Command::DeleteVolume(DeleteVolume {
@@ -426,18 +429,18 @@ pub(crate) fn commands() -> Vec<Command> {
             verb: "scale".to_owned(),
             arguments: "[1]".to_owned(),
         }),
-        Command::RecordWords(RecordWords {
+        Command::RecordWords(RecordTaskMessages {
             agent: AgentId(1),
             incarnation: 1,
-            tasks: vec![TaskWords {
+            tasks: vec![TaskMessageUpdate {
                 task: TaskId(3),
                 first: 1,
-                said: vec!["[3]".to_owned()],
-                taken: 0,
+                messages: vec!["[3]".to_owned()],
+                acknowledged: 0,
                 recorded: 0,
             }],
         }),
-        Command::RecordDeed(RecordDeed::Reset {
+        Command::RecordDeed(RecordAudit::Reset {
             framework: "birds".to_owned(),
             namespace: Some("data".parse().unwrap()),
         }),
@@ -449,7 +452,7 @@ pub(crate) fn commands() -> Vec<Command> {
         Command::MoveTasks(MoveTasks {
             tasks: vec![TaskId(7), TaskId(9)],
         }),
-        Command::EnforceLimit(EnforceLimit {
+        Command::EnforceLimit(EnforceQuota {
             namespace: ns("shop/checkout"),
         }),
         Command::UpgradeFramework(Box::new(UpgradeFramework {
@@ -458,10 +461,10 @@ pub(crate) fn commands() -> Vec<Command> {
             dry_run: DryRun {
                 index: Index(7),
                 time: ClusterTime(9),
-                seats: vec![Foretold {
+                seats: vec![SeatPrediction {
                     namespace: ns("data"),
-                    ends: 2,
-                    fails_anyway: true,
+                    stops: 2,
+                    previous_fails: true,
                 }],
             },
             probation: Millis(600_000),
@@ -629,8 +632,8 @@ pub(crate) fn state() -> State {
         panic!("no token")
     };
     world.apply(Command::UseToken(UseToken { token, ..joining() }));
-    let seen = Asked {
-        rules: world.state.rules,
+    let seen = RequestOrigin {
+        rules_revision: world.state.rules,
         from: Some([10, 0, 0, 1].into()),
     };
     let weigh = Entry {
@@ -672,8 +675,8 @@ pub(crate) fn state() -> State {
             _ => {}
         }
     }
-    world.done(Command::FollowAuthorities(FollowAuthorities {
-        machine: agent.to_string().parse().unwrap(),
+    world.done(Command::FollowAuthorities(AcknowledgeCaRotation {
+        node: agent.to_string().parse().unwrap(),
         since: world.state.authorities.as_ref().unwrap().since,
     }));
     world.done(Command::Stage(Stage {

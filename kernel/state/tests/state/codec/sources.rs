@@ -8,7 +8,7 @@ use kelson_model::quantity::Millis;
 use kelson_model::reason::HoldReason;
 use kelson_model::request::{AskFetch, DeclareSource, RecordFate, RemoveObject};
 use kelson_model::source::{Fault, Held, Related, Replacement};
-use kelson_state::command::{Command, RecordTold};
+use kelson_state::command::{Command, RecordNotified};
 
 use super::samples::digest;
 use crate::support::world::{desired, ns, revision, service};
@@ -46,7 +46,7 @@ pub(super) fn fault() -> Fault {
             text: "instances".to_owned(),
             certain: true,
         }),
-        ..Fault::of_file(
+        ..Fault::for_file(
             Code::UnknownField,
             "a.yaml",
             "it is not known",
@@ -100,6 +100,6 @@ pub(super) fn commands() -> Vec<Command> {
         })),
         Command::RemoveObject(RemoveObject { object }),
         Command::AskFetch(AskFetch { source }),
-        Command::RecordTold(RecordTold { number: 3 }),
+        Command::RecordTold(RecordNotified { number: 3 }),
     ]
 }

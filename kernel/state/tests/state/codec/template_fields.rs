@@ -7,8 +7,8 @@ use kelson_model::priority::Priority;
 use kelson_model::request::Stage;
 use kelson_model::template_fields::Field;
 use kelson_model::template_reader::TemplateReader;
-use kelson_state::assignment::{Order, assignment};
-use kelson_state::codec::allow;
+use kelson_state::assignment::{AssignedAction, assignment};
+use kelson_state::codec::check_cluster_version;
 use kelson_state::command::{Command, RegisterAgent, SetClusterVersion};
 use serde_json::{Value, json};
 
@@ -49,7 +49,12 @@ fn version_2_neither_accepts_nor_reads_them_even_in_a_list() {
             objects: vec![desired(&web, spec.clone())],
             prune: Vec::new(),
         });
-        assert!(allow(&stage, &world.state).unwrap_err().code == Code::NotKnownYet);
+        assert!(
+            check_cluster_version(&stage, &world.state)
+                .unwrap_err()
+                .code
+                == Code::ClusterVersionTooLow
+        );
 
         // An older leader does not check, and every member must then compute the same state.
         world.serve(&web, spec);
@@ -57,7 +62,10 @@ fn version_2_neither_accepts_nor_reads_them_even_in_a_list() {
         assert_eq!(templates(&world), 0);
         raise(&mut world, 3);
         assert_eq!(
-            (allow(&stage, &world.state), templates(&world)),
+            (
+                check_cluster_version(&stage, &world.state),
+                templates(&world)
+            ),
             (Ok(()), 1)
         );
         assert!(through_snapshot(&world.state) == world.state);
@@ -83,7 +91,7 @@ fn an_older_agent_never_receives_them_even_after_a_downgrade() {
         );
         let task = world.launch(&web, 0, new);
         let order = |world: &World| assignment(&world.state, world.seen(task)).order;
-        assert!(matches!(order(&world), Order::Run(_)));
+        assert!(matches!(order(&world), AssignedAction::Run(_)));
         world.apply(Command::RegisterAgent(RegisterAgent {
             agent: Some(new),
             token: "token-1".to_owned(),
@@ -91,7 +99,7 @@ fn an_older_agent_never_receives_them_even_after_a_downgrade() {
             description: machine(4, 1024),
             cluster: String::new(),
         }));
-        assert!(matches!(order(&world), Order::Stop(_)));
+        assert!(matches!(order(&world), AssignedAction::Stop(_)));
     }
 }
 

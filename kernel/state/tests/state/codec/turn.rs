@@ -6,7 +6,7 @@ use kelson_model::id::{AgentId, Index, TaskId, WorkloadId};
 use kelson_model::object::{Health, RolloutState};
 use kelson_model::task::StopReason;
 use kelson_model::time::{ClusterTime, WallTime};
-use kelson_scheduler_api::{CallAnswer, Demand, Op, Operation, Placement, StateWrite, Together};
+use kelson_scheduler_api::{CallAnswer, Demand, GangSpec, Op, Operation, Placement, StateWrite};
 use kelson_state::command::CommitTurn;
 
 use super::samples::digest;
@@ -91,7 +91,7 @@ pub(super) fn turn() -> CommitTurn {
         priority,
         agent: (priority > 0).then_some(AgentId(17)),
         choices: if priority > 0 { 16 } else { 0 },
-        together: (priority < 0).then_some(Together {
+        together: (priority < 0).then_some(GangSpec {
             min: 8,
             until: ClusterTime(90_000),
         }),

@@ -3,9 +3,11 @@
 use kelson_model::code::Code;
 use kelson_model::id::Index;
 use kelson_model::request::{SetField, SetNamespace, Stage};
-use kelson_state::codec::{FormError, allow, decode_entry, decode_reply, encode_entry};
+use kelson_state::codec::{
+    CodecError, check_cluster_version, decode_entry, decode_reply, encode_entry,
+};
 use kelson_state::command::{Command, SetClusterVersion};
-use kelson_state::{Reply, apply_form};
+use kelson_state::{Reply, apply_versioned};
 use serde_json::{Value, json};
 
 use super::samples;
@@ -43,11 +45,11 @@ fn what_a_clusters_version_does_not_know_is_refused_by_name_and_changes_nothing(
     entry.client = None;
     entry.asked = None;
     let index = Index(world.state.index.0 + 1);
-    let reply = apply_form(&mut world.state, index, &entry, 4);
+    let reply = apply_versioned(&mut world.state, index, &entry, 4);
     let Reply::Refused(refusal) = reply else {
         panic!("{reply:?}");
     };
-    assert!(refusal.code == Code::NotKnownYet);
+    assert!(refusal.code == Code::ClusterVersionTooLow);
     assert!(
         refusal
             .message
@@ -55,7 +57,7 @@ fn what_a_clusters_version_does_not_know_is_refused_by_name_and_changes_nothing(
     );
     assert!(is_unchanged(&before, &world.state));
     let index = Index(world.state.index.0 + 1);
-    let reply = apply_form(&mut world.state, index, &entry, 3);
+    let reply = apply_versioned(&mut world.state, index, &entry, 3);
     assert!(matches!(reply, Reply::Done { .. }));
 }
 
@@ -65,7 +67,7 @@ fn what_a_turn_says_is_never_lost_where_not_every_member_knows_it() {
     let turn = commands.find(|command| matches!(command, Command::CommitTurn(_)));
     let error = encode_entry(&samples::entry(turn.unwrap()), 1).unwrap_err();
     assert!(
-        matches!(error, FormError::NotYet { since: 2, .. }),
+        matches!(error, CodecError::NotYet { since: 2, .. }),
         "{error}"
     );
 }
@@ -94,10 +96,10 @@ fn fields_of_templates_that_not_every_member_knows_are_not_written_down() {
         ("gpus", &with_gpus),
         ("priority", &urgent),
     ];
-    assert_eq!(allow(&stage(&plain), &world.state), Ok(()));
+    assert_eq!(check_cluster_version(&stage(&plain), &world.state), Ok(()));
     for (field, spec) in all {
-        let refusal = allow(&stage(spec), &world.state).unwrap_err();
-        assert!(refusal.code == Code::NotKnownYet);
+        let refusal = check_cluster_version(&stage(spec), &world.state).unwrap_err();
+        assert!(refusal.code == Code::ClusterVersionTooLow);
         let told = format!("'{field}' of Service");
         assert!(refusal.message.starts_with(&told), "{refusal}");
     }
@@ -107,11 +109,13 @@ fn fields_of_templates_that_not_every_member_knows_are_not_written_down() {
         path: "/spec/resources/gpus".to_owned(),
         value: json!("1"),
     });
-    assert!(allow(&set, &world.state).unwrap_err().code == Code::NotKnownYet);
+    assert!(
+        check_cluster_version(&set, &world.state).unwrap_err().code == Code::ClusterVersionTooLow
+    );
     world.done(raise(2));
-    assert_eq!(allow(&set, &world.state), Ok(()));
+    assert_eq!(check_cluster_version(&set, &world.state), Ok(()));
     for (_, spec) in all {
-        assert_eq!(allow(&stage(spec), &world.state), Ok(()));
+        assert_eq!(check_cluster_version(&stage(spec), &world.state), Ok(()));
     }
 }
 
@@ -143,6 +147,6 @@ fn an_unknown_form_command_or_version_is_an_error_that_names_it() {
     );
     let mut longer = good.clone();
     longer.push(0);
-    assert_eq!(decode_entry(&longer), Err(FormError::Trailing(1)));
-    assert_eq!(decode_reply(&[]), Err(FormError::Short));
+    assert_eq!(decode_entry(&longer), Err(CodecError::Trailing(1)));
+    assert_eq!(decode_reply(&[]), Err(CodecError::Truncated));
 }

@@ -6,7 +6,7 @@ use kelson_model::object::{Health, ObjectKey, RolloutState};
 use kelson_model::quantity::Bytes;
 use kelson_model::task::{StopReason, TaskState};
 use kelson_model::time::ClusterTime;
-use kelson_scheduler_api::refusal::{RefusalCode, RefusalDetails, RefusedWish};
+use kelson_scheduler_api::refusal::{RefusalCode, RefusalDetails, RefusedOp};
 use kelson_scheduler_api::{NOT_OFFERED, Op, Operation, StateWrite};
 use kelson_state::Reply;
 use kelson_state::command::{Command, CommitTurn, SetClusterVersion};
@@ -541,15 +541,19 @@ fn a_refusal_is_kept_with_what_it_is_about_in_numbers() {
     };
     assert_eq!(counted(commit(&mut world, turn)).len(), 5);
     let kept = &world.state.seats[&seat("default")].refusals;
-    let details = |wish, code, slot| RefusalDetails { wish, code, slot };
+    let details = |wish, code, slot| RefusalDetails {
+        kind: wish,
+        code,
+        slot,
+    };
     assert_eq!(
         kept.iter().map(|row| row.details).collect::<Vec<_>>(),
         [
-            details(RefusedWish::Launch, RefusalCode::NoPlace, 7),
-            details(RefusedWish::Launch, RefusalCode::NotOffered, 8),
-            details(RefusedWish::Launch, RefusalCode::Unknown, 9),
-            details(RefusedWish::Forget, RefusalCode::Unknown, 0),
-            details(RefusedWish::Write, RefusalCode::Beyond, 0),
+            details(RefusedOp::Launch, RefusalCode::NoPlace, 7),
+            details(RefusedOp::Launch, RefusalCode::NotOffered, 8),
+            details(RefusedOp::Launch, RefusalCode::Unknown, 9),
+            details(RefusedOp::Forget, RefusalCode::Unknown, 0),
+            details(RefusedOp::Write, RefusalCode::Beyond, 0),
         ]
     );
 }

@@ -1,5 +1,5 @@
 use kelson_model::code::Code;
-use kelson_model::framework::{Ceiling, FaultCause, Limits};
+use kelson_model::framework::{Ceiling, FrameworkFailureCause, Limits};
 use kelson_model::id::Digest;
 use kelson_model::object::{Health, ObjectKey};
 use kelson_model::quantity::Bytes;
@@ -8,8 +8,8 @@ use kelson_model::task::{StopReason, TaskState};
 use kelson_model::text::MESSAGE_BYTES;
 use kelson_scheduler_api::{Op, SeatId};
 use kelson_state::command::{
-    Command, CommitTurn, FailFramework, InstallFramework, RecordBlobs, RecordWords,
-    SetClusterVersion, TaskWords, framework_objection,
+    Command, CommitTurn, FailFramework, InstallFramework, RecordBlobs, RecordTaskMessages,
+    SetClusterVersion, TaskMessageUpdate, activation_error,
 };
 use kelson_state::report::object_status;
 use serde_json::json;
@@ -20,7 +20,7 @@ use crate::support::world::{
 };
 
 /// What keeps a framework from being in force.
-fn fault(world: &World, install: &InstallFramework) -> Option<(FaultCause, String)> {
+fn fault(world: &World, install: &InstallFramework) -> Option<(FrameworkFailureCause, String)> {
     let framework = &world.state.frameworks[&install.key];
     let (_, reason) = framework.fault.clone()?;
     Some((framework.cause, reason))
@@ -60,7 +60,7 @@ fn a_component_that_cannot_be_used_leaves_the_one_before_in_force() {
         ..FailFramework::new(
             framework(),
             component("2"),
-            FaultCause::BadComponent,
+            FrameworkFailureCause::BadComponent,
             "is not a WebAssembly component",
         )
     }));
@@ -80,7 +80,7 @@ fn a_framework_from_git_cannot_take_a_kind_that_another_has() {
     let task = world.launch(&service("web"), 0, agent);
     put_in_force(&mut world, &thief);
     let (cause, reason) = fault(&world, &thief).unwrap();
-    assert_eq!(cause, FaultCause::NotAllowed);
+    assert_eq!(cause, FrameworkFailureCause::NotAllowed);
     assert_eq!(
         reason,
         "kind Service is already defined by framework default/service"
@@ -111,7 +111,7 @@ fn a_framework_has_a_name_that_no_other_in_force_has() {
     put_in_force(&mut world, &second);
     assert_eq!(fault(&world, &first), None);
     let (cause, reason) = fault(&world, &second).unwrap();
-    assert_eq!(cause, FaultCause::NotAllowed);
+    assert_eq!(cause, FrameworkFailureCause::NotAllowed);
     assert_eq!(
         reason,
         "its name conflicts with framework shop/birds; framework names are cluster-wide"
@@ -130,7 +130,7 @@ fn a_framework_from_git_serves_its_own_namespace_and_those_below() {
     let mut world = world_with(&[&birds]);
     put_in_force(&mut world, &birds);
     let (cause, reason) = fault(&world, &birds).unwrap();
-    assert_eq!(cause, FaultCause::NotAllowed);
+    assert_eq!(cause, FrameworkFailureCause::NotAllowed);
     assert!(
         reason.starts_with("it requests namespace default,"),
         "{reason}"
@@ -157,7 +157,7 @@ fn a_framework_from_git_stays_below_what_the_operator_allows() {
     assert_eq!(fault(&world, &birds), None);
     put_in_force(&mut world, &cats);
     let (cause, reason) = fault(&world, &cats).unwrap();
-    assert_eq!(cause, FaultCause::NotAllowed);
+    assert_eq!(cause, FrameworkFailureCause::NotAllowed);
     assert_eq!(
         reason,
         "limits.memory of all frameworks would be 128Mi; the operator allows 100Mi"
@@ -183,7 +183,7 @@ fn an_upgrade_that_drops_a_kind_with_living_tasks_is_held_until_they_have_ended(
     let before = world.state.frameworks[&birds.key].component.clone();
     put_in_force(&mut world, &upgrade);
     let (cause, reason) = fault(&world, &upgrade).unwrap();
-    assert_eq!(cause, FaultCause::Held);
+    assert_eq!(cause, FrameworkFailureCause::Held);
     assert_eq!(
         reason,
         "it no longer handles kind Flock, which has 1 active tasks; remove those objects first"
@@ -194,7 +194,7 @@ fn an_upgrade_that_drops_a_kind_with_living_tasks_is_held_until_they_have_ended(
     put_in_force(&mut world, &upgrade);
     assert_eq!(world.state.events.len(), events);
     world.say(task, TaskState::Finished);
-    assert_eq!(framework_objection(&world.state, &upgrade), None);
+    assert_eq!(activation_error(&world.state, &upgrade), None);
     put_in_force(&mut world, &upgrade);
     assert_eq!(fault(&world, &upgrade), None);
 }
@@ -211,14 +211,14 @@ fn when_a_framework_goes_its_workloads_fall_to_the_one_that_waits_for_the_kind()
     let before = world.state.seat_of(&flock()).unwrap();
     let task = launched(&mut world, &before, workload, agent);
     world.done(Command::SetClusterVersion(SetClusterVersion { version: 2 }));
-    world.done(Command::RecordWords(RecordWords {
+    world.done(Command::RecordWords(RecordTaskMessages {
         agent,
         incarnation: 1,
-        tasks: vec![TaskWords {
+        tasks: vec![TaskMessageUpdate {
             task,
             first: 1,
-            said: vec!["1".to_owned()],
-            taken: 0,
+            messages: vec!["1".to_owned()],
+            acknowledged: 0,
             recorded: 0,
         }],
     }));
@@ -237,7 +237,7 @@ fn when_a_framework_goes_its_workloads_fall_to_the_one_that_waits_for_the_kind()
     assert_eq!(world.state.seats[&before].used.cpus.0, 0);
     let heard_by = |seat: &SeatId| {
         let seat = &world.state.seats[seat];
-        (seat.is_called(), seat.talks.contains_key(&task))
+        (seat.has_undelivered(), seat.talks.contains_key(&task))
     };
     assert_eq!(heard_by(&after), (true, true));
     assert_eq!(heard_by(&before), (false, false));
@@ -263,7 +263,7 @@ fn a_framework_that_git_has_removed_meanwhile_is_not_put_in_force() {
     let fail = FailFramework::new(
         birds.key.clone(),
         birds.component,
-        FaultCause::BadComponent,
+        FrameworkFailureCause::BadComponent,
         reason,
     );
     assert_eq!(
@@ -281,7 +281,7 @@ fn a_reason_is_cut_to_what_is_kept() {
     let mut fail = FailFramework::new(
         birds.key.clone(),
         birds.component.clone(),
-        FaultCause::BadComponent,
+        FrameworkFailureCause::BadComponent,
         &reason,
     );
     assert_eq!(fail.reason.len(), MESSAGE_BYTES);
@@ -303,7 +303,7 @@ fn a_fault_is_one_of_the_generation_that_has_it() {
             ..FailFramework::new(
                 birds.key.clone(),
                 Digest::of(b""),
-                FaultCause::BadComponent,
+                FrameworkFailureCause::BadComponent,
                 "birds.wasm is not pinned by a digest",
             )
         })
@@ -335,7 +335,7 @@ fn a_framework_that_names_no_component_is_at_fault_and_never_healthy() {
     world.done(Command::FailFramework(FailFramework::new(
         birds.key.clone(),
         Digest::of(b""),
-        FaultCause::BadComponent,
+        FrameworkFailureCause::BadComponent,
         "birds.wasm is not pinned by a digest",
     )));
     assert_eq!(health(&world), Health::Degraded);
@@ -376,7 +376,10 @@ fn a_framework_that_leaves_gives_up_no_kind_to_one_that_serves_less() {
     world.commit(objects.to_vec(), Vec::new());
     for one in [&narrow, &again] {
         put_in_force(&mut world, one);
-        assert_eq!(fault(&world, one).unwrap().0, FaultCause::NotAllowed);
+        assert_eq!(
+            fault(&world, one).unwrap().0,
+            FrameworkFailureCause::NotAllowed
+        );
     }
     let seat = world.state.seat_of(&flock()).unwrap();
     assert_eq!(seat.framework, birds.key);

@@ -1,4 +1,4 @@
-use kelson_model::framework::FaultCause;
+use kelson_model::framework::FrameworkFailureCause;
 use kelson_model::id::TaskId;
 use kelson_model::object::{Health, ObjectKey};
 use kelson_model::task::{StopReason, TaskState};
@@ -33,7 +33,7 @@ fn the_component_before_comes_back_with_its_pairs_and_the_tasks_run_on() {
         &[("seeds", "many"), ("new", "x")],
     ));
     world.state = through_snapshot(&world.state);
-    assert!(world.state.named_blobs().contains(&component("1")));
+    assert!(world.state.referenced_blobs().contains(&component("1")));
     let again = end(&world, Some("it traps"));
     world.done(again.clone());
     let (framework, after) = (
@@ -79,7 +79,12 @@ fn that_a_component_fails_is_kept_no_longer_than_its_probation_lasts() {
     for (failure, after) in [(None, None), (Some("it traps"), Some("WentBack"))] {
         let (mut world, _) = on_probation(0);
         let reason = |world: &World| object_status(&world.state, &world.object(&birds())).reason;
-        let fails = FailFramework::new(birds(), component("2"), FaultCause::Failing, "it traps");
+        let fails = FailFramework::new(
+            birds(),
+            component("2"),
+            FrameworkFailureCause::Failing,
+            "it traps",
+        );
         counted(turn(&mut world, Vec::new(), &[]));
         world.done(Command::FailFramework(fails.clone()));
         world.state = through_snapshot(&world.state);
@@ -119,14 +124,17 @@ fn a_component_does_not_go_back_where_tasks_would_lose_their_scheduler() {
     world.done(end(&world, Some("it traps")));
     let framework = &world.state.frameworks[&birds()];
     assert_eq!(framework.component, Some(component("3")));
-    assert_eq!(framework.cause, FaultCause::Held);
+    assert_eq!(framework.cause, FrameworkFailureCause::Held);
     let said = object_status(&world.state, &world.object(&birds()))
         .message
         .unwrap();
     assert!(said.contains("cannot be restored"), "{said}");
     world.say(world.state.last_task, TaskState::Failed);
     world.done(end(&world, Some("it traps")));
-    assert_eq!(world.state.frameworks[&birds()].cause, FaultCause::WentBack);
+    assert_eq!(
+        world.state.frameworks[&birds()].cause,
+        FrameworkFailureCause::WentBack
+    );
 }
 
 #[test]
@@ -157,7 +165,12 @@ fn the_way_back_outlasts_further_commits_and_is_taken_by_a_revert_and_by_one_tha
 fn a_component_is_said_to_work_again_though_its_framework_has_left_git() {
     let (mut world, _) = on_probation(0);
     let says = |reason: &str| {
-        let fault = FailFramework::new(birds(), component("2"), FaultCause::Failing, reason);
+        let fault = FailFramework::new(
+            birds(),
+            component("2"),
+            FrameworkFailureCause::Failing,
+            reason,
+        );
         Command::FailFramework(fault)
     };
     world.done(says("it traps"));

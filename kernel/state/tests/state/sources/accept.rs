@@ -1,11 +1,11 @@
 use kelson_model::code::Code;
-use kelson_model::drift::hands;
+use kelson_model::drift::manual_changes_digest;
 use kelson_model::id::Digest;
 use kelson_model::object::{DesiredObject, ObjectKey, Sync};
 use kelson_model::request::{Accept, Stage};
 use kelson_model::task::{StopReason, TaskState};
 use kelson_scheduler_api::Op;
-use kelson_state::assignment::{Order, assignment};
+use kelson_state::assignment::{AssignedAction, assignment};
 use kelson_state::command::Command;
 use serde_json::{Value, json};
 
@@ -67,7 +67,7 @@ fn what_was_changed_by_hand_since_the_plan_was_made_is_not_overwritten() {
     world.serve(&web, spec("a", 1));
     world.serve(&api, spec("a", 1));
     world.set_by_hand(&web, "/spec/instances", json!(5));
-    let seen = hands([(&web, world.object(&web).generation)]);
+    let seen = manual_changes_digest([(&web, world.object(&web).generation)]);
     // What is not set by the flip may be changed as anybody likes.
     world.set_by_hand(&api, "/spec/instances", json!(5));
     world.set_by_hand(&web, "/spec/run/command", json!("b"));
@@ -81,11 +81,11 @@ fn what_was_changed_by_hand_since_the_plan_was_made_is_not_overwritten() {
             ..back.clone()
         })
     };
-    for stale in [seen, hands([])] {
+    for stale in [seen, manual_changes_digest([])] {
         assert_eq!(world.refused(with(stale)).code, Code::StalePlan);
     }
     assert_eq!(world.object(&web).spec.value()["run"]["command"], "b");
-    let seen = hands([(&web, world.object(&web).generation)]);
+    let seen = manual_changes_digest([(&web, world.object(&web).generation)]);
     world.done(with(seen));
     assert_eq!(world.object(&web).sync(), Sync::Synced);
 }
@@ -158,7 +158,7 @@ fn a_removed_workload_stays_until_its_last_task_has_ended() {
     assert_eq!(object.sync(), Sync::OutOfSync);
     for task in tasks {
         let order = assignment(&world.state, world.seen(task)).order;
-        assert_eq!(order, Order::Stop(StopReason::Removed));
+        assert_eq!(order, AssignedAction::Stop(StopReason::Removed));
     }
     // Pruned once more, it is asked for nothing more.
     let before = world.task(tasks[0]);
@@ -202,7 +202,7 @@ fn a_workload_made_again_while_the_old_one_ends_adopts_nothing() {
     assert_eq!(world.state.tasks_of(new).count(), 0);
     for task in tasks {
         let order = assignment(&world.state, world.seen(task)).order;
-        assert_eq!(order, Order::Stop(StopReason::Removed));
+        assert_eq!(order, AssignedAction::Stop(StopReason::Removed));
     }
     let fresh = world.launch(&web, 0, agent);
     assert_eq!(world.task(fresh).attempts, 1);
@@ -378,6 +378,6 @@ fn a_specification_is_held_once_also_after_a_snapshot() {
     ] {
         let object = &state.objects[&service("web")];
         let newest = object.history.last().unwrap();
-        assert!(newest.spec.shares_with(&object.spec));
+        assert!(newest.spec.ptr_eq(&object.spec));
     }
 }

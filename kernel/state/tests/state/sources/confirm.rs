@@ -188,13 +188,13 @@ fn what_goes_without_a_word_is_counted_until_a_person_has_seen_it() {
         ..accept
     }));
     assert!(counts(&world).is_empty());
-    for n in 0..2 * SourceRecord::KEPT_PRUNED {
+    for n in 0..2 * SourceRecord::MAX_PRUNE_RECORDS {
         let name = format!("s{n}");
         world.serve(&service(&name), spec("x", 1));
         world.commit(Vec::new(), vec![service(&name)]);
     }
     let counts = counts(&world);
-    assert_eq!(counts.len(), SourceRecord::KEPT_PRUNED);
+    assert_eq!(counts.len(), SourceRecord::MAX_PRUNE_RECORDS);
     assert_eq!(counts.iter().sum::<u32>(), 200, "none is forgotten");
 }
 

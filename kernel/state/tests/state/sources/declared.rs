@@ -16,8 +16,8 @@ use kelson_model::request::{
 };
 use kelson_model::source::Kept;
 use kelson_model::time::WallTime;
-use kelson_state::access::Place;
-use kelson_state::command::{Command, RecordBlobs, RecordTold};
+use kelson_state::authz::AccessScope;
+use kelson_state::command::{Command, RecordBlobs, RecordNotified};
 use kelson_state::report::{object_status, status_report};
 use serde_json::{Value, json};
 
@@ -196,7 +196,7 @@ fn no_more_sources_are_declared_than_are_followed() {
     let many = (0..2 * MAX_SOURCES).map(|n| declaring(KIND, &format!("s{n}"), json!({})));
     assert_eq!(
         refusal(&mut world, SOURCE, many.collect()),
-        Code::TooMuchAtOnce
+        Code::RequestLimitExceeded
     );
 }
 
@@ -228,11 +228,18 @@ fn a_suspension_and_a_pin_stop_what_was_planned_before_them_until_they_end() {
 fn an_operator_pins_what_was_applied_and_only_an_administrator_anything_else() {
     let mut world = with_shop(json!({}));
     accept(&mut world, SHOP, vec![web("a")]);
-    let wants =
-        |revision| Command::SetOverride(order(SHOP, Order::Pin(revision))).wants(&world.state);
+    let wants = |revision| {
+        Command::SetOverride(order(SHOP, Order::Pin(revision))).required_role(&world.state)
+    };
     let applied = world.applied(SHOP).unwrap();
-    assert_eq!(wants(applied), Some((Role::Operator, Place::Everywhere)));
-    assert_eq!(wants(revision(99)), Some((Role::Admin, Place::Everywhere)));
+    assert_eq!(
+        wants(applied),
+        Some((Role::Operator, AccessScope::ClusterWide))
+    );
+    assert_eq!(
+        wants(revision(99)),
+        Some((Role::Admin, AccessScope::ClusterWide))
+    );
 }
 
 #[test]
@@ -414,10 +421,10 @@ fn who_owns_one_item_of_a_list_and_takes_it_away_doubles_no_other() {
 fn the_history_is_bounded_in_rows_and_in_changes_at_the_cost_of_the_source_that_has_most() {
     let mut world = with_shop(json!({}));
     accept(&mut world, SHOP, vec![web("a")]);
-    for _ in 0..Happening::KEPT + 10 {
+    for _ in 0..Happening::MAX_ROWS + 10 {
         world.done(Command::SetOverride(order(SOURCE, Order::Pin(revision(1)))));
     }
-    assert_eq!(world.state.history.len(), Happening::KEPT);
+    assert_eq!(world.state.history.len(), Happening::MAX_ROWS);
     for source in [SOURCE, SHOP] {
         let applied = world.applied(source).unwrap();
         assert!(world.state.has_applied(source, &applied), "{source}");
@@ -476,7 +483,12 @@ fn the_secrets_of_a_source_are_in_use_and_their_files_are_kept() {
         Vec::new(),
     );
     assert_eq!(world.state.secrets_in_use().len(), 2);
-    assert!(world.state.named_blobs().is_superset(&[key, hook].into()));
+    assert!(
+        world
+            .state
+            .referenced_blobs()
+            .is_superset(&[key, hook].into())
+    );
 }
 
 #[test]
@@ -551,7 +563,7 @@ fn what_is_done_by_hand_has_a_row_with_who_and_no_value() {
 fn how_far_receivers_were_told_only_goes_up_and_is_kept() {
     let mut world = with_shop(json!({}));
     for number in [2, 1] {
-        world.done(Command::RecordTold(RecordTold { number }));
+        world.done(Command::RecordTold(RecordNotified { number }));
     }
     assert_eq!(through_snapshot(&world.state).told, 2);
 }
@@ -626,6 +638,6 @@ fn a_revert_is_one_generation_with_one_row_and_wants_the_role_of_what_it_changes
         ("/spec/certified", Role::Admin),
     ] {
         world.set_by_hand(&key, path, json!({}));
-        assert_eq!(revert(&key).wants(&world.state).unwrap().0, role);
+        assert_eq!(revert(&key).required_role(&world.state).unwrap().0, role);
     }
 }

@@ -106,10 +106,10 @@ fn healed_items_keep_the_beginning_of_long_values_and_are_told_once() {
             ..item("web", Some(at))
         }
     };
-    let count = u64::try_from(DriftItem::KEPT_HEALED).unwrap();
+    let count = u64::try_from(DriftItem::MAX_HEALED).unwrap();
     let mut all: Vec<DriftItem> = (0..2 * count).map(long).collect();
     world.done(update(all.clone()));
-    assert_eq!(world.state.drift.len(), DriftItem::KEPT_HEALED);
+    assert_eq!(world.state.drift.len(), DriftItem::MAX_HEALED);
     for item in world.state.drift.iter() {
         assert!(serde_json::to_vec(&**item).unwrap().len() < 11 << 10);
         let live = item.fields[0].live.as_str().unwrap();
@@ -119,7 +119,7 @@ fn healed_items_keep_the_beginning_of_long_values_and_are_told_once() {
         );
     }
     let before = world.state.clone();
-    world.done(update(all.split_off(DriftItem::KEPT_HEALED)));
+    world.done(update(all.split_off(DriftItem::MAX_HEALED)));
     assert!(is_unchanged(&before, &world.state));
 }
 
@@ -222,8 +222,8 @@ fn more_open_items_than_are_kept_are_refused_and_none_is_lost() {
     let mut world = World::new();
     let some = |count: usize| (0..count).map(|n| item(&format!("s{n}"), None)).collect();
     world.done(news(some(5_000)));
-    let refusal = world.refused(news(some(2 * DriftItem::KEPT_OPEN)));
-    assert_eq!(refusal.code, Code::TooMuchAtOnce);
+    let refusal = world.refused(news(some(2 * DriftItem::MAX_OPEN)));
+    assert_eq!(refusal.code, Code::RequestLimitExceeded);
     assert!(
         refusal.message.contains("the limit is 10000"),
         "{}",
@@ -242,12 +242,12 @@ fn open_items_of_more_bytes_than_are_kept_are_refused_until_others_have_gone() {
     };
     let mut kept = 0;
     // Twice as much as there is room for, in requests that each fit an entry.
-    for n in 0..2 * DriftItem::KEPT_OPEN_BYTES / (100 << 10) {
+    for n in 0..2 * DriftItem::MAX_OPEN_BYTES / (100 << 10) {
         let before = world.state.clone();
         match world.apply(news(vec![large(n, None)])) {
             Reply::Done { .. } => kept += 1,
             Reply::Refused(refusal) => {
-                assert_eq!(refusal.code, Code::TooMuchAtOnce);
+                assert_eq!(refusal.code, Code::RequestLimitExceeded);
                 assert!(refusal.message.contains("2097152"), "{}", refusal.message);
                 assert!(is_unchanged(&before, &world.state));
             }
@@ -256,7 +256,7 @@ fn open_items_of_more_bytes_than_are_kept_are_refused_until_others_have_gone() {
     }
     assert_eq!(kept, 20);
     let row = serde_json::to_vec(&world.state.drift).unwrap().len();
-    assert!(row <= DriftItem::KEPT_OPEN_BYTES, "{row}");
+    assert!(row <= DriftItem::MAX_OPEN_BYTES, "{row}");
     world.done(news(vec![large(0, Some(7))]));
     world.done(news(vec![large(30, None)]));
 }

@@ -6,7 +6,7 @@ use kelson_model::id::{TaskId, VolumeId, WorkloadId};
 use kelson_model::object::Health;
 use kelson_model::request::DeleteVolume;
 use kelson_model::task::{StopReason, TaskState};
-use kelson_state::assignment::{Order, assignment};
+use kelson_state::assignment::{AssignedAction, assignment};
 use kelson_state::command::{Command, SetClusterVersion};
 use kelson_state::report::object_status;
 use serde_json::{Value, json};
@@ -35,7 +35,7 @@ fn removed(version: u32, spec: Value) -> (World, WorkloadId, [TaskId; 2]) {
 
 fn runs(world: &World, task: TaskId) -> bool {
     let order = assignment(&world.state, world.seen(task)).order;
-    matches!(order, Order::Run(_))
+    matches!(order, AssignedAction::Run(_))
 }
 
 fn orphans(world: &World) -> usize {

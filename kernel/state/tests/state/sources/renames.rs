@@ -8,7 +8,7 @@ use kelson_model::overrides::{self, SetOverride};
 use kelson_model::request::DeleteVolume;
 use kelson_model::task::TaskState;
 use kelson_state::Reply;
-use kelson_state::assignment::{Order, assignment};
+use kelson_state::assignment::{AssignedAction, assignment};
 use kelson_state::command::{Command, SetClusterVersion};
 use serde_json::Value;
 
@@ -59,7 +59,9 @@ fn a_renamed_workload_keeps_its_tasks_and_volumes_and_no_turn_counts_that_knew_t
     // The next task gets the volume, by what is written on it.
     world.say(task, TaskState::Failed);
     let next = world.launch(&service("ledger"), 0, agent);
-    let (Order::Run(first), Order::Run(second)) = (before.order, told(&world, next).order) else {
+    let (AssignedAction::Run(first), AssignedAction::Run(second)) =
+        (before.order, told(&world, next).order)
+    else {
         panic!("they are not told to run");
     };
     assert_eq!(first.volumes, second.volumes);

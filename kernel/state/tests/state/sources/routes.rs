@@ -8,7 +8,7 @@ use kelson_model::object::{DesiredObject, Health, ObjectKey};
 use kelson_model::request::SetField;
 use kelson_model::time::WallTime;
 use kelson_state::command::{
-    Command, RecordAcme, RecordRouteStatuses, SetClusterVersion, framework_objection,
+    Command, RecordAcme, RecordRouteStatuses, SetClusterVersion, activation_error,
 };
 use kelson_state::object::Status;
 use kelson_state::record::{AcmeRecord, IssuedCertificate};
@@ -125,7 +125,7 @@ fn manual_edits_are_validated_and_only_an_administrator_changes_hosts() {
             path: path.to_owned(),
             value,
         });
-        assert_eq!(edit.wants(&world.state).unwrap().0, role);
+        assert_eq!(edit.required_role(&world.state).unwrap().0, role);
     }
 }
 
@@ -154,17 +154,17 @@ fn a_framework_keeps_its_kind_route_but_cannot_displace_routes_in_use() {
     accept(&mut world, SHOP, vec![route("shop", "Not a host")]);
     assert!(world.object(&key("shop")).workload.is_some());
     assert_eq!(world.state.routes().count(), 0);
-    assert_eq!(framework_objection(&world.state, &framework), None);
+    assert_eq!(activation_error(&world.state, &framework), None);
 
     let mut world = upgraded(world_with(&[&framework]));
     world.commit(vec![route("bank", "b.test")], Vec::new());
-    let (_, why) = framework_objection(&world.state, &framework).unwrap();
+    let (_, why) = activation_error(&world.state, &framework).unwrap();
     assert!(why.contains("built-in kind"), "{why}");
 
     let tenant = json!({"may": {"namespaces": ["shop"], "kinds": ["Framework"]}});
     let mut world = with_shop(tenant);
     accept(&mut world, SHOP, vec![desired(&framework.key, json!({}))]);
-    assert_eq!(framework_objection(&world.state, &framework), None);
-    let (_, why) = framework_objection(&upgraded(world).state, &framework).unwrap();
+    assert_eq!(activation_error(&world.state, &framework), None);
+    let (_, why) = activation_error(&upgraded(world).state, &framework).unwrap();
     assert!(why.contains("all namespaces"), "{why}");
 }

@@ -1,5 +1,5 @@
 use kelson_model::code::Code;
-use kelson_model::drift::ByHand;
+use kelson_model::drift::ManualChanges;
 use kelson_model::object::{DesiredObject, ObjectKey, Sync};
 use kelson_model::principal::Principal;
 use kelson_model::request::{Request, SetField};
@@ -171,7 +171,8 @@ fn what_was_changed_by_hand_is_known_field_by_field_with_who_did_it() {
     set_by(&mut world, "carol", "/spec/instances", json!(6));
     let by_hand = world.object(&web).by_hand.clone().unwrap();
     assert_eq!(by_hand.accepted.value(), spec("a", 1));
-    let who = |by_hand: &ByHand, path: &str| by_hand.who(path).map(|by| by.actor.clone());
+    let who =
+        |by_hand: &ManualChanges, path: &str| by_hand.author_of(path).map(|by| by.actor.clone());
     assert_eq!(who(&by_hand, "/spec/instances").as_deref(), Some("carol"));
     assert_eq!(who(&by_hand, "/spec/run/command").as_deref(), Some("bob"));
     set_by(&mut world, "dave", "/spec/instances", json!(1));
@@ -209,7 +210,7 @@ fn an_item_taken_from_a_list_changes_the_list() {
     world.done(set(&web, "/spec/ports/0", Value::Null));
     let by_hand = world.object(&web).by_hand.clone().unwrap();
     assert_eq!(by_hand.fields[0].path, "/spec/ports");
-    assert!(by_hand.who("/spec/ports/1").is_some());
+    assert!(by_hand.author_of("/spec/ports/1").is_some());
 }
 
 #[test]
@@ -262,10 +263,10 @@ fn of_very_many_fields_set_by_hand_the_newest_are_known() {
     let mut with_env = spec("a", 1);
     with_env["run"]["env"] = json!({});
     world.serve(&web, with_env);
-    for n in 0..2 * ByHand::KEPT_FIELDS {
+    for n in 0..2 * ManualChanges::MAX_FIELDS {
         world.done(set(&web, &format!("/spec/run/env/A{n}"), json!("x")));
     }
     let by_hand = world.object(&web).by_hand.clone().unwrap();
-    assert_eq!(by_hand.fields.len(), ByHand::KEPT_FIELDS);
-    assert!(by_hand.who("/spec/run/env/A199").is_some());
+    assert_eq!(by_hand.fields.len(), ManualChanges::MAX_FIELDS);
+    assert!(by_hand.author_of("/spec/run/env/A199").is_some());
 }

@@ -33,7 +33,7 @@ fn an_object_that_is_nested_too_deep_is_refused() {
         vec![desired(&service("web"), spec)]
     };
     let refused = world.refused(part(1, 0, nested(Spec::MAX_DEPTH + 1)));
-    assert_eq!(refused.code, Code::TooMuchAtOnce);
+    assert_eq!(refused.code, Code::RequestLimitExceeded);
     assert!(refused.message.contains("nested 65 deep"), "{refused:?}");
     assert!(world.state.staged.is_empty());
     world.done(part(1, 0, nested(Spec::MAX_DEPTH)));
@@ -77,9 +77,9 @@ fn more_than_a_revision_may_take_away_is_refused_for_good() {
     let twice = world.refused(going(0, 2 * Stage::MAX_OBJECTS));
     assert_eq!(
         twice.code,
-        Code::TooMuchAtOnce,
+        Code::RequestLimitExceeded,
         "no reason to look again and retry"
     );
     world.done(going(0, Stage::MAX_OBJECTS));
-    assert_eq!(world.refused(going(1, 1)).code, Code::TooMuchAtOnce);
+    assert_eq!(world.refused(going(1, 1)).code, Code::RequestLimitExceeded);
 }

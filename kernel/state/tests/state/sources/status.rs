@@ -1,6 +1,6 @@
 //! What the kernel itself says of an object, in the status report.
 
-use kelson_model::framework::FaultCause;
+use kelson_model::framework::FrameworkFailureCause;
 use kelson_model::object::ObjectKey;
 use kelson_model::report::Standing;
 use kelson_model::task::TaskState;
@@ -55,10 +55,10 @@ fn an_object_whose_kind_nobody_handles_is_unhandled() {
 #[test]
 fn a_framework_is_refused_where_somebody_has_to_do_something() {
     for (cause, expected) in [
-        (FaultCause::BadComponent, Some(Standing::Refused)),
-        (FaultCause::TooLarge, Some(Standing::Refused)),
-        (FaultCause::NotAllowed, Some(Standing::Refused)),
-        (FaultCause::Held, None),
+        (FrameworkFailureCause::BadComponent, Some(Standing::Refused)),
+        (FrameworkFailureCause::TooLarge, Some(Standing::Refused)),
+        (FrameworkFailureCause::NotAllowed, Some(Standing::Refused)),
+        (FrameworkFailureCause::Held, None),
     ] {
         let mut world = World::new();
         let key = ObjectKey::new("Framework", ns("shop"), "birds");

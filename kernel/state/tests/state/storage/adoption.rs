@@ -82,7 +82,7 @@ fn a_note_that_may_be_stale_is_dropped() {
         owned: false,
     }));
     let mut restored = deleted(3);
-    restored.state = restored.state.founded_anew("another", 1000, &[]);
+    restored.state = restored.state.restored_as("another", 1000, &[]);
     let mut reused = deleted(3);
     assert_eq!(restore(&mut reused, &["other"]), (2, false));
     delete(&mut reused);

@@ -3,7 +3,7 @@ use kelson_model::id::Digest;
 use kelson_model::object::ObjectKey;
 use kelson_model::request::{SetField, Stage};
 use kelson_state::command::{Command, ForgetBlobs, RecordBlobs, SetClusterVersion};
-use kelson_state::record::MOST_BLOBS;
+use kelson_state::record::MAX_BLOBS;
 use serde_json::{Value, json};
 
 use crate::support::world::{World, desired, install, ns, revision, service, spec};
@@ -90,11 +90,11 @@ fn a_blob_stays_while_a_row_names_it_and_for_an_hour_after_it_was_stored() {
     let all = ["staged", "first", "second", "loose"];
     forget(&mut world, &all);
     assert_eq!(world.state.blobs.len(), 4, "they are new");
-    world.wait(ForgetBlobs::KEPT.0);
+    world.wait(ForgetBlobs::GRACE_PERIOD.0);
     record(&mut world, &["loose"]);
     forget(&mut world, &all);
     assert_eq!(world.state.blobs.len(), 4, "it was stored again");
-    world.wait(ForgetBlobs::KEPT.0);
+    world.wait(ForgetBlobs::GRACE_PERIOD.0);
     forget(&mut world, &all);
     let left: Vec<&Digest> = world.state.blobs.keys().collect();
     let mut named = [blob("staged"), blob("first"), blob("second")];
@@ -113,9 +113,9 @@ fn a_blob_stays_while_a_row_names_it_and_for_an_hour_after_it_was_stored() {
 fn so_many_blobs_are_held_and_no_more() {
     let mut world = world();
     let mut last = Ok(());
-    let parts = 2 * MOST_BLOBS / RecordBlobs::MOST;
+    let parts = 2 * MAX_BLOBS / RecordBlobs::MAX_PER_ENTRY;
     for part in 0..parts {
-        let names = (0..RecordBlobs::MOST).map(|n| (blob(&format!("{part} {n}")), 1));
+        let names = (0..RecordBlobs::MAX_PER_ENTRY).map(|n| (blob(&format!("{part} {n}")), 1));
         let blobs = names.collect();
         let entry = Command::RecordBlobs(RecordBlobs { blobs });
         let entry = world.entry(kelson_model::principal::Principal::kernel(), entry);
@@ -126,9 +126,9 @@ fn so_many_blobs_are_held_and_no_more() {
             last = Err(refusal.code);
         }
     }
-    assert_eq!(last, Err(Code::TooMuchAtOnce.into()));
-    assert_eq!(world.state.blobs.len(), MOST_BLOBS);
-    let blobs = vec![(blob("x"), 1); RecordBlobs::MOST + 1];
+    assert_eq!(last, Err(Code::RequestLimitExceeded.into()));
+    assert_eq!(world.state.blobs.len(), MAX_BLOBS);
+    let blobs = vec![(blob("x"), 1); RecordBlobs::MAX_PER_ENTRY + 1];
     let refusal = world.refused(Command::RecordBlobs(RecordBlobs { blobs }));
-    assert_eq!(refusal.code, Code::TooMuchAtOnce);
+    assert_eq!(refusal.code, Code::RequestLimitExceeded);
 }

@@ -9,7 +9,7 @@ use kelson_state::command::{
     Command, CommitTurn, EndProbation, InstallFramework, RecordBlobs, SetClusterVersion,
     UpgradeFramework,
 };
-use kelson_state::record::{DryRun, Foretold};
+use kelson_state::record::{DryRun, SeatPrediction};
 use serde_json::json;
 
 use crate::support::world::{World, alone, component, counted, desired, install, kind, ns, spec};
@@ -45,10 +45,10 @@ pub(crate) fn commit(world: &mut World, version: &str) -> InstallFramework {
 }
 
 pub(crate) fn upgrade(world: &World, install: InstallFramework, ends: u32) -> Command {
-    let foretold = Foretold {
+    let foretold = SeatPrediction {
         namespace: ns("shop"),
-        ends,
-        fails_anyway: false,
+        stops: ends,
+        previous_fails: false,
     };
     Command::UpgradeFramework(Box::new(UpgradeFramework {
         install,

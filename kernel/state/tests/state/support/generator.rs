@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use kelson_model::agent::AgentState;
-use kelson_model::framework::FaultCause;
+use kelson_model::framework::FrameworkFailureCause;
 use kelson_model::id::{AgentId, Digest, Index, TaskId, VolumeId, WorkloadId};
 use kelson_model::object::{Health, ObjectKey, RolloutState, Sync};
 use kelson_model::principal::Principal;
@@ -18,9 +18,9 @@ use kelson_model::time::{ClusterTime, WallTime};
 use kelson_model::volume::VolumeLabel;
 use kelson_scheduler_api::{Op, Operation, SeatId, StateWrite};
 use kelson_state::command::{
-    Command, CommitTurn, EnforceLimit, FailFramework, InstallFramework, Preempt, RecordAgentDrift,
-    RecordBlobs, RecordStatuses, RecordVolumes, RegisterAgent, SetAgentState, SetClusterVersion,
-    SettleAgents,
+    Command, CommitTurn, EnforceQuota, FailFramework, InstallFramework, Preempt,
+    ProcessAgentDeadlines, RecordAgentDrift, RecordBlobs, RecordStatuses, RecordVolumes,
+    RegisterAgent, SetAgentState, SetClusterVersion,
 };
 use kelson_state::{Entry, Reply, State, apply};
 use proptest::prelude::*;
@@ -387,7 +387,7 @@ fn commands(state: &State, step: &Step, number: u32) -> Vec<Command> {
             ..FailFramework::new(
                 framework_of(first).key,
                 Digest::of(b"bad"),
-                FaultCause::BadComponent,
+                FrameworkFailureCause::BadComponent,
                 "is bad",
             )
         }),
@@ -472,7 +472,7 @@ fn commands(state: &State, step: &Step, number: u32) -> Vec<Command> {
         19 => Command::DeclareGone(DeclareGone {
             agent: an_agent(state, first),
         }),
-        20 => Command::SettleAgents(SettleAgents {
+        20 => Command::SettleAgents(ProcessAgentDeadlines {
             agents: state.agents.keys().copied().collect(),
         }),
         21 => Command::SetLossLimit(SetLossLimit {
@@ -507,7 +507,7 @@ fn commands(state: &State, step: &Step, number: u32) -> Vec<Command> {
         25 => Command::MoveTasks(MoveTasks {
             tasks: vec![a_task(state, first), a_task(state, second)],
         }),
-        26 => Command::EnforceLimit(EnforceLimit {
+        26 => Command::EnforceLimit(EnforceQuota {
             namespace: ns(NAMESPACES[usize::from(first) % 2]),
         }),
         _ => Command::RecordDrift(DriftReportUpdate {

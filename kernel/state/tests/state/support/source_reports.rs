@@ -30,7 +30,7 @@ pub(crate) fn fault(line: u32) -> Fault {
     Fault {
         line,
         column: 3,
-        ..Fault::of_file(Code::UnknownField, "web.yaml", "is no number", "")
+        ..Fault::for_file(Code::UnknownField, "web.yaml", "is no number", "")
     }
 }
 

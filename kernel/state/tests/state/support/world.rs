@@ -16,11 +16,11 @@ use kelson_model::resources::Resources;
 use kelson_model::session::SessionEnd;
 use kelson_model::task::{CheckState, Exit, StopReason, TaskState, TaskStatus};
 use kelson_model::time::{ClusterTime, WallTime};
-use kelson_model::volume::{KEEPS_VOLUMES, VolumeLabel};
+use kelson_model::volume::{VOLUMES_ATTRIBUTE, VolumeLabel};
 use kelson_scheduler_api::{Demand, Op, Operation, Placement, RefusalRow, SeatId};
-use kelson_state::codec::{Rebuild, chunks};
+use kelson_state::codec::{SnapshotDecoder, chunks};
 use kelson_state::command::{
-    Command, CommitTurn, CreateToken, FoundCluster, InstallFramework, RecordStatuses,
+    BootstrapCluster, Command, CommitTurn, CreateToken, InstallFramework, RecordStatuses,
     RegisterAgent, SetAgentState,
 };
 use kelson_state::object::Object;
@@ -162,7 +162,7 @@ pub(crate) fn machine(cpus: u64, mebibytes: u64) -> AgentDescription {
 /// The same, of an agent that knows volumes.
 pub(crate) fn keeper(cpus: u64, mebibytes: u64) -> AgentDescription {
     AgentDescription {
-        attributes: [(KEEPS_VOLUMES.to_owned(), "link".to_owned())].into(),
+        attributes: [(VOLUMES_ATTRIBUTE.to_owned(), "link".to_owned())].into(),
         ..machine(cpus, mebibytes)
     }
 }
@@ -188,7 +188,7 @@ pub(crate) fn status(task: TaskId, sequence: u64, state: TaskState) -> TaskStatu
 
 /// The state as a member has it that read it from a snapshot.
 pub(crate) fn through_snapshot(state: &State) -> State {
-    let mut read = Rebuild::default();
+    let mut read = SnapshotDecoder::default();
     for chunk in chunks(state) {
         read.add(&chunk.unwrap()).unwrap();
     }
@@ -303,7 +303,7 @@ impl World {
     /// A cluster with a framework for `Service` and `Duo`, and no agent.
     pub(crate) fn new() -> Self {
         let mut world = Self::empty();
-        world.done(Command::FoundCluster(FoundCluster {
+        world.done(Command::FoundCluster(BootstrapCluster {
             cluster: "test".to_owned(),
         }));
         world.done(Command::InstallFramework(Box::new(install("1"))));

@@ -169,7 +169,7 @@ fn a_death_by_a_strange_signal_is_somebodys_hand() {
             ..Exit::default()
         });
         world.report(killed);
-        assert_eq!(world.seen(task).is_ended_by_hand(), is_by_hand);
+        assert_eq!(world.seen(task).is_stopped_manually(), is_by_hand);
     }
 }
 
@@ -183,7 +183,7 @@ fn the_tasks_of_a_slot_matter_to_drift_once_somebody_has_ended_one() {
     world.say(elsewhere, TaskState::Failed);
     let workload = world.workload(&service("web"));
     let matter = |world: &World, slot: u32| -> Vec<TaskId> {
-        let tasks = world.state.tasks_of_touched_slot(workload, slot);
+        let tasks = world.state.tasks_of_manually_stopped_slot(workload, slot);
         tasks.collect()
     };
     assert!(matter(&world, 0).is_empty());
@@ -252,8 +252,8 @@ fn a_cluster_of_an_older_version_is_told_no_cause_that_it_does_not_know() {
         incarnation: 1,
         statuses: vec![refused],
     };
-    assert_eq!(record.clone().known_since(2), record);
-    let known = record.known_since(1).statuses.remove(0);
+    assert_eq!(record.clone().restricted_to(2), record);
+    let known = record.restricted_to(1).statuses.remove(0);
     assert_eq!(known.exit, Some(Exit::default()));
 }
 

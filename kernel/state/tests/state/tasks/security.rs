@@ -5,8 +5,8 @@ use kelson_model::code::Code;
 use kelson_model::id::{AgentId, Digest};
 use kelson_model::object::ObjectKey;
 use kelson_model::request::SetField;
-use kelson_state::assignment::{Order, assignment, needs_file, secret_of};
-use kelson_state::codec::allow;
+use kelson_state::assignment::{AssignedAction, assignment, needs_file, secret_of};
+use kelson_state::codec::check_cluster_version;
 use kelson_state::command::{Command, RecordBlobs, SetClusterVersion};
 use serde_json::{Value, json};
 
@@ -122,7 +122,7 @@ fn a_launch_obeys_the_rules_of_every_ancestor() {
             let task = world.launch(&key, 0, agent);
             let order = assignment(&world.state, world.seen(task)).order;
             assert!(
-                matches!(order, Order::Run(run) if run.forbids_root == (rules["allowRoot"] == false))
+                matches!(order, AssignedAction::Run(run) if run.forbids_root == (rules["allowRoot"] == false))
             );
         }
     }
@@ -153,7 +153,9 @@ fn version_2_neither_accepts_nor_reads_the_rules() {
     let shop = declare(&mut world, "default", "shop", &json!({"allowRoot": false}));
     assert!(world.state.declared("shop").is_none());
     let edit = set(&shop, "/spec/security", json!({}));
-    assert!(allow(&edit, &world.state).unwrap_err().code == Code::NotKnownYet);
+    assert!(
+        check_cluster_version(&edit, &world.state).unwrap_err().code == Code::ClusterVersionTooLow
+    );
     world.refused(edit);
     world.done(Command::SetClusterVersion(SetClusterVersion { version: 3 }));
     assert!(world.state.declared("shop").unwrap().security.is_some());
@@ -183,7 +185,7 @@ fn files_and_secrets_of_init_steps_and_registries_are_retained_and_given_only_to
         all.clone().into()
     );
     assert_eq!(
-        (state.named_blobs(), state.secrets_in_use().len()),
+        (state.referenced_blobs(), state.secrets_in_use().len()),
         (all.into(), 3)
     );
     for (agent, is_given) in [(agent, true), (other, false)] {

@@ -3,7 +3,7 @@ use kelson_model::id::TaskId;
 use kelson_model::principal::Principal;
 use kelson_model::request::StopTask;
 use kelson_model::task::{StopReason, TaskState};
-use kelson_state::assignment::{Order, assignment};
+use kelson_state::assignment::{AssignedAction, assignment};
 use kelson_state::command::Command;
 
 use crate::support::world::{World, is_unchanged, service, spec};
@@ -21,8 +21,8 @@ fn a_stop_by_hand_names_who_asked_and_reaches_the_agent_as_a_newer_order() {
     assert_eq!(stopped.stop.as_ref().unwrap().by, alice);
     let order = assignment(&world.state, world.seen(task));
     assert_eq!(order.generation, 2);
-    assert_eq!(order.order, Order::Stop(StopReason::ByHand));
-    assert!(world.seen(task).is_ended_by_hand());
+    assert_eq!(order.order, AssignedAction::Stop(StopReason::ByHand));
+    assert!(world.seen(task).is_stopped_manually());
 
     let before = world.state.clone();
     world.done(Command::StopTask(StopTask { task }));

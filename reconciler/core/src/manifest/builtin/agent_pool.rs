@@ -1,8 +1,8 @@
-//! The kind `AgentPool`.
+//! The schema of the `AgentPool` kind.
 
 use serde_json::{Value, json};
 
-/// Its JSON Schema.
+/// The JSON Schema of an AgentPool.
 pub(crate) fn pool_schema() -> Value {
     let patterns = |description: &str| {
         json!({

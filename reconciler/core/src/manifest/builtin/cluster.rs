@@ -1,11 +1,12 @@
-//! The kind `Cluster`: its schema. What it names is judged by the kernel, which knows what runs.
+//! The schema of the `Cluster` kind. The kernel validates the binaries, because it knows which
+//! versions are running.
 
 use kelson_model::cluster::ClusterSpec;
 use serde_json::{Value, json};
 
 /// The JSON Schema of a Cluster.
 pub(crate) fn cluster_schema() -> Value {
-    let program = |description: &str| {
+    let binary = |description: &str| {
         json!({
             "description": description,
             "type": "object", "additionalProperties": false, "required": ["version", "digest"],
@@ -25,11 +26,11 @@ pub(crate) fn cluster_schema() -> Value {
         "description": "The Kelson binaries that members and agents run. At most one per cluster.",
         "type": "object", "additionalProperties": false, "required": ["kernel"],
         "properties": {
-            "kernel": program("The members' binary, uploaded with `kelson cluster upload`."),
-            "agents": program("The agents' binary, no newer than the members'. Default: the same."),
+            "kernel": binary("The members' binary, uploaded with `kelson cluster upload`."),
+            "agents": binary("The agents' binary, no newer than the members'. Default: the same."),
             "agentsAtOnce": {
                 "description": "Number of agents to upgrade at a time, after the first.",
-                "type": "integer", "minimum": 1, "maximum": ClusterSpec::MOST_AT_ONCE, "default": 1,
+                "type": "integer", "minimum": 1, "maximum": ClusterSpec::MAX_AGENTS_AT_ONCE, "default": 1,
             },
             "deadline": duration("Timeout for a node to download the binary, and again to restart.", "5m"),
             "minHealthyTime": duration("How long a node must stay up to count as upgraded.", "15s"),

@@ -1,8 +1,8 @@
-//! The schema of `kind: Framework`, which no framework brings.
+//! The schema and validation of the built-in `Framework` kind.
 
 use std::collections::BTreeMap;
 
-use kelson_model::certified::Level;
+use kelson_model::certification::Level;
 use kelson_model::code::Code;
 use kelson_model::framework::serves;
 use kelson_model::object::Namespace;
@@ -10,9 +10,9 @@ use kelson_model::source::Fault;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::manifest::loading::commit::{Loaded, LoadedObject, fault_at};
-use crate::manifest::schema::kinds::{Kinds, Standing};
-use crate::manifest::schema::validate::Unfit;
+use crate::manifest::loading::commit::{LoadedCommit, LoadedObject, diagnostic_at};
+use crate::manifest::schema::kinds::{FrameworkScope, Kinds};
+use crate::manifest::schema::validate::SpecViolation;
 
 /// The kind's name.
 pub const FRAMEWORK: &str = "Framework";
@@ -146,29 +146,31 @@ fn certified_schema() -> Value {
     })
 }
 
-/// Checks what a schema alone cannot: that a Framework has a name of its own, asks for its own
-/// namespaces, that its `spec.config` is what its component takes, and that every other object
-/// stands in a namespace which the framework of its kind serves. Decides what of the rest waits for
-/// a framework of the commit, and what is at fault.
+/// Checks what a schema cannot: that each Framework has a unique name, serves only its own
+/// namespaces and has a `spec.config` that its component accepts, and that every other object is in
+/// a namespace served by the framework of its kind. Also decides which unresolved documents wait
+/// for a framework of this commit and which are errors.
 ///
-/// A Framework with the name of another one says nothing of where that one's kinds may be used.
+/// A Framework whose name conflicts with another does not affect where the other's kinds may be
+/// used.
 ///
-/// Where a commit pins another component than the one that is described, nothing can be said of its
-/// configuration before that one has described itself.
-pub fn check_frameworks(mut loaded: Loaded, kinds: &Kinds) -> Loaded {
+/// If the commit pins a new component, its configuration cannot be checked until that component has
+/// described itself.
+pub fn check_frameworks(mut loaded: LoadedCommit, kinds: &Kinds) -> LoadedCommit {
     let mut faults: Vec<Fault> = Vec::new();
-    // What this commit says of a framework wins over how it stands.
-    let mut roots: BTreeMap<&str, Standing> = BTreeMap::new();
+    // A declaration in this commit overrides the framework's live state.
+    let mut roots: BTreeMap<&str, FrameworkScope> = BTreeMap::new();
     for object in loaded.objects.iter() {
         let key = &object.desired.key;
         if key.kind != FRAMEWORK {
             continue;
         }
-        let other = kinds.standing_of(&key.name);
+        let other = kinds.scope_of(&key.name);
         let other = other.or_else(|| roots.get(key.name.as_str()));
-        let is_another = |other: &&Standing| other.is_built_in || other.namespace != key.namespace;
+        let is_another =
+            |other: &&FrameworkScope| other.is_built_in || other.namespace != key.namespace;
         if let Some(other) = other.filter(is_another) {
-            faults.push(taken_name(object, other));
+            faults.push(name_conflict(object, other));
             continue;
         }
         let named: Vec<Namespace> = object
@@ -179,7 +181,7 @@ pub fn check_frameworks(mut loaded: Loaded, kinds: &Kinds) -> Loaded {
             .unwrap_or_default();
         for (place, foreign) in named.iter().enumerate() {
             if !foreign.is_within(&key.namespace) {
-                faults.push(fault_at(
+                faults.push(diagnostic_at(
                     object,
                     &format!("/spec/namespaces/{place}"),
                     Code::BadValue,
@@ -192,11 +194,11 @@ pub fn check_frameworks(mut loaded: Loaded, kinds: &Kinds) -> Loaded {
                 ));
             }
         }
-        faults.extend(wrong_component(object));
-        faults.append(&mut wrong_config(object, kinds));
+        faults.extend(check_component(object));
+        faults.append(&mut check_config(object, kinds));
         roots.insert(
             &key.name,
-            Standing {
+            FrameworkScope {
                 component: None,
                 namespace: key.namespace.clone(),
                 namespaces: named,
@@ -209,18 +211,18 @@ pub fn check_frameworks(mut loaded: Loaded, kinds: &Kinds) -> Loaded {
         let Some(framework) = kinds.framework_of(&key.kind) else {
             continue;
         };
-        let said = roots.get(framework);
-        let Some(standing) = said.or_else(|| kinds.standing_of(framework)) else {
+        let declared = roots.get(framework);
+        let Some(scope) = declared.or_else(|| kinds.scope_of(framework)) else {
             continue;
         };
-        let Standing {
+        let FrameworkScope {
             namespace,
             namespaces,
             is_built_in,
             ..
-        } = standing;
+        } = scope;
         if !serves(namespace, namespaces, *is_built_in, &key.namespace) {
-            faults.push(fault_at(
+            faults.push(diagnostic_at(
                 object,
                 "/metadata/namespace",
                 Code::UnknownKind,
@@ -229,19 +231,19 @@ pub fn check_frameworks(mut loaded: Loaded, kinds: &Kinds) -> Loaded {
                      serves {}",
                     key.kind,
                     key.namespace,
-                    served(standing)
+                    describe_served(scope)
                 ),
                 "give the object a namespace that its framework serves".to_owned(),
             ));
         }
     }
-    loaded.refuse(faults);
-    loaded.settle(kinds);
+    loaded.reject(faults);
+    loaded.resolve_pending(kinds);
     loaded
 }
 
 /// Checks that a component has one origin, and that a URL is pinned.
-fn wrong_component(object: &LoadedObject) -> Option<Fault> {
+fn check_component(object: &LoadedObject) -> Option<Fault> {
     let spec = object.desired.spec.value();
     let has = |pointer: &str| spec.pointer(pointer).is_some();
     let url = spec.pointer("/component/url").and_then(Value::as_str);
@@ -279,7 +281,7 @@ fn wrong_component(object: &LoadedObject) -> Option<Fault> {
         ),
     };
     let pointer = format!("/spec/component{field}");
-    Some(fault_at(
+    Some(diagnostic_at(
         object,
         &pointer,
         Code::BadValue,
@@ -288,8 +290,8 @@ fn wrong_component(object: &LoadedObject) -> Option<Fault> {
     ))
 }
 
-/// A Framework whose name another one has.
-fn taken_name(object: &LoadedObject, other: &Standing) -> Fault {
+/// The error for a Framework whose name is already in use.
+fn name_conflict(object: &LoadedObject, other: &FrameworkScope) -> Fault {
     let name = &object.desired.key.name;
     let (owner, hint) = if other.is_built_in {
         let hint = "give the Framework another name";
@@ -298,7 +300,7 @@ fn taken_name(object: &LoadedObject, other: &Standing) -> Fault {
         let hint = "rename the Framework, or remove the other one first";
         (format!("in namespace {}", other.namespace), hint)
     };
-    fault_at(
+    diagnostic_at(
         object,
         "/metadata/name",
         Code::BadValue,
@@ -310,9 +312,9 @@ fn taken_name(object: &LoadedObject, other: &Standing) -> Fault {
     )
 }
 
-fn served(standing: &Standing) -> String {
-    match standing.namespaces.as_slice() {
-        [] => format!("{} and below", standing.namespace),
+fn describe_served(scope: &FrameworkScope) -> String {
+    match scope.namespaces.as_slice() {
+        [] => format!("{} and below", scope.namespace),
         named => {
             let named: Vec<&str> = named.iter().map(Namespace::as_str).collect();
             format!("{} and below", named.join(", "))
@@ -320,14 +322,14 @@ fn served(standing: &Standing) -> String {
     }
 }
 
-/// What the component's own schema says of `spec.config`.
-fn wrong_config(object: &LoadedObject, kinds: &Kinds) -> Vec<Fault> {
+/// Validates `spec.config` against the component's schema.
+fn check_config(object: &LoadedObject, kinds: &Kinds) -> Vec<Fault> {
     let name = &object.desired.key.name;
     let spec = object.desired.spec.value();
     let pinned = spec.get("digest").and_then(Value::as_str);
-    let standing = kinds.standing_of(name);
-    let described = standing
-        .and_then(|standing| standing.component.as_ref())
+    let scope = kinds.scope_of(name);
+    let described = scope
+        .and_then(|scope| scope.component.as_ref())
         .map(ToString::to_string);
     let (Some(schema), true) = (kinds.config(name), pinned == described.as_deref()) else {
         return Vec::new();
@@ -335,10 +337,10 @@ fn wrong_config(object: &LoadedObject, kinds: &Kinds) -> Vec<Fault> {
     let config = spec.get("config").unwrap_or(&Value::Null);
     let problems = schema.problems(config, "/spec/config").into_iter();
     problems
-        .map(|(pointer, Unfit { message, hint })| {
+        .map(|(pointer, SpecViolation { message, hint })| {
             let pointer = format!("/spec/config{pointer}");
             let message = format!("{message}, according to the framework's schema");
-            fault_at(object, &pointer, Code::Rejected, message, hint)
+            diagnostic_at(object, &pointer, Code::Rejected, message, hint)
         })
         .collect()
 }
@@ -351,7 +353,7 @@ mod tests {
     use kelson_model::framework::{FrameworkSpec, Limits};
 
     #[test]
-    fn a_normalised_framework_reads_as_the_model_has_it() {
+    fn a_normalized_framework_deserializes_as_the_model_type() {
         let schema = Schema::compile(framework_schema()).unwrap();
         let spec = schema
             .check_value(&json!({"component": {"path": "frameworks/birds.wasm"}}))

@@ -1,24 +1,24 @@
-//! The URL of a repository. It is an argument of `git` on a member, so its syntax is an allowlist.
-//! No message repeats it: it may contain a password.
+//! Parses repository URLs. A URL becomes an argument of `git` on a member, so its syntax is an
+//! allowlist. No message repeats it, because it may contain a password.
 
-use super::git::{Objection, objection};
+use super::git::{FieldViolation, violation};
 
 const MAX_URL_BYTES: usize = 1024;
 /// An HTTP user name of this length or more is taken for an access token.
 const MIN_TOKEN_BYTES: usize = 32;
 
-/// How a repository is reached.
+/// The transport of a repository URL.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Location {
-    /// By https, at this origin: `https://host:port`.
+    /// HTTPS, with the origin: `https://host:port`.
     Https(String),
-    /// By http, at this origin.
+    /// HTTP, with the origin.
     Http(String),
-    /// By git's own unauthenticated protocol.
+    /// Git's unauthenticated protocol.
     Git,
-    /// By ssh.
+    /// SSH.
     Ssh,
-    /// At this path of the member.
+    /// A local path on the member.
     File(String),
 }
 
@@ -27,11 +27,11 @@ impl Location {
     ///
     /// # Errors
     /// It is malformed, names another transport, or contains a secret.
-    pub fn parse(url: &str) -> Result<Self, Objection> {
+    pub fn parse(url: &str) -> Result<Self, FieldViolation> {
         let unknown = || {
             let hint = "write https://host/path, ssh://user@host/path, user@host:path or an \
                         absolute path";
-            objection("url", "this is not a repository URL", hint)
+            violation("url", "this is not a repository URL", hint)
         };
         let parts = split(url).filter(|_| url.len() <= MAX_URL_BYTES);
         let (scheme, authority, path) = parts.ok_or_else(unknown)?;
@@ -41,7 +41,7 @@ impl Location {
         };
         if user.is_some_and(|user| user.contains(':') || scheme != "ssh" && is_token(user, path)) {
             let hint = "remove it, and revoke it if it was committed; use `credentials` or `auth`";
-            return Err(objection(
+            return Err(violation(
                 "url",
                 "the URL contains a password or token",
                 hint,
@@ -51,12 +51,12 @@ impl Location {
         let decoded = decoded.ok_or_else(|| {
             let hint = "remove any query, `.` or `..`; a path has letters, digits, %20 and \
                         -_.~/+=,@()&!";
-            objection("url", "the URL's path is not allowed", hint)
+            violation("url", "the URL's path is not allowed", hint)
         })?;
         // A user name may be an email address.
         let is_user = |user: &str| match scheme {
-            "ssh" => user.split('@').all(is_word),
-            "http" | "https" => user.split("%40").all(is_word),
+            "ssh" => user.split('@').all(is_safe_name),
+            "http" | "https" => user.split("%40").all(is_safe_name),
             _ => false,
         };
         if !user.is_none_or(is_user) {
@@ -108,8 +108,8 @@ fn is_token(user: &str, path: &str) -> bool {
     !is_name && (user.len() >= MIN_TOKEN_BYTES || user.starts_with("glpat-"))
 }
 
-/// A user or the name of a host: nothing that ssh could take for an option.
-fn is_word(text: &str) -> bool {
+/// Whether a user name or host name is valid and cannot be mistaken for an option by ssh.
+fn is_safe_name(text: &str) -> bool {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
     !text.is_empty() && !text.starts_with('-') && text.chars().all(is_allowed)
 }
@@ -147,5 +147,5 @@ fn host_of(address: &str) -> Option<&str> {
         .strip_prefix('[')
         .and_then(|rest| rest.strip_suffix(']'))
         .is_some_and(|inner| inner.parse::<core::net::Ipv6Addr>().is_ok());
-    (is_numeric || is_word(host)).then_some(host)
+    (is_numeric || is_safe_name(host)).then_some(host)
 }

@@ -1,4 +1,4 @@
-//! What `metadata.lifecycle` says about order, hooks and ignored fields: whether it can be so.
+//! Validates the ordering, hooks, renames and ignored fields in `metadata.lifecycle`.
 
 use std::collections::BTreeMap;
 
@@ -7,40 +7,40 @@ use kelson_model::declared::RESERVED_KINDS;
 use kelson_model::lifecycle::Dependency;
 use kelson_model::source::{Fault, Related};
 
-use crate::manifest::loading::commit::{Loaded, LoadedObject, fault_at};
-use crate::order::{Part, Rank, depths};
+use crate::manifest::loading::commit::{LoadedCommit, LoadedObject, diagnostic_at};
+use crate::order::{Rank, WavePhase, depths};
 
-/// The kind of hooks.
+/// The only kind that can be a hook.
 const JOB: &str = "Job";
-/// Faults that are told of one file: to place one reads the whole file.
-const MAX_OF_FILE: usize = 20;
-/// Others of a circle that one of its faults names.
-const MAX_NAMED: usize = 8;
+/// Maximum number of errors per file, because locating each one scans the whole file.
+const MAX_ERRORS_PER_FILE: usize = 20;
+/// Maximum number of other objects that a cycle error lists.
+const MAX_LISTED_IN_CYCLE: usize = 8;
 
-/// Refuses objects that wait for each other, hooks that are no Jobs, and `ignore` of what is no
-/// field of the specification.
-pub fn check_release(mut loaded: Loaded) -> Loaded {
-    let mut faults = Faults::default();
+/// Rejects dependency cycles, hooks that are not Jobs, invalid `movedFrom` values, and `ignore`
+/// paths that are not fields of the specification.
+pub fn check_release(mut loaded: LoadedCommit) -> LoadedCommit {
+    let mut faults = ErrorsByFile::default();
     for object in loaded.objects.iter() {
         check_hook(object, &mut faults);
         check_ignore(object, &mut faults);
         check_move(object, &loaded, &mut faults);
         check_ranks(object, &loaded, &mut faults);
     }
-    check_circles(&loaded, &mut faults);
+    check_cycles(&loaded, &mut faults);
     let faults = faults.0.into_values().flatten().collect();
-    loaded.refuse(faults);
+    loaded.reject(faults);
     loaded
 }
 
-/// Faults by their file.
+/// Validation errors grouped by file.
 #[derive(Default)]
-struct Faults<'a>(BTreeMap<&'a str, Vec<Fault>>);
+struct ErrorsByFile<'a>(BTreeMap<&'a str, Vec<Fault>>);
 
-impl<'a> Faults<'a> {
+impl<'a> ErrorsByFile<'a> {
     fn add(&mut self, object: &'a LoadedObject, fault: impl FnOnce() -> Fault) {
         let known = self.0.entry(&object.desired.origin.file).or_default();
-        if known.len() < MAX_OF_FILE {
+        if known.len() < MAX_ERRORS_PER_FILE {
             known.push(fault());
         }
     }
@@ -48,12 +48,12 @@ impl<'a> Faults<'a> {
     fn bad_value(&mut self, object: &'a LoadedObject, field: &str, message: String, hint: &str) {
         let pointer = format!("/metadata/lifecycle/{field}");
         self.add(object, || {
-            fault_at(object, &pointer, Code::BadValue, message, hint.to_owned())
+            diagnostic_at(object, &pointer, Code::BadValue, message, hint.to_owned())
         });
     }
 }
 
-fn check_hook<'a>(object: &'a LoadedObject, faults: &mut Faults<'a>) {
+fn check_hook<'a>(object: &'a LoadedObject, faults: &mut ErrorsByFile<'a>) {
     let (key, lifecycle) = (&object.desired.key, &object.desired.lifecycle);
     if lifecycle.hook.is_none() {
         return;
@@ -68,9 +68,9 @@ fn check_hook<'a>(object: &'a LoadedObject, faults: &mut Faults<'a>) {
     }
 }
 
-fn check_move<'a>(object: &'a LoadedObject, loaded: &Loaded, faults: &mut Faults<'a>) {
+fn check_move<'a>(object: &'a LoadedObject, loaded: &LoadedCommit, faults: &mut ErrorsByFile<'a>) {
     let key = &object.desired.key;
-    let Some(former) = object.desired.lifecycle.former(key) else {
+    let Some(former) = object.desired.lifecycle.previous_key(key) else {
         return;
     };
     if RESERVED_KINDS.contains(&&*key.kind) {
@@ -83,7 +83,7 @@ fn check_move<'a>(object: &'a LoadedObject, loaded: &Loaded, faults: &mut Faults
     }
 }
 
-fn check_ignore<'a>(object: &'a LoadedObject, faults: &mut Faults<'a>) {
+fn check_ignore<'a>(object: &'a LoadedObject, faults: &mut ErrorsByFile<'a>) {
     let desired = &object.desired;
     for (index, ignored) in desired.lifecycle.ignore.iter().enumerate() {
         let path = &ignored.path;
@@ -102,18 +102,21 @@ fn check_ignore<'a>(object: &'a LoadedObject, faults: &mut Faults<'a>) {
     }
 }
 
-/// An object that depends on one of a later rank waits for what waits for it.
-fn check_ranks<'a>(object: &'a LoadedObject, loaded: &Loaded, faults: &mut Faults<'a>) {
+/// Rejects dependencies on a later rank, which would deadlock.
+fn check_ranks<'a>(object: &'a LoadedObject, loaded: &LoadedCommit, faults: &mut ErrorsByFile<'a>) {
     let (key, lifecycle) = (&object.desired.key, &object.desired.lifecycle);
-    let own = Rank::of(lifecycle);
+    let own = Rank::from_lifecycle(lifecycle);
     for (index, dependency) in lifecycle.depends_on.iter().enumerate() {
         let Some(other) = loaded.object(&dependency.key(key)) else {
             continue;
         };
-        let (name, rank) = (&other.desired.key, Rank::of(&other.desired.lifecycle));
+        let (name, rank) = (
+            &other.desired.key,
+            Rank::from_lifecycle(&other.desired.lifecycle),
+        );
         let (field, hint) = match (rank, own) {
             _ if rank <= own => continue,
-            (Rank::Wave(..), Rank::Wave(wave, Part::Hooks)) => {
+            (Rank::Wave(..), Rank::Wave(wave, WavePhase::Hooks)) => {
                 ("wave", format!("give {name} a wave below {wave}"))
             }
             (Rank::Wave(..), _) | (Rank::After(_), Rank::After(_)) => (
@@ -124,7 +127,13 @@ fn check_ranks<'a>(object: &'a LoadedObject, loaded: &Loaded, faults: &mut Fault
         };
         faults.add(object, || {
             let message = format!("{key} ({own}) depends on {name} ({rank}), which comes after it");
-            let mut fault = fault_at(object, &entry(index), Code::Cycle, message, hint);
+            let mut fault = diagnostic_at(
+                object,
+                &dependency_pointer(index),
+                Code::Cycle,
+                message,
+                hint,
+            );
             let pointer = format!("/metadata/lifecycle/{field}");
             let place = related(other, &pointer, format!("{name}: {rank}"));
             fault.related.push(place);
@@ -133,11 +142,11 @@ fn check_ranks<'a>(object: &'a LoadedObject, loaded: &Loaded, faults: &mut Fault
     }
 }
 
-/// An object, and which entry of its `dependsOn` leads on in a circle.
+/// An object and the index of the `dependsOn` entry that continues a cycle.
 type Link<'a> = (&'a LoadedObject, usize);
 
-fn check_circles<'a>(loaded: &'a Loaded, faults: &mut Faults<'a>) {
-    // In the order of their keys. One that depends on nothing is in no circle.
+fn check_cycles<'a>(loaded: &'a LoadedCommit, faults: &mut ErrorsByFile<'a>) {
+    // Sorted by key. An object without dependencies cannot be in a cycle.
     let objects = loaded.objects.iter().map(AsRef::as_ref);
     let objects = objects.filter(|it: &&LoadedObject| !it.desired.lifecycle.depends_on.is_empty());
     let objects: Vec<&LoadedObject> = objects.collect();
@@ -151,39 +160,47 @@ fn check_circles<'a>(loaded: &'a Loaded, faults: &mut Faults<'a>) {
     };
     let edges = objects.iter().map(|it| targets(it).into_iter().flatten());
     let depths = depths(&edges.map(Iterator::collect).collect::<Vec<_>>());
-    // From each of these a circle is reached, by way of another of them.
-    let is_endless = |at: &usize| depths.get(*at) == Some(&None);
-    let mut onward: BTreeMap<usize, (Link<'a>, usize)> = BTreeMap::new();
-    for (at, object) in objects.iter().enumerate().filter(|(at, _)| is_endless(at)) {
+    // Each of these nodes reaches a cycle through another such node.
+    let reaches_cycle = |at: &usize| depths.get(*at) == Some(&None);
+    let mut successors: BTreeMap<usize, (Link<'a>, usize)> = BTreeMap::new();
+    for (at, object) in objects
+        .iter()
+        .enumerate()
+        .filter(|(at, _)| reaches_cycle(at))
+    {
         let mut targets = targets(object).into_iter().enumerate();
-        let first = targets.find_map(|(index, to)| Some((index, to.filter(is_endless)?)));
-        onward.extend(first.map(|(index, to)| (at, ((*object, index), to))));
+        let first = targets.find_map(|(index, to)| Some((index, to.filter(reaches_cycle)?)));
+        successors.extend(first.map(|(index, to)| (at, ((*object, index), to))));
     }
-    while let Some(mut at) = onward.keys().next().copied() {
-        let mut way: Vec<(usize, Link<'a>)> = Vec::new();
-        while let Some((link, to)) = onward.remove(&at) {
-            way.push((at, link));
+    while let Some(mut at) = successors.keys().next().copied() {
+        let mut path: Vec<(usize, Link<'a>)> = Vec::new();
+        while let Some((link, to)) = successors.remove(&at) {
+            path.push((at, link));
             at = to;
         }
-        // It ends where it has been, or on a way that was gone before.
-        let circle = way.into_iter().skip_while(|(been, _)| *been != at);
-        tell_circle(&circle.map(|(_, link)| link).collect::<Vec<_>>(), faults);
+        // The path either closes a cycle or joins a path that was already walked.
+        let cycle = path.into_iter().skip_while(|(visited, _)| *visited != at);
+        report_cycle(&cycle.map(|(_, link)| link).collect::<Vec<_>>(), faults);
     }
 }
 
-fn tell_circle<'a>(circle: &[Link<'a>], faults: &mut Faults<'a>) {
-    for (at, (object, index)) in circle.iter().enumerate() {
+fn report_cycle<'a>(cycle: &[Link<'a>], faults: &mut ErrorsByFile<'a>) {
+    for (at, (object, index)) in cycle.iter().enumerate() {
         faults.add(object, || {
-            let (before, from) = circle.split_at(at);
-            let others = from.iter().skip(1).chain(before).take(MAX_NAMED);
+            let (before, from) = cycle.split_at(at);
+            let others = from.iter().skip(1).chain(before).take(MAX_LISTED_IN_CYCLE);
             let mut names: Vec<String> = Vec::new();
             let mut places = Vec::new();
             for (other, index) in others {
                 let name = &other.desired.key;
                 names.push(name.to_string());
-                places.push(related(other, &entry(*index), format!("{name} waits here")));
+                places.push(related(
+                    other,
+                    &dependency_pointer(*index),
+                    format!("{name} waits here"),
+                ));
             }
-            let more = circle.len() - 1 - names.len();
+            let more = cycle.len() - 1 - names.len();
             names.extend((more > 0).then(|| format!("{more} more")));
             let key = &object.desired.key;
             let message = match names.is_empty() {
@@ -191,14 +208,20 @@ fn tell_circle<'a>(circle: &[Link<'a>], faults: &mut Faults<'a>) {
                 false => format!("{key} depends on itself through {}", names.join(", ")),
             };
             let hint = "remove one `dependsOn` from the cycle".to_owned();
-            let mut fault = fault_at(object, &entry(*index), Code::Cycle, message, hint);
+            let mut fault = diagnostic_at(
+                object,
+                &dependency_pointer(*index),
+                Code::Cycle,
+                message,
+                hint,
+            );
             fault.related.extend(places);
             fault
         });
     }
 }
 
-fn entry(index: usize) -> String {
+fn dependency_pointer(index: usize) -> String {
     format!("/metadata/lifecycle/dependsOn/{index}")
 }
 

@@ -1,17 +1,20 @@
-//! The kind `Namespace`: its schema, and whether what is guaranteed in a namespace fits it.
+//! The schema of the `Namespace` kind, and validation of guarantees and reservations against
+//! quotas.
 
 use std::collections::BTreeMap;
 
 use kelson_model::code::Code;
-use kelson_model::declared::declares;
-use kelson_model::namespace::{Amounts, NAMESPACE, NamespaceSpec, ReservationWish, declared};
+use kelson_model::declared::declares_source;
+use kelson_model::namespace::{
+    Amounts, NAMESPACE, NamespaceSpec, ReservationSpec, declared_namespace,
+};
 use kelson_model::object::{Lifecycle, Namespace, PrunePolicy};
 use kelson_model::overcommit::{Excess, Fit, excesses};
 use kelson_model::priority::Priority;
 use kelson_model::source::{Fault, Related};
 use serde_json::{Value, json};
 
-use crate::manifest::loading::commit::{Loaded, LoadedObject, fault_at};
+use crate::manifest::loading::commit::{LoadedCommit, LoadedObject, diagnostic_at};
 
 /// The JSON Schema of [`NamespaceSpec`].
 pub(crate) fn namespace_schema() -> Value {
@@ -33,7 +36,7 @@ pub(crate) fn namespace_schema() -> Value {
             },
             "maxPriority": {
                 "description": "Maximum priority of its objects, capped by the parent's. Default: inherited, or 0 at the top level.",
-                "type": "integer", "minimum": 0, "maximum": Priority::MOST,
+                "type": "integer", "minimum": 0, "maximum": Priority::MAX,
             },
             "preempts": {
                 "description": "Lets its tasks preempt lower priorities, if the parent also allows it. Default: inherited, or off at the top level. Tasks below priority 0 can always be preempted.",
@@ -41,7 +44,7 @@ pub(crate) fn namespace_schema() -> Value {
             },
             "reservations": {
                 "description": "Agent capacity reserved for the namespace and its descendants, even when unused.",
-                "type": "array", "maxItems": ReservationWish::MOST,
+                "type": "array", "maxItems": ReservationSpec::MAX_PER_NAMESPACE,
                 "items": reservation(),
             },
             "security": super::task_security::schema(),
@@ -66,7 +69,7 @@ fn reservation() -> Value {
             },
             "agents": {
                 "description": "Number of agents. A selected agent is kept until it is gone.",
-                "type": "integer", "minimum": 1, "maximum": ReservationWish::MOST_AGENTS, "default": 1,
+                "type": "integer", "minimum": 1, "maximum": ReservationSpec::MAX_AGENTS, "default": 1,
             },
             "constraints": {
                 "description": "Agent constraints, each with one operator on an attribute.",
@@ -78,7 +81,7 @@ fn reservation() -> Value {
     })
 }
 
-/// What placement says of one agent alone.
+/// The schema of a placement constraint that depends on a single agent.
 fn constraint() -> Value {
     json!({
         "type": "object",
@@ -103,13 +106,13 @@ fn constraint() -> Value {
     })
 }
 
-/// How an object is treated: a namespace that has something reserved goes only once a person has
-/// confirmed. By the time that a mistake is noticed, others would have the room. So does a source
-/// that takes its objects with it, which the prune guard counts as one.
-pub(crate) fn lifecycle_of(kind: &str, lifecycle: Lifecycle, spec: &Value) -> Lifecycle {
+/// Requires confirmation before pruning a namespace with reservations, because other tasks would
+/// take the capacity before a mistake is noticed. The same applies to a source with `onRemove:
+/// delete`, which the prune guard counts as a single object.
+pub(crate) fn effective_lifecycle(kind: &str, lifecycle: Lifecycle, spec: &Value) -> Lifecycle {
     let has_reserved = kind == NAMESPACE && spec.pointer("/reservations/0").is_some();
-    let takes_along = declares(kind) && spec.get("onRemove").is_some_and(|it| it == "delete");
-    if (has_reserved || takes_along) && lifecycle.prune == PrunePolicy::Auto {
+    let cascades = declares_source(kind) && spec.get("onRemove").is_some_and(|it| it == "delete");
+    if (has_reserved || cascades) && lifecycle.prune == PrunePolicy::Auto {
         let prune = PrunePolicy::Confirm;
         return Lifecycle { prune, ..lifecycle };
     }
@@ -119,7 +122,7 @@ pub(crate) fn lifecycle_of(kind: &str, lifecycle: Lifecycle, spec: &Value) -> Li
 fn amounts(description: &str) -> Value {
     json!({
         "description": description,
-        "type": "object", "maxProperties": Amounts::MOST,
+        "type": "object", "maxProperties": Amounts::MAX_NAMES,
         "propertyNames": {"format": "resource"},
         "additionalProperties": {
             "description": "Amount of a custom resource that agents declare.",
@@ -143,18 +146,18 @@ fn amounts(description: &str) -> Value {
     })
 }
 
-/// The namespaces of a commit, each with what its manifest says.
+/// The namespaces that a commit declares, with their specifications.
 type Declared<'a> = BTreeMap<Namespace, (&'a LoadedObject, NamespaceSpec)>;
 
-/// Checks what a schema alone cannot: that a namespace is not too deep, and that no more is
-/// guaranteed in one than it is guaranteed itself, or limited to, nor reserved beyond a limit.
-pub fn check_namespaces(mut loaded: Loaded) -> Loaded {
-    let faults = faults_of(&loaded);
-    loaded.refuse(faults);
+/// Checks what a schema cannot: the nesting depth, that the guarantees within a namespace fit its
+/// own guarantee and limit, and that reservations fit the limit.
+pub fn check_namespaces(mut loaded: LoadedCommit) -> LoadedCommit {
+    let faults = find_errors(&loaded);
+    loaded.reject(faults);
     loaded
 }
 
-fn faults_of(loaded: &Loaded) -> Vec<Fault> {
+fn find_errors(loaded: &LoadedCommit) -> Vec<Fault> {
     let mut faults = Vec::new();
     let mut all = Declared::new();
     for object in loaded.objects.iter() {
@@ -163,33 +166,34 @@ fn faults_of(loaded: &Loaded) -> Vec<Fault> {
         if key.kind != NAMESPACE {
             continue;
         }
-        let Some(namespace) = declared(key) else {
+        let Some(namespace) = declared_namespace(key) else {
             let message = format!("{}/{} is too deep", key.namespace, key.name);
             let hint = format!(
                 "namespaces can be nested at most {} levels deep",
                 Namespace::MAX_DEPTH
             );
             let place = "/metadata/namespace";
-            faults.push(fault_at(object, place, Code::BadName, message, hint));
+            faults.push(diagnostic_at(object, place, Code::BadName, message, hint));
             continue;
         };
         match NamespaceSpec::from_spec(&object.desired.spec) {
             Ok(spec) => drop(all.insert(namespace, (object, spec))),
-            Err(wrong) => {
+            Err(error) => {
                 let hint = "see docs/reference/manifests.md".to_owned();
-                faults.push(fault_at(object, "/spec", Code::BadValue, wrong, hint));
+                faults.push(diagnostic_at(object, "/spec", Code::BadValue, error, hint));
             }
         }
     }
     let specs = all.iter().map(|(namespace, (_, spec))| (namespace, spec));
     for excess in excesses(&specs.collect()) {
-        faults.extend(faults_by(&all, &excess));
+        faults.extend(overcommit_errors(&all, &excess));
     }
     faults
 }
 
-/// A fault for each namespace that has a part in an excess: nobody here knows which one is new.
-fn faults_by(all: &Declared<'_>, excess: &Excess<'_>) -> Vec<Fault> {
+/// Reports every namespace that contributes to an overcommitment, since it is unknown which one
+/// changed.
+fn overcommit_errors(all: &Declared<'_>, excess: &Excess<'_>) -> Vec<Fault> {
     let (namespace, resource) = (excess.bound.namespace, excess.bound.resource);
     let guarantee = format!("/spec/guarantee/{resource}");
     let (place, verb, field) = match excess.bound.fit {
@@ -197,7 +201,7 @@ fn faults_by(all: &Declared<'_>, excess: &Excess<'_>) -> Vec<Fault> {
         Fit::GuaranteesInLimit => (guarantee.as_str(), "guarantee", "limit"),
         Fit::ReservationsInLimit => ("/spec/reservations", "reserve", "limit"),
     };
-    let there = all.get(namespace).map(|(object, _)| {
+    let related = all.get(namespace).map(|(object, _)| {
         let place = object.origin_of(&format!("/spec/{field}/{resource}"));
         Related {
             file: place.file,
@@ -209,8 +213,8 @@ fn faults_by(all: &Declared<'_>, excess: &Excess<'_>) -> Vec<Fault> {
     let parts = excess.parts.iter().filter_map(|own| all.get(own.as_str()));
     let faults = parts.map(|(object, _)| {
         let hint = format!("{verb} less, or give {namespace} a larger {field}");
-        let mut fault = fault_at(object, place, Code::Overcommitted, excess.to_string(), hint);
-        fault.related.extend(there.clone());
+        let mut fault = diagnostic_at(object, place, Code::Overcommitted, excess.to_string(), hint);
+        fault.related.extend(related.clone());
         fault
     });
     faults.collect()

@@ -10,11 +10,11 @@ use kelson_model::route::{ROUTE, RouteSpec};
 use kelson_model::spec::Spec;
 use serde_json::{Value, json};
 
-use crate::manifest::loading::commit::{Loaded, LoadedObject, fault_at};
+use crate::manifest::loading::commit::{LoadedCommit, LoadedObject, diagnostic_at};
 use crate::manifest::schema::kinds::Kinds;
 use crate::observed::{Observed, ObservedObject};
 
-/// Its JSON Schema.
+/// The JSON Schema of a Route.
 pub(crate) fn route_schema() -> Value {
     let name =
         |description: &str| json!({"description": description, "type": "string", "format": "name"});
@@ -79,9 +79,9 @@ struct LiveRoute {
 }
 
 impl LiveRoutes {
-    /// Selects the Routes; `is_own` tells those of the source.
-    pub fn of(observed: &Observed, is_own: impl Fn(&ObservedObject) -> bool) -> Self {
-        let from = observed.range(ObjectKey::new(ROUTE, Namespace::first(), "")..);
+    /// Collects the Routes. `is_own` identifies those that the source owns.
+    pub fn from_observed(observed: &Observed, is_own: impl Fn(&ObservedObject) -> bool) -> Self {
+        let from = observed.range(ObjectKey::new(ROUTE, Namespace::lower_bound(), "")..);
         let routes = from
             .take_while(|(key, _)| key.kind == ROUTE)
             .map(|(key, it)| {
@@ -99,12 +99,12 @@ impl LiveRoutes {
     }
 
     /// The hosts that they keep if the commit is applied.
-    fn claims(&self, loaded: &Loaded) -> HostClaims {
+    fn claims(&self, loaded: &LoadedCommit) -> HostClaims {
         let mut claims = HostClaims::default();
         let hosts = |spec| RouteSpec::from_spec(spec).unwrap_or_default().hosts;
         for (key, live) in &self.0 {
             let wanted = loaded.object(key).map(|it| hosts(&it.desired.spec));
-            let is_pruned = live.prune == PrunePolicy::Auto && loaded.bad_files.is_empty();
+            let is_pruned = live.prune == PrunePolicy::Auto && loaded.invalid_files.is_empty();
             for host in live.specs.iter().flat_map(hosts) {
                 if !live.is_own || wanted.as_ref().map_or(!is_pruned, |it| it.contains(&host)) {
                     claims.insert(&host, &key.namespace);
@@ -116,7 +116,10 @@ impl LiveRoutes {
 }
 
 /// The objects of the built-in kind Route in a commit.
-pub(crate) fn routes<'a>(loaded: &'a Loaded, kinds: &Kinds) -> Vec<(&'a LoadedObject, RouteSpec)> {
+pub(crate) fn routes<'a>(
+    loaded: &'a LoadedCommit,
+    kinds: &Kinds,
+) -> Vec<(&'a LoadedObject, RouteSpec)> {
     let objects = loaded
         .objects
         .iter()
@@ -128,13 +131,18 @@ pub(crate) fn routes<'a>(loaded: &'a Loaded, kinds: &Kinds) -> Vec<(&'a LoadedOb
 
 /// Rejects Routes that are invalid, lack the grant, or have a host of another namespace. It must be
 /// the last check: a rejected file keeps the hosts that it has.
-pub fn check_routes(loaded: &mut Loaded, kinds: &Kinds, tenancy: &Tenancy, live: &LiveRoutes) {
+pub fn check_routes(
+    loaded: &mut LoadedCommit,
+    kinds: &Kinds,
+    tenancy: &Tenancy,
+    live: &LiveRoutes,
+) {
     let mut faults = Vec::new();
     for (object, spec) in routes(loaded, kinds) {
-        if let Some(why) = tenancy.objection_to_routes() {
+        if let Some(why) = tenancy.route_denial() {
             let hint =
                 "list Route in `spec.may.kinds` where the source is declared: [\"*\", Route]";
-            faults.push(fault_at(
+            faults.push(diagnostic_at(
                 object,
                 "/kind",
                 Code::BeyondRights,
@@ -144,15 +152,15 @@ pub fn check_routes(loaded: &mut Loaded, kinds: &Kinds, tenancy: &Tenancy, live:
         }
         faults.extend(spec.errors().into_iter().map(|it| {
             let at = format!("/spec{}", it.pointer);
-            fault_at(object, &at, Code::BadRoute, it.message, it.hint.to_owned())
+            diagnostic_at(object, &at, Code::BadRoute, it.message, it.hint.to_owned())
         }));
     }
-    loaded.refuse(faults);
+    loaded.reject(faults);
     while reject_conflicts(loaded, kinds, live) {}
 }
 
 /// Returns whether objects were rejected, whose live versions can cause further conflicts.
-fn reject_conflicts(loaded: &mut Loaded, kinds: &Kinds, live: &LiveRoutes) -> bool {
+fn reject_conflicts(loaded: &mut LoadedCommit, kinds: &Kinds, live: &LiveRoutes) -> bool {
     let (mut claims, mut faults) = (None, Vec::new());
     for (object, spec) in routes(loaded, kinds) {
         let claims = claims.get_or_insert_with(|| live.claims(loaded));
@@ -162,12 +170,12 @@ fn reject_conflicts(loaded: &mut Loaded, kinds: &Kinds, live: &LiveRoutes) -> bo
                 None => claims.insert(host, namespace),
                 Some(why) => {
                     let (at, hint) = (format!("/spec/hosts/{index}"), host_claims::HINT.to_owned());
-                    faults.push(fault_at(object, &at, Code::BadRoute, why, hint));
+                    faults.push(diagnostic_at(object, &at, Code::BadRoute, why, hint));
                 }
             }
         }
     }
     let before = loaded.objects.len();
-    loaded.refuse(faults);
+    loaded.reject(faults);
     loaded.objects.len() < before
 }

@@ -1,14 +1,14 @@
-//! The kinds `Source` and `Environment`: their schemas, and what a source may touch.
+//! The schemas, validation and permission checks of the `Source` and `Environment` kinds.
 
 use std::collections::BTreeSet;
 
 use kelson_model::code::Code;
-use kelson_model::declared::{ENVIRONMENT, Git, SOURCE, SourceSpec, Tenancy, declares};
+use kelson_model::declared::{ENVIRONMENT, Git, SOURCE, SourceSpec, Tenancy, declares_source};
 use kelson_model::object::ObjectKey;
 use kelson_model::source::Fault;
 use serde_json::{Value, json};
 
-use crate::manifest::loading::commit::{Loaded, LoadedObject, fault_at};
+use crate::manifest::loading::commit::{LoadedCommit, LoadedObject, diagnostic_at};
 use crate::manifest::{Location, check_git, check_verify};
 use crate::template::check_template;
 use crate::window::check_windows;
@@ -191,22 +191,22 @@ fn schema(title: &str, description: &str, required: &str, mut own: Value) -> Val
     })
 }
 
-/// What is wrong with a declaration beyond its schema: a pointer into the specification, what, and
-/// what to do.
-pub fn flaws_of_declaration(spec: &SourceSpec) -> Vec<(String, String, String)> {
-    let mut flaws = Vec::new();
-    let mut flaw = |at: &str, message: &str, hint: &str| {
-        flaws.push((at.to_owned(), message.to_owned(), hint.to_owned()));
+/// Validates a declaration beyond its schema. Each error is a pointer into the specification, a
+/// message and a hint.
+pub fn declaration_errors(spec: &SourceSpec) -> Vec<(String, String, String)> {
+    let mut errors = Vec::new();
+    let mut report = |at: &str, message: &str, hint: &str| {
+        errors.push((at.to_owned(), message.to_owned(), hint.to_owned()));
     };
     for (field, message, hint) in spec.git.iter().flat_map(check_git) {
-        flaw(&format!("/git/{field}"), &message, &hint);
+        report(&format!("/git/{field}"), &message, &hint);
     }
     for (field, message, hint) in check_verify(&spec.verify) {
-        flaw(&format!("/verify/{field}"), &message, &hint);
+        report(&format!("/verify/{field}"), &message, &hint);
     }
     for (at, message) in check_windows(&spec.windows) {
         let field = at.rsplit('/').next().unwrap_or_default();
-        flaw(
+        report(
             &format!("/windows{at}"),
             &format!("{field} {message}"),
             "see docs/gitops/release.md",
@@ -215,39 +215,39 @@ pub fn flaws_of_declaration(spec: &SourceSpec) -> Vec<(String, String, String)> 
     for (place, recipient) in spec.notify.iter().enumerate() {
         if let Some(Err(message)) = recipient.template.as_deref().map(check_template) {
             let hint = "see docs/gitops/notifications.md";
-            flaw(&format!("/notify/{place}/template"), &message, hint);
+            report(&format!("/notify/{place}/template"), &message, hint);
         }
     }
     if spec.soak.is_some() && spec.after.is_none() {
         let hint = "set `after` to the preceding Environment";
-        flaw("/soak", "there is no environment to soak in", hint);
+        report("/soak", "there is no environment to soak in", hint);
     }
-    flaws
+    errors
 }
 
 /// Checks the Sources and Environments of a commit.
-pub fn check_declarations(mut loaded: Loaded) -> Loaded {
+pub fn check_declarations(mut loaded: LoadedCommit) -> LoadedCommit {
     let mut faults = Vec::new();
     for object in loaded
         .objects
         .iter()
-        .filter(|it| declares(&it.desired.key.kind))
+        .filter(|it| declares_source(&it.desired.key.kind))
     {
-        let flaws = match SourceSpec::from_spec(&object.desired.spec) {
-            Ok(spec) => flaws_of_declaration(&spec),
-            Err(wrong) => vec![(String::new(), wrong, "see `kelson schema`".to_owned())],
+        let errors = match SourceSpec::from_spec(&object.desired.spec) {
+            Ok(spec) => declaration_errors(&spec),
+            Err(error) => vec![(String::new(), error, "see `kelson schema`".to_owned())],
         };
-        faults.extend(flaws.into_iter().map(|(at, message, hint)| {
-            fault_at(object, &format!("/spec{at}"), Code::BadValue, message, hint)
+        faults.extend(errors.into_iter().map(|(at, message, hint)| {
+            diagnostic_at(object, &format!("/spec{at}"), Code::BadValue, message, hint)
         }));
-        faults.extend(circle(object, &loaded));
+        faults.extend(cycle_error(object, &loaded));
     }
-    loaded.refuse(faults);
+    loaded.reject(faults);
     loaded
 }
 
-/// The fault of an Environment that comes after itself.
-fn circle(object: &LoadedObject, loaded: &Loaded) -> Option<Fault> {
+/// The error for an Environment in a cycle of `after` references.
+fn cycle_error(object: &LoadedObject, loaded: &LoadedCommit) -> Option<Fault> {
     let own = &object.desired.key;
     let mut seen = BTreeSet::new();
     let mut next = object;
@@ -259,59 +259,62 @@ fn circle(object: &LoadedObject, loaded: &Loaded) -> Option<Fault> {
     (next.desired.key == *own).then(|| {
         let message = format!("{own} is part of a cycle of `after` references");
         let hint = "the first environment has no `after`".to_owned();
-        fault_at(object, "/spec/after", Code::Cycle, message, hint)
+        diagnostic_at(object, "/spec/after", Code::Cycle, message, hint)
     })
 }
 
-/// Refuses the objects that their source may not touch, and those by which it would learn what is
-/// not its own.
-pub fn check_rights(loaded: &mut Loaded, tenancy: &Tenancy) {
+/// Rejects objects that their source may not manage, or that would disclose other tenants' data to
+/// it.
+pub fn check_permissions(loaded: &mut LoadedCommit, tenancy: &Tenancy) {
     let faults = loaded.objects.iter().filter_map(|object| {
-        let (at, message, hint) = touches(object, tenancy)
-            .or_else(|| depends(object, tenancy))
-            .or_else(|| fetches(object, tenancy))?;
+        let (at, message, hint) = object_denial(object, tenancy)
+            .or_else(|| dependency_denial(object, tenancy))
+            .or_else(|| repository_denial(object, tenancy))?;
         let hint = hint.to_owned();
-        Some(fault_at(object, &at, Code::BeyondRights, message, hint))
+        Some(diagnostic_at(
+            object,
+            &at,
+            Code::BeyondRights,
+            message,
+            hint,
+        ))
     });
-    loaded.refuse(faults.collect());
+    loaded.reject(faults.collect());
 }
 
-/// Where an object goes beyond the rights of its source, how, and what to do.
-type Beyond = (String, String, &'static str);
+/// A permission error: the JSON pointer, a message and a hint.
+type Denial = (String, String, &'static str);
 
-fn touches(object: &LoadedObject, tenancy: &Tenancy) -> Option<Beyond> {
-    let objection = tenancy.objection(&object.desired.key, &object.desired.spec)?;
+fn object_denial(object: &LoadedObject, tenancy: &Tenancy) -> Option<Denial> {
+    let reason = tenancy.object_denial(&object.desired.key, &object.desired.spec)?;
     let hint = "grant the source more in `spec.may`, where it is declared";
-    Some(("/metadata".to_owned(), objection, hint))
+    Some(("/metadata".to_owned(), reason, hint))
 }
 
-fn depends(object: &LoadedObject, tenancy: &Tenancy) -> Option<Beyond> {
+fn dependency_denial(object: &LoadedObject, tenancy: &Tenancy) -> Option<Denial> {
     let mut named = object.desired.lifecycle.depends_on.iter().enumerate();
     named.find_map(|(index, dependency)| {
-        let objection = tenancy.objection_to_depending(dependency.namespace.as_ref()?)?;
+        let reason = tenancy.dependency_denial(dependency.namespace.as_ref()?)?;
         let at = format!("/metadata/lifecycle/dependsOn/{index}");
         let hint = "name the namespace in `spec.may.dependOn`, where the source is declared";
-        Some((at, objection, hint))
+        Some((at, reason, hint))
     })
 }
 
-fn fetches(object: &LoadedObject, tenancy: &Tenancy) -> Option<Beyond> {
+fn repository_denial(object: &LoadedObject, tenancy: &Tenancy) -> Option<Denial> {
     if object.desired.key.kind != SOURCE {
         return None;
     }
     let git = SourceSpec::from_spec(&object.desired.spec).ok()?.git?;
-    let (message, hint) = objection_to_fetching(&git, Some(tenancy))?;
+    let (message, hint) = fetch_denial(&git, Some(tenancy))?;
     Some(("/spec/git/url".to_owned(), message, hint))
 }
 
-/// Why a repository is not fetched for the source that declares it, and what to do; one that is
-/// gone has no rights. What a member reaches as itself may be any tenant's, and faults quote the
-/// lines that are read.
-pub fn objection_to_fetching(
-    git: &Git,
-    declarer: Option<&Tenancy>,
-) -> Option<(String, &'static str)> {
-    if let Some(message) = declarer.and_then(|it| it.objection_to_url(&git.url)) {
+/// The reason and hint if the declaring source may not have this repository fetched. A removed
+/// source has no permissions. A repository that a member can reach with its own identity may belong
+/// to any tenant, and diagnostics would disclose its lines.
+pub fn fetch_denial(git: &Git, declarer: Option<&Tenancy>) -> Option<(String, &'static str)> {
+    if let Some(message) = declarer.and_then(|it| it.url_denial(&git.url)) {
         let hint = "name the address in `spec.may.urls`, where that source is declared";
         return Some((message, hint));
     }

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use kelson_model::code::Code;
-use kelson_model::namespace::{NamespaceSpec, declared};
+use kelson_model::namespace::{NamespaceSpec, declared_namespace};
 use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::spec::Spec;
 use kelson_model::task_security::TaskSecurity;
 use serde_json::{Value, json};
 
-use crate::manifest::loading::commit::{Loaded, fault_at};
+use crate::manifest::loading::commit::{LoadedCommit, diagnostic_at};
 use crate::manifest::schema::kinds::Kinds;
 
 pub(super) fn schema() -> Value {
@@ -33,17 +33,17 @@ pub(super) fn schema() -> Value {
 /// The security rules that an object declares, with their namespace.
 pub fn security_rules(key: &ObjectKey, spec: &Spec) -> Option<(Namespace, TaskSecurity)> {
     Some((
-        declared(key)?,
+        declared_namespace(key)?,
         NamespaceSpec::from_spec(spec).ok()?.security?,
     ))
 }
 
 /// Rejects the workloads that break a rule of the commit or of another source.
 pub fn check_security(
-    mut loaded: Loaded,
+    mut loaded: LoadedCommit,
     kinds: &Kinds,
     of_others: &[(Namespace, TaskSecurity)],
-) -> Loaded {
+) -> LoadedCommit {
     let own = loaded
         .objects
         .iter()
@@ -54,14 +54,14 @@ pub fn check_security(
         let key = &object.desired.key;
         let rules: Vec<_> = key
             .namespace
-            .around()
+            .ancestors()
             .filter_map(|path| Some((path, all.get(path)?)))
             .collect();
         let Some(kind) = kinds.get(&key.kind).filter(|_| !rules.is_empty()) else {
             continue;
         };
         let (reader, spec) = (kind.reader(), object.desired.spec.value());
-        for (place, template) in reader.places(&spec).iter().zip(reader.read(&spec)) {
+        for (place, template) in reader.pointers(&spec).iter().zip(reader.read(&spec)) {
             // Its framework's validation reports an unreadable template.
             let Ok(template) = template else { continue };
             for found in rules
@@ -69,7 +69,7 @@ pub fn check_security(
                 .flat_map(|(path, it)| it.violations(path, &template))
             {
                 let at = format!("/spec{place}{}", found.pointer);
-                faults.push(fault_at(
+                faults.push(diagnostic_at(
                     object,
                     &at,
                     Code::SecurityViolation,
@@ -79,6 +79,6 @@ pub fn check_security(
             }
         }
     }
-    loaded.refuse(faults);
+    loaded.reject(faults);
     loaded
 }

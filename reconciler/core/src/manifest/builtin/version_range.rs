@@ -4,7 +4,7 @@ use std::fmt;
 
 use semver::{BuildMetadata, Version, VersionReq};
 
-use super::git::{Objection, objection};
+use super::git::{FieldViolation, violation};
 
 const OPERATORS: [char; 6] = ['<', '>', '=', '!', '^', '~'];
 
@@ -23,11 +23,11 @@ struct Alternative {
 }
 
 impl VersionRange {
-    pub(super) fn parse(text: &str) -> Result<Self, Objection> {
+    pub(super) fn parse(text: &str) -> Result<Self, FieldViolation> {
         let alternatives: Result<_, String> = text.split("||").map(Alternative::parse).collect();
         let alternatives = alternatives.map_err(|why| {
             let hint = "write `>=1.2 <2`, `^1.2`, `~1.2.3`, `1.x` or `=1.2.3`";
-            objection("semver", format!("invalid version range: {why}"), hint)
+            violation("semver", format!("invalid version range: {why}"), hint)
         })?;
         let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
         Ok(Self { text, alternatives })
@@ -89,7 +89,7 @@ impl Alternative {
         self.required
             .comparators
             .extend(parse(operator)?.comparators);
-        // To Cargo a bare `1.2.3` is all below 2, to other tools that one version.
+        // A bare `1.2.3` means `>=1.2.3, <2` to Cargo, but exactly that version to other tools.
         if operator.is_empty() && !version.ends_with(['x', 'X', '*']) {
             return Err("a version without an operator is ambiguous".to_owned());
         }

@@ -1,35 +1,34 @@
-//! A command line as somebody types it, and what a manifest says instead: a program and a list of
-//! arguments, without a shell in between.
+//! Converts shell command lines to the `command` and `args` of a manifest, for suggested fixes.
 //!
-//! *Guarantees*: what is suggested comes out, once an agent has replaced `${NAME}` and `$$`, as the
-//! words that a shell would have made of the line; what only a shell can do is left to `sh -c`.
+//! *Guarantees*: after an agent expands `${NAME}` and `$$`, a suggestion yields the same words as a
+//! shell would. Lines that need a shell are wrapped in `sh -c`.
 
 use std::iter::Peekable;
 use std::str::Chars;
 
-use kelson_model::interpolation::literal;
+use kelson_model::interpolation::escape;
 
 use crate::manifest::yaml::ambiguous_scalars;
 use crate::manifest::yaml::parse;
-use crate::manifest::yaml::tree::{Content, Meaning};
+use crate::manifest::yaml::tree::{Content, ScalarType};
 
-/// First words that only a shell knows.
-const OF_SHELLS: [&str; 24] = [
+/// Shell built-ins and keywords.
+const SHELL_BUILTINS: [&str; 24] = [
     "!", ".", ":", "[[", "alias", "case", "cd", "eval", "exec", "exit", "export", "for",
     "function", "if", "readonly", "set", "source", "then", "trap", "ulimit", "umask", "unset",
     "until", "while",
 ];
 
-/// A word of a line.
+/// A shell word.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Word {
-    /// Without its quotes.
+    /// The word without its quotes.
     text: String,
-    /// As an argument spells it.
+    /// The word escaped for `args`.
     argument: String,
-    /// Whether `${NAME}` is in it.
-    has_name: bool,
-    /// Whether a quote or a backslash is in it.
+    /// Whether it contains `${NAME}`.
+    has_variable: bool,
+    /// Whether it contains a quote or a backslash.
     is_quoted: bool,
 }
 
@@ -42,42 +41,42 @@ impl Word {
         }
     }
 
-    fn push_name(&mut self, name: &str) {
-        self.has_name = true;
-        for said in [&mut self.text, &mut self.argument] {
-            said.push_str("${");
-            said.push_str(name);
-            said.push('}');
+    fn push_variable(&mut self, name: &str) {
+        self.has_variable = true;
+        for target in [&mut self.text, &mut self.argument] {
+            target.push_str("${");
+            target.push_str(name);
+            target.push('}');
         }
     }
 }
 
-/// What a line comes to.
+/// A command line split into words.
 #[derive(Debug, Default)]
-struct Line {
+struct ParsedLine {
     words: Vec<Word>,
-    /// Whether a variable is written as only shells write it, `$NAME`.
-    has_shell_name: bool,
+    /// Whether it contains `$NAME`, which only a shell expands.
+    has_unbraced_variable: bool,
 }
 
-/// The words of a line; `None` where a quote is not closed or only a shell can carry it out.
-fn read(line: &str) -> Option<Line> {
-    let mut out = Line::default();
+/// Splits a line into words. Returns `None` if a quote is unclosed or the line needs a shell.
+fn split_words(line: &str) -> Option<ParsedLine> {
+    let mut out = ParsedLine::default();
     let mut word: Option<Word> = None;
     let mut quote = None;
-    let mut letters = line.chars().peekable();
-    while let Some(c) = letters.next() {
+    let mut chars = line.chars().peekable();
+    while let Some(c) = chars.next() {
         match (quote, c) {
             (Some(open), c) if c == open => quote = None,
             (Some('"'), '\\') => {
-                // Of others, some shells keep the backslash and some do not.
-                let next = letters.next_if(|c| matches!(c, '"' | '\\' | '$' | '`'))?;
+                // Before other characters, some shells keep the backslash and others drop it.
+                let next = chars.next_if(|c| matches!(c, '"' | '\\' | '$' | '`'))?;
                 word.get_or_insert_default().push(next);
             }
             (Some('"') | None, '`') => return None,
             (Some('"') | None, '$') => {
                 let word = word.get_or_insert_default();
-                out.has_shell_name |= dollar(&mut letters, quote.is_some(), word)?;
+                out.has_unbraced_variable |= parse_dollar(&mut chars, quote.is_some(), word)?;
             }
             (Some(_), c) => word.get_or_insert_default().push(c),
             (None, '"' | '\'') => {
@@ -87,7 +86,7 @@ fn read(line: &str) -> Option<Line> {
             (None, '\\') => {
                 let word = word.get_or_insert_default();
                 word.is_quoted = true;
-                word.push(letters.next_if(|c| !matches!(c, '\n' | '\r'))?);
+                word.push(chars.next_if(|c| !matches!(c, '\n' | '\r'))?);
             }
             (None, ' ' | '\t') => out.words.extend(word.take()),
             (None, '#') if word.is_none() => return None,
@@ -100,10 +99,10 @@ fn read(line: &str) -> Option<Line> {
     quote.is_none().then_some(out)
 }
 
-/// What stands behind a dollar: a variable, or nothing, so that it is a dollar. Whether it is a
-/// variable without braces; `None` where it is something else that only a shell can do.
-fn dollar(letters: &mut Peekable<Chars<'_>>, is_quoted: bool, word: &mut Word) -> Option<bool> {
-    let Some(next) = letters.peek().copied() else {
+/// Parses a `$` as a variable or a literal dollar sign. Returns whether it is a variable without
+/// braces, or `None` for other shell syntax.
+fn parse_dollar(chars: &mut Peekable<Chars<'_>>, is_quoted: bool, word: &mut Word) -> Option<bool> {
+    let Some(next) = chars.peek().copied() else {
         word.push('$');
         return Some(false);
     };
@@ -116,77 +115,76 @@ fn dollar(letters: &mut Peekable<Chars<'_>>, is_quoted: bool, word: &mut Word) -
         word.push('$');
         return Some(false);
     }
-    let has_braces = letters.next_if_eq(&'{').is_some();
+    let has_braces = chars.next_if_eq(&'{').is_some();
     let mut name = String::new();
-    while let Some(c) = letters.next_if(|c| c.is_ascii_alphanumeric() || *c == '_') {
+    while let Some(c) = chars.next_if(|c| c.is_ascii_alphanumeric() || *c == '_') {
         name.push(c);
     }
     if has_braces {
-        letters.next_if_eq(&'}')?;
+        chars.next_if_eq(&'}')?;
     }
     let is_name = name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_');
-    is_name.then(|| word.push_name(&name))?;
+    is_name.then(|| word.push_variable(&name))?;
     Some(!has_braces)
 }
 
-/// Whether only a shell knows what this first word is.
-fn is_of_shells(first: &Word) -> bool {
+/// Whether a line that starts with this word needs a shell.
+fn needs_shell(first: &Word) -> bool {
     let assigns = first.text.split_once('=').is_some_and(|(name, _)| {
-        let is_of_names = |c: char| c.is_ascii_alphanumeric() || c == '_';
-        name.chars().all(is_of_names) && !name.starts_with(|c: char| c.is_ascii_digit())
+        let is_name_char = |c: char| c.is_ascii_alphanumeric() || c == '_';
+        name.chars().all(is_name_char) && !name.starts_with(|c: char| c.is_ascii_digit())
     });
-    let is_known = OF_SHELLS.contains(&first.text.as_str());
-    first.text.is_empty() || first.has_name || !first.is_quoted && (assigns || is_known)
+    let is_known = SHELL_BUILTINS.contains(&first.text.as_str());
+    first.text.is_empty() || first.has_variable || !first.is_quoted && (assigns || is_known)
 }
 
-/// A list of texts as it stands between brackets, each in quotes.
-pub(crate) fn list<'a>(texts: impl IntoIterator<Item = &'a str>) -> String {
-    let quoted = texts
+/// Formats strings as a flow sequence of quoted scalars.
+pub(crate) fn list<'a>(strings: impl IntoIterator<Item = &'a str>) -> String {
+    let quoted = strings
         .into_iter()
         .map(|text| serde_json::Value::from(text).to_string());
     format!("[{}]", quoted.collect::<Vec<_>>().join(", "))
 }
 
-/// The arguments of a line as a list; a line that only a shell can carry out is one text.
+/// Formats a line as an argument list. A line that needs a shell becomes a single string.
 pub(crate) fn arguments(line: &str) -> String {
-    match read(line) {
+    match split_words(line) {
         Some(line) => list(line.words.iter().map(|word| word.argument.as_str())),
-        None => list([literal(line).as_str()]),
+        None => list([escape(line).as_str()]),
     }
 }
 
-/// A line as a program and its arguments, `{command: sleep, args: ["100"]}`: with a shell where
-/// only that can carry it out.
+/// Formats a line as `{command: sleep, args: ["100"]}`, using a shell only if necessary.
 pub(crate) fn mapping(line: &str) -> String {
-    between_braces(&parts(line))
+    flow_mapping(&parts(line))
 }
 
-/// A line as what `command` and `args` say, each as a manifest spells it.
+/// Converts a line to the YAML values of `command` and `args`.
 pub(crate) fn parts(line: &str) -> (String, String) {
-    let read = read(line).filter(|line| !line.has_shell_name);
-    match read.as_ref().map(|line| line.words.as_slice()) {
-        Some([program, rest @ ..]) if !is_of_shells(program) => {
+    let parsed = split_words(line).filter(|line| !line.has_unbraced_variable);
+    match parsed.as_ref().map(|line| line.words.as_slice()) {
+        Some([program, rest @ ..]) if !needs_shell(program) => {
             let arguments = rest.iter().map(|word| word.argument.as_str());
             (scalar(&program.text), list(arguments))
         }
-        Some(_) | None => ("sh".to_owned(), list(["-c", &literal(line)])),
+        Some(_) | None => ("sh".to_owned(), list(["-c", &escape(line)])),
     }
 }
 
-/// A list that begins with the program, as what `command` and `args` say: its texts are arguments
-/// as they stand, but for dollars that say nothing.
-pub(crate) fn parts_of_list(program: &str, rest: &[&str]) -> (String, String) {
-    let arguments: Vec<String> = rest.iter().map(|text| mended(text)).collect();
+/// Converts an argv list to the YAML values of `command` and `args`. Arguments are unchanged,
+/// except that stray dollar signs are escaped.
+pub(crate) fn parts_from_list(program: &str, rest: &[&str]) -> (String, String) {
+    let arguments: Vec<String> = rest.iter().map(|text| escape_stray_dollars(text)).collect();
     let arguments = list(arguments.iter().map(String::as_str));
     (scalar(program), arguments)
 }
 
-/// The same between braces.
-pub(crate) fn mapping_of_list(program: &str, rest: &[&str]) -> String {
-    between_braces(&parts_of_list(program, rest))
+/// Formats an argv list as a flow mapping.
+pub(crate) fn mapping_from_list(program: &str, rest: &[&str]) -> String {
+    flow_mapping(&parts_from_list(program, rest))
 }
 
-fn between_braces((command, args): &(String, String)) -> String {
+fn flow_mapping((command, args): &(String, String)) -> String {
     if args == "[]" {
         format!("{{command: {command}}}")
     } else {
@@ -194,8 +192,8 @@ fn between_braces((command, args): &(String, String)) -> String {
     }
 }
 
-/// A text with each dollar doubled that is neither `$$` nor before `{NAME}`.
-fn mended(text: &str) -> String {
+/// Doubles each `$` that is not part of `$$` or `${NAME}`.
+fn escape_stray_dollars(text: &str) -> String {
     let mut out = String::new();
     let mut rest = text;
     while let Some((before, after)) = rest.split_once('$') {
@@ -203,9 +201,9 @@ fn mended(text: &str) -> String {
         let is_name = |body: &str| {
             let name = body.split_once('}').map(|(name, _)| name);
             name.is_some_and(|name| {
-                let mut letters = name.chars();
-                let is_of_names = |c: char| c.is_ascii_alphanumeric() || c == '_';
-                !name.is_empty() && letters.all(is_of_names)
+                let mut chars = name.chars();
+                let is_name_char = |c: char| c.is_ascii_alphanumeric() || c == '_';
+                !name.is_empty() && chars.all(is_name_char)
             })
         };
         out.push('$');
@@ -221,14 +219,14 @@ fn mended(text: &str) -> String {
     out
 }
 
-/// A text as a value between braces: without quotes where every reader takes it for that text.
+/// Formats a string as a flow scalar, unquoted only if every YAML parser reads it as that string.
 pub(crate) fn scalar(text: &str) -> String {
     let is_plain = text
         .bytes()
         .all(|b| b.is_ascii_alphanumeric() || b"./_+-".contains(&b))
         && text.starts_with(|c: char| c.is_ascii_alphabetic() || "./".contains(c))
-        && ambiguous_scalars::of_plain(text).is_none()
-        && is_text(text);
+        && ambiguous_scalars::detect(text).is_none()
+        && parses_as_string(text);
     if is_plain {
         text.to_owned()
     } else {
@@ -236,10 +234,10 @@ pub(crate) fn scalar(text: &str) -> String {
     }
 }
 
-fn is_text(plain: &str) -> bool {
+fn parses_as_string(plain: &str) -> bool {
     match parse::read(plain).documents.as_slice() {
         [one] => match &one.content {
-            Content::Scalar(scalar) => scalar.meaning == Meaning::Text,
+            Content::Scalar(scalar) => scalar.scalar_type == ScalarType::Text,
             Content::Sequence(_) | Content::Mapping(_) => false,
         },
         _ => false,
@@ -249,15 +247,15 @@ fn is_text(plain: &str) -> bool {
 #[cfg(test)]
 mod tests {
     #![expect(clippy::unwrap_used, reason = "tests")]
-    use kelson_model::interpolation::{Piece, pieces};
+    use kelson_model::interpolation::{InterpolationToken, tokenize};
     use proptest::prelude::*;
     use serde_json::Value;
 
     use super::*;
 
     #[test]
-    fn a_line_is_a_program_and_its_arguments() {
-        for (line, said) in [
+    fn a_line_splits_into_command_and_arguments() {
+        for (line, target) in [
             ("nginx", "{command: nginx}"),
             ("sleep 100", r#"{command: sleep, args: ["100"]}"#),
             (
@@ -282,12 +280,12 @@ mod tests {
                 r#"{command: web, args: ["--port=${PORT}", "$${PORT}"]}"#,
             ),
         ] {
-            assert_eq!(mapping(line), said, "{line}");
+            assert_eq!(mapping(line), target, "{line}");
         }
     }
 
     #[test]
-    fn what_only_a_shell_can_do_is_given_to_one() {
+    fn shell_syntax_is_wrapped_in_a_shell() {
         for line in [
             "sleep 100 && echo hi",
             "a | b",
@@ -325,8 +323,8 @@ mod tests {
     }
 
     #[test]
-    fn a_list_keeps_its_texts() {
-        for (program, rest, said) in [
+    fn a_list_preserves_its_strings() {
+        for (program, rest, target) in [
             (
                 "web",
                 vec!["${PORT}", "$$x"],
@@ -340,22 +338,22 @@ mod tests {
             ("a: b", vec![], r#"{command: "a: b"}"#),
             ("x", vec!["${a b}$"], r#"{command: x, args: ["$${a b}$$"]}"#),
         ] {
-            assert_eq!(mapping_of_list(program, &rest), said);
+            assert_eq!(mapping_from_list(program, &rest), target);
         }
     }
 
-    /// What a suggestion says to a reader of YAML, and its arguments as an agent makes them, where
-    /// every variable is `<NAME>`.
+    /// Parses a suggestion as YAML and expands its arguments as an agent would, with each variable
+    /// set to `<NAME>`.
     fn run(mapping: &str) -> (String, Vec<String>) {
         let value = parse::read_value(mapping).unwrap();
         let args = value.get("args").and_then(Value::as_array);
         let args = args.into_iter().flatten().map(|text| {
             let mut out = String::new();
-            for piece in pieces(text.as_str().unwrap()) {
+            for piece in tokenize(text.as_str().unwrap()) {
                 match piece.unwrap() {
-                    Piece::Text(text) => out.push_str(text),
-                    Piece::Dollar => out.push('$'),
-                    Piece::Name(name) => out.push_str(&format!("<{name}>")),
+                    InterpolationToken::Text(text) => out.push_str(text),
+                    InterpolationToken::Dollar => out.push('$'),
+                    InterpolationToken::Name(name) => out.push_str(&format!("<{name}>")),
                 }
             }
             out
@@ -368,7 +366,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn quoted_words_come_out_as_they_were(words in prop::collection::vec("[ -~äß€]{0,12}", 1..5)) {
+        fn quoted_words_round_trip(words in prop::collection::vec("[ -~äß€]{0,12}", 1..5)) {
             prop_assume!(words.first().is_some_and(|word| !word.is_empty()));
             let quoted = words.iter().map(|word| format!("'{}'", word.replace('\'', r"'\''")));
             let line = quoted.collect::<Vec<_>>().join(" ");
@@ -380,7 +378,7 @@ mod tests {
         }
 
         #[test]
-        fn any_line_is_run_as_it_stands_or_by_a_shell(line in "([ -~]|[$'\"\\\\ A{}=]){0,24}") {
+        fn any_line_runs_directly_or_through_a_shell(line in "([ -~]|[$'\"\\\\ A{}=]){0,24}") {
             let (program, arguments) = run(&mapping(&line));
             if program == "sh" && arguments.first().is_some_and(|it| it == "-c") {
                 prop_assert_eq!(arguments.get(1), Some(&line));
@@ -390,10 +388,10 @@ mod tests {
         }
 
         #[test]
-        fn any_list_is_taken(texts in prop::collection::vec("([ -~]|[$A{}]){0,12}", 1..4)) {
-            let texts: Vec<&str> = texts.iter().map(String::as_str).collect();
-            let (program, rest) = texts.split_first().unwrap();
-            let (command, arguments) = run(&mapping_of_list(program, rest));
+        fn any_list_is_accepted(strings in prop::collection::vec("([ -~]|[$A{}]){0,12}", 1..4)) {
+            let strings: Vec<&str> = strings.iter().map(String::as_str).collect();
+            let (program, rest) = strings.split_first().unwrap();
+            let (command, arguments) = run(&mapping_from_list(program, rest));
             prop_assert_eq!(command.as_str(), *program);
             prop_assert_eq!(arguments.len(), rest.len());
         }

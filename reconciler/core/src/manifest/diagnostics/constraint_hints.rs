@@ -1,9 +1,9 @@
-//! Constraints on agents as other programs write them, and what to write here instead.
+//! Translates Marathon and Docker Swarm placement constraints into Kelson's syntax, for hints.
 
 use super::command_lines::scalar;
 
-/// A constraint of Marathon: `[rack, UNIQUE]`, `[disk, LIKE, "ssd|nvme"]`.
-pub(crate) fn of_list(words: &[&str]) -> Option<String> {
+/// Translates a Marathon constraint: `[rack, UNIQUE]`, `[disk, LIKE, "ssd|nvme"]`.
+pub(crate) fn from_list(words: &[&str]) -> Option<String> {
     let (attribute, operator, value) = match words {
         [attribute, operator] => (*attribute, *operator, None),
         [attribute, operator, value] => (*attribute, *operator, Some(*value)),
@@ -13,29 +13,30 @@ pub(crate) fn of_list(words: &[&str]) -> Option<String> {
         ("UNIQUE", _) => "unique: true".to_owned(),
         ("CLUSTER", None) => "cluster: true".to_owned(),
         ("CLUSTER" | "IS", Some(value)) => format!("is: {}", scalar(value)),
-        // Its number says over how many values; here it is by how many tasks they may differ.
+        // Marathon's argument is the number of distinct values, whereas Kelson's is the maximum
+        // skew.
         ("GROUP_BY", _) => "groupBy: 1".to_owned(),
         ("MAX_PER", Some(count)) => format!("maxPer: {}", count.parse::<u32>().ok()?),
         ("LIKE", Some(regex)) => format!("like: {}", scalar(&pattern(regex)?)),
         ("UNLIKE", Some(regex)) => format!("unlike: {}", scalar(&pattern(regex)?)),
         _ => return None,
     };
-    Some(written(attribute, &rule))
+    Some(format_constraint(attribute, &rule))
 }
 
-/// A constraint of Docker Swarm, `node.labels.disk == ssd`, or a short one of Marathon,
+/// Translates a Docker Swarm constraint, `node.labels.disk == ssd`, or Marathon's short syntax,
 /// `rack:UNIQUE`.
-pub(crate) fn of_text(text: &str) -> Option<String> {
+pub(crate) fn from_string(text: &str) -> Option<String> {
     for (operator, rule) in [("==", "is"), ("!=", "unlike")] {
         if let Some((attribute, value)) = text.split_once(operator) {
             let rule = format!("{rule}: {}", scalar(value.trim()));
-            return Some(written(attribute.trim(), &rule));
+            return Some(format_constraint(attribute.trim(), &rule));
         }
     }
-    of_list(&text.split(':').collect::<Vec<_>>())
+    from_list(&text.split(':').collect::<Vec<_>>())
 }
 
-fn written(attribute: &str, rule: &str) -> String {
+fn format_constraint(attribute: &str, rule: &str) -> String {
     let own = ["node.labels.", "node.", "@"]
         .iter()
         .find_map(|prefix| attribute.strip_prefix(*prefix));
@@ -46,11 +47,11 @@ fn written(attribute: &str, rule: &str) -> String {
     format!("{{attribute: {}, {rule}}}", scalar(name))
 }
 
-/// A regular expression as a pattern, where it says no more than one can.
+/// Converts a regular expression to a wildcard pattern, if a pattern can express it.
 fn pattern(regex: &str) -> Option<String> {
     let parts: Vec<&str> = regex.split(".*").collect();
-    let says_more = |part: &&str| part.contains(|c: char| "*+?^$()[]{}\\".contains(c));
-    (!parts.iter().any(says_more)).then(|| parts.join("*"))
+    let has_regex_syntax = |part: &&str| part.contains(|c: char| "*+?^$()[]{}\\".contains(c));
+    (!parts.iter().any(has_regex_syntax)).then(|| parts.join("*"))
 }
 
 #[cfg(test)]
@@ -58,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_constraint_of_marathon_is_written_as_it_is_here() {
+    fn marathon_constraints_are_translated() {
         for (words, said) in [
             (vec!["rack", "UNIQUE"], "{attribute: rack, unique: true}"),
             (
@@ -84,7 +85,7 @@ mod tests {
                 r#"{attribute: disk, unlike: "1"}"#,
             ),
         ] {
-            assert_eq!(of_list(&words).as_deref(), Some(said), "{words:?}");
+            assert_eq!(from_list(&words).as_deref(), Some(said), "{words:?}");
         }
         for words in [
             vec!["rack"],
@@ -93,12 +94,12 @@ mod tests {
             vec!["disk", "LIKE", "ssd-[0-9]"],
             vec!["disk", "LIKE", "s*"],
         ] {
-            assert_eq!(of_list(&words), None, "{words:?}");
+            assert_eq!(from_list(&words), None, "{words:?}");
         }
     }
 
     #[test]
-    fn a_constraint_in_one_text_is_taken_apart() {
+    fn string_constraints_are_parsed() {
         for (text, said) in [
             (
                 "node.labels.disk == ssd",
@@ -111,7 +112,7 @@ mod tests {
             ("rack:UNIQUE", Some("{attribute: rack, unique: true}")),
             ("ssd", None),
         ] {
-            assert_eq!(of_text(text).as_deref(), said, "{text}");
+            assert_eq!(from_string(text).as_deref(), said, "{text}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! A fault before it knows its file.
+//! Builds validation errors from positions and converts them to diagnostics of a file.
 
 use kelson_model::code::Code;
 use kelson_model::source::{Fault, Related, Replacement};
@@ -6,27 +6,27 @@ use kelson_model::source::{Fault, Related, Replacement};
 use crate::manifest::yaml::lines::Lines;
 use crate::manifest::yaml::tree::{Entry, Node, Position, Range};
 
-/// Most faults that are told of one commit; the last one then says how many more there are.
-pub const MAX_FAULTS: usize = 1000;
+/// Maximum number of diagnostics per commit. If there are more, the last one gives their count.
+pub const MAX_DIAGNOSTICS: usize = 1000;
 
-/// What is wrong at a place of some file.
+/// A validation error at a position, not yet associated with a file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Flaw {
+pub(crate) struct SpanError {
     pub(crate) code: Code,
-    /// Where it is told.
+    /// Where the error is reported.
     pub(crate) position: Position,
-    /// The first character behind it, where that is known.
+    /// The exclusive end of the span, if known.
     pub(crate) end: Option<Position>,
     pub(crate) message: String,
     pub(crate) hint: String,
-    /// Other places that have to do with it, and what stands there.
+    /// Related positions, each with a message.
     pub(crate) related: Vec<(Position, String)>,
     pub(crate) replacement: Option<Box<Rewrite>>,
-    /// Where the value is written, if an alias stands at `position`.
-    written: Option<Position>,
+    /// Where the value is defined, if `position` is an alias.
+    defined_at: Option<Position>,
 }
 
-/// What to write in place of a range.
+/// A suggested replacement for a range.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Rewrite {
     pub(crate) range: Range,
@@ -34,8 +34,8 @@ pub(crate) struct Rewrite {
     pub(crate) is_certain: bool,
 }
 
-impl Flaw {
-    /// At a place whose end is not known.
+impl SpanError {
+    /// An error at a position, with no known end.
     pub(crate) fn new(
         code: Code,
         position: Position,
@@ -50,12 +50,12 @@ impl Flaw {
             hint: hint.into(),
             related: Vec::new(),
             replacement: None,
-            written: None,
+            defined_at: None,
         }
     }
 
-    /// At a range.
-    pub(crate) fn over(
+    /// An error that spans a range.
+    pub(crate) fn at_range(
         code: Code,
         range: Range,
         message: impl Into<String>,
@@ -67,17 +67,19 @@ impl Flaw {
         }
     }
 
-    /// At a value; where it comes through an alias, at the alias, naming where it is written.
+    /// An error at a value. An aliased value is reported at the alias, with its definition as a
+    /// related position.
     pub(crate) fn at_value(
         code: Code,
         node: &Node,
         message: impl Into<String>,
         hint: impl Into<String>,
     ) -> Self {
-        Self::over(code, node.range(), message, hint).through(node, "the value is written here")
+        Self::at_range(code, node.range(), message, hint)
+            .via_alias(node, "the value is written here")
     }
 
-    /// At the key of a field of a mapping.
+    /// An error at a mapping key.
     pub(crate) fn at_key(
         code: Code,
         parent: &Node,
@@ -85,15 +87,15 @@ impl Flaw {
         message: impl Into<String>,
         hint: impl Into<String>,
     ) -> Self {
-        Self::over(code, entry.key_range, message, hint)
-            .through(parent, "the field is written here")
+        Self::at_range(code, entry.key_range, message, hint)
+            .via_alias(parent, "the field is written here")
     }
 
-    /// Moves to the alias that a value comes through.
-    fn through(mut self, node: &Node, what: &str) -> Self {
-        if let Some(alias) = node.through {
+    /// Moves the error to the alias through which `node` was reached, if any.
+    fn via_alias(mut self, node: &Node, what: &str) -> Self {
+        if let Some(alias) = node.alias_range {
             self.related.push((self.position, what.to_owned()));
-            self.written = Some(self.position);
+            self.defined_at = Some(self.position);
             self.position = alias.start;
             self.end = Some(alias.end);
         }
@@ -105,22 +107,21 @@ impl Flaw {
         self
     }
 
-    /// Says what to write instead; not where the value comes through an alias, since other places
-    /// name it as well.
+    /// Attaches a replacement, unless the value is aliased and so shared with other uses.
     pub(crate) fn with_rewrite(mut self, rewrite: Option<Rewrite>) -> Self {
         let fits = |rewrite: &Rewrite| rewrite.text.len() <= Replacement::MAX_TEXT;
-        if self.written.is_none() {
+        if self.defined_at.is_none() {
             self.replacement = rewrite.filter(fits).map(Box::new);
         }
         self
     }
 
-    /// Where what is wrong is written.
-    pub(crate) fn written(&self) -> Position {
-        self.written.unwrap_or(self.position)
+    /// Where the offending value is defined.
+    pub(crate) fn defined_at(&self) -> Position {
+        self.defined_at.unwrap_or(self.position)
     }
 
-    /// The fault in a file of these lines.
+    /// Converts to a diagnostic in `file`, with an excerpt from `lines`.
     pub(crate) fn in_file(self, file: &str, lines: &Lines<'_>) -> Fault {
         let excerpt = lines.excerpt(self.position);
         let end = self.end.unwrap_or_default();
@@ -173,9 +174,9 @@ impl Rewrite {
     }
 }
 
-/// Orders faults by file and place, drops repetitions, and cuts at [`MAX_FAULTS`], saying how many
-/// were cut.
-pub fn tidy(mut faults: Vec<Fault>) -> Vec<Fault> {
+/// Sorts diagnostics by file and position, removes duplicates, and truncates to [`MAX_DIAGNOSTICS`]
+/// with a count of the omitted ones.
+pub fn sort_and_truncate(mut faults: Vec<Fault>) -> Vec<Fault> {
     faults.sort_by(|a, b| {
         let place = |fault: &Fault| (fault.line, fault.column);
         a.file
@@ -184,11 +185,11 @@ pub fn tidy(mut faults: Vec<Fault>) -> Vec<Fault> {
             .then_with(|| a.cmp(b))
     });
     faults.dedup();
-    if faults.len() > MAX_FAULTS {
-        let more = faults.len() - (MAX_FAULTS - 1);
-        faults.truncate(MAX_FAULTS - 1);
-        faults.push(Fault::of_file(
-            Code::TooManyFaults,
+    if faults.len() > MAX_DIAGNOSTICS {
+        let more = faults.len() - (MAX_DIAGNOSTICS - 1);
+        faults.truncate(MAX_DIAGNOSTICS - 1);
+        faults.push(Fault::for_file(
+            Code::TooManyErrors,
             "",
             format!("there are {more} more errors"),
             "fix the errors above to see the others",

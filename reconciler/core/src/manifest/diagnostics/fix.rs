@@ -1,4 +1,4 @@
-//! Writes what is known beyond doubt into a manifest, and leaves everything else as it is.
+//! Applies the certain fixes to a manifest and leaves the rest of the file unchanged.
 
 use std::cmp::Ordering;
 
@@ -11,73 +11,77 @@ use crate::manifest::schema::kinds::Kinds;
 use crate::manifest::schema::validate::Schema;
 use crate::manifest::yaml::encoding::encode_like;
 use crate::manifest::yaml::lines::Lines;
-use crate::manifest::yaml::parse::text_of;
+use crate::manifest::yaml::parse::decode;
 use crate::manifest::yaml::tree::Position;
 
-/// Most times that a file is looked at anew: a fault may hide another.
-const MAX_LOOKS: usize = 400;
-/// Most faults of one look that are tried alone.
-const MAX_ALONE: usize = 20;
+/// Maximum number of times that a file is revalidated. One error can mask another.
+const MAX_PASSES: usize = 400;
+/// Maximum number of fixes per pass that are tried individually.
+const MAX_INDIVIDUAL_ATTEMPTS: usize = 20;
 
-/// A manifest with what was put right in it.
+/// A manifest after fixes were applied.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Fixed {
-    /// All bytes of the file.
+    /// The new content of the file.
     pub bytes: Vec<u8>,
-    /// What was put right, in the order of its doing; each with its replacement.
-    pub mended: Vec<Fault>,
+    /// The fixed diagnostics with their replacements, in the order of application.
+    pub applied: Vec<Fault>,
 }
 
-/// A file on its way, and what is wrong with it.
+/// A partly fixed file and its remaining diagnostics.
 #[derive(Debug, Clone)]
-struct State {
+struct FixState {
     fixed: Fixed,
     faults: Vec<Fault>,
 }
 
-/// Puts right what [`Replacement::certain`] says of the faults of one file; `None` where there is
-/// nothing to do.
+/// Applies the replacements marked [`Replacement::certain`] to one file. Returns `None` if nothing
+/// was fixed.
 ///
-/// Goes on from each file that it writes, until nothing certain is left. A replacement stays only
-/// where its fault is gone and no more is wrong than before, besides what has come to light by it.
+/// Revalidates and repeats until no certain fix remains. A replacement is kept only if it removes
+/// its error and adds no others, apart from those that it reveals.
 pub fn fix(path: &str, bytes: &[u8], kinds: &Kinds) -> Option<Fixed> {
     let envelope = Schema::compile(envelope_schema()).ok()?;
-    let mut looks = 0;
-    let mut faults_of = |bytes: &[u8]| {
-        looks += 1;
+    let mut passes = 0;
+    let mut validate = |bytes: &[u8]| {
+        passes += 1;
         let outcome = file::check(path, bytes, &envelope, kinds);
-        let mut faults = outcome.all_faults();
+        let mut faults = outcome.all_errors();
         faults.sort();
         faults.dedup();
-        (looks <= MAX_LOOKS).then_some(faults)
+        (passes <= MAX_PASSES).then_some(faults)
     };
-    let mut state = State {
+    let mut state = FixState {
         fixed: Fixed {
             bytes: bytes.to_vec(),
-            mended: Vec::new(),
+            applied: Vec::new(),
         },
-        faults: faults_of(bytes)?,
+        faults: validate(bytes)?,
     };
-    while let Some(next) = state.next(&mut faults_of) {
+    while let Some(next) = state.next(&mut validate) {
         state = next;
     }
-    (!state.fixed.mended.is_empty()).then_some(state.fixed)
+    (!state.fixed.applied.is_empty()).then_some(state.fixed)
 }
 
-impl State {
-    /// The file with all that is certain where that works, else with the first of it that does.
-    fn next(&self, look: &mut impl FnMut(&[u8]) -> Option<Vec<Fault>>) -> Option<Self> {
+impl FixState {
+    /// Applies all certain fixes together or, if that is no improvement, the first one that helps
+    /// by itself.
+    fn next(&self, validate: &mut impl FnMut(&[u8]) -> Option<Vec<Fault>>) -> Option<Self> {
         let certain: Vec<&Fault> = self.faults.iter().filter(|it| is_certain(it)).collect();
-        let alone = certain.iter().take(MAX_ALONE).map(|fault| vec![*fault]);
-        for done in std::iter::once(certain.clone()).chain(alone) {
-            let Some(bytes) = write(&self.fixed.bytes, &done) else {
+        let individual = certain
+            .iter()
+            .take(MAX_INDIVIDUAL_ATTEMPTS)
+            .map(|fault| vec![*fault]);
+        for done in std::iter::once(certain.clone()).chain(individual) {
+            let Some(bytes) = apply_replacements(&self.fixed.bytes, &done) else {
                 continue;
             };
-            let faults = look(&bytes)?;
-            if is_better(&self.faults, &done, &faults) {
-                let mut mended = self.fixed.mended.clone();
-                mended.extend(done.into_iter().cloned());
-                let fixed = Fixed { bytes, mended };
+            let faults = validate(&bytes)?;
+            if is_improvement(&self.faults, &done, &faults) {
+                let mut applied = self.fixed.applied.clone();
+                applied.extend(done.into_iter().cloned());
+                let fixed = Fixed { bytes, applied };
                 return Some(Self { fixed, faults });
             }
         }
@@ -85,109 +89,114 @@ impl State {
     }
 }
 
-/// Whether a file is better with what was done. What can be read only now may have faults of its
-/// own.
-fn is_better(before: &[Fault], done: &[&Fault], left: &[Fault]) -> bool {
-    if is_misplaced(done, left) {
+/// Whether the fixes in `done` improved the file. Parts that have only now become parsable may have
+/// errors of their own.
+fn is_improvement(before: &[Fault], done: &[&Fault], remaining: &[Fault]) -> bool {
+    if is_misplaced(done, remaining) {
         return false;
     }
-    match hidden(left).cmp(&hidden(before)) {
+    match masking_counts(remaining).cmp(&masking_counts(before)) {
         Ordering::Less => true,
-        // What is certain as well is put right next.
-        Ordering::Greater if hidden(&doubtful(left)) > hidden(before) => false,
+        // New errors that also have a certain fix are handled in the next pass.
+        Ordering::Greater if masking_counts(&uncertain(remaining)) > masking_counts(before) => {
+            false
+        }
         Ordering::Greater if done.iter().any(|fault| layer(fault).is_some()) => false,
-        _ if done.iter().any(|fault| left.contains(fault)) => false,
-        // Another fault has come to light. Where lines were moved, it must be behind them, or a
-        // slip that has nothing to do with where lines stand: it may come of that.
+        _ if done.iter().any(|fault| remaining.contains(fault)) => false,
+        // Another error was revealed. Reindenting could have caused it, so in that case it must
+        // occur later in the file, or be a typo unrelated to indentation.
         Ordering::Equal if done.iter().any(|fault| layer(fault).is_some()) => {
-            is_further(before, left) || moved(done).next().is_none() || is_slip(before, left)
+            has_advanced(before, remaining)
+                || reindents(done).next().is_none()
+                || is_fixable_in_place(before, remaining)
         }
         Ordering::Equal | Ordering::Greater => {
             let outside = |faults: &[Fault]| {
-                let is_outside = |fault: &&Fault| !done.iter().any(|it| reaches(it, fault));
+                let is_outside =
+                    |fault: &&Fault| !done.iter().any(|it| may_have_revealed(it, fault));
                 faults.iter().filter(is_outside).count()
             };
-            outside(&doubtful(left)) <= outside(before)
+            outside(&uncertain(remaining)) <= outside(before)
         }
     }
 }
 
-fn doubtful(faults: &[Fault]) -> Vec<Fault> {
-    let doubtful = faults.iter().filter(|fault| !is_certain(fault));
-    doubtful.cloned().collect()
+fn uncertain(faults: &[Fault]) -> Vec<Fault> {
+    let uncertain = faults.iter().filter(|fault| !is_certain(fault));
+    uncertain.cloned().collect()
 }
 
-/// Whether what hides other faults stands further behind in the file.
-fn is_further(before: &[Fault], left: &[Fault]) -> bool {
+/// Whether the parse errors now occur later in the file.
+fn has_advanced(before: &[Fault], remaining: &[Fault]) -> bool {
     let places = |faults: &[Fault]| -> Vec<(u32, u32)> {
-        let hiding = faults.iter().filter(|fault| layer(fault) == Some(0));
-        hiding.map(|fault| (fault.line, fault.column)).collect()
+        let masking = faults.iter().filter(|fault| layer(fault) == Some(0));
+        masking.map(|fault| (fault.line, fault.column)).collect()
     };
-    let (before, left) = (places(before), places(left));
-    before != left
+    let (before, remaining) = (places(before), places(remaining));
+    before != remaining
         && before
             .iter()
-            .zip(&left)
-            .all(|(before, left)| left >= before)
+            .zip(&remaining)
+            .all(|(before, remaining)| remaining >= before)
 }
 
-/// Whether what hides other faults is certain, and put right without moving a line.
-fn is_slip(before: &[Fault], left: &[Fault]) -> bool {
-    let left_over: Vec<&Fault> = left.iter().collect();
-    hidden(&doubtful(left)) < hidden(before) && moved(&left_over).next().is_none()
+/// Whether the masking errors have certain fixes that reindent no line.
+fn is_fixable_in_place(before: &[Fault], remaining: &[Fault]) -> bool {
+    let left_over: Vec<&Fault> = remaining.iter().collect();
+    masking_counts(&uncertain(remaining)) < masking_counts(before)
+        && reindents(&left_over).next().is_none()
 }
 
-/// The replacements that move lines to the right.
-fn moved<'a>(done: &[&'a Fault]) -> impl Iterator<Item = &'a Replacement> {
+/// The replacements that increase indentation.
+fn reindents<'a>(done: &[&'a Fault]) -> impl Iterator<Item = &'a Replacement> {
     let replacements = done.iter().filter_map(|fault| fault.replacement.as_ref());
     replacements.filter(|it| it.column == 1 && it.text.starts_with(' '))
 }
 
-/// Whether lines were moved to where nobody knows a field of theirs.
-fn is_misplaced(done: &[&Fault], left: &[Fault]) -> bool {
-    left.iter().any(|fault| {
+/// Whether reindenting moved a field to a mapping where it is unknown.
+fn is_misplaced(done: &[&Fault], remaining: &[Fault]) -> bool {
+    remaining.iter().any(|fault| {
         fault.code.known() == Some(Code::UnknownField)
             && !is_certain(fault)
-            && moved(done).any(|it| (it.line..=it.end_line).contains(&fault.line))
+            && reindents(done).any(|it| (it.line..=it.end_line).contains(&fault.line))
     })
 }
 
-/// Whether a fault may have come to light by what was done: it stands in the lines that were
-/// written.
-fn reaches(done: &Fault, fault: &Fault) -> bool {
+/// Whether a fix may have revealed an error, because the error is in the rewritten lines.
+fn may_have_revealed(done: &Fault, fault: &Fault) -> bool {
     let Some(replacement) = &done.replacement else {
         return false;
     };
-    // What a field that nobody knew holds was not looked at before.
+    // The content of an unknown field was not validated before.
     let is_below = done.code.known() == Some(Code::UnknownField)
         && fault.line > replacement.line
         && fault.column > replacement.column;
     is_below || (replacement.line..=replacement.end_line).contains(&fault.line)
 }
 
-/// What hides other faults, the deepest first: what cannot be read, what is not for us, and what
-/// nobody knows.
-const HIDING: [&[Code]; 3] = [
+/// Errors that mask others, earliest stage first: parse errors, a foreign API version, and an
+/// unknown kind.
+const MASKING_CODES: [&[Code]; 3] = [
     &[
         Code::Syntax,
         Code::Tab,
         Code::DuplicateKey,
-        Code::Disagreement,
+        Code::ParserMismatch,
         Code::NotAnObject,
     ],
     &[Code::ApiVersion],
     &[Code::UnknownKind],
 ];
 
-/// Where a fault stands in [`HIDING`].
+/// The index of an error's group in [`MASKING_CODES`].
 fn layer(fault: &Fault) -> Option<usize> {
     let code = fault.code.known()?;
-    HIDING.iter().position(|codes| codes.contains(&code))
+    MASKING_CODES.iter().position(|codes| codes.contains(&code))
 }
 
-/// How many faults there are that hide others, by layer.
-fn hidden(faults: &[Fault]) -> [usize; HIDING.len()] {
-    let mut count = [0; HIDING.len()];
+/// Counts the masking errors per group.
+fn masking_counts(faults: &[Fault]) -> [usize; MASKING_CODES.len()] {
+    let mut count = [0; MASKING_CODES.len()];
     for layer in faults.iter().filter_map(layer) {
         if let Some(count) = count.get_mut(layer) {
             *count += 1;
@@ -203,10 +212,10 @@ fn is_certain(fault: &Fault) -> bool {
         .is_some_and(|replacement| replacement.certain)
 }
 
-/// The file with the replacements of these faults; `None` where two of them overlap, or one is
-/// outside of the text.
-fn write(bytes: &[u8], faults: &[&Fault]) -> Option<Vec<u8>> {
-    let text = &*text_of(bytes).ok()?;
+/// Applies the replacements of these diagnostics. Returns `None` if two overlap or one is out of
+/// range.
+fn apply_replacements(bytes: &[u8], faults: &[&Fault]) -> Option<Vec<u8>> {
+    let text = &*decode(bytes).ok()?;
     let lines = Lines::new(text);
     let mut parts = Vec::new();
     for replacement in faults.iter().filter_map(|fault| fault.replacement.as_ref()) {
@@ -215,7 +224,7 @@ fn write(bytes: &[u8], faults: &[&Fault]) -> Option<Vec<u8>> {
     }
     parts.sort_unstable();
     parts.dedup();
-    let ends = line_end(text);
+    let ends = line_ending(text);
     let mut written = String::new();
     let mut at = 0;
     for (start, end, new) in parts {
@@ -239,8 +248,8 @@ fn range(lines: &Lines<'_>, replacement: &Replacement) -> Option<(usize, usize)>
     (start <= end).then_some((start, end))
 }
 
-/// How the lines of a text end.
-fn line_end(text: &str) -> &'static str {
+/// Detects the line ending of a file.
+fn line_ending(text: &str) -> &'static str {
     match text.find(['\n', '\r']).and_then(|at| text.get(at..)) {
         Some(rest) if rest.starts_with("\r\n") => "\r\n",
         Some(rest) if rest.starts_with('\r') => "\r",

@@ -1,125 +1,129 @@
-//! Words that other systems have for what stands in a specification, and what to do here instead.
+//! Maps the field and kind names of other orchestrators to Kelson's equivalents, for hints.
 
-/// What a word of another system comes to.
+/// Kelson's equivalent of another system's field.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Elsewhere {
-    /// A field of the specification has another name; dotted, without `spec`.
-    Named(&'static str),
-    /// A field of the specification says it in another form: its name, and an example of its value.
-    Reworded(&'static str, &'static str),
-    /// It is done otherwise, or not at all; a sentence that says which.
-    Otherwise(&'static str),
+pub(crate) enum Equivalent {
+    /// The same field under another name: a dotted path relative to `spec`.
+    Renamed(&'static str),
+    /// A field with a different structure: its path and an example value.
+    Restructured(&'static str, &'static str),
+    /// No such field exists. The hint says what to do instead.
+    Unsupported(&'static str),
 }
 
-/// What a word of another system comes to where an object runs a program. Said of any kind that
-/// does: only what is true whatever its framework decides.
-pub(crate) fn of_word(word: &str) -> Option<Elsewhere> {
-    use Elsewhere::{Named, Otherwise, Reworded};
+/// Looks up another system's field for a kind that runs tasks. The hints apply to every such kind,
+/// so they must hold for any framework.
+pub(crate) fn field_equivalent(word: &str) -> Option<Equivalent> {
+    use Equivalent::{Renamed, Restructured, Unsupported};
     let word: String = word
         .chars()
         .filter(|c| !matches!(c, '_' | '-'))
         .flat_map(char::to_lowercase)
         .collect();
     Some(match word.as_str() {
-        "replicas" | "count" | "scale" | "instance" => Named("instances"),
-        "environment" | "variables" => Named("run.env"),
-        "envfrom" | "envfile" => Otherwise(
+        "replicas" | "count" | "scale" | "instance" => Renamed("instances"),
+        "environment" | "variables" => Renamed("run.env"),
+        "envfrom" | "envfile" => Unsupported(
             "environment files are not supported: set each variable in spec.run.env, or add a \
              file with spec.run.files",
         ),
-        "entrypoint" | "cmd" | "exec" | "executable" | "program" => Named("run.command"),
-        "arguments" | "argv" => Named("run.args"),
-        "workingdir" | "workdirectory" | "cwd" | "dir" => Named("run.workdir"),
-        "configs" | "configmap" | "configmaps" => Named("run.files"),
-        "livenessprobe" | "healthcheck" | "healthchecks" | "liveness" => Named("health"),
-        "readinessprobe" | "ready" => Named("readiness"),
-        "startupprobe" | "startperiod" | "initialdelayseconds" => Named("health.grace"),
-        "cpu" => Named("resources.cpus"),
-        "mem" | "ram" | "memlimit" => Named("resources.memory"),
-        "gpu" | "nvidia.com/gpu" | "amd.com/gpu" => Named("resources.gpus"),
-        "strategy" | "updateconfig" | "rollingupdate" | "deploy" => Named("update"),
-        "terminationgraceperiodseconds" | "stopgraceperiod" | "killtimeout" => Named("stop.grace"),
-        "stopsignal" | "killsignal" => Named("stop.signal"),
-        "containerport" | "targetport" => Named("ports[].containerPort"),
-        "hostport" | "nodeport" | "published" | "expose" => Named("ports[].port"),
-        "backofflimit" | "backofflimitperindex" | "attempts" => Named("retries"),
-        "activedeadlineseconds" => Reworded("deadline", "10m"),
-        "startingdeadlineseconds" | "epsilon" => Reworded("startingDeadline", "10m"),
-        "concurrencypolicy" | "prohibitoverlap" => Reworded("concurrency", "forbid"),
-        "successfuljobshistorylimit" | "failedjobshistorylimit" => Named("history"),
-        "podfailurepolicy" => Reworded("onFailure", "[{exitCodes: [2], then: failRun}]"),
-        "successpolicy" => Reworded("success", "{atLeast: 1}"),
-        "parents" => Reworded("after", "[{workload: Job/extract}]"),
-        "updatestrategy" => Named("update"),
-        "schedule" | "cron" => Otherwise("use `kind: CronJob` to run on a schedule"),
-        "completionmode" => Otherwise("remove it: each task of a Job has an index"),
-        "jobtemplate" => Otherwise("put the Job's fields, such as spec.run, next to spec.schedule"),
-        "protocol" => Named("ports[].protocol"),
-        "limits" | "requests" | "reservations" => Otherwise(
+        "entrypoint" | "cmd" | "exec" | "executable" | "program" => Renamed("run.command"),
+        "arguments" | "argv" => Renamed("run.args"),
+        "workingdir" | "workdirectory" | "cwd" | "dir" => Renamed("run.workdir"),
+        "configs" | "configmap" | "configmaps" => Renamed("run.files"),
+        "livenessprobe" | "healthcheck" | "healthchecks" | "liveness" => Renamed("health"),
+        "readinessprobe" | "ready" => Renamed("readiness"),
+        "startupprobe" | "startperiod" | "initialdelayseconds" => Renamed("health.grace"),
+        "cpu" => Renamed("resources.cpus"),
+        "mem" | "ram" | "memlimit" => Renamed("resources.memory"),
+        "gpu" | "nvidia.com/gpu" | "amd.com/gpu" => Renamed("resources.gpus"),
+        "strategy" | "updateconfig" | "rollingupdate" | "deploy" => Renamed("update"),
+        "terminationgraceperiodseconds" | "stopgraceperiod" | "killtimeout" => {
+            Renamed("stop.grace")
+        }
+        "stopsignal" | "killsignal" => Renamed("stop.signal"),
+        "containerport" | "targetport" => Renamed("ports[].containerPort"),
+        "hostport" | "nodeport" | "published" | "expose" => Renamed("ports[].port"),
+        "backofflimit" | "backofflimitperindex" | "attempts" => Renamed("retries"),
+        "activedeadlineseconds" => Restructured("deadline", "10m"),
+        "startingdeadlineseconds" | "epsilon" => Restructured("startingDeadline", "10m"),
+        "concurrencypolicy" | "prohibitoverlap" => Restructured("concurrency", "forbid"),
+        "successfuljobshistorylimit" | "failedjobshistorylimit" => Renamed("history"),
+        "podfailurepolicy" => Restructured("onFailure", "[{exitCodes: [2], then: failRun}]"),
+        "successpolicy" => Restructured("success", "{atLeast: 1}"),
+        "parents" => Restructured("after", "[{workload: Job/extract}]"),
+        "updatestrategy" => Renamed("update"),
+        "schedule" | "cron" => Unsupported("use `kind: CronJob` to run on a schedule"),
+        "completionmode" => Unsupported("remove it: each task of a Job has an index"),
+        "jobtemplate" => {
+            Unsupported("put the Job's fields, such as spec.run, next to spec.schedule")
+        }
+        "protocol" => Renamed("ports[].protocol"),
+        "limits" | "requests" | "reservations" => Unsupported(
             "one value is both the request and the limit: set spec.resources.cpus, memory and \
              disk",
         ),
-        "image" => Named("run.image"),
-        "imagepullsecrets" => Reworded("run.pullSecret", "{secretRef: registry}"),
+        "image" => Renamed("run.image"),
+        "imagepullsecrets" => Restructured("run.pullSecret", "{secretRef: registry}"),
         "imagepullpolicy" | "pullpolicy" => {
-            Otherwise("remove it: a tag is resolved to a digest once per generation")
+            Unsupported("remove it: a tag is resolved to a digest once per generation")
         }
         "build" | "dockerfile" => {
-            Otherwise("build and push the image first, then set spec.run.image")
+            Unsupported("build and push the image first, then set spec.run.image")
         }
-        "initcontainers" => Reworded("init", "[{name: migrate, run: {image: IMAGE}}]"),
-        "ulimits" => Reworded("run.rlimits", "{nofile: 4096}"),
-        "container" | "containers" | "template" | "sidecars" => Otherwise(
+        "initcontainers" => Restructured("init", "[{name: migrate, run: {image: IMAGE}}]"),
+        "ulimits" => Restructured("run.rlimits", "{nofile: 4096}"),
+        "container" | "containers" | "template" | "sidecars" => Unsupported(
             "an object runs one program, set in spec.run; only a Service can also have sidecars",
         ),
         "volume" | "volumemounts" | "volumeclaimtemplates" => {
-            Reworded("volumes", "[{name: data, size: 10Gi, path: data}]")
+            Restructured("volumes", "[{name: data, size: 10Gi, path: data}]")
         }
-        "tmpfs" => Otherwise(
+        "tmpfs" => Unsupported(
             "remove it: each task has its own temporary directory, sized by spec.resources.disk",
         ),
-        "dependson" | "links" | "after" | "requires" => Otherwise(
+        "dependson" | "links" | "after" | "requires" => Unsupported(
             "only a Job or CronJob can wait for others, with `after: [{workload: Job/NAME}]`; \
              other programs must retry until their dependencies respond",
         ),
-        "networkmode" | "hostnetwork" => Reworded("run.network", "host"),
-        "networks" | "dns" => Otherwise("remove it: tasks reach each other through spec.ports"),
+        "networkmode" | "hostnetwork" => Restructured("run.network", "host"),
+        "networks" | "dns" => Unsupported("remove it: tasks reach each other through spec.ports"),
         "restartpolicy" | "autorestart" => {
-            Otherwise("remove it: the kind's framework decides whether to restart a task")
+            Unsupported("remove it: the kind's framework decides whether to restart a task")
         }
         "selector" | "matchlabels" => {
-            Otherwise("remove it: an object owns its tasks and needs no selector")
+            Unsupported("remove it: an object owns its tasks and needs no selector")
         }
         "constraint" | "constraints" => {
-            Reworded("placement.constraints", "[{attribute: rack, unique: true}]")
+            Restructured("placement.constraints", "[{attribute: rack, unique: true}]")
         }
-        "nodeselector" => Reworded("placement.constraints", "[{attribute: disk, is: ssd}]"),
+        "nodeselector" => Restructured("placement.constraints", "[{attribute: disk, is: ssd}]"),
         "topologyspreadconstraints" | "spread" => {
-            Reworded("placement.constraints", "[{attribute: zone, groupBy: 1}]")
+            Restructured("placement.constraints", "[{attribute: zone, groupBy: 1}]")
         }
-        "affinity" => Reworded(
+        "affinity" => Restructured(
             "placement",
             "{constraints: [{attribute: machine, without: Service/db}], preferences: [{attribute: \
              disk, is: ssd}]}",
         ),
         "tolerations" => {
-            Otherwise("remove it: an agent accepts any task that fits its free capacity")
+            Unsupported("remove it: an agent accepts any task that fits its free capacity")
         }
-        "user" | "runasuser" => Named("run.user"),
-        "securitycontext" => Otherwise("set spec.run.user and spec.run.sandbox instead"),
+        "user" | "runasuser" => Renamed("run.user"),
+        "securitycontext" => Unsupported("set spec.run.user and spec.run.sandbox instead"),
         "serviceaccount" | "serviceaccountname" | "privileged" => {
-            Otherwise("remove it: it is not supported")
+            Unsupported("remove it: it is not supported")
         }
-        "secrets" | "secret" => Reworded("run.env", "{TOKEN: {secretRef: NAME}}"),
-        "logging" | "logs" => Otherwise(
+        "secrets" | "secret" => Restructured("run.env", "{TOKEN: {secretRef: NAME}}"),
+        "logging" | "logs" => Unsupported(
             "remove it: task output is retained up to a size limit, and `kelson logs` shows it",
         ),
         _ => return None,
     })
 }
 
-/// The kind that is nearest to what another system's kind does.
-pub(crate) fn of_kind(kind: &str) -> Option<&'static str> {
+/// The closest equivalent of another system's kind.
+pub(crate) fn kind_equivalent(kind: &str) -> Option<&'static str> {
     match kind {
         "Deployment" | "ReplicaSet" | "Pod" => Some("Service"),
         "StatefulSet" => Some("Stateful"),
@@ -128,8 +132,8 @@ pub(crate) fn of_kind(kind: &str) -> Option<&'static str> {
     }
 }
 
-/// What to do about the word of another system for a field of `metadata`.
-pub(crate) fn of_metadata(word: &str) -> Option<&'static str> {
+/// The hint for another system's `metadata` field.
+pub(crate) fn metadata_hint(word: &str) -> Option<&'static str> {
     match word {
         "annotations" | "tags" => Some("use metadata.labels instead, with string values"),
         _ => None,
@@ -141,10 +145,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_word_is_known_however_it_is_spelt() {
+    fn lookup_ignores_case_and_separators() {
         for word in ["working_dir", "workingDir", "WORKING-DIR"] {
-            assert_eq!(of_word(word), Some(Elsewhere::Named("run.workdir")));
+            assert_eq!(
+                field_equivalent(word),
+                Some(Equivalent::Renamed("run.workdir"))
+            );
         }
-        assert_eq!(of_word("frobnicate"), None);
+        assert_eq!(field_equivalent("frobnicate"), None);
     }
 }

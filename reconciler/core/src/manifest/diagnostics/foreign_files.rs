@@ -1,5 +1,5 @@
-//! Files that were made for other programs: each is one fault, which says what the file is.
-//! Many of one sort are one fault together.
+//! Detects files written for other tools and reports each with one error that names its type. Many
+//! files of the same type share one error.
 
 use std::collections::BTreeMap;
 
@@ -7,33 +7,34 @@ use kelson_model::code::Code;
 use kelson_model::report::API_VERSION;
 use kelson_model::source::Fault;
 
-use super::error::Flaw;
-use crate::manifest::loading::file::Outcome;
+use super::error::SpanError;
+use crate::manifest::loading::file::FileOutcome;
 use crate::manifest::yaml::lines::Lines;
 use crate::manifest::yaml::tree::{Content, Node, Position, Range};
 
-/// Largest pointer of git-lfs, in bytes.
-const MAX_POINTER: usize = 1024;
+/// Maximum size of a Git LFS pointer, in bytes.
+const MAX_LFS_POINTER_BYTES: usize = 1024;
 
-/// Most files of one sort that are told one by one.
-const MAX_ALIKE: usize = 3;
+/// Maximum number of files of one type that are reported individually.
+const MAX_LISTED_PER_TYPE: usize = 3;
 
 const HELM_TEMPLATE: &str = "a Helm template";
 
-/// What to do with any of them.
-const CURE: &str = "to skip this file, list it in a .kelsonignore in its directory or a parent";
+/// The hint for all foreign files.
+const IGNORE_HINT: &str =
+    "to skip this file, list it in a .kelsonignore in its directory or a parent";
 
-/// A file that is no YAML of anybody: a pointer of git-lfs.
-pub(crate) fn of_text(text: &str) -> Option<Flaw> {
-    let is_pointer =
-        text.len() <= MAX_POINTER && text.starts_with("version https://git-lfs.github.com/spec/");
+/// Returns an error if the file is a Git LFS pointer.
+pub(crate) fn lfs_pointer_error(text: &str) -> Option<SpanError> {
+    let is_pointer = text.len() <= MAX_LFS_POINTER_BYTES
+        && text.starts_with("version https://git-lfs.github.com/spec/");
     is_pointer.then(|| {
         let first = Lines::new(text).get(1).chars().count();
         let range = Range {
             start: Position::new(1, 1),
             end: Position::new(1, first + 1),
         };
-        Flaw::over(
+        SpanError::at_range(
             Code::UnreadableFile,
             range,
             "the file is a Git LFS pointer; the manifest itself is not in the repository",
@@ -42,60 +43,63 @@ pub(crate) fn of_text(text: &str) -> Option<Flaw> {
     })
 }
 
-/// What a whole file is that has nothing of ours, and its one flaw: how other programs spell their
-/// YAML is not ours to tell.
-pub(crate) fn of_file(path: &str, text: &str, documents: &[Node]) -> Option<(&'static str, Flaw)> {
+/// The type of an entirely foreign file, and its single error. YAML problems in such a file are not
+/// reported.
+pub(crate) fn detect(
+    path: &str,
+    text: &str,
+    documents: &[Node],
+) -> Option<(&'static str, SpanError)> {
     if text.contains(API_VERSION) {
         return None;
     }
-    let is_helms = |word: &&str| text.contains(*word);
-    if text.contains("{{") && [".Values.", ".Release.", ".Chart."].iter().any(is_helms) {
+    let contains = |word: &&str| text.contains(*word);
+    if text.contains("{{") && [".Values.", ".Release.", ".Chart."].iter().any(contains) {
         let message = format!("this is {HELM_TEMPLATE}, not a Kelson manifest");
-        let flaw = Flaw::new(Code::ApiVersion, Position::new(1, 1), message, CURE);
-        return Some((HELM_TEMPLATE, flaw));
+        let error = SpanError::new(Code::ApiVersion, Position::new(1, 1), message, IGNORE_HINT);
+        return Some((HELM_TEMPLATE, error));
     }
     let (_, what) = recognise(path, documents.first()?)?;
-    let mut strangers = Strangers::default();
-    let is_all = documents.iter().all(|it| strangers.take(path, it));
-    Some((what, strangers.flaw().filter(|_| is_all)?))
+    let mut foreign = ForeignDocuments::default();
+    let is_all = documents.iter().all(|it| foreign.try_add(path, it));
+    Some((what, foreign.into_error().filter(|_| is_all)?))
 }
 
-/// The faults of the files that are wholly of other programs: one for each sort of which there are
-/// many.
-pub(crate) fn by_sort<'a>(outcomes: impl Iterator<Item = &'a Outcome>) -> Vec<Fault> {
-    let mut sorts: BTreeMap<&str, Vec<&Fault>> = BTreeMap::new();
+/// Collects the errors of entirely foreign files, merging those of a type with many files.
+pub(crate) fn group_by_type<'a>(outcomes: impl Iterator<Item = &'a FileOutcome>) -> Vec<Fault> {
+    let mut by_type: BTreeMap<&str, Vec<&Fault>> = BTreeMap::new();
     for outcome in outcomes {
         if let Some(what) = outcome.foreign {
-            sorts.entry(what).or_default().extend(&outcome.faults);
+            by_type.entry(what).or_default().extend(&outcome.faults);
         }
     }
-    let mut told = Vec::new();
-    for (what, faults) in sorts {
+    let mut reported = Vec::new();
+    for (what, faults) in by_type {
         match faults.as_slice() {
-            [first, more @ ..] if more.len() >= MAX_ALIKE => told.push(Fault {
+            [first, more @ ..] if more.len() >= MAX_LISTED_PER_TYPE => reported.push(Fault {
                 message: format!(
                     "this is {what}, not a Kelson manifest; so are {} more files",
                     more.len()
                 ),
                 ..(*first).clone()
             }),
-            few => told.extend(few.iter().copied().cloned()),
+            few => reported.extend(few.iter().copied().cloned()),
         }
     }
-    told
+    reported
 }
 
-/// The documents of one file that were made for other programs.
+/// The documents of one file that were written for other tools.
 #[derive(Debug, Default)]
-pub(crate) struct Strangers {
-    first: Option<Flaw>,
+pub(crate) struct ForeignDocuments {
+    first: Option<SpanError>,
     more: usize,
 }
 
-impl Strangers {
-    /// Takes a document that was made for another program; `false` for one of ours, and for what
-    /// nobody can tell.
-    pub(crate) fn take(&mut self, path: &str, document: &Node) -> bool {
+impl ForeignDocuments {
+    /// Records a foreign document. Returns `false` for a Kelson manifest or an unrecognized
+    /// document.
+    pub(crate) fn try_add(&mut self, path: &str, document: &Node) -> bool {
         let Some((node, what)) = recognise(path, document) else {
             return false;
         };
@@ -108,37 +112,37 @@ impl Strangers {
                 .map(|version| {
                     format!(
                         " (apiVersion {})",
-                        crate::manifest::yaml::tree::cut(version)
+                        crate::manifest::yaml::tree::truncate(version)
                     )
                 })
                 .unwrap_or_default();
-            self.first = Some(Flaw::at_value(
+            self.first = Some(SpanError::at_value(
                 Code::ApiVersion,
                 node,
                 format!("this is {what}{version}, not a Kelson manifest"),
-                format!("{CURE}; a manifest begins with `apiVersion: {API_VERSION}`"),
+                format!("{IGNORE_HINT}; a manifest begins with `apiVersion: {API_VERSION}`"),
             ));
         }
         true
     }
 
-    /// One fault for all of them.
-    pub(crate) fn flaw(self) -> Option<Flaw> {
-        let mut flaw = self.first?;
+    /// One error that covers all recorded documents.
+    pub(crate) fn into_error(self) -> Option<SpanError> {
+        let mut error = self.first?;
         match self.more {
             0 => {}
-            1 => flaw
+            1 => error
                 .message
                 .push_str("; nor is one more document of this file"),
-            more => flaw
+            more => error
                 .message
                 .push_str(&format!("; nor are {more} more documents of this file")),
         }
-        Some(flaw)
+        Some(error)
     }
 }
 
-/// What a document was made for, and the value that shows it.
+/// Identifies the tool that a document was written for, and the node that indicates it.
 fn recognise<'a>(path: &str, document: &'a Node) -> Option<(&'a Node, &'static str)> {
     let name = path.rsplit('/').next().unwrap_or(path);
     let has = |key: &str| document.get(key).is_some();
@@ -167,7 +171,8 @@ fn recognise<'a>(path: &str, document: &'a Node) -> Option<(&'a Node, &'static s
     Some((&version.value, what))
 }
 
-/// `Kelson/v1`, `kelson.dev/v1beta1`, `kelson/v2`: somebody meant us.
+/// Whether this is a mistaken Kelson API version, such as `Kelson/v1`, `kelson.dev/v1beta1` or
+/// `kelson/v2`.
 fn looks_like_ours(version: &str) -> bool {
     version.len() <= 63 && version.to_lowercase().starts_with("kelson")
 }
@@ -228,7 +233,7 @@ fn unversioned(name: &str, document: &Node, has: impl Fn(&str) -> bool) -> Optio
     if has("jobs") && has("on") && !has("kind") {
         return Some("a GitHub Actions workflow");
     }
-    // What nobody can tell may be a manifest that lacks its head, and keeps its own faults.
+    // This may be a manifest without `apiVersion`, so it is validated normally.
     if ["kind", "metadata", "spec"].into_iter().any(&has) {
         return None;
     }

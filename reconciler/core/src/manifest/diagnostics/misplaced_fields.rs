@@ -1,32 +1,34 @@
-//! Fields that stand beside the one that they belong below: what was meant, and the lines for it.
+//! Detects fields that are siblings of their intended parent, and suggests the indentation that
+//! fixes them.
 
 use serde_json::Value;
 
-use super::error::{Flaw, Rewrite};
+use super::error::{Rewrite, SpanError};
 use super::suggestions::nearest;
 use crate::manifest::schema::normalize::resolve;
 use crate::manifest::yaml::indent::indented;
 use crate::manifest::yaml::lines::Lines;
-use crate::manifest::yaml::tree::{Content, Entry, Meaning, Node};
+use crate::manifest::yaml::tree::{Content, Entry, Node, ScalarType};
 use kelson_model::code::Code;
 
-/// How far a field is indented below one that has none.
-const STEP: u32 = 2;
+/// The indentation used below a field that has no children yet.
+const INDENT_STEP: u32 = 2;
 
-/// Whether nothing stands behind the colon of a field.
+/// Whether a field has nothing after its colon.
 pub(crate) fn is_empty(entry: &Entry) -> bool {
     matches!(&entry.value.content, Content::Scalar(scalar)
-        if scalar.meaning == Meaning::Null && scalar.text.is_empty())
+        if scalar.scalar_type == ScalarType::Null && scalar.text.is_empty())
 }
 
-/// The schema of a field of a mapping of this schema.
-fn field_of<'a>(root: &'a Value, schema: &'a Value, key: &str) -> Option<&'a Value> {
+/// The schema of the property `key`.
+fn field_schema<'a>(root: &'a Value, schema: &'a Value, key: &str) -> Option<&'a Value> {
     Some(resolve(root, schema.get("properties")?.get(key)?))
 }
 
-/// The lines of an entry with the indentation of the fields of `parent`, whose schema this is.
+/// Reindents `entry` as a child of `parent`, whose schema is `schema`.
 ///
-/// Fields of `parent` that stand behind the entry may look like the entry's own; they stay.
+/// Later children of `parent` may have been parsed as children of `entry`. They keep their
+/// indentation.
 pub(crate) fn indented_below(
     entry: &Entry,
     parent: &Entry,
@@ -34,18 +36,18 @@ pub(crate) fn indented_below(
     lines: &Lines<'_>,
 ) -> Option<Rewrite> {
     let start = entry.key_range.start;
-    if start.column != parent.key_range.start.column || parent.value.through.is_some() {
+    if start.column != parent.key_range.start.column || parent.value.alias_range.is_some() {
         return None;
     }
-    let more = if is_empty(parent) {
-        STEP
+    let extra_indent = if is_empty(parent) {
+        INDENT_STEP
     } else {
         let field = parent.value.as_mapping()?.first()?.key_range.start;
         let is_block = field.line > parent.key_range.start.line;
         field
             .column
             .checked_sub(start.column)
-            .filter(|more| is_block && *more > 0)?
+            .filter(|extra_indent| is_block && *extra_indent > 0)?
     };
     let own = own_fields(entry, schema);
     let children = last_fields(&entry.value);
@@ -54,9 +56,9 @@ pub(crate) fn indented_below(
     {
         let fits = |other: &Entry| {
             let is_new = parent.value.get(&other.key).is_none();
-            is_new && field_of(schema, schema, &other.key).is_some()
+            is_new && field_schema(schema, schema, &other.key).is_some()
         };
-        if first.key_range.start.column != start.column + more || !others.iter().all(fits) {
+        if first.key_range.start.column != start.column + extra_indent || !others.iter().all(fits) {
             return None;
         }
     }
@@ -65,10 +67,10 @@ pub(crate) fn indented_below(
         None if children.is_empty() => last_line(entry),
         None => start.line,
     };
-    moved(entry, last, more, lines)
+    reindent(entry, last, extra_indent, lines)
 }
 
-/// The fields that a value ends with: its own, or those of its last item.
+/// The entries of a mapping, or of the last item of a sequence.
 fn last_fields(value: &Node) -> &[Entry] {
     match &value.content {
         Content::Mapping(entries) => entries,
@@ -77,18 +79,18 @@ fn last_fields(value: &Node) -> &[Entry] {
     }
 }
 
-/// How many of the last fields of an entry are its own: those before the first that it does not
-/// take and `schema`, which takes the entry, does.
+/// Counts the trailing fields that really belong to `entry`: those before the first that it does
+/// not accept but its parent's `schema` does.
 fn own_fields(entry: &Entry, schema: &Value) -> usize {
     let children = last_fields(&entry.value);
-    let own = field_of(schema, schema, &entry.key).and_then(|own| match entry.value.content {
+    let own = field_schema(schema, schema, &entry.key).and_then(|own| match entry.value.content {
         Content::Sequence(_) => Some(resolve(schema, own.get("items")?)),
         Content::Mapping(_) | Content::Scalar(_) => Some(own),
     });
     let is_other = |child: &Entry| {
         own.is_some_and(|own| {
-            own.get("properties").is_some() && field_of(schema, own, &child.key).is_none()
-        }) && field_of(schema, schema, &child.key).is_some()
+            own.get("properties").is_some() && field_schema(schema, own, &child.key).is_none()
+        }) && field_schema(schema, schema, &child.key).is_some()
     };
     let first = children.iter().position(is_other);
     first.unwrap_or(children.len())
@@ -98,7 +100,7 @@ fn own_fields(entry: &Entry, schema: &Value) -> usize {
 fn last_line(entry: &Entry) -> u32 {
     let start = entry.key_range.start;
     let end = entry.value.last().max(entry.key_range.end);
-    // A block of text ends where the next line begins.
+    // A block scalar ends at the start of the next line.
     if end.column == 1 && end.line > start.line {
         end.line - 1
     } else {
@@ -106,81 +108,93 @@ fn last_line(entry: &Entry) -> u32 {
     }
 }
 
-fn moved(entry: &Entry, last: u32, more: u32, lines: &Lines<'_>) -> Option<Rewrite> {
+fn reindent(entry: &Entry, last: u32, extra_indent: u32, lines: &Lines<'_>) -> Option<Rewrite> {
     let number = |number: u32| usize::try_from(number).ok();
     let first = number(entry.key_range.start.line)?;
-    // What an overlay has written stands in none of these lines.
+    // Values set by an overlay are not in this file.
     if first.max(number(last)?) > lines.count() {
         return None;
     }
-    let (range, text) = indented(lines, first, number(last)?, number(more)?);
+    let (range, text) = indented(lines, first, number(last)?, number(extra_indent)?);
     Some(Rewrite::certain(range, text))
 }
 
-/// Where a field is empty and those behind it are what it takes: says of each that it belongs below
-/// it, in place of what was said of them all.
-pub(crate) fn put_below(flaws: &mut Vec<Flaw>, node: &Node, schema: &Value, lines: &Lines<'_>) {
-    if flaws.iter().any(|flaw| flaw.code == Code::UnknownField) {
-        look(flaws, node, schema, schema, lines);
+/// If a field is empty and the following unknown fields are valid children of it, replaces their
+/// hints with one to indent them, and drops the type error of the empty field.
+pub(crate) fn suggest_nesting(
+    errors: &mut Vec<SpanError>,
+    node: &Node,
+    schema: &Value,
+    lines: &Lines<'_>,
+) {
+    if errors.iter().any(|error| error.code == Code::UnknownField) {
+        visit(errors, node, schema, schema, lines);
     }
 }
 
-fn look(flaws: &mut Vec<Flaw>, node: &Node, root: &Value, schema: &Value, lines: &Lines<'_>) {
+fn visit(
+    errors: &mut Vec<SpanError>,
+    node: &Node,
+    root: &Value,
+    schema: &Value,
+    lines: &Lines<'_>,
+) {
     let entries = node.as_mapping().unwrap_or_default();
     for (at, entry) in entries.iter().enumerate() {
-        let Some(field) = field_of(root, schema, &entry.key) else {
+        let Some(field) = field_schema(root, schema, &entry.key) else {
             continue;
         };
         if !is_empty(entry) {
-            look(flaws, &entry.value, root, field, lines);
+            visit(errors, &entry.value, root, field, lines);
             continue;
         }
-        let behind = entries.iter().skip(at + 1);
-        let meant: Vec<&Entry> = behind
+        let following = entries.iter().skip(at + 1);
+        let misplaced: Vec<&Entry> = following
             .take_while(|it| belongs(root, schema, field, it))
             .collect();
         let mut is_any = false;
-        for other in meant {
-            let is_its = |flaw: &&mut Flaw| {
-                flaw.code == Code::UnknownField && flaw.position == other.key_range.start
+        for other in misplaced {
+            let is_its = |error: &&mut SpanError| {
+                error.code == Code::UnknownField && error.position == other.key_range.start
             };
-            let Some(flaw) = flaws.iter_mut().find(is_its) else {
+            let Some(error) = errors.iter_mut().find(is_its) else {
                 continue;
             };
             is_any = true;
             let (name, key) = (&entry.key, &other.key);
-            flaw.hint = format!("indent it below `{name}:`, which is empty without it: `{key}`");
-            flaw.related
+            error.hint = format!("indent it below `{name}:`, which is empty without it: `{key}`");
+            error
+                .related
                 .push((entry.key_range.start, format!("{name} is here")));
             let is_block = other.key_range.start.column == entry.key_range.start.column
                 && other.key_range.start.line > entry.key_range.start.line
-                && node.through.is_none();
-            flaw.replacement = moved(other, last_line(other), STEP, lines)
+                && node.alias_range.is_none();
+            error.replacement = reindent(other, last_line(other), INDENT_STEP, lines)
                 .filter(|_| is_block)
                 .map(Box::new);
         }
         if is_any {
-            flaws.retain(|flaw| {
-                flaw.code != Code::WrongType || flaw.position != entry.value.position
+            errors.retain(|error| {
+                error.code != Code::WrongType || error.position != entry.value.position
             });
         }
     }
 }
 
-/// Whether an entry is none of the mapping of `around` that it stands in, and one of `field`'s.
-fn belongs(root: &Value, around: &Value, field: &Value, entry: &Entry) -> bool {
-    let known = around.get("properties").and_then(Value::as_object);
+/// Whether an entry is unknown in the `parent` schema but valid in `field`.
+fn belongs(root: &Value, parent: &Value, field: &Value, entry: &Entry) -> bool {
+    let known = parent.get("properties").and_then(Value::as_object);
     if known.is_none_or(|known| known.contains_key(&entry.key)) {
         return false;
     }
-    if field_of(root, field, &entry.key).is_some() {
+    if field_schema(root, field, &entry.key).is_some() {
         return true;
     }
-    // Texts of any name, as labels and variables are.
-    let takes_texts = field
+    // A string map with arbitrary keys, such as labels or environment variables.
+    let is_string_map = field
         .pointer("/additionalProperties/type")
         .is_some_and(|kind| kind == "string");
-    let is_slip =
+    let is_typo =
         known.is_some_and(|known| nearest(&entry.key, known.keys().map(String::as_str)).is_some());
-    takes_texts && !is_slip && matches!(entry.value.content, Content::Scalar(_))
+    is_string_map && !is_typo && matches!(entry.value.content, Content::Scalar(_))
 }

@@ -5,24 +5,24 @@
 use kelson_model::code::Code;
 use kelson_model::object::ObjectKey;
 use kelson_model::source::Fault;
-use kelson_model::template::places;
+use kelson_model::template::template_pointers;
 use serde_json::Value;
 
 use super::suggestions::nearest;
-use crate::manifest::loading::commit::{Loaded, LoadedObject, fault_at};
+use crate::manifest::loading::commit::{LoadedCommit, LoadedObject, diagnostic_at};
 use crate::manifest::schema::kinds::Kinds;
 
-/// Most unresolved references that are compared with all objects.
+/// Maximum number of unresolved references that are compared with all objects.
 const MAX_COMPARED: usize = 100;
 
 /// The warnings about `dependsOn`, a Job's `after`, and `with` and `without` in placement rules.
-pub(super) fn misspelt_references(loaded: &Loaded, kinds: &Kinds) -> Vec<Fault> {
+pub(super) fn misspelt_references(loaded: &LoadedCommit, kinds: &Kinds) -> Vec<Fault> {
     let all = loaded.objects.iter().flat_map(|object| {
         let own = references(object, kinds).into_iter();
         own.map(move |(at, key)| (object, at, key))
     });
     let unresolved =
-        all.filter(|(_, _, key)| !loaded.wants(key) && !loaded.in_bad_files.contains_key(key));
+        all.filter(|(_, _, key)| !loaded.wants(key) && !loaded.in_invalid_files.contains_key(key));
     let warnings = unresolved
         .take(MAX_COMPARED)
         .filter_map(|(object, at, key)| {
@@ -31,12 +31,18 @@ pub(super) fn misspelt_references(loaded: &Loaded, kinds: &Kinds) -> Vec<Fault> 
                 similar(loaded, &key, &object.desired.key)?
             );
             let message = format!("no manifest here declares {key}");
-            Some(fault_at(object, &at, Code::Unlikely, message, hint))
+            Some(diagnostic_at(
+                object,
+                &at,
+                Code::SuspiciousValue,
+                message,
+                hint,
+            ))
         });
     warnings.collect()
 }
 
-fn similar(loaded: &Loaded, key: &ObjectKey, referrer: &ObjectKey) -> Option<ObjectKey> {
+fn similar(loaded: &LoadedCommit, key: &ObjectKey, referrer: &ObjectKey) -> Option<ObjectKey> {
     let others = || {
         loaded
             .objects
@@ -46,16 +52,16 @@ fn similar(loaded: &Loaded, key: &ObjectKey, referrer: &ObjectKey) -> Option<Obj
     };
     let siblings = others().filter(|it| it.kind == key.kind && it.namespace == key.namespace);
     match nearest(&key.name, siblings.map(|it| it.name.as_str())) {
-        Some(meant) => Some(ObjectKey::new(
+        Some(suggestion) => Some(ObjectKey::new(
             key.kind.as_str(),
             key.namespace.clone(),
-            meant.word,
+            suggestion.word,
         )),
         None => others().find(|it| it.name == key.name).cloned(),
     }
 }
 
-/// The objects that one refers to, each with the pointer of the reference.
+/// The objects that `object` refers to, each with the pointer of the reference.
 fn references(object: &LoadedObject, kinds: &Kinds) -> Vec<(String, ObjectKey)> {
     let own = &object.desired.key;
     let mut found = Vec::new();
@@ -79,7 +85,7 @@ fn references(object: &LoadedObject, kinds: &Kinds) -> Vec<(String, ObjectKey)> 
         return found;
     };
     let spec = object.desired.spec.value();
-    for template in places(&kind.templates, &spec) {
+    for template in template_pointers(&kind.templates, &spec) {
         for list in ["constraints", "preferences"] {
             let list = format!("{template}/placement/{list}");
             let rules = spec.pointer(&list).and_then(Value::as_array);

@@ -1,18 +1,18 @@
-//! What a framework says of a specification whose form is right.
+//! Reports specifications that match their schema but that their framework rejects.
 
 use kelson_model::code::Code;
 use kelson_model::source::Fault;
 
-use crate::manifest::loading::commit::{LoadedObject, fault_at};
+use crate::manifest::loading::commit::{LoadedObject, diagnostic_at};
 use crate::manifest::pointer;
 
-/// The fault of an object that its framework does not take. `pointer` begins at the specification
-/// (`/health/tcp/port`), and `message` is the framework's; the fault names the field.
+/// Builds the diagnostic for a framework's `message`, prefixed with the field's name. `pointer` is
+/// relative to the specification (`/health/tcp/port`).
 pub fn rejected(object: &LoadedObject, pointer: &str, message: &str) -> Fault {
     let pointer = format!("/spec{pointer}");
     let name = pointer::dotted(&pointer);
     let kind = &object.desired.key.kind;
-    fault_at(
+    diagnostic_at(
         object,
         &pointer,
         Code::Rejected,

@@ -11,14 +11,14 @@ use kelson_model::spec::Spec;
 use kelson_model::template::Protocol;
 
 use crate::manifest::builtin::route::routes;
-use crate::manifest::loading::commit::{Loaded, fault_at};
+use crate::manifest::loading::commit::{LoadedCommit, diagnostic_at};
 use crate::manifest::schema::kinds::Kinds;
 use crate::observed::Observed;
 
 /// Warns of backends that are missing once the commit is applied to `observed` and `removed` is
 /// pruned. A Route outside the commit is reported only if the commit breaks it.
 pub fn missing_backends(
-    loaded: &Loaded,
+    loaded: &LoadedCommit,
     kinds: &Kinds,
     observed: &Observed,
     removed: &BTreeSet<ObjectKey>,
@@ -29,7 +29,7 @@ pub fn missing_backends(
         wanted.or_else(|| before(key).filter(|_| !removed.contains(key)))
     };
     let unknown = loaded
-        .in_bad_files
+        .in_invalid_files
         .keys()
         .chain(loaded.waiting.iter().map(|it| &it.key));
     let unknown: BTreeSet<_> = unknown
@@ -61,7 +61,7 @@ pub fn missing_backends(
             "is not declared"
         };
         let message = format!("{route} forwards to {what}, which {cause}");
-        Some(Gap {
+        Some(MissingBackend {
             field,
             message,
             hint,
@@ -72,7 +72,7 @@ pub fn missing_backends(
     for (object, spec) in routes(loaded, kinds) {
         for (index, rule) in spec.rules.iter().enumerate() {
             for (place, backend) in rule.targets().enumerate() {
-                let Some(Gap {
+                let Some(MissingBackend {
                     field,
                     message,
                     hint,
@@ -85,7 +85,7 @@ pub fn missing_backends(
                     Some(_) => format!("/spec/rules/{index}/{field}"),
                     None => format!("/spec/rules/{index}/backends/{place}/{field}"),
                 };
-                warnings.push(fault_at(object, &at, Code::NoBackend, message, hint));
+                warnings.push(diagnostic_at(object, &at, Code::NoBackend, message, hint));
             }
         }
     }
@@ -98,14 +98,14 @@ pub fn missing_backends(
                 .filter_map(|it| gap(key, &it));
             let broken = gaps.filter(|it| it.existed);
             warnings
-                .extend(broken.map(|it| Fault::of_file(Code::NoBackend, "", it.message, it.hint)));
+                .extend(broken.map(|it| Fault::for_file(Code::NoBackend, "", it.message, it.hint)));
         }
     }
     warnings
 }
 
 /// A missing backend.
-struct Gap {
+struct MissingBackend {
     field: &'static str,
     message: String,
     hint: String,
@@ -130,7 +130,7 @@ fn tcp_ports<'a>(
 }
 
 /// Warns of rules whose host and path an earlier Route already has.
-pub(super) fn shadowed_rules(loaded: &Loaded, kinds: &Kinds) -> Vec<Fault> {
+pub(super) fn shadowed_rules(loaded: &LoadedCommit, kinds: &Kinds) -> Vec<Fault> {
     let (mut owners, mut warnings) = (BTreeMap::new(), Vec::new());
     for (object, spec) in routes(loaded, kinds) {
         let key = &object.desired.key;
@@ -145,10 +145,10 @@ pub(super) fn shadowed_rules(loaded: &Loaded, kinds: &Kinds) -> Vec<Fault> {
                         format!("/spec/rules/{index}"),
                         "remove one of the two rules",
                     );
-                    warnings.push(fault_at(
+                    warnings.push(diagnostic_at(
                         object,
                         &at,
-                        Code::Unlikely,
+                        Code::SuspiciousValue,
                         message,
                         hint.to_owned(),
                     ));

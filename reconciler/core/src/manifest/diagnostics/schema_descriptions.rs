@@ -1,4 +1,4 @@
-//! Says what a schema wants, in words.
+//! Describes the values that a schema accepts, for error messages.
 
 use serde_json::Value;
 
@@ -7,7 +7,7 @@ pub(crate) fn description(schema: &Value) -> Option<String> {
     schema.get("description")?.as_str().map(str::to_owned)
 }
 
-/// What a format wants.
+/// Describes the values of a format.
 pub(crate) fn format(format: &str) -> String {
     match format {
         "cpus" => "a number of cpus with at most 3 decimals, such as 0.5 or 2",
@@ -27,7 +27,7 @@ pub(crate) fn format(format: &str) -> String {
     .to_owned()
 }
 
-/// What a schema wants.
+/// Describes the values that a schema accepts.
 pub(crate) fn schema(schema: &Value) -> String {
     if let Some(options) = schema.get("enum").and_then(Value::as_array) {
         return options.iter().map(plain).collect::<Vec<_>>().join(" or ");
@@ -42,7 +42,7 @@ pub(crate) fn schema(schema: &Value) -> String {
         let Some(branches) = schema.get(choice) else {
             continue;
         };
-        if let Some(fields) = super::schema_messages::excluding_fields(branches) {
+        if let Some(fields) = super::schema_messages::exclusive_fields(branches) {
             return format!("a mapping with exactly one of {}", fields.join(", "));
         }
         let branches = branches.as_array().into_iter().flatten();
@@ -52,25 +52,25 @@ pub(crate) fn schema(schema: &Value) -> String {
         Some(Value::Array(names)) => {
             let names = names.iter().filter_map(Value::as_str);
             names
-                .map(|name| of_type(schema, name))
+                .map(|name| describe_type(schema, name))
                 .collect::<Vec<_>>()
                 .join(", or ")
         }
-        Some(Value::String(name)) => of_type(schema, name),
-        _ if schema.get("properties").is_some() => of_type(schema, "object"),
+        Some(Value::String(name)) => describe_type(schema, name),
+        _ if schema.get("properties").is_some() => describe_type(schema, "object"),
         _ if schema.get("pattern").is_some() || schema.get("minLength").is_some() => {
-            of_type(schema, "string")
+            describe_type(schema, "string")
         }
         _ if schema.get("minimum").is_some() || schema.get("maximum").is_some() => {
-            of_type(schema, "number")
+            describe_type(schema, "number")
         }
         _ => "a value".to_owned(),
     }
 }
 
-/// What a schema wants of a value of one type: limits on numbers are not told of texts.
-fn of_type(schema: &Value, name: &str) -> String {
-    let mut wanted = type_word(name).to_owned();
+/// Describes one of a schema's types, with only the constraints that apply to that type.
+fn describe_type(schema: &Value, name: &str) -> String {
+    let mut expected = type_name(name).to_owned();
     let number = |key: &str| schema.get(key).filter(|value| value.is_number());
     let count = |low: &str, high: &str, unit: &str| match (number(low), number(high)) {
         (Some(low), Some(high)) => format!(" of {low} to {high} {unit}"),
@@ -82,44 +82,44 @@ fn of_type(schema: &Value, name: &str) -> String {
     match name {
         "integer" | "number" => {
             match (number("minimum"), number("maximum")) {
-                (Some(low), Some(high)) => wanted.push_str(&format!(" from {low} to {high}")),
-                (Some(low), None) => wanted.push_str(&format!(" of at least {low}")),
-                (None, Some(high)) => wanted.push_str(&format!(" of at most {high}")),
+                (Some(low), Some(high)) => expected.push_str(&format!(" from {low} to {high}")),
+                (Some(low), None) => expected.push_str(&format!(" of at least {low}")),
+                (None, Some(high)) => expected.push_str(&format!(" of at most {high}")),
                 (None, None) => {}
             }
             if let Some(low) = number("exclusiveMinimum") {
-                wanted.push_str(&format!(" above {low}"));
+                expected.push_str(&format!(" above {low}"));
             }
             if let Some(high) = number("exclusiveMaximum") {
-                wanted.push_str(&format!(" below {high}"));
+                expected.push_str(&format!(" below {high}"));
             }
         }
         "string" => {
-            wanted.push_str(&count("minLength", "maxLength", "characters"));
+            expected.push_str(&count("minLength", "maxLength", "characters"));
             if let Some(pattern) = schema.get("pattern").and_then(Value::as_str) {
-                wanted.push_str(&format!(" that matches {pattern}"));
+                expected.push_str(&format!(" that matches {pattern}"));
             }
         }
         "array" => {
-            wanted.push_str(&count("minItems", "maxItems", "items"));
+            expected.push_str(&count("minItems", "maxItems", "items"));
             if schema.get("uniqueItems") == Some(&Value::Bool(true)) {
-                wanted.push_str(" without repetitions");
+                expected.push_str(" without repetitions");
             }
         }
-        "object" => wanted.push_str(&count("minProperties", "maxProperties", "fields")),
+        "object" => expected.push_str(&count("minProperties", "maxProperties", "fields")),
         _ => {}
     }
-    wanted
+    expected
 }
 
-/// The types of a schema, in words.
+/// Describes a schema's types without their constraints.
 pub(crate) fn types(schema: &Value) -> String {
     match schema.get("type") {
-        Some(Value::String(name)) => type_word(name).to_owned(),
+        Some(Value::String(name)) => type_name(name).to_owned(),
         Some(Value::Array(names)) => names
             .iter()
             .filter_map(Value::as_str)
-            .map(type_word)
+            .map(type_name)
             .collect::<Vec<_>>()
             .join(" or "),
         _ if schema.get("properties").is_some() => "a mapping".to_owned(),
@@ -127,7 +127,7 @@ pub(crate) fn types(schema: &Value) -> String {
     }
 }
 
-fn type_word(name: &str) -> &'static str {
+fn type_name(name: &str) -> &'static str {
     match name {
         "string" => "a string",
         "integer" => "a whole number",

@@ -1,72 +1,73 @@
-//! The sentences of schema faults: what is wrong, and what to do.
+//! Builds the messages and hints of schema validation errors.
 
 use kelson_model::code::Code;
 use serde_json::Value;
 
-use super::error::{Flaw, Rewrite};
-use super::foreign_fields::{Elsewhere, of_metadata, of_word};
+use super::error::{Rewrite, SpanError};
+use super::foreign_fields::{Equivalent, field_equivalent, metadata_hint};
 use super::schema_descriptions;
-use super::suggestions::{Meant, nearest};
-use crate::manifest::builtin::resource::{self, NO_PORTS, is_of_ports};
+use super::suggestions::{Suggestion, nearest};
+use crate::manifest::builtin::resource::{self, NO_PORTS, is_port_name};
 use crate::manifest::pointer;
 use crate::manifest::yaml::syntax_errors;
-use crate::manifest::yaml::tree::{Node, cut};
+use crate::manifest::yaml::tree::{Node, truncate};
 
-/// A field that is not known.
+/// An unknown field and its context.
 pub(crate) struct UnknownField<'a> {
     /// The whole schema.
     pub(crate) root: &'a Value,
-    /// Where it stands in the document.
+    /// The pointer of the value that `root` describes.
     pub(crate) base: &'a str,
-    /// The schema of the specification below, where `root` is that of the document.
+    /// The specification's schema, if `root` is the document's schema.
     pub(crate) spec: Option<&'a Value>,
     /// The schema of the mapping that has the field.
-    pub(crate) around: &'a Value,
-    /// The mapping, in words.
+    pub(crate) parent_schema: &'a Value,
+    /// The mapping's display path.
     pub(crate) parent: &'a str,
     pub(crate) field: &'a str,
 }
 
 impl UnknownField<'_> {
-    /// What is wrong, with the field that was probably meant, or where this one belongs.
-    pub(crate) fn flaw(&self, mapping: &Node) -> Flaw {
+    /// Builds the error, with a suggested name or the field's correct location.
+    pub(crate) fn to_error(&self, mapping: &Node) -> SpanError {
         let field = self.field;
-        let shown = cut(field);
+        let shown = truncate(field);
         let known: Vec<&str> = self
-            .around
+            .parent_schema
             .get("properties")
             .and_then(Value::as_object)
             .map(|properties| properties.keys().map(String::as_str).collect())
             .unwrap_or_default();
         let entry = mapping.get(field);
-        if let (Some(entry), Some((word, _))) = (entry, syntax_errors::glued_key(field))
+        if let (Some(entry), Some((word, _))) = (entry, syntax_errors::split_unspaced_key(field))
             && known.contains(&word)
-            && mapping.through.is_none()
+            && mapping.alias_range.is_none()
         {
-            return syntax_errors::glued_at(word, entry.key_range.start);
+            return syntax_errors::unspaced_key_error_at(word, entry.key_range.start);
         }
         let mut rewrite = None;
-        let hint = if let Some(meant) = self.meant(&known) {
+        let hint = if let Some(suggestion) = self.suggestion(&known) {
             rewrite = entry.map(|entry| Rewrite {
                 range: entry.key_range,
-                text: meant.word.to_owned(),
-                is_certain: meant.is_certain && mapping.get(meant.word).is_none(),
+                text: suggestion.word.to_owned(),
+                is_certain: suggestion.is_certain && mapping.get(suggestion.word).is_none(),
             });
-            format!("did you mean `{}`?", meant.word)
-        } else if let Some(instead) = self.instead() {
+            format!("did you mean `{}`?", suggestion.word)
+        } else if let Some(instead) = self.foreign_hint() {
             instead
-        } else if let Some(place) = self.place() {
+        } else if let Some(place) = self.correct_path() {
             format!("`{shown}` belongs at {place}")
-        } else if is_of_ports(field) && self.is_among_resources() {
+        } else if is_port_name(field) && self.is_resource_map() {
             format!("remove it; {NO_PORTS}")
-        } else if self.is_among_resources()
-            && let Some(meant) = resource::meant(field).filter(|meant| *meant != field)
+        } else if self.is_resource_map()
+            && let Some(suggestion) =
+                resource::intended_resource(field).filter(|suggestion| *suggestion != field)
         {
-            format!("did you mean `{meant}`?")
+            format!("did you mean `{suggestion}`?")
         } else if known.is_empty() {
             "leave it out".to_owned()
         } else {
-            let names = self.around.get("propertyNames");
+            let names = self.parent_schema.get("propertyNames");
             let others = names.map(|names| format!(", or {}", schema_descriptions::schema(names)));
             format!(
                 "known here: {}{}",
@@ -76,67 +77,67 @@ impl UnknownField<'_> {
         };
         let message = format!("{} has no field `{shown}`", self.parent);
         match entry {
-            Some(entry) => Flaw::at_key(Code::UnknownField, mapping, entry, message, hint),
-            None => Flaw::at_value(Code::UnknownField, mapping, message, hint),
+            Some(entry) => SpanError::at_key(Code::UnknownField, mapping, entry, message, hint),
+            None => SpanError::at_value(Code::UnknownField, mapping, message, hint),
         }
         .with_rewrite(rewrite)
     }
 
-    /// Whether the mapping holds amounts by the names of resources.
-    fn is_among_resources(&self) -> bool {
-        let format = self.around.pointer("/propertyNames/format");
+    /// Whether the mapping's keys are resource names.
+    fn is_resource_map(&self) -> bool {
+        let format = self.parent_schema.pointer("/propertyNames/format");
         format.is_some_and(|format| format == "resource")
     }
 
-    /// Where a field of this name stands, dotted.
-    fn place(&self) -> Option<String> {
-        elsewhere(self.root, self.base, self.field).or_else(|| {
+    /// The dotted path at which a field of this name is valid.
+    fn correct_path(&self) -> Option<String> {
+        find_property(self.root, self.base, self.field).or_else(|| {
             let spec = self.spec?;
-            elsewhere(spec, "/spec", self.field)
+            find_property(spec, "/spec", self.field)
         })
     }
 
-    /// The field of the same mapping that was meant: another system's word for it, or a slip.
-    fn meant<'a>(&self, known: &[&'a str]) -> Option<Meant<'a>> {
-        match self.elsewhere() {
-            Some(Elsewhere::Named(place)) => {
+    /// The field of the same mapping for which this is another system's name or a typo.
+    fn suggestion<'a>(&self, known: &[&'a str]) -> Option<Suggestion<'a>> {
+        match self.find_property() {
+            Some(Equivalent::Renamed(place)) => {
                 let (parent, name) = match place.rsplit_once('.') {
                     Some((parent, name)) => (format!("spec.{parent}"), name),
                     None => ("spec".to_owned(), place),
                 };
-                // `ports[].port` is what every item has.
+                // `ports[].port` matches any index.
                 let own: String = self
                     .parent
                     .chars()
                     .filter(|c| !c.is_ascii_digit())
                     .collect();
                 let word = known.iter().find(|known| **known == name)?;
-                (own == parent).then_some(Meant {
+                (own == parent).then_some(Suggestion {
                     word,
                     is_certain: false,
                 })
             }
-            Some(Elsewhere::Otherwise(_)) => None,
-            Some(Elsewhere::Reworded(..)) | None => nearest(self.field, known.iter().copied()),
+            Some(Equivalent::Unsupported(_)) => None,
+            Some(Equivalent::Restructured(..)) | None => nearest(self.field, known.iter().copied()),
         }
     }
 
-    /// What to do about a word of another system.
-    fn instead(&self) -> Option<String> {
+    /// The hint for another system's field.
+    fn foreign_hint(&self) -> Option<String> {
         if self.parent == "metadata" {
-            return of_metadata(self.field).map(str::to_owned);
+            return metadata_hint(self.field).map(str::to_owned);
         }
-        Some(match self.elsewhere()? {
-            Elsewhere::Named(place) => format!("`{}` is spec.{place} here", self.field),
-            Elsewhere::Reworded(place, example) => {
+        Some(match self.find_property()? {
+            Equivalent::Renamed(place) => format!("`{}` is spec.{place} here", self.field),
+            Equivalent::Restructured(place, example) => {
                 format!("`{}` is spec.{place} here: `{example}`", self.field)
             }
-            Elsewhere::Otherwise(sentence) => sentence.to_owned(),
+            Equivalent::Unsupported(sentence) => sentence.to_owned(),
         })
     }
 
-    /// What another system's word comes to in a specification that says what runs.
-    fn elsewhere(&self) -> Option<Elsewhere> {
+    /// The equivalent of another system's field, if the specification has a `run` section.
+    fn find_property(&self) -> Option<Equivalent> {
         let spec = if self.base == "/spec" {
             self.root
         } else {
@@ -144,37 +145,37 @@ impl UnknownField<'_> {
         };
         let has = |field: &str| spec.get("properties")?.get(field);
         has("run")?;
-        let found = of_word(self.field)?;
-        if let Elsewhere::Named(place) | Elsewhere::Reworded(place, _) = found {
+        let found = field_equivalent(self.field)?;
+        if let Equivalent::Renamed(place) | Equivalent::Restructured(place, _) = found {
             has(place.split(['.', '[']).next()?)?;
         }
         Some(found)
     }
 }
 
-/// Where a schema has a property of this name, dotted: the shallowest place, and of several the one
-/// that every object has.
-fn elsewhere(root: &Value, base: &str, field: &str) -> Option<String> {
+/// Finds the dotted path of a property by name. Prefers the shallowest match, then one whose
+/// ancestors are all required.
+fn find_property(root: &Value, base: &str, field: &str) -> Option<String> {
     let mut level = vec![(root, String::new(), true)];
     for _ in 0..6 {
         let mut next = Vec::new();
         let mut found: Option<(bool, String)> = None;
-        for (schema, path, is_needed) in level {
+        for (schema, path, is_required) in level {
             let properties = schema.get("properties").and_then(Value::as_object);
             for (name, below) in properties.into_iter().flatten() {
                 let path = pointer::join(&path, name);
                 if name == field
                     && found
                         .as_ref()
-                        .is_none_or(|(needed, _)| is_needed && !needed)
+                        .is_none_or(|(needed, _)| is_required && !needed)
                 {
-                    found = Some((is_needed, pointer::dotted(&format!("{base}{path}"))));
+                    found = Some((is_required, pointer::dotted(&format!("{base}{path}"))));
                 }
-                let is_needed = is_needed && requires(schema, name);
+                let is_required = is_required && requires(schema, name);
                 next.push((
                     crate::manifest::schema::normalize::resolve(root, below),
                     path,
-                    is_needed,
+                    is_required,
                 ));
             }
         }
@@ -193,9 +194,8 @@ fn requires(schema: &Value, field: &str) -> bool {
         .is_some_and(|all| all.iter().any(|name| name == field))
 }
 
-/// The fields of `oneOf: [{required: [a]}, {required: [b]}]`, where a schema says that exactly one
-/// of them must be there.
-pub(crate) fn excluding_fields(choice: &Value) -> Option<Vec<String>> {
+/// Extracts the mutually exclusive fields of `oneOf: [{required: [a]}, {required: [b]}]`.
+pub(crate) fn exclusive_fields(choice: &Value) -> Option<Vec<String>> {
     choice
         .as_array()?
         .iter()
@@ -210,23 +210,23 @@ pub(crate) fn excluding_fields(choice: &Value) -> Option<Vec<String>> {
         .collect()
 }
 
-/// None or more than one of some fields.
+/// The message and hint when none or several of the exclusive `fields` are set.
 pub(crate) fn exactly_one(name: &str, fields: &[String], found: Option<&Node>) -> (String, String) {
-    let there: Vec<&str> = fields
+    let present: Vec<&str> = fields
         .iter()
         .map(String::as_str)
         .filter(|field| found.is_some_and(|node| node.get(field).is_some()))
         .collect();
     let all = fields.join(", ");
-    let message = if there.is_empty() {
+    let message = if present.is_empty() {
         format!("{name} has none of {all}, and must have exactly one")
     } else {
         format!(
             "{name} has {}, and must have exactly one of {all}",
-            there.join(" and ")
+            present.join(" and ")
         )
     };
-    let hint = if there.is_empty() {
+    let hint = if present.is_empty() {
         format!("add one of {all}")
     } else {
         "keep one of them".to_owned()
@@ -234,8 +234,11 @@ pub(crate) fn exactly_one(name: &str, fields: &[String], found: Option<&Node>) -
     (message, hint)
 }
 
-/// The option that was probably meant.
-pub(crate) fn option<'a>(schema: &'a Value, found: Option<&Node>) -> Option<Meant<'a>> {
+/// The enum value closest to the given one.
+pub(crate) fn suggest_option<'a>(
+    schema: &'a Value,
+    found: Option<&Node>,
+) -> Option<Suggestion<'a>> {
     let options = schema.get("enum")?.as_array()?;
     let text = found?.as_text()?;
     nearest(text, options.iter().filter_map(Value::as_str))

@@ -1,36 +1,35 @@
-//! Finds what somebody probably meant.
+//! Finds "did you mean" suggestions by edit distance.
 
-/// A word that somebody probably meant.
+/// A suggested correction of a word.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Meant<'a> {
+pub struct Suggestion<'a> {
     /// The word.
     pub word: &'a str,
-    /// Whether it is one slip away, and no other word is as near.
+    /// Whether it is at most one edit away and no other candidate is as close.
     pub is_certain: bool,
 }
 
-/// The known word that is nearest to `word`, if one is near enough to be a slip of the fingers.
-pub fn nearest<'a>(word: &str, known: impl Iterator<Item = &'a str>) -> Option<Meant<'a>> {
+/// The known word closest to `word`, if the difference is small enough to be a typo.
+pub fn nearest<'a>(word: &str, known: impl Iterator<Item = &'a str>) -> Option<Suggestion<'a>> {
     let length = word.chars().count();
     let mut near: Vec<(usize, &str)> = known
         .map(|candidate| {
-            let far = distance(&word.to_lowercase(), &candidate.to_lowercase());
-            (far, candidate)
+            let edits = distance(&word.to_lowercase(), &candidate.to_lowercase());
+            (edits, candidate)
         })
-        .filter(|(far, candidate)| *far <= slips(length.min(candidate.chars().count())))
+        .filter(|(edits, candidate)| *edits <= max_edits(length.min(candidate.chars().count())))
         .collect();
     near.sort_unstable();
-    let (far, best) = *near.first()?;
-    let is_alone = near.get(1).is_none_or(|(next, _)| *next > far);
-    Some(Meant {
+    let (edits, best) = *near.first()?;
+    let is_unique = near.get(1).is_none_or(|(next, _)| *next > edits);
+    Some(Suggestion {
         word: best,
-        is_certain: is_alone && (far == 0 || far == 1 && length >= 4),
+        is_certain: is_unique && (edits == 0 || edits == 1 && length >= 4),
     })
 }
 
-/// How many slips a word of this length may have and still be the one that was meant: a word of
-/// which half is different is another word.
-fn slips(length: usize) -> usize {
+/// The maximum edit distance for a word of this length. A word that differs by half is not a typo.
+fn max_edits(length: usize) -> usize {
     match length {
         0 | 1 => 0,
         2..=5 => 1,
@@ -39,8 +38,8 @@ fn slips(length: usize) -> usize {
     }
 }
 
-/// How many letters must be put in, taken out, changed or swapped with their neighbour; texts
-/// beyond 64 letters are far from everything.
+/// The edit distance, counting insertions, deletions, substitutions and adjacent transpositions.
+/// Returns `usize::MAX` for strings of more than 64 characters.
 fn distance(a: &str, b: &str) -> usize {
     let (a, b): (Vec<char>, Vec<char>) = (a.chars().collect(), b.chars().collect());
     if a.len() > 64 || b.len() > 64 {
@@ -71,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_slip_of_the_fingers_is_found_and_another_word_is_not() {
+    fn typos_match_and_unrelated_words_do_not() {
         let known = ["instances", "run", "resources", "health", "maxUnavailable"];
         let find = |word| nearest(word, known.iter().copied()).map(|meant| meant.word);
         assert_eq!(find("instnaces"), Some("instances"));
@@ -87,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn one_slip_is_certain_and_two_or_two_candidates_are_not() {
+    fn only_a_unique_single_edit_is_certain() {
         let known = ["instances", "prune", "prone", "maxSurge"];
         let certain = |word| nearest(word, known.iter().copied()).map(|meant| meant.is_certain);
         assert_eq!(certain("instnaces"), Some(true));

@@ -5,11 +5,11 @@ use kelson_model::source::Fault;
 use kelson_model::template_reader::TemplateReader;
 use serde_json::Value;
 
-use crate::manifest::loading::commit::{LoadedObject, fault_at};
+use crate::manifest::loading::commit::{LoadedObject, diagnostic_at};
 use crate::manifest::pointer;
-use crate::manifest::yaml::tree::cut;
+use crate::manifest::yaml::tree::truncate;
 
-/// Most warnings about one object.
+/// Maximum number of warnings per object.
 const MAX_WARNINGS: usize = 20;
 
 /// The warnings about an object.
@@ -29,12 +29,12 @@ pub(super) fn unexpanded(object: &LoadedObject, reader: TemplateReader<'_>) -> V
         };
         let found = overlay_variable(text, object.overlay().is_some());
         let (written, hint) = found.or_else(|| templates.iter().find_map(in_template))?;
-        let (field, written) = (pointer::dotted(&at), cut(written));
+        let (field, written) = (pointer::dotted(&at), truncate(written));
         let message = format!("{field} is taken literally: ${written} is not expanded");
-        Some(fault_at(
+        Some(diagnostic_at(
             object,
             &at,
-            Code::Unlikely,
+            Code::SuspiciousValue,
             message,
             hint.to_owned(),
         ))

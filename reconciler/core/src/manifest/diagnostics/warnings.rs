@@ -1,4 +1,4 @@
-//! What is allowed, and is hardly ever what somebody means.
+//! Warns of manifests that are valid but probably mistaken.
 
 use kelson_model::code::Code;
 use kelson_model::declared::{ENVIRONMENT, POLICY};
@@ -11,21 +11,21 @@ use super::references::misspelt_references;
 use super::route_backends::{missing_backends, shadowed_rules};
 use super::suggestions::nearest;
 use super::unexpanded::unexpanded;
-use crate::manifest::loading::commit::{Loaded, LoadedObject, fault_at};
+use crate::manifest::loading::commit::{LoadedCommit, LoadedObject, diagnostic_at};
 use crate::manifest::pointer;
-use crate::manifest::policy::slips;
+use crate::manifest::policy::policy_warnings;
 use crate::manifest::schema::kinds::Kinds;
-use crate::manifest::yaml::tree::cut;
+use crate::manifest::yaml::tree::truncate;
 
-/// Deepest place in a specification that is looked at.
+/// Maximum depth to which a specification is searched.
 const MAX_DEPTH: usize = 16;
-/// Most pieces of advice about one object.
-const MAX_ADVICE: usize = 20;
+/// Maximum number of warnings per object.
+const MAX_WARNINGS: usize = 20;
 
-/// What to look at in an object that has no fault: a program whose name is a whole line. Every
-/// mapping with a `command` and `args` is looked at, whatever its kind calls it.
-pub fn advice(object: &LoadedObject) -> Vec<Fault> {
-    // Few have a command with more than a word, and only of those is a tree made.
+/// Warns of a `command` that contains a whole command line. Checks every mapping with `command` and
+/// `args`, regardless of the kind.
+pub fn object_warnings(object: &LoadedObject) -> Vec<Fault> {
+    // Fast path: parse the specification only if a command has several words, which is rare.
     let mut commands = object.desired.spec.text().split(r#""command":""#).skip(1);
     let is_word = |rest: &str| {
         let end = rest.find(|c: char| c == '"' || c == '\\' || c.is_whitespace());
@@ -36,32 +36,34 @@ pub fn advice(object: &LoadedObject) -> Vec<Fault> {
     }
     let mut found = Vec::new();
     let spec = object.desired.spec.value();
-    lines(&spec, "/spec", MAX_DEPTH, &mut found);
-    let advice = found.into_iter().map(|(pointer, line)| {
+    find_unsplit_commands(&spec, "/spec", MAX_DEPTH, &mut found);
+    let warnings = found.into_iter().map(|(pointer, line)| {
         let name = pointer::dotted(&pointer);
         let (command, args) = command_lines::parts(line);
-        fault_at(
+        diagnostic_at(
             object,
             &pointer,
-            Code::Unlikely,
+            Code::SuspiciousValue,
             format!(
                 "{name} is \"{}\", and the whole string is used as the program name",
-                cut(line)
+                truncate(line)
             ),
-            // Whole, since it is there to be copied.
+            // Not truncated, so that it can be copied.
             format!("write `command: {command}` and `args: {args}`"),
         )
     });
-    advice.take(MAX_ADVICE).collect()
+    warnings.take(MAX_WARNINGS).collect()
 }
 
 /// The warnings about a commit that need its kinds, overlays or other objects.
-pub fn doubts(loaded: &Loaded, kinds: &Kinds) -> Vec<Fault> {
+pub fn commit_warnings(loaded: &LoadedCommit, kinds: &Kinds) -> Vec<Fault> {
     let of_kind = |kind: &'static str| {
         let objects = loaded.objects.iter();
         objects.filter(move |it| it.desired.key.kind == kind)
     };
-    let mut found: Vec<Fault> = of_kind(POLICY).flat_map(|it| slips(it, kinds)).collect();
+    let mut found: Vec<Fault> = of_kind(POLICY)
+        .flat_map(|it| policy_warnings(it, kinds))
+        .collect();
     found.extend(loaded.warnings.iter().cloned());
     found.extend(misspelt_references(loaded, kinds));
     found.extend(missing_backends(
@@ -83,25 +85,36 @@ pub fn doubts(loaded: &Loaded, kinds: &Kinds) -> Vec<Fault> {
             continue;
         };
         let key = ObjectKey::new(ENVIRONMENT, own.namespace.clone(), after);
-        if loaded.wants(&key) || loaded.in_bad_files.contains_key(&key) {
+        if loaded.wants(&key) || loaded.in_invalid_files.contains_key(&key) {
             continue;
         }
         let others = of_kind(ENVIRONMENT).map(|it| &it.desired.key);
         let others = others.filter(|it| it.namespace == own.namespace && it.name != own.name);
         let hint = match nearest(after, others.map(|it| it.name.as_str())) {
-            Some(meant) => format!("did you mean {}?", meant.word),
+            Some(suggestion) => format!("did you mean {}?", suggestion.word),
             None => {
                 "nothing is promoted automatically unless another source declares it".to_owned()
             }
         };
         let (at, message) = ("/spec/after", format!("no manifest here declares {key}"));
-        found.push(fault_at(environment, at, Code::Unlikely, message, hint));
+        found.push(diagnostic_at(
+            environment,
+            at,
+            Code::SuspiciousValue,
+            message,
+            hint,
+        ));
     }
     found
 }
 
-/// Programs whose names have blanks in them, and that are no files of the same task.
-fn lines<'a>(value: &'a Value, at: &str, depth: usize, found: &mut Vec<(String, &'a str)>) {
+/// Finds commands that contain whitespace and are not files of the same task.
+fn find_unsplit_commands<'a>(
+    value: &'a Value,
+    at: &str,
+    depth: usize,
+    found: &mut Vec<(String, &'a str)>,
+) {
     if depth == 0 {
         return;
     }
@@ -123,12 +136,12 @@ fn lines<'a>(value: &'a Value, at: &str, depth: usize, found: &mut Vec<(String, 
                 found.push((pointer::join(at, "command"), line));
             }
             for (name, value) in fields {
-                lines(value, &pointer::join(at, name), depth - 1, found);
+                find_unsplit_commands(value, &pointer::join(at, name), depth - 1, found);
             }
         }
         Value::Array(items) => {
             for (index, item) in items.iter().enumerate() {
-                lines(
+                find_unsplit_commands(
                     item,
                     &pointer::join(at, &index.to_string()),
                     depth - 1,

@@ -8,14 +8,14 @@ use kelson_model::image_pins::Delay;
 use kelson_model::object::{DesiredObject, ObjectKey, Origin};
 use kelson_model::source::{Fault, Related};
 
-use super::file::{self, Outcome};
+use super::file::{self, FileOutcome};
 use super::invalid_hooks::before_hook;
 use super::objects::Objects;
-use super::pending_kinds::{Unjudged, Waiting};
-use super::referenced_files::Named;
-use super::resolve::{BlobNeed, Pinned};
+use super::pending_kinds::{PendingDocument, WaitingObject};
+use super::referenced_files::ReferencedFiles;
+use super::resolve::{FileReference, PinCache};
 use crate::manifest::builtin::framework::FRAMEWORK;
-use crate::manifest::diagnostics::error::{Flaw, tidy};
+use crate::manifest::diagnostics::error::{SpanError, sort_and_truncate};
 use crate::manifest::diagnostics::foreign_files;
 use crate::manifest::overlay::Layers;
 use crate::manifest::schema::envelope::envelope_schema;
@@ -25,51 +25,51 @@ use crate::manifest::yaml::lines::Lines;
 use crate::manifest::yaml::spans::Spans;
 use crate::manifest::yaml::tree::Position;
 
-/// A manifest file of a commit: its path from the repository's root, and what names its content.
+/// A manifest file of a commit: its path from the repository root and its content ID.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ManifestFile {
-    /// With `/` between folders.
+    /// The path, with `/` as the separator.
     pub path: Arc<str>,
-    /// The blob's id; equal ids mean equal bytes. Any text will do for files outside git, such as a
-    /// digest.
+    /// The blob ID. Equal IDs imply equal bytes. Files outside git may use any such string, for
+    /// example a digest.
     pub blob: Arc<str>,
 }
 
-/// Why a file has no bytes to offer.
+/// Why a file could not be read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
-pub struct Unreadable {
-    /// What is wrong, in words.
+pub struct UnreadableFile {
+    /// The error message.
     pub message: String,
-    /// What to do about it.
+    /// A suggested fix.
     pub hint: String,
 }
 
-/// One object with the places of its fields.
+/// A desired object with the source positions of its fields.
 #[derive(Debug, Clone, PartialEq)]
 pub struct LoadedObject {
     /// The object, normalised.
     pub desired: DesiredObject,
-    /// Where its fields stand; pointers begin at the document (`/spec/instances`).
+    /// The positions of its fields, by pointer from the document root (`/spec/instances`).
     pub spans: Spans,
-    /// The files of the same commit that it names.
-    pub needs: Vec<BlobNeed>,
+    /// The files of the same commit that it references.
+    pub file_refs: Vec<FileReference>,
     pub(crate) text: Arc<str>,
-    /// The overlays that have changed it. With any, only [`Self::origin_of`] and [`fault_at`] know
-    /// the file and the line of a position in `spans`.
+    /// The overlays applied to it. If there are any, positions in `spans` must be resolved to a
+    /// file and line with [`Self::origin_of`] or [`diagnostic_at`].
     pub(crate) layers: Option<Arc<Layers>>,
 }
 
-// With this, an `Arc` is equal to itself without a look inside.
+// `Eq` lets `Arc` compare by pointer first.
 impl Eq for LoadedObject {}
 
 impl LoadedObject {
-    /// Where the value of a field stands.
+    /// The file and position of a field's value.
     pub fn origin_of(&self, pointer: &str) -> Origin {
         let position = self.spans.value(pointer);
         let base = self.desired.origin.file.as_str();
         let (file, line) = match &self.layers {
-            Some(layers) => layers.place(base, position.line),
+            Some(layers) => layers.resolve_line(base, position.line),
             None => (base, position.line),
         };
         Origin {
@@ -79,12 +79,12 @@ impl LoadedObject {
         }
     }
 
-    /// The file of the overlay that it was asked of, the uppermost of those that lie over it.
+    /// The file of the outermost overlay applied to it.
     pub fn overlay(&self) -> Option<&str> {
         self.layers.as_ref()?.files().next()
     }
 
-    /// The first of the files that it is made of which is among these.
+    /// The first of its base and overlay files that is in `files`.
     fn file_among(&self, files: &BTreeSet<String>) -> Option<&str> {
         let overlays = self.layers.iter().flat_map(|layers| layers.files());
         let mut own = std::iter::once(self.desired.origin.file.as_str()).chain(overlays);
@@ -92,39 +92,38 @@ impl LoadedObject {
     }
 }
 
-/// What a commit asks for.
+/// The desired objects and the diagnostics of a commit.
 #[derive(Debug, Clone, Default)]
-pub struct Loaded {
-    /// The objects of good files.
+pub struct LoadedCommit {
+    /// The objects of valid files.
     pub objects: Objects,
-    /// Where the files stand that they name; [`crate::manifest::Shelf::complete`] says it.
-    pub named: Named,
-    /// Objects that no framework takes as things stand, and that one of this commit may take; they
-    /// are wanted, and not judged yet. Ordered by key.
-    pub waiting: Vec<Waiting>,
-    /// The frameworks that they wait for: those of this commit that are still to say what they
-    /// handle.
+    /// The paths of the files that they reference. Set by [`crate::manifest::FileCache::complete`].
+    pub referenced_files: ReferencedFiles,
+    /// Objects that no active framework accepts but one in this commit may. They are desired but
+    /// not yet validated. Sorted by key.
+    pub waiting: Vec<WaitingObject>,
+    /// The frameworks that they wait for: those of this commit that have not yet described their
+    /// kinds.
     pub awaited: BTreeSet<String>,
     /// Those of `awaited` that are held, and why.
     pub held: BTreeMap<String, String>,
     /// The objects whose change waits for a registry or a download.
     pub delayed: BTreeMap<ObjectKey, Delay>,
-    /// What is known to be in `bad_files`: keys, each with its file.
-    pub in_bad_files: BTreeMap<ObjectKey, String>,
-    /// The `before` hooks in `bad_files`, each with its wave.
+    /// The objects known to be in `invalid_files`, each with its file.
+    pub in_invalid_files: BTreeMap<ObjectKey, String>,
+    /// The `before` hooks in `invalid_files`, each with its wave.
     pub(crate) invalid_hooks: BTreeMap<ObjectKey, i32>,
-    /// The objects that `bad_files` name with `movedFrom.namespace`.
+    /// The objects that `invalid_files` name with `movedFrom.namespace`.
     pub invalid_moves: BTreeSet<ObjectKey>,
-    /// Everything that is wrong, ordered by file and place; at most
-    /// [`crate::manifest::MAX_FAULTS`].
+    /// All errors, sorted by file and position; at most [`crate::manifest::MAX_DIAGNOSTICS`].
     pub faults: Vec<Fault>,
-    /// Files with a fault: none of their objects is in `objects`.
-    pub bad_files: BTreeSet<String>,
+    /// Files with an error. None of their objects is in `objects`.
+    pub invalid_files: BTreeSet<String>,
     /// The symbolic links to directories that were not followed.
     pub links: Vec<super::links::SkippedPath>,
-    /// How many files were looked at.
+    /// The number of manifest files.
     pub files: usize,
-    /// All frameworks of the commit as they were read, those of bad files among them.
+    /// All parsed Frameworks of the commit, including those in invalid files.
     pub frameworks: Vec<Arc<LoadedObject>>,
     /// The names of the commit's overlays.
     pub overlays: BTreeSet<String>,
@@ -132,75 +131,76 @@ pub struct Loaded {
     pub deployed_overlays: BTreeSet<String>,
     /// Warnings about the applied overlays; [`crate::manifest::doubts`] reports them.
     pub(crate) warnings: Vec<Fault>,
-    /// The plain policies of the commit, where the objects are those of an overlay.
+    /// The commit's plain policies, if the objects come from an overlay.
     pub(crate) policies: Vec<Arc<LoadedObject>>,
-    /// What one of them may take, before it is known which of them are still to be heard.
-    pub(crate) unjudged: Vec<Arc<Unjudged>>,
+    /// Documents that a framework of this commit may accept, kept until `awaited` is known.
+    pub(crate) pending: Vec<Arc<PendingDocument>>,
 }
 
-impl Loaded {
-    /// All keys that the commit wants, judged or not.
+impl LoadedCommit {
+    /// The keys of all desired objects, including the waiting ones.
     pub fn wanted(&self) -> BTreeSet<&ObjectKey> {
-        let judged = self.objects.iter().map(|object| &object.desired.key);
-        judged
+        let validated = self.objects.iter().map(|object| &object.desired.key);
+        validated
             .chain(self.waiting.iter().map(|waiting| &waiting.key))
             .collect()
     }
 
-    /// Whether the commit wants an object, judged or not.
+    /// Whether an object is desired, even if it is still waiting.
     pub(crate) fn wants(&self, key: &ObjectKey) -> bool {
         self.objects.get(key).is_some() || self.waits(key)
     }
 
-    /// Whether an object is among those that wait.
+    /// Whether an object waits for a framework.
     pub(crate) fn waits(&self, key: &ObjectKey) -> bool {
         self.waiting.binary_search_by(|it| it.key.cmp(key)).is_ok()
     }
 
-    /// The object of this key.
+    /// Looks up an object by key.
     pub fn object(&self, key: &ObjectKey) -> Option<&LoadedObject> {
         self.objects.get(key).map(Arc::as_ref)
     }
 
-    /// Takes faults that were found later, by a framework or by the source: their files become bad,
-    /// and their objects leave.
-    pub fn refuse(&mut self, faults: Vec<Fault>) {
+    /// Adds errors from a later check, marks their files invalid and removes those files' objects.
+    pub fn reject(&mut self, faults: Vec<Fault>) {
         if faults.is_empty() {
             return;
         }
         let bad = faults.iter().filter(|fault| !fault.file.is_empty());
-        self.bad_files.extend(bad.map(|fault| fault.file.clone()));
-        let bad_files = &self.bad_files;
+        self.invalid_files
+            .extend(bad.map(|fault| fault.file.clone()));
+        let invalid_files = &self.invalid_files;
         let objects = self.objects.iter();
-        let objects = objects.filter_map(|it| Some((&it.desired.key, it.file_among(bad_files)?)));
+        let objects =
+            objects.filter_map(|it| Some((&it.desired.key, it.file_among(invalid_files)?)));
         let waiting = self.waiting.iter().map(|it| (&it.key, &*it.origin.file));
-        let leaving = objects.chain(waiting.filter(|(_, file)| bad_files.contains(*file)));
-        self.in_bad_files
+        let leaving = objects.chain(waiting.filter(|(_, file)| invalid_files.contains(*file)));
+        self.in_invalid_files
             .extend(leaving.map(|(key, file)| (key.clone(), file.to_owned())));
         let rejected = self
             .objects
             .iter()
-            .filter(|it| it.file_among(bad_files).is_some());
+            .filter(|it| it.file_among(invalid_files).is_some());
         let hooks = rejected.filter_map(|it| before_hook(&it.desired.key, &it.desired.lifecycle));
         self.invalid_hooks.extend(hooks);
         self.objects
-            .retain(|object| object.file_among(bad_files).is_none());
+            .retain(|object| object.file_among(invalid_files).is_none());
         self.waiting
-            .retain(|waiting| !bad_files.contains(&waiting.origin.file));
+            .retain(|waiting| !invalid_files.contains(&waiting.origin.file));
         self.faults.extend(faults);
-        self.faults = tidy(std::mem::take(&mut self.faults));
+        self.faults = sort_and_truncate(std::mem::take(&mut self.faults));
     }
 }
 
-/// Remembers what files came to, by path, blob and kinds, for as long as commits have them. With
-/// other kinds, a file without fault stays known while the kinds of its own objects are the same.
+/// Caches file results by path, blob and kinds, while commits contain the files. When the kinds
+/// change, a valid file stays cached if the kinds of its own objects are unchanged.
 #[derive(Debug)]
 pub struct ParseCache {
-    pub(crate) outcomes: BTreeMap<ManifestFile, Arc<Outcome>>,
+    pub(crate) outcomes: BTreeMap<ManifestFile, Arc<FileOutcome>>,
     pub(crate) kinds: Option<Kinds>,
     envelope: Option<Schema>,
     parsed: u64,
-    pub(crate) pinned: Pinned,
+    pub(crate) pinned: PinCache,
 }
 
 impl Default for ParseCache {
@@ -208,36 +208,37 @@ impl Default for ParseCache {
         Self {
             outcomes: BTreeMap::new(),
             kinds: None,
-            // The schema is ours and a test holds it valid.
+            // The schema is built in, and a test checks that it compiles.
             envelope: Schema::compile(envelope_schema()).ok(),
             parsed: 0,
-            pinned: Pinned::new(),
+            pinned: PinCache::new(),
         }
     }
 }
 
 impl ParseCache {
-    /// How many files were parsed so far, that is, were not found in here.
+    /// The number of files parsed so far, that is, cache misses.
     pub fn parsed(&self) -> u64 {
         self.parsed
     }
 
-    /// Knows these files afterwards, and no others.
+    /// Updates the cache to contain exactly these files.
     pub(crate) fn read<'a>(
         &mut self,
         files: impl Iterator<Item = &'a ManifestFile> + Clone,
         kinds: &Kinds,
-        check: impl FnOnce(&[&ManifestFile], Checker<'_>) -> Vec<Outcome>,
+        check: impl FnOnce(&[&ManifestFile], Checker<'_>) -> Vec<FileOutcome>,
     ) {
-        // What could not be read may be readable now.
+        // Retry files that were unreadable.
         self.outcomes.retain(|_, outcome| !outcome.is_unreadable());
         let before = self.kinds.replace(kinds.clone());
         if let Some(before) = before.filter(|before| before.fingerprint() != kinds.fingerprint()) {
             let is_same = |kind: &str| kinds.is_same(&before, kind);
-            self.outcomes.retain(|_, outcome| outcome.stands(is_same));
+            self.outcomes
+                .retain(|_, outcome| outcome.is_still_valid(is_same));
         }
         let known = files.clone().map(|file| self.outcomes.get(file).cloned());
-        let known: Vec<Option<Arc<Outcome>>> = known.collect();
+        let known: Vec<Option<Arc<FileOutcome>>> = known.collect();
         let unknown = files.clone().zip(&known);
         let unknown = unknown.filter_map(|(file, known)| known.is_none().then_some(file));
         let unknown: Vec<&ManifestFile> = unknown.collect();
@@ -245,7 +246,7 @@ impl ParseCache {
         let checked = checker.map_or_else(Vec::new, |checker| check(&unknown, checker));
         self.parsed += u64::try_from(checked.len()).unwrap_or(u64::MAX);
         let mut checked = checked.into_iter().map(Arc::new);
-        // To make a map of all that is in order costs little; to let one grow does not.
+        // Building a map from sorted input is much cheaper than inserting one by one.
         let outcomes = files.zip(known).filter_map(|(file, known)| {
             let outcome = known.or_else(|| checked.next())?;
             Some((file.clone(), outcome))
@@ -253,16 +254,16 @@ impl ParseCache {
         self.outcomes = outcomes.collect();
     }
 
-    pub(crate) fn files<'a>(&'a self, kinds: &'a Kinds) -> Files<'a> {
+    pub(crate) fn files<'a>(&'a self, kinds: &'a Kinds) -> CheckedFiles<'a> {
         let envelope = self.envelope.as_ref();
-        Files {
+        CheckedFiles {
             outcomes: &self.outcomes,
             checker: envelope.map(|envelope| Checker { envelope, kinds }),
         }
     }
 }
 
-/// Checks single files; those of a commit may be checked side by side.
+/// Validates individual files. A commit's files may be validated in parallel.
 #[derive(Debug, Clone, Copy)]
 pub struct Checker<'a> {
     pub(crate) envelope: &'a Schema,
@@ -270,9 +271,9 @@ pub struct Checker<'a> {
 }
 
 impl Checker<'_> {
-    /// Checks a file by its bytes, or by why it has none to offer. At most
-    /// [`crate::manifest::MAX_FILE_BYTES`] and one byte are needed to see that it is too big.
-    pub fn check(self, file: &ManifestFile, bytes: Result<&[u8], Unreadable>) -> Outcome {
+    /// Validates a file's bytes, or reports its read error. [`crate::manifest::MAX_FILE_BYTES`]
+    /// plus one byte suffices to detect an oversized file.
+    pub fn check(self, file: &ManifestFile, bytes: Result<&[u8], UnreadableFile>) -> FileOutcome {
         match bytes {
             Ok(bytes) => file::check(&file.path, bytes, self.envelope, self.kinds),
             Err(error) => unreadable(&file.path, &error),
@@ -280,42 +281,41 @@ impl Checker<'_> {
     }
 }
 
-/// What each file on the desk came to.
+/// The results of the files in the working set.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Files<'a> {
-    pub(crate) outcomes: &'a BTreeMap<ManifestFile, Arc<Outcome>>,
+pub(crate) struct CheckedFiles<'a> {
+    pub(crate) outcomes: &'a BTreeMap<ManifestFile, Arc<FileOutcome>>,
     pub(crate) checker: Option<Checker<'a>>,
 }
 
-impl Files<'_> {
-    /// The objects of them all.
-    pub(crate) fn gather(self) -> Loaded {
-        gather(self.outcomes.values().map(Arc::as_ref))
+impl CheckedFiles<'_> {
+    /// Combines the objects and errors of all files.
+    pub(crate) fn assemble(self) -> LoadedCommit {
+        assemble(self.outcomes.values().map(Arc::as_ref))
     }
 }
 
-/// Loads the files of a commit without overlays; [`crate::manifest::check_frameworks`] ends what
-/// begins here.
+/// Loads the files of a commit without overlays. The caller must then run
+/// [`crate::manifest::check_frameworks`].\n\n`check` receives the files that are not in `cache` and
+/// returns their results in the same order.
 ///
-/// `check` is given the files that `cache` does not know, and returns what each comes to, in their
+/// Pure apart from the cache: the result depends only on the files and kinds, not on the files'
 /// order.
-///
-/// Pure but for the cache: the same files and kinds give the same result in whatever order the
-/// files come.
 pub fn load(
     files: &[ManifestFile],
     kinds: &Kinds,
     cache: &mut ParseCache,
-    check: impl FnOnce(&[&ManifestFile], Checker<'_>) -> Vec<Outcome>,
-) -> Loaded {
+    check: impl FnOnce(&[&ManifestFile], Checker<'_>) -> Vec<FileOutcome>,
+) -> LoadedCommit {
     cache.read(files.iter(), kinds, check);
-    cache.files(kinds).gather()
+    cache.files(kinds).assemble()
 }
 
-impl Outcome {
-    /// Whether it is the same where `is_same` kinds are: of a file with faults that is not known.
-    fn stands(&self, is_same: impl Fn(&str) -> bool) -> bool {
-        let is_good = self.faults.is_empty() && self.unjudged.is_empty();
+impl FileOutcome {
+    /// Whether this result still holds if the kinds selected by `is_same` are unchanged. Always
+    /// false for a file with errors.
+    fn is_still_valid(&self, is_same: impl Fn(&str) -> bool) -> bool {
+        let is_good = self.faults.is_empty() && self.pending.is_empty();
         is_good && self.objects.iter().all(|it| is_same(&it.desired.key.kind))
     }
 
@@ -326,35 +326,37 @@ impl Outcome {
     }
 }
 
-fn unreadable(path: &str, error: &Unreadable) -> Outcome {
-    let flaw = Flaw::new(
+fn unreadable(path: &str, error: &UnreadableFile) -> FileOutcome {
+    let span_error = SpanError::new(
         Code::UnreadableFile,
         Position::default(),
         error.message.clone(),
         error.hint.clone(),
     );
-    Outcome {
-        faults: vec![flaw.in_file(path, &Lines::new(""))],
-        ..Outcome::default()
+    FileOutcome {
+        faults: vec![span_error.in_file(path, &Lines::new(""))],
+        ..FileOutcome::default()
     }
 }
 
-pub(crate) fn gather<'a>(outcomes: impl Iterator<Item = &'a Outcome> + Clone) -> Loaded {
+pub(crate) fn assemble<'a>(
+    outcomes: impl Iterator<Item = &'a FileOutcome> + Clone,
+) -> LoadedCommit {
     let objects = || outcomes.clone().flat_map(|outcome| &outcome.objects);
     let frameworks: Vec<Arc<LoadedObject>> = objects()
         .filter(|object| object.desired.key.kind == FRAMEWORK)
         .cloned()
         .collect();
-    let brought = frameworks.iter();
-    let brought: BTreeSet<String> = brought.map(|it| it.desired.key.name.clone()).collect();
-    let mut faults: Vec<Fault> = foreign_files::by_sort(outcomes.clone());
-    let mut unjudged: Vec<Arc<Unjudged>> = Vec::new();
+    let declared = frameworks.iter();
+    let declared: BTreeSet<String> = declared.map(|it| it.desired.key.name.clone()).collect();
+    let mut faults: Vec<Fault> = foreign_files::group_by_type(outcomes.clone());
+    let mut pending: Vec<Arc<PendingDocument>> = Vec::new();
     let mut invalid_hooks = BTreeMap::new();
     for outcome in outcomes.clone().filter(|it| it.foreign.is_none()) {
         faults.extend(outcome.faults.iter().cloned());
-        for document in &outcome.unjudged {
-            if document.may_wait_for(&brought) {
-                unjudged.push(Arc::clone(document));
+        for document in &outcome.pending {
+            if document.may_wait_for(&declared) {
+                pending.push(Arc::clone(document));
             } else {
                 invalid_hooks.extend(document.before_hook());
                 faults.extend(document.faults.iter().cloned());
@@ -364,8 +366,8 @@ pub(crate) fn gather<'a>(outcomes: impl Iterator<Item = &'a Outcome> + Clone) ->
     let mut first: BTreeMap<&ObjectKey, &Arc<LoadedObject>> = BTreeMap::new();
     for object in objects() {
         if let Some(other) = first.get(&object.desired.key) {
-            faults.push(twice(object, other));
-            faults.push(twice(other, object));
+            faults.push(duplicate_error(object, other));
+            faults.push(duplicate_error(other, object));
         } else {
             first.insert(&object.desired.key, object);
         }
@@ -373,36 +375,36 @@ pub(crate) fn gather<'a>(outcomes: impl Iterator<Item = &'a Outcome> + Clone) ->
     let all = faults
         .iter()
         .chain(outcomes.clone().flat_map(|it| &it.faults));
-    let bad_files: BTreeSet<String> = all.map(|fault| fault.file.clone()).collect();
-    let in_bad_files = first
+    let invalid_files: BTreeSet<String> = all.map(|fault| fault.file.clone()).collect();
+    let in_invalid_files = first
         .values()
-        .filter_map(|object| Some((&object.desired.key, object.file_among(&bad_files)?)))
+        .filter_map(|object| Some((&object.desired.key, object.file_among(&invalid_files)?)))
         .map(|(key, file)| (key.clone(), file.to_owned()))
         .collect();
-    let rejected = objects().filter(|it| it.file_among(&bad_files).is_some());
+    let rejected = objects().filter(|it| it.file_among(&invalid_files).is_some());
     invalid_hooks
         .extend(rejected.filter_map(|it| before_hook(&it.desired.key, &it.desired.lifecycle)));
-    Loaded {
+    LoadedCommit {
         invalid_hooks,
-        in_bad_files,
+        in_invalid_files,
         objects: first
             .into_values()
-            .filter(|object| object.file_among(&bad_files).is_none())
+            .filter(|object| object.file_among(&invalid_files).is_none())
             .cloned()
             .collect(),
-        faults: tidy(faults),
-        bad_files,
+        faults: sort_and_truncate(faults),
+        invalid_files,
         files: outcomes.clone().count(),
         frameworks,
-        unjudged,
-        ..Loaded::default()
+        pending,
+        ..LoadedCommit::default()
     }
 }
 
-fn twice(object: &LoadedObject, other: &LoadedObject) -> Fault {
+fn duplicate_error(object: &LoadedObject, other: &LoadedObject) -> Fault {
     let place = &other.desired.origin;
     let name = other.origin_of("/metadata/name");
-    let mut fault = fault_at(
+    let mut fault = diagnostic_at(
         object,
         "/metadata/name",
         Code::DuplicateObject,
@@ -421,10 +423,10 @@ fn twice(object: &LoadedObject, other: &LoadedObject) -> Fault {
     fault
 }
 
-/// A fault at a field of an object, such as a problem that the framework of its kind found.
-/// `pointer` begins at the document (`/spec/run/command`). Where the field comes through an alias,
-/// the fault is at the alias and names both places; where an overlay has set it, in that file.
-pub fn fault_at(
+/// Builds a diagnostic at a field of an object. `pointer` starts at the document root
+/// (`/spec/run/command`). An aliased field is reported at the alias, with its definition as a
+/// related position. A field set by an overlay is reported in the overlay's file.
+pub fn diagnostic_at(
     object: &LoadedObject,
     pointer: &str,
     code: Code,
@@ -432,11 +434,11 @@ pub fn fault_at(
     hint: String,
 ) -> Fault {
     let (range, alias) = object.spans.range(pointer);
-    let mut flaw = Flaw::over(code, alias.unwrap_or(range), message, hint);
+    let mut span_error = SpanError::at_range(code, alias.unwrap_or(range), message, hint);
     if alias.is_some() {
-        flaw = flaw.with_related(range.start, "the value is written here");
+        span_error = span_error.with_related(range.start, "the value is written here");
     }
-    let fault = flaw.in_file(&object.desired.origin.file, &Lines::new(&object.text));
+    let fault = span_error.in_file(&object.desired.origin.file, &Lines::new(&object.text));
     match &object.layers {
         Some(layers) => layers.locate(fault, Some(object.spans.start())),
         None => fault,

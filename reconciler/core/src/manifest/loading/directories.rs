@@ -6,11 +6,11 @@ use kelson_model::code::Code;
 use kelson_model::id::Digest;
 use serde_json::Value;
 
-use super::commit::{Loaded, LoadedObject, fault_at};
-use super::resolve::BlobNeed;
+use super::commit::{LoadedCommit, LoadedObject, diagnostic_at};
+use super::resolve::FileReference;
 use super::source_digest;
 
-/// Most items of `run.files`, as in the template's schema.
+/// Maximum number of items in `run.files`, as in the template's schema.
 const MAX_FILES: usize = 1000;
 
 /// A directory of the commit.
@@ -22,33 +22,33 @@ pub struct Directory {
     pub files: Result<Vec<String>, String>,
 }
 
-impl BlobNeed {
+impl FileReference {
     /// The pointer, from the specification, of the item of `run.files` whose `source` this is.
     pub fn file_item(&self) -> Option<&str> {
         self.pointer.strip_prefix("/spec")?.strip_suffix("/source")
     }
 }
 
-impl Loaded {
+impl LoadedCommit {
     /// Expands each `source` for which `find` returns a directory. Returns whether there was any.
     pub fn expand_directories(
         &mut self,
-        mut find: impl FnMut(&BlobNeed) -> Option<Directory>,
+        mut find: impl FnMut(&FileReference) -> Option<Directory>,
     ) -> bool {
         let (mut is_any, mut faults) = (false, Vec::new());
         for object in self.objects.clone().iter() {
             let mut expanded = None;
-            for need in &object.needs {
-                let Some(directory) = need.file_item().and_then(|_| find(need)) else {
+            for file_ref in &object.file_refs {
+                let Some(directory) = file_ref.file_item().and_then(|_| find(file_ref)) else {
                     continue;
                 };
                 let copy = expanded.get_or_insert_with(|| LoadedObject::clone(object));
-                if let Err(why) = expand(copy, need, &directory) {
+                if let Err(why) = expand(copy, file_ref, &directory) {
                     let message = format!("the directory {} cannot be used: {why}", directory.path);
                     let hint = format!("name a directory of 1 to {MAX_FILES} files, or an archive");
-                    faults.push(fault_at(
+                    faults.push(diagnostic_at(
                         object,
-                        &need.pointer,
+                        &file_ref.pointer,
                         Code::MissingFile,
                         message,
                         hint,
@@ -61,17 +61,21 @@ impl Loaded {
                 is_any = true;
             }
         }
-        self.refuse(faults);
+        self.reject(faults);
         is_any
     }
 }
 
 /// The first file replaces the directory and the others are appended, so that the remaining items
 /// keep their indexes.
-fn expand(object: &mut LoadedObject, need: &BlobNeed, directory: &Directory) -> Result<(), String> {
+fn expand(
+    object: &mut LoadedObject,
+    file_ref: &FileReference,
+    directory: &Directory,
+) -> Result<(), String> {
     const MALFORMED: &str = "it is not an item of run.files";
     let names = directory.files.as_ref().map_err(String::clone)?;
-    let at = need.file_item().ok_or(MALFORMED)?;
+    let at = file_ref.file_item().ok_or(MALFORMED)?;
     let (list, index) = at.rsplit_once('/').ok_or(MALFORMED)?;
     let index: usize = index.parse().map_err(|_| MALFORMED)?;
     let mut spec = object.desired.spec.value();
@@ -86,7 +90,7 @@ fn expand(object: &mut LoadedObject, need: &BlobNeed, directory: &Directory) -> 
         return Err(format!("the task would have more than {MAX_FILES} files"));
     }
     items.resize(appended.end, item);
-    object.needs.retain(|it| it != need);
+    object.file_refs.retain(|it| it != file_ref);
     for (index, name) in std::iter::once(index).chain(appended.clone()).zip(names) {
         for field in ["path", "source"] {
             if let Some(Value::String(path)) = items.get_mut(index).and_then(|it| it.get_mut(field))
@@ -99,8 +103,8 @@ fn expand(object: &mut LoadedObject, need: &BlobNeed, directory: &Directory) -> 
         }
         // The directory stays among the paths, so that a new file in it invalidates the object.
         let mut paths = vec![format!("{}/{name}", directory.path)];
-        paths.extend(need.paths.iter().cloned());
-        object.needs.push(BlobNeed {
+        paths.extend(file_ref.paths.iter().cloned());
+        object.file_refs.push(FileReference {
             pointer: format!("/spec{list}/{index}/source"),
             digest_at: format!("{list}/{index}/digest"),
             paths,

@@ -1,4 +1,4 @@
-//! One file: its documents checked, its faults told.
+//! Parses and validates the documents of one manifest file.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,58 +9,58 @@ use kelson_model::object::{DesiredObject, Origin};
 use kelson_model::source::Fault;
 
 use super::commit::{Checker, LoadedObject};
-use super::pending_kinds::Unjudged;
+use super::pending_kinds::PendingDocument;
 use super::resolve;
 use super::secrets;
 use super::source_digest;
-use crate::manifest::builtin::namespace::lifecycle_of;
-use crate::manifest::diagnostics::error::{Flaw, MAX_FAULTS, Rewrite};
+use crate::manifest::builtin::namespace::effective_lifecycle;
+use crate::manifest::diagnostics::error::{MAX_DIAGNOSTICS, Rewrite, SpanError};
 use crate::manifest::diagnostics::foreign_files;
 use crate::manifest::diagnostics::misplaced_fields;
 use crate::manifest::overlay::{Layers, OVERLAY, Overlay};
-use crate::manifest::policy::wrong_rule;
-use crate::manifest::schema::envelope::{self, Around};
+use crate::manifest::policy::rule_error;
+use crate::manifest::schema::envelope::{self, DocumentContext};
 use crate::manifest::schema::kinds::Kinds;
-use crate::manifest::schema::normalize::Respelt;
+use crate::manifest::schema::normalize::ScalarCorrection;
 use crate::manifest::schema::shorthands;
-use crate::manifest::schema::validate::{Place, Schema};
+use crate::manifest::schema::validate::{CheckContext, Schema};
 use crate::manifest::yaml::lines::Lines;
 use crate::manifest::yaml::parse;
 use crate::manifest::yaml::spans::Spans;
 use crate::manifest::yaml::tree::{Node, Position};
 
-/// What one file came to. Depends on nothing but its path, its bytes and the kinds.
+/// The result of loading one file. It depends only on the path, the bytes and the kinds.
 #[derive(Debug, Default)]
-pub struct Outcome {
+pub struct FileOutcome {
     pub(crate) objects: Vec<Arc<LoadedObject>>,
     pub(crate) faults: Vec<Fault>,
-    /// Documents that no framework takes as things stand.
-    pub(crate) unjudged: Vec<Arc<Unjudged>>,
-    /// What the file is, where it is wholly of another program.
+    /// Documents that no active framework accepts.
+    pub(crate) pending: Vec<Arc<PendingDocument>>,
+    /// The file's type, if it belongs entirely to another tool.
     pub(crate) foreign: Option<&'static str>,
-    /// Where the file is meant to be an Overlay. It has no objects then.
+    /// Set if the file is an Overlay, valid or not. It then has no objects.
     pub(crate) overlay: Option<Arc<Overlay>>,
 }
 
-impl Outcome {
-    /// All that is wrong, where nothing is waited for.
-    pub(crate) fn all_faults(&self) -> Vec<Fault> {
-        let unjudged = self.unjudged.iter().flat_map(|it| &it.faults);
-        self.faults.iter().chain(unjudged).cloned().collect()
+impl FileOutcome {
+    /// All errors, assuming that no framework is awaited.
+    pub(crate) fn all_errors(&self) -> Vec<Fault> {
+        let pending = self.pending.iter().flat_map(|it| &it.faults);
+        self.faults.iter().chain(pending).cloned().collect()
     }
 
-    /// Whether it is objects, and nothing else.
+    /// Whether the file contains only valid objects.
     pub(crate) fn is_plain(&self) -> bool {
-        self.faults.is_empty() && self.unjudged.is_empty() && self.overlay.is_none()
+        self.faults.is_empty() && self.pending.is_empty() && self.overlay.is_none()
     }
 
-    /// Whether it may have a say about other files even where nobody asks for its objects.
-    pub(crate) fn concerns_others(&self) -> bool {
+    /// Whether the file may affect others even if its own objects are not selected.
+    pub(crate) fn affects_other_files(&self) -> bool {
         let has_policy = self.objects.iter().any(|it| it.desired.key.kind == POLICY);
         has_policy || self.overlay.is_some() || self.is_unreadable()
     }
 
-    fn of_overlay(overlay: Overlay) -> Self {
+    fn from_overlay(overlay: Overlay) -> Self {
         Self {
             faults: overlay.faults().to_vec(),
             overlay: Some(Arc::new(overlay)),
@@ -70,105 +70,105 @@ impl Outcome {
 }
 
 /// Reads and checks one file.
-pub(crate) fn check(path: &str, bytes: &[u8], envelope: &Schema, kinds: &Kinds) -> Outcome {
-    let text = match parse::text_of(bytes) {
+pub(crate) fn check(path: &str, bytes: &[u8], envelope: &Schema, kinds: &Kinds) -> FileOutcome {
+    let text = match parse::decode(bytes) {
         Ok(text) => text,
-        Err(flaw) => {
+        Err(error) => {
             let shown = String::from_utf8_lossy(
                 bytes
                     .get(..parse::MAX_FILE_BYTES.min(bytes.len()))
                     .unwrap_or_default(),
             );
-            let faults = vec![flaw.in_file(path, &Lines::new(&shown))];
-            if Overlay::is_named(&shown) {
-                return Outcome::of_overlay(Overlay::new(path, "", &[], faults));
+            let faults = vec![error.in_file(path, &Lines::new(&shown))];
+            if Overlay::has_kind_line(&shown) {
+                return FileOutcome::from_overlay(Overlay::new(path, "", &[], faults));
             }
-            return Outcome {
+            return FileOutcome {
                 faults,
-                ..Outcome::default()
+                ..FileOutcome::default()
             };
         }
     };
     let text = &*text;
     let lines = Lines::new(text);
-    if let Some(flaw) = foreign_files::of_text(text) {
-        return Outcome {
-            faults: vec![flaw.in_file(path, &lines)],
-            ..Outcome::default()
+    if let Some(error) = foreign_files::lfs_pointer_error(text) {
+        return FileOutcome {
+            faults: vec![error.in_file(path, &lines)],
+            ..FileOutcome::default()
         };
     }
     let read = parse::read(text);
-    let is_overlay = Overlay::is_meant(text, &read, kinds);
-    if !is_overlay && let Some((what, flaw)) = foreign_files::of_file(path, text, &read.documents) {
-        return Outcome {
-            faults: vec![flaw.in_file(path, &lines)],
+    let is_overlay = Overlay::is_intended(text, &read, kinds);
+    if !is_overlay && let Some((what, error)) = foreign_files::detect(path, text, &read.documents) {
+        return FileOutcome {
+            faults: vec![error.in_file(path, &lines)],
             foreign: Some(what),
-            ..Outcome::default()
+            ..FileOutcome::default()
         };
     }
-    let file = File {
+    let file = FileContext {
         path,
         lines: &lines,
         text: Arc::from(text),
-        quiet: read.flaws.iter().map(|flaw| flaw.position).collect(),
+        already_reported: read.errors.iter().map(|error| error.position).collect(),
         envelope,
         kinds,
         layers: None,
     };
-    let mut gathered = Gathered {
-        flaws: read.flaws,
-        ..Gathered::default()
+    let mut collected = Accumulator {
+        errors: read.errors,
+        ..Accumulator::default()
     };
-    let mut strangers = foreign_files::Strangers::default();
+    let mut foreign = foreign_files::ForeignDocuments::default();
     for document in &read.documents {
-        if !strangers.take(path, document) {
-            file.document(document, &mut gathered);
+        if !foreign.try_add(path, document) {
+            file.document(document, &mut collected);
         }
     }
-    gathered.flaws.extend(strangers.flaw());
-    for flaw in &mut gathered.flaws {
-        if flaw.code == Code::Surprise
-            && let Some(respelt) = gathered.respelt.remove(&flaw.position)
+    collected.errors.extend(foreign.into_error());
+    for error in &mut collected.errors {
+        if error.code == Code::AmbiguousScalar
+            && let Some(corrections) = collected.corrections.remove(&error.position)
         {
-            flaw.hint = respelt.hint;
-            flaw.replacement = respelt.rewrite.map(Box::new);
+            error.hint = corrections.hint;
+            error.replacement = corrections.rewrite.map(Box::new);
         }
     }
-    let mut outcome = gathered.outcome;
-    outcome.faults = gathered
-        .flaws
+    let mut outcome = collected.outcome;
+    outcome.faults = collected
+        .errors
         .into_iter()
-        .take(MAX_FAULTS)
-        .map(|flaw| flaw.in_file(path, &lines))
+        .take(MAX_DIAGNOSTICS)
+        .map(|error| error.in_file(path, &lines))
         .collect();
     if is_overlay {
-        let faults = outcome.all_faults();
-        return Outcome::of_overlay(Overlay::new(path, text, &read.documents, faults));
+        let faults = outcome.all_errors();
+        return FileOutcome::from_overlay(Overlay::new(path, text, &read.documents, faults));
     }
     outcome
 }
 
-/// Checks the documents of a base as overlays have changed them.
-pub(crate) fn check_laid(
+/// Validates the documents of a base after overlays were applied.
+pub(crate) fn check_rendered(
     path: &str,
     text: &Arc<str>,
     documents: &[Node],
     layers: &Arc<Layers>,
     checker: Checker<'_>,
-) -> Outcome {
+) -> FileOutcome {
     let lines = Lines::new(text);
-    let file = File {
+    let file = FileContext {
         path,
         lines: &lines,
         text: Arc::clone(text),
-        quiet: BTreeSet::new(),
+        already_reported: BTreeSet::new(),
         envelope: checker.envelope,
         kinds: checker.kinds,
         layers: Some(layers),
     };
-    let mut gathered = Gathered::default();
+    let mut collected = Accumulator::default();
     for document in documents {
-        let mut stranger = foreign_files::Strangers::default();
+        let mut foreign = foreign_files::ForeignDocuments::default();
         if let Some(kind) = document
             .at("/kind")
             .filter(|it| it.as_text() == Some(OVERLAY))
@@ -177,67 +177,71 @@ pub(crate) fn check_laid(
                 "an overlay cannot produce an Overlay",
                 "write the kind of an object",
             );
-            let flaw = Flaw::at_value(Code::BadOverlay, kind, message, hint);
-            gathered.flaws.push(flaw);
-        } else if !stranger.take(path, document) {
-            file.document(document, &mut gathered);
+            let error = SpanError::at_value(Code::BadOverlay, kind, message, hint);
+            collected.errors.push(error);
+        } else if !foreign.try_add(path, document) {
+            file.document(document, &mut collected);
         }
-        let faults = &mut gathered.outcome.faults;
-        let room = MAX_FAULTS.saturating_sub(faults.len());
-        let flaws = gathered.flaws.drain(..).chain(stranger.flaw()).take(room);
-        faults.extend(flaws.map(|flaw| file.tell(flaw, document)));
+        let faults = &mut collected.outcome.faults;
+        let remaining = MAX_DIAGNOSTICS.saturating_sub(faults.len());
+        let errors = collected
+            .errors
+            .drain(..)
+            .chain(foreign.into_error())
+            .take(remaining);
+        faults.extend(errors.map(|error| file.to_diagnostic(error, document)));
     }
-    gathered.outcome
+    collected.outcome
 }
 
-/// What is known of a file while its documents are checked.
-struct File<'a> {
+/// The context for validating a file's documents.
+struct FileContext<'a> {
     path: &'a str,
     lines: &'a Lines<'a>,
     text: Arc<str>,
-    /// Where the reading of YAML has told something.
-    quiet: BTreeSet<Position>,
+    /// Positions at which the YAML parser has already reported an error.
+    already_reported: BTreeSet<Position>,
     envelope: &'a Schema,
     kinds: &'a Kinds,
     layers: Option<&'a Arc<Layers>>,
 }
 
-/// What the documents of a file came to so far.
+/// The accumulated results of a file's documents.
 #[derive(Default)]
-struct Gathered {
-    outcome: Outcome,
-    flaws: Vec<Flaw>,
-    /// How many faults are told in `outcome`.
-    told: usize,
-    respelt: BTreeMap<Position, Respelt>,
+struct Accumulator {
+    outcome: FileOutcome,
+    errors: Vec<SpanError>,
+    /// The number of errors recorded in `outcome`.
+    error_count: usize,
+    corrections: BTreeMap<Position, ScalarCorrection>,
 }
 
-impl File<'_> {
+impl FileContext<'_> {
     /// The file in which a line of a document is written.
     fn file_of(&self, line: u32) -> &str {
         self.layers
-            .map_or(self.path, |it| it.place(self.path, line).0)
+            .map_or(self.path, |it| it.resolve_line(self.path, line).0)
     }
 
-    fn tell(&self, flaw: Flaw, document: &Node) -> Fault {
-        let fault = flaw.in_file(self.path, self.lines);
+    fn to_diagnostic(&self, error: SpanError, document: &Node) -> Fault {
+        let fault = error.in_file(self.path, self.lines);
         match self.layers {
             Some(layers) => layers.locate(fault, Some(document.position)),
             None => fault,
         }
     }
 
-    fn document(&self, document: &Node, gathered: &mut Gathered) {
+    fn document(&self, document: &Node, collected: &mut Accumulator) {
         let kind = document.get("kind").and_then(|it| it.value.as_text());
         let known = kind.and_then(|kind| self.kinds.get(kind));
-        let around = Around {
+        let context = DocumentContext {
             lines: self.lines,
-            quiet: &self.quiet,
+            already_reported: &self.already_reported,
             spec: known.map(|known| &known.schema.json),
         };
-        let opened = envelope::open(self.envelope, document, around);
-        gathered.flaws.extend(opened.flaws);
-        gathered.respelt.extend(opened.respelt);
+        let opened = envelope::parse(self.envelope, document, context);
+        collected.errors.extend(opened.errors);
+        collected.corrections.extend(opened.corrections);
         let Some(kind) = opened.kind else {
             return;
         };
@@ -248,8 +252,8 @@ impl File<'_> {
         };
         let Some(known) = known else {
             let object = opened.envelope.map(|envelope| (envelope, origin));
-            let flaw = unknown_kind(&kind, document, self.kinds);
-            self.leave_unjudged(document, object, None, vec![flaw], gathered);
+            let error = unknown_kind(&kind, document, self.kinds);
+            self.add_pending(document, object, None, vec![error], collected);
             return;
         };
         let Some(spec) = document
@@ -258,53 +262,53 @@ impl File<'_> {
         else {
             return;
         };
-        let place = Place {
+        let place = CheckContext {
             base: "/spec",
-            quiet: &self.quiet,
+            already_reported: &self.already_reported,
             spec: None,
         };
         let mut checked = known.schema.check(&spec.value, place);
         // Only after a failure, so that a value which the schema accepts is never reinterpreted.
         let mut expanded = None;
-        if !checked.flaws.is_empty() {
+        if !checked.span_errors.is_empty() {
             let templates = known.reader().programs(&checked.value);
-            expanded = shorthands::expand(document, &templates, &mut gathered.flaws);
+            expanded = shorthands::expand(document, &templates, &mut collected.errors);
         }
         let document = expanded.as_ref().unwrap_or(document);
         let spec = document.get("spec").unwrap_or(spec);
         if expanded.is_some() {
             checked = known.schema.check(&spec.value, place);
         }
-        misplaced_fields::put_below(
-            &mut checked.flaws,
+        misplaced_fields::suggest_nesting(
+            &mut checked.span_errors,
             &spec.value,
             &known.schema.json,
             self.lines,
         );
-        gathered.respelt.extend(checked.respelt);
-        if !checked.flaws.is_empty() {
+        collected.corrections.extend(checked.corrections);
+        if !checked.span_errors.is_empty() {
             if known.framework.is_none() && !self.kinds.is_route(&kind) {
                 // No framework of this commit can redefine the other built-in kinds.
-                gathered.flaws.extend(checked.flaws);
+                collected.errors.extend(checked.span_errors);
                 return;
             }
             let object = opened.envelope.map(|envelope| (envelope, origin));
             let framework = known.framework.clone();
-            self.leave_unjudged(document, object, framework, checked.flaws, gathered);
+            self.add_pending(document, object, framework, checked.span_errors, collected);
             return;
         }
         let Some(envelope) = opened.envelope else {
             return;
         };
         if kind == POLICY {
-            gathered.flaws.extend(wrong_rule(document));
+            collected.errors.extend(rule_error(document));
         }
         let file_of = |line| self.file_of(line);
         let programs = known.reader().programs(&checked.value);
-        let (mut needs, mut bad_paths) =
-            resolve::needs(file_of, &kind, &programs, &checked.value, document);
-        gathered.flaws.append(&mut bad_paths);
-        let (mut of_secrets, mut misplaced) = secrets::needs(
+        let (mut file_refs, mut bad_paths) =
+            resolve::file_refs(file_of, &kind, &programs, &checked.value, document);
+        collected.errors.append(&mut bad_paths);
+        let (mut secret_refs, mut misplaced) = secrets::file_refs(
             file_of,
             self.kinds,
             &envelope.key,
@@ -312,41 +316,42 @@ impl File<'_> {
             &checked.value,
             document,
         );
-        needs.append(&mut of_secrets);
-        gathered.flaws.append(&mut misplaced);
-        gathered.outcome.objects.push(Arc::new(LoadedObject {
+        file_refs.append(&mut secret_refs);
+        collected.errors.append(&mut misplaced);
+        collected.outcome.objects.push(Arc::new(LoadedObject {
             desired: DesiredObject {
                 key: envelope.key,
                 labels: envelope.labels,
-                lifecycle: lifecycle_of(&kind, envelope.lifecycle, &checked.value),
+                lifecycle: effective_lifecycle(&kind, envelope.lifecycle, &checked.value),
                 spec: checked.value.into(),
                 origin,
                 written: Some(source_digest::digest(&spec.value)),
             },
-            spans: Spans::of(document),
-            needs,
+            spans: Spans::from_node(document),
+            file_refs,
             text: Arc::clone(&self.text),
             layers: self.layers.cloned(),
         }));
     }
 
-    /// Keeps what a framework says against a document apart from what is wrong whoever judges it.
-    fn leave_unjudged(
+    /// Records errors that depend on the framework's schema separately from those that hold under
+    /// any framework.
+    fn add_pending(
         &self,
         document: &Node,
         object: Option<(envelope::Envelope, Origin)>,
         framework: Option<String>,
-        flaws: Vec<Flaw>,
-        gathered: &mut Gathered,
+        errors: Vec<SpanError>,
+        collected: &mut Accumulator,
     ) {
-        let room = MAX_FAULTS.saturating_sub(gathered.told).max(1);
-        let faults: Vec<Fault> = flaws
+        let remaining = MAX_DIAGNOSTICS.saturating_sub(collected.error_count).max(1);
+        let faults: Vec<Fault> = errors
             .into_iter()
-            .take(room)
-            .map(|flaw| self.tell(flaw, document))
+            .take(remaining)
+            .map(|error| self.to_diagnostic(error, document))
             .collect();
-        gathered.told += faults.len();
-        gathered.outcome.unjudged.push(Arc::new(Unjudged {
+        collected.error_count += faults.len();
+        collected.outcome.pending.push(Arc::new(PendingDocument {
             object,
             framework,
             faults,
@@ -354,25 +359,25 @@ impl File<'_> {
     }
 }
 
-fn unknown_kind(kind: &str, document: &Node, kinds: &Kinds) -> Flaw {
+fn unknown_kind(kind: &str, document: &Node, kinds: &Kinds) -> SpanError {
     let known: Vec<&str> = kinds.names().collect();
-    let meant = kinds.nearest(kind);
-    let hint = match &meant {
-        Some(meant) => format!("did you mean {}?", meant.word),
+    let suggestion = kinds.nearest(kind);
+    let hint = match &suggestion {
+        Some(suggestion) => format!("did you mean {}?", suggestion.word),
         None => format!(
             "known kinds: {}; any other kind needs a Framework that provides it",
             known.join(", ")
         ),
     };
     let node = document.get("kind").map_or(document, |it| &it.value);
-    let rewrite = meant.map(|meant| Rewrite {
+    let rewrite = suggestion.map(|suggestion| Rewrite {
         range: node.range(),
-        text: meant.word.to_owned(),
-        is_certain: meant.is_certain,
+        text: suggestion.word.to_owned(),
+        is_certain: suggestion.is_certain,
     });
     let message = format!(
         "no framework provides the kind {}",
-        crate::manifest::yaml::tree::cut(kind)
+        crate::manifest::yaml::tree::truncate(kind)
     );
-    Flaw::at_value(Code::UnknownKind, node, message, hint).with_rewrite(rewrite)
+    SpanError::at_value(Code::UnknownKind, node, message, hint).with_rewrite(rewrite)
 }

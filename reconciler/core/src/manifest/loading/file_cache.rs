@@ -1,15 +1,16 @@
-//! The shelf: the files of a commit that need no look, kept apart from those that do.
+//! Caches fully validated files across commits, so that only the affected files are checked again.
 //!
-//! Checks are written for a whole commit. They are given less: the files on the desk. A file goes
-//! on the shelf when all its objects have passed and nothing else depends on what they say, and
-//! comes down again when something changes that its own verdict depends on. Its objects are
-//! those of its share: of a base, what the overlay makes of it; none, where nobody asks for them.
+//! The checks are written for a whole commit but run only on the *working set*. A file moves from
+//! the working set to the cache when all its objects pass and nothing else depends on their
+//! content. It is invalidated, and moves back, when something that its result depends on changes. A
+//! file's objects are those of its *contribution*: the rendered objects for a base, and none if the
+//! file is not selected.
 //!
-//! *Guarantees*: desk and shelf together come to what all files would come to on the desk.
+//! *Guarantees*: the working set and the cache together give the same result as checking all files.
 //!
-//! *Assumes*: whoever checks takes all files down when something changes that any may depend on,
-//! such as a Namespace, a Policy or the [`crate::manifest::Layout`]. Objects of Kelson's own kinds
-//! and overlays stay on the desk for that.
+//! *Assumes*: the caller invalidates all files after a change that may affect any of them, such as
+//! to a Namespace, a Policy or the [`crate::manifest::Layout`]. For this reason overlays and
+//! objects of Kelson's own kinds always stay in the working set.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Included, Unbounded};
@@ -17,78 +18,78 @@ use std::sync::Arc;
 
 use kelson_model::object::ObjectKey;
 
-use super::commit::{Checker, Loaded, LoadedObject, ManifestFile, ParseCache};
-use super::file::Outcome;
+use super::commit::{Checker, LoadedCommit, LoadedObject, ManifestFile, ParseCache};
+use super::file::FileOutcome;
 use super::objects::Objects;
-use super::referenced_files::Named;
-use crate::manifest::builtin::priority::may_ask_for_priority;
-use crate::manifest::overlay::{Mark, Share, Shares};
+use super::referenced_files::ReferencedFiles;
+use crate::manifest::builtin::priority::may_set_priority;
+use crate::manifest::overlay::{Contribution, Contributions, UsageMark};
 use crate::manifest::schema::kinds::Kinds;
 
-/// The files that have something in common, by what that is.
+/// A reverse index from a key to file paths.
 type Index<K> = BTreeMap<K, BTreeSet<Arc<str>>>;
 
-/// A file with all that is known of it.
+/// A file with its result and its contribution.
 #[derive(Debug)]
-struct Known {
+struct CachedFile {
     file: ManifestFile,
-    outcome: Arc<Outcome>,
-    share: Share,
+    outcome: Arc<FileOutcome>,
+    contribution: Contribution,
 }
 
-/// The manifest files of one commit after another.
+/// The manifest files of successive commits, split into the working set and the cached files.
 #[derive(Debug, Default)]
-pub struct Shelf {
-    /// What the files on the desk came to.
+pub struct FileCache {
+    /// The parse results of the working set.
     pub cache: ParseCache,
-    pub(crate) shares: Shares,
-    desk: BTreeSet<ManifestFile>,
-    shelved: BTreeMap<Arc<str>, Known>,
-    /// The objects of the shelved files, pinned.
+    pub(crate) contributions: Contributions,
+    working_set: BTreeSet<ManifestFile>,
+    cached: BTreeMap<Arc<str>, CachedFile>,
+    /// The objects of the cached files, with their references pinned.
     objects: Objects,
-    named: Named,
-    /// Shelved files by the paths that they name, whether or not there is a file.
-    by_need: Index<String>,
-    /// Shelved files by the objects that they depend on.
+    referenced: ReferencedFiles,
+    /// Cached files by the paths that they reference, whether or not those exist.
+    by_reference: Index<String>,
+    /// Cached files by the objects that they depend on.
     by_dependency: Index<ObjectKey>,
-    /// Shelved bases by the variables and patches that they are good for.
-    by_mark: Index<Mark>,
-    /// What shelved bases have taken of the overlay's budget.
+    /// Cached bases by the variables that they use and the patches that match them.
+    by_mark: Index<UsageMark>,
+    /// The part of the overlay's work budget that cached bases have used.
     work: usize,
 }
 
-impl Shelf {
-    /// Whether all files are on the desk.
+impl FileCache {
+    /// Whether no file is cached.
     pub fn is_empty(&self) -> bool {
-        self.shelved.is_empty()
+        self.cached.is_empty()
     }
 
     /// The paths of the files that have no document.
     pub fn empty_files(&self) -> BTreeSet<&str> {
-        let desk = self
-            .desk
+        let working_set = self
+            .working_set
             .iter()
             .filter_map(|it| Some((it, self.cache.outcomes.get(it)?)));
-        let all = desk.chain(self.shelved.values().map(|it| (&it.file, &it.outcome)));
+        let all = working_set.chain(self.cached.values().map(|it| (&it.file, &it.outcome)));
         all.filter(|(_, it)| it.is_plain() && it.objects.is_empty())
             .map(|(file, _)| &*file.path)
             .collect()
     }
 
-    pub(crate) fn desk(&self) -> impl Iterator<Item = &ManifestFile> {
-        self.desk.iter()
+    pub(crate) fn working_set(&self) -> impl Iterator<Item = &ManifestFile> {
+        self.working_set.iter()
     }
 
-    /// Whether a file is on the desk or on the shelf.
+    /// Whether a file is in the working set or the cache.
     pub(crate) fn has(&self, file: &ManifestFile) -> bool {
-        self.desk.contains(file) || self.shelved.contains_key(&file.path)
+        self.working_set.contains(file) || self.cached.contains_key(&file.path)
     }
 
     pub(crate) fn work(&self) -> usize {
         self.work
     }
 
-    /// The names that shelved bases have marked a step with.
+    /// The names with which cached bases have marked a render step.
     pub(crate) fn marks(&self, step: usize) -> Vec<String> {
         let marks = self
             .by_mark
@@ -96,199 +97,202 @@ impl Shelf {
         marks.map(|((_, name), _)| name.clone()).collect()
     }
 
-    /// Takes in what a commit has changed; a file with another content has gone, and come.
-    pub fn change(&mut self, gone: Vec<ManifestFile>, come: Vec<ManifestFile>) {
-        for file in gone {
-            self.take_down(&file.path);
-            self.desk.remove(&file);
+    /// Applies a commit's file changes. A modified file is both removed and added.
+    pub fn change(&mut self, removed: Vec<ManifestFile>, added: Vec<ManifestFile>) {
+        for file in removed {
+            self.invalidate(&file.path);
+            self.working_set.remove(&file);
         }
-        self.desk.extend(come);
+        self.working_set.extend(added);
     }
 
-    /// Whether shelved files name this path, or one above or below it.
-    pub fn needs(&self, place: &str) -> bool {
-        self.needing(place).next().is_some()
+    /// Whether a cached file references this path, an ancestor or a descendant.
+    pub fn references(&self, changed: &str) -> bool {
+        self.referencing(changed).next().is_some()
     }
 
-    /// How many paths shelved files name.
-    pub fn needed(&self) -> usize {
-        self.by_need.len()
+    /// The number of paths that cached files reference.
+    pub fn reference_count(&self) -> usize {
+        self.by_reference.len()
     }
 
-    /// Takes down the files that name this path, or one above or below it.
-    pub fn take_down_needing(&mut self, place: &str) {
-        let files: Vec<Arc<str>> = self.needing(place).flatten().cloned().collect();
+    /// Invalidates the files that reference this path, an ancestor or a descendant.
+    pub fn invalidate_referencing(&mut self, changed: &str) {
+        let files: Vec<Arc<str>> = self.referencing(changed).flatten().cloned().collect();
         for file in files {
-            self.take_down(&file);
+            self.invalidate(&file);
         }
     }
 
-    fn needing(&self, place: &str) -> impl Iterator<Item = &BTreeSet<Arc<str>>> {
-        let folder = match place {
+    fn referencing(&self, changed: &str) -> impl Iterator<Item = &BTreeSet<Arc<str>>> {
+        let prefix = match changed {
             "" => String::new(),
-            _ => format!("{place}/"),
+            _ => format!("{changed}/"),
         };
         let below = self
-            .by_need
-            .range::<str, _>((Included(&*folder), Unbounded));
-        let below = below.take_while(move |(path, _)| path.starts_with(&folder));
-        let parents = place
+            .by_reference
+            .range::<str, _>((Included(&*prefix), Unbounded));
+        let below = below.take_while(move |(path, _)| path.starts_with(&prefix));
+        let parents = changed
             .match_indices('/')
-            .filter_map(|(at, _)| place.get(..at));
-        let around = parents
-            .chain([place])
-            .filter_map(|path| self.by_need.get(path));
-        around.chain(below.map(|(_, files)| files))
+            .filter_map(|(at, _)| changed.get(..at));
+        let ancestors = parents
+            .chain([changed])
+            .filter_map(|path| self.by_reference.get(path));
+        ancestors.chain(below.map(|(_, files)| files))
     }
 
-    /// Puts all files on the desk. None is parsed again for that.
-    pub fn take_down_all(&mut self) {
-        for known in std::mem::take(&mut self.shelved).into_values() {
-            self.put_on_desk(known);
+    /// Moves all files to the working set. They keep their parse results.
+    pub fn invalidate_all(&mut self) {
+        for entry in std::mem::take(&mut self.cached).into_values() {
+            self.add_to_working_set(entry);
         }
-        (self.objects, self.named) = Default::default();
-        (self.by_need, self.by_dependency) = Default::default();
+        (self.objects, self.referenced) = Default::default();
+        (self.by_reference, self.by_dependency) = Default::default();
         (self.by_mark, self.work) = Default::default();
     }
 
-    /// Puts a file on the desk; its objects, if it was shelved.
-    pub fn take_down(&mut self, path: &str) -> Vec<Arc<LoadedObject>> {
-        let Some(known) = self.shelved.remove(path) else {
+    /// Moves a file to the working set. Returns its objects if it was cached.
+    pub fn invalidate(&mut self, path: &str) -> Vec<Arc<LoadedObject>> {
+        let Some(entry) = self.cached.remove(path) else {
             return Vec::new();
         };
-        let objects: Vec<Arc<LoadedObject>> = known.share.objects().cloned().collect();
+        let objects: Vec<Arc<LoadedObject>> = entry.contribution.objects().cloned().collect();
         let keys = objects.iter().map(|it| &it.desired.key);
         for object in keys.filter_map(|key| self.objects.remove(key)) {
-            self.named.forget(&object);
-            for needed in object.needs.iter().flat_map(|need| &need.paths) {
-                strike(&mut self.by_need, needed, path);
+            self.referenced.remove(&object);
+            for needed in object.file_refs.iter().flat_map(|need| &need.paths) {
+                unindex(&mut self.by_reference, needed, path);
             }
             for key in dependencies(&object) {
-                strike(&mut self.by_dependency, &key, path);
+                unindex(&mut self.by_dependency, &key, path);
             }
         }
-        for mark in &known.share.marks {
-            strike(&mut self.by_mark, mark, path);
+        for mark in &entry.contribution.marks {
+            unindex(&mut self.by_mark, mark, path);
         }
-        self.work = self.work.saturating_sub(known.share.work);
-        self.put_on_desk(known);
+        self.work = self.work.saturating_sub(entry.contribution.work);
+        self.add_to_working_set(entry);
         objects
     }
 
-    fn put_on_desk(&mut self, known: Known) {
-        self.desk.insert(known.file.clone());
-        self.shares.insert(known.file.clone(), known.share);
-        self.cache.outcomes.insert(known.file, known.outcome);
+    fn add_to_working_set(&mut self, entry: CachedFile) {
+        self.working_set.insert(entry.file.clone());
+        self.contributions
+            .insert(entry.file.clone(), entry.contribution);
+        self.cache.outcomes.insert(entry.file, entry.outcome);
     }
 
-    /// Reads the files on the desk, for [`crate::manifest::Overlays::gather`]. `check` is given
-    /// those that are not known, as by [`super::commit`].
+    /// Parses the working set, for [`crate::manifest::OverlaySelector::assemble`]. `check` receives
+    /// the files that have no parse result yet, as in [`super::commit`].
     pub fn read(
         &mut self,
         kinds: &Kinds,
-        check: impl FnOnce(&[&ManifestFile], Checker<'_>) -> Vec<Outcome>,
+        check: impl FnOnce(&[&ManifestFile], Checker<'_>) -> Vec<FileOutcome>,
     ) {
         let before = self.cache.kinds.as_ref();
-        let is_like = before.is_some_and(|it| it.is_like(kinds));
+        let is_like = before.is_some_and(|it| it.is_equivalent(kinds));
         let is_same = before.is_some_and(|it| it.fingerprint() == kinds.fingerprint());
         if !is_like {
-            self.take_down_all();
+            self.invalidate_all();
         }
         if !is_same {
-            self.shares.clear();
+            self.contributions.clear();
         }
-        self.cache.read(self.desk.iter(), kinds, check);
+        self.cache.read(self.working_set.iter(), kinds, check);
     }
 
-    /// Takes down the files that have a key of the desk too, or depend on one; and all that any of
-    /// these depend on in turn, so that every circle is seen whole. Says whether there were any.
-    pub(crate) fn take_down_neighbours(&mut self) -> bool {
+    /// Invalidates the files that declare or depend on a key in the working set, and all transitive
+    /// dependencies, so that every cycle is checked in full. Returns whether any file was
+    /// invalidated.
+    pub(crate) fn invalidate_related(&mut self) -> bool {
         if self.is_empty() {
             return false;
         }
-        let count = self.shelved.len();
-        let objects = self.shares.values().flat_map(Share::objects);
+        let count = self.cached.len();
+        let objects = self.contributions.values().flat_map(Contribution::objects);
         let mut waiting: Vec<Arc<LoadedObject>> = objects.cloned().collect();
         for object in waiting.clone() {
             let key = &object.desired.key;
-            waiting.extend(self.take_down_holder(key));
+            waiting.extend(self.invalidate_declaring(key));
             for file in self.by_dependency.get(key).cloned().unwrap_or_default() {
-                waiting.extend(self.take_down(&file));
+                waiting.extend(self.invalidate(&file));
             }
         }
         while let Some(object) = waiting.pop() {
             for key in dependencies(&object) {
-                waiting.extend(self.take_down_holder(&key));
+                waiting.extend(self.invalidate_declaring(&key));
             }
         }
-        self.shelved.len() < count
+        self.cached.len() < count
     }
 
-    fn take_down_holder(&mut self, key: &ObjectKey) -> Vec<Arc<LoadedObject>> {
+    fn invalidate_declaring(&mut self, key: &ObjectKey) -> Vec<Arc<LoadedObject>> {
         let object = self.objects.get(key).cloned();
-        object.map_or_else(Vec::new, |it| self.take_down(&it.desired.origin.file))
+        object.map_or_else(Vec::new, |it| self.invalidate(&it.desired.origin.file))
     }
 
-    /// Makes the whole commit of what the desk came to after all checks, and shelves the files of
-    /// which nothing is left to say. `may_rest` says which objects that can be; `is_there`, which
-    /// of the paths that they name are files.
+    /// Merges the fully checked working set with the cache into the whole commit, and caches the
+    /// files that need no further checks. `is_cacheable` selects the eligible objects, and `exists`
+    /// reports which referenced paths are files.
     pub fn complete(
         &mut self,
-        mut loaded: Loaded,
+        mut loaded: LoadedCommit,
         kinds: &Kinds,
-        may_rest: Option<impl Fn(&ObjectKey) -> bool>,
-        is_there: impl Fn(&str) -> bool,
-    ) -> Loaded {
-        loaded.files += self.shelved.len();
-        if let Some(may_rest) = may_rest {
-            let rests = |object: &Arc<LoadedObject>| {
+        is_cacheable: Option<impl Fn(&ObjectKey) -> bool>,
+        exists: impl Fn(&str) -> bool,
+    ) -> LoadedCommit {
+        loaded.files += self.cached.len();
+        if let Some(is_cacheable) = is_cacheable {
+            let can_cache = |object: &Arc<LoadedObject>| {
                 let key = &object.desired.key;
-                // Beside a bad file, priorities are not checked.
-                let is_checked = loaded.bad_files.is_empty() || !may_ask_for_priority(object);
-                kinds.framework_of(&key.kind).is_some() && is_checked && may_rest(key)
+                // Priorities are not checked while any file is invalid.
+                let is_checked = loaded.invalid_files.is_empty() || !may_set_priority(object);
+                kinds.framework_of(&key.kind).is_some() && is_checked && is_cacheable(key)
             };
             for (file, outcome) in std::mem::take(&mut self.cache.outcomes) {
-                let share = self.shares.remove(&file).unwrap_or_default();
-                let passed = share.objects().map(|object| {
+                let contribution = self.contributions.remove(&file).unwrap_or_default();
+                let passed = contribution.objects().map(|object| {
                     let pinned = loaded.objects.get(&object.desired.key);
-                    pinned.filter(|it| rests(it))
+                    pinned.filter(|it| can_cache(it))
                 });
                 let passed: Option<Vec<_>> = passed.collect();
-                let is_good = share.is_plain() && !loaded.bad_files.contains(&*file.path);
-                let is_done = is_good && !outcome.concerns_others();
-                let known = Known {
+                let is_good =
+                    contribution.is_plain() && !loaded.invalid_files.contains(&*file.path);
+                let is_done = is_good && !outcome.affects_other_files();
+                let entry = CachedFile {
                     file,
                     outcome,
-                    share,
+                    contribution,
                 };
                 match passed.filter(|_| is_done) {
-                    Some(objects) => self.shelve(known, &objects, &is_there),
-                    None => self.put_on_desk(known),
+                    Some(objects) => self.store(entry, &objects, &exists),
+                    None => self.add_to_working_set(entry),
                 }
             }
         }
-        let desk = std::mem::replace(&mut loaded.objects, self.objects.clone());
-        loaded.named = self.named.clone();
-        let is_shelved = |it: &LoadedObject| self.objects.get(&it.desired.key).is_some();
-        for object in desk.iter().filter(|it| !is_shelved(it)) {
-            loaded.named.note(object, &is_there);
+        let working_set = std::mem::replace(&mut loaded.objects, self.objects.clone());
+        loaded.referenced_files = self.referenced.clone();
+        let is_cached = |it: &LoadedObject| self.objects.get(&it.desired.key).is_some();
+        for object in working_set.iter().filter(|it| !is_cached(it)) {
+            loaded.referenced_files.insert(object, &exists);
             loaded.objects.insert(Arc::clone(object));
         }
         loaded
     }
 
-    fn shelve(
+    fn store(
         &mut self,
-        known: Known,
+        entry: CachedFile,
         objects: &[&Arc<LoadedObject>],
-        is_there: impl Fn(&str) -> bool,
+        exists: impl Fn(&str) -> bool,
     ) {
-        let file = &known.file;
+        let file = &entry.file;
         for object in objects {
             self.objects.insert(Arc::clone(object));
-            self.named.note(object, &is_there);
-            for needed in object.needs.iter().flat_map(|need| &need.paths) {
-                let files = self.by_need.entry(needed.clone()).or_default();
+            self.referenced.insert(object, &exists);
+            for needed in object.file_refs.iter().flat_map(|need| &need.paths) {
+                let files = self.by_reference.entry(needed.clone()).or_default();
                 files.insert(Arc::clone(&file.path));
             }
             for key in dependencies(object) {
@@ -296,25 +300,25 @@ impl Shelf {
                 files.insert(Arc::clone(&file.path));
             }
         }
-        for mark in &known.share.marks {
+        for mark in &entry.contribution.marks {
             let files = self.by_mark.entry(mark.clone()).or_default();
             files.insert(Arc::clone(&file.path));
         }
-        self.work += known.share.work;
-        self.desk.remove(file);
+        self.work += entry.contribution.work;
+        self.working_set.remove(file);
         let path = Arc::clone(&file.path);
-        self.shelved.insert(path, known);
+        self.cached.insert(path, entry);
     }
 }
 
-/// The objects whose manifests have a say in the verdict about this one.
+/// The objects whose manifests affect the validation of this one.
 fn dependencies(object: &LoadedObject) -> impl Iterator<Item = ObjectKey> {
     let (key, lifecycle) = (&object.desired.key, &object.desired.lifecycle);
-    let named = lifecycle.depends_on.iter().map(|it| it.key(key));
-    named.chain(lifecycle.former(key))
+    let referenced = lifecycle.depends_on.iter().map(|it| it.key(key));
+    referenced.chain(lifecycle.previous_key(key))
 }
 
-fn strike<K: Ord>(index: &mut Index<K>, key: &K, file: &str) {
+fn unindex<K: Ord>(index: &mut Index<K>, key: &K, file: &str) {
     let is_last = index.get_mut(key).is_some_and(|files| {
         files.remove(file);
         files.is_empty()

@@ -3,22 +3,22 @@
 use kelson_model::lifecycle::{Hook, Lifecycle};
 use kelson_model::object::{Namespace, ObjectKey};
 
-use super::commit::Loaded;
-use super::pending_kinds::Unjudged;
+use super::commit::LoadedCommit;
+use super::pending_kinds::PendingDocument;
 
 /// The key and wave of an object that is a `before` hook.
 pub(super) fn before_hook(key: &ObjectKey, lifecycle: &Lifecycle) -> Option<(ObjectKey, i32)> {
     (lifecycle.hook == Some(Hook::Before)).then(|| (key.clone(), lifecycle.wave))
 }
 
-impl Unjudged {
+impl PendingDocument {
     pub(super) fn before_hook(&self) -> Option<(ObjectKey, i32)> {
         let (envelope, _) = self.object.as_ref()?;
         before_hook(&envelope.key, &envelope.lifecycle)
     }
 }
 
-impl Loaded {
+impl LoadedCommit {
     /// Searches the text of an invalid file for hooks whose YAML or metadata could not be parsed.
     /// A misspelled phase counts as `before`, and any key with that value as `hook`.
     pub fn find_invalid_hooks(&mut self, text: &str) {
@@ -72,7 +72,7 @@ mod tests {
         ] {
             let text = format!("\u{feff}apiVersion: kelson/v1\nkind: Job\nlifecycle: {{{entry}}}");
             let bytes: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
-            let mut loaded = Loaded::default();
+            let mut loaded = LoadedCommit::default();
             loaded.find_invalid_hooks(&decode_lossy(&bytes));
             assert_eq!(loaded.invalid_hooks.len(), hooks, "{entry}");
         }

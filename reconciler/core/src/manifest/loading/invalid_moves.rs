@@ -2,10 +2,10 @@
 
 use kelson_model::object::ObjectKey;
 
-use super::commit::Loaded;
+use super::commit::LoadedCommit;
 use crate::manifest::yaml::parse::read;
 
-impl Loaded {
+impl LoadedCommit {
     /// Records the objects that an invalid file names with `movedFrom.namespace`.
     pub fn find_invalid_moves(&mut self, text: &str) {
         if !text.contains("movedFrom") {

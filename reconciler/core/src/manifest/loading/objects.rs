@@ -1,4 +1,4 @@
-//! The objects of a commit, by their keys.
+//! A persistent map of a commit's objects.
 
 use std::sync::Arc;
 
@@ -8,40 +8,39 @@ use kelson_model::object::ObjectKey;
 
 use super::commit::LoadedObject;
 
-/// Objects in the order of their keys; no two have the same.
+/// Objects sorted by their unique keys.
 ///
-/// A clone costs nothing, and shares with the original what neither changes afterwards. So those of
-/// two commits can be told apart at the cost of their difference.
+/// Cloning is O(1) and shares structure, so comparing two commits costs O(changes).
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Objects(OrdMap<ObjectKey, Arc<LoadedObject>>);
 
 impl Objects {
-    /// How many there are.
+    /// The number of objects.
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether there are none.
+    /// Whether there are no objects.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// All of them.
+    /// Iterates in key order.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<LoadedObject>> {
         self.0.values()
     }
 
-    /// The one with the lowest key.
+    /// The object with the lowest key.
     pub fn first(&self) -> Option<&Arc<LoadedObject>> {
         self.iter().next()
     }
 
-    /// The one of this key.
+    /// Looks up an object by key.
     pub fn get(&self, key: &ObjectKey) -> Option<&Arc<LoadedObject>> {
         self.0.get(key)
     }
 
-    /// Adds one, in place of the one that has its key.
+    /// Inserts an object, replacing any with the same key.
     pub fn insert(&mut self, object: Arc<LoadedObject>) {
         self.0.insert(object.desired.key.clone(), object);
     }
@@ -50,14 +49,14 @@ impl Objects {
         self.0.remove(key)
     }
 
-    /// Leaves only some.
-    pub fn retain(&mut self, stays: impl Fn(&LoadedObject) -> bool) {
-        for object in self.clone().iter().filter(|it| !stays(it)) {
+    /// Keeps only the objects that match the predicate.
+    pub fn retain(&mut self, keep: impl Fn(&LoadedObject) -> bool) {
+        for object in self.clone().iter().filter(|it| !keep(it)) {
             self.remove(&object.desired.key);
         }
     }
 
-    /// The keys of those that have come, gone or changed.
+    /// The keys of added, removed and changed objects.
     pub(crate) fn changed_since<'a>(&'a self, before: &'a Self) -> Vec<&'a ObjectKey> {
         changed_keys(&before.0, &self.0)
     }
@@ -71,7 +70,7 @@ impl FromIterator<Arc<LoadedObject>> for Objects {
     }
 }
 
-/// The keys at which two maps differ, in order. What they share is not looked at.
+/// The keys at which two maps differ, in order. Shared subtrees are skipped.
 pub(crate) fn changed_keys<'a, V: PartialEq>(
     before: &'a OrdMap<ObjectKey, V>,
     after: &'a OrdMap<ObjectKey, V>,

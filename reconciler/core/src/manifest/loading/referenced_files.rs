@@ -1,34 +1,37 @@
-//! Where the files stand that objects name.
+//! Indexes the paths of the files that objects reference.
 
 use imbl::OrdMap;
 use kelson_model::id::Digest;
 use kelson_model::object::{Namespace, ObjectKey};
 
 use super::commit::LoadedObject;
-use super::resolve::BlobNeed;
+use super::resolve::FileReference;
 
-/// The paths of the files that objects name, by their digests. Cheap to clone.
+/// The paths of referenced files, by digest. Cheap to clone.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Named(OrdMap<(Digest, ObjectKey), String>);
+pub struct ReferencedFiles(OrdMap<(Digest, ObjectKey), String>);
 
-impl Named {
+impl ReferencedFiles {
     /// A path of the commit that has this content.
     pub fn path(&self, digest: &Digest) -> Option<&str> {
-        let first = (digest.clone(), ObjectKey::new("", Namespace::first(), ""));
+        let first = (
+            digest.clone(),
+            ObjectKey::new("", Namespace::lower_bound(), ""),
+        );
         let ((found, _), path) = self.0.range(first..).next()?;
         (found == digest).then_some(path)
     }
 
-    pub(crate) fn note(&mut self, object: &LoadedObject, is_there: impl Fn(&str) -> bool) {
-        for (need, digest) in object.pinned() {
-            if let Some(path) = need.paths.iter().find(|path| is_there(path)) {
+    pub(crate) fn insert(&mut self, object: &LoadedObject, exists: impl Fn(&str) -> bool) {
+        for (file_ref, digest) in object.pinned() {
+            if let Some(path) = file_ref.paths.iter().find(|path| exists(path)) {
                 let key = object.desired.key.clone();
                 self.0.insert((digest, key), path.clone());
             }
         }
     }
 
-    pub(crate) fn forget(&mut self, object: &LoadedObject) {
+    pub(crate) fn remove(&mut self, object: &LoadedObject) {
         for (_, digest) in object.pinned() {
             self.0.remove(&(digest, object.desired.key.clone()));
         }
@@ -36,11 +39,11 @@ impl Named {
 }
 
 impl LoadedObject {
-    /// The files that it names, each with the digest that it is pinned by.
-    pub fn pinned(&self) -> impl Iterator<Item = (&BlobNeed, Digest)> {
-        self.needs.iter().filter_map(|need| {
-            let digest = self.desired.spec.pointer(&need.digest_at)?;
-            Some((need, digest.as_str()?.parse().ok()?))
+    /// The object's file references, each with its pinned digest.
+    pub fn pinned(&self) -> impl Iterator<Item = (&FileReference, Digest)> {
+        self.file_refs.iter().filter_map(|file_ref| {
+            let digest = self.desired.spec.pointer(&file_ref.digest_at)?;
+            Some((file_ref, digest.as_str()?.parse().ok()?))
         })
     }
 }

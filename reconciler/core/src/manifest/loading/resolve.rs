@@ -1,4 +1,4 @@
-//! Resolves the files of a commit that manifests name: pins each by its digest.
+//! Resolves the files that manifests reference and pins each by its digest.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,36 +11,36 @@ use kelson_model::source::Fault;
 use kelson_model::spec::find;
 use serde_json::Value;
 
-use super::commit::{Loaded, LoadedObject, ParseCache, fault_at};
+use super::commit::{LoadedCommit, LoadedObject, ParseCache, diagnostic_at};
 use super::source_digest;
 use crate::manifest::builtin::framework::FRAMEWORK;
-use crate::manifest::diagnostics::error::{Flaw, Rewrite};
+use crate::manifest::diagnostics::error::{Rewrite, SpanError};
 use crate::manifest::pointer;
 use crate::manifest::yaml::tree::Node;
 
-/// A file of the same commit that an object names.
+/// A reference from an object to a file of the same commit.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct BlobNeed {
-    /// Where the object names it, from the document: `/spec/run/files/0/source`.
+pub struct FileReference {
+    /// The pointer of the reference, from the document root: `/spec/run/files/0/source`.
     pub pointer: String,
-    /// Where its digest belongs, from the specification: `/run/files/0/digest`.
+    /// The pointer of its digest, from the specification: `/run/files/0/digest`.
     pub digest_at: String,
-    /// Where it may stand, from the repository's root; the first that is there counts: as it is
-    /// written, then beside the manifest.
+    /// Candidate paths from the repository root. The first that exists is used: the path as
+    /// written, then relative to the manifest.
     pub paths: Vec<String>,
-    /// The secret whose file it is.
+    /// The secret that the file holds, if any.
     pub secret: Option<SecretName>,
 }
 
-/// Finds what an object names, and what it must not name. `file_of` says in which file a line of
-/// the document is written.
-pub(crate) fn needs<'a>(
+/// Collects an object's file references, and errors for invalid paths. `file_of` maps a line of the
+/// document to its file.
+pub(crate) fn file_refs<'a>(
     file_of: impl Fn(u32) -> &'a str,
     kind: &str,
     programs: &[String],
     spec: &Value,
     document: &Node,
-) -> (Vec<BlobNeed>, Vec<Flaw>) {
+) -> (Vec<FileReference>, Vec<SpanError>) {
     let mut wanted: Vec<(String, String)> = Vec::new();
     if kind == FRAMEWORK {
         wanted.push(("/component/path".to_owned(), "/digest".to_owned()));
@@ -58,8 +58,8 @@ pub(crate) fn needs<'a>(
             ));
         }
     }
-    let mut needs = Vec::new();
-    let mut flaws = Vec::new();
+    let mut file_refs = Vec::new();
+    let mut span_errors = Vec::new();
     for (source_at, digest_at) in wanted {
         let Some(written) = find(spec, &source_at).and_then(Value::as_str) else {
             continue;
@@ -70,7 +70,7 @@ pub(crate) fn needs<'a>(
         let written = directory.unwrap_or(written);
         let pointer = format!("/spec{source_at}");
         let file = file_of(document.at(&pointer).unwrap_or(document).position.line);
-        let folder = file
+        let base_dir = file
             .rfind('/')
             .and_then(|end| file.get(..end))
             .unwrap_or("");
@@ -78,19 +78,19 @@ pub(crate) fn needs<'a>(
         let from_root = if is_relative {
             None
         } else {
-            within("", written).ok()
+            normalize_path("", written).ok()
         };
-        let beside = within(folder, written);
+        let relative = normalize_path(base_dir, written);
         let mut paths: Vec<String> = from_root.into_iter().collect();
-        if let Ok(beside) = &beside
-            && !paths.contains(beside)
+        if let Ok(relative) = &relative
+            && !paths.contains(relative)
         {
-            paths.push(beside.clone());
+            paths.push(relative.clone());
         }
-        if let (true, Err(bad)) = (paths.is_empty(), beside) {
-            flaws.push(bad_path(&bad, &pointer, written, document));
+        if let (true, Err(bad)) = (paths.is_empty(), relative) {
+            span_errors.push(bad_path(&bad, &pointer, written, document));
         } else {
-            needs.push(BlobNeed {
+            file_refs.push(FileReference {
                 pointer,
                 digest_at,
                 paths,
@@ -98,33 +98,36 @@ pub(crate) fn needs<'a>(
             });
         }
     }
-    (needs, flaws)
+    (file_refs, span_errors)
 }
 
-/// Why a path names no file of the repository.
+/// Why a path cannot refer to a file in the repository.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum BadPath {
     /// `/etc/passwd`.
     Absolute,
     /// `../../x`.
     Outside,
-    /// `site/`, or nothing at all.
-    Folder,
+    /// `site/`, or an empty path.
+    Directory,
     /// `site\index.html`.
     Backslash,
     /// `.git/config`.
     Git,
 }
 
-/// A path below a folder with its `.` and `..` worked off.
-fn within(folder: &str, written: &str) -> Result<String, BadPath> {
+/// Joins a path to a directory and resolves `.` and `..`.
+fn normalize_path(base_dir: &str, written: &str) -> Result<String, BadPath> {
     if written.starts_with('/') {
         return Err(BadPath::Absolute);
     }
     if written.contains(['\\', '\0']) {
         return Err(BadPath::Backslash);
     }
-    let mut parts: Vec<&str> = folder.split('/').filter(|part| !part.is_empty()).collect();
+    let mut parts: Vec<&str> = base_dir
+        .split('/')
+        .filter(|part| !part.is_empty())
+        .collect();
     for part in written.split('/') {
         match part {
             "" | "." => {}
@@ -135,24 +138,24 @@ fn within(folder: &str, written: &str) -> Result<String, BadPath> {
             part => parts.push(part),
         }
     }
-    let names_a_folder = written.ends_with('/')
+    let is_directory = written.ends_with('/')
         || written
             .rsplit('/')
             .next()
             .is_none_or(|last| matches!(last, "" | "." | ".."));
-    if parts.is_empty() || names_a_folder {
-        return Err(BadPath::Folder);
+    if parts.is_empty() || is_directory {
+        return Err(BadPath::Directory);
     }
     Ok(parts.join("/"))
 }
 
-fn bad_path(bad: &BadPath, pointer: &str, written: &str, document: &Node) -> Flaw {
+fn bad_path(bad: &BadPath, pointer: &str, written: &str, document: &Node) -> SpanError {
     const FROM: &str = "use a file of the same commit, relative to the repository root or the \
         manifest's directory";
     let (what, hint) = match bad {
         BadPath::Outside => ("points outside the repository", FROM),
         BadPath::Absolute => ("is an absolute path", FROM),
-        BadPath::Folder => (
+        BadPath::Directory => (
             "does not end with a name",
             "end it with the name of a file or, in `run.files`, of a directory",
         ),
@@ -162,46 +165,44 @@ fn bad_path(bad: &BadPath, pointer: &str, written: &str, document: &Node) -> Fla
     let name = pointer::dotted(pointer);
     let message = format!(
         "{name} {what}: {}",
-        crate::manifest::yaml::tree::cut(written)
+        crate::manifest::yaml::tree::truncate(written)
     );
     let node = document.at(pointer).unwrap_or(document);
     let rewrite = (*bad == BadPath::Backslash && !written.contains('\0'))
         .then(|| Rewrite::likely(node.range(), written.replace('\\', "/")));
-    Flaw::at_value(Code::BadPath, node, message, hint).with_rewrite(rewrite)
+    SpanError::at_value(Code::BadPath, node, message, hint).with_rewrite(rewrite)
 }
 
-/// What [`resolve`] remembers: objects as they were loaded, the digests that were found for them,
-/// and what came of it.
-pub(crate) type Pinned = BTreeMap<ObjectKey, (Arc<LoadedObject>, Vec<Digest>, Arc<LoadedObject>)>;
+/// The cache of [`resolve`]: each loaded object, the digests of its files, and the pinned object.
+pub(crate) type PinCache = BTreeMap<ObjectKey, (Arc<LoadedObject>, Vec<Digest>, Arc<LoadedObject>)>;
 
-/// Pins every file that the objects name. `find` is asked for the digest of a path of the commit;
-/// a digest that a manifest gives must be the same. An object that is the same as the last time,
-/// with the same files, is the same in memory, too.
+/// Pins every referenced file. `find` returns the digest of a path in the commit, which must match
+/// any digest in the manifest. An unchanged object with unchanged files keeps its allocation.
 ///
-/// Objects with a file that is not there, or is another one, become faults of their file.
+/// A missing or mismatched file is an error in the referencing manifest.
 pub fn resolve(
-    loaded: Loaded,
+    loaded: LoadedCommit,
     cache: &mut ParseCache,
     find: impl FnMut(&str) -> Option<Digest>,
-) -> Loaded {
+) -> LoadedCommit {
     pin(loaded, &mut cache.pinned, find)
 }
 
 fn pin(
-    mut loaded: Loaded,
-    known: &mut Pinned,
+    mut loaded: LoadedCommit,
+    known: &mut PinCache,
     mut find: impl FnMut(&str) -> Option<Digest>,
-) -> Loaded {
+) -> LoadedCommit {
     let mut faults: Vec<Fault> = Vec::new();
-    let mut kept = Pinned::new();
+    let mut kept = PinCache::new();
     for slot in loaded.objects.clone().iter() {
-        if slot.needs.is_empty() {
+        if slot.file_refs.is_empty() {
             continue;
         }
         let digests = match digests_of(slot, &mut find) {
             Ok(digests) => digests,
-            Err(mut wrong) => {
-                faults.append(&mut wrong);
+            Err(mut errors) => {
+                faults.append(&mut errors);
                 continue;
             }
         };
@@ -213,8 +214,8 @@ fn pin(
                 let written = object.desired.written.as_ref();
                 object.desired.written = written.map(|it| source_digest::with_files(it, &digests));
                 let mut spec = object.desired.spec.value();
-                for (need, digest) in slot.needs.iter().zip(&digests) {
-                    put(&mut spec, &need.digest_at, digest.to_string());
+                for (file_ref, digest) in slot.file_refs.iter().zip(&digests) {
+                    set_field(&mut spec, &file_ref.digest_at, digest.to_string());
                 }
                 object.desired.spec = spec.into();
                 Arc::new(object)
@@ -224,44 +225,44 @@ fn pin(
         loaded.objects.insert(pinned);
     }
     *known = kept;
-    loaded.refuse(faults);
+    loaded.reject(faults);
     loaded
 }
 
-/// The digests of what an object names, in the order of its needs.
+/// The digests of an object's referenced files, in order.
 fn digests_of(
     object: &LoadedObject,
     find: &mut impl FnMut(&str) -> Option<Digest>,
 ) -> Result<Vec<Digest>, Vec<Fault>> {
-    let mut digests = Vec::with_capacity(object.needs.len());
+    let mut digests = Vec::with_capacity(object.file_refs.len());
     let mut faults = Vec::new();
-    for need in &object.needs {
-        let Some(digest) = need.paths.iter().find_map(|path| find(path)) else {
-            let (message, hint) = match &need.secret {
+    for file_ref in &object.file_refs {
+        let Some(digest) = file_ref.paths.iter().find_map(|path| find(path)) else {
+            let (message, hint) = match &file_ref.secret {
                 Some(secret) => super::secrets::missing(secret),
                 None => (
-                    format!("the commit has no file {}", need.paths.join(" or ")),
+                    format!("the commit has no file {}", file_ref.paths.join(" or ")),
                     "commit the file, or correct the path, which is relative to the \
                      repository root or the manifest's directory"
                         .to_owned(),
                 ),
             };
-            faults.push(fault_at(
+            faults.push(diagnostic_at(
                 object,
-                &need.pointer,
+                &file_ref.pointer,
                 Code::MissingFile,
                 message,
                 hint,
             ));
             continue;
         };
-        let pinned = object.desired.spec.pointer(&need.digest_at);
+        let pinned = object.desired.spec.pointer(&file_ref.digest_at);
         if let Some(pinned) = pinned.as_ref().and_then(Value::as_str)
             && pinned != digest.to_string()
         {
-            faults.push(fault_at(
+            faults.push(diagnostic_at(
                 object,
-                &format!("/spec{}", need.digest_at),
+                &format!("/spec{}", file_ref.digest_at),
                 Code::DigestMismatch,
                 format!("the file's digest is {digest}, but the manifest pins {pinned}"),
                 "correct the digest, or remove it: the commit pins the file".to_owned(),
@@ -277,18 +278,18 @@ fn digests_of(
     }
 }
 
-impl Loaded {
-    /// All files of the commit that the objects name, in order, each once.
+impl LoadedCommit {
+    /// All paths that the objects reference.
     pub fn needed_paths(&self) -> BTreeSet<&str> {
-        let needs = self.objects.iter().flat_map(|object| &object.needs);
-        needs
-            .flat_map(|need| &need.paths)
+        let file_refs = self.objects.iter().flat_map(|object| &object.file_refs);
+        file_refs
+            .flat_map(|file_ref| &file_ref.paths)
             .map(String::as_str)
             .collect()
     }
 }
 
-fn put(spec: &mut Value, path: &str, text: String) {
+fn set_field(spec: &mut Value, path: &str, text: String) {
     let Some((parent, field)) = path.rsplit_once('/') else {
         return;
     };
@@ -299,31 +300,31 @@ fn put(spec: &mut Value, path: &str, text: String) {
 
 #[cfg(test)]
 mod tests {
-    use super::{BadPath, within};
+    use super::{BadPath, normalize_path};
 
     #[test]
     fn a_path_stays_in_the_repository() {
         assert_eq!(
-            within("", "site/index.html").as_deref(),
+            normalize_path("", "site/index.html").as_deref(),
             Ok("site/index.html")
         );
         assert_eq!(
-            within("apps/web", "../site/a").as_deref(),
+            normalize_path("apps/web", "../site/a").as_deref(),
             Ok("apps/site/a")
         );
-        assert_eq!(within("apps", "./a//b").as_deref(), Ok("apps/a/b"));
+        assert_eq!(normalize_path("apps", "./a//b").as_deref(), Ok("apps/a/b"));
         for (out, why) in [
             ("../a", BadPath::Outside),
             ("/etc/passwd", BadPath::Absolute),
             ("a/../../b", BadPath::Outside),
-            ("", BadPath::Folder),
-            (".", BadPath::Folder),
+            ("", BadPath::Directory),
+            (".", BadPath::Directory),
             ("a\\b", BadPath::Backslash),
             (".git/config", BadPath::Git),
-            ("a/", BadPath::Folder),
-            ("a/..", BadPath::Folder),
+            ("a/", BadPath::Directory),
+            ("a/..", BadPath::Directory),
         ] {
-            assert_eq!(within("", out), Err(why), "{out}");
+            assert_eq!(normalize_path("", out), Err(why), "{out}");
         }
     }
 }

@@ -1,81 +1,87 @@
-//! The secrets that an object names: where their files are looked for, and where none may stand.
+//! Resolves an object's secret references to files, and rejects secrets where they are not allowed.
 
 use kelson_model::code::Code;
 use kelson_model::declared::SOURCE;
-use kelson_model::interpolation::{Piece, pieces};
+use kelson_model::interpolation::{InterpolationToken, tokenize};
 use kelson_model::object::ObjectKey;
 use kelson_model::route::SECRET_POINTER;
-use kelson_model::secret::{self, Kept, MOST_OF_TASK, OF_SOURCE, SECRET_REF, SecretName};
+use kelson_model::secret::{
+    self, MAX_SECRETS_PER_TASK, SECRET_REF, SOURCE_SECRET_POINTERS, SecretName, SecretStorage,
+};
 use kelson_model::spec::find;
 use serde_json::Value;
 
-use super::resolve::BlobNeed;
+use super::resolve::FileReference;
 use crate::manifest::builtin::framework::FRAMEWORK;
-use crate::manifest::diagnostics::error::Flaw;
+use crate::manifest::diagnostics::error::SpanError;
 use crate::manifest::pointer;
 use crate::manifest::schema::kinds::Kinds;
 use crate::manifest::yaml::tree::Node;
 
-/// Where a template has arguments.
+/// The argument lists of a template.
 const ARGUMENTS: [&str; 3] = [
     "/run/args",
     "/health/command/args",
     "/readiness/command/args",
 ];
 
-/// The files of the secrets that an object names: each in the nearest folder of secrets that has
-/// it, from that of the manifest upwards. `file_of` says in which file a line is written.
-pub(crate) fn needs<'a>(
+/// The file references for an object's secrets. Each resolves to the nearest secrets directory that
+/// has it, searching upwards from the manifest. `file_of` maps a line to its file.
+pub(crate) fn file_refs<'a>(
     file_of: impl Fn(u32) -> &'a str,
     kinds: &Kinds,
     key: &ObjectKey,
     programs: &[String],
     spec: &Value,
     document: &Node,
-) -> (Vec<BlobNeed>, Vec<Flaw>) {
-    let of_source = OF_SOURCE.into_iter().filter(|_| key.kind == SOURCE);
+) -> (Vec<FileReference>, Vec<SpanError>) {
+    let of_source = SOURCE_SECRET_POINTERS
+        .into_iter()
+        .filter(|_| key.kind == SOURCE);
     let mut holders: Vec<String> = of_source.map(str::to_owned).collect();
     holders.extend((key.kind == FRAMEWORK).then(|| "/component/pullSecret".to_owned()));
     holders.extend(kinds.is_route(&key.kind).then(|| SECRET_POINTER.to_owned()));
-    let mut flaws = Vec::new();
+    let mut errors = Vec::new();
     for program in programs {
-        let own = secret::places(spec, program);
+        let own = secret::secret_pointers(spec, program);
         if own.is_empty() {
             continue;
         }
-        for (at, what, hint) in misplaced(spec, program, &own) {
+        for (at, what, hint) in invalid_uses(spec, program, &own) {
             let at = format!("/spec{at}");
             let message = format!("{} {what}", pointer::dotted(&at));
             let node = document.at(&at).unwrap_or(document);
-            flaws.push(Flaw::at_value(Code::BadSecret, node, message, hint));
+            errors.push(SpanError::at_value(Code::BadSecret, node, message, hint));
         }
-        holders.extend(own.into_iter().take(MOST_OF_TASK));
+        holders.extend(own.into_iter().take(MAX_SECRETS_PER_TASK));
     }
-    let need = |holder: String| {
+    let file_ref = |holder: String| {
         let name = find(spec, &holder)?.get(SECRET_REF)?.as_str()?.to_owned();
         let namespace = key.namespace.clone();
         let secret = SecretName { namespace, name };
         let pointer = format!("/spec{holder}/{SECRET_REF}");
         let file = file_of(document.at(&pointer).unwrap_or(document).position.line);
-        let folders = file
+        let directories = file
             .rmatch_indices('/')
             .filter_map(|(at, _)| file.get(..=at));
-        let in_folder = |folder| Kept::ALL.map(|kept| format!("{folder}{}", secret.path(kept)));
-        Some(BlobNeed {
+        let in_directory =
+            |directory| SecretStorage::ALL.map(|kept| format!("{directory}{}", secret.path(kept)));
+        Some(FileReference {
             pointer,
             digest_at: format!("{holder}/digest"),
-            paths: folders.chain([""]).flat_map(in_folder).collect(),
+            paths: directories.chain([""]).flat_map(in_directory).collect(),
             secret: Some(secret),
         })
     };
-    (holders.into_iter().filter_map(need).collect(), flaws)
+    (holders.into_iter().filter_map(file_ref).collect(), errors)
 }
 
-/// What a template with secrets at these places may not say: where, what, and what to do.
-fn misplaced(spec: &Value, template: &str, own: &[String]) -> Vec<(String, String, String)> {
+/// Finds invalid uses of the secrets at the pointers `own`. Each is a pointer, a message and a
+/// hint.
+fn invalid_uses(spec: &Value, template: &str, own: &[String]) -> Vec<(String, String, String)> {
     let mut found = Vec::new();
-    if let Some(at) = own.get(MOST_OF_TASK) {
-        let what = format!("exceeds the limit of {MOST_OF_TASK} secrets per task");
+    if let Some(at) = own.get(MAX_SECRETS_PER_TASK) {
+        let what = format!("exceeds the limit of {MAX_SECRETS_PER_TASK} secrets per task");
         found.push((at.clone(), what, "put several into one file".to_owned()));
     }
     for at in own.iter().map(|holder| format!("{holder}/template")) {
@@ -93,9 +99,10 @@ fn misplaced(spec: &Value, template: &str, own: &[String]) -> Vec<(String, Strin
     for list in ARGUMENTS.map(|list| format!("{template}{list}")) {
         let arguments = find(spec, &list).and_then(Value::as_array);
         for (index, argument) in arguments.into_iter().flatten().enumerate() {
-            let mut all = pieces(argument.as_str().unwrap_or_default());
-            let taken = all.find(|it| matches!(it, Ok(Piece::Name(name)) if is_secret(name)));
-            if let Some(Ok(Piece::Name(name))) = taken {
+            let mut all = tokenize(argument.as_str().unwrap_or_default());
+            let taken =
+                all.find(|it| matches!(it, Ok(InterpolationToken::Name(name)) if is_secret(name)));
+            if let Some(Ok(InterpolationToken::Name(name))) = taken {
                 let what = format!(
                     "uses the secret ${{{name}}}, but arguments are visible to other users"
                 );
@@ -107,10 +114,10 @@ fn misplaced(spec: &Value, template: &str, own: &[String]) -> Vec<(String, Strin
     found
 }
 
-/// That the commit has no file of a secret, and what to do.
+/// The message and hint for a secret that has no file in the commit.
 pub(crate) fn missing(secret: &SecretName) -> (String, String) {
     let SecretName { namespace, name } = secret;
-    let path = secret.path(Kept::Encrypted);
+    let path = secret.path(SecretStorage::Encrypted);
     (
         format!("the commit has no {path} in the manifest's directory or a parent"),
         format!("create it with `kelson secret encrypt {name} -n {namespace}` and commit it"),

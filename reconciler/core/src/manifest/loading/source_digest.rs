@@ -1,20 +1,20 @@
-//! What names a specification as it was written: keys in order, scalars as they are spelt, without
-//! defaults. A kind whose schema gets another default has not been written anew.
+//! Computes the digest of a specification as written: sorted keys, verbatim scalars and no
+//! defaults. A changed schema default therefore does not count as an edit.
 
 use std::fmt::Write as _;
 
 use kelson_model::id::Digest;
 
-use crate::manifest::yaml::tree::{Content, Meaning, Node};
+use crate::manifest::yaml::tree::{Content, Node, ScalarType};
 
-/// Names what a node says.
+/// The digest of a node's content.
 pub(crate) fn digest(node: &Node) -> Digest {
     let mut text = String::new();
     write(node, &mut text);
     Digest::of(text.as_bytes())
 }
 
-/// Names the same together with the contents of the files that it names.
+/// Combines a specification's digest with those of its referenced files.
 pub(crate) fn with_files<'a>(
     written: &Digest,
     files: impl IntoIterator<Item = &'a Digest>,
@@ -30,13 +30,13 @@ pub(crate) fn with_files<'a>(
 fn write(node: &Node, text: &mut String) {
     match &node.content {
         Content::Scalar(scalar) => {
-            text.push(match scalar.meaning {
-                Meaning::Null => 'n',
-                Meaning::Bool(_) => 'b',
-                Meaning::Number => 'd',
-                Meaning::Text => 't',
+            text.push(match scalar.scalar_type {
+                ScalarType::Null => 'n',
+                ScalarType::Bool(_) => 'b',
+                ScalarType::Number => 'd',
+                ScalarType::Text => 't',
             });
-            counted(&scalar.text, text);
+            write_length_prefixed(&scalar.text, text);
         }
         Content::Sequence(items) => {
             text.push('[');
@@ -50,7 +50,7 @@ fn write(node: &Node, text: &mut String) {
             entries.sort_by(|a, b| a.key.cmp(&b.key));
             text.push('{');
             for entry in entries {
-                counted(&entry.key, text);
+                write_length_prefixed(&entry.key, text);
                 write(&entry.value, text);
             }
             text.push('}');
@@ -58,8 +58,8 @@ fn write(node: &Node, text: &mut String) {
     }
 }
 
-/// A text with its length, so that no two values read alike.
-fn counted(value: &str, text: &mut String) {
+/// Writes a string with a length prefix, so that the encoding is unambiguous.
+fn write_length_prefixed(value: &str, text: &mut String) {
     let _ = write!(text, "{}:", value.len());
     text.push_str(value);
 }

@@ -1,27 +1,27 @@
-//! Writes what was set by hand into an overlay, as its last patches: its bases are also others'.
+//! Writes manual changes back to an overlay as its last patches, because its bases are shared.
 //!
-//! *Guarantees*: all else in the file stays as it is written, and the new text is read once more
-//! to see that it says just that much more.
+//! *Guarantees*: the rest of the file is unchanged, and the result is parsed again to verify that
+//! it differs only by the new patches.
 
 use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
 use super::declaration::items;
-use super::variables::OPENING;
+use super::variables::VARIABLE_PREFIX;
 use crate::manifest::loading::commit::LoadedObject;
-use crate::manifest::patch::unified;
+use crate::manifest::patch::unified_diff;
 use crate::manifest::pointer;
 use crate::manifest::yaml::lines::Lines;
 use crate::manifest::yaml::parse::{read, read_value};
 use crate::manifest::yaml::tree::{Node, Position};
 
-/// `merge` or `json`, and what stands there.
+/// A patch type, `merge` or `json`, and its body.
 type Change = (&'static str, Value);
 
-/// The unified diff by which the file of [`LoadedObject::overlay`], which has this text, gives an
-/// object the fields at these JSON pointers as the specification `live` has them. `None`: that
-/// cannot be written beyond doubt.
+/// A unified diff for the file of [`LoadedObject::overlay`], whose content is `text`, that sets the
+/// fields at `pointers` to their values in the specification `live`. Returns `None` if no safe edit
+/// exists.
 pub fn amended(
     object: &LoadedObject,
     text: &str,
@@ -29,7 +29,7 @@ pub fn amended(
     pointers: &[&str],
 ) -> Option<String> {
     let after = amended_text(object, text, live, pointers)?;
-    Some(unified(object.overlay()?, text, &after))
+    Some(unified_diff(object.overlay()?, text, &after))
 }
 
 /// Like [`amended`], but returns the new content of the file.
@@ -39,38 +39,39 @@ pub(crate) fn amended_text(
     live: Value,
     pointers: &[&str],
 ) -> Option<String> {
-    // Drift says so where more fields differ than it names.
+    // A drift item has this pointer when its list of fields is truncated.
     if pointers.contains(&"/spec") {
         return None;
     }
     let changes = changes(object, &json!({"spec": live}), pointers)?;
     let (key, mut wanted) = (&object.desired.key, read_value(text).ok()?);
     let spec = wanted.get_mut("spec")?.as_object_mut()?;
-    // The overlay's namespace comes after its patches, and leaves no two objects of one name.
+    // The overlay's namespace is applied after its patches, and implies that names are unique.
     let target = match spec.contains_key("namespace") {
         true => json!({"kind": key.kind, "name": key.name}),
         false => json!({"kind": key.kind, "name": key.name, "namespace": key.namespace}),
     };
     let patches = spec.entry("patches").or_insert_with(|| json!([]));
     let mut new = Vec::new();
-    for (how, what) in changes {
-        // The overlay would put a variable there.
-        if what.to_string().contains(OPENING) {
+    for (patch_type, body) in changes {
+        // The overlay would substitute a variable here.
+        if body.to_string().contains(VARIABLE_PREFIX) {
             return None;
         }
         new.push([
             format!("target: {}", flow(&target)),
-            format!("{how}: {}", flow(&what)),
+            format!("{patch_type}: {}", flow(&body)),
         ]);
         patches
             .as_array_mut()?
-            .push(json!({"target": target, how: what}));
+            .push(json!({"target": target, patch_type: body}));
     }
     let after = with_patches(text, &new)?;
     (read_value(&after).ok()? == wanted).then_some(after)
 }
 
-/// A merge for fields, and JSON patches for lists that are written: a merge would keep their items.
+/// Uses a merge patch for fields, and JSON patches for explicit lists, because a merge would keep
+/// their items.
 fn changes(object: &LoadedObject, live: &Value, pointers: &[&str]) -> Option<Vec<Change>> {
     let git = object.document();
     let (mut merge, mut lists) = (Value::Null, BTreeSet::new());
@@ -79,10 +80,10 @@ fn changes(object: &LoadedObject, live: &Value, pointers: &[&str]) -> Option<Vec
             .match_indices('/')
             .map(|(at, _)| at)
             .chain([path.len()]);
-        let mut way = ends.filter_map(|end| path.get(..end));
-        let list = way.find(|it| live.pointer(it).is_some_and(Value::is_array));
+        let mut prefixes = ends.filter_map(|end| path.get(..end));
+        let list = prefixes.find(|it| live.pointer(it).is_some_and(Value::is_array));
         let path = list.unwrap_or(path);
-        if list.is_some() && object.spans.is_written(path) {
+        if list.is_some() && object.spans.is_explicit(path) {
             lists.insert(path);
             continue;
         }
@@ -100,19 +101,19 @@ fn changes(object: &LoadedObject, live: &Value, pointers: &[&str]) -> Option<Vec
     }
     let mut changes = Vec::from_iter((!merge.is_null()).then_some(("merge", merge)));
     for list in lists {
-        // Single values where that is enough, so that the others go on following the base.
+        // Patch individual values where possible, so that the others still track the base.
         let (inside, mut trial) = (format!("{list}/"), git.clone());
         let mut paths = pointers.to_vec();
-        paths.retain(|path| path.starts_with(&inside) && object.spans.is_written(path));
+        paths.retain(|path| path.starts_with(&inside) && object.spans.is_explicit(path));
         for path in &paths {
             if let (Some(old), Some(new)) = (trial.pointer_mut(path), live.pointer(path)) {
                 new.clone_into(old);
             }
         }
         if trial.pointer(list) != live.pointer(list) {
-            // A file's source would be looked for from the overlay's folder.
+            // A file's `source` would be resolved relative to the overlay's directory.
             if object
-                .needs
+                .file_refs
                 .iter()
                 .any(|it| it.pointer.starts_with(&inside))
             {
@@ -128,7 +129,7 @@ fn changes(object: &LoadedObject, live: &Value, pointers: &[&str]) -> Option<Vec
     (!changes.is_empty()).then_some(changes)
 }
 
-/// A value as YAML on one line.
+/// Formats a value as single-line flow YAML.
 fn flow(value: &Value) -> String {
     let field = |(key, value): (&String, &Value)| {
         let is_word = key.chars().all(|c| c.is_ascii_alphabetic() || c == '_');
@@ -144,7 +145,7 @@ fn flow(value: &Value) -> String {
     }
 }
 
-/// The text of an overlay with more patches, each of two fields; in brackets where it has them.
+/// Appends patches of two fields each to an overlay's text, in flow style if the overlay uses it.
 fn with_patches(text: &str, new: &[[String; 2]]) -> Option<String> {
     let (documents, lines) = (read(text).documents, Lines::new(text));
     let document = documents.first()?;
@@ -156,14 +157,18 @@ fn with_patches(text: &str, new: &[[String; 2]]) -> Option<String> {
         ('[', Some(last)) => (lines.byte(last.last())?, format!(", {all}")),
         ('[', None) => (start + 1, all),
         ('{', None) => (start + 1, format!("patches: [{all}], ")),
-        _ => in_lines(document, &lines, new)?,
+        _ => block_insertion(document, &lines, new)?,
     };
-    let (before, behind) = text.split_at_checked(at)?;
-    Some([before, more.as_str(), behind].concat())
+    let (before, after) = text.split_at_checked(at)?;
+    Some([before, more.as_str(), after].concat())
 }
 
-/// At which byte patches go into an overlay that is written by indentation, and their lines.
-fn in_lines(document: &Node, lines: &Lines<'_>, new: &[[String; 2]]) -> Option<(usize, String)> {
+/// The byte offset and the lines for appending patches to a block-style overlay.
+fn block_insertion(
+    document: &Node,
+    lines: &Lines<'_>,
+    new: &[[String; 2]],
+) -> Option<(usize, String)> {
     let number = |at: Position| usize::try_from(at.line).unwrap_or_default();
     let indent = |line: &str| line.len() - line.trim_start().len();
     let spec = document.at("/spec")?;
@@ -176,7 +181,7 @@ fn in_lines(document: &Node, lines: &Lines<'_>, new: &[[String; 2]]) -> Option<(
         .filter(|it| *it > key)
         .min();
     let below = number(key)..next.map_or(lines.count() + 1, number);
-    // Comments at the end are about what follows.
+    // Trailing comments belong to the next key.
     let last = below.clone().rfind(|it| {
         let line = lines.get(*it);
         !line.trim().is_empty() && (indent(line) > depth || !line.trim().starts_with('#'))

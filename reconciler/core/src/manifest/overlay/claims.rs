@@ -1,4 +1,4 @@
-//! Which files are bases of overlays, and so are not deployed by themselves.
+//! Determines which files are bases of overlays, and so are not deployed by themselves.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -6,34 +6,34 @@ use std::sync::Arc;
 use kelson_model::code::Code;
 use kelson_model::source::Fault;
 
-use super::bases::{Bases, Folder, is_within};
+use super::bases::{Bases, ManifestListing, is_within};
 use super::declaration::Overlay;
-use crate::manifest::diagnostics::error::MAX_FAULTS;
+use crate::manifest::diagnostics::error::MAX_DIAGNOSTICS;
 
-/// Most overlays of one commit.
+/// Maximum number of overlays per commit.
 pub(super) const MAX_OVERLAYS: usize = 256;
 
-/// What a set of overlays names, directly or through other overlays.
+/// The bases of a set of overlays, direct or through other overlays.
 #[derive(Default)]
 pub(super) struct Claims {
     files: BTreeSet<Arc<str>>,
-    /// Why any other file may be a base too.
-    pub(super) doubts: Vec<Fault>,
+    /// Errors that leave some bases unknown, so that any other file may be one.
+    pub(super) errors: Vec<Fault>,
     /// The same for overlays with `deploy`, whose errors must not block the whole source.
-    pub(super) local_doubts: Vec<LocalDoubt>,
+    pub(super) local_errors: Vec<UnresolvedOverlay>,
     /// The overlays that each overlay extends.
     extended: BTreeMap<Arc<str>, BTreeSet<Arc<str>>>,
 }
 
 /// An overlay with unknown bases, which are assumed to be near it.
-pub(super) struct LocalDoubt {
+pub(super) struct UnresolvedOverlay {
     overlay: Arc<Overlay>,
     /// Its directory, or the highest one that a `..` in its text can reach.
     pub(super) directory: String,
     pub(super) faults: Vec<Fault>,
 }
 
-impl LocalDoubt {
+impl UnresolvedOverlay {
     fn new(overlay: &Arc<Overlay>, faults: Vec<Fault>) -> Self {
         let words = overlay
             .text
@@ -64,44 +64,44 @@ impl LocalDoubt {
 
 impl Claims {
     /// Finds the bases of these overlays, and of those that they extend.
-    pub(super) fn of(overlays: &[Arc<Overlay>], bases: &mut Bases<'_>) -> Self {
+    pub(super) fn from_overlays(overlays: &[Arc<Overlay>], bases: &mut Bases<'_>) -> Self {
         let mut claims = Self::default();
         let mut seen: BTreeSet<Arc<str>> = overlays.iter().map(|it| Arc::clone(&it.path)).collect();
         let mut waiting = Vec::from_iter(overlays.iter().map(|it| (Arc::clone(it), it.deploys)));
         // An overlay that both kinds extend is reached from one without `deploy` first.
         waiting.sort_by_key(|(_, is_local)| !is_local);
-        let mut folders: Vec<(Arc<Folder>, Vec<Arc<Overlay>>)> = Vec::new();
+        let mut listings: Vec<(Arc<ManifestListing>, Vec<Arc<Overlay>>)> = Vec::new();
         while let Some((overlay, is_local)) = waiting.pop() {
             if seen.len() > MAX_OVERLAYS {
                 let message = format!("a commit has at most {MAX_OVERLAYS} overlays");
-                let fault = Fault::of_file(Code::TooBig, &*overlay.path, message, "have fewer");
-                claims.doubts.push(fault);
+                let fault = Fault::for_file(Code::TooBig, &*overlay.path, message, "have fewer");
+                claims.errors.push(fault);
                 break;
             }
-            // The faults of one without a name would be told nowhere else.
+            // The errors of an unnamed overlay would not be reported anywhere else.
             let items = overlay.name().and(overlay.bases());
-            let mut doubts = items.map_or_else(|| overlay.faults.clone(), |_| Vec::new());
+            let mut errors = items.map_or_else(|| overlay.faults.clone(), |_| Vec::new());
             for item in items.unwrap_or_default() {
                 let named = match bases.find(&overlay, item) {
                     Ok(named) => named,
                     Err(fault) => {
-                        doubts.push(*fault);
+                        errors.push(*fault);
                         continue;
                     }
                 };
-                let known = folders
+                let known = listings
                     .iter()
-                    .find(|(it, _)| Arc::ptr_eq(it, &named.folder));
+                    .find(|(it, _)| Arc::ptr_eq(it, &named.listing));
                 let members = known.map(|(_, it)| it.clone()).unwrap_or_else(|| {
-                    let paths = named.folder.files.iter().map(|it| Arc::clone(&it.path));
+                    let paths = named.listing.files.iter().map(|it| Arc::clone(&it.path));
                     claims.files.extend(paths);
-                    let members = bases.deployed_in(&named.folder);
-                    folders.push((Arc::clone(&named.folder), members.clone()));
+                    let members = bases.deployed_in(&named.listing);
+                    listings.push((Arc::clone(&named.listing), members.clone()));
                     members
                 });
                 let extended = match &named.file {
                     Some(file) => Vec::from_iter(bases.overlay_in(file)),
-                    None if overlay.takes_overlays_of(&named.folder) => members,
+                    None if overlay.extends_overlays_in(&named.listing) => members,
                     None => Vec::new(),
                 };
                 for below in extended {
@@ -114,12 +114,14 @@ impl Claims {
                 }
             }
             if !is_local {
-                claims.doubts.append(&mut doubts);
-            } else if !doubts.is_empty() {
-                claims.local_doubts.push(LocalDoubt::new(&overlay, doubts));
+                claims.errors.append(&mut errors);
+            } else if !errors.is_empty() {
+                claims
+                    .local_errors
+                    .push(UnresolvedOverlay::new(&overlay, errors));
             }
         }
-        claims.doubts.truncate(MAX_FAULTS);
+        claims.errors.truncate(MAX_DIAGNOSTICS);
         claims
     }
 
@@ -130,7 +132,7 @@ impl Claims {
 
     /// Whether a manifest is a base, or may be one of an overlay with `deploy`.
     pub(super) fn covers(&self, path: &str) -> bool {
-        self.has(path) || self.local_doubts.iter().any(|it| it.covers(path))
+        self.has(path) || self.local_errors.iter().any(|it| it.covers(path))
     }
 
     /// Whether an overlay is deployed by itself. One in a cycle is, so that the cycle is reported
@@ -140,7 +142,7 @@ impl Claims {
         overlay.deploys
             && (!is_extended || self.is_in_cycle(&overlay.path))
             && (!overlay.faults.is_empty()
-                || !self.local_doubts.iter().any(|it| it.mentions(overlay)))
+                || !self.local_errors.iter().any(|it| it.mentions(overlay)))
     }
 
     fn is_in_cycle(&self, start: &str) -> bool {

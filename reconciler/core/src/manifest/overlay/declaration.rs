@@ -1,4 +1,4 @@
-//! What an Overlay says, as far as its file can be read.
+//! The schema of the `Overlay` kind, and a parser that tolerates invalid files.
 
 use std::sync::Arc;
 
@@ -7,18 +7,18 @@ use kelson_model::object::Namespace;
 use kelson_model::source::Fault;
 use serde_json::{Value, json};
 
-use super::bases::Folder;
-use crate::manifest::diagnostics::error::Flaw;
+use super::bases::ManifestListing;
+use crate::manifest::diagnostics::error::SpanError;
 use crate::manifest::diagnostics::suggestions::nearest;
 use crate::manifest::schema::kinds::Kinds;
 use crate::manifest::yaml::lines::Lines;
-use crate::manifest::yaml::parse::Read;
-use crate::manifest::yaml::tree::{Content, Meaning, Node};
+use crate::manifest::yaml::parse::ParsedYaml;
+use crate::manifest::yaml::tree::{Content, Node, ScalarType};
 
 /// The kind that changes other manifests for one environment.
 pub const OVERLAY: &str = "Overlay";
 
-/// Most bases of one overlay.
+/// Maximum number of bases per overlay.
 const MAX_BASES: usize = 64;
 
 /// The JSON Schema of an Overlay's specification.
@@ -119,12 +119,12 @@ pub(crate) fn overlay_schema() -> Value {
     })
 }
 
-/// A file that is meant to be an Overlay.
+/// An Overlay file, which may be invalid.
 #[derive(Debug)]
 pub(crate) struct Overlay {
     pub(super) path: Arc<str>,
     pub(super) text: Arc<str>,
-    /// Absent where it cannot be read.
+    /// `None` if the file cannot be parsed.
     pub(super) document: Option<Node>,
     pub(super) faults: Vec<Fault>,
     /// Whether it has `deploy: true`, or is invalid and appears to.
@@ -132,9 +132,9 @@ pub(crate) struct Overlay {
 }
 
 impl Overlay {
-    /// Whether a file is meant to be an Overlay, also with a slip in it: were that missed, its
-    /// bases would be taken for objects.
-    pub(crate) fn is_meant(text: &str, read: &Read, kinds: &Kinds) -> bool {
+    /// Whether a file is intended as an Overlay, even with a typo. Missing one would deploy its
+    /// bases as plain manifests.
+    pub(crate) fn is_intended(text: &str, read: &ParsedYaml, kinds: &Kinds) -> bool {
         let is_document = |document: &Node| {
             let has_bases = document.at("/spec/bases").is_some();
             match document.at("/kind").and_then(Node::as_text) {
@@ -147,16 +147,16 @@ impl Overlay {
                 None => has_bases,
             }
         };
-        read.documents.iter().any(is_document) || !read.flaws.is_empty() && Self::is_named(text)
+        read.documents.iter().any(is_document)
+            || !read.errors.is_empty() && Self::has_kind_line(text)
     }
 
-    /// Whether a text that is no YAML has a line that says `kind: Overlay`, more or less.
-    pub(crate) fn is_named(text: &str) -> bool {
+    /// Whether an unparsable file has a line that resembles `kind: Overlay`.
+    pub(crate) fn has_kind_line(text: &str) -> bool {
         has_line(text, "kindOverlay")
     }
 
-    /// Takes a file with what is wrong with it as a manifest, and adds what only an Overlay can get
-    /// wrong.
+    /// Creates an overlay with its generic manifest errors, and adds those specific to overlays.
     pub(crate) fn new(path: &str, text: &str, documents: &[Node], faults: Vec<Fault>) -> Self {
         let mut overlay = Self {
             path: path.into(),
@@ -165,33 +165,33 @@ impl Overlay {
             faults,
             deploys: false,
         };
-        let mut flaws = Vec::new();
+        let mut errors = Vec::new();
         match documents {
             [] => {}
             [document] => {
                 let metadata = document.at("/metadata").unwrap_or(document);
                 let fields = ["namespace", "labels", "lifecycle"];
                 let entries = fields.iter().filter_map(|field| metadata.get(field));
-                flaws.extend(entries.map(|entry| {
+                errors.extend(entries.map(|entry| {
                     let message =
                         format!("an Overlay is not an object and cannot have {}", entry.key);
                     let hint = "use spec.namespace and spec.labels to set them on its objects";
-                    Flaw::at_key(Code::BadOverlay, metadata, entry, message, hint)
+                    SpanError::at_key(Code::BadOverlay, metadata, entry, message, hint)
                 }));
                 overlay.document = Some(document.clone());
             }
-            [_, second, ..] => flaws.push(Flaw::new(
+            [_, second, ..] => errors.push(SpanError::new(
                 Code::BadOverlay,
                 second.position,
                 "an Overlay must be the only document in its file",
                 "give the Overlay a file of its own",
             )),
         }
-        for flaw in flaws {
-            overlay.faults.push(overlay.tell(flaw));
+        for error in errors {
+            overlay.faults.push(overlay.to_diagnostic(error));
         }
         // If a mistake were taken for `false`, its objects would be pruned.
-        let is_off = |it: &Node| matches!(&it.content, Content::Scalar(it) if it.meaning == Meaning::Bool(false));
+        let is_off = |it: &Node| matches!(&it.content, Content::Scalar(it) if it.scalar_type == ScalarType::Bool(false));
         overlay.deploys = match overlay
             .document
             .as_ref()
@@ -205,50 +205,50 @@ impl Overlay {
 
     /// Whether naming this directory extends the overlays with `deploy` in it. Two such overlays
     /// that name their common directory do not extend each other.
-    pub(super) fn takes_overlays_of(&self, folder: &Folder) -> bool {
-        !self.deploys || !folder.files.iter().any(|it| it.path == self.path)
+    pub(super) fn extends_overlays_in(&self, listing: &ManifestListing) -> bool {
+        !self.deploys || !listing.files.iter().any(|it| it.path == self.path)
     }
 
     pub(crate) fn faults(&self) -> &[Fault] {
         &self.faults
     }
 
-    pub(super) fn tell(&self, flaw: Flaw) -> Fault {
-        flaw.in_file(&self.path, &Lines::new(&self.text))
+    pub(super) fn to_diagnostic(&self, error: SpanError) -> Fault {
+        error.in_file(&self.path, &Lines::new(&self.text))
     }
 
     pub(super) fn name(&self) -> Option<&str> {
         self.document.as_ref()?.at("/metadata/name")?.as_text()
     }
 
-    /// The namespace of all its objects, where it names one beyond doubt: a variable is no name.
+    /// The namespace of all its objects, if the overlay is valid and sets a literal one.
     pub(super) fn namespace(&self) -> Option<Namespace> {
         let document = self.document.as_ref().filter(|_| self.faults.is_empty())?;
         document.at("/spec/namespace")?.as_text()?.parse().ok()
     }
 
-    /// What it names as its bases; `None` where that cannot be told beyond doubt.
+    /// The items of `bases`, or `None` if errors make them uncertain.
     pub(super) fn bases(&self) -> Option<&[Node]> {
-        // A field with a slip in its name, or one that stands twice, may be a part of them.
+        // A misspelled or duplicate field may contain further bases.
         let harmless = [
             Code::WrongType,
             Code::BadValue,
-            Code::Surprise,
+            Code::AmbiguousScalar,
             Code::BadOverlay,
         ];
         let document = self.document.as_ref()?;
-        let is_of_a_patch = |fault: &Fault| {
+        let is_in_patch = |fault: &Fault| {
             let lists = ["/spec/images", "/spec/patches"].into_iter();
             let mut all = lists.flat_map(|list| items(document.at(list)));
             all.any(|it| (it.position.line..=it.end.line).contains(&fault.line))
         };
         let is_harmless = |it: &Fault| harmless.iter().any(|code| it.code == *code);
-        let is_sure = self
+        let is_certain = self
             .faults
             .iter()
-            .all(|it| is_harmless(it) || is_of_a_patch(it));
+            .all(|it| is_harmless(it) || is_in_patch(it));
         let bases = items(document.at("/spec/bases"));
-        (is_sure && (1..=MAX_BASES).contains(&bases.len())).then_some(bases)
+        (is_certain && (1..=MAX_BASES).contains(&bases.len())).then_some(bases)
     }
 }
 
@@ -261,7 +261,7 @@ fn has_line(text: &str, wanted: &str) -> bool {
     })
 }
 
-/// The items of a list; of anything else there are none.
+/// The items of a list, or an empty slice for any other node.
 pub(super) fn items(node: Option<&Node>) -> &[Node] {
     match node.map(|node| &node.content) {
         Some(Content::Sequence(items)) => items,

@@ -1,7 +1,8 @@
-//! Leads from a value of a changed document back to the file in which it is written.
+//! Maps positions in a rendered document back to the base or overlay file.
 //!
-//! The lines of each overlay are counted on from a number that no file reaches. So a position says
-//! its file, and what checks a document need not know that it comes from several.
+//! Each overlay's line numbers are offset by a multiple of a stride that exceeds any file's length.
+//! A position thus identifies its file, and validation need not know that a document comes from
+//! several.
 
 use std::sync::Arc;
 
@@ -9,16 +10,16 @@ use kelson_model::code::Code;
 use kelson_model::source::{Fault, Related};
 
 use super::declaration::Overlay;
-use crate::manifest::diagnostics::error::Flaw;
+use crate::manifest::diagnostics::error::SpanError;
 use crate::manifest::yaml::lines::Lines;
 use crate::manifest::yaml::parse::MAX_FILE_BYTES;
 use crate::manifest::yaml::tree::{Content, Node, Position, Range};
 
-/// More lines than a file has.
+/// Greater than the number of lines in any file.
 const STRIDE: u32 = 1 << 21;
 const _: () = assert!(MAX_FILE_BYTES < STRIDE as usize - 2);
 
-/// The overlays that lie over a base, the outermost first.
+/// The overlays applied to a base, outermost first.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Layers(Vec<Arc<Overlay>>);
 
@@ -30,7 +31,7 @@ impl PartialEq for Layers {
 }
 
 impl Layers {
-    /// These with one more below them, and its document with its lines counted on.
+    /// Adds an inner overlay. Also returns its document with offset line numbers.
     pub(super) fn with(&self, overlay: &Arc<Overlay>, document: &Node) -> (Self, Node) {
         let mut layers = self.clone();
         layers.0.push(Arc::clone(overlay));
@@ -49,19 +50,19 @@ impl Layers {
         self.0.get(layer.checked_sub(1)?).map(Arc::as_ref)
     }
 
-    /// The file of a line, and its number there.
-    pub(crate) fn place<'a>(&'a self, base: &'a str, line: u32) -> (&'a str, u32) {
+    /// Converts an offset line number to its file and real line.
+    pub(crate) fn resolve_line<'a>(&'a self, base: &'a str, line: u32) -> (&'a str, u32) {
         let file = self.overlay_of(line).map_or(base, |it| &it.path);
         (file, line % STRIDE)
     }
 
-    /// Moves a fault that was told as one of a base to where its value is written, and names the
-    /// other file. `object`: where the document begins in the base.
+    /// Moves a diagnostic from the base to the file that defines the value, and adds the other file
+    /// as a related position. `object` is the start of the document in the base.
     pub(crate) fn locate(&self, mut fault: Fault, object: Option<Position>) -> Fault {
         let base = fault.file.clone();
         let owner = self.deployed_above(fault.line);
         for related in &mut fault.related {
-            let (file, line) = self.place(&base, related.line);
+            let (file, line) = self.resolve_line(&base, related.line);
             (related.file, related.line) = (file.to_owned(), line);
         }
         let other = match self.overlay_of(fault.line) {
@@ -82,9 +83,9 @@ impl Layers {
         }
         fault.line %= STRIDE;
         fault.end_line %= STRIDE;
-        // What is right under one overlay may be wrong under another.
+        // A fix that is correct under one overlay may be wrong under another.
         fault.replacement = None;
-        // Room for this one, and for one of whoever has found the fault.
+        // Leave space for this related position and for one that the caller adds.
         fault.related.truncate(Fault::MAX_RELATED - 2);
         fault.related.extend(other.map(|(file, at, what)| Related {
             file,
@@ -93,7 +94,7 @@ impl Layers {
             message: what.to_owned(),
         }));
         match owner {
-            Some(overlay) => charged_to(overlay, fault),
+            Some(overlay) => attribute_to(overlay, fault),
             None => fault,
         }
     }
@@ -108,7 +109,7 @@ impl Layers {
 
 /// Moves an error in a base to the overlay that deploys it. An error blocks the objects of its
 /// file, and other overlays may render the same base correctly.
-fn charged_to(overlay: &Overlay, fault: Fault) -> Fault {
+fn attribute_to(overlay: &Overlay, fault: Fault) -> Fault {
     let Some(name) = overlay
         .document
         .as_ref()
@@ -131,7 +132,7 @@ fn charged_to(overlay: &Overlay, fault: Fault) -> Fault {
     Fault {
         code: fault.code,
         related: related.take(Fault::MAX_RELATED - 1).collect(),
-        ..overlay.tell(Flaw::over(
+        ..overlay.to_diagnostic(SpanError::at_range(
             Code::BadOverlay,
             name.range(),
             fault.message,
@@ -147,7 +148,7 @@ fn shift(node: &mut Node, lines: u32) {
     };
     node.position.line += lines;
     node.end.line += lines;
-    node.through.iter_mut().for_each(shift_range);
+    node.alias_range.iter_mut().for_each(shift_range);
     match &mut node.content {
         Content::Scalar(_) => {}
         Content::Sequence(items) => items.iter_mut().for_each(|item| shift(item, lines)),

@@ -1,32 +1,32 @@
-//! Overlays: one set of manifests, changed for one environment.
+//! Applies overlays, which customize a set of base manifests for one environment.
 //!
-//! An Overlay is no object. Its bases are read as trees, changed as trees, and only then checked as
-//! any manifest is, so that every value keeps the place where it is written.
+//! An Overlay is not an object. Its bases are parsed and patched as trees and only then validated
+//! like any manifest, so every value keeps its source position.
 //!
-//! `declaration` (what an Overlay says) → `bases` (the files that it names) → `lay` with
-//! `variables`, `image` and `patch` (the documents that come of them) → `select` (what a commit
-//! asks for, with an overlay or without). `claims` tells bases from plain manifests. `layers` leads
-//! from a value back to its file. `share` is what is kept of each file, so that only the bases on
-//! the desk are laid. `amend` writes into an overlay what was set by hand.
+//! *Flow*: `declaration` parses an Overlay, `bases` finds its files, `render` applies `variables`,
+//! `image` and `patch`, and `select` chooses a commit's objects, with or without an overlay.
+//! `claims` separates bases from plain manifests. `layers` maps a value back to its file.
+//! `contribution` is the cached result per file, so that only bases in the working set are
+//! rendered. `amend` writes manual changes back to an overlay.
 
 mod amend;
 mod bases;
 mod claims;
+mod contribution;
 mod declaration;
 mod image;
-mod lay;
 mod layers;
 mod patch;
+mod render;
 mod select;
-mod share;
 mod variables;
 
 pub use amend::amended;
 pub(crate) use amend::amended_text;
-pub use bases::{Folder, Tree, is_within};
+pub use bases::{ManifestListing, ManifestTree, is_within};
+pub use contribution::Layout;
+pub(crate) use contribution::{Contribution, Contributions, UsageMark};
 pub use declaration::OVERLAY;
 pub(crate) use declaration::{Overlay, overlay_schema};
 pub(crate) use layers::Layers;
-pub use select::Overlays;
-pub use share::Layout;
-pub(crate) use share::{Mark, Share, Shares};
+pub use select::OverlaySelector;

@@ -1,5 +1,5 @@
-//! What a commit with overlays asks for: its plain objects, which include those of overlays with
-//! `deploy`, or those of one overlay.
+//! Selects a commit's desired objects: those of one overlay, or the plain ones, which include those
+//! of overlays with `deploy`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,40 +9,40 @@ use kelson_model::declared::POLICY;
 use kelson_model::object::Namespace;
 use kelson_model::source::{Fault, Related};
 
-use super::bases::{Bases, Tree};
+use super::bases::{Bases, ManifestTree};
 use super::claims::{Claims, MAX_OVERLAYS};
+use super::contribution::Layout;
 use super::declaration::Overlay;
-use super::lay::{Laid, lay, wrong};
 use super::layers::Layers;
-use super::share::Layout;
+use super::render::{RenderedBase, overlay_error, render};
 use crate::manifest::diagnostics::suggestions::nearest;
-use crate::manifest::loading::commit::{Files, Loaded, gather};
-use crate::manifest::loading::file::{self, Outcome};
-use crate::manifest::loading::file_cache::Shelf;
+use crate::manifest::loading::commit::{CheckedFiles, LoadedCommit, assemble};
+use crate::manifest::loading::file::{self, FileOutcome};
+use crate::manifest::loading::file_cache::FileCache;
 use crate::manifest::schema::kinds::Kinds;
-use crate::manifest::yaml::tree::cut;
+use crate::manifest::yaml::tree::truncate;
 
-/// Says what the files of commits ask for, one commit after another.
+/// Selects the desired objects of successive commits.
 #[derive(Debug, Default)]
-pub struct Overlays {
+pub struct OverlaySelector {
     selected: Option<String>,
     /// The files that were overlays when they could last be read.
     known: BTreeSet<Arc<str>>,
-    /// That of what was gathered last.
+    /// The layout of the last assembled commit.
     layout: Option<Layout>,
 }
 
-impl Overlays {
-    /// Asks for the objects of one overlay from now on; `None`: for the plain ones.
+impl OverlaySelector {
+    /// Selects an overlay by name, or the plain objects with `None`.
     pub fn select(&mut self, overlay: Option<String>) {
         self.selected = overlay;
     }
 
-    /// The overlays that were read last, by name, each with the one namespace that it is for.
-    /// Those are left out of which that is not sure.
-    pub fn namespaces(shelf: &Shelf) -> Vec<(String, Namespace)> {
+    /// The name and target namespace of each overlay last read. Overlays without a single certain
+    /// namespace are omitted.
+    pub fn namespaces(file_cache: &FileCache) -> Vec<(String, Namespace)> {
         let mut all: BTreeMap<&str, Option<Namespace>> = BTreeMap::new();
-        let outcomes = shelf.cache.outcomes.values();
+        let outcomes = file_cache.cache.outcomes.values();
         for overlay in outcomes.filter_map(|it| it.overlay.as_ref()) {
             if let Some(name) = overlay.name() {
                 let is_first = !all.contains_key(name);
@@ -54,68 +54,68 @@ impl Overlays {
             .collect()
     }
 
-    /// What the files on the shelf depend on, for what was gathered last and has come to `loaded`
-    /// after all checks. `None`: a fault concerns all files, and none may be on the shelf.
-    pub fn layout(&self, loaded: &Loaded) -> Option<Layout> {
+    /// The layout that cached files depend on, given `loaded`, the last assembled commit after all
+    /// checks. `None` if an error affects all files, so that none may be cached.
+    pub fn layout(&self, loaded: &LoadedCommit) -> Option<Layout> {
         let layout = self.layout.as_ref()?;
         let mut overlays = layout.layers.iter().flat_map(|layers| layers.files());
-        let is_bad = overlays.any(|file| loaded.bad_files.contains(file));
+        let is_bad = overlays.any(|file| loaded.invalid_files.contains(file));
         (!is_bad).then(|| layout.clone())
     }
 
-    /// What the files on the desk ask for, once it is read, with those that they cannot be judged
-    /// without. `unlisted`: what stands where a manifest could stand, and cannot be read as one.
-    /// Without overlays, `tree` is not asked.
+    /// Assembles the objects of the parsed working set, and of the cached files needed to validate
+    /// them. `unlisted` has errors for entries that could be manifests but cannot be read as such.
+    /// `tree` is used only if there are overlays.
     ///
-    /// Where it is not known which files an overlay names, any file may be a base: then there is a
-    /// fault, and no plain object at all.
-    pub fn gather(
+    /// If an overlay's bases are unknown, any file may be a base, so the result is an error and no
+    /// plain objects.
+    pub fn assemble(
         &mut self,
-        shelf: &mut Shelf,
+        file_cache: &mut FileCache,
         kinds: &Kinds,
         unlisted: &[Fault],
-        tree: &mut dyn Tree,
-    ) -> Loaded {
-        // The keys of a base are known only when it is laid.
-        let loaded = self.of_desk(shelf, kinds, unlisted, tree);
-        if shelf.take_down_neighbours() {
-            return self.of_desk(shelf, kinds, unlisted, tree);
+        tree: &mut dyn ManifestTree,
+    ) -> LoadedCommit {
+        // The keys of a base are known only after rendering.
+        let loaded = self.assemble_working_set(file_cache, kinds, unlisted, tree);
+        if file_cache.invalidate_related() {
+            return self.assemble_working_set(file_cache, kinds, unlisted, tree);
         }
         loaded
     }
 
-    fn of_desk(
+    fn assemble_working_set(
         &mut self,
-        shelf: &mut Shelf,
+        file_cache: &mut FileCache,
         kinds: &Kinds,
         unlisted: &[Fault],
-        tree: &mut dyn Tree,
-    ) -> Loaded {
+        tree: &mut dyn ManifestTree,
+    ) -> LoadedCommit {
         self.layout = None;
-        let errors = Vec::from_iter(unlisted.iter().filter(|it| it.keeps_back()).cloned());
-        let before = std::mem::take(&mut shelf.shares);
-        let files = shelf.cache.files(kinds);
-        let Files { outcomes, checker } = files;
+        let errors = Vec::from_iter(unlisted.iter().filter(|it| it.is_blocking()).cloned());
+        let before = std::mem::take(&mut file_cache.contributions);
+        let files = file_cache.cache.files(kinds);
+        let CheckedFiles { outcomes, checker } = files;
         let Some(checker) = checker else {
-            return refused(errors);
+            return errors_only(errors);
         };
         let overlays = outcomes.values().filter_map(|it| it.overlay.clone());
         let overlays: Vec<Arc<Overlay>> = overlays.collect();
-        let hidden = self.hidden(files, &overlays, unlisted);
+        let hidden = self.unreadable_overlays(files, &overlays, unlisted);
         let mut bases = Bases {
             tree,
             checker,
-            shelf: &*shelf,
+            file_cache: &*file_cache,
             before,
-            shares: BTreeMap::new(),
+            contributions: BTreeMap::new(),
             found: BTreeMap::new(),
             warnings: Vec::new(),
         };
-        // First, so that other overlays cannot use up what it may read.
+        // Render it first, so that other overlays cannot exhaust the limit on bases.
         let selected = self.selected.as_deref();
-        let selected = selected.map(|name| of_overlay(name, &overlays, &mut bases));
-        let mut claims = Claims::of(&overlays, &mut bases);
-        claims.doubts.extend(hidden);
+        let selected = selected.map(|name| load_overlay(name, &overlays, &mut bases));
+        let mut claims = Claims::from_overlays(&overlays, &mut bases);
+        claims.errors.extend(hidden);
         let unclaimed = outcomes
             .iter()
             .filter(|(file, outcome)| outcome.overlay.is_none() && !claims.has(&file.path));
@@ -135,31 +135,41 @@ impl Overlays {
                 loaded.policies = policies.cloned().collect();
                 loaded
             }
-            None if claims.doubts.is_empty() => {
-                let (laid, mut faults, layout) = lay(&deployed, &mut bases);
-                self.layout = layout.filter(|_| claims.local_doubts.is_empty());
-                for doubt in &claims.local_doubts {
-                    let blocks = unclaimed.clone().any(|(file, _)| doubt.covers(&file.path));
-                    faults.retain(|it| !doubt.faults.contains(it));
-                    faults.extend(doubt.faults.iter().cloned().map(|fault| match blocks {
-                        true => holding_nearby(fault, &doubt.directory),
+            None if claims.errors.is_empty() => {
+                let (rendered, mut faults, layout) = render(&deployed, &mut bases);
+                self.layout = layout.filter(|_| claims.local_errors.is_empty());
+                for unresolved in &claims.local_errors {
+                    let blocks = unclaimed
+                        .clone()
+                        .any(|(file, _)| unresolved.covers(&file.path));
+                    faults.retain(|it| !unresolved.faults.contains(it));
+                    faults.extend(unresolved.faults.iter().cloned().map(|fault| match blocks {
+                        true => with_local_block_hint(fault, &unresolved.directory),
                         false => fault,
                     }));
                 }
-                let laid = Vec::from_iter(laid.into_iter().map(|it| check(it, &mut bases)));
+                let rendered = Vec::from_iter(rendered.into_iter().map(|it| check(it, &mut bases)));
                 let none = Arc::new(Layers::default());
                 for (file, outcome) in plain.clone() {
-                    bases.share(file).outcomes = vec![(Arc::clone(&none), Arc::clone(outcome))];
+                    bases.contribution(file).outcomes =
+                        vec![(Arc::clone(&none), Arc::clone(outcome))];
                 }
-                let all = plain.map(|(_, outcome)| outcome).chain(&laid);
-                let mut loaded = gather(all.map(Arc::as_ref));
+                let all = plain.map(|(_, outcome)| outcome).chain(&rendered);
+                let mut loaded = assemble(all.map(Arc::as_ref));
                 faults.extend(errors);
-                loaded.refuse(faults);
+                loaded.reject(faults);
                 loaded
             }
             None => {
-                let mut loaded = refused(claims.doubts.iter().cloned().map(holding_all).collect());
-                loaded.refuse(errors);
+                let mut loaded = errors_only(
+                    claims
+                        .errors
+                        .iter()
+                        .cloned()
+                        .map(with_global_block_hint)
+                        .collect(),
+                );
+                loaded.reject(errors);
                 loaded
             }
         };
@@ -173,14 +183,15 @@ impl Overlays {
         let names = names.filter(|name| others.iter().all(|it| it.name() != Some(*name)));
         loaded.deployed_overlays = names.map(str::to_owned).collect();
         loaded.warnings = bases.warnings;
-        shelf.shares = bases.shares;
+        file_cache.contributions = bases.contributions;
         loaded
     }
 
-    /// What cannot be read and may be an overlay: by its path, or because it was one.
-    fn hidden(
+    /// Errors for unreadable paths that may hide an overlay, judging by their name or because they
+    /// held one before.
+    fn unreadable_overlays(
         &mut self,
-        files: Files<'_>,
+        files: CheckedFiles<'_>,
         overlays: &[Arc<Overlay>],
         unlisted: &[Fault],
     ) -> Vec<Fault> {
@@ -193,7 +204,8 @@ impl Overlays {
         for fault in unread.chain(unlisted) {
             let place = fault.file.trim_end_matches(".kelsonignore");
             let below: Vec<_> = missing.iter().filter(|it| it.starts_with(place)).collect();
-            if !below.is_empty() || fault.keeps_back() && place.to_lowercase().contains("overlay") {
+            if !below.is_empty() || fault.is_blocking() && place.to_lowercase().contains("overlay")
+            {
                 // A linked directory is only a warning, unless it has replaced a known overlay.
                 let code = Code::UnreadableFile.into();
                 hidden.push(Fault {
@@ -207,28 +219,33 @@ impl Overlays {
     }
 }
 
-fn of_overlay(name: &str, all: &[Arc<Overlay>], bases: &mut Bases<'_>) -> (Loaded, Option<Layout>) {
+fn load_overlay(
+    name: &str,
+    all: &[Arc<Overlay>],
+    bases: &mut Bases<'_>,
+) -> (LoadedCommit, Option<Layout>) {
     let mut named = all.iter().filter(|it| it.name() == Some(name));
     let overlay = match (named.next(), named.next()) {
         (Some(overlay), None) => overlay,
-        (Some(one), Some(other)) => return (refused(twice(name, one, other)), None),
-        (None, _) => return (refused(unknown(name, all)), None),
+        (Some(one), Some(other)) => return (errors_only(duplicate_errors(name, one, other)), None),
+        (None, _) => return (errors_only(unknown_overlay_errors(name, all)), None),
     };
-    let (laid, faults, layout) = lay(std::slice::from_ref(overlay), bases);
-    let outcomes: Vec<Arc<Outcome>> = laid.into_iter().map(|it| check(it, bases)).collect();
-    let mut loaded = gather(outcomes.iter().map(Arc::as_ref));
-    loaded.refuse(faults);
+    let (rendered, faults, layout) = render(std::slice::from_ref(overlay), bases);
+    let outcomes: Vec<Arc<FileOutcome>> = rendered.into_iter().map(|it| check(it, bases)).collect();
+    let mut loaded = assemble(outcomes.iter().map(Arc::as_ref));
+    loaded.reject(faults);
     (loaded, layout)
 }
 
-/// What a base comes to, which is added to its share. Under the same layers it is checked once.
-fn check(base: Laid, bases: &mut Bases<'_>) -> Arc<Outcome> {
-    let times = bases.share(&base.file).outcomes.len();
+/// Validates a rendered base and records its contribution. The result is reused while the layers
+/// are unchanged.
+fn check(base: RenderedBase, bases: &mut Bases<'_>) -> Arc<FileOutcome> {
+    let times = bases.contribution(&base.file).outcomes.len();
     let before = bases.before.get(&base.file);
-    let before = before.and_then(|share| share.outcomes.get(times));
+    let before = before.and_then(|contribution| contribution.outcomes.get(times));
     let outcome = match before.filter(|(layers, _)| *layers == base.layers) {
         Some((_, outcome)) => Arc::clone(outcome),
-        None => Arc::new(file::check_laid(
+        None => Arc::new(file::check_rendered(
             &base.file.path,
             &base.text,
             &base.documents,
@@ -236,20 +253,22 @@ fn check(base: Laid, bases: &mut Bases<'_>) -> Arc<Outcome> {
             bases.checker,
         )),
     };
-    let share = bases.share(&base.file);
-    share.work += base.work;
-    share.marks.extend(base.marks);
-    share.outcomes.push((base.layers, Arc::clone(&outcome)));
+    let contribution = bases.contribution(&base.file);
+    contribution.work += base.work;
+    contribution.marks.extend(base.marks);
+    contribution
+        .outcomes
+        .push((base.layers, Arc::clone(&outcome)));
     outcome
 }
 
-fn refused(faults: Vec<Fault>) -> Loaded {
-    let mut loaded = Loaded::default();
-    loaded.refuse(faults);
+fn errors_only(faults: Vec<Fault>) -> LoadedCommit {
+    let mut loaded = LoadedCommit::default();
+    loaded.reject(faults);
     loaded
 }
 
-fn holding_all(mut fault: Fault) -> Fault {
+fn with_global_block_hint(mut fault: Fault) -> Fault {
     fault.hint.push_str(
         "; no manifest is accepted until this overlay's bases are known, because any could \
          be a base",
@@ -257,7 +276,7 @@ fn holding_all(mut fault: Fault) -> Fault {
     fault
 }
 
-fn holding_nearby(mut fault: Fault, directory: &str) -> Fault {
+fn with_local_block_hint(mut fault: Fault, directory: &str) -> Fault {
     let place = match directory {
         "" => "the repository".to_owned(),
         _ => format!("{directory}/"),
@@ -270,11 +289,11 @@ fn holding_nearby(mut fault: Fault, directory: &str) -> Fault {
     fault
 }
 
-/// That there is no such overlay, and what is wrong with the files that may be it.
-fn unknown(name: &str, all: &[Arc<Overlay>]) -> Vec<Fault> {
-    let name = cut(name);
+/// The error for an unknown overlay, with those of unnamed overlays that may be the intended one.
+fn unknown_overlay_errors(name: &str, all: &[Arc<Overlay>]) -> Vec<Fault> {
+    let name = truncate(name);
     let hint = match nearest(&name, all.iter().filter_map(|it| it.name())) {
-        Some(meant) => format!("did you mean {}?", meant.word),
+        Some(suggestion) => format!("did you mean {}?", suggestion.word),
         None => "commit the Overlay with the manifests, or choose another; an environment with \
             `after` gets it only after promotion"
             .to_owned(),
@@ -282,17 +301,21 @@ fn unknown(name: &str, all: &[Arc<Overlay>]) -> Vec<Fault> {
     let message = format!("there is no Overlay {name}");
     let nameless = all.iter().filter(|it| it.name().is_none());
     let faults = nameless.flat_map(|it| it.faults.iter().cloned());
-    let fault = Fault::of_file(Code::BadOverlay, "", message, hint);
+    let fault = Fault::for_file(Code::BadOverlay, "", message, hint);
     faults.chain([fault]).collect()
 }
 
-fn twice(name: &str, one: &Overlay, other: &Overlay) -> Vec<Fault> {
-    let told = [(one, other), (other, one)].into_iter();
-    let told = told.filter_map(|(here, there)| {
+fn duplicate_errors(name: &str, one: &Overlay, other: &Overlay) -> Vec<Fault> {
+    let errors = [(one, other), (other, one)].into_iter();
+    let errors = errors.filter_map(|(here, there)| {
         let node = here.document.as_ref()?.at("/metadata/name")?;
         let place = there.document.as_ref()?.at("/metadata/name")?.position;
         let message = format!("the Overlay {name} is defined here and in {}", there.path);
-        let mut fault = here.tell(wrong(node, message, "give one of them another name"));
+        let mut fault = here.to_diagnostic(overlay_error(
+            node,
+            message,
+            "give one of them another name",
+        ));
         fault.related.push(Related {
             file: there.path.to_string(),
             line: place.line,
@@ -301,5 +324,5 @@ fn twice(name: &str, one: &Overlay, other: &Overlay) -> Vec<Fault> {
         });
         Some(fault)
     });
-    told.collect()
+    errors.collect()
 }

@@ -1,74 +1,79 @@
-//! Variables: `$(vars.NAME)` in values, never in keys.
+//! Substitutes overlay variables, `$(vars.NAME)`, in values. Keys cannot contain them.
 //!
-//! `${NAME}` and `$$` are the tasks' own, and stay as they are.
+//! `${NAME}` and `$$` are expanded for the task later, and are left unchanged.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::discriminant;
 use std::sync::Arc;
 
-use super::lay::{Budget, wrong};
-use crate::manifest::diagnostics::error::Flaw;
+use super::render::{Budget, overlay_error};
+use crate::manifest::diagnostics::error::SpanError;
 use crate::manifest::diagnostics::suggestions::nearest;
-use crate::manifest::yaml::tree::{Content, Node, Scalar, cut};
+use crate::manifest::yaml::tree::{Content, Node, Scalar, truncate};
 
-pub(super) const OPENING: &str = "$(vars.";
+pub(super) const VARIABLE_PREFIX: &str = "$(vars.";
 
-/// The variables in reach, each with its value and the place of that.
+/// The variables in scope, each with its value and position.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Variables(BTreeMap<String, Arc<(Node, Scalar)>>);
 
 impl Variables {
-    /// These, and those of an overlay below them that they do not name.
-    pub(super) fn over(&self, overlay: &Node) -> Result<Self, Flaw> {
+    /// Adds the variables of an inner overlay. Outer values take precedence.
+    pub(super) fn with_defaults_from(&self, overlay: &Node) -> Result<Self, SpanError> {
         let mut all = self.clone();
         let own = overlay.at("/spec/vars").and_then(Node::as_mapping);
         for entry in own.unwrap_or_default() {
             let Content::Scalar(scalar) = &entry.value.content else {
                 continue;
             };
-            if scalar.text.contains(OPENING) {
+            if scalar.text.contains(VARIABLE_PREFIX) {
                 let message = format!("vars.{} refers to another variable", entry.key);
-                return Err(wrong(&entry.value, message, "use a literal value"));
+                return Err(overlay_error(&entry.value, message, "use a literal value"));
             }
             let value = || Arc::new((entry.value.clone(), scalar.clone()));
             let (node, given) = &**all.0.entry(entry.key.clone()).or_insert_with(value);
-            if discriminant(&given.meaning) != discriminant(&scalar.meaning) {
+            if discriminant(&given.scalar_type) != discriminant(&scalar.scalar_type) {
                 let (name, is, was) = (&entry.key, node.describe(), entry.value.describe());
                 let message = format!("vars.{name} is {is}, but overrides {was}");
-                let flaw = wrong(
+                let error = overlay_error(
                     node,
                     message,
                     "a variable keeps its type; quotes make a string",
                 );
-                return Err(flaw.with_related(entry.value.position, "its type is set here"));
+                return Err(error.with_related(entry.value.position, "its type is set here"));
             }
         }
         Ok(all)
     }
 
-    /// Puts their values into a tree, and notes which were used.
-    pub(super) fn fill(
+    /// Substitutes variables in a tree, and records which were used.
+    pub(super) fn substitute(
         &self,
         node: &mut Node,
         used: &mut BTreeSet<String>,
         budget: &mut Budget,
-    ) -> Result<(), Flaw> {
+    ) -> Result<(), SpanError> {
         let scalar = match &mut node.content {
-            Content::Scalar(scalar) if scalar.text.contains(OPENING) => scalar.clone(),
+            Content::Scalar(scalar) if scalar.text.contains(VARIABLE_PREFIX) => scalar.clone(),
             Content::Scalar(_) => return Ok(()),
             Content::Sequence(items) => {
                 let mut items = items.iter_mut();
-                return items.try_for_each(|item| self.fill(item, used, budget));
+                return items.try_for_each(|item| self.substitute(item, used, budget));
             }
             Content::Mapping(entries) => {
                 return entries.iter_mut().try_for_each(|entry| {
-                    if entry.key.contains(OPENING) {
+                    if entry.key.contains(VARIABLE_PREFIX) {
                         let mut key = entry.value.clone();
                         (key.position, key.end) = (entry.key_range.start, entry.key_range.end);
-                        let message = format!("the key {} refers to a variable", cut(&entry.key));
-                        return Err(wrong(&key, message, "variables are allowed only in values"));
+                        let message =
+                            format!("the key {} refers to a variable", truncate(&entry.key));
+                        return Err(overlay_error(
+                            &key,
+                            message,
+                            "variables are allowed only in values",
+                        ));
                     }
-                    self.fill(&mut entry.value, used, budget)
+                    self.substitute(&mut entry.value, used, budget)
                 });
             }
         };
@@ -76,26 +81,26 @@ impl Variables {
         let mut rest = scalar.text.as_str();
         while let Some((before, from)) = rest.find('$').and_then(|at| rest.split_at_checked(at)) {
             text.push_str(before);
-            let Some(inside) = from.strip_prefix(OPENING) else {
+            let Some(inside) = from.strip_prefix(VARIABLE_PREFIX) else {
                 let sign = if from.starts_with("$$") { "$$" } else { "$" };
                 text.push_str(sign);
                 rest = from.strip_prefix(sign).unwrap_or_default();
                 continue;
             };
-            let Some((name, behind)) = inside.split_once(')') else {
-                let message = format!("{} has no closing bracket", cut(from));
-                return Err(wrong(node, message, "write $(vars.NAME)"));
+            let Some((name, after)) = inside.split_once(')') else {
+                let message = format!("{} has no closing bracket", truncate(from));
+                return Err(overlay_error(node, message, "write $(vars.NAME)"));
             };
             let (value, given) = &**self.0.get(name).ok_or_else(|| self.unknown(name, node))?;
-            budget.pay_for(value, node)?;
+            budget.charge_copy(value, node)?;
             used.insert(name.to_owned());
-            // Alone and without quotes it is the variable itself: of its type, and from its place.
-            if scalar.is_plain && from.len() == scalar.text.len() && behind.is_empty() {
+            // An unquoted scalar that is only a reference takes the variable's type and position.
+            if scalar.is_plain && from.len() == scalar.text.len() && after.is_empty() {
                 *node = value.clone();
                 return Ok(());
             }
             text.push_str(&given.text);
-            rest = behind;
+            rest = after;
         }
         text.push_str(rest);
         node.content = Content::Scalar(Scalar {
@@ -106,12 +111,12 @@ impl Variables {
         Ok(())
     }
 
-    fn unknown(&self, name: &str, node: &Node) -> Flaw {
-        let name = cut(name);
+    fn unknown(&self, name: &str, node: &Node) -> SpanError {
+        let name = truncate(name);
         let hint = match nearest(&name, self.0.keys().map(String::as_str)) {
-            Some(meant) => format!("did you mean {}?", meant.word),
+            Some(suggestion) => format!("did you mean {}?", suggestion.word),
             None => "give it a value in spec.vars of the overlay".to_owned(),
         };
-        wrong(node, format!("there is no variable {name}"), &hint)
+        overlay_error(node, format!("there is no variable {name}"), &hint)
     }
 }

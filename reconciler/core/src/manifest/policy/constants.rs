@@ -1,20 +1,20 @@
-//! Errors in the constant parts of a rule, which would otherwise surface only when an object first
-//! reaches them. They are checked in manifests, never in a policy that is already in force.
+//! Finds errors in the constant parts of a rule, which would otherwise surface only when an object
+//! first reaches them. Only manifests are checked, never a policy that is already active.
 
 use super::evaluate::constant_error;
-use super::rule::{Form, Rule};
+use super::rule::{ExprKind, Rule};
 use super::tokens::{Token, tokens};
 use super::value::Value;
-use crate::manifest::yaml::tree::cut;
+use crate::manifest::yaml::tree::truncate;
 
 /// The first string literal that its conversion function cannot parse.
 pub(super) fn invalid_literal(rule: &str) -> Option<String> {
     tokens(rule).ok()?.windows(4).find_map(|call| {
         let [
             (_, Token::Name(function)),
-            (_, Token::Sign("(")),
+            (_, Token::Symbol("(")),
             (_, Token::Literal(Value::Text(text))),
-            (_, Token::Sign(")")),
+            (_, Token::Symbol(")")),
         ] = call
         else {
             return None;
@@ -25,7 +25,7 @@ pub(super) fn invalid_literal(rule: &str) -> Option<String> {
             "int" if text.parse::<i64>().is_err() => "an integer",
             _ => return None,
         };
-        Some(format!("'{}' is not {expected}", cut(text)))
+        Some(format!("'{}' is not {expected}", truncate(text)))
     })
 }
 
@@ -34,14 +34,15 @@ pub(super) fn certain_error(rule: &Rule) -> Option<String> {
     if is_constant(rule) {
         return constant_error(rule);
     }
-    if let Form::Binary("/" | "%", _, divisor) = &*rule.form
-        && matches!(&*divisor.form, Form::Literal(value) if value.millionths() == Some(0))
+    if let ExprKind::Binary("/" | "%", _, divisor) = &*rule.kind
+        && matches!(&*divisor.kind, ExprKind::Literal(value) if value.millionths() == Some(0))
     {
         return Some("it divides by zero".to_owned());
     }
-    rule.form.operands().into_iter().find_map(certain_error)
+    rule.kind.operands().into_iter().find_map(certain_error)
 }
 
 fn is_constant(rule: &Rule) -> bool {
-    !matches!(*rule.form, Form::Variable(_)) && rule.form.operands().into_iter().all(is_constant)
+    !matches!(*rule.kind, ExprKind::Variable(_))
+        && rule.kind.operands().into_iter().all(is_constant)
 }

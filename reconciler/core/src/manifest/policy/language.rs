@@ -8,7 +8,7 @@ use serde_json::Value as Json;
 use super::evaluate::holds;
 use super::rule::{self, Rule};
 use super::standard::{Object, Program};
-use super::tokens::Wrong;
+use super::tokens::RuleError;
 use super::value::Value;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize)]
@@ -43,9 +43,9 @@ impl Subject {
 }
 
 impl Language {
-    pub(super) fn compile(self, source: &str) -> Result<Compiled, Wrong> {
+    pub(super) fn compile(self, source: &str) -> Result<Compiled, RuleError> {
         match self {
-            Self::Legacy => rule::read(source).map(Compiled::Legacy),
+            Self::Legacy => rule::parse(source).map(Compiled::Legacy),
             Self::Cel => Program::compile(source).map(Compiled::Cel),
         }
     }
@@ -60,7 +60,11 @@ impl Compiled {
             cel,
         } = subject;
         match self {
-            Self::Legacy(rule) => holds(rule, legacy.get_or_init(|| Value::of(document)), steps),
+            Self::Legacy(rule) => holds(
+                rule,
+                legacy.get_or_init(|| Value::from_json(document)),
+                steps,
+            ),
             Self::Cel(program) => program.holds(cel.get_or_init(|| Object::new(document)), steps),
         }
     }

@@ -1,22 +1,22 @@
-//! Policies: rules that other objects are held to.
+//! Admission policies: rules that other objects must satisfy.
 //!
-//! `schema` (what a Policy says) → `language` (its compiled rule) → `judge` (all objects of a
-//! commit).
+//! `schema` defines the Policy kind, `language` compiles a rule, and `admission` evaluates the
+//! policies for all objects of a commit.
 //!
 //! `standard` evaluates CEL. `tokens`, `rule`, `value` and `evaluate` implement the legacy dialect
 //! of policies without `language`. It is frozen: it gains no syntax, and its results do not change.
 
+mod admission;
 mod constants;
 mod evaluate;
-mod judge;
 mod language;
 mod rule;
 mod schema;
-mod slips;
 mod standard;
 mod tokens;
 mod value;
+mod warnings;
 
-pub use judge::Policies;
-pub(crate) use schema::{policy_schema, wrong_rule};
-pub(crate) use slips::slips;
+pub use admission::Policies;
+pub(crate) use schema::{policy_schema, rule_error};
+pub(crate) use warnings::policy_warnings;

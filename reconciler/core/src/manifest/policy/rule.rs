@@ -1,25 +1,25 @@
-//! Reads a rule. Names, functions and patterns are checked here, so that a slip is a fault of the
-//! Policy and not of the objects that it meets.
+//! Parses a legacy policy rule. Names, functions and patterns are checked here, so that a typo is
+//! an error in the Policy and not in the objects that it matches.
 
 use std::iter::Peekable;
 use std::vec::IntoIter;
 
 use regex::bytes::{Regex, RegexBuilder};
 
-use super::tokens::{Token, Wrong, tokens};
+use super::tokens::{RuleError, Token, tokens};
 use super::value::Value;
 
-/// Longest rule, in characters.
+/// Maximum length of a rule, in characters.
 pub(super) const MAX_LENGTH: usize = 2048;
-/// Deepest expression; reading and evaluating recurse no deeper.
+/// Maximum expression depth, which bounds recursion in the parser and the evaluator.
 const MAX_DEPTH: usize = 40;
-/// Most patterns of one rule.
+/// Maximum number of patterns per rule.
 const MAX_PATTERNS: usize = 8;
-/// Largest compiled pattern, in bytes.
+/// Maximum size of a compiled pattern, in bytes.
 const MAX_PATTERN_BYTES: usize = 16 << 10;
 
-/// Signs between two operands, those that bind least first.
-const LEVELS: [&[&str]; 5] = [
+/// Binary operators, from lowest to highest precedence.
+const PRECEDENCE: [&[&str]; 5] = [
     &["||"],
     &["&&"],
     &["==", "!=", "<", "<=", ">", ">=", "in"],
@@ -30,14 +30,14 @@ const LEVELS: [&[&str]; 5] = [
 /// One expression.
 #[derive(Debug)]
 pub(super) struct Rule {
-    pub(super) form: Box<Form>,
+    pub(super) kind: Box<ExprKind>,
     depth: usize,
 }
 
 #[derive(Debug)]
-pub(super) enum Form {
+pub(super) enum ExprKind {
     Literal(Value),
-    /// By its place among those in reach; `object` is the first.
+    /// An index into the variables in scope. `object` is 0.
     Variable(usize),
     List(Vec<Rule>),
     Field(Rule, String),
@@ -46,15 +46,15 @@ pub(super) enum Form {
     Not(Rule),
     Binary(&'static str, Rule, Rule),
     /// Condition, then, else.
-    Choice(Rule, Rule, Rule),
+    Conditional(Rule, Rule, Rule),
     Call(Function, Rule),
     Search(Search, Rule, Rule),
     Matches(Rule, Regex),
-    /// Over what, and what is asked of each.
-    Each(Each, Rule, Rule),
+    /// The macro, its range and its body.
+    Comprehension(Comprehension, Rule, Rule),
 }
 
-impl Form {
+impl ExprKind {
     pub(super) fn operands(&self) -> Vec<&Rule> {
         match self {
             Self::Literal(_) | Self::Variable(_) => Vec::new(),
@@ -67,8 +67,8 @@ impl Form {
             Self::Index(a, b)
             | Self::Binary(_, a, b)
             | Self::Search(_, a, b)
-            | Self::Each(_, a, b) => vec![a, b],
-            Self::Choice(a, b, c) => vec![a, b, c],
+            | Self::Comprehension(_, a, b) => vec![a, b],
+            Self::Conditional(a, b, c) => vec![a, b, c],
         }
     }
 }
@@ -89,7 +89,7 @@ pub(super) enum Search {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Each {
+pub(super) enum Comprehension {
     All,
     Exists,
     ExistsOne,
@@ -97,30 +97,30 @@ pub(super) enum Each {
     Map,
 }
 
-/// Reads a whole rule.
-pub(super) fn read(text: &str) -> Result<Rule, Wrong> {
+/// Parses a complete rule.
+pub(super) fn parse(text: &str) -> Result<Rule, RuleError> {
     let length = text.chars().count();
     if length > MAX_LENGTH {
         let message = format!("a rule has at most {MAX_LENGTH} characters");
-        return Err(Wrong { at: 0, message });
+        return Err(RuleError { at: 0, message });
     }
-    let mut reader = Reader {
+    let mut parser = Parser {
         tokens: tokens(text)?.into_iter().peekable(),
         length,
         variables: vec!["object".to_owned()],
         nesting: 0,
         patterns: 0,
     };
-    let rule = reader.expression()?;
-    match reader.tokens.peek() {
+    let rule = parser.expression()?;
+    match parser.tokens.peek() {
         None => Ok(rule),
         Some(_) => {
-            Err(reader.wrong("unexpected input after the expression; && or || may be missing"))
+            Err(parser.error("unexpected input after the expression; && or || may be missing"))
         }
     }
 }
 
-struct Reader {
+struct Parser {
     tokens: Peekable<IntoIter<(usize, Token)>>,
     length: usize,
     variables: Vec<String>,
@@ -128,143 +128,143 @@ struct Reader {
     patterns: usize,
 }
 
-impl Reader {
+impl Parser {
     fn at(&mut self) -> usize {
         self.tokens.peek().map_or(self.length, |(at, _)| *at)
     }
 
-    fn wrong(&mut self, message: &str) -> Wrong {
+    fn error(&mut self, message: &str) -> RuleError {
         let (at, message) = (self.at(), message.to_owned());
-        Wrong { at, message }
+        RuleError { at, message }
     }
 
-    fn too_deep(&mut self) -> Wrong {
-        self.wrong(&format!("a rule is nested at most {MAX_DEPTH} levels deep"))
+    fn too_deep(&mut self) -> RuleError {
+        self.error(&format!("a rule is nested at most {MAX_DEPTH} levels deep"))
     }
 
-    /// Takes the next token if it is one of these signs.
-    fn take(&mut self, signs: &[&str]) -> Option<&'static str> {
-        let (_, Token::Sign(sign)) = *self.tokens.peek()? else {
+    /// Consumes the next token if it is one of these symbols.
+    fn accept(&mut self, symbols: &[&str]) -> Option<&'static str> {
+        let (_, Token::Symbol(symbol)) = *self.tokens.peek()? else {
             return None;
         };
-        self.tokens.next_if(|_| signs.contains(&sign))?;
-        Some(sign)
+        self.tokens.next_if(|_| symbols.contains(&symbol))?;
+        Some(symbol)
     }
 
-    fn want(&mut self, sign: &str) -> Result<(), Wrong> {
-        match self.take(&[sign]) {
+    fn require(&mut self, symbol: &str) -> Result<(), RuleError> {
+        match self.accept(&[symbol]) {
             Some(_) => Ok(()),
-            None => Err(self.wrong(&format!("`{sign}` is missing here"))),
+            None => Err(self.error(&format!("`{symbol}` is missing here"))),
         }
     }
 
-    fn name(&mut self) -> Result<String, Wrong> {
-        let wrong = self.wrong("a name is missing here");
+    fn name(&mut self) -> Result<String, RuleError> {
+        let error = self.error("a name is missing here");
         let Some((_, Token::Name(name))) = self.tokens.next() else {
-            return Err(wrong);
+            return Err(error);
         };
         Ok(name)
     }
 
-    fn make(&mut self, form: Form) -> Result<Rule, Wrong> {
-        let below = form.operands().iter().map(|it| it.depth).max().unwrap_or(0);
+    fn make(&mut self, kind: ExprKind) -> Result<Rule, RuleError> {
+        let below = kind.operands().iter().map(|it| it.depth).max().unwrap_or(0);
         if below >= MAX_DEPTH {
             return Err(self.too_deep());
         }
-        let (form, depth) = (Box::new(form), below + 1);
-        Ok(Rule { form, depth })
+        let (kind, depth) = (Box::new(kind), below + 1);
+        Ok(Rule { kind, depth })
     }
 
-    fn expression(&mut self) -> Result<Rule, Wrong> {
+    fn expression(&mut self) -> Result<Rule, RuleError> {
         if self.nesting >= MAX_DEPTH {
             return Err(self.too_deep());
         }
         self.nesting += 1;
         let mut rule = self.binary(0)?;
-        if self.take(&["?"]).is_some() {
+        if self.accept(&["?"]).is_some() {
             let then = self.expression()?;
-            self.want(":")?;
+            self.require(":")?;
             let otherwise = self.expression()?;
-            rule = self.make(Form::Choice(rule, then, otherwise))?;
+            rule = self.make(ExprKind::Conditional(rule, then, otherwise))?;
         }
         self.nesting -= 1;
         Ok(rule)
     }
 
-    fn binary(&mut self, level: usize) -> Result<Rule, Wrong> {
-        let Some(signs) = LEVELS.get(level) else {
+    fn binary(&mut self, level: usize) -> Result<Rule, RuleError> {
+        let Some(symbols) = PRECEDENCE.get(level) else {
             return self.unary();
         };
         let mut left = self.binary(level + 1)?;
-        while let Some(sign) = self.take(signs) {
+        while let Some(symbol) = self.accept(symbols) {
             let right = self.binary(level + 1)?;
-            left = self.make(Form::Binary(sign, left, right))?;
+            left = self.make(ExprKind::Binary(symbol, left, right))?;
         }
         Ok(left)
     }
 
-    fn unary(&mut self) -> Result<Rule, Wrong> {
-        let signs: Vec<&str> = std::iter::from_fn(|| self.take(&["!", "-"])).collect();
+    fn unary(&mut self) -> Result<Rule, RuleError> {
+        let symbols: Vec<&str> = std::iter::from_fn(|| self.accept(&["!", "-"])).collect();
         let mut rule = self.primary()?;
-        while let Some(sign) = self.take(&[".", "["]) {
-            let form = match sign {
+        while let Some(symbol) = self.accept(&[".", "["]) {
+            let kind = match symbol {
                 "." => self.member(rule)?,
-                _ => Form::Index(rule, self.until("]")?),
+                _ => ExprKind::Index(rule, self.expression_until("]")?),
             };
-            rule = self.make(form)?;
+            rule = self.make(kind)?;
         }
-        for sign in signs.into_iter().rev() {
-            let form = match sign {
-                "!" => Form::Not(rule),
-                _ => Form::Binary("-", self.make(Form::Literal(Value::Int(0)))?, rule),
+        for symbol in symbols.into_iter().rev() {
+            let kind = match symbol {
+                "!" => ExprKind::Not(rule),
+                _ => ExprKind::Binary("-", self.make(ExprKind::Literal(Value::Int(0)))?, rule),
             };
-            rule = self.make(form)?;
+            rule = self.make(kind)?;
         }
         Ok(rule)
     }
 
-    /// An expression, and the sign behind it.
-    fn until(&mut self, sign: &str) -> Result<Rule, Wrong> {
+    /// Parses an expression and its closing symbol.
+    fn expression_until(&mut self, symbol: &str) -> Result<Rule, RuleError> {
         let rule = self.expression()?;
-        self.want(sign)?;
+        self.require(symbol)?;
         Ok(rule)
     }
 
-    fn primary(&mut self) -> Result<Rule, Wrong> {
-        let missing = self.wrong("a value is missing here");
-        let form = match self.tokens.next() {
-            Some((_, Token::Literal(value))) => Form::Literal(value),
-            Some((_, Token::Sign("("))) => return self.until(")"),
-            Some((_, Token::Sign("["))) => self.list()?,
-            Some((at, Token::Name(name))) => self.named(at, &name)?,
-            Some((_, Token::Sign(_))) | None => return Err(missing),
+    fn primary(&mut self) -> Result<Rule, RuleError> {
+        let missing = self.error("a value is missing here");
+        let kind = match self.tokens.next() {
+            Some((_, Token::Literal(value))) => ExprKind::Literal(value),
+            Some((_, Token::Symbol("("))) => return self.expression_until(")"),
+            Some((_, Token::Symbol("["))) => self.list()?,
+            Some((at, Token::Name(name))) => self.identifier(at, &name)?,
+            Some((_, Token::Symbol(_))) | None => return Err(missing),
         };
-        self.make(form)
+        self.make(kind)
     }
 
-    fn list(&mut self) -> Result<Form, Wrong> {
+    fn list(&mut self) -> Result<ExprKind, RuleError> {
         let mut items = Vec::new();
-        while self.take(&["]"]).is_none() {
+        while self.accept(&["]"]).is_none() {
             items.push(self.expression()?);
-            if self.take(&[","]).is_none() {
-                self.want("]")?;
+            if self.accept(&[","]).is_none() {
+                self.require("]")?;
                 break;
             }
         }
-        Ok(Form::List(items))
+        Ok(ExprKind::List(items))
     }
 
     /// A variable, or a call of a function.
-    fn named(&mut self, at: usize, name: &str) -> Result<Form, Wrong> {
-        let wrong = |message: String| Wrong { at, message };
-        if self.take(&["("]).is_none() {
+    fn identifier(&mut self, at: usize, name: &str) -> Result<ExprKind, RuleError> {
+        let error = |message: String| RuleError { at, message };
+        if self.accept(&["("]).is_none() {
             let place = self.variables.iter().rposition(|known| known == name);
             let unknown = || {
-                wrong(format!(
+                error(format!(
                     "unknown variable `{name}`; the manifest is `object`"
                 ))
             };
-            return place.map(Form::Variable).ok_or_else(unknown);
+            return place.map(ExprKind::Variable).ok_or_else(unknown);
         }
         let function = match name {
             "size" => Function::Size,
@@ -272,61 +272,79 @@ impl Reader {
             "quantity" => Function::Quantity,
             "duration" => Function::Duration,
             "has" => {
-                let Form::Field(of, field) = *self.until(")")?.form else {
-                    return Err(wrong("has takes a field: has(object.spec.x)".to_owned()));
+                let ExprKind::Field(operand, field) = *self.expression_until(")")?.kind else {
+                    return Err(error("has takes a field: has(object.spec.x)".to_owned()));
                 };
-                return Ok(Form::Has(of, field));
+                return Ok(ExprKind::Has(operand, field));
             }
-            _ => return Err(wrong(format!("there is no function `{name}`"))),
+            _ => return Err(error(format!("there is no function `{name}`"))),
         };
-        Ok(Form::Call(function, self.until(")")?))
+        Ok(ExprKind::Call(function, self.expression_until(")")?))
     }
 
-    /// What stands behind a dot.
-    fn member(&mut self, of: Rule) -> Result<Form, Wrong> {
+    /// Parses the field or method call after a dot.
+    fn member(&mut self, operand: Rule) -> Result<ExprKind, RuleError> {
         let (at, name) = (self.at(), self.name()?);
-        if self.take(&["("]).is_none() {
-            return Ok(Form::Field(of, name));
+        if self.accept(&["("]).is_none() {
+            return Ok(ExprKind::Field(operand, name));
         }
         match name.as_str() {
-            "size" => self.want(")").map(|()| Form::Call(Function::Size, of)),
-            "contains" => Ok(Form::Search(Search::Contains, of, self.until(")")?)),
-            "startsWith" => Ok(Form::Search(Search::StartsWith, of, self.until(")")?)),
-            "endsWith" => Ok(Form::Search(Search::EndsWith, of, self.until(")")?)),
-            "matches" => Ok(Form::Matches(of, self.pattern()?)),
-            "all" => self.each(Each::All, of),
-            "exists" => self.each(Each::Exists, of),
-            "exists_one" => self.each(Each::ExistsOne, of),
-            "filter" => self.each(Each::Filter, of),
-            "map" => self.each(Each::Map, of),
+            "size" => self
+                .require(")")
+                .map(|()| ExprKind::Call(Function::Size, operand)),
+            "contains" => Ok(ExprKind::Search(
+                Search::Contains,
+                operand,
+                self.expression_until(")")?,
+            )),
+            "startsWith" => Ok(ExprKind::Search(
+                Search::StartsWith,
+                operand,
+                self.expression_until(")")?,
+            )),
+            "endsWith" => Ok(ExprKind::Search(
+                Search::EndsWith,
+                operand,
+                self.expression_until(")")?,
+            )),
+            "matches" => Ok(ExprKind::Matches(operand, self.pattern()?)),
+            "all" => self.comprehension(Comprehension::All, operand),
+            "exists" => self.comprehension(Comprehension::Exists, operand),
+            "exists_one" => self.comprehension(Comprehension::ExistsOne, operand),
+            "filter" => self.comprehension(Comprehension::Filter, operand),
+            "map" => self.comprehension(Comprehension::Map, operand),
             _ => {
                 let message = format!("there is no function `{name}`");
-                Err(Wrong { at, message })
+                Err(RuleError { at, message })
             }
         }
     }
 
-    fn each(&mut self, each: Each, of: Rule) -> Result<Form, Wrong> {
+    fn comprehension(
+        &mut self,
+        comprehension: Comprehension,
+        operand: Rule,
+    ) -> Result<ExprKind, RuleError> {
         let variable = self.name()?;
-        self.want(",")?;
+        self.require(",")?;
         self.variables.push(variable);
-        let body = self.until(")")?;
+        let body = self.expression_until(")")?;
         self.variables.pop();
-        Ok(Form::Each(each, of, body))
+        Ok(ExprKind::Comprehension(comprehension, operand, body))
     }
 
-    fn pattern(&mut self) -> Result<Regex, Wrong> {
+    fn pattern(&mut self) -> Result<Regex, RuleError> {
         let at = self.at();
-        let wrong = |message: &str| {
+        let error = |message: &str| {
             let message = message.to_owned();
-            Wrong { at, message }
+            RuleError { at, message }
         };
-        let Form::Literal(Value::Text(pattern)) = *self.until(")")?.form else {
-            return Err(wrong("a pattern must be a string literal"));
+        let ExprKind::Literal(Value::Text(pattern)) = *self.expression_until(")")?.kind else {
+            return Err(error("a pattern must be a string literal"));
         };
         self.patterns += 1;
         if self.patterns > MAX_PATTERNS {
-            return Err(wrong(&format!(
+            return Err(error(&format!(
                 "a rule has at most {MAX_PATTERNS} patterns"
             )));
         }
@@ -336,6 +354,6 @@ impl Reader {
             .size_limit(MAX_PATTERN_BYTES)
             .dfa_size_limit(MAX_PATTERN_BYTES)
             .build()
-            .map_err(|_| wrong("the regular expression is invalid or too large"))
+            .map_err(|_| error("the regular expression is invalid or too large"))
     }
 }

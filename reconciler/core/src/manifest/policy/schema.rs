@@ -1,4 +1,4 @@
-//! What a Policy says.
+//! The schema and specification of the `Policy` kind.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::language::Language;
 use super::rule::MAX_LENGTH;
-use crate::manifest::diagnostics::error::Flaw;
+use crate::manifest::diagnostics::error::SpanError;
 use crate::manifest::yaml::tree::{Content, Node};
 
 /// The JSON Schema of a Policy's specification.
@@ -93,35 +93,35 @@ pub(super) enum Action {
     Warn,
 }
 
-/// What is wrong with the rule of a Policy's document: at its character, where the rule stands in
-/// one line as it is read.
-pub(crate) fn wrong_rule(document: &Node) -> Option<Flaw> {
+/// The compile error of a Policy's rule. It points to the exact character if the rule is written
+/// verbatim on one line.
+pub(crate) fn rule_error(document: &Node) -> Option<SpanError> {
     let node = document.at("/spec/rule")?;
     let text = node.as_text()?;
     let language = match document.at("/spec/language").and_then(Node::as_text) {
         None | Some("legacy") => Language::Legacy,
         Some(_) => Language::Cel,
     };
-    let wrong = language.compile(text).err()?;
-    let message = format!("spec.rule, character {}: {}", wrong.at + 1, wrong.message);
+    let error = language.compile(text).err()?;
+    let message = format!("spec.rule, character {}: {}", error.at + 1, error.message);
     let hint = match language == Language::Legacy && Language::Cel.compile(text).is_ok() {
         true => "this is valid CEL: add `language: cel`",
         false => "see docs/gitops/policies.md for the rule syntax",
     };
-    let mut flaw = Flaw::at_value(Code::BadValue, node, message, hint);
+    let mut span_error = SpanError::at_value(Code::BadValue, node, message, hint);
     let is_plain = matches!(&node.content, Content::Scalar(scalar) if scalar.is_plain);
     let quote = u32::from(!is_plain);
     let length = u32::try_from(text.chars().count()).unwrap_or(u32::MAX);
-    let is_as_read = node.through.is_none()
+    let is_verbatim = node.alias_range.is_none()
         && node.end.line == node.position.line
         && node
             .end
             .column
             .checked_sub(node.position.column + 2 * quote)
             == Some(length);
-    if is_as_read {
-        flaw.position.column += quote + u32::try_from(wrong.at).unwrap_or(0);
-        flaw.end = None;
+    if is_verbatim {
+        span_error.position.column += quote + u32::try_from(error.at).unwrap_or(0);
+        span_error.end = None;
     }
-    Some(flaw)
+    Some(span_error)
 }

@@ -1,9 +1,9 @@
-//! The words of a rule.
+//! The lexer of legacy policy rules.
 
 use super::value::Value;
 
-/// Longer ones first.
-const SIGNS: [&str; 22] = [
+/// Operators and punctuation, longest first.
+const SYMBOLS: [&str; 22] = [
     "&&", "||", "==", "!=", "<=", ">=", "<", ">", "!", "+", "-", "*", "/", "%", "?", ":", ".", ",",
     "(", ")", "[", "]",
 ];
@@ -12,23 +12,23 @@ const SIGNS: [&str; 22] = [
 pub(super) enum Token {
     Name(String),
     Literal(Value),
-    Sign(&'static str),
+    Symbol(&'static str),
 }
 
-/// Why a text is no rule.
+/// A compile error in a rule.
 #[derive(Debug)]
-pub(super) struct Wrong {
-    /// How many characters stand before the place.
+pub(super) struct RuleError {
+    /// The offset in characters.
     pub(super) at: usize,
     pub(super) message: String,
 }
 
-/// The tokens of a text, each with the number of characters before it.
-pub(super) fn tokens(text: &str) -> Result<Vec<(usize, Token)>, Wrong> {
+/// Splits a rule into tokens, each with its offset in characters.
+pub(super) fn tokens(text: &str) -> Result<Vec<(usize, Token)>, RuleError> {
     let mut found = Vec::new();
     let (mut rest, mut at) = (text, 0);
     while !rest.is_empty() {
-        let (token, length) = first(rest).map_err(|message| Wrong { at, message })?;
+        let (token, length) = next_token(rest).map_err(|message| RuleError { at, message })?;
         found.extend(token.map(|token| (at, token)));
         let (taken, left) = rest.split_at_checked(length).unwrap_or((rest, ""));
         at += taken.chars().count();
@@ -37,8 +37,8 @@ pub(super) fn tokens(text: &str) -> Result<Vec<(usize, Token)>, Wrong> {
     Ok(found)
 }
 
-/// What a text begins with, and its length in bytes; no token for white space and comments.
-fn first(text: &str) -> Result<(Option<Token>, usize), String> {
+/// The first token and its length in bytes. Whitespace and comments yield no token.
+fn next_token(text: &str) -> Result<(Option<Token>, usize), String> {
     let run = |is: fn(char) -> bool| text.split(|c| !is(c)).next().unwrap_or_default();
     let space = run(char::is_whitespace);
     if !space.is_empty() {
@@ -61,21 +61,21 @@ fn first(text: &str) -> Result<(Option<Token>, usize), String> {
     let word = run(|c| c.is_ascii_alphanumeric() || c == '_');
     let token = match word {
         "" => {
-            let Some(sign) = SIGNS.into_iter().find(|sign| text.starts_with(sign)) else {
+            let Some(symbol) = SYMBOLS.into_iter().find(|symbol| text.starts_with(symbol)) else {
                 let found = text.chars().next().unwrap_or_default();
                 return Err(format!("unexpected character {found:?}"));
             };
-            return Ok((Some(Token::Sign(sign)), sign.len()));
+            return Ok((Some(Token::Symbol(symbol)), symbol.len()));
         }
         "true" | "false" => Token::Literal(Value::Bool(word == "true")),
         "null" => Token::Literal(Value::Null),
-        "in" => Token::Sign("in"),
+        "in" => Token::Symbol("in"),
         name => Token::Name(name.to_owned()),
     };
     Ok((Some(token), word.len()))
 }
 
-/// The text in quotes that a text begins with, and how many bytes spell it.
+/// Parses a leading string literal. Returns its content and its source length in bytes.
 fn quoted(text: &str) -> Result<(String, usize), String> {
     let is_raw = text.starts_with('r');
     let mut rest = text.char_indices().skip(usize::from(is_raw));

@@ -1,4 +1,4 @@
-//! What a rule computes with. A clone costs nothing.
+//! The runtime values of legacy policy rules. They are cheap to clone.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use serde_json::Value as Json;
 
 use crate::manifest::schema::units;
 
-/// How many decimals a number has.
+/// The number of decimal places.
 const DECIMALS: usize = 6;
 /// One, as a decimal.
 pub(super) const ONE: i128 = 1_000_000;
@@ -30,7 +30,7 @@ impl Value {
         Self::Text(text.into())
     }
 
-    /// Reads `3` or `-0.25`.
+    /// Parses `3` or `-0.25`.
     pub(super) fn number(text: &str) -> Option<Self> {
         let Some((whole, decimals)) = text.split_once('.') else {
             return text.parse().ok().map(Self::Int);
@@ -67,8 +67,9 @@ impl Value {
             .map_or(self, Self::Int)
     }
 
-    /// A number that cannot be held exactly becomes a text, which is compared with no number.
-    pub(super) fn of(json: &Json) -> Self {
+    /// Converts from JSON. A number that cannot be represented exactly becomes a string, so
+    /// comparing it with a number fails.
+    pub(super) fn from_json(json: &Json) -> Self {
         match json {
             Json::Null => Self::Null,
             Json::Bool(yes) => Self::Bool(*yes),
@@ -77,11 +78,11 @@ impl Value {
                 Self::number(&text).unwrap_or_else(|| Self::text(&text))
             }
             Json::String(text) => Self::text(text),
-            Json::Array(items) => Self::List(items.iter().map(Self::of).collect()),
+            Json::Array(items) => Self::List(items.iter().map(Self::from_json).collect()),
             Json::Object(fields) => {
                 let fields = fields
                     .iter()
-                    .map(|(key, it)| (key.as_str().into(), Self::of(it)));
+                    .map(|(key, it)| (key.as_str().into(), Self::from_json(it)));
                 Self::Map(Arc::new(fields.collect()))
             }
         }
@@ -98,8 +99,9 @@ impl Value {
         Some(*millionths)
     }
 
-    /// Its type in words. Messages never show a value: it may be one of a task's environment.
-    pub(super) fn noun(&self) -> &'static str {
+    /// The type, for messages. Messages never show a value, because it may come from a task's
+    /// environment.
+    pub(super) fn type_name(&self) -> &'static str {
         match self {
             Self::Null => "null",
             Self::Bool(_) => "a boolean",

@@ -1,4 +1,4 @@
-//! One schema for editors: all kinds in one, as yaml-language-server reads it.
+//! Builds a single schema of all kinds for editors that use yaml-language-server.
 
 use serde_json::{Value, json};
 
@@ -70,7 +70,7 @@ fn allow_shorthands(schema: &mut Value) {
     }
 }
 
-/// Lets the references of a schema begin where the schema now stands.
+/// Rewrites a schema's local `$ref`s for its new location at `base`.
 fn rebase(schema: &mut Value, base: &str) {
     match schema {
         Value::Object(map) => {

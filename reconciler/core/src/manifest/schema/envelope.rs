@@ -1,4 +1,4 @@
-//! The envelope: what every document has around its `spec`.
+//! Validates the envelope of a manifest: `apiVersion`, `kind` and `metadata`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,9 +7,9 @@ use kelson_model::object::{Lifecycle, Namespace, ObjectKey};
 use kelson_model::report::API_VERSION;
 use serde_json::{Value, json};
 
-use super::normalize::Respelt;
-use super::validate::{Place, Schema};
-use crate::manifest::diagnostics::error::{Flaw, Rewrite};
+use super::normalize::ScalarCorrection;
+use super::validate::{CheckContext, Schema};
+use crate::manifest::diagnostics::error::{Rewrite, SpanError};
 use crate::manifest::diagnostics::misplaced_fields::{self, indented_below, is_empty};
 use crate::manifest::yaml::lines::Lines;
 use crate::manifest::yaml::syntax_errors;
@@ -120,7 +120,7 @@ fn lifecycle_schema() -> Value {
     })
 }
 
-/// What an envelope says.
+/// The content of a valid envelope.
 #[derive(Debug)]
 pub(crate) struct Envelope {
     pub(crate) key: ObjectKey,
@@ -128,110 +128,119 @@ pub(crate) struct Envelope {
     pub(crate) lifecycle: Lifecycle,
 }
 
-/// What was found of an envelope: enough for further checks even where it has flaws.
+/// The result of parsing an envelope. It allows further checks even if there are errors.
 #[derive(Debug, Default)]
-pub(crate) struct Opened {
+pub(crate) struct ParsedEnvelope {
     pub(crate) envelope: Option<Envelope>,
-    /// The kind, if it is a text.
+    /// The kind, if it is a string.
     pub(crate) kind: Option<String>,
-    pub(crate) flaws: Vec<Flaw>,
-    /// What to write for values that readers differ on, by their place.
-    pub(crate) respelt: BTreeMap<Position, Respelt>,
+    pub(crate) errors: Vec<SpanError>,
+    /// Corrections for ambiguous scalars, by position.
+    pub(crate) corrections: BTreeMap<Position, ScalarCorrection>,
 }
 
-/// What is known around a document.
+/// The context for parsing a document's envelope.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Around<'a> {
+pub(crate) struct DocumentContext<'a> {
     pub(crate) lines: &'a Lines<'a>,
-    /// Where something has been told already.
-    pub(crate) quiet: &'a BTreeSet<Position>,
-    /// The schema of the specification of the document's kind, where that is known.
+    /// Positions that already have an error.
+    pub(crate) already_reported: &'a BTreeSet<Position>,
+    /// The `spec` schema of the document's kind, if known.
     pub(crate) spec: Option<&'a Value>,
 }
 
-/// Reads the envelope of a document.
-pub(crate) fn open(schema: &Schema, document: &Node, around: Around<'_>) -> Opened {
+/// Parses and validates the envelope of a document.
+pub(crate) fn parse(
+    schema: &Schema,
+    document: &Node,
+    context: DocumentContext<'_>,
+) -> ParsedEnvelope {
     if document.as_mapping().is_none() {
-        return Opened {
-            flaws: vec![not_a_mapping(document)],
-            ..Opened::default()
+        return ParsedEnvelope {
+            errors: vec![not_a_mapping(document)],
+            ..ParsedEnvelope::default()
         };
     }
-    if let Some(flaw) = not_a_manifest(document) {
-        return Opened {
-            flaws: vec![flaw],
-            ..Opened::default()
+    if let Some(error) = not_a_manifest(document) {
+        return ParsedEnvelope {
+            errors: vec![error],
+            ..ParsedEnvelope::default()
         };
     }
-    let place = Place {
+    let place = CheckContext {
         base: "",
-        quiet: around.quiet,
-        spec: around.spec,
+        already_reported: context.already_reported,
+        spec: context.spec,
     };
     let mut checked = schema.check(&without_spec(document), place);
     let has_other_version = checked
-        .flaws
+        .span_errors
         .iter()
-        .find(|flaw| flaw.code == Code::ApiVersion);
-    if let Some(flaw) = has_other_version {
-        // Made for another program: nothing else in it can be judged.
-        return Opened {
-            flaws: vec![flaw.clone()],
-            ..Opened::default()
+        .find(|error| error.code == Code::ApiVersion);
+    if let Some(error) = has_other_version {
+        // The document is for another tool, so its other errors are meaningless.
+        return ParsedEnvelope {
+            errors: vec![error.clone()],
+            ..ParsedEnvelope::default()
         };
     }
     let metadata = crate::manifest::pointer::find(&schema.json, "/properties/metadata");
     let mut emptied = BTreeSet::new();
-    for flaw in &mut checked.flaws {
-        if flaw.code == Code::UnknownField && flaw.replacement.is_none() {
-            let parent = belongs_below(flaw, document, around, metadata);
+    for error in &mut checked.span_errors {
+        if error.code == Code::UnknownField && error.replacement.is_none() {
+            let parent = suggest_parent(error, document, context, metadata);
             emptied.extend(parent.filter(|it| is_empty(it)).map(|it| it.value.position));
-        } else if flaw.code == Code::MissingField && around.spec.is_some() {
-            flaw.replacement = version_above(document).map(Box::new);
+        } else if error.code == Code::MissingField && context.spec.is_some() {
+            error.replacement = insert_api_version(document).map(Box::new);
         }
     }
     if let (Some(metadata), Some(entry)) = (metadata, document.get("metadata")) {
-        misplaced_fields::put_below(&mut checked.flaws, &entry.value, metadata, around.lines);
+        misplaced_fields::suggest_nesting(
+            &mut checked.span_errors,
+            &entry.value,
+            metadata,
+            context.lines,
+        );
     }
-    // Not empty, but for the fields that were told.
+    // These parents are empty only because of the misindented fields reported above.
     checked
-        .flaws
-        .retain(|flaw| flaw.code != Code::WrongType || !emptied.contains(&flaw.position));
+        .span_errors
+        .retain(|error| error.code != Code::WrongType || !emptied.contains(&error.position));
     let kind = document
         .get("kind")
         .and_then(|entry| Some(entry.value.as_text()?.to_owned()));
     let envelope = checked
-        .flaws
+        .span_errors
         .is_empty()
         .then(|| envelope(&checked.value))
         .flatten();
-    Opened {
+    ParsedEnvelope {
         envelope,
         kind,
-        flaws: checked.flaws,
-        respelt: checked.respelt,
+        errors: checked.span_errors,
+        corrections: checked.corrections,
     }
 }
 
 /// One error for a mapping without any field of a manifest, such as a program's configuration.
-fn not_a_manifest(document: &Node) -> Option<Flaw> {
+fn not_a_manifest(document: &Node) -> Option<SpanError> {
     let fields = ["apiVersion", "kind", "metadata", "spec"];
     let is_field = |entry: &Entry| fields.iter().any(|it| it.eq_ignore_ascii_case(&entry.key));
     let message = "this is not a manifest: it has no apiVersion, kind, metadata or spec";
     let hint = "list the file in .kelsonignore; `run.files` can still use it";
     let is_other = !document.as_mapping()?.iter().any(is_field);
-    is_other.then(|| Flaw::new(Code::MissingField, document.position, message, hint))
+    is_other.then(|| SpanError::new(Code::MissingField, document.position, message, hint))
 }
 
-fn not_a_mapping(document: &Node) -> Flaw {
+fn not_a_mapping(document: &Node) -> SpanError {
     if let Content::Scalar(scalar) = &document.content
         && scalar.is_plain
-        && let Some((word, _)) = syntax_errors::glued_key(&scalar.text)
+        && let Some((word, _)) = syntax_errors::split_unspaced_key(&scalar.text)
     {
-        return syntax_errors::glued(word, document);
+        return syntax_errors::unspaced_key_error(word, document);
     }
     let found = document.describe();
-    Flaw::at_value(
+    SpanError::at_value(
         Code::NotAnObject,
         document,
         format!("the document is {found}, and must be a mapping"),
@@ -240,56 +249,56 @@ fn not_a_mapping(document: &Node) -> Flaw {
     )
 }
 
-/// Where a field of the specification or of `metadata` stands beside it: says where that is, and
-/// indents it if nothing but its indentation keeps it out. The field that it belongs below, where
-/// that is known.
-fn belongs_below<'a>(
-    flaw: &mut Flaw,
+/// For a top-level field that belongs in `spec` or `metadata`, sets a hint, and a fix if only its
+/// indentation is wrong. Returns the intended parent, if known.
+fn suggest_parent<'a>(
+    error: &mut SpanError,
     document: &'a Node,
-    around: Around<'_>,
+    context: DocumentContext<'_>,
     metadata: Option<&Value>,
 ) -> Option<&'a Entry> {
     let entries = document.as_mapping()?;
     let at = entries
         .iter()
-        .position(|entry| entry.key_range.start == flaw.position)?;
+        .position(|entry| entry.key_range.start == error.position)?;
     let entry = entries.get(at)?;
-    let takes = |schema: Option<&Value>, key: &str| {
+    let accepts = |schema: Option<&Value>, key: &str| {
         schema.is_some_and(|schema| {
             let field = schema.get("properties").and_then(|all| all.get(key));
             field.is_some()
         })
     };
-    // The last of the document's own fields before it.
+    // The nearest preceding envelope field.
     let parent = entries.iter().take(at).rev().find(|entry| {
         matches!(
             entry.key.as_str(),
             "apiVersion" | "kind" | "metadata" | "spec"
         )
     });
-    let (parent, is_behind) = match parent {
-        Some(parent) if parent.key == "metadata" && takes(metadata, &entry.key) => (parent, true),
-        _ if !takes(around.spec, &entry.key) => return None,
+    let (parent, follows_parent) = match parent {
+        Some(parent) if parent.key == "metadata" && accepts(metadata, &entry.key) => (parent, true),
+        _ if !accepts(context.spec, &entry.key) => return None,
         Some(parent) if parent.key == "spec" => (parent, true),
         Some(_) | None => (document.get("spec")?, false),
     };
     let (name, key) = (&parent.key, &entry.key);
-    flaw.hint = format!("indent it below `{name}:`: `{key}` is a field of {name}");
-    flaw.related
+    error.hint = format!("indent it below `{name}:`: `{key}` is a field of {name}");
+    error
+        .related
         .push((parent.key_range.start, format!("{name} is here")));
-    if is_behind && parent.value.get(&entry.key).is_none() {
+    if follows_parent && parent.value.get(&entry.key).is_none() {
         let schema = match &*parent.key {
-            "spec" => around.spec,
+            "spec" => context.spec,
             _ => metadata,
         };
-        flaw.replacement =
-            schema.and_then(|it| Some(Box::new(indented_below(entry, parent, it, around.lines)?)));
+        error.replacement =
+            schema.and_then(|it| Some(Box::new(indented_below(entry, parent, it, context.lines)?)));
     }
     Some(parent)
 }
 
-/// The line that is missing above a document that is one of ours otherwise.
-fn version_above(document: &Node) -> Option<Rewrite> {
+/// A fix that inserts the missing `apiVersion` line into what is otherwise a manifest.
+fn insert_api_version(document: &Node) -> Option<Rewrite> {
     let entries = document.as_mapping()?;
     let first = entries.first()?.key_range.start;
     let is_block = document.position == first && first.column == 1;
@@ -298,7 +307,7 @@ fn version_above(document: &Node) -> Option<Rewrite> {
         .then(|| Rewrite::certain(Range::empty(first), format!("apiVersion: {API_VERSION}\n")))
 }
 
-/// The document with its specification cut to its outside, which the kind's schema looks into.
+/// The document with an empty `spec`, whose content the kind's schema validates separately.
 fn without_spec(document: &Node) -> Node {
     let outside = |entry: &Entry| match (&*entry.key, &entry.value.content) {
         ("spec", Content::Mapping(_)) => Entry {
@@ -307,7 +316,7 @@ fn without_spec(document: &Node) -> Node {
             value: Node {
                 position: entry.value.position,
                 end: entry.value.end,
-                through: entry.value.through,
+                alias_range: entry.value.alias_range,
                 size: 1,
                 content: Content::Mapping(Vec::new()),
             },
@@ -317,7 +326,7 @@ fn without_spec(document: &Node) -> Node {
     Node {
         position: document.position,
         end: document.end,
-        through: document.through,
+        alias_range: document.alias_range,
         size: document.size,
         content: Content::Mapping(
             document

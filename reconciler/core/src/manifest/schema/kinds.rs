@@ -1,4 +1,4 @@
-//! Kinds: what may stand in a manifest, as the frameworks describe it.
+//! The registry of manifest kinds: the built-in ones and those that frameworks describe.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,29 +14,29 @@ use kelson_model::route::ROUTE;
 use kelson_model::template_reader::TemplateReader;
 use serde_json::Value;
 
-use super::validate::{Changed, Schema, Unfit};
+use super::validate::{ChangeValidation, Schema, SpecViolation};
 use crate::manifest::builtin::agent_pool::pool_schema;
 use crate::manifest::builtin::cluster::cluster_schema;
 use crate::manifest::builtin::framework::{FRAMEWORK, framework_schema};
 use crate::manifest::builtin::namespace::namespace_schema;
 use crate::manifest::builtin::route::route_schema;
 use crate::manifest::builtin::source::{environment_schema, source_schema};
-use crate::manifest::diagnostics::foreign_fields::of_kind;
-use crate::manifest::diagnostics::suggestions::{Meant, nearest};
+use crate::manifest::diagnostics::foreign_fields::kind_equivalent;
+use crate::manifest::diagnostics::suggestions::{Suggestion, nearest};
 use crate::manifest::overlay::{OVERLAY, overlay_schema};
 use crate::manifest::policy::policy_schema;
 
-/// One kind that is known.
+/// A registered kind.
 #[derive(Debug)]
 pub(crate) struct Kind {
     pub(crate) schema: Schema,
-    /// JSON pointers into the specification where task templates stand.
+    /// JSON pointers to the task templates in the specification.
     pub(crate) templates: Vec<String>,
     /// As its framework describes it, with the template's schema still a reference.
     described: Option<KindDescription>,
-    /// Whose kind it is; `None` for those of the kernel itself.
+    /// The framework that provides it, or `None` for the kernel's own kinds.
     pub(crate) framework: Option<String>,
-    /// Names the content: equal for equal kinds.
+    /// A content digest, equal for equal kinds.
     fingerprint: Digest,
 }
 
@@ -50,12 +50,12 @@ impl Kind {
 /// A framework's description that cannot be used, wholly or in part.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum KindsError {
-    /// The kind is taken already.
+    /// Another framework already provides the kind.
     #[error("framework {framework} provides kind {kind}, which {owner} already provides")]
     Taken {
         /// The name of the framework that comes second.
         framework: String,
-        /// The name of the kind that both bring.
+        /// The kind that both provide.
         kind: String,
         /// The name of the framework that has it, or `Kelson`.
         owner: String,
@@ -68,22 +68,22 @@ pub enum KindsError {
         /// The name that it gave, cut at 63 characters.
         kind: String,
     },
-    /// The kind's schema is no JSON Schema, or its defaults contradict it.
+    /// The kind's schema is not a valid JSON Schema, or its defaults contradict it.
     #[error("framework {framework}, kind {kind}: {reason}")]
     Schema {
         /// The name of the framework.
         framework: String,
         /// The name of its kind.
         kind: String,
-        /// What the reader of schemas says, for the framework's author.
+        /// The schema compiler's message, for the framework's author.
         reason: String,
     },
-    /// The schema of a framework's configuration is no JSON Schema.
+    /// The schema of a framework's configuration is not a valid JSON Schema.
     #[error("framework {framework}, its configuration: {reason}")]
     ConfigSchema {
         /// The name of the framework.
         framework: String,
-        /// What the reader of schemas says, for the framework's author.
+        /// The schema compiler's message, for the framework's author.
         reason: String,
     },
 }
@@ -94,29 +94,29 @@ pub struct Kinds {
     kinds: BTreeMap<String, Arc<Kind>>,
     frameworks: BTreeSet<String>,
     configs: BTreeMap<String, Arc<Schema>>,
-    standings: BTreeMap<String, Standing>,
-    /// Components that are known not to come into force, with the name of their framework.
-    refused: BTreeSet<(String, Digest)>,
+    scopes: BTreeMap<String, FrameworkScope>,
+    /// Components that will not be activated, with the name of their framework.
+    rejected: BTreeSet<(String, Digest)>,
     /// Components that are held, with the name of their framework, and why.
     held: BTreeMap<(String, Digest), String>,
     fingerprint: Digest,
 }
 
-/// How a framework stands, beside what it says about itself.
+/// A framework's active component and the namespaces that it serves.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Standing {
+pub struct FrameworkScope {
     /// The component that its description is from.
     pub component: Option<Digest>,
     /// The namespace of its object.
     pub namespace: Namespace,
-    /// The namespaces that it serves; empty: its own, or all where it came in the box.
+    /// The namespaces that it serves. Empty means its own, or all if it is built in.
     pub namespaces: Vec<Namespace>,
-    /// Whether it came in the box.
+    /// Whether it is built in.
     pub is_built_in: bool,
 }
 
 impl KindsError {
-    /// The framework that it is about.
+    /// The framework that caused the error.
     pub fn framework(&self) -> &str {
         match self {
             Self::Taken { framework, .. }
@@ -128,8 +128,8 @@ impl KindsError {
 }
 
 impl Kinds {
-    /// Compiles the kinds of frameworks, each with its name, and adds those of the kernel itself.
-    /// What cannot be used is left out and told.
+    /// Compiles the kinds of the named frameworks and adds the kernel's own. Unusable kinds are
+    /// skipped and returned as errors.
     pub fn new<'a>(
         frameworks: impl IntoIterator<Item = (&'a str, &'a Description)>,
     ) -> (Self, Vec<KindsError>) {
@@ -150,7 +150,7 @@ impl Kinds {
             (ROUTE, route_schema()),
         ];
         for (name, schema) in own {
-            // The schemas are ours and a test holds them valid.
+            // The schemas are built in, and a test checks that they compile.
             if let Ok(schema) = Schema::compile(schema) {
                 let kind = Kind {
                     schema,
@@ -178,7 +178,7 @@ impl Kinds {
                 }
             }
             for kind in &description.kinds {
-                content.push_str(&described(kind));
+                content.push_str(&fingerprint_input(kind));
                 match compile(name, kind, &kinds) {
                     Ok(compiled) => {
                         kinds.insert(kind.kind.clone(), Arc::new(compiled));
@@ -193,8 +193,8 @@ impl Kinds {
                 kinds,
                 frameworks: names,
                 configs,
-                standings: BTreeMap::new(),
-                refused: BTreeSet::new(),
+                scopes: BTreeMap::new(),
+                rejected: BTreeSet::new(),
                 held: BTreeMap::new(),
                 fingerprint,
             },
@@ -226,7 +226,7 @@ impl Kinds {
         self.get(kind).map(|kind| &kind.schema.json)
     }
 
-    /// Which framework brings a kind; `None` for those of the kernel and for what is not known.
+    /// The framework that provides a kind. `None` for the kernel's own and for unknown kinds.
     pub fn framework_of(&self, kind: &str) -> Option<&str> {
         self.get(kind)?.framework.as_deref()
     }
@@ -248,23 +248,23 @@ impl Kinds {
             .unwrap_or_default()
     }
 
-    /// The same kinds, with how their frameworks stand, by name.
+    /// Sets the scopes of the frameworks, by name.
     #[must_use]
-    pub fn standing(self, standings: BTreeMap<String, Standing>) -> Self {
-        Self { standings, ..self }
+    pub fn with_scopes(self, scopes: BTreeMap<String, FrameworkScope>) -> Self {
+        Self { scopes, ..self }
     }
 
-    /// The same kinds, with the components that are known not to come into force, each with the
-    /// name of its framework: nothing waits for them.
+    /// Sets the components that will not be activated, each with its framework's name. No object
+    /// waits for them.
     #[must_use]
-    pub fn refusing(self, refused: BTreeSet<(String, Digest)>) -> Self {
-        Self { refused, ..self }
+    pub fn with_rejected(self, rejected: BTreeSet<(String, Digest)>) -> Self {
+        Self { rejected, ..self }
     }
 
-    /// The same kinds, with the components that are held, each with the name of its framework, and
-    /// why: what waits for them says so.
+    /// Sets the held components, each with its framework's name and the reason, which waiting
+    /// objects report.
     #[must_use]
-    pub fn holding(self, held: BTreeMap<(String, Digest), String>) -> Self {
+    pub fn with_held(self, held: BTreeMap<(String, Digest), String>) -> Self {
         Self { held, ..self }
     }
 
@@ -275,8 +275,8 @@ impl Kinds {
         held.find_map(|(of, why)| is(of).then_some(why.as_str()))
     }
 
-    pub(crate) fn standing_of(&self, framework: &str) -> Option<&Standing> {
-        self.standings.get(framework)
+    pub(crate) fn scope_of(&self, framework: &str) -> Option<&FrameworkScope> {
+        self.scopes.get(framework)
     }
 
     /// Whether a framework of this name is among those that were described.
@@ -284,93 +284,93 @@ impl Kinds {
         self.frameworks.contains(name)
     }
 
-    /// Whether a framework with this component may say something else than what is known of it.
-    pub(crate) fn is_to_be_heard(&self, name: &str, component: Option<&str>) -> bool {
+    /// Whether this component may still change the framework's description: it is neither active
+    /// nor rejected.
+    pub(crate) fn awaits_description(&self, name: &str, component: Option<&str>) -> bool {
         let is = |digest: &Digest| Some(digest.to_string().as_str()) == component;
-        let in_force = match self.standing_of(name) {
-            Some(standing) => standing.component.as_ref().is_some_and(is),
+        let is_active = match self.scope_of(name) {
+            Some(scope) => scope.component.as_ref().is_some_and(is),
             None => self.has_framework(name),
         };
-        let mut refused = self.refused.iter();
-        !in_force && !refused.any(|(of, digest)| of == name && is(digest))
+        let mut rejected = self.rejected.iter();
+        !is_active && !rejected.any(|(of, digest)| of == name && is(digest))
     }
 
-    /// Names the content: equal for equal kinds.
+    /// A content digest, equal for equal sets of kinds.
     pub fn fingerprint(&self) -> &Digest {
         &self.fingerprint
     }
 
-    /// Whether an object that these take is taken by the others too.
-    pub(crate) fn is_like(&self, other: &Self) -> bool {
-        self.fingerprint == other.fingerprint && self.standings == other.standings
+    /// Whether both registries accept the same objects.
+    pub(crate) fn is_equivalent(&self, other: &Self) -> bool {
+        self.fingerprint == other.fingerprint && self.scopes == other.scopes
     }
 
-    /// Whether this kind is, here and there, the same.
+    /// Whether both registries have the same definition of `kind`.
     pub fn is_same(&self, other: &Self, kind: &str) -> bool {
         let fingerprint = |kinds: &Self| kinds.get(kind).map(|kind| kind.fingerprint.clone());
         let here = fingerprint(self);
         here.is_some() && here == fingerprint(other)
     }
 
-    /// The name of a known kind in another spelling: `service` is `Service`.
+    /// Finds a kind regardless of case: `service` is `Service`.
     pub fn find(&self, kind: &str) -> Option<&str> {
         self.names().find(|name| name.eq_ignore_ascii_case(kind))
     }
 
-    /// The kind that was probably meant.
-    pub(crate) fn nearest(&self, kind: &str) -> Option<Meant<'_>> {
+    /// Suggests a known kind for an unknown one.
+    pub(crate) fn nearest(&self, kind: &str) -> Option<Suggestion<'_>> {
         let other = || {
-            let word = of_kind(kind)?;
+            let word = kind_equivalent(kind)?;
             self.names().find(|name| *name == word)
         };
         nearest(kind, self.names()).or_else(|| {
-            other().map(|word| Meant {
+            other().map(|word| Suggestion {
                 word,
                 is_certain: false,
             })
         })
     }
 
-    /// Normalises and checks a whole specification that no file spells, as after a field was set by
-    /// hand.
+    /// Normalizes and validates a specification that does not come from a file, such as after a
+    /// manual change.
     ///
     /// # Errors
-    /// Says what is wrong, in the words that a manifest with it would get.
-    pub fn normalise(&self, kind: &str, spec: &Value) -> Result<Value, Unfit> {
+    /// The same error that a manifest would get.
+    pub fn normalise(&self, kind: &str, spec: &Value) -> Result<Value, SpecViolation> {
         match self.get(kind) {
             Some(kind) => kind.schema.check_value(spec),
-            None => Err(no_kind(kind)),
+            None => Err(unknown_kind(kind)),
         }
     }
 
-    /// The first thing that the schema of a framework finds wrong with a configuration.
-    pub fn unfit_config(&self, framework: &str, config: &Value) -> Option<Unfit> {
+    /// The first error of a configuration under its framework's schema.
+    pub fn config_error(&self, framework: &str, config: &Value) -> Option<SpecViolation> {
         let problems = self.config(framework)?.problems(config, "/config");
-        problems.into_iter().next().map(|(_, unfit)| unfit)
+        problems.into_iter().next().map(|(_, error)| error)
     }
 
-    /// Judges a change by hand of a specification that is in force: by what it adds to what was
-    /// wrong before.
-    pub fn judge_change(&self, kind: &str, before: &Value, after: &Value) -> Changed {
+    /// Validates a manual change of an active specification. Only new errors reject it.
+    pub fn validate_change(&self, kind: &str, before: &Value, after: &Value) -> ChangeValidation {
         match self.get(kind) {
             Some(kind) => kind.schema.check_change(before, after),
-            None => Changed {
-                outcome: Err(no_kind(kind)),
-                standing: None,
+            None => ChangeValidation {
+                outcome: Err(unknown_kind(kind)),
+                preexisting: None,
             },
         }
     }
 }
 
-fn no_kind(kind: &str) -> Unfit {
-    Unfit {
+fn unknown_kind(kind: &str) -> SpecViolation {
+    SpecViolation {
         message: format!("there is no kind {kind}"),
         hint: String::new(),
     }
 }
 
 /// Whether a kind may have this name.
-pub(crate) fn is_kind(name: &str) -> bool {
+pub(crate) fn is_valid_kind_name(name: &str) -> bool {
     name.len() <= 63
         && name.starts_with(|c: char| c.is_ascii_uppercase())
         && name.bytes().all(|b| b.is_ascii_alphanumeric())
@@ -382,7 +382,7 @@ fn compile(
     known: &BTreeMap<String, Arc<Kind>>,
 ) -> Result<Kind, KindsError> {
     let kind = described.kind.as_str();
-    if !is_kind(kind) {
+    if !is_valid_kind_name(kind) {
         return Err(KindsError::Name {
             framework: framework.to_owned(),
             kind: kind.chars().take(63).collect(),
@@ -413,11 +413,13 @@ fn compile(
         templates: described.templates.clone(),
         described: Some(described.clone()),
         framework: Some(framework.to_owned()),
-        fingerprint: Digest::of(format!("{framework}{}", self::described(described)).as_bytes()),
+        fingerprint: Digest::of(
+            format!("{framework}{}", self::fingerprint_input(described)).as_bytes(),
+        ),
     })
 }
 
-/// All of a kind that decides what a manifest of it comes to.
-fn described(kind: &KindDescription) -> String {
+/// All properties of a kind that affect how its manifests are loaded.
+fn fingerprint_input(kind: &KindDescription) -> String {
     format!("\n{} {} {:?}", kind.kind, kind.schema, kind.templates)
 }

@@ -1,7 +1,7 @@
-//! Normalises: the one place where defaults are filled in and quantities take their canonical form.
+//! Normalizes values by filling in defaults and converting quantities to canonical form. No other
+//! module does this.
 //!
-//! Two manifests that mean the same have the same normal form, so that a diff of normal forms shows
-//! only what matters.
+//! Equivalent manifests have the same normal form, so a diff shows only meaningful changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,24 +9,24 @@ use kelson_model::code::Code;
 use kelson_model::quantity::{Bytes, MilliCpus, Millis, ParseQuantityError};
 use kelson_model::resources::Amount;
 use kelson_model::secret::SECRET_REF;
-use kelson_model::spec::plain_numbers;
+use kelson_model::spec::normalize_numbers;
 use serde_json::{Map, Value};
 
 use super::{kind_constraints, units};
 use crate::manifest::builtin::resource::is_resource;
-use crate::manifest::diagnostics::error::{Flaw, Rewrite};
+use crate::manifest::diagnostics::error::{Rewrite, SpanError};
 use crate::manifest::diagnostics::schema_descriptions;
 use crate::manifest::pointer;
 use crate::manifest::yaml::ambiguous_scalars;
-use crate::manifest::yaml::tree::{Content, Meaning, Node, Position, Scalar};
+use crate::manifest::yaml::tree::{Content, Node, Position, Scalar, ScalarType};
 
-/// Longest chain of `$ref` that is followed.
+/// Maximum length of a `$ref` chain.
 const MAX_REFS: usize = 16;
-/// Most schemas that are looked at for one value.
+/// Maximum number of subschemas considered for one value.
 const MAX_FACETS: usize = 64;
-/// Deepest nesting of defaults inside defaults.
+/// Maximum nesting of defaults within defaults.
 const MAX_DEPTH: usize = 64;
-/// Most defaults that are put into one document: a schema may come from a stranger's component.
+/// Maximum number of defaults per document, because a schema may come from an untrusted component.
 const MAX_DEFAULTS: usize = 10_000;
 
 /// A quantity that a schema names by its format.
@@ -36,12 +36,12 @@ enum Quantity {
     Bytes,
     Duration,
     Amount,
-    /// An amount that devices can make up.
+    /// A whole number of devices, or a fraction of one.
     Devices,
 }
 
 impl Quantity {
-    fn of(schema: &Value) -> Option<Self> {
+    fn from_schema(schema: &Value) -> Option<Self> {
         match schema.get("format")?.as_str()? {
             "cpus" => Some(Self::Cpus),
             "bytes" => Some(Self::Bytes),
@@ -52,7 +52,7 @@ impl Quantity {
         }
     }
 
-    fn noun(self) -> &'static str {
+    fn description(self) -> &'static str {
         match self {
             Self::Cpus => "a number of cpus",
             Self::Bytes => "an amount of bytes with its unit",
@@ -62,9 +62,9 @@ impl Quantity {
         }
     }
 
-    /// The canonical form of any accepted spelling. `None`: the field also takes other values than
-    /// quantities, and the schema decides about this one.
-    fn read(
+    /// The canonical form of any accepted spelling. Returns `None` if the field also accepts
+    /// non-quantities and this value is left to the schema.
+    fn parse(
         self,
         text: &str,
         is_other: impl FnOnce() -> bool,
@@ -85,7 +85,7 @@ impl Quantity {
         self.canonical(&converted?).map(Some)
     }
 
-    /// The canonical form of a spelling; the error says what to write.
+    /// Converts to canonical form. The error includes a suggestion.
     fn canonical(self, text: &str) -> Result<String, ParseQuantityError> {
         match self {
             Self::Cpus => text.parse::<MilliCpus>().map(|it| it.to_string()),
@@ -94,13 +94,13 @@ impl Quantity {
             Self::Amount => text.parse::<Amount>().map(|it| it.to_string()),
             Self::Devices => {
                 let amount: Amount = text.parse()?;
-                let wrong = || ParseQuantityError {
+                let invalid = || ParseQuantityError {
                     text: text.to_owned(),
                     wanted: schema_descriptions::format("devices"),
-                    instead: None,
+                    suggestion: None,
                 };
-                let fitting = amount.is_of_devices().then(|| amount.to_string());
-                fitting.ok_or_else(wrong)
+                let fitting = amount.is_device_amount().then(|| amount.to_string());
+                fitting.ok_or_else(invalid)
             }
         }
     }
@@ -108,25 +108,25 @@ impl Quantity {
 
 /// A normalised value.
 #[derive(Debug)]
-pub(crate) struct Normal {
+pub(crate) struct Normalized {
     pub(crate) value: Value,
-    pub(crate) flaws: Vec<Flaw>,
-    /// Pointers that have a flaw already; what a schema says of them is not told.
-    pub(crate) spoiled: BTreeSet<String>,
-    /// What to write for values that readers differ on, by their place: what the schema takes.
-    pub(crate) respelt: BTreeMap<Position, Respelt>,
+    pub(crate) errors: Vec<SpanError>,
+    /// Pointers that already have an error. Schema errors for them are suppressed.
+    pub(crate) invalid_paths: BTreeSet<String>,
+    /// Schema-based corrections for ambiguous scalars, by position.
+    pub(crate) corrections: BTreeMap<Position, ScalarCorrection>,
 }
 
-/// What to write for a value that readers differ on.
+/// The suggested correction of an ambiguous scalar.
 #[derive(Debug)]
-pub(crate) struct Respelt {
-    /// What the schema takes, in words.
+pub(crate) struct ScalarCorrection {
+    /// Describes what the schema accepts.
     pub(crate) hint: String,
-    /// Where only one thing can have been meant.
+    /// The replacement, if the intent is unambiguous.
     pub(crate) rewrite: Option<Rewrite>,
 }
 
-/// The schema behind `$ref`s.
+/// Follows `$ref`s to their target.
 pub(crate) fn resolve<'a>(root: &'a Value, schema: &'a Value) -> &'a Value {
     let mut schema = schema;
     for _ in 0..MAX_REFS {
@@ -143,24 +143,24 @@ pub(crate) fn resolve<'a>(root: &'a Value, schema: &'a Value) -> &'a Value {
     schema
 }
 
-/// Which branches of a schema's combinations are looked at.
+/// Selects the branches of `allOf`, `anyOf` and `oneOf` to consider.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Branches {
-    /// All: for finding a field's schema.
+    /// All branches, for finding a field's schema.
     All,
-    /// Those that surely apply: for filling in defaults. A choice counts where only one of its
-    /// branches is about fields.
-    Sure,
+    /// Only those that certainly apply, for filling in defaults. An alternative counts if it is the
+    /// only branch with properties.
+    Certain,
 }
 
-/// The schemas that apply to one value together: itself, and the branches of its combinations.
+/// The subschemas that apply to one value: the schema itself and the branches of its combinators.
 fn facets<'a>(root: &'a Value, schema: &'a Value, branches: Branches) -> Vec<&'a Value> {
     let mut found = Vec::new();
-    together(root, schema, branches, 4, &mut found);
+    collect_facets(root, schema, branches, 4, &mut found);
     found
 }
 
-fn together<'a>(
+fn collect_facets<'a>(
     root: &'a Value,
     schema: &'a Value,
     branches: Branches,
@@ -176,9 +176,9 @@ fn together<'a>(
     if !schema.as_object().is_some_and(|it| it.keys().any(combines)) {
         return;
     }
-    // What a value is held to unless it is something special.
+    // The `else` branch describes the common case.
     if let (Branches::All, Some(usual)) = (branches, schema.get("else")) {
-        together(root, usual, branches, depth - 1, found);
+        collect_facets(root, usual, branches, depth - 1, found);
     }
     for keyword in ["allOf", "anyOf", "oneOf"] {
         let Some(list) = schema.get(keyword).and_then(Value::as_array) else {
@@ -188,7 +188,7 @@ fn together<'a>(
         let all = keyword == "allOf" || branches == Branches::All;
         if all || list.iter().filter(about_fields).count() == 1 {
             for branch in list.iter().filter(|branch| all || about_fields(branch)) {
-                together(root, branch, branches, depth - 1, found);
+                collect_facets(root, branch, branches, depth - 1, found);
             }
         }
     }
@@ -208,14 +208,13 @@ fn field<'a>(facets: &[&'a Value], name: &str) -> Option<&'a Value> {
     })
 }
 
-/// Whether a mapping takes a field of this name, as far as that is decided here: one of resources
-/// takes no slips.
-fn takes_name(facets: &[&Value], name: &str) -> bool {
-    let is_of_resources = |schema: &&Value| {
+/// Whether a mapping accepts this key. Only resource maps are checked here, for typos.
+fn accepts_key(facets: &[&Value], name: &str) -> bool {
+    let is_resource_map = |schema: &&Value| {
         let format = schema.get("propertyNames").and_then(|it| it.get("format"));
         format.is_some_and(|format| format == "resource")
     };
-    !facets.iter().any(is_of_resources) || is_resource(name)
+    !facets.iter().any(is_resource_map) || is_resource(name)
 }
 
 fn items<'a>(facets: &[&'a Value]) -> Option<&'a Value> {
@@ -223,44 +222,44 @@ fn items<'a>(facets: &[&'a Value]) -> Option<&'a Value> {
 }
 
 /// Normalises a node by its schema.
-pub(crate) fn of_node(root: &Value, node: &Node, base: &str) -> Normal {
-    let mut walk = Walk {
+pub(crate) fn from_node(root: &Value, node: &Node, base: &str) -> Normalized {
+    let mut walk = NodeWalker {
         base,
-        filler: Filler::new(root),
-        flaws: Vec::new(),
-        spoiled: BTreeSet::new(),
-        respelt: BTreeMap::new(),
+        filler: DefaultFiller::new(root),
+        errors: Vec::new(),
+        invalid_paths: BTreeSet::new(),
+        corrections: BTreeMap::new(),
     };
     let value = walk.node(node, Some(root), "");
-    Normal {
+    Normalized {
         value,
-        flaws: walk.flaws,
-        spoiled: walk.spoiled,
-        respelt: walk.respelt,
+        errors: walk.errors,
+        invalid_paths: walk.invalid_paths,
+        corrections: walk.corrections,
     }
 }
 
-/// Normalises a JSON value by its schema, as for a field that was set by hand.
+/// Normalizes a JSON value by its schema, such as after a manual change.
 ///
 /// # Errors
-/// Says which field is not the quantity that it must be.
-pub(crate) fn of_value(root: &Value, value: &Value) -> Result<Value, String> {
+/// A field is not a valid quantity.
+pub(crate) fn from_value(root: &Value, value: &Value) -> Result<Value, String> {
     let mut value = value.clone();
-    plain_numbers(&mut value);
-    Filler::new(root).fill(root, &mut value, MAX_DEPTH, "")?;
+    normalize_numbers(&mut value);
+    DefaultFiller::new(root).fill(root, &mut value, MAX_DEPTH, "")?;
     Ok(value)
 }
 
-/// Normalises what a file spells.
-struct Walk<'a> {
+/// Normalizes a parsed YAML tree.
+struct NodeWalker<'a> {
     base: &'a str,
-    filler: Filler<'a>,
-    flaws: Vec<Flaw>,
-    spoiled: BTreeSet<String>,
-    respelt: BTreeMap<Position, Respelt>,
+    filler: DefaultFiller<'a>,
+    errors: Vec<SpanError>,
+    invalid_paths: BTreeSet<String>,
+    corrections: BTreeMap<Position, ScalarCorrection>,
 }
 
-impl<'a> Walk<'a> {
+impl<'a> NodeWalker<'a> {
     fn node(&mut self, node: &Node, schema: Option<&'a Value>, path: &str) -> Value {
         let root = self.filler.root;
         let facets_for = |branches| {
@@ -271,42 +270,45 @@ impl<'a> Walk<'a> {
         let all = facets_for(Branches::All);
         match &node.content {
             Content::Scalar(scalar) => {
-                let quantity = all.iter().find_map(|schema| Quantity::of(schema));
-                if node.through.is_none()
+                let quantity = all.iter().find_map(|schema| Quantity::from_schema(schema));
+                if node.alias_range.is_none()
                     && quantity.is_none()
-                    && let Some((hint, text)) = respelt(scalar, &all)
+                    && let Some((hint, text)) = suggest_correction(scalar, &all)
                 {
                     let rewrite = text.map(|text| Rewrite::certain(node.range(), text));
-                    self.respelt
-                        .insert(node.position, Respelt { hint, rewrite });
+                    self.corrections
+                        .insert(node.position, ScalarCorrection { hint, rewrite });
                 }
-                let is_amount = matches!(scalar.meaning, Meaning::Number | Meaning::Text);
+                let is_amount = matches!(scalar.scalar_type, ScalarType::Number | ScalarType::Text);
                 let (Some(quantity), true) = (quantity, is_amount) else {
                     return scalar.to_json();
                 };
-                match quantity.read(&scalar.text, || takes_otherwise(&all, &scalar.to_json())) {
+                match quantity.parse(&scalar.text, || {
+                    accepts_non_quantity(&all, &scalar.to_json())
+                }) {
                     Ok(Some(text)) => Value::String(text),
                     Ok(None) => scalar.to_json(),
                     Err(error) => {
                         let name = pointer::dotted(&format!("{}{path}", self.base));
                         let found = node.describe();
-                        let message = format!("{name} is {found}, and must be {}", quantity.noun());
-                        let hint = match &error.instead {
+                        let message =
+                            format!("{name} is {found}, and must be {}", quantity.description());
+                        let hint = match &error.suggestion {
                             Some(instead) if instead.is_certain => {
                                 format!("write {}", instead.text)
                             }
                             Some(_) | None => hint(&error.wanted),
                         };
-                        let rewrite = error.instead.map(|instead| Rewrite {
+                        let rewrite = error.suggestion.map(|instead| Rewrite {
                             range: node.range(),
                             text: instead.text,
                             is_certain: instead.is_certain,
                         });
-                        self.flaws.push(
-                            Flaw::at_value(Code::BadQuantity, node, message, hint)
+                        self.errors.push(
+                            SpanError::at_value(Code::BadQuantity, node, message, hint)
                                 .with_rewrite(rewrite),
                         );
-                        self.spoiled.insert(path.to_owned());
+                        self.invalid_paths.insert(path.to_owned());
                         scalar.to_json()
                     }
                 }
@@ -323,33 +325,32 @@ impl<'a> Walk<'a> {
                 for entry in entries {
                     let place = pointer::join(path, &entry.key);
                     let mut below = field(&all, &entry.key);
-                    if !takes_name(&all, &entry.key) {
-                        // That is told, and nothing of its value.
-                        self.spoiled.insert(place.clone());
+                    if !accepts_key(&all, &entry.key) {
+                        // Report the key, and suppress errors about its value.
+                        self.invalid_paths.insert(place.clone());
                         below = None;
                     }
                     let value = self.node(&entry.value, below, &place);
                     map.insert(entry.key.clone(), value);
                 }
-                // A default that is not readable is the schema's fault, and is told where the
-                // schema is compiled.
+                // An invalid default is an error in the schema, reported when that is compiled.
                 let _ =
                     self.filler
-                        .defaults(&facets_for(Branches::Sure), &mut map, MAX_DEPTH, path);
+                        .defaults(&facets_for(Branches::Certain), &mut map, MAX_DEPTH, path);
                 Value::Object(map)
             }
         }
     }
 }
 
-/// What to write for a value that readers differ on, where the schema takes one type only: in
-/// words, and as it stands in the file where that is beyond doubt.
-fn respelt(scalar: &Scalar, facets: &[&Value]) -> Option<(String, Option<String>)> {
+/// Suggests a correction for an ambiguous scalar if the schema accepts a single type. Returns a
+/// hint and, if it is certain, a replacement.
+fn suggest_correction(scalar: &Scalar, facets: &[&Value]) -> Option<(String, Option<String>)> {
     if !scalar.is_plain {
         return None;
     }
-    // Who writes null means nothing, and not the text "~": which is put right by a person.
-    let found = ambiguous_scalars::of_plain(&scalar.text).filter(|_| scalar.text != "~")?;
+    // `~` means null, not the string "~", so it has no automatic fix.
+    let found = ambiguous_scalars::detect(&scalar.text).filter(|_| scalar.text != "~")?;
     let mut types = facets.iter().filter_map(|schema| {
         let kind = schema.get("type").and_then(Value::as_str)?;
         Some((*schema, kind))
@@ -357,17 +358,17 @@ fn respelt(scalar: &Scalar, facets: &[&Value]) -> Option<(String, Option<String>
     let (schema, kind) = types.next()?;
     let text = match (kind, types.next()) {
         ("string", None) => Some(format!("\"{}\"", scalar.text)),
-        ("boolean", None) => found.truth.map(|truth| truth.to_string()),
+        ("boolean", None) => found.boolean.map(|truth| truth.to_string()),
         ("integer" | "number", None) => found.number,
         _ => return None,
     };
-    let said = text.clone().or(found.either);
-    let said = said.unwrap_or_else(|| schema_descriptions::schema(schema));
-    Some((format!("write {said}"), text))
+    let suggestion = text.clone().or(found.alternatives);
+    let suggestion = suggestion.unwrap_or_else(|| schema_descriptions::schema(schema));
+    Some((format!("write {suggestion}"), text))
 }
 
-/// Whether one of several choices takes this value as something else than a quantity.
-fn takes_otherwise(facets: &[&Value], value: &Value) -> bool {
+/// Whether an alternative of the schema accepts this value as a non-quantity.
+fn accepts_non_quantity(facets: &[&Value], value: &Value) -> bool {
     facets.iter().any(|schema| {
         schema.get("format").is_none()
             && match schema.get("type").and_then(Value::as_str) {
@@ -385,32 +386,32 @@ fn hint(wanted: &str) -> String {
     }
 }
 
-/// Whether a value has the field that names a secret, at any depth.
-fn names_secret(value: &Value) -> bool {
+/// Whether a value contains a secret reference at any depth.
+fn references_secret(value: &Value) -> bool {
     match value {
-        Value::Object(map) => map.contains_key(SECRET_REF) || map.values().any(names_secret),
-        Value::Array(values) => values.iter().any(names_secret),
+        Value::Object(map) => map.contains_key(SECRET_REF) || map.values().any(references_secret),
+        Value::Array(values) => values.iter().any(references_secret),
         Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => false,
     }
 }
 
-/// Puts in what no file spells.
-struct Filler<'a> {
+/// Fills in schema defaults.
+struct DefaultFiller<'a> {
     root: &'a Value,
-    left: usize,
+    remaining: usize,
 }
 
-impl<'a> Filler<'a> {
+impl<'a> DefaultFiller<'a> {
     fn new(root: &'a Value) -> Self {
         Self {
             root,
-            left: MAX_DEFAULTS,
+            remaining: MAX_DEFAULTS,
         }
     }
 
-    /// Puts in the defaults of fields that are not there, but none that names a secret: by those a
-    /// framework could give its tasks any secret of the namespace. A template gets the constraints
-    /// of its kind too.
+    /// Fills in the defaults of missing fields, and adds a kind's constraints to its templates.
+    /// Defaults that reference a secret are skipped, because they would let a framework give its
+    /// tasks any secret of the namespace.
     fn defaults(
         &mut self,
         facets: &[&'a Value],
@@ -421,19 +422,19 @@ impl<'a> Filler<'a> {
         for schema in facets {
             let properties = schema.get("properties").and_then(Value::as_object);
             for (name, below) in properties.into_iter().flatten() {
-                if map.contains_key(name) || self.left == 0 {
+                if map.contains_key(name) || self.remaining == 0 {
                     continue;
                 }
                 let default = below
                     .get("default")
                     .or_else(|| resolve(self.root, below).get("default"));
                 let Some(default) = default else { continue };
-                self.left -= 1;
-                if name == SECRET_REF || names_secret(default) {
+                self.remaining -= 1;
+                if name == SECRET_REF || references_secret(default) {
                     continue;
                 }
                 let mut value = default.clone();
-                plain_numbers(&mut value);
+                normalize_numbers(&mut value);
                 self.fill(
                     below,
                     &mut value,
@@ -447,7 +448,7 @@ impl<'a> Filler<'a> {
         Ok(())
     }
 
-    /// Normalises a value and what it holds.
+    /// Normalizes a value recursively.
     fn fill(
         &mut self,
         schema: &'a Value,
@@ -462,13 +463,14 @@ impl<'a> Filler<'a> {
         match value {
             Value::Null | Value::Bool(_) => Ok(()),
             Value::Number(_) | Value::String(_) => {
-                let Some(quantity) = all.iter().find_map(|schema| Quantity::of(schema)) else {
+                let Some(quantity) = all.iter().find_map(|schema| Quantity::from_schema(schema))
+                else {
                     return Ok(());
                 };
                 let text = value
                     .as_str()
                     .map_or_else(|| value.to_string(), str::to_owned);
-                match quantity.read(&text, || takes_otherwise(&all, value)) {
+                match quantity.parse(&text, || accepts_non_quantity(&all, value)) {
                     Ok(Some(canonical)) => *value = Value::String(canonical),
                     Ok(None) => {}
                     Err(error) => {
@@ -499,8 +501,8 @@ impl<'a> Filler<'a> {
                         self.fill(below, value, depth - 1, &pointer::join(path, name))?;
                     }
                 }
-                let sure = facets(self.root, schema, Branches::Sure);
-                self.defaults(&sure, map, depth, path)
+                let certain = facets(self.root, schema, Branches::Certain);
+                self.defaults(&certain, map, depth, path)
             }
         }
     }

@@ -1,4 +1,4 @@
-//! The manifest reference, written from the schemas.
+//! Generates the manifest reference from the schemas.
 
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -6,10 +6,10 @@ use serde_json::{Value, json};
 use super::envelope::envelope_schema;
 use super::kinds::Kinds;
 use super::normalize::resolve;
-use super::template::{TEMPLATE, write_out};
+use super::template::{TEMPLATE, inline_template};
 use crate::manifest::diagnostics::schema_descriptions;
 
-/// Deepest nesting that is written out.
+/// Maximum nesting depth of documented fields.
 const MAX_DEPTH: usize = 12;
 
 /// The path of a field, and its other cells.
@@ -20,14 +20,14 @@ type Row = (String, String);
 pub struct Field {
     /// The dotted path, with `[]` after a list; empty for the whole document.
     pub path: String,
-    /// The values that it accepts, in words.
+    /// A description of the accepted values.
     #[serde(rename = "type")]
     pub values: String,
     /// The default value, unless that is an empty list or mapping.
     pub default: Option<String>,
     /// Whether a manifest must set it.
     pub required: bool,
-    /// What it means.
+    /// The field's description from the schema.
     pub description: String,
 }
 
@@ -54,7 +54,7 @@ pub fn reference(kinds: &Kinds) -> String {
     );
     table(&mut page, &all_rows(&envelope_schema(), ""));
     let mut template = json!({"$ref": TEMPLATE});
-    if write_out(&mut template).is_ok() {
+    if inline_template(&mut template).is_ok() {
         page.push_str(
             "\n## Task template\n\nThe fields that describe a task, in every kind that runs tasks. \
              A kind's table repeats only those that it changes.\n\n",
@@ -141,7 +141,7 @@ fn rows(found: &mut Vec<Field>, root: &Value, schema: &Value, prefix: &str, dept
     let properties = schema.get("properties").and_then(Value::as_object);
     let own = properties.into_iter().flatten();
     let own = own.map(|(name, below)| (name.as_str(), below));
-    // Those of any other name.
+    // Additional properties are listed as `*`.
     let others = schema.get("additionalProperties");
     let others = others.filter(|below| properties.is_some() && below.is_object());
     for (name, written) in own.chain(others.map(|below| ("*", below))) {

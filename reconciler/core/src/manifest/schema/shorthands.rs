@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use kelson_model::code::Code;
 use kelson_model::secret::SECRET_REF;
 
-use crate::manifest::diagnostics::error::Flaw;
+use crate::manifest::diagnostics::error::SpanError;
 use crate::manifest::yaml::ambiguous_scalars;
-use crate::manifest::yaml::tree::{Content, Entry, Meaning, Node, Scalar, cut};
+use crate::manifest::yaml::tree::{Content, Entry, Node, Scalar, ScalarType, truncate};
 
 /// The collections of strings in a template.
 const STRINGS: [&str; 6] = [
@@ -21,14 +21,18 @@ const STRINGS: [&str; 6] = [
 ];
 
 /// The document with the templates at these places of its `spec` rewritten, if that changes it.
-pub(crate) fn expand(document: &Node, templates: &[String], flaws: &mut Vec<Flaw>) -> Option<Node> {
+pub(crate) fn expand(
+    document: &Node,
+    templates: &[String],
+    errors: &mut Vec<SpanError>,
+) -> Option<Node> {
     let mut expanded = document.clone();
     for template in templates {
         let Some(template) = expanded.at_mut(&format!("/spec{template}")) else {
             continue;
         };
         if let Some(env) = template.at_mut("/run/env") {
-            flaws.extend(env_to_mapping(env));
+            errors.extend(env_to_mapping(env));
         }
         template.at_mut("/run/user").into_iter().for_each(quote);
         for place in STRINGS {
@@ -45,47 +49,47 @@ pub(crate) fn expand(document: &Node, templates: &[String], flaws: &mut Vec<Flaw
 /// Decimals are left to be rejected: a YAML formatter may turn `1.10` into `1.1`.
 fn quote(node: &mut Node) {
     if let Content::Scalar(scalar) = &mut node.content
-        && matches!(scalar.meaning, Meaning::Bool(_) | Meaning::Number)
+        && matches!(scalar.scalar_type, ScalarType::Bool(_) | ScalarType::Number)
         && !scalar.text.contains('.')
-        && ambiguous_scalars::of_plain(&scalar.text).is_none()
+        && ambiguous_scalars::detect(&scalar.text).is_none()
     {
-        (scalar.meaning, scalar.is_plain) = (Meaning::Text, false);
+        (scalar.scalar_type, scalar.is_plain) = (ScalarType::Text, false);
     }
 }
 
 /// Turns a list of variables into a mapping, and returns an error for each item that is left out.
-pub(crate) fn env_to_mapping(env: &mut Node) -> Vec<Flaw> {
+pub(crate) fn env_to_mapping(env: &mut Node) -> Vec<SpanError> {
     let Content::Sequence(items) = &env.content else {
         return Vec::new();
     };
-    let (mut entries, mut flaws, mut seen) = (Vec::new(), Vec::new(), BTreeMap::new());
+    let (mut entries, mut errors, mut seen) = (Vec::new(), Vec::new(), BTreeMap::new());
     for item in items {
         match variable(item) {
-            Err(flaw) => flaws.push(flaw),
+            Err(error) => errors.push(error),
             Ok(entry) => match seen.insert(entry.key.clone(), item.position) {
                 None => entries.push(entry),
                 Some(earlier) => {
-                    let message = format!("the variable {} is set twice", cut(&entry.key));
-                    let flaw = Flaw::at_value(Code::DuplicateKey, item, message, "keep one");
-                    flaws.push(flaw.with_related(earlier, "it is also set here"));
+                    let message = format!("the variable {} is set twice", truncate(&entry.key));
+                    let error = SpanError::at_value(Code::DuplicateKey, item, message, "keep one");
+                    errors.push(error.with_related(earlier, "it is also set here"));
                 }
             },
         }
     }
     env.content = Content::Mapping(entries);
-    flaws
+    errors
 }
 
-fn variable(item: &Node) -> Result<Entry, Flaw> {
+fn variable(item: &Node) -> Result<Entry, SpanError> {
     let invalid = |message: &str| {
         let hint =
             "write NAME=value, {name: NAME, value: value} or {name: NAME, secretRef: secret}";
-        Flaw::at_value(Code::WrongType, item, message, hint)
+        SpanError::at_value(Code::WrongType, item, message, hint)
     };
     // Marked like an alias, so that no automatic edit replaces the whole item with a value.
     let part = |content| Node {
         content,
-        through: item.through.or(Some(item.range())),
+        alias_range: item.alias_range.or(Some(item.range())),
         ..*item
     };
     if let Some(text) = item.as_text() {
@@ -97,7 +101,7 @@ fn variable(item: &Node) -> Result<Entry, Flaw> {
             value: part(Content::Scalar(Scalar {
                 text: value.to_owned(),
                 is_plain: false,
-                meaning: Meaning::Text,
+                scalar_type: ScalarType::Text,
             })),
         });
     }
@@ -115,7 +119,7 @@ fn variable(item: &Node) -> Result<Entry, Flaw> {
         [only] => {
             return Err(invalid(&format!(
                 "`{}` is not supported in `env`",
-                cut(&only.key)
+                truncate(&only.key)
             )));
         }
         _ => {

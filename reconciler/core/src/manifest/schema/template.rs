@@ -1,15 +1,15 @@
-//! The schema of a task template, which kinds name and none copies: what a later version of Kelson
-//! adds to it reaches every kind without a change of its component.
+//! Inlines the task template schema into the schemas of kinds. Kinds reference it instead of
+//! copying it, so they gain new template fields without a new component.
 
 use serde_json::{Map, Value};
 
-use super::kind_constraints::{self, WORD};
+use super::kind_constraints::{self, CONSTRAINTS_KEYWORD};
 
-/// What a schema says as its `$ref` where a template stands.
+/// The `$ref` value that refers to the template.
 pub(super) const TEMPLATE: &str = "urn:kelson:template";
 const SCHEMA: &str = include_str!("../../../../../wit/schemas/template.json");
-/// Most places of one schema that may name it: as many as a kind has templates.
-const MOST: usize = 64;
+/// Maximum number of references per schema, which equals the maximum number of templates per kind.
+const MAX_REFERENCES: usize = 64;
 /// The template fields of scheduler API 0.1.1, which a kind can refine. This list never grows: a
 /// kind that declares any other name may have been built before the template had it.
 const REFINABLE: [&str; 10] = [
@@ -25,43 +25,47 @@ const REFINABLE: [&str; 10] = [
     "volumes",
 ];
 
-/// Writes the template's schema out wherever it is named. What stands beside the name goes over it,
-/// field by field at any depth; a field of which it says `false` is left out. A field of the kind
-/// replaces a template field that is not [`REFINABLE`].
+/// Replaces each reference with the template's schema. Keywords next to the reference are merged
+/// over it recursively, and a field set to `false` is removed. A field of the kind replaces a
+/// template field that is not [`REFINABLE`].
 ///
 /// # Errors
-/// It is named too often, or the constraints of the kind are wrong or stand elsewhere.
-pub(crate) fn write_out(schema: &mut Value) -> Result<(), String> {
-    write_out_within(schema, SCHEMA, &mut 0)
+/// There are too many references, or the kind's constraints are invalid or misplaced.
+pub(crate) fn inline_template(schema: &mut Value) -> Result<(), String> {
+    inline_within(schema, SCHEMA, &mut 0)
 }
 
-fn write_out_within(schema: &mut Value, template: &str, count: &mut usize) -> Result<(), String> {
+fn inline_within(schema: &mut Value, template: &str, count: &mut usize) -> Result<(), String> {
     let own = match schema {
         Value::Object(own) => own,
         Value::Array(all) => {
             return all
                 .iter_mut()
-                .try_for_each(|it| write_out_within(it, template, count));
+                .try_for_each(|it| inline_within(it, template, count));
         }
         Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => return Ok(()),
     };
     own.values_mut()
-        .try_for_each(|it| write_out_within(it, template, count))?;
+        .try_for_each(|it| inline_within(it, template, count))?;
     if own.get("$ref").and_then(Value::as_str) != Some(TEMPLATE) {
-        if own.contains_key(WORD) {
-            return Err(format!("{WORD} must be next to \"$ref\": \"{TEMPLATE}\""));
+        if own.contains_key(CONSTRAINTS_KEYWORD) {
+            return Err(format!(
+                "{CONSTRAINTS_KEYWORD} must be next to \"$ref\": \"{TEMPLATE}\""
+            ));
         }
         return Ok(());
     }
     *count += 1;
-    if *count > MOST {
-        return Err(format!("it names {TEMPLATE} more than {MOST} times"));
+    if *count > MAX_REFERENCES {
+        return Err(format!(
+            "it names {TEMPLATE} more than {MAX_REFERENCES} times"
+        ));
     }
     let mut whole: Map<String, Value> =
         serde_json::from_str(template).map_err(|error| error.to_string())?;
     whole.retain(|key, _| matches!(key.as_str(), "type" | "required" | "properties"));
     whole.get_mut("properties").and_then(inline_init_run);
-    if let Some(constraints) = own.get_mut(WORD) {
+    if let Some(constraints) = own.get_mut(CONSTRAINTS_KEYWORD) {
         kind_constraints::check(constraints, &whole)?;
     }
     own.remove("$ref");
@@ -70,12 +74,13 @@ fn write_out_within(schema: &mut Value, template: &str, count: &mut usize) -> Re
     {
         fields.retain(|name, _| REFINABLE.contains(&name.as_str()) || !declared.contains_key(name));
     }
-    // All fields stand in one list now, and of that faults are told best.
+    // All fields are now in one `properties` map, for which `additionalProperties` gives better
+    // errors.
     if let Some(others) = own.remove("unevaluatedProperties") {
         own.insert("additionalProperties".to_owned(), others);
     }
-    lay_over(&mut whole, std::mem::take(own));
-    // Only where that refuses it all the same.
+    deep_merge(&mut whole, std::mem::take(own));
+    // Drop `false` fields only if `additionalProperties` still rejects them.
     if whole.get("additionalProperties") == Some(&Value::Bool(false))
         && let Some(Value::Object(fields)) = whole.get_mut("properties")
     {
@@ -97,15 +102,15 @@ fn inline_init_run(fields: &mut Value) -> Option<()> {
     Some(())
 }
 
-fn lay_over(below: &mut Map<String, Value>, above: Map<String, Value>) {
-    for (key, value) in above {
-        match (below.get_mut(&key), value) {
-            (Some(Value::Object(below)), Value::Object(above)) => lay_over(below, above),
-            (Some(Value::Array(below)), Value::Array(mut above)) if key == "required" => {
-                above.retain(|name| !below.contains(name));
-                below.extend(above);
+fn deep_merge(base: &mut Map<String, Value>, overrides: Map<String, Value>) {
+    for (key, value) in overrides {
+        match (base.get_mut(&key), value) {
+            (Some(Value::Object(base)), Value::Object(overrides)) => deep_merge(base, overrides),
+            (Some(Value::Array(base)), Value::Array(mut overrides)) if key == "required" => {
+                overrides.retain(|name| !base.contains(name));
+                base.extend(overrides);
             }
-            (_, value) => drop(below.insert(key, value)),
+            (_, value) => drop(base.insert(key, value)),
         }
     }
 }
@@ -118,12 +123,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_kind_says_of_one_field_leaves_the_others_as_the_template_has_them() {
+    fn refining_one_template_field_leaves_the_others_unchanged() {
         let stop = json!({"properties": {"grace": {"default": "1h"}}});
         let hen = json!({"$ref": TEMPLATE, "unevaluatedProperties": false, "required": ["eggs"],
             "properties": {"eggs": {"type": "integer"}, "stop": stop, "volumes": false}});
         let mut schema = json!({"properties": {"hen": hen}});
-        write_out(&mut schema).unwrap();
+        inline_template(&mut schema).unwrap();
         let hen = &schema["properties"]["hen"];
         assert_eq!(hen["required"], json!(["run", "eggs"]));
         assert_eq!(hen["additionalProperties"], false);
@@ -141,7 +146,7 @@ mod tests {
         grown["properties"]["eggs"] = added.clone();
         grown["properties"]["nest"] = added.clone();
         let mut schema = json!({"$ref": TEMPLATE, "properties": {"eggs": {"type": "integer"}}});
-        write_out_within(&mut schema, &grown.to_string(), &mut 0).unwrap();
+        inline_within(&mut schema, &grown.to_string(), &mut 0).unwrap();
         assert_eq!(schema["properties"]["eggs"], json!({"type": "integer"}));
         assert_eq!(schema["properties"]["nest"], added);
     }
@@ -149,7 +154,7 @@ mod tests {
     #[test]
     fn a_small_schema_cannot_be_made_to_grow_without_bound() {
         let named = |times: usize| json!({"anyOf": vec![json!({"$ref": TEMPLATE}); times]});
-        assert_eq!(write_out(&mut named(MOST)), Ok(()));
-        assert!(write_out(&mut named(2 * MOST)).is_err());
+        assert_eq!(inline_template(&mut named(MAX_REFERENCES)), Ok(()));
+        assert!(inline_template(&mut named(2 * MAX_REFERENCES)).is_err());
     }
 }

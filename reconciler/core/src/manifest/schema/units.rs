@@ -3,7 +3,7 @@
 //! The model's parsers decide what the replicated state accepts, so they stay strict. They also
 //! check the range of each result.
 
-use kelson_model::quantity::{Instead, MilliCpus, ParseQuantityError};
+use kelson_model::quantity::{MilliCpus, ParseQuantityError, QuantitySuggestion};
 
 /// Numbers are counted in billionths.
 const SCALE: u128 = 1_000_000_000;
@@ -61,7 +61,7 @@ pub(super) fn ambiguous_bytes(text: &str) -> Option<ParseQuantityError> {
     bytes(&decimal).map(|_| ParseQuantityError {
         text: text.to_owned(),
         wanted: format!("{decimal}i (binary) or {decimal} (decimal); this unit is ambiguous"),
-        instead: Some(Instead {
+        suggestion: Some(QuantitySuggestion {
             text: format!("{decimal}i"),
             is_certain: false,
         }),

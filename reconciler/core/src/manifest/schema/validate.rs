@@ -1,4 +1,5 @@
-//! Schemas: a kind's JSON Schema, compiled, and what it says about a document in our own words.
+//! Compiles JSON Schemas, validates documents against them, and translates the errors into
+//! diagnostics.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -12,27 +13,27 @@ use kelson_model::quantity::{Bytes, MilliCpus, Millis};
 use kelson_model::resources::Amount;
 use serde_json::Value;
 
-use super::kinds::is_kind;
-use super::normalize::{self, Normal, Respelt};
+use super::kinds::is_valid_kind_name;
+use super::normalize::{self, Normalized, ScalarCorrection};
 use crate::manifest::builtin::resource::is_resource;
-use crate::manifest::diagnostics::error::{Flaw, Rewrite};
+use crate::manifest::diagnostics::error::{Rewrite, SpanError};
 use crate::manifest::diagnostics::schema_descriptions;
 use crate::manifest::diagnostics::schema_messages;
 use crate::manifest::diagnostics::wrong_type::wrong_type;
 use crate::manifest::pointer;
 use crate::manifest::yaml::tree::{Content, Node, Position};
 
-/// Largest schema, in bytes of JSON.
+/// Maximum size of a schema, in bytes of JSON.
 const MAX_SCHEMA_BYTES: usize = 1 << 20;
-/// Largest compiled pattern, in bytes.
+/// Maximum size of a compiled pattern, in bytes.
 const MAX_PATTERN_BYTES: usize = 1 << 20;
 
-/// Most problems that are told of one configuration.
+/// Maximum number of errors reported per configuration.
 const MAX_PROBLEMS: usize = 100;
-/// Most flaws that are told of one document.
-const MAX_FLAWS: usize = 1000;
+/// Maximum number of errors reported per document.
+const MAX_ERRORS: usize = 1000;
 
-/// A schema that can be asked.
+/// A compiled JSON Schema.
 pub(crate) struct Schema {
     pub(crate) json: Value,
     validator: Validator,
@@ -46,37 +47,37 @@ impl fmt::Debug for Schema {
     }
 }
 
-/// What became of a document.
+/// The result of validating a document.
 #[derive(Debug)]
 pub(crate) struct Checked {
-    /// Normalised: defaults filled in, quantities canonical. Meaningful only where there are no
-    /// flaws.
+    /// The normalized value, with defaults and canonical quantities. Meaningful only if there are
+    /// no errors.
     pub(crate) value: Value,
-    pub(crate) flaws: Vec<Flaw>,
-    /// What to write for values that readers differ on, by their place.
-    pub(crate) respelt: BTreeMap<Position, Respelt>,
+    pub(crate) span_errors: Vec<SpanError>,
+    /// Corrections for ambiguous scalars, by position.
+    pub(crate) corrections: BTreeMap<Position, ScalarCorrection>,
 }
 
-/// What a node is checked for.
+/// The context in which a node is validated.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Place<'a> {
+pub(crate) struct CheckContext<'a> {
     /// The pointer of the node in its document.
     pub(crate) base: &'a str,
-    /// Where something has been told already.
-    pub(crate) quiet: &'a BTreeSet<Position>,
-    /// The schema of the kind's specification, where the node is the document around it.
+    /// Positions that already have an error.
+    pub(crate) already_reported: &'a BTreeSet<Position>,
+    /// The kind's `spec` schema, if the node is the enclosing document.
     pub(crate) spec: Option<&'a Value>,
 }
 
 impl Schema {
-    /// Compiles; the message of an error is for the author of the framework.
+    /// Compiles a schema. Error messages are addressed to the framework's author.
     pub(crate) fn compile(mut json: Value) -> Result<Self, String> {
         if json.to_string().len() > MAX_SCHEMA_BYTES {
             return Err(format!(
                 "the schema is larger than {MAX_SCHEMA_BYTES} bytes"
             ));
         }
-        super::template::write_out(&mut json)?;
+        super::template::inline_template(&mut json)?;
         let validator = jsonschema::options()
             .with_draft(Draft::Draft202012)
             .with_pattern_options(
@@ -90,7 +91,7 @@ impl Schema {
             .with_format("duration", |text: &str| text.parse::<Millis>().is_ok())
             .with_format("amount", |text: &str| text.parse::<Amount>().is_ok())
             .with_format("devices", |text: &str| {
-                text.parse::<Amount>().is_ok_and(Amount::is_of_devices)
+                text.parse::<Amount>().is_ok_and(Amount::is_device_amount)
             })
             .with_format("resource", is_resource)
             .with_format("port-name", is_valid_name)
@@ -103,64 +104,71 @@ impl Schema {
         Ok(Self { json, validator })
     }
 
-    /// Normalises a node and says everything that is wrong with it.
-    pub(crate) fn check(&self, node: &Node, place: Place<'_>) -> Checked {
-        let Place { base, quiet, spec } = place;
-        let Normal {
+    /// Normalizes a node and collects its errors.
+    pub(crate) fn check(&self, node: &Node, place: CheckContext<'_>) -> Checked {
+        let CheckContext {
+            base,
+            already_reported,
+            spec,
+        } = place;
+        let Normalized {
             value,
-            mut flaws,
-            spoiled,
-            respelt,
-        } = normalize::of_node(&self.json, node, base);
-        flaws.retain(|flaw| !quiet.contains(&flaw.written()));
-        let view = View {
+            errors: mut span_errors,
+            invalid_paths,
+            corrections,
+        } = normalize::from_node(&self.json, node, base);
+        span_errors.retain(|span_error| !already_reported.contains(&span_error.defined_at()));
+        let translator = ErrorTranslator {
             schema: &self.json,
             node,
             base,
             spec,
         };
-        // To ask whether there are errors costs far less than to ask which.
+        // `is_valid` is much cheaper than collecting errors.
         let errors = (!self.validator.is_valid(&value)).then(|| self.validator.iter_errors(&value));
         for error in errors.into_iter().flatten() {
-            if flaws.len() >= MAX_FLAWS {
+            if span_errors.len() >= MAX_ERRORS {
                 break;
             }
-            view.tell(&error, &spoiled, &mut flaws);
+            translator.report(&error, &invalid_paths, &mut span_errors);
         }
-        flaws.retain(|flaw| {
-            flaw.code == Code::UnknownField || !quiet.contains(&flaw.written()) || is_own(flaw.code)
+        span_errors.retain(|span_error| {
+            span_error.code == Code::UnknownField
+                || !already_reported.contains(&span_error.defined_at())
+                || is_structural(span_error.code)
         });
         Checked {
             value,
-            flaws,
-            respelt,
+            span_errors,
+            corrections,
         }
     }
 
-    /// Normalises and checks a specification that no file spells, as `set` does.
-    pub(crate) fn check_value(&self, spec: &Value) -> Result<Value, Unfit> {
-        let value = normalize::of_value(&self.json, spec);
+    /// Normalizes and validates a specification that does not come from a file, as for `kelson
+    /// set`.
+    pub(crate) fn check_value(&self, spec: &Value) -> Result<Value, SpecViolation> {
+        let value = normalize::from_value(&self.json, spec);
         if let Ok(value) = &value
             && self.validator.is_valid(value)
         {
             return Ok(value.clone());
         }
-        // In the words that a manifest with it would get.
-        let node = Node::of_value(spec);
-        let quiet = BTreeSet::new();
-        let place = Place {
+        // Produce the same message that a manifest would get.
+        let node = Node::from_value(spec);
+        let already_reported = BTreeSet::new();
+        let place = CheckContext {
             base: "/spec",
-            quiet: &quiet,
+            already_reported: &already_reported,
             spec: None,
         };
         let checked = self.check(&node, place);
-        match (checked.flaws.into_iter().next(), value) {
-            (Some(flaw), _) => Err(Unfit {
-                message: flaw.message,
-                hint: flaw.hint,
+        match (checked.span_errors.into_iter().next(), value) {
+            (Some(span_error), _) => Err(SpecViolation {
+                message: span_error.message,
+                hint: span_error.hint,
             }),
             (None, Ok(_)) => Ok(checked.value),
-            (None, Err(message)) => Err(Unfit {
+            (None, Err(message)) => Err(SpecViolation {
                 message,
                 hint: String::new(),
             }),
@@ -168,172 +176,181 @@ impl Schema {
     }
 }
 
-/// Whether a text names an object of the same namespace: `Service/db`.
+/// Whether a string refers to an object of the same namespace: `Service/db`.
 fn is_workload(text: &str) -> bool {
     let parts = text.split_once('/');
-    parts.is_some_and(|(kind, name)| is_kind(kind) && is_valid_name(name))
+    parts.is_some_and(|(kind, name)| is_valid_kind_name(kind) && is_valid_name(name))
 }
 
-/// A specification in which something was changed.
+/// The result of validating a change to a specification.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Changed {
-    /// Normalised, or what is wrong with the change.
-    pub outcome: Result<Value, Unfit>,
-    /// What was wrong with the specification before, and still is: the kind's schema may be another
-    /// one than that which it was accepted by.
-    pub standing: Option<Unfit>,
+pub struct ChangeValidation {
+    /// The normalized specification, or the error that the change introduces.
+    pub outcome: Result<Value, SpecViolation>,
+    /// An error that predates the change. The kind's schema may have changed since the
+    /// specification was accepted.
+    pub preexisting: Option<SpecViolation>,
 }
 
-/// Why a specification is none of its kind.
+/// Why a specification does not match its kind's schema.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
-pub struct Unfit {
-    /// What is wrong, in a sentence.
+pub struct SpecViolation {
+    /// The error message.
     pub message: String,
-    /// What to write instead; may be empty.
+    /// A suggested fix, which may be empty.
     pub hint: String,
 }
 
 impl Schema {
-    /// What is wrong with a value that keeps its form and stands at `base` of its document: JSON
-    /// pointers into it, and words.
-    pub(crate) fn problems(&self, value: &Value, base: &str) -> Vec<(String, Unfit)> {
+    /// Validates a value that is used without normalization and is located at `base` in its
+    /// document. Each error has a JSON pointer into the value.
+    pub(crate) fn problems(&self, value: &Value, base: &str) -> Vec<(String, SpecViolation)> {
         let errors = || self.validator.iter_errors(value).take(MAX_PROBLEMS);
         if errors().next().is_none() {
             return Vec::new();
         }
-        let (told, _) = self.told(value, base);
-        if !told.is_empty() {
-            return told;
+        let (found, _) = self.normalized_problems(value, base);
+        if !found.is_empty() {
+            return found;
         }
-        // What a normal form would put right, and this value keeps.
-        let told = errors().map(|error| {
-            let unfit = Unfit {
+        // Normalization would fix these errors, but this value is not normalized.
+        let found = errors().map(|error| {
+            let violation = SpecViolation {
                 message: error.to_string(),
                 hint: String::new(),
             };
-            (error.instance_path().as_str().to_owned(), unfit)
+            (error.instance_path().as_str().to_owned(), violation)
         });
-        told.collect()
+        found.collect()
     }
 
-    /// What is wrong with the normal form of a value, and that form.
-    fn told(&self, value: &Value, base: &str) -> (Vec<(String, Unfit)>, Value) {
-        let node = Node::of_value(value);
-        let quiet = BTreeSet::new();
-        let place = Place {
+    /// Normalizes a value. Returns its errors and the normalized value.
+    fn normalized_problems(
+        &self,
+        value: &Value,
+        base: &str,
+    ) -> (Vec<(String, SpecViolation)>, Value) {
+        let node = Node::from_value(value);
+        let already_reported = BTreeSet::new();
+        let place = CheckContext {
             base,
-            quiet: &quiet,
+            already_reported: &already_reported,
             spec: None,
         };
         let checked = self.check(&node, place);
-        let flaws = checked.flaws.into_iter().take(MAX_PROBLEMS);
-        let told = flaws.map(|flaw| {
-            let pointer = node.pointer_to(flaw.position).unwrap_or_default();
-            let Flaw { message, hint, .. } = flaw;
-            (pointer, Unfit { message, hint })
+        let span_errors = checked.span_errors.into_iter().take(MAX_PROBLEMS);
+        let found = span_errors.map(|span_error| {
+            let pointer = node.pointer_to(span_error.position).unwrap_or_default();
+            let SpanError { message, hint, .. } = span_error;
+            (pointer, SpecViolation { message, hint })
         });
-        (told.collect(), checked.value)
+        (found.collect(), checked.value)
     }
 
-    /// Judges a change of a specification by what it adds to what was wrong before.
-    pub(crate) fn check_change(&self, before: &Value, after: &Value) -> Changed {
-        let wrong = match self.check_value(after) {
+    /// Validates a change to a specification. Only new errors reject it.
+    pub(crate) fn check_change(&self, before: &Value, after: &Value) -> ChangeValidation {
+        let failure = match self.check_value(after) {
             Ok(value) => {
-                return Changed {
+                return ChangeValidation {
                     outcome: Ok(value),
-                    standing: None,
+                    preexisting: None,
                 };
             }
-            Err(wrong) => wrong,
+            Err(failure) => failure,
         };
-        let Err(standing) = self.check_value(before) else {
-            return Changed {
-                outcome: Err(wrong),
-                standing: None,
+        let Err(preexisting) = self.check_value(before) else {
+            return ChangeValidation {
+                outcome: Err(failure),
+                preexisting: None,
             };
         };
-        let (known, _) = self.told(before, "/spec");
-        let (told, value) = self.told(after, "/spec");
-        let is_new = |(pointer, unfit): &(String, Unfit)| {
+        let (known, _) = self.normalized_problems(before, "/spec");
+        let (found, value) = self.normalized_problems(after, "/spec");
+        let is_new = |(pointer, violation): &(String, SpecViolation)| {
             let mut known = known.iter();
-            !known.any(|(place, other)| place == pointer && other.message == unfit.message)
+            !known.any(|(place, other)| place == pointer && other.message == violation.message)
         };
-        Changed {
-            outcome: match told.into_iter().find(is_new) {
-                Some((_, unfit)) => Err(unfit),
+        ChangeValidation {
+            outcome: match found.into_iter().find(is_new) {
+                Some((_, violation)) => Err(violation),
                 None => Ok(value),
             },
-            standing: Some(standing),
+            preexisting: Some(preexisting),
         }
     }
 }
 
-/// Codes that the checks here do not share with the reading of YAML, whose flaw at a place is told
-/// instead of theirs.
-fn is_own(code: Code) -> bool {
+/// Whether an error is reported even if the YAML parser has reported one at the same position. For
+/// the other codes, the parser's error takes precedence.
+fn is_structural(code: Code) -> bool {
     !matches!(
         code,
         Code::WrongType | Code::BadValue | Code::BadName | Code::BadQuantity | Code::ApiVersion
     )
 }
 
-/// Turns the errors of the schema library into flaws.
-struct View<'a> {
+/// Translates the schema library's errors into positioned errors.
+struct ErrorTranslator<'a> {
     schema: &'a Value,
     node: &'a Node,
     base: &'a str,
     spec: Option<&'a Value>,
 }
 
-impl View<'_> {
-    fn tell(&self, error: &ValidationError<'_>, spoiled: &BTreeSet<String>, flaws: &mut Vec<Flaw>) {
+impl ErrorTranslator<'_> {
+    fn report(
+        &self,
+        error: &ValidationError<'_>,
+        invalid_paths: &BTreeSet<String>,
+        span_errors: &mut Vec<SpanError>,
+    ) {
         let path = error.instance_path().as_str();
-        if is_within(path, spoiled) {
+        if is_within(path, invalid_paths) {
             return;
         }
-        if let Some(flaw) = self.tell_stranger(error) {
-            flaws.push(flaw);
+        if let Some(span_error) = self.unknown_extra_field(error) {
+            span_errors.push(span_error);
             return;
         }
         let keyword = self.schema.pointer(error.schema_path().as_str());
         let parent = parent_of(error.schema_path().as_str());
-        let around = self.schema.pointer(parent).unwrap_or(&Value::Null);
+        let parent_schema = self.schema.pointer(parent).unwrap_or(&Value::Null);
         let name = self.name(path);
-        let mut flaw = |code, message: String, hint: String| {
-            flaws.push(Flaw::at_value(code, self.nearest(path), message, hint));
+        let mut span_error = |code, message: String, hint: String| {
+            span_errors.push(SpanError::at_value(code, self.nearest(path), message, hint));
         };
         match error.kind() {
             Problem::AdditionalProperties { unexpected }
             | Problem::UnevaluatedProperties { unexpected } => {
                 for field in unexpected {
                     let below = pointer::join(path, field);
-                    if spoiled.contains(&below) {
+                    if invalid_paths.contains(&below) {
                         continue;
                     }
-                    flaws.push(self.unknown_field(path, around, field));
+                    span_errors.push(self.unknown_field(path, parent_schema, field));
                 }
             }
             Problem::Required { property } => {
                 let field = property.as_str().unwrap_or_default();
                 let missing =
                     pointer::dotted(&pointer::join(&format!("{}{path}", self.base), field));
-                let about = around
+                let about = parent_schema
                     .pointer(&pointer::join("/properties", field))
                     .and_then(schema_descriptions::description);
                 let hint = match about {
                     Some(about) => format!("add `{field}:` here: {about}"),
                     None => format!("add `{field}:` here"),
                 };
-                flaw(Code::MissingField, format!("{missing} is missing"), hint);
+                span_error(Code::MissingField, format!("{missing} is missing"), hint);
             }
             Problem::Type { .. } => {
-                flaws.push(wrong_type(
+                span_errors.push(wrong_type(
                     &name,
                     self.node,
                     path,
                     self.nearest(path),
-                    around,
+                    parent_schema,
                 ));
             }
             Problem::Constant { expected_value }
@@ -350,8 +367,8 @@ impl View<'_> {
                     is_certain: is_near,
                 };
                 let found = self.found(path);
-                flaws.push(
-                    Flaw::at_value(
+                span_errors.push(
+                    SpanError::at_value(
                         Code::ApiVersion,
                         node,
                         format!("the apiVersion is {found}, and only {expected_value} is known"),
@@ -362,7 +379,7 @@ impl View<'_> {
             }
             Problem::Format { format } => {
                 let hint = schema_descriptions::format(format);
-                flaw(
+                span_error(
                     Code::BadName,
                     format!("{name} is {}, and must be {hint}", self.found(path)),
                     self.with_namespace(path)
@@ -371,32 +388,32 @@ impl View<'_> {
             }
             Problem::PropertyNames { error: inner } => {
                 let key = inner.instance().as_str().unwrap_or_default().to_owned();
-                let shown = crate::manifest::yaml::tree::cut(&key);
+                let shown = crate::manifest::yaml::tree::truncate(&key);
                 let message = format!("\"{shown}\" is not a valid key in {name}");
                 let wanted = schema_descriptions::schema(
-                    keyword.filter(|it| it.is_object()).unwrap_or(around),
+                    keyword.filter(|it| it.is_object()).unwrap_or(parent_schema),
                 );
                 let hint = format!("write {wanted}");
                 let parent = self.nearest(path);
-                flaws.push(match parent.get(&key) {
-                    Some(entry) => Flaw::at_key(Code::BadName, parent, entry, message, hint),
-                    None => Flaw::at_value(Code::BadName, parent, message, hint),
+                span_errors.push(match parent.get(&key) {
+                    Some(entry) => SpanError::at_key(Code::BadName, parent, entry, message, hint),
+                    None => SpanError::at_value(Code::BadName, parent, message, hint),
                 });
             }
             Problem::OneOfNotValid { context } | Problem::AnyOf { context } => {
-                self.tell_choice(path, keyword, context, spoiled, flaws);
+                self.report_alternatives(path, keyword, context, invalid_paths, span_errors);
             }
-            // What is no mapping has its own fault already.
+            // A value that is not a mapping already has a type error.
             Problem::OneOfMultipleValid { .. }
                 if keyword
-                    .and_then(schema_messages::excluding_fields)
+                    .and_then(schema_messages::exclusive_fields)
                     .is_some()
                     && self
                         .node
                         .at(path)
                         .is_none_or(|node| node.as_mapping().is_none()) => {}
             Problem::OneOfMultipleValid { .. } => {
-                let (message, hint) = match keyword.and_then(schema_messages::excluding_fields) {
+                let (message, hint) = match keyword.and_then(schema_messages::exclusive_fields) {
                     Some(fields) => {
                         schema_messages::exactly_one(&name, &fields, self.node.at(path))
                     }
@@ -405,56 +422,56 @@ impl View<'_> {
                         "remove the fields that are not needed".to_owned(),
                     ),
                 };
-                flaw(Code::ExactlyOne, message, hint);
+                span_error(Code::ExactlyOne, message, hint);
             }
             Problem::Referencing(_)
             | Problem::BacktrackLimitExceeded { .. }
-            | Problem::RegexEngineFailure { .. } => flaw(
+            | Problem::RegexEngineFailure { .. } => span_error(
                 Code::BadValue,
                 format!("{name} cannot be checked: {}", error.masked()),
                 "this is a bug in the schema; report it to the framework's author".to_owned(),
             ),
-            Problem::FalseSchema | Problem::Not { .. } => flaw(
+            Problem::FalseSchema | Problem::Not { .. } => span_error(
                 Code::BadValue,
                 format!("{name} is not allowed here"),
-                schema_descriptions::description(around)
+                schema_descriptions::description(parent_schema)
                     .unwrap_or_else(|| "leave it out".to_owned()),
             ),
             Problem::MaxItems { limit } if self.added(error) > 0 => {
                 let added = self.added(error);
                 let own = error.instance().as_array().map_or(0, Vec::len) - added;
-                flaw(
+                span_error(
                     Code::BadValue,
                     format!("{name} has {own} and its kind adds {added}: more than {limit}"),
                     "remove some of them".to_owned(),
                 );
             }
-            // What is left are limits: lengths, ranges, counts, options, patterns.
+            // The remaining errors are constraints: lengths, ranges, counts, enums and patterns.
             _ => {
-                let wanted = schema_descriptions::schema(around);
-                let meant = schema_messages::option(around, self.node.at(path));
-                let hint = match &meant {
-                    Some(meant) => format!("did you mean {}?", meant.word),
-                    None => around
+                let wanted = schema_descriptions::schema(parent_schema);
+                let intended = schema_messages::suggest_option(parent_schema, self.node.at(path));
+                let hint = match &intended {
+                    Some(intended) => format!("did you mean {}?", intended.word),
+                    None => parent_schema
                         .get("pattern")
-                        .and_then(|_| schema_descriptions::description(around))
+                        .and_then(|_| schema_descriptions::description(parent_schema))
                         .unwrap_or_else(|| format!("write {wanted}")),
                 };
                 let node = self.nearest(path);
-                let rewrite = meant.map(|meant| Rewrite {
+                let rewrite = intended.map(|intended| Rewrite {
                     range: node.range(),
-                    text: meant.word.to_owned(),
-                    is_certain: meant.is_certain,
+                    text: intended.word.to_owned(),
+                    is_certain: intended.is_certain,
                 });
                 let message = format!("{name} is {}, and must be {wanted}", self.found(path));
-                flaws.push(
-                    Flaw::at_value(Code::BadValue, node, message, hint).with_rewrite(rewrite),
+                span_errors.push(
+                    SpanError::at_value(Code::BadValue, node, message, hint).with_rewrite(rewrite),
                 );
             }
         }
     }
 
-    /// What to write where the name of an object has its namespace before it.
+    /// The hint for an object name that is prefixed with its namespace.
     fn with_namespace(&self, path: &str) -> Option<String> {
         let is_name = self.base.is_empty() && path == "/metadata/name";
         let text = self.nearest(path).as_text().filter(|_| is_name)?;
@@ -472,22 +489,22 @@ impl View<'_> {
         }
     }
 
-    /// A field that a mapping does not have.
-    fn unknown_field(&self, path: &str, around: &Value, field: &str) -> Flaw {
+    /// The error for an unknown field.
+    fn unknown_field(&self, path: &str, parent_schema: &Value, field: &str) -> SpanError {
         let unknown = schema_messages::UnknownField {
             root: self.schema,
             base: self.base,
             spec: self.spec,
-            around,
+            parent_schema,
             parent: &self.name(path),
             field,
         };
-        unknown.flaw(self.nearest(path))
+        unknown.to_error(self.nearest(path))
     }
 
-    /// Where a mapping has fields of its own and takes others as well, one whose name it does not
-    /// take, or that holds more than a value, is a field that it does not have.
-    fn tell_stranger(&self, error: &ValidationError<'_>) -> Option<Flaw> {
+    /// In a mapping with both declared and additional properties, reports an invalid key or a
+    /// non-scalar extra value as an unknown field.
+    fn unknown_extra_field(&self, error: &ValidationError<'_>) -> Option<SpanError> {
         let path = error.instance_path().as_str();
         let (keyword, mapping, field) = match error.kind() {
             Problem::PropertyNames { error: inner } => {
@@ -502,31 +519,30 @@ impl View<'_> {
             _ => return None,
         };
         let schema = parent_of(error.schema_path().as_str()).strip_suffix(keyword)?;
-        let around = self.schema.pointer(schema)?;
-        around.get("properties")?;
-        Some(self.unknown_field(mapping, around, &field))
+        let parent_schema = self.schema.pointer(schema)?;
+        parent_schema.get("properties")?;
+        Some(self.unknown_field(mapping, parent_schema, &field))
     }
 
-    /// None of several schemas fits: the one that was probably meant is told, where that can be
-    /// seen.
-    fn tell_choice(
+    /// Reports that no alternative matches, using the errors of the intended one if it can be
+    /// identified.
+    fn report_alternatives(
         &self,
         path: &str,
         keyword: Option<&Value>,
         context: &[Vec<ValidationError<'static>>],
-        spoiled: &BTreeSet<String>,
-        flaws: &mut Vec<Flaw>,
+        invalid_paths: &BTreeSet<String>,
+        span_errors: &mut Vec<SpanError>,
     ) {
         let name = self.name(path);
         let node = self.nearest(path);
-        if let Some(fields) = keyword.and_then(schema_messages::excluding_fields) {
+        if let Some(fields) = keyword.and_then(schema_messages::exclusive_fields) {
             let (message, hint) = schema_messages::exactly_one(&name, &fields, self.node.at(path));
-            flaws.push(Flaw::at_value(Code::ExactlyOne, node, message, hint));
+            span_errors.push(SpanError::at_value(Code::ExactlyOne, node, message, hint));
             return;
         }
-        // A branch whose type fits, and which is only wrong further down or in its limits, was
-        // meant.
-        let mut meant = context.iter().filter(|errors| {
+        // The intended branch has the right type, and fails only in nested values or constraints.
+        let mut intended = context.iter().filter(|errors| {
             !errors.iter().any(|error| {
                 error.instance_path().as_str() == path
                     && matches!(
@@ -535,9 +551,9 @@ impl View<'_> {
                     )
             })
         });
-        if let (Some(errors), None) = (meant.next(), meant.next()) {
+        if let (Some(errors), None) = (intended.next(), intended.next()) {
             for error in errors {
-                self.tell(error, spoiled, flaws);
+                self.report(error, invalid_paths, span_errors);
             }
             return;
         }
@@ -546,7 +562,7 @@ impl View<'_> {
             .map(|branches| branches.iter().map(schema_descriptions::schema).collect())
             .unwrap_or_default();
         let wanted = choices.join(", or ");
-        flaws.push(Flaw::at_value(
+        span_errors.push(SpanError::at_value(
             Code::WrongType,
             node,
             format!("{name} is {}, and must be {wanted}", self.found(path)),
@@ -569,7 +585,7 @@ impl View<'_> {
             .map_or_else(|| "not written".to_owned(), Node::describe)
     }
 
-    /// The value at a pointer, or the nearest written one that holds it.
+    /// The node at a pointer, or its nearest ancestor that exists in the file.
     fn nearest(&self, path: &str) -> &Node {
         let mut path = path;
         loop {
@@ -590,10 +606,10 @@ fn parent_of(path: &str) -> &str {
         .unwrap_or("")
 }
 
-fn is_within(path: &str, spoiled: &BTreeSet<String>) -> bool {
+fn is_within(path: &str, invalid_paths: &BTreeSet<String>) -> bool {
     let mut path = path;
     loop {
-        if spoiled.contains(path) {
+        if invalid_paths.contains(path) {
             return true;
         }
         if path.is_empty() {

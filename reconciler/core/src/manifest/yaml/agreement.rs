@@ -8,7 +8,7 @@ use std::fmt;
 
 use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 
-use super::tree::{Content, Meaning, Node};
+use super::tree::{Content, Node, ScalarType};
 
 /// Whether serde_yaml reads `text` as exactly these documents. Sets the meanings of their scalars.
 pub(super) fn confirm(text: &str, trees: &mut [Node]) -> bool {
@@ -29,12 +29,12 @@ struct Expected<'a>(&'a mut Node);
 
 impl Expected<'_> {
     /// Matches a string by its text, and any other scalar by being unquoted.
-    fn scalar<E: Error>(self, meaning: Meaning, text: Option<&str>) -> Result<(), E> {
+    fn scalar<E: Error>(self, meaning: ScalarType, text: Option<&str>) -> Result<(), E> {
         let Content::Scalar(scalar) = &mut self.0.content else {
             return require(false);
         };
         require(text.map_or(scalar.is_plain, |text| text == scalar.text))?;
-        scalar.meaning = meaning;
+        scalar.scalar_type = meaning;
         Ok(())
     }
 }
@@ -55,27 +55,27 @@ impl<'de> Visitor<'de> for Expected<'_> {
     }
 
     fn visit_unit<E: Error>(self) -> Result<(), E> {
-        self.scalar(Meaning::Null, None)
+        self.scalar(ScalarType::Null, None)
     }
 
     fn visit_bool<E: Error>(self, value: bool) -> Result<(), E> {
-        self.scalar(Meaning::Bool(value), None)
+        self.scalar(ScalarType::Bool(value), None)
     }
 
     fn visit_i64<E: Error>(self, _: i64) -> Result<(), E> {
-        self.scalar(Meaning::Number, None)
+        self.scalar(ScalarType::Number, None)
     }
 
     fn visit_u64<E: Error>(self, _: u64) -> Result<(), E> {
-        self.scalar(Meaning::Number, None)
+        self.scalar(ScalarType::Number, None)
     }
 
     fn visit_f64<E: Error>(self, _: f64) -> Result<(), E> {
-        self.scalar(Meaning::Number, None)
+        self.scalar(ScalarType::Number, None)
     }
 
     fn visit_str<E: Error>(self, text: &str) -> Result<(), E> {
-        self.scalar(Meaning::Text, Some(text))
+        self.scalar(ScalarType::Text, Some(text))
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut values: A) -> Result<(), A::Error> {
@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_text_is_confirmed_against_its_own_trees_and_no_others() {
+    fn input_is_confirmed_only_against_its_own_trees() {
         let texts = [
             "a: [1, -2, 0.5, true, null, x]\n",
             "a: [1, -2, 0.5, true, null, \"y\"]\n",

@@ -1,31 +1,31 @@
-//! Plain scalars that YAML 1.1, YAML 1.2 and JSON people read differently.
+//! Detects plain scalars that YAML 1.1, YAML 1.2 and JSON interpret differently.
 //!
-//! A value that one tool reads as a truth value and another as text is refused wherever it stands,
-//! so that no reader of the repository is ever surprised.
+//! A value that is a boolean to one tool and a string to another is rejected in any field, so that
+//! all tools read the repository alike.
 
-/// What to say about a surprising plain scalar.
+/// An ambiguous plain scalar and its possible corrections.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Surprise {
-    /// What other readers make of it.
+pub(crate) struct Ambiguity {
+    /// How other parsers interpret it.
     pub(crate) message: String,
-    /// What to write instead.
+    /// The suggested fix.
     pub(crate) hint: String,
-    /// The truth value that it is to some.
-    pub(crate) truth: Option<bool>,
-    /// The number that it is to some, as every reader reads it.
+    /// Its boolean value in some parsers.
+    pub(crate) boolean: Option<bool>,
+    /// Its numeric value in some parsers, spelled unambiguously.
     pub(crate) number: Option<String>,
-    /// What to write where it may be one of two numbers.
-    pub(crate) either: Option<String>,
+    /// The suggestion if it could be either of two numbers.
+    pub(crate) alternatives: Option<String>,
 }
 
-/// Looks at a plain scalar (one without quotes); `None` where every reader agrees.
-pub(crate) fn of_plain(text: &str) -> Option<Surprise> {
+/// Checks an unquoted scalar. Returns `None` if all parsers agree on it.
+pub(crate) fn detect(text: &str) -> Option<Ambiguity> {
     let quoted = || format!("write \"{text}\" for a string");
-    let surprise = |reading: &str, instead: &str| {
-        Some(Surprise {
-            truth: None,
+    let ambiguity = |reading: &str, instead: &str| {
+        Some(Ambiguity {
+            boolean: None,
             number: None,
-            either: None,
+            alternatives: None,
             message: format!(
                 "unquoted {text} is read as {reading} by some YAML parsers but not by others"
             ),
@@ -36,24 +36,24 @@ pub(crate) fn of_plain(text: &str) -> Option<Surprise> {
             },
         })
     };
-    let truth = |truth: bool| {
-        let found = surprise(&truth.to_string(), &format!("or {truth} for a boolean"))?;
-        Some(Surprise {
-            truth: Some(truth),
+    let boolean = |boolean: bool| {
+        let found = ambiguity(&boolean.to_string(), &format!("or {boolean} for a boolean"))?;
+        Some(Ambiguity {
+            boolean: Some(boolean),
             ..found
         })
     };
     let number = |reading: &str, number: String| {
-        let found = surprise(reading, &format!("or {number} for the number"))?;
-        Some(Surprise {
+        let found = ambiguity(reading, &format!("or {number} for the number"))?;
+        Some(Ambiguity {
             number: Some(number),
             ..found
         })
     };
     match text {
-        "y" | "Y" | "yes" | "Yes" | "YES" | "on" | "On" | "ON" => return truth(true),
-        "n" | "N" | "no" | "No" | "NO" | "off" | "Off" | "OFF" => return truth(false),
-        "~" => return surprise("null", "or remove the field"),
+        "y" | "Y" | "yes" | "Yes" | "YES" | "on" | "On" | "ON" => return boolean(true),
+        "n" | "N" | "no" | "No" | "NO" | "off" | "Off" | "OFF" => return boolean(false),
+        "~" => return ambiguity("null", "or remove the field"),
         _ => {}
     }
     let unsigned = text.strip_prefix(['-', '+']).unwrap_or(text);
@@ -62,7 +62,7 @@ pub(crate) fn of_plain(text: &str) -> Option<Surprise> {
         unsigned,
         ".inf" | ".Inf" | ".INF" | ".nan" | ".NaN" | ".NAN"
     ) {
-        return surprise("a number without a value", "");
+        return ambiguity("a number without a value", "");
     }
     let begins_like_number = unsigned.starts_with(|c: char| c.is_ascii_digit() || c == '.');
     if !begins_like_number {
@@ -70,8 +70,8 @@ pub(crate) fn of_plain(text: &str) -> Option<Surprise> {
     }
     let is_digits = |part: &str| !part.is_empty() && part.bytes().all(|b| b.is_ascii_digit());
     if is_digits(unsigned) {
-        if is_beyond_numbers(text) {
-            return surprise("a rounded number", "");
+        if exceeds_64_bits(text) {
+            return ambiguity("a rounded number", "");
         }
         if text.starts_with('+') {
             return number("a number", unsigned.to_owned());
@@ -87,9 +87,9 @@ pub(crate) fn of_plain(text: &str) -> Option<Surprise> {
             if octal == decimal {
                 return number(&format!("the number {decimal}"), decimal);
             }
-            // Which of the two was meant, nobody can tell.
-            return Some(Surprise {
-                truth: None,
+            // Either number may be intended, so there is no automatic fix.
+            return Some(Ambiguity {
+                boolean: None,
                 number: None,
                 message: format!(
                     "unquoted {text} is read as {octal}, an octal number, by some YAML parsers \
@@ -99,7 +99,7 @@ pub(crate) fn of_plain(text: &str) -> Option<Surprise> {
                     "{}, or {decimal} or {octal} for the intended number",
                     quoted()
                 ),
-                either: Some(format!("{decimal}, or {octal} if it was meant to be octal")),
+                alternatives: Some(format!("{decimal}, or {octal} if it was meant to be octal")),
             });
         }
         return None;
@@ -116,7 +116,7 @@ pub(crate) fn of_plain(text: &str) -> Option<Surprise> {
         if is_usual {
             return None;
         }
-        return surprise(
+        return ambiguity(
             "a decimal number",
             "or the number with digits on both sides of the point",
         );
@@ -142,19 +142,19 @@ pub(crate) fn of_plain(text: &str) -> Option<Surprise> {
         return number("a number", format!("{sign}{}", unsigned.replace('_', "")));
     }
     if is_exponential(unsigned) {
-        return surprise("a number", "or the number with all its digits");
+        return ambiguity("a number", "or the number with all its digits");
     }
     if is_sexagesimal(unsigned) {
-        return surprise("a base-60 number", "");
+        return ambiguity("a base-60 number", "");
     }
     None
 }
 
-/// Whether a whole number is larger than what 64 bits hold, which is where readers begin to round.
-pub(crate) fn is_beyond_numbers(text: &str) -> bool {
+/// Whether an integer exceeds 64 bits, beyond which parsers round it.
+pub(crate) fn exceeds_64_bits(text: &str) -> bool {
     let digits = text.strip_prefix(['-', '+']).unwrap_or(text);
-    let is_whole = !digits.is_empty() && digits.bytes().all(|b| b.is_ascii_digit());
-    is_whole && text.parse::<i64>().is_err() && text.parse::<u64>().is_err()
+    let is_integer = !digits.is_empty() && digits.bytes().all(|b| b.is_ascii_digit());
+    is_integer && text.parse::<i64>().is_err() && text.parse::<u64>().is_err()
 }
 
 /// `1e3`, `1.5E-7`.
@@ -171,7 +171,7 @@ fn is_exponential(text: &str) -> bool {
         && exponent.bytes().all(|b| b.is_ascii_digit())
 }
 
-/// `12:30`, `1:30:00`: YAML 1.1 counts in sixties.
+/// `12:30`, `1:30:00`: base-60 numbers in YAML 1.1.
 fn is_sexagesimal(text: &str) -> bool {
     let mut parts = text.split(':');
     let first = parts.next().unwrap_or_default();
@@ -190,7 +190,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_yaml_1_1_reads_differently_is_named() {
+    fn scalars_that_differ_in_yaml_1_1_are_reported() {
         for text in [
             "no",
             "No",
@@ -231,12 +231,12 @@ mod tests {
             "123456789012345678901234",
             "-99999999999999999999",
         ] {
-            assert!(of_plain(text).is_some(), "{text}");
+            assert!(detect(text).is_some(), "{text}");
         }
     }
 
     #[test]
-    fn what_every_reader_reads_alike_passes() {
+    fn unambiguous_scalars_are_accepted() {
         for text in [
             "3",
             "0",
@@ -274,22 +274,22 @@ mod tests {
             "1.2.3e4",
             "0X1F",
         ] {
-            assert_eq!(of_plain(text), None, "{text}");
+            assert_eq!(detect(text), None, "{text}");
         }
     }
 
     #[test]
-    fn the_hint_says_what_to_write() {
+    fn the_hint_gives_an_unambiguous_spelling() {
         assert_eq!(
-            of_plain("012").unwrap().hint,
+            detect("012").unwrap().hint,
             "write \"012\" for a string, or 12 or 10 for the intended number"
         );
         assert_eq!(
-            of_plain("08").unwrap().hint,
+            detect("08").unwrap().hint,
             "write \"08\" for a string, or 8 for the number"
         );
-        assert!(of_plain("0x1F").unwrap().hint.contains("31"));
-        assert!(of_plain("no").unwrap().hint.contains("false"));
-        assert!(of_plain("-1_000").unwrap().hint.contains("-1000"));
+        assert!(detect("0x1F").unwrap().hint.contains("31"));
+        assert!(detect("no").unwrap().hint.contains("false"));
+        assert!(detect("-1_000").unwrap().hint.contains("-1000"));
     }
 }

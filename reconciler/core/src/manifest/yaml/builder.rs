@@ -7,17 +7,17 @@ use saphyr_parser::{Event, Parser, ScalarStyle, Span, StrInput};
 
 use super::ambiguous_scalars;
 use super::lines::Lines;
-use super::parse::{BYTES_OF_A_VALUE, MAX_DEPTH, MAX_FLAWS, MAX_NODES};
+use super::parse::{BYTES_PER_NODE, MAX_DEPTH, MAX_ERRORS, MAX_NODES};
 use super::syntax_errors::{self, Bracket};
-use super::tree::{Content, Entry, Meaning, Node, Position, Range, Scalar, cut};
-use crate::manifest::diagnostics::error::Flaw;
+use super::tree::{Content, Entry, Node, Position, Range, Scalar, ScalarType, truncate};
+use crate::manifest::diagnostics::error::SpanError;
 
 /// A collection that is not closed yet.
 #[derive(Debug)]
-struct Open {
+struct OpenCollection {
     range: Range,
     anchor: usize,
-    /// Whether it stands between brackets.
+    /// Whether it uses flow style.
     is_flow: bool,
     size: usize,
     content: OpenContent,
@@ -33,23 +33,23 @@ enum OpenContent {
     },
 }
 
-/// A document that was read to its end.
+/// A completely parsed document.
 #[derive(Debug)]
 pub(crate) struct Document {
     pub(crate) root: Node,
     /// The line in which it begins.
     pub(crate) line: usize,
-    /// Whether it has a flaw that the other reader may stumble over.
-    pub(crate) is_flawed: bool,
+    /// Whether it has an error that serde_yaml may not survive.
+    pub(crate) has_errors: bool,
 }
 
-/// Where reading stopped before the end.
+/// The error that stopped parsing.
 #[derive(Debug)]
-pub(crate) struct Stop {
-    pub(crate) flaw: Flaw,
-    /// The line in which the document begins that could not be read.
+pub(crate) struct ParseAbort {
+    pub(crate) span_error: SpanError,
+    /// The first line of the unparsable document.
     pub(crate) document: usize,
-    /// The line in which the reader stood.
+    /// The line at which the parser stopped.
     pub(crate) line: usize,
 }
 
@@ -57,57 +57,57 @@ pub(crate) struct Stop {
 #[derive(Debug)]
 pub(crate) struct Builder<'a> {
     lines: &'a Lines<'a>,
-    /// How many lines of the file stand before the part.
+    /// The number of file lines before this part.
     skipped: usize,
-    open: Vec<Open>,
+    open: Vec<OpenCollection>,
     anchors: BTreeMap<usize, Node>,
-    /// Where every anchor of the part stands, those of earlier documents included.
-    places: BTreeMap<usize, Position>,
+    /// The position of every anchor in this part, including those of earlier documents.
+    anchor_positions: BTreeMap<usize, Position>,
     nodes: usize,
-    /// How many nodes the aliases of the file have brought so far.
-    pub(crate) unfolded: usize,
-    /// How many nodes are kept a second time because an anchor names them.
-    kept: usize,
+    /// The number of nodes that the file's aliases have expanded to so far.
+    pub(crate) expanded: usize,
+    /// The number of nodes that are stored a second time for anchors.
+    anchored: usize,
     /// The line in which the current document begins, while one is open.
     document: Option<usize>,
-    /// How many documents were there when the current one began.
+    /// The number of documents before the current one.
     before: usize,
-    is_flawed: bool,
+    has_errors: bool,
     pub(crate) documents: Vec<Document>,
-    pub(crate) flaws: Vec<Flaw>,
+    pub(crate) errors: Vec<SpanError>,
 }
 
 impl<'a> Builder<'a> {
-    /// For a part that begins behind `skipped` lines of a file, whose aliases have brought
-    /// `unfolded` nodes before.
-    pub(crate) fn new(lines: &'a Lines<'a>, skipped: usize, unfolded: usize) -> Self {
+    /// A builder for the part after the first `skipped` lines, whose aliases have expanded to
+    /// `expanded` nodes.
+    pub(crate) fn new(lines: &'a Lines<'a>, skipped: usize, expanded: usize) -> Self {
         Self {
             lines,
             skipped,
             open: Vec::new(),
             anchors: BTreeMap::new(),
-            places: BTreeMap::new(),
+            anchor_positions: BTreeMap::new(),
             nodes: 0,
-            unfolded,
-            kept: 0,
+            expanded,
+            anchored: 0,
             document: None,
             before: 0,
-            is_flawed: false,
+            has_errors: false,
             documents: Vec::new(),
-            flaws: Vec::new(),
+            errors: Vec::new(),
         }
     }
 
-    /// Reads the part; what it came to is in `documents` and `flaws`.
-    pub(crate) fn run(&mut self, part: &str) -> Result<(), Box<Stop>> {
+    /// Parses the part, collecting its documents and errors in `self`.
+    pub(crate) fn run(&mut self, part: &str) -> Result<(), Box<ParseAbort>> {
         let mut parser: Parser<'_, StrInput<'_>> = Parser::new_from_str(part);
         while let Some(event) = parser.next_event() {
             let outcome = match event {
-                Ok((event, span)) => self.take(event, span),
+                Ok((event, span)) => self.handle_event(event, span),
                 Err(error) => {
                     let at = error.marker();
                     let position = self.position(at.line(), at.col());
-                    let stopped = syntax_errors::Stopped {
+                    let stopped = syntax_errors::ParserError {
                         lines: self.lines,
                         document: self.document.unwrap_or(self.skipped + 1),
                         position,
@@ -118,19 +118,19 @@ impl<'a> Builder<'a> {
                     return Err(self.stop(syntax_errors::explain(&stopped), line));
                 }
             };
-            if let Err(flaw) = outcome {
-                let line = usize::try_from(flaw.position.line).unwrap_or(usize::MAX);
-                return Err(self.stop(flaw, line));
+            if let Err(span_error) = outcome {
+                let line = usize::try_from(span_error.position.line).unwrap_or(usize::MAX);
+                return Err(self.stop(span_error, line));
             }
-            if self.flaws.len() >= MAX_FLAWS {
+            if self.errors.len() >= MAX_ERRORS {
                 break;
             }
         }
         Ok(())
     }
 
-    /// Drops what was read of the document that cannot be read.
-    fn stop(&mut self, flaw: Flaw, line: usize) -> Box<Stop> {
+    /// Discards the partly parsed document.
+    fn stop(&mut self, span_error: SpanError, line: usize) -> Box<ParseAbort> {
         let document = match self.document {
             Some(line) => {
                 self.documents.truncate(self.before);
@@ -139,8 +139,8 @@ impl<'a> Builder<'a> {
             // Between two documents.
             None => line.max(self.skipped + 1),
         };
-        Box::new(Stop {
-            flaw,
+        Box::new(ParseAbort {
+            span_error,
             document,
             line,
         })
@@ -153,12 +153,12 @@ impl<'a> Builder<'a> {
     fn innermost_bracket(&self) -> Option<Bracket> {
         let open = self.open.last().filter(|open| open.is_flow)?;
         Some(match open.content {
-            OpenContent::Sequence(_) => Bracket::of_sequence(open.range.start),
-            OpenContent::Mapping { .. } => Bracket::of_mapping(open.range.start),
+            OpenContent::Sequence(_) => Bracket::sequence(open.range.start),
+            OpenContent::Mapping { .. } => Bracket::mapping(open.range.start),
         })
     }
 
-    fn take(&mut self, event: Event<'_>, span: Span) -> Result<(), Flaw> {
+    fn handle_event(&mut self, event: Event<'_>, span: Span) -> Result<(), SpanError> {
         let range = Range {
             start: self.position(span.start.line(), span.start.col()),
             end: self.position(span.end.line(), span.end.col()),
@@ -168,41 +168,41 @@ impl<'a> Builder<'a> {
             Event::DocumentStart(_) => {
                 self.document = usize::try_from(range.start.line).ok();
                 self.before = self.documents.len();
-                self.is_flawed = false;
+                self.has_errors = false;
                 self.anchors.clear();
                 self.nodes = 0;
-                self.kept = 0;
+                self.anchored = 0;
                 Ok(())
             }
             Event::DocumentEnd => {
                 self.document = None;
                 Ok(())
             }
-            Event::Alias(anchor) => self.unfold(anchor, range),
+            Event::Alias(anchor) => self.expand_alias(anchor, range),
             Event::Scalar(value, style, anchor, tag) => {
                 self.count(range.start)?;
                 if tag.is_some() {
-                    self.refuse_tag(range);
+                    self.reject_tag(range);
                 }
                 let is_plain = style == ScalarStyle::Plain;
-                // The other reader gives up on it; what is wrong with it is told as a surprise.
-                self.is_flawed |= is_plain && ambiguous_scalars::is_beyond_numbers(&value);
+                // serde_yaml fails on such an integer. It is reported later as an ambiguous scalar.
+                self.has_errors |= is_plain && ambiguous_scalars::exceeds_64_bits(&value);
                 let node = Node {
                     position: range.start,
                     end: range.end,
-                    through: None,
-                    size: 1 + value.len() / BYTES_OF_A_VALUE,
+                    alias_range: None,
+                    size: 1 + value.len() / BYTES_PER_NODE,
                     content: Content::Scalar(Scalar {
-                        meaning: if is_plain {
-                            guess(&value)
+                        scalar_type: if is_plain {
+                            infer_type(&value)
                         } else {
-                            Meaning::Text
+                            ScalarType::Text
                         },
                         text: value.into_owned(),
                         is_plain,
                     }),
                 };
-                self.name(anchor, &node)?;
+                self.define_anchor(anchor, &node)?;
                 self.add(node, range)
             }
             Event::SequenceStart(anchor, tag) => {
@@ -221,12 +221,12 @@ impl<'a> Builder<'a> {
         }
     }
 
-    /// Puts in what an anchor names.
-    fn unfold(&mut self, anchor: usize, range: Range) -> Result<(), Flaw> {
+    /// Replaces an alias with a copy of its anchor's node.
+    fn expand_alias(&mut self, anchor: usize, range: Range) -> Result<(), SpanError> {
         let Some(node) = self.anchors.get(&anchor) else {
-            return Err(match self.places.get(&anchor) {
+            return Err(match self.anchor_positions.get(&anchor) {
                 Some(place) => syntax_errors::earlier_anchor(range, Some(*place)),
-                None => Flaw::over(
+                None => SpanError::at_range(
                     Code::Expansion,
                     range,
                     "the alias refers to a value that contains it",
@@ -234,19 +234,19 @@ impl<'a> Builder<'a> {
                 ),
             });
         };
-        // Counted before it is copied: a bomb costs its budget and no more.
+        // Check the budget before copying, so that an alias bomb cannot exceed it.
         let size = node.size;
-        let (nodes, unfolded) = (
+        let (nodes, expanded) = (
             self.nodes.saturating_add(size),
-            self.unfolded.saturating_add(size),
+            self.expanded.saturating_add(size),
         );
-        if nodes > MAX_NODES || unfolded > MAX_NODES {
+        if nodes > MAX_NODES || expanded > MAX_NODES {
             let what = if nodes > MAX_NODES {
                 "document"
             } else {
                 "file"
             };
-            return Err(Flaw::over(
+            return Err(SpanError::at_range(
                 Code::Expansion,
                 range,
                 format!("the aliases of this {what} expand to more than {MAX_NODES} values"),
@@ -254,16 +254,16 @@ impl<'a> Builder<'a> {
             ));
         }
         self.nodes = nodes;
-        self.unfolded = unfolded;
+        self.expanded = expanded;
         let mut node = node.clone();
-        node.comes_through(range);
+        node.mark_aliased(range);
         self.add(node, range)
     }
 
-    fn count(&mut self, position: Position) -> Result<(), Flaw> {
+    fn count(&mut self, position: Position) -> Result<(), SpanError> {
         self.nodes += 1;
         if self.nodes > MAX_NODES {
-            return Err(Flaw::new(
+            return Err(SpanError::new(
                 Code::TooBig,
                 position,
                 format!("the document has more than {MAX_NODES} values"),
@@ -273,13 +273,13 @@ impl<'a> Builder<'a> {
         Ok(())
     }
 
-    fn tell(&mut self, flaw: Flaw) {
-        self.is_flawed = true;
-        self.flaws.push(flaw);
+    fn report(&mut self, span_error: SpanError) {
+        self.has_errors = true;
+        self.errors.push(span_error);
     }
 
-    fn refuse_tag(&mut self, range: Range) {
-        self.tell(Flaw::new(
+    fn reject_tag(&mut self, range: Range) {
+        self.report(SpanError::new(
             Code::Unsupported,
             range.start,
             "the value has a tag (a word that begins with !)",
@@ -293,18 +293,19 @@ impl<'a> Builder<'a> {
         anchor: usize,
         has_tag: bool,
         content: OpenContent,
-    ) -> Result<(), Flaw> {
+    ) -> Result<(), SpanError> {
         self.count(range.start)?;
         if self.open.len() >= MAX_DEPTH {
             return Err(syntax_errors::too_deep(range.start));
         }
         if has_tag {
-            self.refuse_tag(range);
+            self.reject_tag(range);
         }
-        self.open.push(Open {
+        self.open.push(OpenCollection {
             range,
             anchor,
-            // A bracket takes room; what begins by its indentation does not.
+            // The start event of a flow collection spans its bracket; that of a block collection is
+            // empty.
             is_flow: range.end > range.start,
             size: 1,
             content,
@@ -312,9 +313,9 @@ impl<'a> Builder<'a> {
         Ok(())
     }
 
-    fn close(&mut self, range: Range) -> Result<(), Flaw> {
+    fn close(&mut self, range: Range) -> Result<(), SpanError> {
         let Some(open) = self.open.pop() else {
-            return Err(Flaw::new(
+            return Err(SpanError::new(
                 Code::Syntax,
                 range.start,
                 "unexpected end of a list or mapping",
@@ -342,43 +343,43 @@ impl<'a> Builder<'a> {
             } else {
                 last
             },
-            through: None,
+            alias_range: None,
             size: open.size,
             content,
         };
-        self.name(open.anchor, &node)?;
+        self.define_anchor(open.anchor, &node)?;
         self.add(node, open.range)
     }
 
-    fn name(&mut self, anchor: usize, node: &Node) -> Result<(), Flaw> {
+    fn define_anchor(&mut self, anchor: usize, node: &Node) -> Result<(), SpanError> {
         if anchor > 0 {
-            self.kept = self.kept.saturating_add(node.size);
-            if self.kept > MAX_NODES {
-                return Err(Flaw::new(
+            self.anchored = self.anchored.saturating_add(node.size);
+            if self.anchored > MAX_NODES {
+                return Err(SpanError::new(
                     Code::Expansion,
                     node.position,
                     format!("the anchors of this document name more than {MAX_NODES} values"),
                     "write the values out, or make several smaller documents",
                 ));
             }
-            self.places.insert(anchor, node.position);
+            self.anchor_positions.insert(anchor, node.position);
             self.anchors.insert(anchor, node.clone());
         }
         Ok(())
     }
 
-    /// Puts a finished node where it belongs; `range` is where it was written or named.
-    fn add(&mut self, node: Node, range: Range) -> Result<(), Flaw> {
+    /// Adds a finished node to its parent. `range` is the position of the node or of its alias.
+    fn add(&mut self, node: Node, range: Range) -> Result<(), SpanError> {
         let Some(open) = self.open.last_mut() else {
             self.documents.push(Document {
                 root: node,
                 line: self.document.unwrap_or(self.skipped + 1),
-                is_flawed: self.is_flawed,
+                has_errors: self.has_errors,
             });
             return Ok(());
         };
         open.size += node.size;
-        let mut told = None;
+        let mut duplicate = None;
         match &mut open.content {
             OpenContent::Sequence(items) => items.push(node),
             OpenContent::Mapping { entries, seen, key } => match key.take() {
@@ -389,7 +390,7 @@ impl<'a> Builder<'a> {
                 }),
                 None => {
                     let Content::Scalar(scalar) = node.content else {
-                        return Err(Flaw::new(
+                        return Err(SpanError::new(
                             Code::Unsupported,
                             range.start,
                             "the key of a field is a list or a mapping",
@@ -398,13 +399,13 @@ impl<'a> Builder<'a> {
                         ));
                     };
                     if let Some(first) = seen.get(&scalar.text) {
-                        told = Some(
-                            Flaw::over(
+                        duplicate = Some(
+                            SpanError::at_range(
                                 Code::DuplicateKey,
                                 range,
                                 format!(
                                     "duplicate key \"{}\"; first defined at line {}, column {}",
-                                    cut(&scalar.text),
+                                    truncate(&scalar.text),
                                     first.start.line,
                                     first.start.column
                                 ),
@@ -419,21 +420,21 @@ impl<'a> Builder<'a> {
                 }
             },
         }
-        if let Some(flaw) = told {
-            self.tell(flaw);
+        if let Some(span_error) = duplicate {
+            self.report(span_error);
         }
         Ok(())
     }
 }
 
-/// What a plain scalar probably means, for documents that the other reader cannot be asked about;
-/// it decides everywhere else.
-fn guess(text: &str) -> Meaning {
+/// Infers the type of a plain scalar, for documents that cannot be passed to serde_yaml. For all
+/// others, serde_yaml decides.
+fn infer_type(text: &str) -> ScalarType {
     match text {
-        "" | "null" | "Null" | "NULL" | "~" => Meaning::Null,
-        "true" | "True" | "TRUE" => Meaning::Bool(true),
-        "false" | "False" | "FALSE" => Meaning::Bool(false),
-        text if serde_json::from_str::<serde_json::Number>(text).is_ok() => Meaning::Number,
-        _ => Meaning::Text,
+        "" | "null" | "Null" | "NULL" | "~" => ScalarType::Null,
+        "true" | "True" | "TRUE" => ScalarType::Bool(true),
+        "false" | "False" | "FALSE" => ScalarType::Bool(false),
+        text if serde_json::from_str::<serde_json::Number>(text).is_ok() => ScalarType::Number,
+        _ => ScalarType::Text,
     }
 }

@@ -1,22 +1,22 @@
-//! Lines that stand too far to the left: what that looks like, and the same lines further right.
+//! Diagnoses under-indented lines and builds the fixes that reindent them.
 
 use kelson_model::code::Code;
 
 use super::lines::Lines;
 use super::tree::{Position, Range};
-use crate::manifest::diagnostics::error::{Flaw, Rewrite};
+use crate::manifest::diagnostics::error::{Rewrite, SpanError};
 
-/// The fields of a document, which never belong below another one.
-const OF_DOCUMENT: [&str; 4] = ["apiVersion", "kind", "metadata", "spec"];
+/// The top-level fields, which are never nested.
+const TOP_LEVEL_FIELDS: [&str; 4] = ["apiVersion", "kind", "metadata", "spec"];
 
-/// Lines from the first to the last, each further right; blank ones stay as they are.
+/// Indents an inclusive range of lines. Blank lines are unchanged.
 pub(crate) fn indented(
     lines: &Lines<'_>,
     first: usize,
     last: usize,
-    more: usize,
+    spaces: usize,
 ) -> (Range, String) {
-    let blank = " ".repeat(more);
+    let blank = " ".repeat(spaces);
     let text: Vec<String> = (first..=last)
         .map(|number| match lines.get(number) {
             line if line.trim().is_empty() => line.to_owned(),
@@ -30,9 +30,8 @@ pub(crate) fn indented(
     (range, text.join("\n"))
 }
 
-/// How far to the right a line begins, and the word before its colon; `None` for what is blank or a
-/// comment.
-fn begin(line: &str) -> Option<(usize, Option<&str>)> {
+/// A line's indentation and its key, if any. `None` for blank lines and comments.
+fn indent_and_key(line: &str) -> Option<(usize, Option<&str>)> {
     let text = line.trim_start_matches(' ');
     if text.trim().is_empty() || text.starts_with('#') {
         return None;
@@ -54,57 +53,60 @@ fn is_item(line: &str) -> bool {
     line.trim_start_matches(' ').starts_with("- ")
 }
 
-/// Whether a field holds what stands in the lines below it.
-fn is_open(line: &str) -> bool {
+/// Whether a field's value starts on the next line.
+fn opens_block(line: &str) -> bool {
     line.trim_end().ends_with(':')
 }
 
-/// Whether a field has what it holds before a line, so that what stands there is none of it.
-fn is_whole(lines: &Lines<'_>, first: usize, number: usize) -> bool {
+/// Whether the field at line `first` has its value before line `number`, so that this line is not
+/// part of it.
+fn is_complete(lines: &Lines<'_>, first: usize, number: usize) -> bool {
     let mut between = first + 1..number;
-    !is_open(lines.get(first)) || between.any(|number| begin(lines.get(number)).is_some())
+    !opens_block(lines.get(first))
+        || between.any(|number| indent_and_key(lines.get(number)).is_some())
 }
 
-/// Whether a field is alone at its level, and those from a line on are alike.
+/// Whether the field at line `first` is complete and has no sibling at `level` from line `number`
+/// on.
 fn is_first(lines: &Lines<'_>, level: usize, first: usize, number: usize) -> bool {
-    if !is_whole(lines, first, number) {
+    if !is_complete(lines, first, number) {
         return false;
     }
-    let behind = (number..=lines.count()).filter_map(|number| begin(lines.get(number)));
-    behind
+    let following = (number..=lines.count()).filter_map(|number| indent_and_key(lines.get(number)));
+    following
         .map(|(at, _)| at)
         .find(|at| *at <= level)
         .is_none_or(|at| at < level)
 }
 
-/// Where a reader stopped at a field because fields above it stand further left than those before
-/// and behind them: the field that stands further left, wherever the reader stopped.
+/// Reports a field above the parser's position that is indented less than the fields before and
+/// after it.
 ///
-/// At the left edge of a document, what is none of its own fields was meant to stand below one, and
-/// can be put right. Further in, either the one or the other may be wrong.
-pub(crate) fn dedented(lines: &Lines<'_>, document: usize, stopped: Position) -> Option<Flaw> {
+/// An unindented field that is not a top-level one must be meant to be nested, so it gets a fix. At
+/// deeper levels either field may be wrong.
+pub(crate) fn dedented(lines: &Lines<'_>, document: usize, stopped: Position) -> Option<SpanError> {
     let number = usize::try_from(stopped.line).ok()?;
-    let (column, behind) = begin(lines.get(number))?;
-    let behind = behind?;
+    let (column, following) = indent_and_key(lines.get(number))?;
+    let following = following?;
     let mut above = number;
-    // The field furthest up of those that stand further left, and how far.
+    // The line, indentation and key of the topmost under-indented field.
     let mut left: Option<(usize, usize, &str)> = None;
-    let mut is_of_document = false;
+    let mut is_top_level = false;
     let before = loop {
         above = above.checked_sub(1).filter(|line| *line >= document)?;
-        let Some((at, word)) = begin(lines.get(above)) else {
+        let Some((at, word)) = indent_and_key(lines.get(above)) else {
             continue;
         };
         match left {
             _ if at > column => {}
-            // An item of a list that stands further left with its field.
+            // A list item that is under-indented along with its field.
             None if at == column && word.is_none() && is_item(lines.get(above)) => {}
             None if at == column => return None,
             Some(_) if at == column => break Some(word?),
-            // What holds them: the field is the first of its own.
+            // This is the parent, so the under-indented field is its first child.
             Some((first, level, _))
                 if at < level
-                    && (!is_open(lines.get(first)) || (level - at) % 2 == 1)
+                    && (!opens_block(lines.get(first)) || (level - at) % 2 == 1)
                     && is_first(lines, level, first, number) =>
             {
                 break None;
@@ -112,72 +114,71 @@ pub(crate) fn dedented(lines: &Lines<'_>, document: usize, stopped: Position) ->
             Some((first, 0, _))
                 if at == 0
                     && word == Some("spec")
-                    && is_open(lines.get(above))
-                    && is_whole(lines, first, number) =>
+                    && opens_block(lines.get(above))
+                    && is_complete(lines, first, number) =>
             {
                 break None;
             }
             Some((_, level, _)) if level != at => return None,
             None | Some(_) => {
                 let word = word?;
-                is_of_document |= at == 0 && OF_DOCUMENT.contains(&word);
+                is_top_level |= at == 0 && TOP_LEVEL_FIELDS.contains(&word);
                 left = Some((above, at, word));
             }
         }
     };
-    let (first, level, word) = left.filter(|_| !is_of_document)?;
+    let (first, level, word) = left.filter(|_| !is_top_level)?;
     let start = Position::new(first, level + 1);
     let range = Range {
         start,
         end: Position::new(first, level + 1 + word.chars().count()),
     };
-    let behind_at = Position::new(number, column + 1);
+    let following_at = Position::new(number, column + 1);
     if level > 0 {
         return Some(
-            Flaw::over(
+            SpanError::at_range(
                 Code::Syntax,
                 range,
-                format!("`{word}:` is indented less than `{behind}:` below it"),
+                format!("`{word}:` is indented less than `{following}:` below it"),
                 format!(
-                    "indent `{word}:` and `{behind}:` equally, or nest `{behind}:` and its \
+                    "indent `{word}:` and `{following}:` equally, or nest `{following}:` and its \
                      content under another field"
                 ),
             )
-            .with_related(behind_at, format!("{behind} is here")),
+            .with_related(following_at, format!("{following} is here")),
         );
     }
     let last = (first..number)
         .rev()
-        .find(|number| begin(lines.get(*number)).is_some())?;
+        .find(|number| indent_and_key(lines.get(*number)).is_some())?;
     let (range_of_all, text) = indented(lines, first, last, column);
     let (others, alike) = match before {
         Some(before) => (
-            format!("`{before}:` before it and `{behind}:` after it"),
+            format!("`{before}:` before it and `{following}:` after it"),
             "those",
         ),
-        None => (format!("`{behind}:` after it"), "that"),
+        None => (format!("`{following}:` after it"), "that"),
     };
     Some(
-        Flaw::over(
+        SpanError::at_range(
             Code::Syntax,
             range,
             format!("`{word}:` is indented less than {others}"),
             format!("indent it by {column} spaces, like {alike}"),
         )
-        .with_related(behind_at, format!("{behind} is here"))
+        .with_related(following_at, format!("{following} is here"))
         .with_rewrite(Some(Rewrite::certain(range_of_all, text))),
     )
 }
 
-/// Where a reader stopped at a field that stands further left than the fields before it, and
-/// further right than what holds them.
-pub(crate) fn uneven(lines: &Lines<'_>, document: usize, stopped: Position) -> Option<Flaw> {
+/// Reports a field that is indented less than its preceding siblings but more than their parent.
+pub(crate) fn uneven(lines: &Lines<'_>, document: usize, stopped: Position) -> Option<SpanError> {
     let number = usize::try_from(stopped.line).ok()?;
-    let (column, word) = begin(lines.get(number))?;
+    let (column, word) = indent_and_key(lines.get(number))?;
     let word = word?;
     let mut inner: Option<(usize, usize, &str)> = None;
     for above in (document..number).rev() {
-        let Some((at, before)) = begin(lines.get(above)) else {
+        let Some((at, before)) = indent_and_key(lines.get(above)) else {
             continue;
         };
         if at == column {
@@ -186,7 +187,7 @@ pub(crate) fn uneven(lines: &Lines<'_>, document: usize, stopped: Position) -> O
         if at < column {
             break;
         }
-        // Of what goes before, the field that stands least far to the right.
+        // Track the least indented of the preceding fields.
         if let Some(before) = before
             && inner.is_none_or(|(_, least, _)| at <= least)
         {
@@ -200,7 +201,7 @@ pub(crate) fn uneven(lines: &Lines<'_>, document: usize, stopped: Position) -> O
         end: Position::new(number, column + 1 + word.chars().count()),
     };
     Some(
-        Flaw::over(
+        SpanError::at_range(
             Code::Syntax,
             range,
             format!("`{word}:` is indented less than `{before}:` before it"),
@@ -222,12 +223,12 @@ mod tests {
             .lines()
             .nth(line - 1)
             .map_or(0, |line| line.len() - line.trim_start().len());
-        let flaw = dedented(&Lines::new(text), 1, Position::new(line, column + 1))?;
-        Some((flaw.position.line, flaw.replacement.is_some()))
+        let error = dedented(&Lines::new(text), 1, Position::new(line, column + 1))?;
+        Some((error.position.line, error.replacement.is_some()))
     }
 
     #[test]
-    fn a_field_is_found_where_it_stands_and_not_where_the_reader_stopped() {
+    fn the_error_is_at_the_misindented_field_not_where_the_parser_stopped() {
         assert_eq!(found("spec:\n  a: 1\nb: 2\n  c: 3", 4), Some((3, true)));
         assert_eq!(
             found("spec:\n  a:\n    x: 1\nb:\n    y: 2\n\n  # no\n  c: 3", 8),
@@ -240,10 +241,10 @@ mod tests {
     }
 
     #[test]
-    fn where_either_may_be_wrong_nothing_is_put_right() {
+    fn ambiguous_indentation_gets_no_fix() {
         let text = "spec:\n  run:\n    a: 1\n  b: 2\n    c: 3";
         assert_eq!(found(text, 5), Some((4, false)));
-        // What stands below `spec` is indented too far.
+        // The content of `spec` is over-indented.
         let text = "metadata:\n  name: web\nspec:\n    a: 1\n  b: 2";
         assert_eq!(found(text, 5), None);
         assert_eq!(found("spec:\n  a: 1\n b: 2", 3), None);

@@ -1,23 +1,23 @@
-//! The lines of a file, as YAML counts them: a line ends with LF, CR LF or CR.
+//! Indexes the lines of a file. As in YAML, a line ends with LF, CR LF or CR.
 
 use super::tree::Position;
 
-/// Most characters of a source line that a fault carries.
+/// Maximum length of a diagnostic's source excerpt, in characters.
 const MAX_SHOWN: usize = 200;
-/// How many characters stand before the place of a fault where its line is cut on the left.
-const BEFORE: usize = 100;
+/// Characters kept before the error when a line is truncated on the left.
+const LEADING_CONTEXT: usize = 100;
 
-/// A text with the places where its lines begin.
+/// A string with an index of its line starts.
 #[derive(Debug)]
 pub(crate) struct Lines<'a> {
     text: &'a str,
-    /// Where each line begins, in bytes; never empty.
+    /// The byte offset of each line. Never empty.
     starts: Vec<usize>,
-    /// How many bytes there are without the white space at the end.
-    written: usize,
+    /// The length in bytes without trailing whitespace.
+    trimmed_len: usize,
 }
 
-/// A line as a fault shows it.
+/// The part of a line that a diagnostic shows.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Excerpt {
     pub(crate) text: String,
@@ -42,7 +42,7 @@ impl<'a> Lines<'a> {
         Self {
             text,
             starts,
-            written: text.trim_end().len(),
+            trimmed_len: text.trim_end().len(),
         }
     }
 
@@ -50,12 +50,12 @@ impl<'a> Lines<'a> {
         self.text
     }
 
-    /// How many lines there are; what stands behind the last line end is a line, too.
+    /// The number of lines, including the possibly empty one after the last line break.
     pub(crate) fn count(&self) -> usize {
         self.starts.len()
     }
 
-    /// Where a line begins, in bytes; the end of the text for one that is not there.
+    /// The byte offset of a line, or the text's length if it does not exist.
     pub(crate) fn start(&self, line: usize) -> usize {
         line.checked_sub(1)
             .and_then(|index| self.starts.get(index))
@@ -63,7 +63,7 @@ impl<'a> Lines<'a> {
             .unwrap_or(self.text.len())
     }
 
-    /// A line without its end; lines are counted from 1, and one that is not there is empty.
+    /// A line without its terminator. Numbering starts at 1, and a nonexistent line is empty.
     pub(crate) fn get(&self, line: usize) -> &'a str {
         if line == 0 {
             return "";
@@ -79,7 +79,8 @@ impl<'a> Lines<'a> {
         self.get(usize::try_from(position.line).unwrap_or(0))
     }
 
-    /// The byte of a position; `None` where the line has no such column. The end of a line counts.
+    /// The byte offset of a position, or `None` if it is out of range. The end of a line is a valid
+    /// position.
     pub(crate) fn byte(&self, position: Position) -> Option<usize> {
         let number = usize::try_from(position.line).ok()?;
         if number == 0 || number > self.count() {
@@ -100,19 +101,19 @@ impl<'a> Lines<'a> {
         self.starts.partition_point(|start| *start <= byte)
     }
 
-    /// Where the text ends: behind the last character that is no white space.
+    /// The position of the last non-whitespace character.
     pub(crate) fn end(&self) -> Position {
-        let line = self.line_of(self.written.saturating_sub(1)).max(1);
+        let line = self.line_of(self.trimmed_len.saturating_sub(1)).max(1);
         Position::new(line, self.get(line).trim_end().chars().count().max(1))
     }
 
-    /// What a fault shows of the line of a position: at most 200 characters around its column,
-    /// without what a terminal would act on.
+    /// At most 200 characters of a position's line around its column, with terminal control
+    /// characters replaced.
     pub(crate) fn excerpt(&self, position: Position) -> Excerpt {
         let line = self.at(position).trim_end();
         let column = usize::try_from(position.column).unwrap_or(0);
         let skipped = if column + 20 > MAX_SHOWN {
-            column.saturating_sub(BEFORE)
+            column.saturating_sub(LEADING_CONTEXT)
         } else {
             0
         };
@@ -144,7 +145,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_ends_with_any_of_the_three_line_ends() {
+    fn all_three_line_endings_are_recognized() {
         let lines = Lines::new("a\nb\r\nc\rd");
         let all: Vec<&str> = (0..=5).map(|line| lines.get(line)).collect();
         assert_eq!(all, ["", "a", "b", "c", "d", ""]);
@@ -158,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_line_is_cut_around_the_place() {
+    fn a_long_line_is_truncated_around_the_position() {
         let text = format!("{}x{}", "a".repeat(499), "b".repeat(499));
         let lines = Lines::new(&text);
         let excerpt = lines.excerpt(Position::new(1, 500));

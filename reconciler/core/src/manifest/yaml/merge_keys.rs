@@ -8,11 +8,11 @@ use kelson_model::code::Code;
 use kelson_model::report::API_VERSION;
 
 use super::tree::{Content, Entry, Node};
-use crate::manifest::diagnostics::error::Flaw;
+use crate::manifest::diagnostics::error::SpanError;
 
 /// Rewrites a document in place.
-pub(super) fn resolve(document: &mut Node, flaws: &mut Vec<Flaw>) {
-    merge(document, flaws);
+pub(super) fn resolve(document: &mut Node, errors: &mut Vec<SpanError>) {
+    merge(document, errors);
     if document.at("/apiVersion").and_then(Node::as_text) == Some(API_VERSION)
         && let Content::Mapping(entries) = &mut document.content
     {
@@ -26,14 +26,14 @@ fn is_merge_key(entry: &Entry) -> bool {
 }
 
 /// Explicit keys take precedence over merged ones, and earlier mappings over later ones.
-fn merge(node: &mut Node, flaws: &mut Vec<Flaw>) {
+fn merge(node: &mut Node, errors: &mut Vec<SpanError>) {
     let entries = match &mut node.content {
         Content::Scalar(_) => return,
-        Content::Sequence(items) => return items.iter_mut().for_each(|it| merge(it, flaws)),
+        Content::Sequence(items) => return items.iter_mut().for_each(|it| merge(it, errors)),
         Content::Mapping(entries) => entries,
     };
     for entry in entries.iter_mut() {
-        merge(&mut entry.value, flaws);
+        merge(&mut entry.value, errors);
     }
     let Some(at) = entries.iter().position(is_merge_key) else {
         return;
@@ -52,7 +52,7 @@ fn merge(node: &mut Node, flaws: &mut Vec<Flaw>) {
         } else {
             let message = format!("<< merges mappings, and this is {}", source.describe());
             let hint = "write `<<: *name` or `<<: [*first, *second]`";
-            flaws.push(Flaw::at_value(Code::WrongType, &source, message, hint));
+            errors.push(SpanError::at_value(Code::WrongType, &source, message, hint));
         }
     }
 }

@@ -1,10 +1,13 @@
-//! Reads YAML: with `builder.rs` and `agreement.rs`, the only place that knows a YAML library.
+//! Parses YAML files. Only this module, `builder.rs` and `agreement.rs` use a YAML library.
 //!
-//! *Flow*: the bytes are checked and decoded, read once by saphyr-parser for positions, spelling
-//! and budgets, and once by serde_yaml for values; the two are then laid over each other. After a
-//! document that cannot be read, both go on at the next `---`. *Guarantees*: work and memory are
-//! bounded by the budgets below whatever the input; a document that the two readers see differently
-//! is refused. *Caveats*: of a document that cannot be read, the first reason is told.
+//! *Flow*: the bytes are checked and decoded, parsed by saphyr-parser for positions, spelling and
+//! budgets, and parsed again by serde_yaml for values. The two results are then compared. After an
+//! unparsable document, both resume at the next `---`.
+//!
+//! *Guarantees*: time and memory are bounded by the limits below for any input. A document on which
+//! the parsers disagree is rejected.
+//!
+//! *Caveats*: only the first syntax error of a document is reported.
 
 use std::borrow::Cow;
 
@@ -21,40 +24,40 @@ use super::lines::Lines;
 use super::merge_keys;
 use super::spans::Spans;
 use super::syntax_errors;
-use super::tree::{Content, Meaning, Node, Position, cut};
-use crate::manifest::diagnostics::error::Flaw;
+use super::tree::{Content, Node, Position, ScalarType, truncate};
+use crate::manifest::diagnostics::error::SpanError;
 
-/// Largest file, in bytes.
+/// Maximum file size, in bytes.
 pub const MAX_FILE_BYTES: usize = 1 << 20;
-/// Deepest nesting of one document.
+/// Maximum nesting depth of a document.
 pub const MAX_DEPTH: usize = 64;
-/// Most values of one document, aliases unfolded; and most that the aliases of one file bring.
+/// Maximum number of values in a document after alias expansion, and from all aliases of a file.
 pub const MAX_NODES: usize = 50_000;
-/// Where it is copied, a text counts as one value more for each so many bytes.
-pub(crate) const BYTES_OF_A_VALUE: usize = 256;
-/// Most flaws that are collected of one file.
-pub(crate) const MAX_FLAWS: usize = 1000;
+/// A copied string counts as one additional value per this many bytes.
+pub(crate) const BYTES_PER_NODE: usize = 256;
+/// Maximum number of errors collected per file.
+pub(crate) const MAX_ERRORS: usize = 1000;
 
-/// What was read of one file.
+/// The result of parsing one file.
 #[derive(Debug, Default)]
-pub(crate) struct Read {
-    /// The documents that could be read; empty ones are left out.
+pub(crate) struct ParsedYaml {
+    /// The parsable documents, excluding empty ones.
     pub(crate) documents: Vec<Node>,
-    pub(crate) flaws: Vec<Flaw>,
+    pub(crate) errors: Vec<SpanError>,
 }
 
 /// Decodes a manifest as far as possible, for searching a file that may be invalid.
 pub fn decode_lossy(bytes: &[u8]) -> String {
-    text_of(bytes)
+    decode(bytes)
         .unwrap_or_else(|_| String::from_utf8_lossy(bytes))
         .into_owned()
 }
 
-/// The text of a file without its byte order mark.
-pub(crate) fn text_of(bytes: &[u8]) -> Result<Cow<'_, str>, Flaw> {
+/// Checks a file's size and decodes it, without the byte order mark.
+pub(crate) fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, SpanError> {
     let start = Position { line: 1, column: 1 };
     if bytes.len() > MAX_FILE_BYTES {
-        return Err(Flaw::new(
+        return Err(SpanError::new(
             Code::TooBig,
             start,
             format!(
@@ -66,7 +69,7 @@ pub(crate) fn text_of(bytes: &[u8]) -> Result<Cow<'_, str>, Flaw> {
     }
     let invalid = |good: &str, encoding: &str| {
         let message = format!("the file is not {encoding} from here on");
-        Flaw::new(Code::NotUtf8, end_of(good, 0), message, "save it as UTF-8")
+        SpanError::new(Code::NotUtf8, end_of(good, 0), message, "save it as UTF-8")
     };
     if let Some(utf16) = Utf16::detect(bytes) {
         let text = utf16.decode(bytes).map(Cow::Owned);
@@ -85,54 +88,53 @@ pub fn has_manifest(bytes: &[u8]) -> bool {
         let version = document.at("/apiVersion").and_then(Node::as_text);
         version == Some(API_VERSION) && document.get("spec").is_some()
     };
-    let text = text_of(bytes).unwrap_or_default();
+    let text = decode(bytes).unwrap_or_default();
     text.contains(API_VERSION) && read(&text).documents.iter().any(is_manifest)
 }
 
-/// Where a text ends before which `skipped` lines stand.
+/// The end position of `text`, which follows `skipped` lines.
 fn end_of(text: &str, skipped: usize) -> Position {
     let lines = Lines::new(text);
     let line = lines.count();
     Position::new(line + skipped, lines.get(line).chars().count() + 1)
 }
 
-/// Reads all documents of a text.
-pub(crate) fn read(text: &str) -> Read {
-    // The readers differ on a block of text that the end of the file cuts off; a last line without
-    // its end is a line all the same.
-    let ended;
+/// Parses all documents of a file.
+pub(crate) fn read(text: &str) -> ParsedYaml {
+    // The parsers disagree on a block scalar that ends without a line break, so add one.
+    let terminated;
     let text = if text.is_empty() || text.ends_with(['\n', '\r']) {
         text
     } else {
-        ended = format!("{text}\n");
-        &ended
+        terminated = format!("{text}\n");
+        &terminated
     };
     let lines = Lines::new(text);
-    let mut read = Read::default();
+    let mut read = ParsedYaml::default();
     let mut first = 1;
-    let mut unfolded = 0;
-    while read.flaws.len() < MAX_FLAWS {
-        let mut builder = Builder::new(&lines, first - 1, unfolded);
+    let mut expanded = 0;
+    while read.errors.len() < MAX_ERRORS {
+        let mut builder = Builder::new(&lines, first - 1, expanded);
         let part = lines.start(first);
         let outcome = builder.run(text.get(part..).unwrap_or_default());
-        unfolded = builder.unfolded;
-        read.flaws.append(&mut builder.flaws);
+        expanded = builder.expanded;
+        read.errors.append(&mut builder.errors);
         let end = match &outcome {
             Ok(()) => text.len(),
             Err(stop) => lines.start(stop.document),
         };
         let good = text.get(..end).unwrap_or_default();
-        compare_unflawed(good, &lines, first, builder.documents, &mut read);
+        compare_valid(good, &lines, first, builder.documents, &mut read);
         let Err(stop) = outcome else { break };
         let conflicts =
             syntax_errors::conflicts(&lines, stop.document, next_document(&lines, stop.line));
         let mut from = stop.line.max(first.max(stop.document) + 1);
         if conflicts.is_empty() {
-            read.flaws.push(stop.flaw);
+            read.errors.push(stop.span_error);
         }
         for conflict in conflicts {
             from = from.max(conflict.last_line);
-            read.flaws.push(conflict.flaw);
+            read.errors.push(conflict.error);
         }
         match next_document(&lines, from) {
             Some(next) => first = next,
@@ -142,11 +144,11 @@ pub(crate) fn read(text: &str) -> Read {
     read.documents.retain(|document| !is_empty(document));
     let mut walk = Vec::new();
     for document in &mut read.documents {
-        surprises(document, &mut walk);
+        find_ambiguous_scalars(document, &mut walk);
         merge_keys::resolve(document, &mut walk);
     }
-    read.flaws.append(&mut walk);
-    read.flaws.truncate(MAX_FLAWS);
+    read.errors.append(&mut walk);
+    read.errors.truncate(MAX_ERRORS);
     read
 }
 
@@ -160,43 +162,45 @@ fn next_document(lines: &Lines<'_>, from: usize) -> Option<usize> {
     })
 }
 
-/// Reads one value as it would be read in a manifest, such as what was typed behind `set`; nothing
-/// is null. What readers differ on is taken for a text.
+/// Parses a single value as in a manifest, such as an argument of `kelson set`. Empty input is
+/// null, and ambiguous scalars are not rejected.
 ///
 /// # Errors
-/// Says what is wrong and what to do, in one sentence.
+/// A message with a hint.
 pub fn read_value(text: &str) -> Result<serde_json::Value, String> {
-    let read = read_document(text).map_err(|(_, words)| words);
+    let read = read_document(text).map_err(|(_, message)| message);
     read.map(|(value, _)| value)
 }
 
-/// Reads a file of one document that is no manifest, in the same way, and says where its values
-/// stand.
+/// Parses a single document that is not a manifest in the same way, and also returns its positions.
 ///
 /// # Errors
-/// Says where something is wrong, and in one sentence what and what to do.
+/// The position of the error, and a message with a hint.
 pub fn read_document(text: &str) -> Result<(serde_json::Value, Spans), (Position, String)> {
-    let told = |flaw: Flaw| match flaw.hint.as_str() {
-        "" => (flaw.position, flaw.message),
-        hint => (flaw.position, format!("{}; {hint}", flaw.message)),
+    let describe = |span_error: SpanError| match span_error.hint.as_str() {
+        "" => (span_error.position, span_error.message),
+        hint => (
+            span_error.position,
+            format!("{}; {hint}", span_error.message),
+        ),
     };
-    let read = read(&text_of(text.as_bytes()).map_err(told)?);
-    if let Some(flaw) = read
-        .flaws
+    let read = read(&decode(text.as_bytes()).map_err(describe)?);
+    if let Some(span_error) = read
+        .errors
         .into_iter()
-        .find(|flaw| flaw.code != Code::Surprise)
+        .find(|span_error| span_error.code != Code::AmbiguousScalar)
     {
-        return Err(told(flaw));
+        return Err(describe(span_error));
     }
     match read.documents.as_slice() {
         [] => Ok((serde_json::Value::Null, Spans::default())),
         [node] => {
-            let normal = crate::manifest::schema::normalize::of_node(
+            let normal = crate::manifest::schema::normalize::from_node(
                 &serde_json::Value::Bool(true),
                 node,
                 "",
             );
-            Ok((normal.value, Spans::of(node)))
+            Ok((normal.value, Spans::from_node(node)))
         }
         [_, second, ..] => Err((second.position, "there is more than one value".to_owned())),
     }
@@ -206,40 +210,47 @@ fn is_empty(document: &Node) -> bool {
     matches!(&document.content, Content::Scalar(scalar) if scalar.is_plain && scalar.text.is_empty())
 }
 
-fn surprises(node: &Node, flaws: &mut Vec<Flaw>) {
-    // What comes through an alias is told where it is written.
-    if node.through.is_some() || flaws.len() >= MAX_FLAWS {
+fn find_ambiguous_scalars(node: &Node, errors: &mut Vec<SpanError>) {
+    // An aliased value is reported at its definition.
+    if node.alias_range.is_some() || errors.len() >= MAX_ERRORS {
         return;
     }
     match &node.content {
         Content::Scalar(scalar) if scalar.is_plain => {
-            if let Some(found) = ambiguous_scalars::of_plain(&scalar.text) {
+            if let Some(found) = ambiguous_scalars::detect(&scalar.text) {
                 let range = node.range();
-                flaws.push(Flaw::over(Code::Surprise, range, found.message, found.hint));
+                errors.push(SpanError::at_range(
+                    Code::AmbiguousScalar,
+                    range,
+                    found.message,
+                    found.hint,
+                ));
             }
         }
         Content::Scalar(_) => {}
-        Content::Sequence(items) => items.iter().for_each(|item| surprises(item, flaws)),
+        Content::Sequence(items) => items
+            .iter()
+            .for_each(|item| find_ambiguous_scalars(item, errors)),
         Content::Mapping(entries) => entries
             .iter()
-            .for_each(|entry| surprises(&entry.value, flaws)),
+            .for_each(|entry| find_ambiguous_scalars(&entry.value, errors)),
     }
 }
 
-/// Shows the other reader the documents from line `first` on, but for those that are flawed: where
-/// it has given up in the middle of one, it panics over the rest.
-fn compare_unflawed(
+/// Compares the documents from line `first` on with serde_yaml's result. Documents with errors are
+/// skipped, because after failing within one, serde_yaml panics on the rest.
+fn compare_valid(
     text: &str,
     lines: &Lines<'_>,
     mut first: usize,
     documents: Vec<Document>,
-    read: &mut Read,
+    read: &mut ParsedYaml,
 ) {
     let from = |line: usize, end: usize| text.get(lines.start(line)..end).unwrap_or_default();
     let mut trees = Vec::new();
     let mut documents = documents.into_iter().peekable();
     while let Some(document) = documents.next() {
-        if !document.is_flawed {
+        if !document.has_errors {
             trees.push(document.root);
             continue;
         }
@@ -254,9 +265,9 @@ fn compare_unflawed(
     compare(from(first, text.len()), first - 1, trees, read);
 }
 
-/// Lays the values of serde_yaml over the trees; fills in what each scalar means. `skipped` lines
-/// of the file stand before `text`.
-fn compare(text: &str, skipped: usize, mut trees: Vec<Node>, read: &mut Read) {
+/// Compares the trees with serde_yaml's values and sets the type of each scalar. `text` follows
+/// `skipped` lines of the file.
+fn compare(text: &str, skipped: usize, mut trees: Vec<Node>, read: &mut ParsedYaml) {
     if agreement::confirm(text, &mut trees) {
         read.documents.append(&mut trees);
         return;
@@ -267,58 +278,59 @@ fn compare(text: &str, skipped: usize, mut trees: Vec<Node>, read: &mut Read) {
         let tree = trees.next();
         count += 1;
         match (tree, value) {
-            // A text without any document counts as one empty document for one reader and as none
-            // for the other.
+            // Empty input is one empty document to serde_yaml and no document to saphyr-parser.
             (None, Ok(Yaml::Null)) if count == 1 => return,
-            (Some(mut tree), Ok(value)) => match lay(&mut tree, &value) {
+            (Some(mut tree), Ok(value)) => match assign_types(&mut tree, &value) {
                 Ok(()) => read.documents.push(tree),
                 Err(position) => {
-                    read.flaws.push(disagreement(position));
+                    read.errors.push(disagreement(position));
                     return;
                 }
             },
             (tree, Err(error)) => {
-                // Not by its line: for that reader, U+0085 and U+2028 end one too.
+                // Use the byte offset, because serde_yaml also counts U+0085 and U+2028 as line
+                // breaks.
                 let before = error.location().and_then(|at| text.get(..at.index()));
                 let position = end_of(before.unwrap_or_default(), skipped);
-                read.flaws.push(Flaw::new(
+                read.errors.push(SpanError::new(
                     Code::Syntax,
                     position,
-                    format!("this is not YAML: {}", cut(&error.to_string())),
+                    format!("this is not YAML: {}", truncate(&error.to_string())),
                     "check the indentation and quotes, and look for invisible characters",
                 ));
                 read.documents.extend(tree.into_iter().chain(trees));
                 return;
             }
             (None, Ok(_)) => {
-                read.flaws.push(disagreement(Position::new(skipped + 1, 1)));
+                read.errors
+                    .push(disagreement(Position::new(skipped + 1, 1)));
                 return;
             }
         }
     }
     if let Some(tree) = trees.next() {
-        read.flaws.push(disagreement(tree.position));
+        read.errors.push(disagreement(tree.position));
     }
 }
 
-fn disagreement(position: Position) -> Flaw {
-    Flaw::new(
-        Code::Disagreement,
+fn disagreement(position: Position) -> SpanError {
+    SpanError::new(
+        Code::ParserMismatch,
         position,
         "YAML parsers disagree about this value",
         "simplify it: quote strings, and write one field per line",
     )
 }
 
-fn lay(node: &mut Node, value: &Yaml) -> Result<(), Position> {
+fn assign_types(node: &mut Node, value: &Yaml) -> Result<(), Position> {
     let position = node.position;
     let agrees = match (&mut node.content, value) {
         (Content::Scalar(scalar), value) => {
             let meaning = match value {
-                Yaml::Null if scalar.is_plain => Meaning::Null,
-                Yaml::Bool(yes) if scalar.is_plain => Meaning::Bool(*yes),
-                Yaml::Number(_) if scalar.is_plain => Meaning::Number,
-                Yaml::String(text) if *text == scalar.text => Meaning::Text,
+                Yaml::Null if scalar.is_plain => ScalarType::Null,
+                Yaml::Bool(yes) if scalar.is_plain => ScalarType::Bool(*yes),
+                Yaml::Number(_) if scalar.is_plain => ScalarType::Number,
+                Yaml::String(text) if *text == scalar.text => ScalarType::Text,
                 Yaml::Null
                 | Yaml::Bool(_)
                 | Yaml::Number(_)
@@ -327,13 +339,13 @@ fn lay(node: &mut Node, value: &Yaml) -> Result<(), Position> {
                 | Yaml::Mapping(_)
                 | Yaml::Tagged(_) => return Err(position),
             };
-            scalar.meaning = meaning;
+            scalar.scalar_type = meaning;
             true
         }
         (Content::Sequence(items), Yaml::Sequence(values)) => {
             let same = items.len() == values.len();
             for (item, value) in items.iter_mut().zip(values) {
-                lay(item, value)?;
+                assign_types(item, value)?;
             }
             same
         }
@@ -343,7 +355,7 @@ fn lay(node: &mut Node, value: &Yaml) -> Result<(), Position> {
                 if !is_key(key, &entry.key) {
                     return Err(entry.key_range.start);
                 }
-                lay(&mut entry.value, value)?;
+                assign_types(&mut entry.value, value)?;
             }
             same
         }
@@ -352,13 +364,11 @@ fn lay(node: &mut Node, value: &Yaml) -> Result<(), Position> {
     if agrees { Ok(()) } else { Err(position) }
 }
 
-/// Whether a key that one reader found is the text that the other found: a key is what is written,
-/// `8080` and `true` included.
+/// Whether both parsers found the same key. Keys are taken as written, including `8080` and `true`.
 fn is_key(key: &Yaml, text: &str) -> bool {
     match key {
         Yaml::String(key) => key == text,
-        // Two keys that are spelt differently and mean the same number would have been refused as a
-        // repetition by the other reader.
+        // serde_yaml would have rejected two spellings of the same number as duplicate keys.
         Yaml::Null | Yaml::Bool(_) | Yaml::Number(_) => true,
         Yaml::Sequence(_) | Yaml::Mapping(_) | Yaml::Tagged(_) => false,
     }

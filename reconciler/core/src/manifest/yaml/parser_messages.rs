@@ -1,36 +1,36 @@
-//! The words of the YAML reader by which its reasons are told apart: it has no kinds of errors. The
-//! tests below hold that it still says them.
+//! Classifies the YAML parser's errors by their messages, because it has no error kinds. The test
+//! below checks that the messages have not changed.
 
-/// What a reader of YAML complains about.
+/// A category of parser error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Complaint {
-    /// More brackets within each other than it counts.
+pub(crate) enum ParserErrorKind {
+    /// Nesting exceeds the parser's recursion limit.
     TooDeep,
     /// A tab.
     Tab,
-    /// An alias to an anchor that there is not.
+    /// An alias to an undefined anchor.
     UnknownAnchor,
     /// An anchor or an alias.
     Anchor,
     /// A colon where no value may follow.
     Value,
-    /// Something that stands where a key belongs.
+    /// A key was expected.
     Key,
-    /// Something that stands where an item of a list belongs.
+    /// A list item was expected.
     Item,
-    /// A sign that begins nothing.
-    Sign,
-    /// A text in quotes.
+    /// A character that cannot start a token.
+    UnexpectedCharacter,
+    /// An invalid quoted scalar.
     Quoted,
-    /// Brackets and what is in them.
+    /// An invalid flow collection.
     Bracket,
-    /// Nothing where a value belongs.
+    /// A value was expected.
     NoValue,
 }
 
-impl Complaint {
-    /// The words that stand in its text.
-    fn words(self) -> &'static str {
+impl ParserErrorKind {
+    /// The substring that identifies its message.
+    fn substring(self) -> &'static str {
         match self {
             Self::TooDeep => "recursion limit",
             Self::Tab => " tab",
@@ -39,16 +39,16 @@ impl Complaint {
             Self::Value => "mapping values are not allowed",
             Self::Key => "expected key",
             Self::Item => "expected '-'",
-            Self::Sign => "unexpected character",
+            Self::UnexpectedCharacter => "unexpected character",
             Self::Quoted => "quoted scalar",
             Self::Bracket => "flow",
             Self::NoValue => "expected node content",
         }
     }
 
-    /// Whether the reader says this.
-    pub(crate) fn is_in(self, info: &str) -> bool {
-        info.contains(self.words())
+    /// Whether a parser message is of this category.
+    pub(crate) fn matches(self, info: &str) -> bool {
+        info.contains(self.substring())
     }
 }
 
@@ -56,18 +56,18 @@ impl Complaint {
 mod tests {
     use saphyr_parser::{Parser, StrInput};
 
-    use super::Complaint::{self, *};
+    use super::ParserErrorKind::{self, *};
 
-    fn said(text: &str) -> String {
+    fn error_message(text: &str) -> String {
         let mut parser: Parser<'_, StrInput<'_>> = Parser::new_from_str(text);
         let error = std::iter::from_fn(|| parser.next_event()).find_map(Result::err);
         error.map_or_else(String::new, |error| error.info().to_owned())
     }
 
     #[test]
-    fn the_reader_says_the_words_that_are_looked_for() {
+    fn parser_messages_contain_the_expected_substrings() {
         let deep = "[".repeat(300);
-        let cases: &[(&str, &[Complaint])] = &[
+        let cases: &[(&str, &[ParserErrorKind])] = &[
             (&deep, &[TooDeep]),
             ("a: |\n\t\tx\n", &[Tab]),
             ("a: *b\n", &[UnknownAnchor, Anchor]),
@@ -75,7 +75,7 @@ mod tests {
             ("a: b: c\n", &[Value]),
             ("a:\n    b: 1\n  c: 2\n", &[Key]),
             ("- a\nb: 1\n", &[Item]),
-            ("a: @x\n", &[Sign]),
+            ("a: @x\n", &[UnexpectedCharacter]),
             ("a: 'x\n", &[Quoted]),
             ("a: \"x\n", &[Quoted]),
             ("a: [1 2: 3\n", &[Bracket]),
@@ -83,8 +83,11 @@ mod tests {
         ];
         for (text, complaints) in cases {
             for complaint in *complaints {
-                let said = said(text);
-                assert!(complaint.is_in(&said), "{complaint:?} of {text:?}: {said}");
+                let said = error_message(text);
+                assert!(
+                    complaint.matches(&said),
+                    "{complaint:?} of {text:?}: {said}"
+                );
             }
         }
     }

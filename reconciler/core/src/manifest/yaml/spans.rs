@@ -1,16 +1,16 @@
-//! Where the fields of a document stand: its tree without the values.
+//! Stores the source positions of a document's fields, without their values.
 
 use super::tree::{Content, Node, Position, Range};
 use crate::manifest::pointer;
 
-/// Where the fields of one object stand. One is kept of every object, so that it is a list and no
-/// tree: each value comes before those that it holds.
+/// The source positions of one object's fields. Every object keeps one, so the tree is stored
+/// compactly, as an array in preorder.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Spans {
     values: Box<[Span]>,
-    /// The keys of all fields, one behind the other.
+    /// All keys, concatenated.
     names: Box<str>,
-    /// The values that come through an alias, in order; few do.
+    /// The aliased values, sorted by index. There are usually few.
     aliases: Box<[(usize, Range)]>,
     /// Generated list items: the list, their indexes, and the value that they were generated from.
     generated: Vec<(usize, std::ops::Range<usize>, usize)>,
@@ -18,30 +18,31 @@ pub struct Spans {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 struct Span {
-    /// Where its key stands; without one, where it begins.
+    /// The position of its key, or its own start if it has none.
     key: Position,
     range: Range,
-    /// Where its key ends among the names; it begins where that of the value before it ends.
+    /// The end of its key in `names`. The key starts where the previous one ends.
     name_end: u32,
-    /// How many values this is, itself included.
+    /// The size of its subtree, including itself.
     size: u32,
     is_list: bool,
 }
 
-/// Spans while they are written.
+/// Builds [`Spans`].
 #[derive(Default)]
-struct Growing {
+struct SpansBuilder {
     values: Vec<Span>,
     names: String,
     aliases: Vec<(usize, Range)>,
 }
 
-impl Growing {
+impl SpansBuilder {
     fn add(&mut self, node: &Node, name: &str, key: Position) {
         let number = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
         let at = self.values.len();
         self.names.push_str(name);
-        self.aliases.extend(node.through.map(|alias| (at, alias)));
+        self.aliases
+            .extend(node.alias_range.map(|alias| (at, alias)));
         self.values.push(Span {
             key,
             range: node.range(),
@@ -66,10 +67,10 @@ impl Growing {
 }
 
 impl Spans {
-    pub(crate) fn of(node: &Node) -> Self {
-        let mut all = Growing::default();
+    pub(crate) fn from_node(node: &Node) -> Self {
+        let mut all = SpansBuilder::default();
         all.add(node, "", node.position);
-        // Copies have no room to spare.
+        // Copy, so that no excess capacity is retained.
         Self {
             values: all.values.as_slice().into(),
             names: all.names.as_str().into(),
@@ -95,18 +96,18 @@ impl Spans {
         self.span(0).range.start
     }
 
-    /// Where the value at a JSON pointer (`/spec/instances`) begins; for one that is not written,
-    /// where the nearest that holds it begins.
+    /// The start of the value at a JSON pointer (`/spec/instances`), or of its nearest ancestor in
+    /// the file.
     pub fn value(&self, path: &str) -> Position {
         self.span(self.find(path).0).range.start
     }
 
-    /// The first character behind what [`Spans::value`] finds.
+    /// The exclusive end of the value that [`Spans::value`] finds.
     pub fn end(&self, path: &str) -> Position {
         self.span(self.find(path).0).range.end
     }
 
-    /// Where the key of a JSON pointer stands; for an item of a list, or what is not written, as
+    /// The position of the key at a JSON pointer. For a list item or an absent value, the same as
     /// [`Spans::value`].
     pub fn key(&self, path: &str) -> Position {
         match self.find(path) {
@@ -115,13 +116,13 @@ impl Spans {
         }
     }
 
-    /// Whether the value at a JSON pointer is written, and is no default.
-    pub fn is_written(&self, path: &str) -> bool {
+    /// Whether the value at a JSON pointer is set in the file rather than defaulted.
+    pub fn is_explicit(&self, path: &str) -> bool {
         self.find(path).1
     }
 
-    /// The range of the value at a JSON pointer or of the nearest that holds it, and the alias that
-    /// it comes through.
+    /// The range of the value at a JSON pointer or of its nearest ancestor, and that of its alias,
+    /// if any.
     pub(crate) fn range(&self, path: &str) -> (Range, Option<Range>) {
         let (at, _) = self.find(path);
         let alias = self.aliases.binary_search_by_key(&at, |(of, _)| *of).ok();
@@ -138,20 +139,21 @@ impl Spans {
         self.names.get(start..self.span(at).name_end as usize)
     }
 
-    /// The value at a JSON pointer or the nearest that holds it, and whether it is that one itself.
+    /// The index of the value at a JSON pointer or of its nearest ancestor, and whether the match
+    /// is exact.
     fn find(&self, path: &str) -> (usize, bool) {
-        let behind = |at: usize| at + self.span(at).size as usize;
+        let next_sibling = |at: usize| at + self.span(at).size as usize;
         let mut at = 0;
         for part in pointer::parts(path) {
-            let end = behind(at);
-            let held = std::iter::successors(Some(at + 1), |at| Some(behind(*at)));
-            let mut held = held.take_while(|at| *at < end);
+            let end = next_sibling(at);
+            let children = std::iter::successors(Some(at + 1), |at| Some(next_sibling(*at)));
+            let mut children = children.take_while(|at| *at < end);
             let next = match self.span(at).is_list {
                 true => part
                     .parse()
                     .ok()
-                    .and_then(|index| held.nth(index).or_else(|| self.generator(at, index))),
-                false => held.find(|at| self.name(*at) == Some(&part)),
+                    .and_then(|index| children.nth(index).or_else(|| self.generator(at, index))),
+                false => children.find(|at| self.name(*at) == Some(&part)),
             };
             match next {
                 Some(next) => at = next,

@@ -1,22 +1,22 @@
-//! Says why a text is not YAML, in words of what people usually do.
+//! Explains YAML syntax errors in terms of the common mistakes that cause them.
 
 use kelson_model::code::Code;
 
 use super::indent;
 use super::lines::Lines;
 use super::parse::MAX_DEPTH;
-use super::parser_messages::Complaint;
-use super::tree::{Node, Position, Range, cut};
-use crate::manifest::diagnostics::error::{Flaw, Rewrite};
+use super::parser_messages::ParserErrorKind;
+use super::tree::{Node, Position, Range, truncate};
+use crate::manifest::diagnostics::error::{Rewrite, SpanError};
 
-/// Most lines above the place where a reader stopped that are looked at for the cause.
-const MAX_ABOVE: usize = 4;
-/// Most bytes before a document that are searched for an anchor.
+/// Maximum number of lines above the parser's position that are searched for the cause.
+const MAX_LINES_ABOVE: usize = 4;
+/// Maximum number of bytes before a document that are searched for an anchor.
 const MAX_SEARCHED: usize = 64 << 10;
-/// Most merge conflicts that are told of one document.
+/// Maximum number of merge conflicts reported per document.
 const MAX_CONFLICTS: usize = 20;
 
-/// A bracket that is open where a reader stopped.
+/// A bracket that is still open at the parser's position.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Bracket {
     position: Position,
@@ -25,7 +25,7 @@ pub(crate) struct Bracket {
 }
 
 impl Bracket {
-    pub(crate) fn of_sequence(position: Position) -> Self {
+    pub(crate) fn sequence(position: Position) -> Self {
         Self {
             position,
             opens: '[',
@@ -33,7 +33,7 @@ impl Bracket {
         }
     }
 
-    pub(crate) fn of_mapping(position: Position) -> Self {
+    pub(crate) fn mapping(position: Position) -> Self {
         Self {
             position,
             opens: '{',
@@ -42,8 +42,8 @@ impl Bracket {
     }
 }
 
-/// Where a reader stopped, and what it said.
-pub(crate) struct Stopped<'a> {
+/// A parser error and its context.
+pub(crate) struct ParserError<'a> {
     pub(crate) lines: &'a Lines<'a>,
     /// The line in which the document begins.
     pub(crate) document: usize,
@@ -52,57 +52,57 @@ pub(crate) struct Stopped<'a> {
     pub(crate) bracket: Option<Bracket>,
 }
 
-/// Why a document could not be read.
-pub(crate) fn explain(stopped: &Stopped<'_>) -> Flaw {
-    let Stopped { lines, info, .. } = *stopped;
+/// Diagnoses the likely cause of a parser error.
+pub(crate) fn explain(stopped: &ParserError<'_>) -> SpanError {
+    let ParserError { lines, info, .. } = *stopped;
     let end = lines.end();
     let position = if stopped.position.line > end.line {
         end
     } else {
         stopped.position
     };
-    if Complaint::TooDeep.is_in(info) {
+    if ParserErrorKind::TooDeep.matches(info) {
         return too_deep(position);
     }
-    if let Some(flaw) = tab(lines, position, info) {
-        return flaw;
+    if let Some(error) = tab(lines, position, info) {
+        return error;
     }
-    if Complaint::UnknownAnchor.is_in(info) {
+    if ParserErrorKind::UnknownAnchor.matches(info) {
         return unknown_anchor(stopped, position);
     }
-    if let Some(flaw) = missing_space(stopped, position) {
-        return flaw;
+    if let Some(error) = missing_space(stopped, position) {
+        return error;
     }
-    if let Some(flaw) = unclosed_quote(stopped, position) {
-        return flaw;
+    if let Some(error) = unclosed_quote(stopped, position) {
+        return error;
     }
-    if let Some(flaw) = dedented(stopped, position) {
-        return flaw;
+    if let Some(error) = dedented(stopped, position) {
+        return error;
     }
     if let Some(bracket) = stopped.bracket.or_else(|| bracket_above(stopped, position)) {
         return unclosed(lines, bracket, position);
     }
-    let hint = if Complaint::Value.is_in(info) {
+    let hint = if ParserErrorKind::Value.matches(info) {
         "quote a string that contains `: `, or check the indentation of the previous line"
-    } else if Complaint::Anchor.is_in(info) {
+    } else if ParserErrorKind::Anchor.matches(info) {
         "quote a string that begins with & or *"
-    } else if Complaint::Sign.is_in(info) {
+    } else if ParserErrorKind::UnexpectedCharacter.matches(info) {
         "quote a string that begins with @, `, % or another special character"
     } else {
         "check the indentation, and look for unclosed quotes and brackets here and in the \
          previous lines"
     };
-    let message = format!("this is not YAML: {}", cut_info(info));
-    Flaw::new(Code::Syntax, position, message, hint)
+    let message = format!("this is not YAML: {}", truncate_info(info));
+    SpanError::new(Code::Syntax, position, message, hint)
 }
 
-fn cut_info(info: &str) -> String {
+fn truncate_info(info: &str) -> String {
     info.chars().take(200).collect()
 }
 
-/// Brackets or indentations beyond the limit.
-pub(crate) fn too_deep(position: Position) -> Flaw {
-    Flaw::new(
+/// The error for nesting beyond the limit.
+pub(crate) fn too_deep(position: Position) -> SpanError {
+    SpanError::new(
         Code::TooBig,
         position,
         format!("values are nested more than {MAX_DEPTH} deep"),
@@ -110,21 +110,21 @@ pub(crate) fn too_deep(position: Position) -> Flaw {
     )
 }
 
-/// An alias to an anchor that another document of the file has.
-pub(crate) fn earlier_anchor(range: Range, place: Option<Position>) -> Flaw {
-    let flaw = Flaw::over(
+/// The error for an alias to an anchor in another document.
+pub(crate) fn earlier_anchor(range: Range, place: Option<Position>) -> SpanError {
+    let error = SpanError::at_range(
         Code::Syntax,
         range,
         "the alias names an anchor of an earlier document",
         "anchors do not cross documents: repeat the value, or define the anchor here too",
     );
     match place {
-        Some(place) => flaw.with_related(place, "the anchor is defined here"),
-        None => flaw,
+        Some(place) => error.with_related(place, "the anchor is defined here"),
+        None => error,
     }
 }
 
-fn unknown_anchor(stopped: &Stopped<'_>, position: Position) -> Flaw {
+fn unknown_anchor(stopped: &ParserError<'_>, position: Position) -> SpanError {
     let lines = stopped.lines;
     let ends_name = |c: char| c.is_whitespace() || matches!(c, ',' | '[' | ']' | '{' | '}');
     let name = lines
@@ -154,8 +154,8 @@ fn unknown_anchor(stopped: &Stopped<'_>, position: Position) -> Flaw {
     }
     let near = before.get(from..).unwrap_or_default();
     let found = near.rfind(&wanted).map(|at| at + from).filter(|at| {
-        let behind = before.get(at + wanted.len()..).unwrap_or_default();
-        !name.is_empty() && behind.chars().next().is_none_or(ends_name)
+        let after = before.get(at + wanted.len()..).unwrap_or_default();
+        !name.is_empty() && after.chars().next().is_none_or(ends_name)
     });
     match found {
         Some(at) => {
@@ -165,19 +165,19 @@ fn unknown_anchor(stopped: &Stopped<'_>, position: Position) -> Flaw {
                 .map_or(1, |text| text.chars().count() + 1);
             earlier_anchor(range, Some(Position::new(line, column)))
         }
-        None => Flaw::over(
+        None => SpanError::at_range(
             Code::Syntax,
             range,
-            format!("no anchor of this document has the name {}", cut(name)),
+            format!("no anchor of this document has the name {}", truncate(name)),
             "quote a string that begins with *; an anchor, &name, must come before its aliases",
         ),
     }
 }
 
-fn tab(lines: &Lines<'_>, position: Position, info: &str) -> Option<Flaw> {
+fn tab(lines: &Lines<'_>, position: Position, info: &str) -> Option<SpanError> {
     let line = lines.at(position);
     let blank = line.chars().take_while(|c| c.is_whitespace());
-    if !Complaint::Tab.is_in(info) && !blank.clone().any(|c| c == '\t') {
+    if !ParserErrorKind::Tab.matches(info) && !blank.clone().any(|c| c == '\t') {
         return None;
     }
     let column = line
@@ -194,7 +194,7 @@ fn tab(lines: &Lines<'_>, position: Position, info: &str) -> Option<Flaw> {
             ..position
         },
     };
-    Some(Flaw::over(
+    Some(SpanError::at_range(
         Code::Tab,
         range,
         "YAML does not allow a tab here",
@@ -202,38 +202,38 @@ fn tab(lines: &Lines<'_>, position: Position, info: &str) -> Option<Flaw> {
     ))
 }
 
-/// Where a word and a colon stand at the beginning of a text with something close behind:
-/// `instances:3`. The bytes in front of the colon and up to and with it.
-pub(crate) fn glued_key(text: &str) -> Option<(&str, &str)> {
+/// Splits a string such as `instances:3`, which lacks the space after its colon, into key and
+/// value.
+pub(crate) fn split_unspaced_key(text: &str) -> Option<(&str, &str)> {
     let (word, value) = text.split_once(':')?;
     let is_word = word.starts_with(|c: char| c.is_ascii_alphabetic())
         && word
             .bytes()
             .all(|b| b.is_ascii_alphanumeric() || b == b'_' || b == b'-');
     // `http://…` and `C:\…` are values.
-    let is_glued =
+    let is_unspaced =
         !value.is_empty() && !value.starts_with([' ', '\t', ':', '/', '\\']) && word.len() > 1;
-    (is_word && is_glued).then_some((word, value))
+    (is_word && is_unspaced).then_some((word, value))
 }
 
-/// The flaw of `instances:3`, a value that was meant to be a field.
-pub(crate) fn glued(word: &str, node: &Node) -> Flaw {
-    match node.through {
-        Some(alias) => glued_at(word, alias.start)
+/// The error for a scalar such as `instances:3` that was intended as a field.
+pub(crate) fn unspaced_key_error(word: &str, node: &Node) -> SpanError {
+    match node.alias_range {
+        Some(alias) => unspaced_key_error_at(word, alias.start)
             .with_rewrite(None)
             .with_related(node.position, "the value is written here"),
-        None => glued_at(word, node.position),
+        None => unspaced_key_error_at(word, node.position),
     }
 }
 
-/// The flaw of `instances:3`; `position` is where the word begins.
-pub(crate) fn glued_at(word: &str, position: Position) -> Flaw {
+/// The error for `instances:3`, with `position` at the start of the key.
+pub(crate) fn unspaced_key_error_at(word: &str, position: Position) -> SpanError {
     let length = u32::try_from(word.chars().count()).unwrap_or(0);
     let at = |more: u32| Position {
         column: position.column.saturating_add(length + more),
         ..position
     };
-    Flaw::over(
+    SpanError::at_range(
         Code::Syntax,
         Range {
             start: position,
@@ -245,33 +245,37 @@ pub(crate) fn glued_at(word: &str, position: Position) -> Flaw {
     .with_rewrite(Some(Rewrite::certain(Range::empty(at(1)), " ")))
 }
 
-/// Looks for `instances:3` at the place and in the lines above it.
-fn missing_space(stopped: &Stopped<'_>, position: Position) -> Option<Flaw> {
+/// Searches for `instances:3` at the error and in the lines above it.
+fn missing_space(stopped: &ParserError<'_>, position: Position) -> Option<SpanError> {
     let number = usize::try_from(position.line).ok()?;
-    let first = number.saturating_sub(MAX_ABOVE).max(stopped.document);
+    let first = number.saturating_sub(MAX_LINES_ABOVE).max(stopped.document);
     (first..=number).rev().find_map(|number| {
         let line = stopped.lines.get(number);
         let text = line.trim_start_matches([' ', '-']);
-        let (word, _) = glued_key(text).or_else(|| glued_path(line))?;
+        let (word, _) = split_unspaced_key(text).or_else(|| split_unspaced_path(line))?;
         let column = line.chars().count() - text.chars().count() + 1;
-        Some(glued_at(word, Position::new(number, column)))
+        Some(unspaced_key_error_at(word, Position::new(number, column)))
     })
 }
 
-/// `path:/health` at the beginning of a line, which is no item of a list and no address.
-fn glued_path(line: &str) -> Option<(&str, &str)> {
+/// Splits a line such as `path:/health`, unless it is a list item or a URL.
+fn split_unspaced_path(line: &str) -> Option<(&str, &str)> {
     let (word, value) = line.trim_start_matches(' ').split_once(':')?;
     let is_word = !word.is_empty() && word.bytes().all(|b| b.is_ascii_alphabetic());
     (is_word && value.starts_with('/') && !value.starts_with("//")).then_some((word, value))
 }
 
-/// A field above the place that stands too far to the left.
-fn dedented(stopped: &Stopped<'_>, position: Position) -> Option<Flaw> {
-    let is_meant = stopped.bracket.is_none()
-        && [Complaint::Key, Complaint::Item, Complaint::Value]
-            .into_iter()
-            .any(|complaint| complaint.is_in(stopped.info));
-    if !is_meant {
+/// Searches for an under-indented field at or above the error.
+fn dedented(stopped: &ParserError<'_>, position: Position) -> Option<SpanError> {
+    let applies = stopped.bracket.is_none()
+        && [
+            ParserErrorKind::Key,
+            ParserErrorKind::Item,
+            ParserErrorKind::Value,
+        ]
+        .into_iter()
+        .any(|kind| kind.matches(stopped.info));
+    if !applies {
         return None;
     }
     let (lines, document) = (stopped.lines, stopped.document);
@@ -279,9 +283,9 @@ fn dedented(stopped: &Stopped<'_>, position: Position) -> Option<Flaw> {
         .or_else(|| indent::uneven(lines, document, position))
 }
 
-/// A quote that is not closed; the reader says where it stood, which may be far behind it.
-fn unclosed_quote(stopped: &Stopped<'_>, position: Position) -> Option<Flaw> {
-    if !Complaint::Quoted.is_in(stopped.info) {
+/// Searches for an unclosed quote. The parser may report a position far after it.
+fn unclosed_quote(stopped: &ParserError<'_>, position: Position) -> Option<SpanError> {
+    if !ParserErrorKind::Quoted.matches(stopped.info) {
         return None;
     }
     let number = usize::try_from(position.line).ok()?;
@@ -291,16 +295,16 @@ fn unclosed_quote(stopped: &Stopped<'_>, position: Position) -> Option<Flaw> {
     })?;
     let start = Position::new(line, column);
     let end = Position::new(line, column + 1);
-    let flaw = Flaw::over(
+    let error = SpanError::at_range(
         Code::Syntax,
         Range { start, end },
         format!("the quote {quote} is opened here and not closed"),
         format!("close it with another {quote} at the end of the string"),
     );
     Some(if position > end {
-        flaw.with_related(position, "the parser stopped here")
+        error.with_related(position, "the parser stopped here")
     } else {
-        flaw
+        error
     })
 }
 
@@ -326,13 +330,16 @@ fn open_quote(line: &str) -> Option<(usize, char)> {
     open
 }
 
-/// A bracket that the lines above open and do not close, where the reader has not come so far.
-fn bracket_above(stopped: &Stopped<'_>, position: Position) -> Option<Bracket> {
-    if !Complaint::Bracket.is_in(stopped.info) && !Complaint::NoValue.is_in(stopped.info) {
+/// Searches the preceding lines for an unclosed bracket for which the parser has not emitted an
+/// event.
+fn bracket_above(stopped: &ParserError<'_>, position: Position) -> Option<Bracket> {
+    if !ParserErrorKind::Bracket.matches(stopped.info)
+        && !ParserErrorKind::NoValue.matches(stopped.info)
+    {
         return None;
     }
     let number = usize::try_from(position.line).ok()?;
-    let first = number.saturating_sub(MAX_ABOVE).max(stopped.document);
+    let first = number.saturating_sub(MAX_LINES_ABOVE).max(stopped.document);
     let mut open: Vec<Bracket> = Vec::new();
     for number in first..=number {
         let mut quote = None;
@@ -349,8 +356,8 @@ fn bracket_above(stopped: &Stopped<'_>, position: Position) -> Option<Bracket> {
                 (None, '"' | '\'') if matches!(before, ' ' | '[' | '{' | ',' | ':') => {
                     quote = Some(c);
                 }
-                (None, '[') => open.push(Bracket::of_sequence(here)),
-                (None, '{') => open.push(Bracket::of_mapping(here)),
+                (None, '[') => open.push(Bracket::sequence(here)),
+                (None, '{') => open.push(Bracket::mapping(here)),
                 (None, ']' | '}') => {
                     open.pop();
                 }
@@ -363,7 +370,7 @@ fn bracket_above(stopped: &Stopped<'_>, position: Position) -> Option<Bracket> {
 }
 
 /// A bracket that is not closed, or a comma that is missing within it.
-fn unclosed(lines: &Lines<'_>, bracket: Bracket, position: Position) -> Flaw {
+fn unclosed(lines: &Lines<'_>, bracket: Bracket, position: Position) -> SpanError {
     let Bracket {
         position: start,
         opens,
@@ -380,7 +387,7 @@ fn unclosed(lines: &Lines<'_>, bracket: Bracket, position: Position) -> Flaw {
         .collect();
     let is_closed = position.line == start.line && rest.contains(closes);
     if is_closed {
-        return Flaw::new(
+        return SpanError::new(
             Code::Syntax,
             position,
             format!("a comma or {closes} is missing before this"),
@@ -392,27 +399,27 @@ fn unclosed(lines: &Lines<'_>, bracket: Bracket, position: Position) -> Flaw {
         column: start.column.saturating_add(1),
         ..start
     };
-    let flaw = Flaw::over(
+    let error = SpanError::at_range(
         Code::Syntax,
         Range { start, end },
         format!("{opens} is opened here and not closed"),
         format!("put {closes} where it ends; quote a string that begins with {opens}"),
     );
     if position == start {
-        flaw
+        error
     } else {
-        flaw.with_related(position, "the parser stopped here")
+        error.with_related(position, "the parser stopped here")
     }
 }
 
 /// A merge conflict, with the line in which it ends.
 #[derive(Debug)]
 pub(crate) struct Conflict {
-    pub(crate) flaw: Flaw,
+    pub(crate) error: SpanError,
     pub(crate) last_line: usize,
 }
 
-/// The merge conflicts that begin between two lines; `until` is not looked at.
+/// The merge conflicts that start in the lines from `from` up to, but excluding, `until`.
 pub(crate) fn conflicts(lines: &Lines<'_>, from: usize, until: Option<usize>) -> Vec<Conflict> {
     let mut found = Vec::new();
     let mut number = from;
@@ -442,7 +449,7 @@ pub(crate) fn conflicts(lines: &Lines<'_>, from: usize, until: Option<usize>) ->
             number = number.max(first + 1);
         }
         let end = line.chars().count() + 1;
-        let mut flaw = Flaw::over(
+        let mut error = SpanError::at_range(
             Code::Syntax,
             Range {
                 start: Position::new(first, 1),
@@ -452,13 +459,13 @@ pub(crate) fn conflicts(lines: &Lines<'_>, from: usize, until: Option<usize>) ->
             "resolve the conflict and remove the conflict markers",
         );
         if let Some(middle) = middle {
-            flaw = flaw.with_related(Position::new(middle, 1), "the other side begins here");
+            error = error.with_related(Position::new(middle, 1), "the other side begins here");
         }
         if let Some(last) = last {
-            flaw = flaw.with_related(Position::new(last, 1), "the conflict ends here");
+            error = error.with_related(Position::new(last, 1), "the conflict ends here");
         }
         found.push(Conflict {
-            flaw,
+            error,
             last_line: last.unwrap_or(first),
         });
     }

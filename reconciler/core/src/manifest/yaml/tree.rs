@@ -4,12 +4,12 @@ use serde_json::Value;
 
 use crate::manifest::pointer;
 
-/// A place in a file; both begin at 1, the column counts characters.
+/// A position in a file. Lines and columns start at 1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct Position {
-    /// Which line of the file; lines end with LF, CR LF or CR.
+    /// The line. Lines end with LF, CR LF or CR.
     pub line: u32,
-    /// Which character of the line, whatever its bytes or its width.
+    /// The column in characters, not in bytes or display width.
     pub column: u32,
 }
 
@@ -23,7 +23,7 @@ impl Position {
     }
 }
 
-/// Two places: the first character, and the first one behind.
+/// A half-open range of positions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Range {
     pub(crate) start: Position,
@@ -31,7 +31,7 @@ pub(crate) struct Range {
 }
 
 impl Range {
-    /// Where something can be put in, and nothing goes.
+    /// An empty range, for insertions.
     pub(crate) fn empty(at: Position) -> Self {
         Self { start: at, end: at }
     }
@@ -41,11 +41,12 @@ impl Range {
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Node {
     pub(crate) position: Position,
-    /// The first character behind it.
+    /// The exclusive end.
     pub(crate) end: Position,
-    /// The outermost alias that this value comes through.
-    pub(crate) through: Option<Range>,
-    /// How many nodes this is, itself included, aliases unfolded; a long text counts as several.
+    /// The outermost alias through which this value was reached.
+    pub(crate) alias_range: Option<Range>,
+    /// The number of nodes in the subtree after alias expansion, including this one. A long string
+    /// counts as several.
     pub(crate) size: usize,
     pub(crate) content: Content,
 }
@@ -65,19 +66,19 @@ pub(crate) struct Entry {
     pub(crate) value: Node,
 }
 
-/// A scalar: what it was read as, and how it was spelt.
+/// A scalar with its spelling and its type.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Scalar {
     /// The text without its quotes.
     pub(crate) text: String,
     pub(crate) is_plain: bool,
-    pub(crate) meaning: Meaning,
+    pub(crate) scalar_type: ScalarType,
 }
 
-/// What a scalar was read as. A number keeps its spelling only, so that decimals never pass through
-/// a float on their way to a quantity.
+/// The resolved type of a scalar. A number keeps only its spelling, so that a decimal quantity
+/// never passes through a float.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Meaning {
+pub(crate) enum ScalarType {
     Null,
     Bool(bool),
     Number,
@@ -85,9 +86,8 @@ pub(crate) enum Meaning {
 }
 
 impl Node {
-    /// A value that no file spells; each of what it holds stands in a line of its own, which is
-    /// none of any file.
-    pub(crate) fn of_value(value: &Value) -> Self {
+    /// Builds a tree from JSON. Each node gets a unique synthetic line number.
+    pub(crate) fn from_value(value: &Value) -> Self {
         Self::numbered(value, &mut 0)
     }
 
@@ -95,18 +95,18 @@ impl Node {
         *line += 1;
         let position = Position::new(*line, 1);
         let first = *line;
-        let scalar = |meaning, text: String| {
+        let scalar = |scalar_type, text: String| {
             Content::Scalar(Scalar {
                 text,
-                is_plain: meaning != Meaning::Text,
-                meaning,
+                is_plain: scalar_type != ScalarType::Text,
+                scalar_type,
             })
         };
         let content = match value {
-            Value::Null => scalar(Meaning::Null, String::new()),
-            Value::Bool(yes) => scalar(Meaning::Bool(*yes), yes.to_string()),
-            Value::Number(number) => scalar(Meaning::Number, number.to_string()),
-            Value::String(text) => scalar(Meaning::Text, text.clone()),
+            Value::Null => scalar(ScalarType::Null, String::new()),
+            Value::Bool(yes) => scalar(ScalarType::Bool(*yes), yes.to_string()),
+            Value::Number(number) => scalar(ScalarType::Number, number.to_string()),
+            Value::String(text) => scalar(ScalarType::Text, text.clone()),
             Value::Array(items) => {
                 let items = items.iter().map(|item| Self::numbered(item, line));
                 Content::Sequence(items.collect())
@@ -126,13 +126,13 @@ impl Node {
         Self {
             position,
             end: position,
-            through: None,
+            alias_range: None,
             size: *line - first + 1,
             content,
         }
     }
 
-    /// The pointer of what begins at a position; the first where several do.
+    /// The pointer of the first node that starts at a position.
     pub(crate) fn pointer_to(&self, position: Position) -> Option<String> {
         if self.position == position {
             return Some(String::new());
@@ -153,7 +153,7 @@ impl Node {
         }
     }
 
-    /// Where it is written.
+    /// The range of its definition.
     pub(crate) fn range(&self) -> Range {
         Range {
             start: self.position,
@@ -161,33 +161,33 @@ impl Node {
         }
     }
 
-    /// The first place behind it that is its own: the alias's end where it comes through one.
+    /// Its end at the point of use: the end of the alias, if it has one.
     pub(crate) fn last(&self) -> Position {
-        self.through.map_or(self.end, |alias| alias.end)
+        self.alias_range.map_or(self.end, |alias| alias.end)
     }
 
-    /// Says of it and all that it holds that it comes through an alias.
-    pub(crate) fn comes_through(&mut self, alias: Range) {
-        self.through = Some(alias);
+    /// Marks the whole subtree as reached through an alias.
+    pub(crate) fn mark_aliased(&mut self, alias: Range) {
+        self.alias_range = Some(alias);
         match &mut self.content {
             Content::Scalar(_) => {}
-            Content::Sequence(items) => items.iter_mut().for_each(|it| it.comes_through(alias)),
+            Content::Sequence(items) => items.iter_mut().for_each(|it| it.mark_aliased(alias)),
             Content::Mapping(entries) => entries
                 .iter_mut()
-                .for_each(|entry| entry.value.comes_through(alias)),
+                .for_each(|entry| entry.value.mark_aliased(alias)),
         }
     }
 
-    /// The value in words, for messages; long texts are cut.
+    /// Describes the value for messages. Long strings are truncated.
     pub(crate) fn describe(&self) -> String {
         match &self.content {
             Content::Sequence(_) => "a list".to_owned(),
             Content::Mapping(_) => "a mapping".to_owned(),
-            Content::Scalar(scalar) => match scalar.meaning {
-                Meaning::Null => "empty".to_owned(),
-                Meaning::Bool(_) => format!("the boolean {}", scalar.text),
-                Meaning::Number => format!("the number {}", cut(&scalar.text)),
-                Meaning::Text => format!("the string \"{}\"", cut(&scalar.text)),
+            Content::Scalar(scalar) => match scalar.scalar_type {
+                ScalarType::Null => "empty".to_owned(),
+                ScalarType::Bool(_) => format!("the boolean {}", scalar.text),
+                ScalarType::Number => format!("the number {}", truncate(&scalar.text)),
+                ScalarType::Text => format!("the string \"{}\"", truncate(&scalar.text)),
             },
         }
     }
@@ -203,10 +203,10 @@ impl Node {
         self.as_mapping()?.iter().find(|entry| entry.key == key)
     }
 
-    /// The text of a scalar that was read as text.
+    /// The value of a string scalar.
     pub(crate) fn as_text(&self) -> Option<&str> {
         match &self.content {
-            Content::Scalar(scalar) if scalar.meaning == Meaning::Text => Some(&scalar.text),
+            Content::Scalar(scalar) if scalar.scalar_type == ScalarType::Text => Some(&scalar.text),
             Content::Scalar(_) | Content::Sequence(_) | Content::Mapping(_) => None,
         }
     }
@@ -235,19 +235,19 @@ impl Node {
 }
 
 impl Scalar {
-    /// As JSON.
+    /// Converts to JSON.
     pub(crate) fn to_json(&self) -> Value {
-        match self.meaning {
-            Meaning::Null => Value::Null,
-            Meaning::Bool(yes) => Value::Bool(yes),
-            Meaning::Text => Value::String(self.text.clone()),
-            Meaning::Number => number(&self.text),
+        match self.scalar_type {
+            ScalarType::Null => Value::Null,
+            ScalarType::Bool(yes) => Value::Bool(yes),
+            ScalarType::Text => Value::String(self.text.clone()),
+            ScalarType::Number => number(&self.text),
         }
     }
 }
 
-/// A number as JSON, in one form: `3.0` is 3. A whole number beyond 64 bits becomes text, which no
-/// schema takes for a number.
+/// Converts a number to canonical JSON: `3.0` is 3. An integer beyond 64 bits becomes a string,
+/// which no schema accepts as a number.
 fn number(text: &str) -> Value {
     let (whole, decimals) = text.split_once('.').unwrap_or((text, ""));
     if decimals.bytes().all(|b| b == b'0') {
@@ -262,8 +262,8 @@ fn number(text: &str) -> Value {
     serde_json::from_str(text).unwrap_or_else(|_| Value::String(text.to_owned()))
 }
 
-/// At most 60 characters of a text.
-pub(crate) fn cut(text: &str) -> String {
+/// Truncates a string to 60 characters.
+pub(crate) fn truncate(text: &str) -> String {
     match text.char_indices().nth(60) {
         Some((end, _)) => format!("{}…", text.get(..end).unwrap_or_default()),
         None => text.to_owned(),

@@ -1,30 +1,30 @@
-//! One confirmation for all waves of a removal.
+//! Makes one confirmation cover all waves of a deletion.
 //!
-//! A confirmation names a revision and the objects that go, and the kernel forgets it with the
-//! first accept that relies on it. So only the last wave says that it does; and once the revision
-//! is applied, the confirmation counts for what is left of those objects.
+//! A confirmation identifies a revision and the objects to delete, and the kernel discards it with
+//! the first accept that uses it. Only the last wave therefore declares that it uses it. Once the
+//! revision is applied, the confirmation covers the remaining objects.
 
 use kelson_model::reason::HoldReason;
 use kelson_model::source::Release;
 
-use crate::plan::shape::{Context, Plan, StepKind};
+use crate::plan::model::{Plan, PlanContext, StepKind};
 
-/// Lifts the holds that are about the rest of a removal which a person has confirmed.
-pub(super) fn go_on(plan: &mut Plan, context: Context<'_>) {
+/// Lifts the holds on the remainder of a confirmed deletion.
+pub(super) fn continue_confirmed(plan: &mut Plan, context: PlanContext<'_>) {
     if context.revision.is_none() || context.revision != context.applied {
         return;
     }
-    for word in of_removals(context) {
+    for confirmation in prune_confirmations(context) {
         let holds = plan.holds.len();
-        plan.holds.retain(|held| held.reason != word.reason);
+        plan.holds.retain(|held| held.reason != confirmation.reason);
         if plan.holds.len() == holds {
             continue;
         }
-        plan.released.push(word.digest.clone());
+        plan.released.push(confirmation.digest.clone());
         for step in &mut plan.steps {
-            step.held.take_if(|reason| *reason == word.reason);
+            step.held.take_if(|reason| *reason == confirmation.reason);
         }
-        if word.reason == HoldReason::PruneGuard {
+        if confirmation.reason == HoldReason::PruneGuard {
             let mut others = plan.holds.iter();
             plan.is_blocked = others.any(|held| held.reason != HoldReason::PruneConfirm);
         }
@@ -32,18 +32,20 @@ pub(super) fn go_on(plan: &mut Plan, context: Context<'_>) {
     }
 }
 
-/// Leaves confirmations with the kernel while a removal is still to come.
-pub(super) fn keep_for_later(plan: &mut Plan, context: Context<'_>) {
+/// Leaves confirmations unconsumed while a deletion is still deferred.
+pub(super) fn keep_for_later(plan: &mut Plan, context: PlanContext<'_>) {
     if plan.later.iter().any(|step| step.kind == StepKind::Delete) {
-        let is_needed = |digest: &_| of_removals(context).any(|word| word.digest == *digest);
+        let is_needed = |digest: &_| {
+            prune_confirmations(context).any(|confirmation| confirmation.digest == *digest)
+        };
         plan.released.retain(|digest| !is_needed(digest));
     }
 }
 
-fn of_removals(context: Context<'_>) -> impl Iterator<Item = &Release> {
-    context.released.iter().filter(|word| {
+fn prune_confirmations(context: PlanContext<'_>) -> impl Iterator<Item = &Release> {
+    context.released.iter().filter(|confirmation| {
         matches!(
-            word.reason,
+            confirmation.reason,
             HoldReason::PruneGuard | HoldReason::PruneConfirm
         )
     })

@@ -1,23 +1,24 @@
-//! Release: which steps of a plan have their turn, and what the others wait for.
+//! Orders a release: decides which steps of a plan can run now and what the others wait for.
 //!
-//! *Flow*: `hooks` gives each hook that is due a step; `members` says how every object stands;
-//! `waits` finds what each step waits for; `chain` tells it; `turn` takes the plan apart.
+//! *Flow*: `hooks` adds a step for each due hook, `graph` collects the state and dependencies of
+//! each object, `waits` finds what each step waits for, `chain` explains it, and `partition` splits
+//! the plan into immediate and deferred steps.
 //!
-//! *Guarantees*: pure, and keeps nothing: all follows from the revision and the kernel's objects.
-//! Near-linear, and without recursion. Where every object becomes healthy and the windows are open,
-//! to plan again and again carries out every step, but for the removal of what an object that stays
-//! depends on.
+//! *Guarantees*: pure and stateless, since everything follows from the revision and the kernel's
+//! objects. Near-linear, and without recursion. If every object becomes healthy and the windows are
+//! open, repeated planning applies every step, except the deletion of a remaining object's
+//! dependency.
 //!
-//! *Assumes*: `check_release` has refused circles; those that it cannot see wait, and say so. The
-//! health of an object is that of its newest generation.
+//! *Assumes*: `check_release` has rejected cycles; those that it cannot see wait and are reported.
+//! An object's health is that of its newest generation.
 
 mod chain;
 mod confirmation;
+mod graph;
 mod hooks;
-mod members;
-mod turn;
+mod partition;
 mod waits;
 
 pub use hooks::Stamps;
-pub(super) use hooks::part;
-pub use turn::release;
+pub(super) use hooks::object_digest;
+pub use partition::release;

@@ -1,5 +1,5 @@
-//! What each step waits for. That follows from how its neighbours stand, and not from what they
-//! wait for in turn: one that has a step is waited for, whether or not its own turn has come.
+//! Determines what each step waits for. This depends only on the states of adjacent objects, not on
+//! their own waits: an object with a step blocks others whether or not that step can run yet.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -8,27 +8,27 @@ use std::ops::Bound::{Excluded, Unbounded};
 use kelson_model::lifecycle::Condition;
 use kelson_model::object::{Health, Namespace};
 
-use super::members::{Member, Members, State};
-use crate::order::{Part, Rank, depths};
+use super::graph::{GraphNode, ObjectState, ReleaseGraph};
+use crate::order::{Rank, WavePhase, depths};
 
 /// What a step waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Wait {
-    /// For another member.
+    /// Another object.
     For(usize, Link),
-    /// A removal, as long as the manifest of this member depends on the object.
+    /// A deletion is blocked while this node's manifest depends on the object.
     NeededBy(usize),
-    /// A hook, for the end of its run for an earlier revision.
+    /// A hook is still running for an earlier revision.
     OwnRun,
-    /// For a registry or a download.
+    /// A registry or a download.
     Download,
-    /// A hook, for a failure that need never come.
+    /// An `onFailure` hook waits for a failure, which may never occur.
     Failure,
-    /// It would be its turn, and the windows of its source are closed.
+    /// The step is ready, but its source's windows are closed.
     Window,
 }
 
-/// Why one member waits for another.
+/// Why one object waits for another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Link {
     /// The other's rank or wave comes first.
@@ -37,60 +37,61 @@ pub(super) enum Link {
     Needs,
     /// The other depends on it.
     UsedBy,
-    /// The other waits for a download, and the source applies all or nothing.
+    /// The other waits for a download, and the source applies atomically.
     Atomic,
 }
 
-/// When a step is likely to have its turn, for showing an order.
+/// The likely order of a step, for display.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Turn {
+pub(super) enum StepOrder {
     Change(Option<Rank>, usize),
     Removal(Reverse<i32>, usize),
     Last(Option<Rank>, usize),
 }
 
-/// The wait and the turn of every member, by its place.
+/// The wait and the display order of each node, by index.
 #[derive(Debug)]
-pub(super) struct Waits(Vec<(Option<Wait>, Turn)>);
+pub(super) struct Waits(Vec<(Option<Wait>, StepOrder)>);
 
 impl Waits {
-    pub(super) fn new(members: &Members<'_>, is_closed: bool, is_atomic: bool) -> Self {
-        let is_delayed = |it: &Member<'_>| it.delay.is_some() && it.rank != Some(Rank::OnFailure);
-        let delayed = members.iter().find(|(_, it)| is_atomic && is_delayed(it));
+    pub(super) fn new(graph: &ReleaseGraph<'_>, is_closed: bool, is_atomic: bool) -> Self {
+        let is_delayed =
+            |it: &GraphNode<'_>| it.delay.is_some() && it.rank != Some(Rank::OnFailure);
+        let delayed = graph.iter().find(|(_, it)| is_atomic && is_delayed(it));
         let delayed = delayed.map(|(at, _)| Wait::For(at, Link::Atomic));
         let gate = is_closed.then_some(Wait::Window).or(delayed);
-        let open = Open::new(members);
+        let blockers = Blockers::new(graph);
         let pending = |(on, _): &(usize, Condition)| {
-            let other = members.get(*on)?;
+            let other = graph.get(*on)?;
             other.state.is_pending().then_some(*on)
         };
-        let needs = members.iter().map(|(_, member)| {
-            let needs = member.needs.iter().filter_map(pending);
+        let needs = graph.iter().map(|(_, node)| {
+            let needs = node.dependencies.iter().filter_map(pending);
             needs.collect::<Vec<usize>>()
         });
         let change_depths = depths(&needs.collect::<Vec<_>>());
-        let all = members.iter().map(|(at, member)| {
+        let all = graph.iter().map(|(at, node)| {
             let depth = |depths: &[Option<usize>]| depths.get(at).copied().flatten().unwrap_or(0);
-            if member.state == State::Goes {
-                let wave = Reverse(member.accepted_wave());
-                let turn = Turn::Removal(wave, depth(&open.removal_depths));
-                return (open.of_removal(at, member).or(gate), turn);
+            if node.state == ObjectState::PendingDeletion {
+                let wave = Reverse(node.accepted_wave());
+                let order = StepOrder::Removal(wave, depth(&blockers.removal_depths));
+                return (blockers.removal_wait(at, node).or(gate), order);
             }
-            let turn = match member.rank {
-                Some(Rank::After(_) | Rank::OnFailure) => Turn::Last,
-                Some(Rank::Wave(..)) | None => Turn::Change,
+            let order = match node.rank {
+                Some(Rank::After(_) | Rank::OnFailure) => StepOrder::Last,
+                Some(Rank::Wave(..)) | None => StepOrder::Change,
             };
-            let gate = gate.filter(|_| member.rank != Some(Rank::OnFailure));
-            let wait = member
+            let gate = gate.filter(|_| node.rank != Some(Rank::OnFailure));
+            let wait = node
                 .state
                 .is_pending()
-                .then(|| open.of_change(member).or(gate));
-            (wait.flatten(), turn(member.rank, depth(&change_depths)))
+                .then(|| blockers.change_wait(node).or(gate));
+            (wait.flatten(), order(node.rank, depth(&change_depths)))
         });
         let mut waits = Self(all.collect());
-        if !waits.has_failed(members, open.ranks.keys().next().copied()) {
-            for ((_, member), (wait, _)) in members.iter().zip(&mut waits.0) {
-                if member.rank == Some(Rank::OnFailure) && member.state.is_pending() {
+        if !waits.has_failed(graph, blockers.ranks.keys().next().copied()) {
+            for ((_, node), (wait, _)) in graph.iter().zip(&mut waits.0) {
+                if node.rank == Some(Rank::OnFailure) && node.state.is_pending() {
                     *wait = Some(Wait::Failure);
                 }
             }
@@ -98,54 +99,55 @@ impl Waits {
         waits
     }
 
-    /// What the step of a member waits for; `None`: it has none, or it is its turn.
-    pub(super) fn of(&self, at: usize) -> Option<Wait> {
+    /// What a node's step waits for. `None` if it has no step or can run now.
+    pub(super) fn wait_of(&self, at: usize) -> Option<Wait> {
         self.0.get(at)?.0
     }
 
-    pub(super) fn turn(&self, at: usize) -> Option<Turn> {
-        self.0.get(at).map(|(_, turn)| *turn)
+    pub(super) fn order(&self, at: usize) -> Option<StepOrder> {
+        self.0.get(at).map(|(_, order)| *order)
     }
 
-    /// Whether the release has come to a stand by a failure: in the first rank that is not done,
-    /// something has failed, and nothing is on its way that might mend it.
-    fn has_failed(&self, members: &Members<'_>, first: Option<Rank>) -> bool {
-        let peers = || (members.iter()).filter(|(_, it)| first.is_some() && it.rank == first);
-        let is_on_its_way = |(at, member): (usize, &Member<'_>)| {
-            member.state == State::Is(Health::Progressing)
-                || member.state.is_pending()
-                    && matches!(self.of(at), None | Some(Wait::OwnRun | Wait::Download))
+    /// Whether the release has stalled on a failure: the first unfinished rank has a failed object
+    /// and nothing in progress that might fix it.
+    fn has_failed(&self, graph: &ReleaseGraph<'_>, first: Option<Rank>) -> bool {
+        let peers = || (graph.iter()).filter(|(_, it)| first.is_some() && it.rank == first);
+        let is_in_progress = |(at, node): (usize, &GraphNode<'_>)| {
+            node.state == ObjectState::Current(Health::Progressing)
+                || node.state.is_pending()
+                    && matches!(self.wait_of(at), None | Some(Wait::OwnRun | Wait::Download))
         };
-        peers().any(|(_, member)| member.state.has_failed()) && !peers().any(is_on_its_way)
+        peers().any(|(_, node)| node.state.has_failed()) && !peers().any(is_in_progress)
     }
 }
 
-/// What is not done yet, each time by its gravest member.
-struct Open<'a> {
-    members: &'a Members<'a>,
-    /// Of what is wanted, by rank.
+/// The unfinished work, indexed by the most severe node of each group.
+struct Blockers<'a> {
+    graph: &'a ReleaseGraph<'a>,
+    /// Unfinished desired objects, by rank.
     ranks: BTreeMap<Rank, usize>,
-    /// Of what comes after an object that goes, by wave: what goes too, and what is wanted.
+    /// Deletions and unfinished desired objects, by wave. They block the deletions of lower waves.
     waves: BTreeMap<i32, usize>,
-    /// Of the hooks that come before.
+    /// An unfinished `before` hook.
     hook: Option<usize>,
-    /// Of new objects that wait for a download, by namespace: each may replace one that goes.
+    /// New objects that wait for a download, by namespace. Each may replace one that is being
+    /// deleted.
     downloading: BTreeMap<Namespace, usize>,
-    /// Of removals that need no person.
+    /// A deletion that needs no confirmation.
     removal: Option<usize>,
-    /// For each member, the first that stays and whose manifest depends on it.
+    /// For each node, the first remaining object whose manifest depends on it.
     needed_by: BTreeMap<usize, usize>,
-    /// For each member that goes, those that depend on it as the kernel has them.
-    users: Vec<Vec<usize>>,
-    /// How many removals come before that of each member for that reason; absent in a circle.
+    /// For each node to delete, the nodes whose accepted versions depend on it.
+    dependents: Vec<Vec<usize>>,
+    /// The length of the chain of dependents before each deletion, or `None` in a cycle.
     removal_depths: Vec<Option<usize>>,
 }
 
-impl<'a> Open<'a> {
-    fn new(members: &'a Members<'a>) -> Self {
-        let users = users(members);
-        let mut open = Self {
-            members,
+impl<'a> Blockers<'a> {
+    fn new(graph: &'a ReleaseGraph<'a>) -> Self {
+        let users = dependents(graph);
+        let mut blockers = Self {
+            graph,
             ranks: BTreeMap::new(),
             waves: BTreeMap::new(),
             hook: None,
@@ -153,110 +155,111 @@ impl<'a> Open<'a> {
             removal: None,
             needed_by: BTreeMap::new(),
             removal_depths: depths(&users),
-            users,
+            dependents: users,
         };
-        for (at, member) in members.iter() {
-            open.note(at, member);
+        for (at, node) in graph.iter() {
+            blockers.record(at, node);
         }
-        open
+        blockers
     }
 
-    fn note(&mut self, at: usize, member: &Member<'_>) {
-        let members = self.members;
+    fn record(&mut self, at: usize, node: &GraphNode<'_>) {
+        let graph = self.graph;
         let keep = |known: &mut usize| {
-            if gravity(members, at) > gravity(members, *known) {
+            if severity(graph, at) > severity(graph, *known) {
                 *known = at;
             }
         };
-        if member.state.is_going() {
-            keep(self.waves.entry(member.accepted_wave()).or_insert(at));
-            if member.state != State::Held {
+        if node.state.is_being_deleted() {
+            keep(self.waves.entry(node.accepted_wave()).or_insert(at));
+            if node.state != ObjectState::Held {
                 keep(self.removal.get_or_insert(at));
             }
             return;
         }
-        let is_as_accepted = !member.state.is_pending();
-        let uses = member.uses.iter().filter(|_| is_as_accepted);
-        for on in member.needs.iter().map(|(on, _)| on).chain(uses) {
+        let is_as_accepted = !node.state.is_pending();
+        let uses = node.live_dependencies.iter().filter(|_| is_as_accepted);
+        for on in node.dependencies.iter().map(|(on, _)| on).chain(uses) {
             self.needed_by.entry(*on).or_insert(at);
         }
-        let Some(rank) = member.rank.filter(|_| !member.is(Condition::Healthy)) else {
+        let Some(rank) = node.rank.filter(|_| !node.satisfies(Condition::Healthy)) else {
             return;
         };
-        if member.delay.is_some() && member.live.is_none() && matches!(rank, Rank::Wave(..)) {
-            self.downloading.insert(member.key.namespace.clone(), at);
+        if node.delay.is_some() && node.live.is_none() && matches!(rank, Rank::Wave(..)) {
+            self.downloading.insert(node.key.namespace.clone(), at);
         }
         match rank {
-            Rank::Wave(_, Part::Hooks) => keep(self.hook.get_or_insert(at)),
-            Rank::Wave(wave, Part::Objects) => keep(self.waves.entry(wave).or_insert(at)),
+            Rank::Wave(_, WavePhase::Hooks) => keep(self.hook.get_or_insert(at)),
+            Rank::Wave(wave, WavePhase::Objects) => keep(self.waves.entry(wave).or_insert(at)),
             Rank::After(_) => {}
             Rank::OnFailure => return,
         }
         keep(self.ranks.entry(rank).or_insert(at));
     }
 
-    fn of_change(&self, member: &Member<'_>) -> Option<Wait> {
-        if member.delay.is_some() {
+    fn change_wait(&self, node: &GraphNode<'_>) -> Option<Wait> {
+        if node.delay.is_some() {
             return Some(Wait::Download);
         }
-        let rank = member.rank.filter(|rank| *rank != Rank::OnFailure);
+        let rank = node.rank.filter(|rank| *rank != Rank::OnFailure);
         let lower = rank.and_then(|rank| self.ranks.range(..rank).next_back());
         let removal = self
             .removal
             .filter(|_| matches!(rank, Some(Rank::After(_))));
         let order = removal.into_iter().chain(lower.map(|(_, at)| *at));
-        let needs = member.needs.iter().filter(|(on, condition)| {
-            let other = self.members.get(*on);
-            other.is_some_and(|other| !other.is(*condition))
+        let needs = node.dependencies.iter().filter(|(on, condition)| {
+            let other = self.graph.get(*on);
+            other.is_some_and(|other| !other.satisfies(*condition))
         });
         let needs = needs.map(|(on, _)| (*on, Link::Needs));
-        let wait = self.gravest(order.map(|on| (on, Link::Order)).chain(needs));
-        let is_running = (member.live).is_some_and(|live| live.health == Health::Progressing);
-        wait.or((member.state == State::Runs && is_running).then_some(Wait::OwnRun))
+        let wait = self.most_severe(order.map(|on| (on, Link::Order)).chain(needs));
+        let is_running = (node.live).is_some_and(|live| live.health == Health::Progressing);
+        wait.or((node.state == ObjectState::PendingRun && is_running).then_some(Wait::OwnRun))
     }
 
-    fn of_removal(&self, at: usize, member: &Member<'_>) -> Option<Wait> {
+    fn removal_wait(&self, at: usize, node: &GraphNode<'_>) -> Option<Wait> {
         if let Some(by) = self.needed_by.get(&at) {
             return Some(Wait::NeededBy(*by));
         }
-        let above = (Excluded(member.accepted_wave()), Unbounded);
+        let above = (Excluded(node.accepted_wave()), Unbounded);
         let above = self.waves.range(above).next().map(|(_, at)| *at);
-        let successor = self.downloading.get(&member.key.namespace).copied();
+        let successor = self.downloading.get(&node.key.namespace).copied();
         let order = above.into_iter().chain(self.hook).chain(successor);
-        // Lifecycles that were accepted at different times may make a circle: nobody can mend it.
-        let is_in_circle = |at: &usize| self.removal_depths.get(*at) == Some(&None);
-        let users = self.users.get(at).into_iter().flatten();
-        let users = users.filter(|user| !is_in_circle(user));
-        let users = users.map(|user| (*user, Link::UsedBy));
-        self.gravest(order.map(|on| (on, Link::Order)).chain(users))
+        // Lifecycles accepted at different times can form a cycle that no commit can fix, so ignore
+        // it.
+        let is_in_cycle = |at: &usize| self.removal_depths.get(*at) == Some(&None);
+        let dependents = self.dependents.get(at).into_iter().flatten();
+        let dependents = dependents.filter(|dependent| !is_in_cycle(dependent));
+        let dependents = dependents.map(|dependent| (*dependent, Link::UsedBy));
+        self.most_severe(order.map(|on| (on, Link::Order)).chain(dependents))
     }
 
-    /// The last of the gravest.
-    fn gravest(&self, all: impl Iterator<Item = (usize, Link)>) -> Option<Wait> {
-        let (on, link) = all.max_by_key(|(on, _)| gravity(self.members, *on))?;
+    /// The most severe blocker, or the last one in a tie.
+    fn most_severe(&self, all: impl Iterator<Item = (usize, Link)>) -> Option<Wait> {
+        let (on, link) = all.max_by_key(|(on, _)| severity(self.graph, *on))?;
         Some(Wait::For(on, link))
     }
 }
 
-fn gravity(members: &Members<'_>, at: usize) -> Option<u8> {
-    members.get(at).map(|member| member.state.gravity())
+fn severity(graph: &ReleaseGraph<'_>, at: usize) -> Option<u8> {
+    graph.get(at).map(|node| node.state.severity())
 }
 
-/// For each member that goes, those that depend on it as the kernel has them. Where both go and
-/// their waves say otherwise, the waves count.
-fn users(members: &Members<'_>) -> Vec<Vec<usize>> {
-    let mut users: Vec<Vec<usize>> = members.iter().map(|_| Vec::new()).collect();
-    for (at, user) in members.iter() {
-        for on in &user.uses {
-            let counts = members.get(*on).is_some_and(|used| {
-                let is_against_waves =
-                    user.state == State::Goes && used.accepted_wave() > user.accepted_wave();
-                used.state == State::Goes && !is_against_waves
+/// For each node to delete, the nodes whose accepted versions depend on it. If both are deleted and
+/// their waves conflict with the dependency, the waves take precedence.
+fn dependents(graph: &ReleaseGraph<'_>) -> Vec<Vec<usize>> {
+    let mut dependents: Vec<Vec<usize>> = graph.iter().map(|_| Vec::new()).collect();
+    for (at, dependent) in graph.iter() {
+        for on in &dependent.live_dependencies {
+            let counts = graph.get(*on).is_some_and(|used| {
+                let is_against_waves = dependent.state == ObjectState::PendingDeletion
+                    && used.accepted_wave() > dependent.accepted_wave();
+                used.state == ObjectState::PendingDeletion && !is_against_waves
             });
-            if let Some(users) = users.get_mut(*on).filter(|_| counts) {
-                users.push(at);
+            if let Some(dependents) = dependents.get_mut(*on).filter(|_| counts) {
+                dependents.push(at);
             }
         }
     }
-    users
+    dependents
 }

@@ -3,7 +3,7 @@
 use super::*;
 
 fn retry(fleet: &mut Fleet) {
-    let retry = change(ChangeUpgrade::Asked(ClusterChange::Retry));
+    let retry = change(ChangeUpgrade::Requested(ClusterChange::Retry));
     fleet.world.done(retry);
     fleet.look();
 }
@@ -41,9 +41,9 @@ fn assert_is_not_shut_out(mut fleet: Fleet) {
     fleet.sight.present.push(MemberId(1));
     fleet.look();
     assert_eq!(fleet.world.state.cluster_version, 2);
-    assert!(fleet.world.state.awaits_program_of(MemberId(1)));
+    assert!(fleet.world.state.awaits_binary_report(MemberId(1)));
     fleet.start(member(1), OLD);
-    assert!(!fleet.world.state.awaits_program_of(MemberId(1)));
+    assert!(!fleet.world.state.awaits_binary_report(MemberId(1)));
     fleet.look();
     assert_eq!(fleet.play(), [[member(1)]]);
     fleet.wait(HOUR);
@@ -102,11 +102,18 @@ fn a_member_that_was_elected_while_it_was_held_hands_over_before_it_goes() {
 
 #[test]
 fn the_leader_knows_beforehand_when_it_lets_a_member_go_also_one_that_was_held() {
-    let lets_go = |it: &Fleet| plan_upgrade(&it.world.state, &it.sight, it.world.now).lets_go;
+    let lets_go =
+        |it: &Fleet| plan_upgrade(&it.world.state, &it.sight, it.world.now).released_member;
     let mut fleet = Fleet::new(3, 0);
     fleet.declare(naming(NEW));
     assert_eq!(lets_go(&fleet), None);
-    let given = fleet.world.state.told_to(member(2)).order.unwrap().given;
+    let given = fleet
+        .world
+        .state
+        .upgrade_order_for(member(2))
+        .order
+        .unwrap()
+        .given;
     fleet.tell(member(2), ProgramNews::Prepared(given));
     assert_eq!(lets_go(&fleet), Some(MemberId(2)));
     fleet.look();
@@ -189,7 +196,13 @@ fn no_member_is_let_go_by_a_look_from_before_it_was_prepared() {
     let mut fleet = Fleet::new(3, 0);
     fleet.declare(naming(NEW));
     let outlook = plan_upgrade(&fleet.world.state, &fleet.sight, fleet.world.now);
-    let given = fleet.world.state.told_to(member(2)).order.unwrap().given;
+    let given = fleet
+        .world
+        .state
+        .upgrade_order_for(member(2))
+        .order
+        .unwrap()
+        .given;
     fleet.tell(member(2), ProgramNews::Prepared(given));
     fleet.world.done(outlook.command(fleet.sight.clone()));
     assert!(!fleet.may_go(member(2)));

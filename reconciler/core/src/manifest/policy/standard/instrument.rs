@@ -11,9 +11,9 @@ use super::meter::{self, BYTES_PER_STEP};
 use super::patterns::{self, Patterns};
 use super::quantity;
 use super::values::OBJECT;
-use crate::manifest::yaml::tree::cut;
+use crate::manifest::yaml::tree::truncate;
 
-/// Deepest syntax tree, after macros are expanded.
+/// Maximum depth of the syntax tree, after macros are expanded.
 pub(super) const MAX_DEPTH: u16 = 40;
 /// The variable in which macros collect their result. A rule cannot name it.
 const ACCUMULATOR: &str = "@result";
@@ -99,7 +99,10 @@ impl<'a> Instrumenter<'a> {
             Expr::Ident(name) if name == OBJECT || self.locals.contains(name) => Ok(()),
             Expr::Ident(name) => Err((
                 id,
-                format!("unknown variable `{}`; the manifest is `object`", cut(name)),
+                format!(
+                    "unknown variable `{}`; the manifest is `object`",
+                    truncate(name)
+                ),
             )),
             Expr::Select(select) => self.container(&mut select.operand, depth),
             Expr::List(list) => list
@@ -185,7 +188,7 @@ impl<'a> Instrumenter<'a> {
         } else if is_operator {
             true
         } else {
-            let unknown = || (id, format!("unknown function `{}`", cut(name)));
+            let unknown = || (id, format!("unknown function `{}`", truncate(name)));
             let mut overloads = self.env.function(name).ok_or_else(unknown)?.overloads();
             overloads
                 .any(|it| it.is_member_function() == is_method && it.arg_types().len() == count)

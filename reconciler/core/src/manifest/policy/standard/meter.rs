@@ -21,7 +21,7 @@ pub(super) const RANGE: &str = "@range";
 pub(super) const CALL: &str = "@call";
 
 pub(super) const BYTES_PER_STEP: usize = 32;
-/// Deepest value. Copying and comparing recurse that far.
+/// Maximum nesting depth of a value, which bounds recursion when copying and comparing.
 const MAX_VALUE_DEPTH: usize = 128;
 
 type Function =

@@ -12,7 +12,7 @@ use super::values::{Evaluated, int_at, no_overload, string_at};
 
 pub(super) const FUNCTIONS: [&str; 3] = ["matches", "find", "findAll"];
 
-/// Most literal patterns of one rule.
+/// Maximum number of literal patterns per rule.
 const MAX_PATTERNS: usize = 8;
 /// The size classes of compiled patterns, in units of [`UNIT_BYTES`].
 const WEIGHTS: [usize; 3] = [1, 4, 32];

@@ -11,8 +11,8 @@ use super::meter::Meter;
 use super::patterns::Patterns;
 use super::values::Object;
 use crate::manifest::policy::rule::MAX_LENGTH;
-use crate::manifest::policy::tokens::Wrong;
-use crate::manifest::yaml::tree::cut;
+use crate::manifest::policy::tokens::RuleError;
+use crate::manifest::yaml::tree::truncate;
 
 /// Stack sizes in bytes, for unoptimized builds. Only the pages in use are allocated.
 const PARSER_STACK: usize = 64 << 20;
@@ -29,12 +29,12 @@ pub(crate) struct Program {
 }
 
 impl Program {
-    pub(crate) fn compile(source: &str) -> Result<Self, Wrong> {
+    pub(crate) fn compile(source: &str) -> Result<Self, RuleError> {
         if source.chars().count() > MAX_LENGTH {
             let message = format!("a rule has at most {MAX_LENGTH} characters");
-            return Err(Wrong { at: 0, message });
+            return Err(RuleError { at: 0, message });
         }
-        let env = environment().map_err(|message| Wrong { at: 0, message })?;
+        let env = environment().map_err(|message| RuleError { at: 0, message })?;
         stacker::grow(PARSER_STACK, || {
             let parser = env.parser().max_recursion_depth(MAX_DEPTH);
             let parsed = parser.parse_with_source_info(source);
@@ -48,7 +48,7 @@ impl Program {
                         .char_indices()
                         .take_while(|(at, _)| *at < byte)
                         .count();
-                    Wrong { at, message }
+                    RuleError { at, message }
                 })?;
             Ok(Self {
                 source: source.to_owned(),
@@ -84,7 +84,7 @@ impl Program {
         use ExecutionError as E;
         match error {
             E::NoSuchKey(key) if self.source.contains(key.as_str()) => {
-                format!("there is no field `{}`; test it with has(…)", cut(key))
+                format!("there is no field `{}`; test it with has(…)", truncate(key))
             }
             E::NoSuchKey(_) => "a map lacks a key; test it with `in`".to_owned(),
             E::NoSuchOverload(overload) => overload.to_string(),
@@ -102,7 +102,7 @@ impl Program {
     }
 }
 
-fn syntax_error(source: &str, errors: &ParseErrors) -> Wrong {
+fn syntax_error(source: &str, errors: &ParseErrors) -> RuleError {
     let first = errors.errors.first();
     let ((line, column), message) = first.map_or(((1, 1), ""), |it| (it.pos, it.msg.as_str()));
     let index = |number: isize| usize::try_from(number - 1).unwrap_or(0);
@@ -113,7 +113,7 @@ fn syntax_error(source: &str, errors: &ParseErrors) -> Wrong {
         // The parser lists every token that could follow.
         false => message.split(" expecting {").take(1).collect(),
     };
-    Wrong {
+    RuleError {
         at: at.min(source.chars().count()),
         message,
     }

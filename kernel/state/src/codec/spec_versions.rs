@@ -1,0 +1,90 @@
+//! Rejects specification fields that the cluster version does not support.
+//!
+//! A specification is stored as JSON, so codec versions do not cover it. An older member would
+//! ignore such a field or fail to parse the template, and its state would diverge.
+
+use kelson_model::code::Code;
+use kelson_model::declared::declares_source;
+use kelson_model::namespace::NAMESPACE;
+use kelson_model::object::ObjectKey;
+use kelson_model::request::{Refusal, SetField};
+use kelson_model::route::{ROUTES_SINCE, RouteSpec};
+use kelson_model::task_security::SECURITY_SINCE;
+use serde_json::Value;
+
+use super::template_fields::newer_field;
+use crate::command::{Command, RecordAudit, set_at};
+use crate::reply::refusal;
+use crate::state::State;
+use crate::version::{CLUSTER_VERSION, SINCE};
+
+/// Rejects a command that sets a field which the cluster version does not have.
+pub(super) fn check_spec_fields(command: &Command, state: &State) -> Result<(), Refusal> {
+    if state.cluster_version >= CLUSTER_VERSION {
+        return Ok(());
+    }
+    if let Command::Stage(stage) = command {
+        let mut objects = stage.objects.iter();
+        return objects.try_for_each(|it| check(state, &it.key, &it.spec.value()));
+    }
+    if let Command::RecordDeed(
+        action @ (RecordAudit::ShowSecret(_) | RecordAudit::CreateKey(_) | RecordAudit::DropKey(_)),
+    ) = command
+    {
+        return require(state, SINCE, action.name());
+    }
+    if let Command::RecordDeed(action) = command
+        && action.is_read()
+    {
+        return require(state, RecordAudit::READS_SINCE, action.name());
+    }
+    if matches!(command, Command::SetField(set) if set.is_revert()) {
+        return require(state, SINCE, "'drift revert'");
+    }
+    if let Command::SetField(set) = command
+        && let Some(spec) = spec_after(state, set)
+    {
+        return check(state, &set.object, &spec);
+    }
+    Ok(())
+}
+
+/// The specification after an edit; `None` if the command will be rejected.
+fn spec_after(state: &State, set: &SetField) -> Option<Value> {
+    let mut spec = state.objects.get(&set.object)?.spec.value();
+    set_at(&mut spec, set.path.strip_prefix("/spec")?, &set.value)?;
+    Some(spec)
+}
+
+fn check(state: &State, key: &ObjectKey, spec: &Value) -> Result<(), Refusal> {
+    // An older member would let a declared source change any object.
+    if declares_source(&key.kind) {
+        require(state, SINCE, &format!("'kind' of {key}"))?;
+    }
+    if state.is_route(key) && RouteSpec::from_spec(&spec.clone().into()).is_ok() {
+        require(state, ROUTES_SINCE, &format!("'kind' of {key}"))?;
+    }
+    if key.kind == NAMESPACE && spec.get("security").is_some() {
+        require(state, SECURITY_SINCE, &format!("'security' of {key}"))?;
+    }
+    for field in ["/component/url", "/component/pullSecret"] {
+        if key.kind == "Framework" && spec.pointer(field).is_some() {
+            require(state, 3, &format!("'{field}' of {key}"))?;
+        }
+    }
+    match newer_field(spec, state.template_reader(key)) {
+        Some((field, since)) => require(state, since, &format!("'{field}' of {key}")),
+        None => Ok(()),
+    }
+}
+
+fn require(state: &State, since: u32, what: &str) -> Result<(), Refusal> {
+    let version = state.cluster_version;
+    if since <= version {
+        return Ok(());
+    }
+    let message =
+        format!("{what} requires cluster version {since}, but the cluster has version {version}");
+    let hint = "upgrade every member, then retry";
+    Err(refusal(Code::ClusterVersionTooLow, message, hint))
+}

@@ -1,0 +1,138 @@
+//! Moves tasks to a terminal state, and retains a bounded number of terminated tasks.
+
+use std::sync::Arc;
+
+use kelson_model::drift::{DriftItem, DriftState, Plane};
+use kelson_model::id::{TaskId, WorkloadId};
+use kelson_model::task::{Exit, TaskState};
+use kelson_scheduler_api::RETAINED_TERMINATED_PER_SLOT;
+
+use super::volumes::orphan_volumes;
+use crate::context::Context;
+use crate::record::{RETAINED_FORGOTTEN, RETAINED_REFUSED_PER_SLOT};
+use crate::state::State;
+use crate::tasks::{Draft, TaskRef};
+
+/// Terminates a task and releases its resources. If it was the last task of a removed workload,
+/// deletes the workload.
+pub(crate) fn terminate_task(
+    state: &mut State,
+    context: &Context,
+    mut draft: Draft,
+    end: TaskState,
+    exit: Exit,
+) {
+    draft.set_state(end, context.now);
+    draft.set_ready(false);
+    draft.bump_assignment();
+    let name = draft.as_ref().name();
+    let message = format!("{name} {}: {}", describe_state(end), exit.reason);
+    draft.set_exit(exit);
+    let task = draft.as_ref();
+    state.release_resources(task);
+    if let Some(exit) = task.exit().filter(|_| task.is_refused()) {
+        state.record_refusal(task, exit, context.now);
+    }
+    // Consecutive refused attempts produce only one event.
+    if !(task.is_refused() && task.refusals() > 0) {
+        state.push_event(context.event("TaskEnded", Some(task.object()), message));
+    }
+    let (id, workload, slot) = (task.id(), task.workload(), task.slot());
+    state.put_task(draft);
+    close_task_drift(state, context, id);
+    state.clear_mailbox(id);
+    // Look up by workload ID, because a re-created object has the same key but a new workload.
+    let owner = state
+        .object_of(workload)
+        .map(|object| (object.is_removed, object.key.clone()));
+    if owner.is_none() {
+        // Another object has its name now, and may be waiting for its volumes.
+        let key = state.tasks.get(id).map(|task| task.object().clone());
+        if let Some(key) = key.filter(|key| state.volumes_of(key).next().is_some()) {
+            state.resend_to_scheduler(&key);
+        }
+    }
+    let is_over = owner.as_ref().is_none_or(|(is_removed, _)| *is_removed);
+    if is_over && state.counts_of(workload).live == 0 {
+        match owner {
+            Some((_, key)) => {
+                orphan_volumes(state, context, &key);
+                state.drop_object(&key);
+            }
+            None => state.drop_tasks_of(workload),
+        }
+    } else {
+        drop_old_tasks_of_slot(state, workload, slot);
+    }
+}
+
+/// Closes the agent drift of a terminated task, which no longer runs.
+fn close_task_drift(state: &mut State, context: &Context, task: TaskId) {
+    if !state.is_drifting(task) {
+        return;
+    }
+    let is_about = |item: &DriftItem| {
+        item.plane == Plane::Agent && item.state == DriftState::Open && item.task == Some(task)
+    };
+    let mut items: Vec<Arc<DriftItem>> = state.drift.iter().cloned().collect();
+    for item in items.iter_mut().filter(|item| is_about(item)) {
+        let item = Arc::make_mut(item);
+        item.state = DriftState::Healed;
+        item.healed_at = Some(context.wall);
+    }
+    state.put_drift(items);
+}
+
+fn describe_state(state: TaskState) -> &'static str {
+    match state {
+        TaskState::Finished => "finished",
+        TaskState::Failed => "failed",
+        TaskState::Killed => "was stopped",
+        TaskState::Lost => "is lost",
+        TaskState::Staging | TaskState::Starting | TaskState::Running | TaskState::Stopping => {
+            "goes on"
+        }
+    }
+}
+
+/// Records that a scheduler has forgotten a terminated task.
+pub(crate) fn forget(state: &mut State, mut task: Draft) {
+    let workload = task.as_ref().workload();
+    task.set_forgotten();
+    state.put_task(task);
+    let forgotten = state.forgotten_tasks_of(workload);
+    let (refused, runs) = partition_refused(forgotten);
+    drop_surplus(state, runs, RETAINED_FORGOTTEN);
+    drop_surplus(state, refused, RETAINED_FORGOTTEN);
+}
+
+/// The tasks that were refused, and the others.
+fn partition_refused<'a>(tasks: impl Iterator<Item = TaskRef<'a>>) -> (Vec<TaskId>, Vec<TaskId>) {
+    let (mut refused, mut runs) = (Vec::new(), Vec::new());
+    for task in tasks {
+        let list = if task.is_refused() {
+            &mut refused
+        } else {
+            &mut runs
+        };
+        list.push(task.id());
+    }
+    (refused, runs)
+}
+
+/// Retains the newest terminated tasks of a slot, forgotten or not. Refused attempts have their own
+/// limit and evict none of them.
+fn drop_old_tasks_of_slot(state: &mut State, workload: WorkloadId, slot: u32) {
+    let ended = state.ended_tasks_of_slot(workload, slot);
+    let (refused, runs) = partition_refused(ended);
+    drop_surplus(state, runs, RETAINED_TERMINATED_PER_SLOT);
+    drop_surplus(state, refused, RETAINED_REFUSED_PER_SLOT);
+}
+
+fn drop_surplus(state: &mut State, mut tasks: Vec<TaskId>, kept: usize) {
+    let surplus = tasks.len().saturating_sub(kept);
+    tasks.sort_unstable();
+    for id in tasks.into_iter().take(surplus) {
+        state.drop_task(id);
+    }
+}

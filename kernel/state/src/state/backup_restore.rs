@@ -1,0 +1,95 @@
+//! Derives the initial state of a new cluster that is restored from a backup.
+
+use std::sync::Arc;
+
+use imbl::OrdMap;
+use kelson_model::access::FIRST_ADMIN;
+use kelson_model::agent::AgentState;
+use kelson_model::id::{Digest, MemberId};
+
+use super::{Records, State, VOLUMES_SINCE};
+use crate::tasks::TaskRef;
+
+impl State {
+    /// The initial state of a new cluster that replaces this one.
+    ///
+    /// Indexes and IDs advance by `skipped`, past those that the old cluster may have assigned
+    /// since. Members, tokens and client sessions are dropped; old clients' requests are rejected
+    /// and never mistaken for new ones. The new cluster has its own CA, so its first administrator
+    /// is not locked out, nor are its members, whose IDs restart. Agents are awaited: each must be
+    /// told to rejoin, and then treats the new cluster's assignments as newer. The `missing` blobs
+    /// are forgotten.
+    pub fn restored_as(&self, cluster: &str, skipped: u64, missing: &[Digest]) -> Self {
+        let mut records = Records::clone(&self.records);
+        let skip = |number: &mut u64| *number = number.saturating_add(skipped);
+        cluster.clone_into(&mut records.cluster);
+        skip(&mut records.index.0);
+        skip(&mut records.last_task.0);
+        skip(&mut records.last_agent.0);
+        skip(&mut records.last_workload.0);
+        // Older cluster versions have no volumes, and cannot encode this counter.
+        if records.cluster_version >= VOLUMES_SINCE {
+            skip(&mut records.last_volume.0);
+        }
+        // Clients may have cached addresses that the old cluster allocated after the snapshot.
+        if let Some(pool) = &mut records.address_pool {
+            pool.advance(pool.size() / 4);
+        }
+        records.term = 0;
+        records.members = OrdMap::new();
+        records.last_member = MemberId::default();
+        records.tokens = OrdMap::new();
+        records.lockouts.remove(FIRST_ADMIN);
+        for name in self.lockouts.keys() {
+            if name.as_str().parse::<MemberId>().is_ok() {
+                records.lockouts.remove(name);
+            }
+        }
+        records.authorities = None;
+        records.followers = OrdMap::new();
+        if let Some(upgrade) = records.upgrade.as_mut().map(Arc::make_mut) {
+            upgrade.members.clear();
+            upgrade.replacements.clear();
+            upgrade.open = None;
+        }
+        records.clients = OrdMap::new();
+        records.forgotten = Some(records.time);
+        for digest in missing {
+            records.blobs.remove(digest);
+        }
+        // The old cluster may have used these volumes again.
+        for id in self
+            .volumes
+            .values()
+            .filter(|it| it.note.is_some())
+            .map(|it| it.id)
+        {
+            if let Some(volume) = records.volumes.get_mut(&id) {
+                Arc::make_mut(volume).note = None;
+            }
+        }
+        let (now, index) = (records.time, records.index);
+        let agents = records.agents.iter().map(|(id, agent)| {
+            let mut agent = Arc::clone(agent);
+            if agent.state != AgentState::Gone {
+                let awaited = Arc::make_mut(&mut agent);
+                if awaited.state == AgentState::Ready {
+                    awaited.state = AgentState::Unreachable;
+                    awaited.state_since = now;
+                }
+                awaited.session = index;
+                awaited.is_awaited = true;
+            }
+            (*id, agent)
+        });
+        records.agents = agents.collect();
+        let live = self.tasks.iter().filter(|task| !task.state().is_terminal());
+        for mut task in live.map(TaskRef::draft) {
+            task.advance_assignment(skipped);
+            records.tasks.put(task);
+        }
+        let mut state = Self::from(records);
+        state.track_unaccounted(&Self::default());
+        state
+    }
+}

@@ -1,0 +1,260 @@
+use kelson_model::access::Role;
+use kelson_model::agent::AgentState;
+use kelson_model::code::Code;
+use kelson_model::enrol::Joining;
+use kelson_model::id::{AgentId, Digest, MemberId, TokenId};
+use kelson_model::member::{MemberDescription, Supports};
+use kelson_model::principal::Principal;
+use kelson_model::quantity::Millis;
+use kelson_model::session::SessionEnd;
+use kelson_model::time::WallTime;
+use kelson_state::command::{
+    Command, CreateToken, RegisterAgent, RemoveMember, RevokeToken, UseToken,
+};
+use kelson_state::record::MAX_TOKENS;
+use kelson_state::{Entry, Reply};
+
+use crate::support::world::{World, machine, ns, secret_of, session_over};
+
+fn create(role: Role, uses: u32) -> CreateToken {
+    CreateToken {
+        role,
+        namespace: None,
+        name: String::new(),
+        hash: Digest::of(b"secret"),
+        ttl: Millis(60_000),
+        uses,
+    }
+}
+
+fn joining(token: TokenId, key: &str) -> UseToken {
+    UseToken {
+        token,
+        hash: secret_of(token),
+        key: Digest::of(key.as_bytes()),
+        joining: Joining::Agent {
+            name: key.to_owned(),
+            directory: format!("directory of {key}"),
+        },
+    }
+}
+
+fn joined(world: &mut World, joining: UseToken) -> AgentId {
+    match world.apply(Command::UseToken(joining)) {
+        Reply::Joined { id } => AgentId(id),
+        other => panic!("not joined: {other:?}"),
+    }
+}
+
+fn refused(world: &mut World, command: Command) {
+    assert_eq!(world.refused(command).code, Code::TokenRefused);
+}
+
+#[test]
+fn by_a_token_for_one_machine_one_joins_and_may_ask_again() {
+    let mut world = World::new();
+    let token = world.token(create(Role::Agent, 1));
+    let agent = joined(&mut world, joining(token, "one"));
+    assert_eq!(world.the_agent(agent).state, AgentState::Unreachable);
+    refused(&mut world, Command::UseToken(joining(token, "two")));
+    assert_eq!(joined(&mut world, joining(token, "one")), agent);
+    let both = world.token(create(Role::Agent, 2));
+    let first = joined(&mut world, joining(both, "three"));
+    assert_ne!(first, agent);
+    assert_ne!(joined(&mut world, joining(both, "four")), first);
+    refused(&mut world, Command::UseToken(joining(both, "five")));
+}
+
+#[test]
+fn a_token_that_is_asked_for_again_is_the_same() {
+    let mut world = World::new();
+    let asked = Command::CreateToken(create(Role::Agent, 1));
+    let first = world.apply(asked.clone());
+    assert!(matches!(first, Reply::TokenCreated { .. }), "{first:?}");
+    assert_eq!(world.apply(asked), first);
+    assert_eq!(world.state.tokens.len(), 1);
+}
+
+#[test]
+fn with_one_key_several_agents_join_and_the_first_speaks_for_all() {
+    let mut world = World::new();
+    let token = world.token(create(Role::Agent, 3));
+    let of = |directory: &str| UseToken {
+        joining: Joining::Agent {
+            name: "rack".to_owned(),
+            directory: directory.to_owned(),
+        },
+        ..joining(token, "rack")
+    };
+    let first = joined(&mut world, of("a"));
+    let second = joined(&mut world, of("b"));
+    assert_ne!(first, second);
+    assert_eq!(joined(&mut world, of("b")), second);
+    let other = joined(&mut world, joining(token, "another machine"));
+    let speakers = [first, second, other].map(|agent| world.the_agent(agent).speaker);
+    assert_eq!(speakers, [None, Some(first), None]);
+    refused(&mut world, Command::UseToken(of("c")));
+}
+
+#[test]
+fn a_token_that_is_unknown_expired_revoked_or_shown_with_another_secret_is_told_alike() {
+    let mut world = World::new();
+    let mut told = Vec::new();
+    let mut tell = |world: &mut World, joining| {
+        let refusal = world.refused(Command::UseToken(joining));
+        told.push(refusal);
+    };
+    tell(&mut world, joining(TokenId(4711), "one"));
+    let token = world.token(create(Role::Agent, 9));
+    let guess = UseToken {
+        hash: Digest::of(b"guess"),
+        ..joining(token, "one")
+    };
+    tell(&mut world, guess);
+    world.done(Command::RevokeToken(RevokeToken { token }));
+    tell(&mut world, joining(token, "one"));
+    refused(&mut world, Command::RevokeToken(RevokeToken { token }));
+    let token = world.token(create(Role::Agent, 9));
+    world.wait(60_000);
+    tell(&mut world, joining(token, "one"));
+    assert!(told.iter().all(|refusal| *refusal == told[0]), "{told:?}");
+}
+
+#[test]
+fn a_token_expires_by_whichever_clock_says_so_first() {
+    let mut world = World::new();
+    let token = world.token(create(Role::Agent, 9));
+    joined(&mut world, joining(token, "one"));
+    let record = world.state.tokens[&token].clone();
+    let (made, wall) = (record.created, record.created_wall);
+    let late = WallTime(wall.0 + 60_000);
+    assert!(!record.has_expired(made.after(Millis(59_999)), WallTime(0)));
+    assert!(record.has_expired(made.after(Millis(60_000)), WallTime(0)));
+    assert!(record.has_expired(made, late));
+    let entry = world.entry(
+        Principal::kernel(),
+        Command::UseToken(joining(token, "two")),
+    );
+    let reply = world.apply_entry(&Entry {
+        wall: late,
+        ..entry
+    });
+    assert!(matches!(reply, Reply::Refused(_)), "{reply:?}");
+}
+
+#[test]
+fn tokens_that_cannot_be_are_not_made() {
+    let mut world = World::new();
+    let in_namespace = CreateToken {
+        namespace: Some(ns("shop")),
+        ..create(Role::Agent, 1)
+    };
+    let named = |name: &str| CreateToken {
+        name: name.to_owned(),
+        ..create(Role::Reader, 0)
+    };
+    let living = |ttl| CreateToken {
+        ttl: Millis(ttl),
+        ..create(Role::Reader, 0)
+    };
+    for wrong in [
+        create(Role::Agent, 0),
+        create(Role::Agent, 1001),
+        create(Role::Reader, 1),
+        in_namespace,
+        CreateToken {
+            namespace: Some(ns("shop")),
+            ..named("admin")
+        },
+        named("al ice"),
+        named(&"x".repeat(65)),
+        living(0),
+        living(367 * 24 * 3600 * 1000),
+    ] {
+        refused(&mut world, Command::CreateToken(wrong));
+    }
+    world.token(named("alice"));
+    // A person's lets no machine in.
+    let person = world.token(create(Role::Admin, 0));
+    refused(&mut world, Command::UseToken(joining(person, "one")));
+}
+
+#[test]
+fn so_many_tokens_hold_at_a_time_and_those_that_have_expired_make_room() {
+    let mut world = World::new();
+    for _ in 0..MAX_TOKENS {
+        world.token(create(Role::Reader, 0));
+    }
+    let one_more = Command::CreateToken(create(Role::Reader, 0));
+    let refusal = world.refused(one_more.clone());
+    assert_eq!(refusal.code, Code::RequestLimitExceeded);
+    world.wait(60_000);
+    world.token(create(Role::Reader, 0));
+    assert_eq!(world.state.tokens.len(), 1);
+}
+
+#[test]
+fn namespaces_leave_tokens_to_each_other_and_to_the_cluster() {
+    let mut world = World::new();
+    let within = |namespace: &str| CreateToken {
+        namespace: Some(ns(namespace)),
+        ..create(Role::Reader, 0)
+    };
+    let is_too_much = |world: &mut World, namespace: &str| {
+        let refusal = world.refused(Command::CreateToken(within(namespace)));
+        assert_eq!(refusal.code, Code::RequestLimitExceeded);
+    };
+    for top in ["a", "b", "c", "d"] {
+        for _ in 0..200 {
+            world.token(within(top));
+        }
+        is_too_much(&mut world, &format!("{top}/below"));
+    }
+    is_too_much(&mut world, "e");
+    world.token(create(Role::Agent, 1));
+}
+
+#[test]
+fn a_member_that_was_removed_gets_nothing_by_the_token_that_it_joined_by() {
+    let mut world = World::new();
+    let token = world.token(create(Role::Member, 3));
+    let of = |name: &str| UseToken {
+        joining: Joining::Member(MemberDescription {
+            name: name.to_owned(),
+            address: format!("{name}.example:7460"),
+            version: "1".to_owned(),
+            supports: Supports {
+                oldest: 0,
+                newest: u32::MAX,
+            },
+        }),
+        ..joining(token, name)
+    };
+    joined(&mut world, of("one"));
+    let member = MemberId(joined(&mut world, of("two")).0);
+    assert_eq!(joined(&mut world, of("two")).0, member.0);
+    world.done(Command::DismissMember(RemoveMember { member }));
+    refused(&mut world, Command::UseToken(of("two")));
+    refused(&mut world, Command::UseToken(of("anew")));
+}
+
+#[test]
+fn an_agent_that_has_joined_attaches_from_its_own_directory_only() {
+    let mut world = World::new();
+    let token = world.token(create(Role::Agent, 1));
+    let agent = joined(&mut world, joining(token, "one"));
+    let attach = |directory: &str| {
+        Command::RegisterAgent(RegisterAgent {
+            agent: Some(agent),
+            token: directory.to_owned(),
+            incarnation: 1,
+            description: machine(4, 1024),
+            cluster: String::new(),
+        })
+    };
+    let end = session_over(world.apply(attach("another")));
+    assert_eq!(end, SessionEnd::OtherDirectory);
+    let reply = world.apply(attach("directory of one"));
+    assert!(matches!(reply, Reply::Attached { agent: id, .. } if id == agent));
+    assert_eq!(world.the_agent(agent).state, AgentState::Ready);
+}
