@@ -9,7 +9,7 @@ use std::process::Command;
 const SOURCES: [&str; 5] = [
     "shim/src",
     "shim/Cargo.toml",
-    "../durable/src",
+    "../crates/atomic-file/src",
     "../Cargo.toml",
     "../Cargo.lock",
 ];

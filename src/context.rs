@@ -1,7 +1,7 @@
 //! The context of a command: global flags, API client and palette.
 
 use anyhow::Result;
-use kelson_client::Client;
+use kelson_api_client::Client;
 use kelson_model::object::Namespace;
 
 use crate::arguments::Common;

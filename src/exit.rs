@@ -3,7 +3,7 @@
 use std::fmt;
 use std::process::ExitCode;
 
-use kelson_client::{ClientError, ErrorKind};
+use kelson_api_client::{ClientError, ErrorKind};
 use kelson_model::code::ToldCode;
 
 /// A command's exit status.

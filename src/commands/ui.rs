@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 use anyhow::{Context as _, Result};
 use clap::Args;
 use kelson_trust::Secret;
-use kelson_web::Proxy;
+use kelson_ui_server::Proxy;
 use serde_json::json;
 use tempfile::NamedTempFile;
 use tokio::net::TcpListener;

@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result};
 use clap::ArgMatches;
 use clap::parser::ValueSource;
 use kelson_model::object::is_valid_name;
-use kelson_node::files;
+use kelson_node_lifecycle::files;
 use serde::{Deserialize, Serialize};
 
 use super::credentials::default_file;

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use kelson_client::{Address, Client, DEFAULT_ADDRESS, Supervisor, parse_addresses};
+use kelson_api_client::{Address, Client, DEFAULT_ADDRESS, Supervisor, parse_addresses};
 use kelson_reconciler::source::{GitSource, open_repository};
 
 use super::credentials::{default_file, load, load_if_exists};

@@ -1,5 +1,5 @@
 //! How a command finds its cluster and credentials, and reports that it is reconnecting. The
-//! requests themselves are in `kelson-client`.
+//! requests themselves are in `kelson-api-client`.
 
 pub(crate) mod contexts;
 mod credentials;

@@ -1,6 +1,6 @@
 //! Retries of a long-running command during an outage, with a notice on stderr.
 
-use kelson_client::{ErrorKind, RETRY_PAUSE, RetryWindow};
+use kelson_api_client::{ErrorKind, RETRY_PAUSE, RetryWindow};
 use tokio::time::sleep;
 
 use crate::exit::{Exit, exit_for_error, find_failure};

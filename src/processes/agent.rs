@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result};
 use clap::{Args, Subcommand};
 use kelson_agent::{AgentConfig, AgentError, ShutdownMode, run_agent};
-use kelson_client::parse_addresses;
+use kelson_api_client::parse_addresses;
 use kelson_model::cluster::{BINARY_DIGEST_ATTRIBUTE, ReplacementOrder};
 use kelson_model::id::Index;
-use kelson_node::renewal::{CertificateIssuer, CertificateRenewal};
-use kelson_node::upgrade::{RunningBinary, UpgradeTrigger, Upgrader};
+use kelson_node_lifecycle::renewal::{CertificateIssuer, CertificateRenewal};
+use kelson_node_lifecycle::upgrade::{RunningBinary, UpgradeTrigger, Upgrader};
 use kelson_trust::{ClientTls, Dialer, Protocol, TrustDirectory};
 use tokio::sync::watch;
 

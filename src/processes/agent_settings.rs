@@ -134,10 +134,10 @@ impl Settings {
     /// Stores the settings. The caller must hold the data directory's lock.
     pub(super) fn save(&self, data_dir: &Path) -> std::io::Result<()> {
         let content = serde_json::to_vec_pretty(self)?;
-        kelson_durable::replace(
+        kelson_atomic_file::replace(
             &data_dir.join(FILE),
             &content,
-            kelson_durable::Mode::Private,
+            kelson_atomic_file::Mode::Private,
         )
     }
 

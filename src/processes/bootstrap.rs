@@ -8,8 +8,8 @@ use clap::Args;
 use kelson_kernel::MemberIdentity;
 use kelson_model::access::{FIRST_ADMIN, Role};
 use kelson_model::framework::Ceiling;
-use kelson_node::files;
-use kelson_node::renewal::now;
+use kelson_node_lifecycle::files;
+use kelson_node_lifecycle::renewal::now;
 use kelson_trust::{
     Addresses, CertificateAuthority, ClientAuth, Credentials, Identity, NODE_CERT_LIFETIME,
     PinnedSigner, TrustDirectory, USER_CERT_LIFETIME,

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use anyhow::{Context as _, Result};
-use kelson_client::{Address, Client, parse_addresses};
+use kelson_api_client::{Address, Client, parse_addresses};
 use kelson_kernel::SUPPORTED_VERSIONS;
 use kelson_kernel::raft::claim_directory;
 use kelson_model::access::Role;
@@ -172,7 +172,7 @@ async fn request_certificate(
 fn save(data_dir: &Path, given: &JoinCredentials) -> Result<()> {
     let trust_directory = TrustDirectory::new(data_dir);
     trust_directory.save_addresses(&given.addresses)?;
-    kelson_node::upgrade::RunningBinary::forget(data_dir)?;
+    kelson_node_lifecycle::upgrade::RunningBinary::forget(data_dir)?;
     trust_directory.pin_signer(given.signer.as_ref())?;
     trust_directory
         .save(&given.identity, &given.bundle)

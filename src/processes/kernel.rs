@@ -25,8 +25,8 @@ use kelson_model::principal::Principal;
 use kelson_model::report::LoopReport;
 use kelson_model::secret::{KeyView, SecretName};
 use kelson_model::spec::Spec;
-use kelson_node::files;
-use kelson_node::upgrade::{RunningBinary, UpgradeTrigger, Upgrader};
+use kelson_node_lifecycle::files;
+use kelson_node_lifecycle::upgrade::{RunningBinary, UpgradeTrigger, Upgrader};
 use kelson_plugin_host::{HostConfig, WasmHost, kernel_cache_dir};
 use kelson_reconciler::client::{GrpcKernel, KernelPort};
 use kelson_reconciler::{

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result};
 use kelson_kernel::MemberTrust;
-use kelson_node::renewal::{CertificateIssuer, CertificateRenewal};
+use kelson_node_lifecycle::renewal::{CertificateIssuer, CertificateRenewal};
 use kelson_trust::{
     Addresses, ClientTls, Dialer, Listener, ListenerLimits, PortAcceptor, Protocol, ServerTls,
     TrustDirectory,

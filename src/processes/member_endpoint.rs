@@ -6,7 +6,7 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result};
 use clap::Args;
-use kelson_node::files;
+use kelson_node_lifecycle::files;
 use kelson_trust::Address;
 use serde::{Deserialize, Serialize};
 

@@ -21,8 +21,10 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result};
 use clap::Args;
 use futures_util::{StreamExt as _, stream};
-use kelson_client::{Address, Client};
-use kelson_fleet::{Admission, Class, Fleet, FleetError, FleetSummary, Plan, Script, Share, Span};
+use kelson_api_client::{Address, Client};
+use kelson_load_generator::{
+    Admission, Class, Fleet, FleetError, FleetSummary, Plan, Script, Share, Span,
+};
 use kelson_model::access::Role;
 use kelson_model::agent::AgentState;
 use kelson_model::code::Code;

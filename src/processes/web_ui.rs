@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 use kelson_kernel::{Kernel, MemberTrust, api};
 use kelson_trust::{Listener, Secret, ServerCertificate, ServerTls};
-use kelson_web::{Bundle, OidcClient, member_routes};
+use kelson_ui_server::{Bundle, OidcClient, member_routes};
 
 static BUNDLE: &[(&str, &[u8])] = include!(concat!(env!("OUT_DIR"), "/ui_bundle.rs"));
 

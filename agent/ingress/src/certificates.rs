@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::{fs, io};
 
-use kelson_durable::Mode;
+use kelson_atomic_file::Mode;
 use kelson_model::discovery::ScopedName;
 use kelson_model::id::Digest;
 use kelson_model::route::TlsUpdate;
@@ -75,7 +75,7 @@ impl Certificates {
             .recursive(true)
             .mode(0o700)
             .create(&self.directory)?;
-        kelson_durable::replace(&path, pem, Mode::Private)
+        kelson_atomic_file::replace(&path, pem, Mode::Private)
     }
 
     fn retain(&self, wanted: &HashSet<String>) -> io::Result<()> {

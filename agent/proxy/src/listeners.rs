@@ -210,7 +210,7 @@ impl Listeners {
         let content = serde_json::to_vec(&picked).map_err(io::Error::from)?;
         if content != stored
             && let Err(error) =
-                kelson_durable::replace(&path, &content, kelson_durable::Mode::Private)
+                kelson_atomic_file::replace(&path, &content, kelson_atomic_file::Mode::Private)
         {
             tracing::warn!(%error, "cannot save the allocated ports; the next proxy will allocate different ones");
         }

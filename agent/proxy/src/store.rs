@@ -151,7 +151,7 @@ fn rewrite(path: &Path, snapshot: &Snapshot) -> io::Result<Journal> {
             writeln!(out)?;
         }
         let file = out.into_inner()?;
-        kelson_durable::commit(&file, &temporary, path)?;
+        kelson_atomic_file::commit(&file, &temporary, path)?;
         let size = usize::try_from(file.metadata()?.len()).unwrap_or(usize::MAX);
         let budget = size.max(SLACK_BYTES);
         Ok(Journal { file, budget })

@@ -157,7 +157,7 @@ pub fn write_durably(directory: &Path, name: &str, content: &[u8]) -> Result<(),
         let mut file = open_temporary(&temporary)?;
         file.set_len(0)?;
         file.write_all(content)?;
-        kelson_durable::commit(&file, &temporary, &path)
+        kelson_atomic_file::commit(&file, &temporary, &path)
     };
     write().map_err(|source| RecordError::Io { path, source })
 }
@@ -213,7 +213,7 @@ pub fn write_exit(directory: &Path, record: &ExitedRecord) -> Result<(), RecordE
         let mut file = open_temporary(&temporary)?;
         file.write_all(&content)?;
         file.set_len(content.len() as u64)?;
-        kelson_durable::commit(&file, &temporary, &path)
+        kelson_atomic_file::commit(&file, &temporary, &path)
     };
     write().map_err(|source| RecordError::Io { path, source })
 }

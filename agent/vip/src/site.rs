@@ -92,8 +92,8 @@ impl Site {
     }
 
     pub(crate) fn save(&self, record: &Record) -> io::Result<()> {
-        let (path, mode) = (self.file("state.json"), kelson_durable::Mode::Private);
-        kelson_durable::replace(&path, &serde_json::to_vec(record)?, mode)
+        let (path, mode) = (self.file("state.json"), kelson_atomic_file::Mode::Private);
+        kelson_atomic_file::replace(&path, &serde_json::to_vec(record)?, mode)
     }
 
     /// Picks a name server address that neither another agent nor a tunnel uses.

@@ -220,8 +220,12 @@ pub(crate) fn ensure_identity(
                 member,
                 bootstrap_mode,
             };
-            kelson_durable::replace(&path, &identity.encode(), kelson_durable::Mode::Preserve)
-                .map_err(|source| RaftError::io("writing", &path, source))?;
+            kelson_atomic_file::replace(
+                &path,
+                &identity.encode(),
+                kelson_atomic_file::Mode::Preserve,
+            )
+            .map_err(|source| RaftError::io("writing", &path, source))?;
             identity
         }
         Err(source) => return Err(RaftError::io("reading", &path, source)),

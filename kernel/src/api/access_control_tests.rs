@@ -13,11 +13,11 @@ use super::*;
 
 const HTTP: &str = include_str!("routes.rs");
 const PROTOS: &[&str] = &[
-    include_str!("../../../proto/kelson/v1/agents.proto"),
-    include_str!("../../../proto/kelson/v1/discovery.proto"),
-    include_str!("../../../proto/kelson/v1/kernel.proto"),
-    include_str!("../../../proto/kelson/v1/members.proto"),
-    include_str!("../../../proto/kelson/v1/relay.proto"),
+    include_str!("../../../crates/proto/kelson/v1/agents.proto"),
+    include_str!("../../../crates/proto/kelson/v1/discovery.proto"),
+    include_str!("../../../crates/proto/kelson/v1/kernel.proto"),
+    include_str!("../../../crates/proto/kelson/v1/members.proto"),
+    include_str!("../../../crates/proto/kelson/v1/relay.proto"),
 ];
 
 fn certified(role: Role) -> Requester {

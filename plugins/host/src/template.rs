@@ -567,7 +567,7 @@ mod tests {
     /// The agent's rule is tested with the same table.
     #[test]
     fn a_dollar_is_refused_where_an_agent_would_not_start_the_task() {
-        for line in include_str!("../../../model/tests/dollars.txt").lines() {
+        for line in include_str!("../../../crates/model/tests/dollars.txt").lines() {
             let (text, said) = line.split_once(" => ").unwrap();
             let word = match said {
                 "alone" => "single $",

@@ -7,7 +7,7 @@
 //! exception.
 //!
 //! This crate reads no git repository, kernel or clock: all of them are arguments. Error codes are
-//! in `model/src/code.rs`. Read `manifest/loading/commit.rs` first, then `plan/make.rs`.
+//! in `crates/model/src/code.rs`. Read `manifest/loading/commit.rs` first, then `plan/make.rs`.
 
 pub mod diff;
 pub mod drift;

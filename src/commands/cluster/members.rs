@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
-use kelson_client::user;
+use kelson_api_client::user;
 use kelson_model::id::MemberId;
 use kelson_model::member::{
     MemberAnswer, MemberChange, MemberList, MemberRequest, MemberRole, MemberRow, MemberState,

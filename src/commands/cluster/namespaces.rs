@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use clap::Args;
-use kelson_client::Client;
+use kelson_api_client::Client;
 use kelson_model::namespace::Reservation;
 use kelson_model::resources::Resources;
 use kelson_model::view::{AgentView, List, NamespaceView};

@@ -14,7 +14,7 @@ use kelson_model::backup::{BackupReport, BackupRestored, BackupSaved};
 use kelson_model::report::API_VERSION;
 use kelson_model::request::{FinishRestore, Request};
 use kelson_model::text::pluralize;
-use kelson_node::renewal::now as wall;
+use kelson_node_lifecycle::renewal::now as wall;
 use kelson_trust::PinnedSigner;
 
 use crate::context::Context;
@@ -82,7 +82,7 @@ pub(crate) async fn run(arguments: &Snapshot, context: &Context) -> Result<Exit>
                 drop(std::fs::remove_file(&part));
             }
             let saved = saved?;
-            kelson_durable::rename(&part, file)
+            kelson_atomic_file::rename(&part, file)
                 .with_context(|| format!("cannot write {}", file.display()))?;
             for digest in &saved.missing {
                 eprint_line(&format!("cannot fetch {digest}; the snapshot omits it"));

@@ -7,14 +7,14 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
 use clap::{Args, Parser as _, Subcommand};
-use kelson_client::{Client, user};
+use kelson_api_client::{Client, user};
 use kelson_kernel::SUPPORTED_VERSIONS;
 use kelson_model::cluster::{ClusterChange, ClusterRequest, Program, ProgramName, SignedProgram};
 use kelson_model::id::Digester;
 use kelson_model::principal::Principal;
-use kelson_node::files;
-use kelson_node::renewal::now;
-use kelson_node::upgrade::{BinaryInfo, digest_of};
+use kelson_node_lifecycle::files;
+use kelson_node_lifecycle::renewal::now;
+use kelson_node_lifecycle::upgrade::{BinaryInfo, digest_of};
 use kelson_trust::Signer;
 use serde_json::json;
 

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
-use kelson_client::Client;
+use kelson_api_client::Client;
 use kelson_model::address_range::AddressRange;
 use kelson_model::endpoints::VirtualIpReport;
 use kelson_model::request::{Request, SetVirtualIpRange};

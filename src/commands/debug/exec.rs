@@ -5,7 +5,7 @@ use std::os::fd::AsFd;
 
 use anyhow::{Context as _, Result};
 use clap::Args;
-use kelson_client::{TunnelReceiver, TunnelSender};
+use kelson_api_client::{TunnelReceiver, TunnelSender};
 use kelson_model::tunnel::{MAX_DATA, Message};
 use tokio::fs::File;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};

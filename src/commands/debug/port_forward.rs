@@ -9,7 +9,7 @@ use clap::Args;
 use futures_util::StreamExt as _;
 use futures_util::future::try_join_all;
 use futures_util::stream::FuturesUnordered;
-use kelson_client::{Client, TunnelReceiver, TunnelSender};
+use kelson_api_client::{Client, TunnelReceiver, TunnelSender};
 use kelson_model::code::Code;
 use kelson_model::report::TaskRow;
 use kelson_model::tunnel::{MAX_DATA, Message};

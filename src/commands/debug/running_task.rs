@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 
 use anyhow::Result;
-use kelson_client::Client;
+use kelson_api_client::Client;
 use kelson_model::code::Code;
 use kelson_model::id::TaskId;
 use kelson_model::report::TaskRow;

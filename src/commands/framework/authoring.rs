@@ -12,7 +12,7 @@ use clap::{Args, Subcommand};
 use kelson_model::certification::Level;
 use kelson_model::quantity::Bytes;
 use kelson_model::text::pluralize;
-use kelson_node::files;
+use kelson_node_lifecycle::files;
 use kelson_plugin_host::{HostConfig, WasmHost, command_cache_dir};
 use kelson_reconciler::source::Limits;
 use kelson_trust::Signer;

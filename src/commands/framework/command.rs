@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
-use kelson_client::Client;
+use kelson_api_client::Client;
 use kelson_model::framework::{RecordRequest, SeatUsage};
 use kelson_model::quantity::{Bytes, Millis};
 use kelson_model::request::{CallFramework, CallReport, Request, SkipWorkload};

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
-use kelson_client::Client;
+use kelson_api_client::Client;
 use kelson_model::id::Digest;
 use kelson_model::object::{DriftPolicy, ObjectKey, Sync};
 use kelson_model::request::{Request, SetField};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use anyhow::Result;
 use clap::Args;
 use kelson_model::text::pluralize;
-use kelson_node::files;
+use kelson_node_lifecycle::files;
 use kelson_plugin_host::WasmHost;
 use kelson_workbench::{Replayed, Subject};
 use serde_json::json;

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use clap::Subcommand;
-use kelson_client::Client;
+use kelson_api_client::Client;
 use kelson_model::drift::{DriftState, FieldDrift, Plane};
 use kelson_model::image_pins::TAG_MOVED;
 use kelson_model::object::ObjectKey;

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use kelson_client::Client;
+use kelson_api_client::Client;
 use kelson_model::code::Code;
 use kelson_model::declared;
 use kelson_model::id::Index;

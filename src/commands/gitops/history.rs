@@ -7,7 +7,7 @@ use std::path::Path;
 use anyhow::Result;
 use clap::Args;
 use jiff::Timestamp;
-use kelson_client::Client;
+use kelson_api_client::Client;
 use kelson_model::code::Code;
 use kelson_model::declared::MANUAL_OWNER;
 use kelson_model::history::{Change, Happening, Operation, Outcome};

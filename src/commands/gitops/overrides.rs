@@ -6,7 +6,7 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result};
 use clap::Args;
-use kelson_client::Client;
+use kelson_api_client::Client;
 use kelson_model::declared::{self, ENVIRONMENT, SourceSpec};
 use kelson_model::history::last_good;
 use kelson_model::id::Revision;

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
-use kelson_client::Client;
+use kelson_api_client::Client;
 use kelson_model::code::Code;
 use kelson_model::declared::{self, RESERVED_KINDS, SOURCE, SourceSpec};
 use kelson_model::object::{DesiredObject, Lifecycle, Namespace, ObjectKey, Origin, is_valid_name};
@@ -16,7 +16,7 @@ use kelson_model::request::{DeclareSource, RemoveObject, Request};
 use kelson_model::spec::Spec;
 use kelson_model::text::pluralize;
 use kelson_model::view::List;
-use kelson_node::files::read_bounded;
+use kelson_node_lifecycle::files::read_bounded;
 use kelson_reconciler::{SourceNameError, resolve_source};
 use kelson_reconciler_core::manifest::{Kinds, declaration_errors};
 use serde_json::{Map, Value, json};

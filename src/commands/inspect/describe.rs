@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use clap::Args;
-use kelson_client::Client;
+use kelson_api_client::Client;
 use kelson_model::drift::DriftState;
 use kelson_model::object::ObjectKey;
 use kelson_model::report::{DriftReport, DriftRow, ObjectStatus, TaskList};

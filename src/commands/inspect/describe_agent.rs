@@ -1,7 +1,7 @@
 //! `kelson describe` for an agent.
 
 use anyhow::Result;
-use kelson_client::Client;
+use kelson_api_client::Client;
 use kelson_model::report::TaskList;
 use kelson_model::view::{AgentView, List, VolumeView};
 use serde_json::json;

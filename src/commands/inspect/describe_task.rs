@@ -1,7 +1,7 @@
 //! `kelson describe` for a task.
 
 use anyhow::Result;
-use kelson_client::Client;
+use kelson_api_client::Client;
 use kelson_model::report::TaskRow;
 use serde_json::json;
 

@@ -4,7 +4,7 @@ use std::convert::Infallible;
 
 use anyhow::Result;
 use clap::Args;
-use kelson_client::{Client, WatchBatch};
+use kelson_api_client::{Client, WatchBatch};
 use kelson_model::object::Namespace;
 use kelson_model::time::WallTime;
 use kelson_model::view::{EventView, List};

@@ -9,7 +9,7 @@ use clap::{Args, ValueEnum};
 use futures_util::StreamExt as _;
 use futures_util::future::try_join_all;
 use futures_util::stream::FuturesUnordered;
-use kelson_client::{Client, LogFilter, TaskLogStream, WatchBatch};
+use kelson_api_client::{Client, LogFilter, TaskLogStream, WatchBatch};
 use kelson_model::code::Code;
 use kelson_model::id::TaskId;
 use kelson_model::object::ObjectKey;

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use clap::Args;
-use kelson_client::Client;
+use kelson_api_client::Client;
 use kelson_model::code::Code;
 use kelson_model::declared::{self, RESERVED_KINDS};
 use kelson_model::object::{Health, RolloutState, Sync};

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use clap::Args;
-use kelson_client::{Client, RETRY_PAUSE};
+use kelson_api_client::{Client, RETRY_PAUSE};
 use kelson_model::code::Code;
 use kelson_model::id::Revision;
 use kelson_model::object::{Namespace, ObjectKey};

@@ -4,7 +4,7 @@ use std::str::FromStr;
 
 use anyhow::Result;
 use clap::Args;
-use kelson_client::{Client, ClientError, ErrorKind};
+use kelson_api_client::{Client, ClientError, ErrorKind};
 use kelson_model::report::TaskRow;
 use kelson_model::view::WhyReport;
 

@@ -17,7 +17,7 @@ use kelson_model::quantity::Millis;
 use kelson_model::reason::HoldReason;
 use kelson_model::source::SourceRecord;
 use kelson_model::time::WallTime;
-use kelson_node::files;
+use kelson_node_lifecycle::files;
 use kelson_reconciler::Mirror;
 use kelson_reconciler_core::plan::{Plan, StepKind};
 use kelson_reconciler_core::window::closed;

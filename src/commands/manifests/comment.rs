@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use anyhow::Result;
 use clap::Args;
 use kelson_model::report::API_VERSION;
-use kelson_node::files;
+use kelson_node_lifecycle::files;
 use kelson_reconciler::notify::{DeliveryError, Forge, ForgeKind, Posted};
 use kelson_trust::{Fetcher, Secret};
 use serde_json::json;

@@ -8,14 +8,14 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail};
 use clap::{Args, ValueEnum};
-use kelson_import::{
+use kelson_importer::{
     Conversion, Finding, Format, Level, MAX_FILE_BYTES, Options, OutputFile, Secret, convert,
 };
 use kelson_model::object::Namespace;
 use kelson_model::secret::{MAX_FILE, SecretName};
 use kelson_model::source::Fault;
 use kelson_model::text::pluralize;
-use kelson_node::files;
+use kelson_node_lifecycle::files;
 use kelson_reconciler::source::WorkTree;
 use kelson_trust::{Plaintext, encrypt, on_members};
 use serde::Serialize;

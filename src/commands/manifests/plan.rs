@@ -7,7 +7,7 @@ use std::sync::Arc;
 use anyhow::Result;
 use clap::Args;
 use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
-use kelson_client::{Client, ClientError, WatchBatch};
+use kelson_api_client::{Client, ClientError, WatchBatch};
 use kelson_model::code::Code;
 use kelson_model::id::Index;
 use kelson_model::object::Namespace;

@@ -6,7 +6,7 @@ use std::path::Path;
 use anyhow::{Context as _, Result};
 use clap::Args;
 use kelson_model::object::ObjectKey;
-use kelson_node::files;
+use kelson_node_lifecycle::files;
 use kelson_reconciler::source::WorkTree;
 use kelson_reconciler::{DesiredState, overlay_of};
 use kelson_reconciler_core::manifest::{Kinds, LoadedObject, scaled};

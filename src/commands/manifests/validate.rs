@@ -5,7 +5,7 @@ use clap::Args;
 use kelson_model::report::Validation;
 use kelson_model::source::Fault;
 use kelson_model::text::pluralize;
-use kelson_node::files;
+use kelson_node_lifecycle::files;
 use kelson_reconciler::source::{ManifestSource as _, WorkTree};
 use kelson_reconciler::validation;
 use kelson_reconciler_core::manifest::{Kinds, fix};

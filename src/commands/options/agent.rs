@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use kelson_client::Client;
+use kelson_api_client::Client;
 use kelson_model::view::{AgentView, List};
 
 use crate::context::Context;

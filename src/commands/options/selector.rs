@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Result;
 use clap::Args;
-use kelson_client::Client;
+use kelson_api_client::Client;
 use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::selector::Selector;
 

@@ -1,7 +1,7 @@
 //! `--stale`: allows a read from any member's local state.
 
 use clap::Args;
-use kelson_client::Client;
+use kelson_api_client::Client;
 
 /// How new an answer has to be.
 #[derive(Debug, Clone, Copy, Args)]

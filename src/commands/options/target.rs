@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::str::FromStr;
 
 use anyhow::Result;
-use kelson_client::Client;
+use kelson_api_client::Client;
 use kelson_model::code::Code;
 use kelson_model::id::TaskId;
 use kelson_model::object::{Namespace, ObjectKey, is_valid_name};

@@ -4,7 +4,7 @@ use std::convert::Infallible;
 
 use anyhow::Result;
 use clap::Args;
-use kelson_client::Client;
+use kelson_api_client::Client;
 use kelson_model::object::Namespace;
 use serde::Serialize;
 use serde_json::Value;

@@ -6,7 +6,7 @@ use anyhow::{Context as _, Result, bail};
 use clap::Args;
 use kelson_model::report::API_VERSION;
 use kelson_model::text::pluralize;
-use kelson_packages::{Catalog, Error, Files, LintReport, Package};
+use kelson_package_manager::{Catalog, Error, Files, LintReport, Package};
 use serde_json::json;
 
 use super::catalogs::CatalogFlags;
@@ -43,7 +43,7 @@ impl Lint {
         let (catalog, name) = self.catalog.locate(&self.package, None).await?;
         let package = catalog.package(&name, self.version.as_deref())?;
         let _progress = Progress::start("Linting");
-        let report = kelson_packages::lint(&package, &catalog, &open_checker()?);
+        let report = kelson_package_manager::lint(&package, &catalog, &open_checker()?);
         Ok((package, catalog, report))
     }
 }
@@ -52,7 +52,7 @@ pub(super) fn new(arguments: &New, context: &Context) -> Result<Exit> {
     let directory = &arguments.directory;
     let absolute = std::path::absolute(directory)?;
     let name = absolute.file_name().unwrap_or_default().to_string_lossy();
-    let files = kelson_packages::scaffold(&name)?;
+    let files = kelson_package_manager::scaffold(&name)?;
     if directory.read_dir().is_ok_and(|mut it| it.next().is_some()) {
         bail!(Failure::new(
             Exit::Refused,

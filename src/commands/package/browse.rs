@@ -4,7 +4,7 @@ use anyhow::Result;
 use clap::Args;
 use kelson_model::object::Namespace;
 use kelson_model::report::API_VERSION;
-use kelson_packages::{
+use kelson_package_manager::{
     Catalog, DEV, Instance, OptionSpec, Origin, PRODUCTION, Package, Values, text_of,
 };
 use serde::Serialize;

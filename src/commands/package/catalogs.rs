@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
 use clap::Args;
-use kelson_node::files::read_bounded;
-use kelson_packages::{Catalog, Origin};
+use kelson_node_lifecycle::files::read_bounded;
+use kelson_package_manager::{Catalog, Origin};
 
 use crate::exit::Failure;
 use crate::output::Progress;

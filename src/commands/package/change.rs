@@ -10,7 +10,7 @@ use clap::Args;
 use kelson_model::reason::HoldReason;
 use kelson_model::report::API_VERSION;
 use kelson_model::secret::{KeyView, KeysReport, key_id};
-use kelson_packages::{
+use kelson_package_manager::{
     Change, ConnectionView, DEV, InstallRequest, Origin, PRODUCTION, UpgradeRequest,
 };
 use kelson_reconciler::{ManifestChecker, PlanReport};
@@ -170,7 +170,7 @@ pub(super) async fn install(arguments: &Install, context: &Context) -> Result<Ex
         profile: selection.profile.clone().unwrap_or(profile.to_owned()),
         set: selection.set.clone(),
     };
-    let change = kelson_packages::install(
+    let change = kelson_package_manager::install(
         &session.checkout.working,
         &catalog,
         &session.checker,
@@ -205,7 +205,7 @@ pub(super) async fn upgrade(arguments: &Upgrade, context: &Context) -> Result<Ex
         unset: arguments.unset.clone(),
         discard_edits: arguments.discard_edits,
     };
-    let change = kelson_packages::upgrade(repository, &catalog, &session.checker, &request)?;
+    let change = kelson_package_manager::upgrade(repository, &catalog, &session.checker, &request)?;
     if !arguments.flags.no_commit {
         let hint = "commit them first, or pass --no-commit";
         session.require_committed(&change.user_files(), hint)?;
@@ -218,8 +218,11 @@ pub(super) async fn upgrade(arguments: &Upgrade, context: &Context) -> Result<Ex
 pub(super) async fn uninstall(arguments: &Uninstall, context: &Context) -> Result<Exit> {
     let session = Session::open(&arguments.flags, context).await?;
     let name = session.instance(&arguments.name)?.name;
-    let change =
-        kelson_packages::uninstall(&session.checkout.working, &name, arguments.discard_edits)?;
+    let change = kelson_package_manager::uninstall(
+        &session.checkout.working,
+        &name,
+        arguments.discard_edits,
+    )?;
     if !arguments.discard_edits {
         let overlay = change.instance.overlay();
         let hint = "commit them first, or pass --discard-edits to delete them";
@@ -260,7 +263,7 @@ impl<'a> Session<'a> {
         })
     }
 
-    fn instance(&self, name: &str) -> Result<kelson_packages::Instance> {
+    fn instance(&self, name: &str) -> Result<kelson_package_manager::Instance> {
         let instance = self.checkout.working.instance(name)?;
         let (own, named) = (
             &instance.namespace,

@@ -2,7 +2,7 @@
 
 use anyhow::{Result, bail};
 use kelson_model::object::ObjectKey;
-use kelson_packages::{
+use kelson_package_manager::{
     Change, Checks, Validated, check_names, displaced_workloads, unchecked_capacity,
 };
 use kelson_reconciler::{PlanOptions, PlanReport};

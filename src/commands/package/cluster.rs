@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::Result;
-use kelson_client::Client;
+use kelson_api_client::Client;
 use kelson_model::agent::AgentState;
 use kelson_model::secret::KeysReport;
 use kelson_model::view::{AgentView, List};

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
-use kelson_packages::{Cause, Error};
+use kelson_package_manager::{Cause, Error};
 
 use super::{authoring, browse, change, lock, testing};
 use crate::context::Context;

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use anyhow::Result;
-use kelson_client::Client;
+use kelson_api_client::Client;
 use kelson_model::endpoints::ServiceView;
 use kelson_model::object::ObjectKey;
 use kelson_model::view::List;
-use kelson_packages::{ConnectionView, Instance};
+use kelson_package_manager::{ConnectionView, Instance};
 
 use crate::commands::options::target::object_query;
 use crate::output::sanitize;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::Result;
-use kelson_client::Client;
+use kelson_api_client::Client;
 use kelson_model::object::{ObjectKey, Sync};
 use kelson_model::report::{ObjectStatus, TaskList};
 use kelson_model::task::TaskState;

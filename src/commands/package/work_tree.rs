@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result, bail};
-use kelson_packages::{Repository, manifest_directory};
+use kelson_package_manager::{Repository, manifest_directory};
 use kelson_reconciler::source::{Edits, ManifestSource, WorkTree, open_repository};
 
 use crate::exit::{Exit, Failure};

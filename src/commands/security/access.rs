@@ -2,7 +2,7 @@
 
 use anyhow::{Context as _, Result};
 use clap::{Args, Subcommand};
-use kelson_client::user;
+use kelson_api_client::user;
 use kelson_model::access::{Role, Subject};
 use kelson_model::enrol::AuthoritiesAnswer;
 use kelson_model::grant::{
@@ -10,7 +10,7 @@ use kelson_model::grant::{
 };
 use kelson_model::object::Namespace;
 use kelson_model::principal::Principal;
-use kelson_node::files::read_bounded;
+use kelson_node_lifecycle::files::read_bounded;
 
 use super::ca::{self, Step};
 use crate::context::Context;

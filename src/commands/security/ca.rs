@@ -2,14 +2,14 @@
 
 use anyhow::{Context as _, Result};
 use clap::Subcommand;
-use kelson_client::{Client, user};
+use kelson_api_client::{Client, user};
 use kelson_model::ca::{CaChange, CaReport, CaRequest};
 use kelson_model::enrol::AuthoritiesAnswer;
 use kelson_model::principal::Principal;
 use kelson_model::quantity::Millis;
 use kelson_model::text;
 use kelson_model::token::{TokenAnswer, TokenRequest};
-use kelson_node::renewal::now;
+use kelson_node_lifecycle::renewal::now;
 use kelson_trust::{Addresses, CaBundle, CertificateInfo, ClientAuth, Credentials, Token};
 
 use crate::connect::{own_credentials, resolve_address};

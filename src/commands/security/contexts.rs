@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
-use kelson_client::parse_addresses;
+use kelson_api_client::parse_addresses;
 use kelson_model::view::List;
 use kelson_trust::Credentials;
 use serde::Serialize;

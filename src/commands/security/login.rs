@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result};
 use clap::Args;
-use kelson_client::{Address, Client, parse_addresses};
+use kelson_api_client::{Address, Client, parse_addresses};
 use kelson_model::enrol::AuthoritiesAnswer;
 use kelson_model::id::Digest;
 use kelson_model::view::MemberInfo;

@@ -1,7 +1,7 @@
 //! Pins and pre-pulls the images of `kelson set`, as the reconciler does for a commit.
 
 use anyhow::Result;
-use kelson_client::Client;
+use kelson_api_client::Client;
 use kelson_model::code::Code;
 use kelson_model::image_pins::{
     PrefetchStatus, Resolution, ResolveRequest, SecretFiles, unpin_changed,

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
-use kelson_client::Client;
+use kelson_api_client::Client;
 use kelson_model::id::VolumeId;
 use kelson_model::report::ObjectStatus;
 use kelson_model::request::{DeleteVolume, Request};

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
 use kelson_agent::AgentError;
-use kelson_node::files;
+use kelson_node_lifecycle::files;
 use rustix::fs::{FlockOperation, flock};
 use serde::{Deserialize, Serialize};
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use kelson_client::{Client, WatchBatch};
+use kelson_api_client::{Client, WatchBatch};
 use kelson_model::reason::HoldReason;
 use kelson_model::source::{Fault, Held, SourceRecord};
 use kelson_model::view::EventView;

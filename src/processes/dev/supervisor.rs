@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use clap::Args;
 use kelson_agent_proxy::Settings;
-use kelson_client::{Address, Client};
+use kelson_api_client::{Address, Client};
 use kelson_model::agent::{AgentState, PortRange, ProxyReport};
 use kelson_model::framework::Ceiling;
 use kelson_model::quantity::{Bytes, MilliCpus, Millis};

@@ -11,7 +11,7 @@ use kelson_model::agent::AgentState;
 use kelson_model::id::Revision;
 use kelson_model::object::Namespace;
 use kelson_model::repository::Commit;
-use kelson_packages::{
+use kelson_package_manager::{
     Cause, Change, Checks, Error, Field, check_names, displaced_workloads, unchecked_capacity,
 };
 use kelson_reconciler::browse::revision_plan;
@@ -120,7 +120,7 @@ fn compute(target: &Target, run: &DryRun, request: InstallRequest) -> Result<Cha
         });
         None
     });
-    let mut request = kelson_packages::InstallRequest {
+    let mut request = kelson_package_manager::InstallRequest {
         package: request.package,
         version: None,
         name: request.name,
@@ -130,11 +130,12 @@ fn compute(target: &Target, run: &DryRun, request: InstallRequest) -> Result<Cha
     };
     let (catalog, checker) = (built_in(), run.planner().checker);
     loop {
-        let error = match kelson_packages::install(target.working(), &catalog, checker, &request) {
-            Ok(change) if errors.is_empty() => return Ok(change),
-            Ok(_) => return Err(Stop::Refused(errors)),
-            Err(error) => error,
-        };
+        let error =
+            match kelson_package_manager::install(target.working(), &catalog, checker, &request) {
+                Ok(change) if errors.is_empty() => return Ok(change),
+                Ok(_) => return Err(Stop::Refused(errors)),
+                Err(error) => error,
+            };
         let count = request.set.len();
         if let Some(Field::Option(option)) = &error.field {
             request.set.retain(|(key, _)| key != option);

@@ -2,7 +2,7 @@
 
 use kelson_kernel::api::{GitCall, GitError, InstallDelivery};
 use kelson_model::id::Revision;
-use kelson_packages::{DEV, PRODUCTION, Repository, manifest_directory};
+use kelson_package_manager::{DEV, PRODUCTION, Repository, manifest_directory};
 use kelson_reconciler::ReconcilerConfig;
 use kelson_reconciler::source::ManifestLocation;
 

@@ -3,7 +3,7 @@
 use kelson_kernel::api::{
     GitError, InstalledPackages, PackageConnection, PackageInstance, PackageOption, PackageView,
 };
-use kelson_packages::{Catalog, Error, Instance, OptionSpec, Package, text_of};
+use kelson_package_manager::{Catalog, Error, Instance, OptionSpec, Package, text_of};
 use kelson_reconciler_core::manifest::is_within;
 use kelson_state::State;
 use kelson_state::endpoints::service_view;

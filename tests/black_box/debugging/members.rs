@@ -1,6 +1,6 @@
 //! The tools through each member of a cluster with TLS and access control.
 
-use kelson_client::{Address, parse_addresses};
+use kelson_api_client::{Address, parse_addresses};
 use kelson_model::code::Code;
 use kelson_testkit::manifest::service;
 use kelson_testkit::{Members, TestRepo, http};

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
-use kelson_fleet::Plan;
+use kelson_load_generator::Plan;
 use kelson_model::object::DesiredObject;
 use kelson_testkit::Members;
 

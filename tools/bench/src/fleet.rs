@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
-use kelson_fleet::{Admission, FleetMetrics, Plan};
+use kelson_load_generator::{Admission, FleetMetrics, Plan};
 use kelson_testkit::{Look, Members, wait_for};
 use kelson_trust::Token;
 use tokio::runtime::{Builder, Runtime};
@@ -18,7 +18,7 @@ const PATIENCE: Duration = Duration::from_secs(300);
 #[derive(Debug)]
 pub struct Fleet {
     // Before the runtime, on which it ends.
-    fleet: kelson_fleet::Fleet,
+    fleet: kelson_load_generator::Fleet,
     _runtime: Runtime,
 }
 
@@ -44,7 +44,7 @@ impl Fleet {
             tokens,
         };
         Ok(Fleet {
-            fleet: runtime.block_on(kelson_fleet::Fleet::start(plan, admission))?,
+            fleet: runtime.block_on(kelson_load_generator::Fleet::start(plan, admission))?,
             _runtime: runtime,
         })
     }

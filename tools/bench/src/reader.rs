@@ -1,7 +1,7 @@
 //! A client that reads, over a connection that stays.
 
 use anyhow::Result;
-use kelson_fleet::exchange;
+use kelson_load_generator::exchange;
 use kelson_trust::{Dialer, HttpClient};
 
 use crate::load::Caller;

@@ -76,7 +76,7 @@ impl Way {
     fn exchange(&self, address: &str, method: &str, path: &str, body: &str) -> Result<String> {
         let dialer = Dialer::secure(address.parse()?, self.tls.clone());
         let client = dialer.into_http_client();
-        let asked = kelson_fleet::exchange(&client, method, path, body.to_owned());
+        let asked = kelson_load_generator::exchange(&client, method, path, body.to_owned());
         let answer = self
             .runtime
             .block_on(async { timeout(PATIENCE, asked).await })?;

@@ -9,7 +9,7 @@ use http_body_util::BodyExt as _;
 use hyper::body::{Buf as _, Bytes, Incoming};
 use hyper::http::request::Builder;
 use hyper::{Request, header};
-use kelson_http::{HttpClient, HttpError};
+use kelson_http_client::{HttpClient, HttpError};
 use rustls::ClientConfig;
 use tokio::net::TcpStream;
 use tokio::runtime::Runtime;

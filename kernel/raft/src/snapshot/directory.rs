@@ -234,7 +234,7 @@ impl SnapshotDirectory {
         if file.path != path {
             let io = |source| SnapshotError::io("taking over", &file.path, source);
             let bytes = fs::metadata(&file.path).map_err(io)?.len();
-            kelson_durable::rename(&file.path, &path).map_err(io)?;
+            kelson_atomic_file::rename(&file.path, &path).map_err(io)?;
             self.register(meta.clone(), path.clone(), bytes)?;
         }
         Ok(SnapshotFile { path })

@@ -1,7 +1,7 @@
 //! Prints the table of agents.
 
 use anyhow::Result;
-use kelson_client::Client;
+use kelson_api_client::Client;
 use kelson_model::agent::AgentState;
 use kelson_model::text::pluralize;
 use kelson_model::view::{AgentView, List};

@@ -14,11 +14,11 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
-use kelson_client::Client;
+use kelson_api_client::Client;
 use kelson_model::agent::AgentState;
 use kelson_model::report::{TaskList, TaskRow};
 use kelson_model::view::{AgentView, List, VolumeView};
-use kelson_packages::Package;
+use kelson_package_manager::Package;
 use kelson_reconciler::source::READABLE_FORMATS;
 use rustix::process::{Pid, Signal, geteuid, kill_process};
 use tempfile::TempDir;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use clap::Args;
 use kelson_model::report::API_VERSION;
-use kelson_packages::{Catalog, Error, Level, Package, PackageTest};
+use kelson_package_manager::{Catalog, Error, Level, Package, PackageTest};
 use serde::Serialize;
 use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};

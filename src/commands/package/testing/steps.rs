@@ -9,7 +9,7 @@ use kelson_model::object::{Health, ObjectKey, Sync};
 use kelson_model::report::{ObjectStatus, StatusReport, TaskRow};
 use kelson_model::task::TaskState;
 use kelson_model::view::{List, VolumeView};
-use kelson_packages::{
+use kelson_package_manager::{
     Package, PackageTest, Replica, Repository, Step, TestEnvironment, Values, fill, text_of,
 };
 use kelson_reconciler::source::WorkTree;

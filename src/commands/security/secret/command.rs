@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
-use kelson_client::user;
+use kelson_api_client::user;
 use kelson_model::code::Code;
 use kelson_model::object::is_valid_name;
 use kelson_model::principal::Principal;
@@ -15,7 +15,7 @@ use kelson_model::secret::{
     KeysChange, KeysReport, KeysRequest, MAX_FILE, SecretName, SecretStorage, ShowAnswer,
     ShowRequest, key_id,
 };
-use kelson_node::files;
+use kelson_node_lifecycle::files;
 use kelson_trust::{AgeKey, Plaintext, encrypt, on_members};
 use serde_json::json;
 use tokio::time::timeout;

@@ -11,7 +11,7 @@ use kelson_model::object::{Namespace, is_valid_name};
 use kelson_model::secret::{
     KeysReport, MAX_FILE, SECRETS_DIRECTORY, SecretName, SecretStorage, key_id,
 };
-use kelson_node::files;
+use kelson_node_lifecycle::files;
 
 use crate::exit::Failure;
 

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result};
 use kelson_model::secret::{MAX_VALUE, SecretName};
-use kelson_node::files;
+use kelson_node_lifecycle::files;
 use kelson_trust::Plaintext;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use kelson_fleet::Plan;
+use kelson_load_generator::Plan;
 use kelson_testkit::processes::Process;
 use kelson_testkit::{Dev, Look, Members, TestRepo, wait_for};
 use serde_json::{Value, json};

@@ -6,7 +6,7 @@
 
 use crate::{Cluster, Options, Tenant, Trial, service};
 use anyhow::Result;
-use kelson_fleet::Plan;
+use kelson_load_generator::Plan;
 use serde_json::{Value, json};
 
 /// Agents that share a connection.

@@ -7,7 +7,7 @@
 
 use crate::{Cluster, Options, Tenant, Trial};
 use anyhow::Result;
-use kelson_fleet::{Class, Plan};
+use kelson_load_generator::{Class, Plan};
 use kelson_model::quantity::{Bytes, MilliCpus};
 use serde_json::json;
 

@@ -14,7 +14,7 @@ use crate::{
     lasting_service, peak_memory,
 };
 use anyhow::Result;
-use kelson_fleet::{Plan, Script};
+use kelson_load_generator::{Plan, Script};
 use kelson_model::object::{DesiredObject, Namespace};
 
 /// Agents that share a connection.

@@ -12,7 +12,7 @@ use crate::{
     Bar, Cluster, Measure, Options, Plot, Report, Series, Tenant, cpu_time_of, peak_memory,
 };
 use anyhow::{Context as _, Result};
-use kelson_fleet::{Class, Plan};
+use kelson_load_generator::{Class, Plan};
 use kelson_model::object::DesiredObject;
 use kelson_model::quantity::{Bytes, MilliCpus};
 use kelson_testkit::{Look, wait_for};

@@ -10,7 +10,7 @@ use crate::{
     Bar, Cluster, Keeper, LANGUAGES, Measure, Options, Plot, Report, Series, memory_of, object,
 };
 use anyhow::{Context as _, Result};
-use kelson_fleet::Plan;
+use kelson_load_generator::Plan;
 use kelson_model::object::{DesiredObject, Namespace};
 use serde_json::json;
 

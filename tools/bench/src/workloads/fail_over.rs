@@ -15,7 +15,7 @@ use crate::{
     service,
 };
 use anyhow::Result;
-use kelson_fleet::Plan;
+use kelson_load_generator::Plan;
 use kelson_model::object::{DesiredObject, Namespace, ObjectKey};
 use kelson_model::request::{Request, SetField, SetNamespace};
 use kelson_testkit::{Look, Members, http, wait_for};

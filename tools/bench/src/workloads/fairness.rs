@@ -12,7 +12,7 @@ use crate::{
     Cluster, Measure, Options, Placed, Report, Series, Tenant, cpu_time_of, object, peak_memory,
 };
 use anyhow::{Result, ensure};
-use kelson_fleet::{Class, Plan};
+use kelson_load_generator::{Class, Plan};
 use kelson_model::namespace::NAMESPACE;
 use kelson_model::object::{DesiredObject, Namespace};
 use kelson_model::quantity::{Bytes, MilliCpus};

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use crate::{Bar, Cluster, Measure, Options, Plot, Report, Series, memory_of, object, peak_memory};
 use anyhow::{Context, Result};
-use kelson_fleet::Plan;
+use kelson_load_generator::Plan;
 use kelson_model::request::{Request, Stage};
 use kelson_testkit::{Look, Members, TestRepo, wait_for};
 use serde_json::json;

@@ -14,10 +14,10 @@ use crate::{
     timed,
 };
 use anyhow::{Result, ensure};
-use kelson_fleet::{Plan, Script};
+use kelson_load_generator::{Plan, Script};
 use kelson_model::object::DesiredObject;
-use kelson_sim::object;
 use kelson_sim_components::{Components, guest};
+use kelson_simulator::object;
 use serde_json::json;
 
 /// Agents that share a connection.
@@ -118,7 +118,7 @@ pub(super) fn main() -> Result<()> {
 /// How long the first turn of a scheduler takes about an object, alone in the sandbox.
 fn turn_of(name: &str, component: &[u8], wanted: DesiredObject) -> Result<Duration> {
     let components = Components::new()?;
-    let mut cluster = kelson_sim::Cluster::new(components.host.clone());
+    let mut cluster = kelson_simulator::Cluster::new(components.host.clone());
     cluster.install(name, component)?;
     cluster.accept(vec![wanted], Vec::new())?;
     let (turns, took, _) = timed(|| cluster.quick_round());

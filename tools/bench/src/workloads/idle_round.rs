@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use crate::{Cluster, Idle, Measure, Options, Report, Series, peak_memory, service, timed};
 use anyhow::Result;
-use kelson_fleet::Plan;
+use kelson_load_generator::Plan;
 use kelson_model::framework::{Description, KindDescription, Limits};
 use kelson_model::id::Digest;
 use kelson_model::object::DesiredObject;
@@ -21,7 +21,7 @@ use kelson_scheduler_api::{
     ComponentLoadError, Demand, ForkTurns, Placement, Problem, SchedulerHost, SeatId, TurnError,
     TurnOutcome, TurnRequest, WorkloadRow,
 };
-use kelson_sim::object;
+use kelson_simulator::object;
 use serde_json::json;
 
 /// Agents that share a connection.
@@ -62,7 +62,7 @@ pub(super) fn main() -> Result<()> {
 /// again: how long each round takes with its turns, and how many those are on average.
 fn decline(agents: usize, seats: usize, rounds: usize) -> Result<(Series, f64)> {
     let count = u32::try_from(agents.div_ceil(seats.max(1)))?;
-    let mut cluster = kelson_sim::Cluster::new(Arc::new(Picky { count }));
+    let mut cluster = kelson_simulator::Cluster::new(Arc::new(Picky { count }));
     cluster.install("picky", b"it has no component")?;
     for number in 0..agents {
         cluster.attach(&format!("agent-{number}"), 8)?;

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result, ensure};
 use hickory_proto::rr::RecordType;
-use kelson_fleet::Plan;
+use kelson_load_generator::Plan;
 use kelson_model::object::{DesiredObject, Namespace};
 use kelson_testkit::traffic::page;
 use kelson_testkit::{Members, containers, processes};

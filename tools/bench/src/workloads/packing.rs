@@ -15,8 +15,8 @@ use kelson_model::agent::Devices;
 use kelson_model::object::DesiredObject;
 use kelson_model::quantity::{Bytes, MilliCpus, Millis};
 use kelson_model::resources::{Amount, Resources};
-use kelson_sim::{Cluster, object};
 use kelson_sim_components::{Components, guest};
+use kelson_simulator::{Cluster, object};
 use serde_json::json;
 
 /// How much of the gpus the tasks ask for, in percent.

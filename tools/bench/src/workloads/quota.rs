@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use crate::{Cluster, Idle, Measure, Options, Report, Series, Tenant, object, peak_memory};
 use anyhow::Result;
-use kelson_fleet::Plan;
+use kelson_load_generator::Plan;
 use kelson_model::namespace::NAMESPACE;
 use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::quantity::MilliCpus;

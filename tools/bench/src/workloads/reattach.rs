@@ -14,7 +14,7 @@ use crate::{
     peak_memory,
 };
 use anyhow::Result;
-use kelson_fleet::Plan;
+use kelson_load_generator::Plan;
 use kelson_testkit::Members;
 use serde_json::json;
 

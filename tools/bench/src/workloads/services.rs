@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use crate::{Cluster, Options, Trial, move_branch};
 use anyhow::Result;
-use kelson_fleet::Plan;
+use kelson_load_generator::Plan;
 use kelson_testkit::{Look, Members, TestRepo, wait_for};
 
 /// Agents that share a connection.

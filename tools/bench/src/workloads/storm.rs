@@ -13,7 +13,7 @@ use crate::{
     Bar, Cluster, Measure, Options, Plot, Report, Series, Watch, peak_memory, service_with,
 };
 use anyhow::Result;
-use kelson_fleet::Plan;
+use kelson_load_generator::Plan;
 use kelson_model::object::DesiredObject;
 use kelson_testkit::{Look, http, wait_for};
 use serde_json::{Value, json};

@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use kelson_fleet::Plan;
+use kelson_load_generator::Plan;
 use kelson_testkit::programs;
 use serde::Deserialize;
 

@@ -13,11 +13,11 @@ use std::time::{Duration, Instant};
 
 use crate::{Insider, Measure, Native, Options, Placed, Report, Series, Tenant, config_alone};
 use anyhow::{Context as _, Result, ensure};
-use kelson_fleet::{Admission, Fleet, Plan};
 use kelson_kernel::leader::{LeaderLoop, run_leader};
 use kelson_kernel::{
     BuiltIn, Kernel, api, run_component_loader, run_heartbeats, run_self_registration,
 };
+use kelson_load_generator::{Admission, Fleet, Plan};
 use kelson_model::framework::{Description, Limits};
 use kelson_model::id::Digest;
 use kelson_plugin_host::{HostConfig, WasmHost};

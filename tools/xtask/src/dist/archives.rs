@@ -16,23 +16,23 @@ use crate::shell;
 /// Files of the repository, and where they go under the installation prefix.
 const SHARED: [(&str, &str); 6] = [
     (
-        "packaging/systemd/kelson-kernel.service",
+        "tools/packaging/systemd/kelson-kernel.service",
         "lib/systemd/system/kelson-kernel.service",
     ),
     (
-        "packaging/systemd/kelson-agent.service",
+        "tools/packaging/systemd/kelson-agent.service",
         "lib/systemd/system/kelson-agent.service",
     ),
     (
-        "packaging/systemd/kelson-agent-tasks.service",
+        "tools/packaging/systemd/kelson-agent-tasks.service",
         "lib/systemd/system/kelson-agent-tasks.service",
     ),
     (
-        "packaging/systemd/sysusers.conf",
+        "tools/packaging/systemd/sysusers.conf",
         "lib/sysusers.d/kelson.conf",
     ),
     (
-        "packaging/systemd/tmpfiles.conf",
+        "tools/packaging/systemd/tmpfiles.conf",
         "lib/tmpfiles.d/kelson.conf",
     ),
     ("LICENSE", "share/doc/kelson/copyright"),
@@ -80,7 +80,7 @@ impl Release {
             write(&prefix.join(path), fs::read(self.root.join(source))?)?;
         }
         licenses::collect(&self.root, &prefix.join("share/doc/kelson/third-party"))?;
-        let configuration = fs::read(self.root.join("packaging/kelson.env"))?;
+        let configuration = fs::read(self.root.join("tools/packaging/kelson.env"))?;
         write(&self.work.join("tree").join(CONFIGURATION), configuration)?;
         // Help shows the values of some variables, and wraps to the terminal.
         let kelson =
@@ -107,7 +107,7 @@ impl Release {
         let kibibytes: u64 = sizes.map(|it| it.div_ceil(1024)).sum();
         // In Debian's order, a tilde puts a pre-release before its release.
         let version = self.version.replace('-', "~");
-        let source = self.root.join("packaging/debian");
+        let source = self.root.join("tools/packaging/debian");
         let control = fs::read_to_string(source.join("control"))?
             .replace("@VERSION@", &version)
             .replace("@ARCHITECTURE@", &architecture)

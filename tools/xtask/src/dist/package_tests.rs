@@ -30,7 +30,7 @@ fn in_a_vm_the_package_keeps_data_through_an_upgrade_a_reboot_and_a_purge() {
     let mut vm = Vm::builder()
         .packages(&PACKAGES.split(' ').collect::<Vec<_>>())
         .file(output, "/dist")
-        .file(root.join("packaging/test.sh"), "/test.sh")
+        .file(root.join("tools/packaging/test.sh"), "/test.sh")
         .boot()
         .unwrap();
     for step in ["install", "deploy", "upgrade", "reboot", "recover", "purge"] {

@@ -30,7 +30,9 @@ fn slow_sdk_packages_work_when_installed_from_their_files() {
             continue;
         };
         let mut test = Command::new("sh");
-        test.arg("packaging/sdk/test.sh").arg(&output).arg(language);
+        test.arg("tools/packaging/sdk/test.sh")
+            .arg(&output)
+            .arg(language);
         failures.extend(shell::run(&root, test.env("PATH", path)).err());
     }
     assert!(failures.is_empty(), "{failures:?}");

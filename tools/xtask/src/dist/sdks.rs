@@ -150,9 +150,9 @@ impl Sdks<'_> {
         Ok(folder)
     }
 
-    /// Fills in a manifest of `packaging/sdk`.
+    /// Fills in a manifest of `tools/packaging/sdk`.
     fn add_manifest(&self, folder: &Path, name: &str) -> Result<()> {
-        let manifest = fs::read_to_string(self.root.join("packaging/sdk").join(name))?
+        let manifest = fs::read_to_string(self.root.join("tools/packaging/sdk").join(name))?
             .replace("@VERSION@", VERSION)
             .replace("@HOMEPAGE@", env!("CARGO_PKG_REPOSITORY"));
         write(&folder.join(name), manifest)

@@ -57,7 +57,7 @@ fn of_ours(room: &Room, dependency: &Dependency) -> Option<String> {
     }
     match room.imports {
         // Any crate that does I/O may write files.
-        Imports::Only(_) if name == "kelson-durable" && !room.is_core => None,
+        Imports::Only(_) if name == "kelson-atomic-file" && !room.is_core => None,
         Imports::Only(allowed) if allowed.contains(&name) => None,
         Imports::Only([]) => Some(format!("imports {name}, and may import nothing of ours")),
         Imports::Only(allowed) => Some(format!(

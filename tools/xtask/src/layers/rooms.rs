@@ -47,7 +47,7 @@ const fn above(package: &'static str) -> Room {
 pub(crate) const ROOMS: &[Room] = &[
     core("kelson-model", &[]),
     room("kelson-proto", &["kelson-model"]),
-    room("kelson-trust", &["kelson-http", "kelson-model"]),
+    room("kelson-trust", &["kelson-http-client", "kelson-model"]),
     core("kelson-scheduler-api", &["kelson-model"]),
     core("kelson-state", &["kelson-model", "kelson-scheduler-api"]),
     core(
@@ -102,23 +102,23 @@ pub(crate) const ROOMS: &[Room] = &[
     ),
     room("kelson-shim", &[]),
     room("kelson-dependencies", &["kelson-model"]),
-    room("kelson-client", &["kelson-model", "kelson-trust"]),
+    room("kelson-api-client", &["kelson-model", "kelson-trust"]),
     room(
-        "kelson-node",
+        "kelson-node-lifecycle",
         &[
             "kelson-model",
             "kelson-trust",
-            "kelson-client",
+            "kelson-api-client",
             "kelson-state",
             "kelson-kernel",
         ],
     ),
     room(
-        "kelson-web",
-        &["kelson-model", "kelson-trust", "kelson-client"],
+        "kelson-ui-server",
+        &["kelson-model", "kelson-trust", "kelson-api-client"],
     ),
     room(
-        "kelson-packages",
+        "kelson-package-manager",
         &[
             "kelson-model",
             "kelson-trust",
@@ -126,10 +126,10 @@ pub(crate) const ROOMS: &[Room] = &[
             "kelson-reconciler",
         ],
     ),
-    room("kelson-http", &[]),
+    room("kelson-http-client", &[]),
     room("kelson-images", &["kelson-model", "kelson-trust"]),
     room(
-        "kelson-fleet",
+        "kelson-load-generator",
         &["kelson-model", "kelson-proto", "kelson-trust"],
     ),
     room(
@@ -146,7 +146,7 @@ pub(crate) const ROOMS: &[Room] = &[
     room("kelson-plugins-bundle", &["kelson-plugins-builder"]),
     room("kelson-plugins-builder", &[]),
     room("kelson-format-v1", &["kelson-state"]),
-    room("kelson-durable", &[]),
+    room("kelson-atomic-file", &[]),
     room("kelson-agent-catalog", &["kelson-model"]),
     room(
         "kelson-agent-dns",
@@ -179,7 +179,7 @@ pub(crate) const ROOMS: &[Room] = &[
     room("kelson-sdk", &[]),
     room("kelson-sdk-bindings", &[]),
     room(
-        "kelson-sim",
+        "kelson-simulator",
         &[
             "kelson-model",
             "kelson-scheduler-api",
@@ -204,12 +204,12 @@ pub(crate) const ROOMS: &[Room] = &[
             "kelson-scheduling",
             "kelson-reconciler-core",
             "kelson-plugin-host",
-            "kelson-sim",
+            "kelson-simulator",
         ],
     ),
     room("kelson-plugin-service", &["kelson-sdk"]),
     room("kelson-plugin-batch", &["kelson-sdk"]),
-    room("kelson-import", &["kelson-model"]),
+    room("kelson-importer", &["kelson-model"]),
     room("kelson-plugin-daemon", &["kelson-sdk"]),
     room("kelson-plugin-spark", &["kelson-sdk"]),
     room("kelson-plugin-stateful", &["kelson-sdk"]),
@@ -232,11 +232,11 @@ pub(crate) const SCHEDULER: Room = room("(a scheduler)", &["kelson-sdk"]);
 
 /// Pairs of a package and a crate that it may have as a dev-dependency only.
 pub(crate) const FOR_TESTS: &[(&str, &str)] = &[
-    ("kelson-packages", "kelson-plugins-bundle"),
+    ("kelson-package-manager", "kelson-plugins-bundle"),
     ("kelson-plugin-host", "kelson-state"),
-    ("kelson-sim", "kelson-plugins-bundle"),
-    ("kelson-sim", "kelson-reconciler-core"),
-    ("kelson-sim", "kelson-sim-components"),
+    ("kelson-simulator", "kelson-plugins-bundle"),
+    ("kelson-simulator", "kelson-reconciler-core"),
+    ("kelson-simulator", "kelson-sim-components"),
     ("kelson-workbench", "kelson-sim-components"),
 ];
 
@@ -283,12 +283,12 @@ pub(crate) struct Kept {
 
 /// Agents that pretend speak as real ones do, and so do clients that a bench holds against others.
 const KERNEL_FOLDERS: &[&str] = &[
-    "proto/",
+    "crates/proto/",
     "kernel/src/",
     "kernel/raft/",
     "reconciler/src/",
     "agent/src/",
-    "fleet/src/",
+    "agent/load-generator/src/",
     "tools/bench/src/puts",
 ];
 const GRPC_PACKAGES: &[&str] = &[
@@ -299,7 +299,7 @@ const GRPC_PACKAGES: &[&str] = &[
     "kelson-kernel-raft",
     "kelson-reconciler",
     "kelson-agent",
-    "kelson-fleet",
+    "kelson-load-generator",
     "kelson-bench",
 ];
 
@@ -321,19 +321,19 @@ pub(crate) const KEPT: &[Kept] = &[
         dependency: "ring",
         path: "ring",
         packages: &["kelson-trust"],
-        folders: &["trust/"],
+        folders: &["crates/trust/"],
     },
     Kept {
         dependency: "age",
         path: "age",
         packages: &["kelson-trust"],
-        folders: &["trust/"],
+        folders: &["crates/trust/"],
     },
     Kept {
         dependency: "jsonwebtoken",
         path: "jsonwebtoken",
         packages: &["kelson-trust"],
-        folders: &["trust/"],
+        folders: &["crates/trust/"],
     },
     Kept {
         dependency: "git2",
@@ -375,7 +375,7 @@ pub(crate) const KEPT: &[Kept] = &[
         dependency: "tonic-prost",
         path: "tonic_prost",
         packages: &["kelson-proto", "kelson-bench"],
-        folders: &["proto/", "tools/bench/src/puts"],
+        folders: &["crates/proto/", "tools/bench/src/puts"],
     },
     Kept {
         dependency: "prost",
@@ -387,13 +387,13 @@ pub(crate) const KEPT: &[Kept] = &[
         dependency: "rustls",
         path: "rustls",
         packages: &["kelson-trust", "kelson-testkit"],
-        folders: &["trust/", "tools/testkit/src/"],
+        folders: &["crates/trust/", "tools/testkit/src/"],
     },
     Kept {
         dependency: "rcgen",
         path: "rcgen",
         packages: &["kelson-trust"],
-        folders: &["trust/"],
+        folders: &["crates/trust/"],
     },
     Kept {
         dependency: "wit-bindgen",

@@ -12,7 +12,7 @@ const MAX_COMMENT: usize = 100;
 /// Files with comments that begin with `//`.
 const READ: [&str; 3] = ["rs", "wit", "proto"];
 /// The one place where codes are written; all others use its enum.
-const REGISTRY: &str = "model/src/code.rs";
+const REGISTRY: &str = "crates/model/src/code.rs";
 /// The one room whose documentation has examples in Rust: `cargo xtask test` runs these alone.
 const TAUGHT: &str = "sdk/rust/";
 
@@ -162,7 +162,7 @@ mod tests {
         let line = format!("    refused(\"{code}\");");
         assert_eq!(
             problems("a.rs", &line),
-            ["a.rs:1: a code as text; the enum in model/src/code.rs has them all"]
+            ["a.rs:1: a code as text; the enum in crates/model/src/code.rs has them all"]
         );
         assert_eq!(problems(REGISTRY, &line), Vec::<String>::new());
         let within = format!("say(\"{code} web.yaml:1:2\");");

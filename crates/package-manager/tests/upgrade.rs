@@ -1,0 +1,148 @@
+//! What an upgrade replaces, keeps and refuses.
+
+use kelson_package_manager::{Catalog, Change, Error, Repository, UpgradeRequest, uninstall};
+
+use crate::fixtures::*;
+
+const OVERLAY: &str = "kelson/packages/web.yaml";
+
+fn upgrade(
+    repository: &Repository,
+    catalog: &Catalog,
+    request: UpgradeRequest,
+) -> Result<Change, Error> {
+    let name = "web".to_owned();
+    kelson_package_manager::upgrade(
+        repository,
+        catalog,
+        &checker(),
+        &UpgradeRequest { name, ..request },
+    )
+}
+
+fn newer(replacements: &[Replacement<'_>]) -> Catalog {
+    catalog([package(
+        "web",
+        &[&[("package.yaml", "0.1.0", "0.2.0")], replacements].concat(),
+    )])
+}
+
+#[test]
+fn only_the_requested_values_of_the_overlay_change() {
+    let catalog = catalog([package("web", &[])]);
+    let repository = installed(&catalog, &request("web", &[]));
+    let head = "# Ours.\napiVersion: kelson/v1\nkind: Overlay\nmetadata: {name: web}\nspec:\n  deploy: true\n";
+    let tail = "  # Patches.\n  patches: [{target: {}, merge: {metadata: {labels: {a: b}}}}]\n";
+    let block = "  bases:\n    - web/profiles/dev.yaml # why\n  vars:\n    name: web\n    greeting: |\n      é\n    # Peak load.\n    instances: 2 # two\n";
+    let cases = [
+        (
+            block,
+            "  bases:\n    - \"web/profiles/production.yaml\" # why\n  vars:\n    name: web\n    # Peak load.\n    instances: 3 # two\n    memory: \"1Gi\"\n",
+        ),
+        (
+            "  bases: [web/profiles/dev.yaml]\n  vars: {greeting: 'é', name: web, instances: 2} # all\n",
+            "  bases: [\"web/profiles/production.yaml\"]\n  vars: {name: web, instances: 3, memory: \"1Gi\"} # all\n",
+        ),
+    ];
+    for ((before, after), newline) in cases.into_iter().flat_map(|it| [(it, "\n"), (it, "\r\n")]) {
+        let file = |middle: &str| [head, middle, tail].concat().replace('\n', newline);
+        let repository = with_file(&repository, OVERLAY, &file(before));
+        let request = UpgradeRequest {
+            profile: Some("production".to_owned()),
+            set: settings(&["instances=3", "memory=1Gi"]),
+            unset: vec!["greeting".to_owned()],
+            ..UpgradeRequest::default()
+        };
+        let upgraded = repository.edited(upgrade(&repository, &catalog, request).unwrap().files);
+        assert_eq!(text(&upgraded, OVERLAY), file(after));
+        assert_eq!(spec(&upgraded, "web")["instances"], 3);
+    }
+}
+
+#[test]
+fn the_base_is_replaced_and_changed_defaults_are_reported() {
+    let old = catalog([package("web", &[("base/old.txt", "", "old")])]);
+    let repository = installed(&old, &request("web", &["instances=2"]));
+    let same = upgrade(&repository, &old, UpgradeRequest::default()).unwrap();
+    assert!(same.differences(&repository).unwrap().is_empty());
+    let new = newer(&[("profiles/dev.yaml", "64Mi", "96Mi")]);
+    let change = upgrade(&repository, &new, UpgradeRequest::default()).unwrap();
+    assert_eq!(change.notes, ["memory changes from \"64Mi\" to \"96Mi\""]);
+    let upgraded = repository.edited(change.files);
+    assert_eq!(
+        upgraded.read("kelson/packages/web/base/old.txt").unwrap(),
+        None
+    );
+    assert_eq!(text(&upgraded, OVERLAY), text(&repository, OVERLAY));
+    assert!(
+        refusal(upgrade(&upgraded, &old, UpgradeRequest::default())).contains("--version 0.1.0")
+    );
+}
+
+#[test]
+fn options_that_the_new_version_rejects_stop_the_upgrade() {
+    let repository = installed(
+        &catalog([package("web", &[])]),
+        &request("web", &["instances=9", "greeting=Hi"]),
+    );
+    let cases: [(&[Replacement<'_>], &str); 3] = [
+        (
+            &[("package.yaml", "maximum: 100", "maximum: 5")],
+            "9 is above the maximum, 5",
+        ),
+        (
+            &[("package.yaml", "greeting:", "text:")],
+            "no longer exists; pass --set greeting=VALUE or --unset greeting",
+        ),
+        (
+            &[
+                ("package.yaml", "minimum: 32Mi", "immutable: true"),
+                ("profiles/dev.yaml", "64Mi", "96Mi"),
+            ],
+            "keep it with --set memory=64Mi",
+        ),
+    ];
+    for (replacements, wanted) in cases {
+        let said = refusal(upgrade(
+            &repository,
+            &newer(replacements),
+            UpgradeRequest::default(),
+        ));
+        assert!(said.contains(wanted), "{said}");
+    }
+}
+
+#[test]
+fn an_edited_base_is_overwritten_only_on_request_and_line_endings_are_no_edit() {
+    let repository = installed(&catalog([package("web", &[])]), &request("web", &[]));
+    let base = "kelson/packages/web/base/server.yaml";
+    let converted = with_file(
+        &repository,
+        base,
+        &text(&repository, base).replace('\n', "\r\n"),
+    );
+    upgrade(&converted, &newer(&[]), UpgradeRequest::default()).unwrap();
+    for path in [base, "kelson/packages/web/base/added.txt"] {
+        let edited = with_file(&repository, path, "# mine\n");
+        assert!(refusal(upgrade(&edited, &newer(&[]), UpgradeRequest::default())).contains(path));
+        assert!(refusal(uninstall(&edited, "web", false)).contains(path));
+        let request = UpgradeRequest {
+            discard_edits: true,
+            ..UpgradeRequest::default()
+        };
+        let upgraded = edited.edited(upgrade(&edited, &newer(&[]), request).unwrap().files);
+        assert_eq!(upgraded.read(path).unwrap(), repository.read(path).unwrap());
+    }
+}
+
+#[test]
+fn a_record_cannot_name_files_outside_its_folder() {
+    let repository = installed(&catalog([package("web", &[])]), &request("web", &[]));
+    let record = "kelson/packages/web/installed.json";
+    let edited = with_file(
+        &repository,
+        record,
+        &text(&repository, record).replace("README.md", "../../other.yaml"),
+    );
+    assert!(refusal(uninstall(&edited, "web", true)).contains("outside its folder"));
+}

@@ -1,0 +1,70 @@
+//! The cluster's CA, certificates, tokens, credentials and TLS connections.
+//!
+//! This crate authenticates peers. It defines certificates (`identity.rs`, `ca.rs`), tokens
+//! (`token.rs`), their files (`cert_store.rs`, `credentials.rs`) and connections (`tls.rs`,
+//! `acceptor.rs`, `listener.rs`, `dialer.rs`). `oidc/` verifies an identity provider's tokens,
+//! `webhook_auth.rs` signs webhooks, and `secrets/` encrypts secrets in repositories. It does not
+//! authorize or store a list of tokens. All cryptography comes from rcgen, rustls, ring and age.
+//! Read `identity.rs` first, then `ca.rs` and `tls.rs`.
+
+mod acceptor;
+mod acme;
+mod addresses;
+mod binary_signing;
+mod bundle;
+mod ca;
+mod cert_store;
+mod chain;
+mod connection;
+mod connection_limit;
+mod credentials;
+mod dialer;
+mod error;
+mod files;
+mod handshakes;
+mod identity;
+mod key;
+mod listener;
+mod oidc;
+mod secret;
+mod secrets;
+mod server_certificate;
+mod signer;
+mod tls;
+mod token;
+mod unverified;
+mod webhook_auth;
+
+pub use acceptor::PortAcceptor;
+pub use acme::{AcmeAccount, AcmeError};
+pub use addresses::{Address, Addresses, ParseAddressError};
+pub use binary_signing::PinnedSigner;
+pub use bundle::CaBundle;
+pub use ca::{
+    CertificateAuthority, MAX_CSR_BYTES, MAX_HOSTS, NODE_CERT_LIFETIME, USER_CERT_LIFETIME,
+    csr_key_digest,
+};
+pub use cert_store::{KeyedCertificate, TrustDirectory, needs_renewal};
+pub use connection::Connection;
+pub use connection_limit::{ConnectionLimiter, ConnectionPermit};
+pub use credentials::{ClientAuth, Credentials};
+pub use dialer::{DialError, Dialer};
+pub use error::TrustError;
+pub use identity::{CertificateInfo, Identity, member_host};
+pub use kelson_http_client::{HttpClient, HttpError, HttpStream};
+pub use key::PrivateKey;
+pub use listener::{Listener, ListenerLimits, Peer, TlsRequiredError};
+pub use oidc::{
+    ExpectedClaims, FetchError, Fetcher, OidcIdentity, OidcTokenError, OutboundError,
+    OutboundRequest, OutboundResponse, ProviderKeys,
+};
+pub use secret::Secret;
+pub use secrets::{
+    AgeKey, Keyring, KeyringFile, Plaintext, SecretError, encrypt, in_memory, on_members,
+    path_of_open, storage_of,
+};
+pub use server_certificate::{CertificateError, ServerCertificate, SniAcceptor};
+pub use signer::{Signer, check_certified};
+pub use tls::{ClientTls, Protocol, ServerTls, explain, install_tls_provider, is_rejection};
+pub use token::{ParseTokenError, Token, hash_of, is_same_hash};
+pub use unverified::connect_unverified;
