@@ -26,8 +26,7 @@ fn in_a_vm_tasks_and_limits_survive_restarts_upgrades_and_oom_kills() {
             an_upgrade_in_place_migrates_tasks().await;
         });
     }
-    let released = std::env::var_os("KELSON_RELEASED_BINARY");
-    assert!(released.is_some(), "KELSON_RELEASED_BINARY is not set");
+    let released = programs::released("KELSON_V2_BINARY");
     let manual = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/operate/install.md");
     let mut vm = Vm::builder()
         .file(programs::kelson().unwrap(), CURRENT)

@@ -9,3 +9,4 @@ mod difference;
 mod releases;
 mod template_growth;
 mod upgrade;
+mod upgrade_from_v2;

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use kelson_testkit::{compiled, processes, programs};
+use kelson_testkit::{compiled, containers, processes, programs};
 use serde_json::Value;
 
 use crate::difference::losses;
@@ -50,7 +50,19 @@ fn observe(scenario: &str, release: &Path) -> Value {
 }
 
 fn assert_compatible(scenario: &str) {
-    for release in releases() {
+    assert_compatible_with(releases(), scenario);
+}
+
+/// For a scenario about features that 24fd0100 lacks.
+fn assert_compatible_since_version_3(scenario: &str) {
+    let mut releases = releases();
+    releases.retain(|it| !it.ends_with("24fd0100"));
+    assert_compatible_with(releases, scenario);
+}
+
+fn assert_compatible_with(releases: Vec<PathBuf>, scenario: &str) {
+    assert!(!releases.is_empty());
+    for release in releases {
         let file = release.join(format!("{scenario}.json"));
         let lost = losses("", &read_json(&file), &observe(scenario, &release));
         assert!(
@@ -115,4 +127,30 @@ fn no_route_json_field_or_exit_code_is_lost() {
 #[test]
 fn a_released_agent_resumes_with_its_volume_and_secret_and_a_saved_plan_applies() {
     assert_compatible("resume");
+}
+
+#[test]
+fn no_openapi_operation_or_schema_is_lost() {
+    assert_compatible_since_version_3("openapi");
+}
+
+#[test]
+fn a_released_java_component_passes_its_scenarios() {
+    assert_compatible_since_version_3("java");
+}
+
+#[test]
+fn a_released_node_serves_its_container_from_its_settings_catalog_and_caches() {
+    if !cfg!(target_arch = "x86_64") {
+        kelson_testkit::skip("the fixture's caches are for x86-64");
+    } else if containers::enter() {
+        assert_compatible_since_version_3("containers");
+    }
+}
+
+#[test]
+fn released_package_instances_render_alike_and_upgrade_through_a_released_context() {
+    if containers::enter() {
+        assert_compatible_since_version_3("packages");
+    }
 }

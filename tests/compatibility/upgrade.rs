@@ -1,129 +1,110 @@
-//! A rolling upgrade from the released binary to the current build.
+//! A rolling upgrade from the latest release, while containers on three hosts serve traffic.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::net::SocketAddr;
 
-use kelson_testkit::processes::{Signal, is_alive};
-use kelson_testkit::{Cli, Look, Members, TestRepo, programs, status, wait_for};
+use anyhow::{Result, ensure};
+use kelson_state::version::CLUSTER_VERSION;
+use kelson_testkit::containers::{self, LanHost, Registry};
+use kelson_testkit::processes::{Signal, belonging_to};
+use kelson_testkit::{Cli, Look, Members, TestRepo, programs, status, traffic, two_tier, wait_for};
 
 use crate::releases::DEADLINE;
 
-/// One workload for each built-in scheduler; five tasks on two agents.
-const WORKLOADS: &str = "tests/compatibility/sample/upgrade.yaml";
+const WEB: &str = "kelson/two-tier/web.yaml";
 
-/// Waits until a commit is applied and `count` tasks run; returns their pids by task id.
-fn running(cli: &Cli, commit: &str, count: usize) -> BTreeMap<String, u32> {
-    wait_for("the commit is applied and its tasks run", DEADLINE, || {
-        let (now, mut tasks) = (cli.status()?, cli.tasks()?);
-        tasks.retain(|it| it["workload"]["name"] != "new" || it["state"] != "finished");
-        let is_applied = status::source_is(&now, "applied", commit);
-        // Ended tasks are listed too, so a restart cannot satisfy this.
-        if !is_applied || tasks.len() != count || tasks.iter().any(|it| it["state"] != "running") {
-            return Ok(Look::NotYet(format!("{now} {tasks:?}")));
-        }
-        let pids = tasks.iter().map(|task| {
-            let pid = u32::try_from(task["pid"].as_u64().unwrap()).unwrap();
-            (task["id"].to_string(), pid)
-        });
-        Ok(Look::Found(pids.collect()))
+fn eventually(what: &str, mut check: impl FnMut() -> Result<()>) -> Result<()> {
+    wait_for(what, DEADLINE, || {
+        Ok(check().map_or_else(|it| Look::NotYet(format!("{it:#}")), Look::Found))
     })
-    .unwrap()
+}
+
+/// Waits until a revision is healthy, and returns the pid and state of each task.
+fn settle(cli: &Cli, revision: &str) -> Result<BTreeMap<String, String>> {
+    eventually("the revision is healthy", || {
+        let now = cli.status()?;
+        ensure!(status::is_settled(&now, revision), "{now}");
+        Ok(())
+    })?;
+    let tasks = cli.tasks()?.into_iter();
+    Ok(tasks.map(|it| (it["id"].to_string(), format!("{} {}", it["pid"], it["state"]))).collect())
 }
 
 #[test]
 #[ignore = "slow suite: release"]
-fn slow_upgrade_from_release_replaces_three_members_and_two_agents_without_restarting_a_task() {
-    let released = PathBuf::from(std::env::var_os("KELSON_RELEASED_BINARY").unwrap_or_default());
-    assert!(
-        released.is_file(),
-        "KELSON_RELEASED_BINARY must name a kelson binary built from the last release; \
-         `cargo xtask test --suite release` builds one and sets it"
-    );
-    let repo = TestRepo::init().unwrap();
-    let workloads = std::fs::read(crate::releases::root().join(WORKLOADS)).unwrap();
-    let commit = repo
-        .commit_file("kelson/all.yaml", workloads, "workloads")
-        .unwrap();
-    let released = released.canonicalize().unwrap();
-    let mut members = Members::of_binary(&released, repo.path(), 3).unwrap();
-    let agents = [(); 2].map(|()| members.join_agent(&[]).unwrap());
+fn slow_upgrade_from_release_fails_no_request_and_restarts_no_container() -> Result<()> {
+    if !containers::enter() {
+        return Ok(());
+    }
+    let (released, current) = (programs::released("KELSON_RELEASED_BINARY")?, programs::kelson()?);
+    let hosts = LanHost::create(3)?;
+    let (registry, repo) = (Registry::on(LanHost::BRIDGE)?, TestRepo::init()?);
+    repo.commit_file("README.md", "", "begin")?;
+    let insecure = ["--insecure-registry", registry.address()];
+    let mut members = Members::on_hosts(&released, &hosts, repo.path(), &insecure)?;
+    let ingresses: Vec<SocketAddr> = hosts.iter().map(|it| (it.address(), 80).into()).collect();
+    for ingress in &ingresses {
+        let flags = format!("--address {} --ingress {ingress} --dns-upstream none", ingress.ip());
+        members.join_agent(&Vec::from_iter(flags.split(' ').chain(insecure)))?;
+    }
     // The client stays on the release throughout.
     let cli = members.cli();
-    let mut tasks = running(&cli, &commit, 5);
+    eventually("all agents have joined", || {
+        ensure!(cli.json(&["agents"])?["items"][2].is_object());
+        Ok(())
+    })?;
+    two_tier::write(&repo, &registry, "default")?;
+    let mut tasks = settle(&cli, &repo.commit("deploy")?)?;
+    eventually("each ingress answers", || {
+        ingresses.iter().try_for_each(|it| traffic::page(*it).map(drop))
+    })?;
 
-    // Each step proves that the cluster still schedules, and that every earlier task survives.
-    let mut instances = 1;
+    // Proves that the mixed cluster schedules, and that every earlier task is untouched.
+    let mut instances = 3;
     let mut scale_up = || {
         let [from, to] = [instances, instances + 1].map(|it| format!("instances: {it}"));
         instances += 1;
-        let commit = repo.commit_edit("kelson/all.yaml", &from, &to, "scale up");
-        let now = running(&cli, &commit.unwrap(), tasks.len() + 1);
-        for (id, pid) in &tasks {
-            assert!(
-                now.get(id) == Some(pid) && is_alive(*pid),
-                "{id} was restarted: {now:?}"
-            );
-        }
+        let now = settle(&cli, &repo.commit_edit(WEB, &from, &to, "scale up")?)?;
+        let is_kept = tasks.iter().all(|(id, it)| now.get(id) == Some(it));
+        ensure!(is_kept && now.len() == tasks.len() + 1, "{tasks:?} became {now:?}");
         tasks = now;
+        Ok(())
     };
-
-    members.install(&programs::kelson().unwrap());
-    for member in 0..3 {
-        members.signal(member, Signal::TERM).unwrap();
-        members.wait_ended(member).unwrap();
-        members.run(member).unwrap();
-        // The upgraded member leads, then the next one, which runs the release until the last step.
-        for leader in [member, (member + 1) % 3] {
-            members.lead(leader).unwrap();
-            scale_up();
+    let seen = traffic::during(&ingresses, || {
+        members.install(&current);
+        for member in 0..3 {
+            members.signal(member, Signal::TERM)?;
+            members.wait_ended(member)?;
+            members.run(member)?;
+            // The next member runs the release until the last step.
+            for leader in [member, (member + 1) % 3] {
+                members.lead(leader)?;
+                scale_up()?;
+            }
         }
-    }
-    // Released agents get no task with a field of cluster version 3.
-    let job = "apiVersion: kelson/v1\nkind: Job\nmetadata: {name: new}\nspec:\n  \
-               run: {command: printenv, args: [A], env: {A: {template: '${HOST}'}}}\n";
-    repo.commit_file("kelson/new.yaml", job, "a new field")
-        .unwrap();
-    wait_for("`why` asks for newer agents", DEADLINE, || {
-        let why = cli.run(&["why", "Job/new"])?;
-        Ok(match why.stdout.contains("upgrade the agents") {
-            true => Look::Found(()),
-            false => Look::NotYet(why.to_string()),
-        })
-    })
-    .unwrap();
-    scale_up();
-    let current = members.cli();
-    let exec = ["exec", "tsk_1", "--", "true"];
-    let timestamps = ["logs", "tsk_1", "--timestamps"];
-    for command in [&exec[..], &timestamps, &["top"]] {
-        // The agent may still be reconnecting after its member's restart.
-        wait_for("the released agent is reported", DEADLINE, || {
-            let refused = current.run(command)?;
-            Ok(match refused.stderr.contains("older version") {
-                true => Look::Found(()),
-                false => Look::NotYet(refused.to_string()),
-            })
-        })
-        .unwrap();
-    }
-    for agent in agents {
-        members.kill_agent(agent).unwrap();
-        members.run_agent(agent).unwrap();
-        wait_for("the agent has reconnected", DEADLINE, || {
-            let list = cli.json(&["agents"])?;
-            let all = list["items"].as_array().unwrap().iter();
-            let upgraded = all.filter(|it| it["incarnation"] == 2 && it["state"] == "ready");
-            Ok(match upgraded.count() > agent {
-                true => Look::Found(()),
-                false => Look::NotYet(list.to_string()),
-            })
-        })
-        .unwrap();
-        scale_up();
-    }
-    // The task still has the released shim.
-    current.ok(&exec).unwrap();
-    cli.ok(&["wait", "Job/new", "--timeout", "60s"]).unwrap();
-    assert_eq!(cli.ok(&["logs", "new.0"]).unwrap().trim(), "127.0.0.1");
-    members.settle().unwrap();
+        eventually("the cluster version has risen", || {
+            let directory = tempfile::tempdir()?;
+            let file = format!("{}/backup", directory.path().display());
+            let saved = members.cli().json(&["snapshot", "save", &file])?;
+            ensure!(saved["clusterVersion"] == CLUSTER_VERSION, "{saved}");
+            Ok(())
+        })?;
+        for agent in 0..3 {
+            members.kill_agent(agent)?;
+            members.run_agent(agent)?;
+            eventually("the released proxy has handed over", || {
+                let processes = belonging_to(members.agent_dir(agent)?).into_iter();
+                let proxies = processes.filter(|it| it.is_kelson("network-proxy"));
+                let binaries = proxies.flat_map(|it| std::fs::read_link(format!("/proc/{}/exe", it.pid)));
+                ensure!(Vec::from_iter(binaries) == [current.canonicalize()?]);
+                Ok(())
+            })?;
+            scale_up()?;
+        }
+        // Stops containers that released shims supervise.
+        settle(&cli, &repo.commit_edit(WEB, ": one", ": two", "update")?).map(drop)
+    })?;
+    assert_eq!(seen.failures, []);
+    assert_eq!(Vec::from_iter(seen.pages.keys()), ["version one", "version two"]);
+    Ok(())
 }

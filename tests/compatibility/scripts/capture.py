@@ -3,6 +3,7 @@
 Usage: capture.py BINARY CHECKOUT OUTPUT [WITNESS_WASM]
 """
 
+import ctypes
 import json
 import re
 import shutil
@@ -12,10 +13,12 @@ import tempfile
 from pathlib import Path
 from typing import Any
 
+import capture_node
 from observe import SCENARIOS, observe
-from sandbox import CAPTURED_AT, ROOT, Sandbox, wait_for
+from sandbox import CAPTURED_AT, ROOT, Sandbox, files_with_paths, wait_for
 
 SAMPLE = Path(__file__).resolve().parent.parent / "sample"
+CLONE_NEWNS, CLONE_NEWNET = 0x20000, 0x40000000
 KEPT = (
     "kernel",
     "restored",
@@ -101,17 +104,20 @@ def cut_power(box: Sandbox) -> None:
     """Leaves the agent's directory as after a power failure, with tasks recorded as running."""
     box.stop("kernel")
     agent, copy = box.root / "agent", box.root / "agent.copy"
-    subprocess.run(["cp", "-a", agent, copy], check=True)
+    subprocess.run(["cp", "-ax", agent, copy], check=True)
     box.stop("agent")
     shutil.rmtree(agent)
     copy.rename(agent)
-    for file in agent.rglob("*.json"):
+    for file in files_with_paths(box.root):
         text = file.read_text().replace(str(box.root), ROOT)
         text = re.sub(r'("bootId": ?)"[^"]*"', r'\1"an earlier boot"', text)
         text = re.sub(r'/sys/fs/cgroup[^"]*?/kelson/', f"{ROOT}/cgroup/", text)
         # Above the largest pid of Linux, so that no process can be mistaken for a recorded one.
         file.write_text(re.sub(r'("pid": ?)(\d+)', lambda it: f"{it[1]}{int(it[2]) + 2**22}", text))
-    # The state must be at rest, or it would change while a test reads it.
+
+
+def settle(box: Sandbox) -> None:
+    """Brings the state to rest, or it would change while a test reads it."""
     box.start_kernel("kernel")
     wait_for(
         "the agent is unreachable", lambda: box.json("agents")["items"][0]["state"] == "unreachable"
@@ -150,11 +156,32 @@ def capture_data(binary: Path, witness: Path, work: Path, output: Path) -> None:
     with Sandbox(binary, work, CAPTURED_AT) as box:
         populate(box)
         cut_power(box)
+        settle(box)
         back_up(box)
+    archive(work, KEPT, output / "data.tar.xz")
+
+
+def capture_containers(binary: Path, work: Path, output: Path) -> None:
+    work.mkdir()
+    (work / "cache").symlink_to(work.parent / "cache")
+    with Sandbox(binary, work, CAPTURED_AT) as box:
+        capture_node.populate(box)
+        cut_power(box)
+    archive(work, capture_node.KEPT, output / "node.tar.xz")
+
+
+def capture_java(binary: Path, work: Path, output: Path) -> None:
+    subprocess.run([binary, "framework", "new", "--lang", "java", "greeter"], cwd=work, check=True)
+    subprocess.run([binary, "framework", "build"], cwd=work / "greeter", check=True)
+    archive(work, ("greeter/frameworks", "greeter/scenarios"), output / "java.tar.xz")
+
+
+def archive(work: Path, names: tuple[str, ...], file: Path) -> None:
     options = ["--sort=name", "--owner=0", "--group=0", "--mtime=@0"]
     # Specific to this machine, and created again at startup.
     options += [f"--exclude={it}" for it in ("components", "reserve", "machine.json", "*.sock")]
-    subprocess.run(["tar", "-cJf", output / "data.tar.xz", *options, *KEPT], cwd=work, check=True)
+    options.append("--exclude=agent/tasks/*/ns")
+    subprocess.run(["tar", "-cJf", file, *options, *names], cwd=work, check=True)
 
 
 def capture_scenario(name: str, binary: Path, checkout: Path, output: Path, cache: Path) -> None:
@@ -169,6 +196,12 @@ def main(binary: Path, checkout: Path, output: Path, witness: Path | None = None
     with tempfile.TemporaryDirectory() as directory:
         work = Path(directory)
         capture_data(binary, witness or build_witness(binary, work), work, output)
+        capture_java(binary, work, output)
+        # The builds above download packages. Containers must not touch the host's network.
+        if ctypes.CDLL(None).unshare(CLONE_NEWNET | CLONE_NEWNS) != 0:
+            sys.exit("cannot create namespaces: run this as root")
+        subprocess.run(["mount", "--make-rprivate", "/"], check=True)
+        capture_containers(binary, work / "node", output)
         for name in SCENARIOS:
             capture_scenario(name, binary, checkout, output, work / "cache")
 

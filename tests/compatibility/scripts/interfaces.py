@@ -49,6 +49,8 @@ def schema_fields(schema: Any, path: str = "") -> dict[str, Any]:
     facts: dict[str, Any] = dict.fromkeys([types] if isinstance(types, str) else types, True)
     facts |= {f"={value}": True for value in values}
     facts |= {key: schema[key] for key in ("default", "format") if key in schema}
+    if schema.get("$ref", "").startswith("#/components/"):
+        facts[schema["$ref"].rpartition("/")[2]] = True
     found = {path: facts}
     parts = [(path, it) for key in ("oneOf", "anyOf", "allOf") for it in schema.get(key, [])]
     parts += [(f"{path}[]", schema.get("items")), (f"{path}.*", schema.get("additionalProperties"))]
@@ -60,6 +62,22 @@ def schema_fields(schema: Any, path: str = "") -> dict[str, Any]:
     for place, part in parts:
         for name, more in schema_fields(part, place).items():
             found.setdefault(name, {}).update(more)
+    return found
+
+
+def openapi_items(document: Any) -> dict[str, Any]:
+    """Lists the operations and named schemas that a generated client depends on."""
+    found = {name: schema_fields(it) for name, it in document["components"]["schemas"].items()}
+    for path, methods in document["paths"].items():
+        for method, operation in methods.items():
+            facts = found[f"{method} {path}"] = {"id": operation["operationId"]}
+            for it in operation["parameters"]:
+                facts[f"?{it['name']}"] = it["schema"]["type"]
+            facts["required"] = [it["name"] for it in operation["parameters"] if it["required"]]
+            bodies = operation["responses"] | {"request": operation.get("requestBody", {})}
+            for name, body in bodies.items():
+                for media_type, it in body.get("content", {}).items():
+                    facts |= schema_fields(it.get("schema", {}), f"{name} {media_type}")
     return found
 
 

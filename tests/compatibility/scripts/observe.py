@@ -5,24 +5,22 @@ Usage: observe.py SCENARIO BINARY CHECKOUT FIXTURES SCRATCH
 The same code records a release and observes the current build; the Rust tests compare the two.
 """
 
-import fcntl
 import hashlib
 import json
-import os
 import struct
 import subprocess
 import sys
-import tempfile
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from interfaces import commands, schema_fields, wit_items
+from interfaces import commands, openapi_items, schema_fields, wit_items
+from node import containers, packages
 from reports import api, mask, state
-from sandbox import OPENED_AT, ROOT, Sandbox, wait_for
+from sandbox import OPENED_AT, ROOT, Sandbox, agent_lock, files_with_paths, wait_for
 from sdk_names import declarations
 
-KINDS = "AgentPool Cluster CronJob Daemon Environment Framework Job Namespace Overlay Policy Service Source Stateful"
+KINDS = "AgentPool Cluster CronJob Daemon Environment Framework Job Namespace Overlay Policy Route Service Source Stateful"
 
 
 def manifests(box: Sandbox) -> Any:
@@ -67,6 +65,21 @@ def component(box: Sandbox) -> Any:
     }
 
 
+def java(box: Sandbox) -> Any:
+    """Runs the Java template's scenarios on the component that the release built from it."""
+    box.repo = box.root / "greeter"
+    component = "frameworks/greeter.wasm"
+    return {
+        "inspect": mask(box.json(f"framework inspect {component}")),
+        "scenarios": mask(box.json(f"framework test --component {component}")),
+    }
+
+
+def openapi(box: Sandbox) -> Any:
+    box.start_kernel("kernel")
+    return openapi_items(json.loads(box.request("GET", "/v1/openapi.json", None, "")[1]))
+
+
 def log(box: Sandbox) -> Any:
     box.start_kernel("kernel")
     reader = box.json("access whoami --credentials ../reader.credentials")
@@ -108,9 +121,7 @@ def resume(box: Sandbox) -> Any:
     """Starts the whole cluster again, and rolls out the saved plan."""
     (starts,) = box.root.glob("agent/volumes/*/data/starts")
     before = starts.read_text()
-    # The agent's cgroup is named after its stored identity, so only one copy may run at a time.
-    with Path(tempfile.gettempdir(), f"kelson-fixture-agent-{os.getuid()}.lock").open("a") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
+    with agent_lock():
         box.start_kernel("kernel")
         (box.root / "agent/trust/members").write_text(box.env["KELSON_ADDR"] + "\n")
         box.start_agent(f"--kernel {box.env['KELSON_ADDR']}")
@@ -136,21 +147,25 @@ OF_SOURCES: dict[str, Callable[[Path], Any]] = {
     "sdks": lambda checkout: declarations(checkout / "sdk"),
     "wit": wit,
 }
-OF_BINARY: dict[str, Callable[[Sandbox], Any]] = {
-    it.__name__: it
-    for it in (commands, manifests, encoding, component, log, snapshot, backup, api, resume)
+# The scenarios that start from each archive.
+ARCHIVES: dict[str, list[Callable[[Sandbox], Any]]] = {
+    "data": [commands, manifests, encoding, component, log, snapshot, backup, api, openapi, resume],
+    "java": [java],
+    "node": [containers, packages],
 }
+OF_BINARY = {it.__name__: (archive, it) for archive, group in ARCHIVES.items() for it in group}
 SCENARIOS = [*OF_SOURCES, *OF_BINARY]
 
 
 def observe(name: str, binary: Path, checkout: Path, fixtures: Path, scratch: Path) -> Any:
     if name in OF_SOURCES:
         return OF_SOURCES[name](checkout)
-    subprocess.run(["tar", "-xmf", fixtures / "data.tar.xz"], cwd=scratch, check=True)
-    for file in scratch.glob("agent/**/*.json"):
+    archive, scenario = OF_BINARY[name]
+    subprocess.run(["tar", "-xmf", fixtures / f"{archive}.tar.xz"], cwd=scratch, check=True)
+    for file in files_with_paths(scratch):
         file.write_text(file.read_text().replace(ROOT, str(scratch)))
     with Sandbox(binary, scratch, OPENED_AT) as box:
-        return json.loads(json.dumps(OF_BINARY[name](box)).replace(str(scratch), ROOT))
+        return json.loads(json.dumps(scenario(box)).replace(str(scratch), ROOT))
 
 
 if __name__ == "__main__":

@@ -9,7 +9,7 @@ from typing import Any
 from sandbox import OPENED_AT, Sandbox
 
 # Fields of which only the type is compared: prose, and what depends on the build or the run.
-MASKED = {"message", "hint", "description", "fuel", "shown", "wishes"}
+MASKED = {"message", "hint", "description", "fuel", "shown", "transcript", "wishes"}
 # Each lists stored rows.
 STATE = (
     "get -A",

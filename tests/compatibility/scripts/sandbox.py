@@ -1,5 +1,6 @@
 """Runs a Kelson binary in a scratch directory, on loopback, at a chosen date."""
 
+import fcntl
 import json
 import os
 import shutil
@@ -7,8 +8,10 @@ import socket
 import ssl
 import subprocess
 import sys
+import tempfile
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from http.client import HTTPSConnection
 from pathlib import Path
 from typing import Any, Self
@@ -35,6 +38,12 @@ int clock_gettime(clockid_t clock, struct timespec *now) {
     }
     return result;
 }
+
+time_t time(time_t *result) {
+    struct timespec now;
+    clock_gettime(CLOCK_REALTIME, &now);
+    return result ? *result = now.tv_sec : now.tv_sec;
+}
 """
 
 
@@ -50,6 +59,19 @@ def wait_for(what: str, condition: Callable[[], object]) -> None:
         if time.monotonic() > deadline:
             raise TimeoutError(f"timed out waiting until {what}")
         time.sleep(0.2)
+
+
+@contextmanager
+def agent_lock() -> Iterator[None]:
+    """An agent's cgroup is named after its stored identity, so only one copy may run at a time."""
+    with Path(tempfile.gettempdir(), f"kelson-fixture-agent-{os.getuid()}.lock").open("a") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        yield
+
+
+def files_with_paths(root: Path) -> list[Path]:
+    """Lists the stored files that can name the scratch directory."""
+    return [*root.glob("agent/**/*.json"), *root.glob(".config/**/*.json")]
 
 
 class Sandbox:
@@ -115,11 +137,11 @@ class Sandbox:
         env = {**self.env, "PATH": os.environ["PATH"]}
         subprocess.run(["git", *arguments], cwd=self.repo, env=env, stdout=sys.stderr, check=True)
 
-    def start(self, name: str, command: str) -> None:
-        """Starts a kernel or an agent, which exits when this process closes its stdin."""
+    def start(self, name: str, command: str, supervised: bool = True) -> None:
+        """Starts a kernel or an agent. If supervised, it exits with us and ignores its settings."""
         with (self.root / f"{name}.log").open("w") as log:
             self.processes[name] = subprocess.Popen(
-                [self.binary, *command.split(), "--supervised"],
+                [self.binary, *command.split(), *["--supervised"] * supervised],
                 cwd=self.root,
                 env=self.env,
                 stdin=subprocess.PIPE,
@@ -127,8 +149,8 @@ class Sandbox:
                 stderr=log,
             )
 
-    def start_kernel(self, directory: str) -> None:
-        address = self.env["KELSON_ADDR"] = f"127.0.0.1:{free_port()}"
+    def start_kernel(self, directory: str, port: int = 0) -> None:
+        address = self.env["KELSON_ADDR"] = f"127.0.0.1:{port or free_port()}"
         self.env["KELSON_CREDENTIALS"] = str(self.root / directory / "admin.credentials")
         # A release without a per-user cache shares it through this link.
         cache, link = self.root / "cache/kelson/components", self.root / directory / "components"
@@ -146,8 +168,8 @@ class Sandbox:
 
         wait_for("the kernel answers", is_ready)
 
-    def start_agent(self, flags: str) -> None:
-        capacity = "--cpus 2 --memory 1Gi --disk 1Gi --resource gpus=0 --attribute zone=a"
+    def start_agent(self, flags: str, capacity: str = "--cpus 2 --memory 1Gi --disk 1Gi") -> None:
+        capacity += " --resource gpus=0 --attribute zone=a"
         self.start("agent", f"agent {flags} --data-dir agent --name one {capacity} --stop-tasks")
 
     def stop(self, name: str) -> None:

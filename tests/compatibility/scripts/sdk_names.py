@@ -112,6 +112,26 @@ def c(sdk: Path) -> Iterator[str]:
     yield from filter(None, map(squeeze, re.sub(compound, "", text).split(";")))
 
 
+def java(sdk: Path) -> Iterator[str]:
+    for file in sdk.glob("java/src/**/*.java"):
+        text = re.sub(r"""'(?:\\.|[^'])'|"(?:\\.|[^"\\])*\"""", "", code(file))
+        # The kind and name of each open block; None unless it is a public type.
+        scopes: list[re.Match[str] | None] = []
+        for raw, end in re.findall(r"([^{};]*)([{};])", re.sub(r"@\w+(\(.*?\))?", "", text)):
+            head, types = squeeze(raw.split("=")[0]), [it for it in scopes if it]
+            kind, owner = types[-1][1] if types else "", ".".join(it[2] for it in types)
+            is_public = head.startswith(("public ", "protected ")) or kind == "interface"
+            if head and all(scopes) and is_public:
+                yield f"{owner}: {head}"
+            elif all(scopes) and kind == "enum":
+                yield from (f"{owner}: {it}" for it in re.findall(r"\b[A-Z][A-Z_]+\b", head))
+            if end == "{":
+                declared = re.search(r"\b(class|interface|enum|record) (\w+)", head)
+                scopes.append(declared if is_public else None)
+            elif end == "}":
+                scopes.pop()
+
+
 def python_members(prefix: str, body: list[ast.stmt]) -> Iterator[str]:
     for node in body:
         if isinstance(node, ast.ClassDef):
@@ -145,5 +165,5 @@ def python(sdk: Path) -> Iterator[str]:
 
 
 def declarations(sdk: Path) -> dict[str, dict[str, bool]]:
-    readers = (rust, go, javascript, c, python)
+    readers = (rust, go, javascript, c, java, python)
     return {read.__name__: dict.fromkeys(read(sdk), True) for read in readers}

@@ -21,6 +21,16 @@ pub fn kelson() -> Result<PathBuf> {
     find("kelson", "kelson")
 }
 
+/// The binary of an earlier release, which this environment variable names.
+///
+/// # Errors
+/// When the variable does not name a file.
+pub fn released(variable: &str) -> Result<PathBuf> {
+    std::fs::canonicalize(std::env::var_os(variable).unwrap_or_default()).with_context(|| {
+        format!("{variable} must name a binary; `cargo xtask test --suite` builds one and sets it")
+    })
+}
+
 /// Makes a copy of `kelson` report another release version.
 ///
 /// # Errors

@@ -8,10 +8,10 @@ use kelson_testkit::programs;
 
 use crate::shell;
 
-/// The commit of the latest release.
-const RELEASE: &str = "24fd0100";
-/// The variable that names a binary of that release.
-const RELEASED_BINARY: &str = "KELSON_RELEASED_BINARY";
+/// The commit of a release, and the variable that names its binary.
+type Release = (&'static str, &'static str);
+const LATEST: Release = ("b8c32a8f", "KELSON_RELEASED_BINARY");
+const VERSION_2: Release = ("24fd0100", "KELSON_V2_BINARY");
 
 /// A named group of slow tests.
 pub(crate) struct Suite {
@@ -65,9 +65,9 @@ pub(crate) const SUITES: &[Suite] = &[
     },
     Suite {
         name: "release",
-        about: "upgrades three members from a build of the latest release",
+        about: "upgrades clusters from builds of the last two releases",
         tests: &["slow_upgrade_from_release"],
-        prepare: provide_release,
+        prepare: |root, runner| provide(&[LATEST, VERSION_2], root, runner),
     },
     Suite {
         name: "containers",
@@ -157,7 +157,7 @@ pub(crate) const SUITES: &[Suite] = &[
         name: "vm",
         about: "runs agents under systemd with cgroup v2, in an emulated machine",
         tests: &["::in_a_vm_"],
-        prepare: provide_release,
+        prepare: |root, runner| provide(&[VERSION_2], root, runner),
     },
 ];
 
@@ -172,16 +172,18 @@ pub(crate) fn named(name: &str) -> Result<&'static Suite> {
     })
 }
 
-fn provide_release(root: &Path, runner: &mut Command) -> Result<()> {
-    if std::env::var_os(RELEASED_BINARY).is_none() {
-        runner.env(RELEASED_BINARY, build_release(root)?);
+fn provide(releases: &[Release], root: &Path, runner: &mut Command) -> Result<()> {
+    for (commit, variable) in releases {
+        if std::env::var_os(variable).is_none() {
+            runner.env(variable, build_release(root, commit)?);
+        }
     }
     Ok(())
 }
 
-/// Builds the latest release from the git history, once.
-fn build_release(root: &Path) -> Result<PathBuf> {
-    let folder = root.join("target/releases").join(RELEASE);
+/// Builds a release from the git history, once.
+fn build_release(root: &Path, commit: &str) -> Result<PathBuf> {
+    let folder = root.join("target/releases").join(commit);
     let binary = folder.join("target/debug/kelson");
     if !binary.is_file() {
         std::fs::create_dir_all(&folder)?;
@@ -189,7 +191,7 @@ fn build_release(root: &Path) -> Result<PathBuf> {
         shell::run(
             root,
             Command::new("git")
-                .args(["archive", RELEASE, "-o"])
+                .args(["archive", commit, "-o"])
                 .arg(&archive),
         )
         .context("the release is built from the history; try `git fetch --unshallow`")?;
