@@ -17,7 +17,7 @@ while [ "$1" != cluster ]; do
   read -r children < /proc/$$/task/$$/children
   for child in $children; do grep -qs watch-trial /proc/$child/cmdline && exit 1; done
 done
-echo '{"version": "7.0.0", "supports": {"oldest": 0, "newest": 3}}'
+echo '{"version": "7.0.0", "supports": {"oldest": 0, "newest": 4}}'
 "#;
 
 /// A build without its symbols, which are most of what would be hashed and copied.

@@ -133,7 +133,7 @@ commands! {
     110 AdvanceUpgrade "advanceUpgrade" SECOND;
     150 SetVirtualIpRange "setVirtualIpRange" &[3];
     #[cfg(feature = "next")]
-    1000 Note "note" &[4];
+    1000 Note "note" &[5];
 }
 
 impl CommandEncoding {

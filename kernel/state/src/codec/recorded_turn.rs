@@ -1,4 +1,5 @@
-//! Encodings of recorded turns. They are not part of the state and may change with any release.
+//! The encoding of recorded turns. It is frozen: a change needs a new header in `recording.rs`, and
+//! a decoder for the old one.
 
 use std::sync::Arc;
 
@@ -12,18 +13,20 @@ use super::reader::Reader;
 use super::recording::{RecordedDemand, RecordedTurn};
 use super::schema::{Columns, FieldCodec, Form};
 use super::writer::Writer;
-use crate::version::CLUSTER_VERSION;
+
+/// The cluster version whose encodings recordings use. They do not store it, so it never rises.
+const ENCODING_VERSION: u32 = 3;
 
 /// Encodes a value on its own. On failure it returns an empty buffer, which never decodes.
 pub(crate) fn encode_value(value: &impl Form) -> Vec<u8> {
-    let mut to = Writer::new(CLUSTER_VERSION);
+    let mut to = Writer::new(ENCODING_VERSION);
     value.put(&mut to);
     to.finish().unwrap_or_default()
 }
 
 /// Decodes the output of `encode_value`.
 pub(crate) fn decode_value<T: Form>(bytes: &[u8]) -> Result<T, CodecError> {
-    let mut from = Reader::new(bytes, CLUSTER_VERSION);
+    let mut from = Reader::new(bytes, ENCODING_VERSION);
     let value = T::take(&mut from)?;
     from.end().map(|()| value)
 }

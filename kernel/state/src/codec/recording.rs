@@ -21,8 +21,8 @@ use super::error::CodecError;
 use super::recorded_turn::{decode_value, encode_value};
 use super::schema::Form;
 
-/// The first line of a recording.
-const HEADER: &str = concat!("kelson turns ", env!("CARGO_PKG_VERSION"), "\n");
+/// The first line of a recording. It names the format, which is independent of Kelson's version.
+const HEADER: &str = "kelson turns 0.1.0\n";
 
 /// The format in which a host writes the recordings that [`read`] decodes.
 pub const FORMAT: RecordingFormat = RecordingFormat {
