@@ -18,7 +18,7 @@ use tokio::time::{Instant, timeout};
 use tonic::transport::Channel;
 use tonic::{Code, Status, Streaming};
 
-use crate::connection::Backoff;
+use crate::connection::retry_backoff;
 
 /// Maximum size of a task's file, in bytes.
 const MAX_BLOB: u64 = 256 << 20;
@@ -108,7 +108,7 @@ impl BlobCache {
         let digest_lock = self.digest_lock(digest);
         // A caller that waited for the lock finds the blob in the cache.
         let _guard = digest_lock.lock().await;
-        let mut backoff = Backoff::default();
+        let mut backoff = retry_backoff();
         let mut last = "the download is incomplete".to_owned();
         let mut left = FETCH_TIMEOUT;
         loop {

@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tonic::Code;
 use tonic::transport::Channel;
 
-use crate::connection::Backoff;
+use crate::connection::retry_backoff;
 use kelson_shim::SecretBundle;
 
 /// The total time allowed for fetching a secret.
@@ -88,7 +88,7 @@ impl Secrets {
             name: name.to_owned(),
             recipient: self.key.public(),
         };
-        let (mut backoff, mut left) = (Backoff::default(), FETCH_TIMEOUT);
+        let (mut backoff, mut left) = (retry_backoff(), FETCH_TIMEOUT);
         let fetches = self.namespace_limit(&order.namespace);
         loop {
             let permit = fetches.acquire().await;

@@ -4,6 +4,8 @@ use std::io::Read as _;
 use std::net::{IpAddr, SocketAddr, SocketAddrV6};
 use std::path::Path;
 
+use resolv_conf::{Config, ScopedIp};
+
 /// As many as glibc and musl use.
 const MAX_SERVERS: usize = 3;
 const MAX_BYTES: u64 = 64 << 10;
@@ -20,19 +22,21 @@ pub(crate) fn name_servers(path: &Path, own: SocketAddr) -> std::io::Result<Vec<
         false => *server == own,
     };
     let content = String::from_utf8_lossy(&content);
-    let lines = content.trim_start_matches('\u{feff}').split(['\n', '\r']);
-    let servers = lines.filter_map(parse_line).filter(|it| !is_own(it));
+    let content = content.trim_start_matches('\u{feff}').replace('\r', "\n");
+    let (config, _invalid_lines) = Config::parse_with_errors(content.as_bytes());
+    let servers = config
+        .nameservers
+        .iter()
+        .filter_map(socket_address)
+        .filter(|it| !is_own(it));
     Ok(servers.take(MAX_SERVERS).collect())
 }
 
-fn parse_line(line: &str) -> Option<SocketAddr> {
-    let mut fields = line.split(['#', ';']).next()?.split_whitespace();
-    fields.next().filter(|it| *it == "nameserver")?;
-    let address = fields.next()?;
-    let Some((address, interface)) = address.split_once('%') else {
-        return Some((address.parse::<IpAddr>().ok()?, 53).into());
+fn socket_address(server: &ScopedIp) -> Option<SocketAddr> {
+    let ScopedIp::V6(address, Some(interface)) = server else {
+        return Some((IpAddr::from(server), 53).into());
     };
     let index = std::fs::read_to_string(format!("/sys/class/net/{interface}/ifindex"));
     let scope = index.as_deref().unwrap_or(interface).trim().parse().ok()?;
-    Some(SocketAddrV6::new(address.parse().ok()?, 53, 0, scope).into())
+    Some(SocketAddrV6::new(*address, 53, 0, scope).into())
 }

@@ -3,6 +3,8 @@
 use std::fs;
 use std::net::Ipv4Addr;
 
+use resolv_conf::{Config, ScopedIp};
+
 /// The second file lists the servers behind systemd-resolved's loopback stub.
 const FILES: [&str; 2] = ["/etc/resolv.conf", "/run/systemd/resolve/resolv.conf"];
 /// musl ignores a longer line.
@@ -22,25 +24,24 @@ pub fn resolv_conf() -> String {
 /// host's file after `domains`.
 #[must_use]
 pub fn cluster_resolv_conf(server: Ipv4Addr, domains: &[&str], of_host: &str) -> String {
-    let (mut inherited, mut options) = (Vec::new(), vec!["ndots:2"]);
-    for line in of_host.lines() {
-        let mut words = line
-            .split_whitespace()
-            .take_while(|it| !it.starts_with(['#', ';']));
-        match words.next() {
-            Some("search" | "domain") => inherited = words.filter(|it| *it != ".").collect(),
-            Some("options") => options.extend(words.filter(|it| !it.starts_with("ndots:"))),
-            _ => {}
+    let (mut config, _invalid_lines) = Config::parse_with_errors(of_host.as_bytes());
+    let mut search = Vec::from_iter(domains.iter().map(|it| (*it).to_owned()));
+    for domain in config.get_last_search_or_domain().filter(|it| *it != ".") {
+        if "search ".len() + search.join(" ").len() + domain.len() < MAX_LINE {
+            search.push(domain.clone());
         }
     }
-    let mut search = format!("search {}", domains.join(" "));
-    for domain in inherited {
-        if search.len() + domain.len() < MAX_LINE {
-            search.extend([" ", domain]);
-        }
-    }
+    config.ndots = 2;
+    // Only the options are inherited: resolvers disagree on `domain` beside `search`.
+    let rendered = config.to_string();
+    let options = Vec::from_iter(
+        rendered
+            .lines()
+            .filter_map(|it| it.strip_prefix("options ")),
+    );
     format!(
-        "nameserver {server}\n{search}\noptions {}\n",
+        "nameserver {server}\nsearch {}\noptions {}\n",
+        search.join(" "),
         options.join(" ")
     )
 }
@@ -66,19 +67,11 @@ pub fn cluster_nsswitch_conf(of_host: &str) -> Option<String> {
 
 /// Returns `None` if no server remains.
 fn reachable(configuration: &str) -> Option<String> {
-    let (mut kept, mut has_server) = (String::new(), false);
-    for line in configuration.lines() {
-        let mut words = line.split_whitespace();
-        if words.next() == Some("nameserver") {
-            let address = words.next().and_then(|it| it.parse::<Ipv4Addr>().ok());
-            if address.is_none_or(|it| it.is_loopback()) {
-                continue;
-            }
-            has_server = true;
-        }
-        kept.extend([line, "\n"]);
-    }
-    has_server.then_some(kept)
+    let (mut config, _invalid_lines) = Config::parse_with_errors(configuration.as_bytes());
+    config
+        .nameservers
+        .retain(|it| matches!(it, ScopedIp::V4(address) if !address.is_loopback()));
+    (!config.nameservers.is_empty()).then(|| config.to_string())
 }
 
 #[cfg(test)]
@@ -90,6 +83,6 @@ mod tests {
         let stub = "search lan\nnameserver 127.0.0.53\nnameserver ::1\n";
         assert_eq!(reachable(stub), None);
         let kept = reachable(&format!("{stub}nameserver\t192.0.2.1"));
-        assert_eq!(kept.as_deref(), Some("search lan\nnameserver\t192.0.2.1\n"));
+        assert_eq!(kept.as_deref(), Some("nameserver 192.0.2.1\nsearch lan\n"));
     }
 }

@@ -13,6 +13,6 @@ mod requests;
 mod session;
 mod usage;
 
-pub(crate) use backoff::Backoff;
+pub(crate) use backoff::retry_backoff;
 pub(crate) use channel::channel;
 pub(crate) use session::{AssignmentProgress, SessionContext, run_connection};

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use kelson_backoff::Backoff;
 use kelson_model::agent::AgentDescription;
 use kelson_model::id::{AgentId, Index, TaskId};
 use kelson_model::quantity::Millis;
@@ -20,7 +21,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 use tonic::transport::Channel;
 
-use super::backoff::Backoff;
+use super::backoff::retry_backoff;
 use super::channel::{MemberConnection, channel, connect_to_member};
 use super::logs;
 use super::orders::OrderReader;
@@ -173,7 +174,7 @@ impl From<v1::Goodbye> for SessionError {
 /// # Errors
 /// The kernel rejects this process permanently, or the identity cannot be saved.
 pub(crate) async fn run_connection(mut context: SessionContext) -> AgentError {
-    let mut backoff = Backoff::default();
+    let mut backoff = retry_backoff();
     let (begun, mut has_warned) = (Instant::now(), false);
     let mut next = None;
     loop {

@@ -15,7 +15,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 use tonic::transport::Channel;
 
-use crate::connection::Backoff;
+use crate::connection::retry_backoff;
 
 /// Three of the kernel's keep-alive intervals.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -58,7 +58,7 @@ async fn retry(root: &Path, link: &Link, problem: &watch::Sender<Option<String>>
         tracing::info!("service discovery is unavailable until the kernel is upgraded");
         return;
     }
-    let (mut backoff, mut worked) = (Backoff::default(), Instant::now());
+    let (mut backoff, mut worked) = (retry_backoff(), Instant::now());
     loop {
         let opened = Instant::now();
         let on_batch = || {

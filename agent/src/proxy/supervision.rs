@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::process;
 use super::relay::{self, Link};
-use crate::connection::Backoff;
+use crate::connection::retry_backoff;
 use crate::isolation::Isolation;
 
 /// How long the agent's start waits for the proxy. The lease of adopted tasks is running out.
@@ -83,7 +83,7 @@ impl Supervision {
         is_strict: bool,
         mut first: Option<oneshot::Sender<Option<StartError>>>,
     ) -> Infallible {
-        let mut backoff = Backoff::default();
+        let mut backoff = retry_backoff();
         loop {
             let failure = self.ensure(is_strict && first.is_some()).await.err();
             if let Some(first) = first.take() {

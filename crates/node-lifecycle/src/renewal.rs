@@ -4,6 +4,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result, ensure};
 use kelson_api_client::{Address, Client};
+use kelson_backoff::Backoff;
 use kelson_kernel::{MemberTrust, TrustedCas};
 use kelson_model::enrol::{AuthoritiesAnswer, EnrolAnswer, FollowRequest, RenewRequest};
 use kelson_model::id::Index;
@@ -54,12 +55,12 @@ impl CertificateRenewal {
     /// use.
     pub async fn run(mut self) {
         let mut acknowledged = Index(0);
-        let mut backoff = MIN_BACKOFF;
+        let mut backoff = Backoff::new(MIN_BACKOFF, MAX_BACKOFF);
         loop {
             let wanted = *self.ca_changes.borrow_and_update();
             let delay = match self.reconcile(wanted, &mut acknowledged).await {
                 Ok(delay) => {
-                    backoff = MIN_BACKOFF;
+                    backoff.reset();
                     delay
                 }
                 Err(error) => {
@@ -67,9 +68,7 @@ impl CertificateRenewal {
                         error = %format!("{error:#}"),
                         "the certificate could not be renewed"
                     );
-                    let delay = backoff;
-                    backoff = (backoff * 2).min(MAX_BACKOFF);
-                    delay
+                    backoff.next_delay()
                 }
             };
             tokio::select! {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use kelson_backoff::Backoff;
 use kelson_proto::v1;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::metrics::SerdeInstant;
@@ -237,16 +238,17 @@ async fn is_true(mut signal: watch::Receiver<bool>) {
 /// peer contacts a member that was removed while offline or has moved.
 pub(crate) async fn run_probes(receiver: Arc<ServiceState>, mut stopping: watch::Receiver<bool>) {
     let work = async {
-        let mut pause = PROBE_AFTER;
+        let mut backoff = Backoff::new(PROBE_AFTER * 2, MAX_PROBE_INTERVAL);
         loop {
             let is_leader =
                 receiver.raft.server_metrics().borrow_watched().state == ServerState::Leader;
-            if is_leader || receiver.idle.since_leader_contact() < PROBE_AFTER {
-                pause = PROBE_AFTER;
+            let pause = if is_leader || receiver.idle.since_leader_contact() < PROBE_AFTER {
+                backoff.reset();
+                PROBE_AFTER
             } else {
                 probe_peers(&receiver).await;
-                pause = (pause * 2).min(MAX_PROBE_INTERVAL);
-            }
+                backoff.next_delay()
+            };
             sleep(pause).await;
         }
     };

@@ -417,8 +417,9 @@ impl RaftNetworkV2<TypeConfig> for Connection {
 
     fn backoff(&self) -> Option<Backoff> {
         let [first, longest] = BACKOFF;
-        let pauses =
-            std::iter::successors(Some(first), move |pause| Some((*pause * 2).min(longest)));
-        Some(Backoff::new(pauses))
+        let mut delays = kelson_backoff::Backoff::new(first, longest);
+        Some(Backoff::new(std::iter::repeat_with(move || {
+            delays.next_delay()
+        })))
     }
 }

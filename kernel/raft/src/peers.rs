@@ -9,6 +9,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use kelson_backoff::Backoff;
 use kelson_proto::v1;
 use kelson_proto::v1::member_refusal::Reason;
 use kelson_proto::v1::members_client::MembersClient;
@@ -268,7 +269,7 @@ struct LaneState {
     channel: Option<Channel>,
     /// When the current run of failures began.
     failing_since: Option<Instant>,
-    pause: Option<Duration>,
+    backoff: Option<Backoff>,
     retry_at: Option<Instant>,
     /// Whether the member answered the last time.
     is_up: Option<bool>,
@@ -277,17 +278,16 @@ struct LaneState {
 impl LaneState {
     /// Increases the backoff.
     fn pause(&mut self, now: Instant) {
-        let pause = self
-            .pause
-            .map_or(MIN_BACKOFF, |pause| (pause * 2).min(MAX_BACKOFF));
-        self.pause = Some(pause);
-        self.retry_at = Some(now + pause);
+        let backoff = self
+            .backoff
+            .get_or_insert_with(|| Backoff::new(MIN_BACKOFF, MAX_BACKOFF));
+        self.retry_at = Some(now + backoff.next_delay());
     }
 
     /// Records a response. Returns whether the lane just became reachable.
     fn answered(&mut self) -> bool {
         self.failing_since = None;
-        self.pause = None;
+        self.backoff = None;
         self.retry_at = None;
         self.is_up.replace(true) != Some(true)
     }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kelson_backoff::Backoff;
 use kelson_model::object::ObjectKey;
 use kelson_model::pool::AcmeIssuer;
 use kelson_state::record::AcmeRecord;
@@ -113,13 +114,13 @@ async fn run(
     } else {
         MAX_RETRY
     };
-    let mut retry = FIRST_RETRY;
+    let mut backoff = Backoff::new(FIRST_RETRY, longest).factor(4);
     loop {
         let outcome = attempt(&kernel, &orders, &owner, &work).await;
         let mut delay = REPEAT;
         if let Err(error) = &outcome {
-            warn!(object = %owner, error, ?retry, "a certificate operation failed; will retry");
-            (delay, retry) = (retry, longest.min(retry * 4));
+            delay = backoff.next_delay();
+            warn!(object = %owner, error, retry = ?delay, "a certificate operation failed; will retry");
         }
         report.send_replace(Some(outcome));
         sleep(delay).await;

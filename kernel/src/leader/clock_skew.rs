@@ -10,6 +10,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use kelson_backoff::Backoff;
 use kelson_model::id::MemberId;
 use kelson_model::time::{ClusterTime, WallTime};
 use kelson_state::State;
@@ -46,7 +47,7 @@ pub(crate) async fn run_clock(leader: LeaderTerm) -> LeaderLoopResult {
     };
     leader.watchdog().set_check("clock", read);
     let (mut successor, mut was_logged) = (None, false);
-    let mut pause = FIRST_INTERVAL;
+    let mut intervals = Backoff::new(FIRST_INTERVAL, CHECK_INTERVAL);
     loop {
         watchdog.working("compares clocks", WATCHDOG_DEADLINE);
         let members = leader.member().members();
@@ -85,12 +86,12 @@ pub(crate) async fn run_clock(leader: LeaderTerm) -> LeaderLoopResult {
         } else {
             "; of the clocks, "
         };
+        let pause = intervals.next_delay();
         watchdog.waiting(
             format!("for its next look{separator}{differ}"),
             Some(pause + WATCHDOG_DEADLINE),
         );
         sleep(pause).await;
-        pause = (pause * 2).min(CHECK_INTERVAL);
     }
 }
 

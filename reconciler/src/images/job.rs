@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use kelson_backoff::Backoff;
 use kelson_model::image_pins::Delay;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
@@ -36,7 +37,7 @@ impl<T: Clone + PartialEq + Send + Sync + 'static> Job<T> {
         let ((sender, status), changed) = (watch::channel(None), Arc::clone(changed));
         let mut task = JoinSet::new();
         task.spawn(async move {
-            let mut backoff = Duration::from_millis(500);
+            let mut backoff = Backoff::new(Duration::from_secs(1), MAX_BACKOFF);
             loop {
                 let (report, progress) = watch::channel(String::new());
                 let running = attempt(report);
@@ -44,12 +45,8 @@ impl<T: Clone + PartialEq + Send + Sync + 'static> Job<T> {
                     result = running => result,
                     () = relay(progress, &sender, &changed) => return,
                 };
-                backoff = MAX_BACKOFF.min(backoff * 2);
-                let interval = if result.is_ok() {
-                    refresh
-                } else {
-                    Some(backoff)
-                };
+                let delay = backoff.next_delay();
+                let interval = if result.is_ok() { refresh } else { Some(delay) };
                 if publish(&sender, &changed, result.clone())
                     && let Err(delay) = result
                 {

@@ -16,6 +16,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use kelson_backoff::Backoff;
 use kelson_model::declared::Recipient;
 use kelson_model::history::Happening;
 use kelson_model::id::Revision;
@@ -322,13 +323,13 @@ impl DeliveryWorker {
         if self.time_left(notification).is_zero() {
             return Err(Transient("it was queued for too long".to_owned()));
         }
-        let (mut attempts, mut backoff) = (1, self.limits.backoff);
+        let (mut attempts, mut backoff) = (1, Backoff::new(self.limits.backoff, Duration::MAX));
         while let Err(why) = self.deliver(notification, superseded).await {
             if let Some(reset) = why.rate_limit().filter(|reset| *reset <= MAX_RATE_LIMIT) {
                 self.limited_until = Some(Instant::now() + reset);
             }
             let left = self.time_left(notification);
-            let wait = why.retry_delay().map(|min| min.max(backoff));
+            let wait = why.retry_delay().map(|min| min.max(backoff.next_delay()));
             let Some(wait) =
                 wait.filter(|wait| attempts < self.limits.max_attempts && *wait < left)
             else {
@@ -337,7 +338,7 @@ impl DeliveryWorker {
             let receiver = &notification.recipient.to;
             tracing::info!(receiver, %why, ?wait, "a notification failed; will retry");
             sleep(wait).await;
-            (attempts, backoff) = (attempts + 1, backoff.saturating_mul(2));
+            attempts += 1;
         }
         Ok(())
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use kelson_api_client::Client;
+use kelson_backoff::Backoff;
 use kelson_model::code::Code;
 use kelson_model::declared;
 use kelson_model::id::Index;
@@ -87,15 +88,15 @@ async fn wait(
     namespace: Option<&Namespace>,
     requested_at: Index,
 ) -> Result<String> {
-    let (mut retry, mut pause) = (OutageRetry::default(), INITIAL_POLL_INTERVAL);
+    let mut retry = OutageRetry::default();
+    let mut polls = Backoff::new(INITIAL_POLL_INTERVAL, MAX_POLL_INTERVAL);
     retry.reset();
     loop {
         match poll(client, source, namespace, requested_at).await {
             Ok(Some(summary)) => return Ok(summary),
             Ok(None) => {
                 retry.reset();
-                tokio::time::sleep(pause).await;
-                pause = (pause * 2).min(MAX_POLL_INTERVAL);
+                tokio::time::sleep(polls.next_delay()).await;
             }
             Err(failure) => retry.backoff(failure.into()).await?,
         }

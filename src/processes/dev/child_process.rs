@@ -8,6 +8,7 @@ use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use kelson_backoff::Backoff;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::{Child, ChildStdin, Command};
@@ -33,7 +34,7 @@ pub(crate) struct SupervisedProcess {
     log: PathBuf,
     running: Option<Running>,
     started: Instant,
-    wait: Duration,
+    backoff: Backoff,
     due: Option<Instant>,
     first_line: watch::Sender<Option<String>>,
     /// Receives its lines after the first.
@@ -65,7 +66,7 @@ impl SupervisedProcess {
             log,
             running: None,
             started: Instant::now(),
-            wait: RESTART_BACKOFF.0,
+            backoff: Backoff::new(RESTART_BACKOFF.0, RESTART_BACKOFF.1),
             due: None,
             first_line: watch::Sender::new(None),
             more_lines: None,
@@ -145,10 +146,9 @@ impl SupervisedProcess {
             };
             self.running = None;
             if self.started.elapsed() > STABLE_UPTIME {
-                self.wait = RESTART_BACKOFF.0;
+                self.backoff.reset();
             }
-            let wait = self.wait;
-            self.wait = (wait * 2).min(RESTART_BACKOFF.1);
+            let wait = self.backoff.next_delay();
             self.due = Some(Instant::now() + wait);
             return ProcessEvent::Died(status, wait);
         }

@@ -56,8 +56,15 @@ fn of_ours(room: &Room, dependency: &Dependency) -> Option<String> {
         return None;
     }
     match room.imports {
-        // Any crate that does I/O may write files.
-        Imports::Only(_) if name == "kelson-atomic-file" && !room.is_core => None,
+        // Any crate that does I/O may write files and retry.
+        Imports::Only(_)
+            if ["kelson-atomic-file", "kelson-backoff"]
+                .iter()
+                .any(|it| *it == name)
+                && !room.is_core =>
+        {
+            None
+        }
         Imports::Only(allowed) if allowed.contains(&name) => None,
         Imports::Only([]) => Some(format!("imports {name}, and may import nothing of ours")),
         Imports::Only(allowed) => Some(format!(

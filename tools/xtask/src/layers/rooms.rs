@@ -147,6 +147,7 @@ pub(crate) const ROOMS: &[Room] = &[
     room("kelson-plugins-builder", &[]),
     room("kelson-format-v1", &["kelson-state"]),
     room("kelson-atomic-file", &[]),
+    room("kelson-backoff", &[]),
     room("kelson-agent-catalog", &["kelson-model"]),
     room(
         "kelson-agent-dns",
