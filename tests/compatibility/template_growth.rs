@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
+use kelson_model::template::TaskTemplate;
 use kelson_model::template_fields::FIELDS;
 use kelson_testkit::{Dev, TestRepo};
 use serde_json::{Value, json};
@@ -111,7 +112,7 @@ fn every_template_field_after_version_2_is_registered_and_has_no_default() {
         let is_covered = FIELDS
             .iter()
             .any(|it| format!("{path}.").starts_with(&format!("{}.", it.path)));
-        assert!(is_covered, "add {path} to kelson_model::template_fields");
+        assert!(is_covered, "add x-kelson-field to {path}");
     }
     for field in FIELDS {
         let schema = new.iter().find(|(path, _)| path == field.path);
@@ -125,4 +126,39 @@ fn every_template_field_after_version_2_is_registered_and_has_no_default() {
             "{field:?}"
         );
     }
+}
+
+/// A value that sets every field of a schema, including those that exclude each other.
+fn full_example(schema: &Value, root: &Value) -> Value {
+    let nested = |it| full_example(it, root);
+    if let Some(reference) = schema["$ref"].as_str() {
+        return nested(root.pointer(&reference[1..]).unwrap());
+    }
+    if let Some(fields) = schema["properties"].as_object() {
+        return fields.iter().map(|(name, it)| (name, nested(it))).collect();
+    }
+    if let Some(choices) = schema["enum"].as_array() {
+        return choices.last().unwrap().clone();
+    }
+    match schema["format"].as_str().or(schema["type"].as_str()) {
+        Some("array") => json!([nested(&schema["items"])]),
+        Some("object") => json!({"key": nested(&schema["additionalProperties"])}),
+        Some("boolean") => json!(true),
+        Some("integer") => json!(7),
+        Some("duration") => json!("7s"),
+        Some("bytes") => json!("7Mi"),
+        Some("digest") => json!(format!("sha256:{:064}", 7)),
+        _ => json!("text"),
+    }
+}
+
+#[test]
+fn the_rust_template_keeps_every_registered_field_of_the_schema() {
+    let schema = read_json(&root().join("wit/schemas/template.json"));
+    let sections = FIELDS.iter().filter_map(|it| it.path.split('.').next());
+    let example: Value = sections
+        .map(|it| (it, full_example(&schema["properties"][it], &schema)))
+        .collect();
+    let template: TaskTemplate = serde_json::from_value(example.clone()).unwrap();
+    assert_eq!(losses("", &example, &json!(template)), [""; 0]);
 }

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kelson_model::id::Digest;
 use kelson_model::spec::find;
+use kelson_model::template_fields::Scope;
 use kelson_model::template_reader::TemplateReader;
 use kelson_scheduler_api::Problem;
 use serde_json::Value;
@@ -113,8 +114,8 @@ pub(crate) fn check_step(step: &Value, template: &Value, problems: &mut Vec<Prob
         };
         problems.push(problem(format!("/run/files/{index}/path"), message));
     }
-    for at in ["/run/dns", "/run/network", "/run/sandbox"] {
-        if find(step, at).is_some() {
+    for at in Scope::Task.pointers() {
+        if find(step, &at).is_some() {
             problems.push(problem(
                 at,
                 "an init step shares this setting with its task: set it in the task's `run`",
@@ -131,8 +132,8 @@ pub(crate) fn check_run(program: &Value, template: &Value, problems: &mut Vec<Pr
             format!("is not an image reference: {why}"),
         ));
     }
-    for at in ["/run/imageDigest", "/run/pullSecret"] {
-        if find(program, at).is_some() && !has_image(program) {
+    for at in Scope::Container.pointers() {
+        if find(program, &at).is_some() && !has_image(program) {
             problems.push(problem(at, NEEDS_IMAGE));
         }
     }

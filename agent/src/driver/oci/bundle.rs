@@ -133,7 +133,7 @@ impl Bundles<'_> {
             workdir,
             user: &user,
             forbids_root: self.order.forbids_root,
-            rlimits: &step.run.rlimits,
+            run: &step.run,
             mounts: binds.mounts,
             devices: self.devices,
             network: self

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use kelson_agent_core::Environment;
+use kelson_model::template::Run;
 use kelson_shim::sandbox::rlimit_named;
 use oci_spec::runtime::{Mount, Spec, get_default_maskedpaths, get_default_readonly_paths};
 use rustix::process::getrlimit;
@@ -31,7 +32,8 @@ pub(super) struct Config<'a> {
     pub(super) user: &'a User,
     /// Whether setuid programs are ineffective.
     pub(super) forbids_root: bool,
-    pub(super) rlimits: &'a BTreeMap<String, u64>,
+    /// For the fields that need no preparation.
+    pub(super) run: &'a Run,
     pub(super) mounts: Vec<Mount>,
     pub(super) devices: &'a Edits,
     /// The network namespace; absent for the host's.
@@ -127,6 +129,7 @@ impl Config<'_> {
     fn clamped_rlimits(&self) -> Result<Vec<Value>, String> {
         let defaults = DEFAULT_RLIMITS.map(|(name, soft)| (name, (soft, u64::MAX)));
         let given = self
+            .run
             .rlimits
             .iter()
             .map(|(name, limit)| (name.as_str(), (*limit, *limit)));

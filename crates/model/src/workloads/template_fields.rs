@@ -1,4 +1,6 @@
 //! The registry of task template fields added after cluster version 2.
+//!
+//! `build.rs` derives it from `wit/schemas/template.json`, where each field is defined.
 
 use serde_json::Value;
 
@@ -14,47 +16,42 @@ pub struct Field {
     pub since: u32,
     /// What an agent needs to run a template that sets it.
     pub needs: Capability,
+    /// Its path as messages show it, such as `ports[].protocol`.
+    pub label: &'static str,
+    /// Which programs may set it, if it is a field of `run`.
+    pub scope: Scope,
+    /// Its names in other systems, for the hint on an unknown field.
+    pub known_as: &'static [&'static str],
+    /// A value for that hint, if theirs has another shape.
+    pub example: Option<&'static str>,
+}
+
+/// The schema keyword that registers a field.
+pub const KEYWORD: &str = "x-kelson-field";
+
+/// Which programs of a task may set a field of `run`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Scope {
+    /// The main program and each init step.
+    Any,
+    /// Those with an image.
+    Container,
+    /// The main program only. Init steps share its value.
+    Task,
+}
+
+impl Scope {
+    /// The JSON pointers of the fields with this scope.
+    pub fn pointers(self) -> impl Iterator<Item = String> {
+        let fields = FIELDS.iter().filter(move |it| it.scope == self);
+        fields.map(|it| format!("/{}", it.path.replace('.', "/")))
+    }
 }
 
 /// The registry. The entries of a released cluster version are frozen.
-pub const FIELDS: &[Field] = &[
-    Field::v3("health.grpc"),
-    Field::v3("health.http.headers"),
-    Field::v3("health.http.scheme"),
-    INIT,
-    Field::v3("ports.*.containerPort"),
-    Field::v3("ports.*.protocol"),
-    Field::v3("ports.*.servicePort"),
-    Field::v3("readiness.grpc"),
-    Field::v3("readiness.http.headers"),
-    Field::v3("readiness.http.scheme"),
-    Field::v3("run.artifacts"),
-    Field::v3("run.dependencies"),
-    Field::v3("run.dns"),
-    Field::v3("run.env.*.template"),
-    Field::v3("run.image"),
-    Field::v3("run.imageDigest"),
-    Field::v3("run.mounts"),
-    Field::v3("run.network"),
-    Field::v3("run.pullSecret"),
-    Field::v3("run.rlimits"),
-    Field::v3("run.sandbox"),
-    Field::v3("run.user"),
-    Field::v3("stop.drain"),
-];
-
-pub(crate) const INIT: Field = Field::v3("init");
+pub const FIELDS: &[Field] = include!(concat!(env!("OUT_DIR"), "/template_fields.rs"));
 
 impl Field {
-    /// A field of cluster version 3 that every agent of that version supports.
-    pub const fn v3(path: &'static str) -> Self {
-        Self {
-            path,
-            since: 3,
-            needs: Capability::TEMPLATE_V3,
-        }
-    }
-
     /// Whether it is a sibling of `run`, where kinds have fields of their own.
     pub(crate) fn is_top_level(&self) -> bool {
         !self.path.contains('.')

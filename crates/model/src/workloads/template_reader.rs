@@ -12,7 +12,7 @@ use crate::capability::Capability;
 use crate::framework::KindDescription;
 use crate::spec::find;
 use crate::template::{MAX_TEMPLATES, TaskTemplate, template_pointers};
-use crate::template_fields::{FIELDS, Field, INIT};
+use crate::template_fields::{FIELDS, Field};
 
 /// The `$ref` by which a kind's schema includes the template.
 const TEMPLATE: &str = "urn:kelson:template";
@@ -47,9 +47,12 @@ impl<'a> TemplateReader<'a> {
 
     /// The JSON pointers of the init steps of the template at `place`.
     pub fn init_steps(&self, spec: &Value, place: &str) -> Vec<String> {
-        let list = format!("{place}/{}", INIT.path);
+        let list = format!("{place}/init");
+        let init = FIELDS.iter().find(|it| it.path == "init");
         let steps = find(spec, &list).and_then(Value::as_array);
-        let steps = steps.filter(|_| INIT.since <= self.version && !self.is_shadowed(&INIT, place));
+        let steps = steps.filter(|_| {
+            init.is_some_and(|it| it.since <= self.version && !self.is_shadowed(it, place))
+        });
         (0..steps.map_or(0, Vec::len))
             .map(|index| format!("{list}/{index}"))
             .collect()

@@ -1,5 +1,7 @@
 //! Maps the field and kind names of other orchestrators to Kelson's equivalents, for hints.
 
+use kelson_model::template_fields::FIELDS;
+
 /// Kelson's equivalent of another system's field.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Equivalent {
@@ -15,11 +17,18 @@ pub(crate) enum Equivalent {
 /// so they must hold for any framework.
 pub(crate) fn field_equivalent(word: &str) -> Option<Equivalent> {
     use Equivalent::{Renamed, Restructured, Unsupported};
-    let word: String = word
-        .chars()
-        .filter(|c| !matches!(c, '_' | '-'))
-        .flat_map(char::to_lowercase)
-        .collect();
+    let normalize = |name: &str| name.replace(['_', '-'], "").to_lowercase();
+    let word = normalize(word);
+    if let Some(field) = FIELDS
+        .iter()
+        .find(|field| field.known_as.iter().any(|it| normalize(it) == word))
+    {
+        return Some(
+            field
+                .example
+                .map_or(Renamed(field.label), |it| Restructured(field.label, it)),
+        );
+    }
     Some(match word.as_str() {
         "replicas" | "count" | "scale" | "instance" => Renamed("instances"),
         "environment" | "variables" => Renamed("run.env"),
@@ -42,7 +51,6 @@ pub(crate) fn field_equivalent(word: &str) -> Option<Equivalent> {
             Renamed("stop.grace")
         }
         "stopsignal" | "killsignal" => Renamed("stop.signal"),
-        "containerport" | "targetport" => Renamed("ports[].containerPort"),
         "hostport" | "nodeport" | "published" | "expose" => Renamed("ports[].port"),
         "backofflimit" | "backofflimitperindex" | "attempts" => Renamed("retries"),
         "activedeadlineseconds" => Restructured("deadline", "10m"),
@@ -58,21 +66,16 @@ pub(crate) fn field_equivalent(word: &str) -> Option<Equivalent> {
         "jobtemplate" => {
             Unsupported("put the Job's fields, such as spec.run, next to spec.schedule")
         }
-        "protocol" => Renamed("ports[].protocol"),
         "limits" | "requests" | "reservations" => Unsupported(
             "one value is both the request and the limit: set spec.resources.cpus, memory and \
              disk",
         ),
-        "image" => Renamed("run.image"),
-        "imagepullsecrets" => Restructured("run.pullSecret", "{secretRef: registry}"),
         "imagepullpolicy" | "pullpolicy" => {
             Unsupported("remove it: a tag is resolved to a digest once per generation")
         }
         "build" | "dockerfile" => {
             Unsupported("build and push the image first, then set spec.run.image")
         }
-        "initcontainers" => Restructured("init", "[{name: migrate, run: {image: IMAGE}}]"),
-        "ulimits" => Restructured("run.rlimits", "{nofile: 4096}"),
         "container" | "containers" | "template" | "sidecars" => Unsupported(
             "an object runs one program, set in spec.run; only a Service can also have sidecars",
         ),
@@ -86,7 +89,6 @@ pub(crate) fn field_equivalent(word: &str) -> Option<Equivalent> {
             "only a Job or CronJob can wait for others, with `after: [{workload: Job/NAME}]`; \
              other programs must retry until their dependencies respond",
         ),
-        "networkmode" | "hostnetwork" => Restructured("run.network", "host"),
         "networks" | "dns" => Unsupported("remove it: tasks reach each other through spec.ports"),
         "restartpolicy" | "autorestart" => {
             Unsupported("remove it: the kind's framework decides whether to restart a task")

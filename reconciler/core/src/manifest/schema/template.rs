@@ -1,6 +1,7 @@
 //! Inlines the task template schema into the schemas of kinds. Kinds reference it instead of
 //! copying it, so they gain new template fields without a new component.
 
+use kelson_model::template_fields;
 use serde_json::{Map, Value};
 
 use super::kind_constraints::{self, CONSTRAINTS_KEYWORD};
@@ -64,6 +65,7 @@ fn inline_within(schema: &mut Value, template: &str, count: &mut usize) -> Resul
     let mut whole: Map<String, Value> =
         serde_json::from_str(template).map_err(|error| error.to_string())?;
     whole.retain(|key, _| matches!(key.as_str(), "type" | "required" | "properties"));
+    whole.values_mut().for_each(remove_annotations);
     whole.get_mut("properties").and_then(inline_init_run);
     if let Some(constraints) = own.get_mut(CONSTRAINTS_KEYWORD) {
         kind_constraints::check(constraints, &whole)?;
@@ -88,6 +90,16 @@ fn inline_within(schema: &mut Value, template: &str, count: &mut usize) -> Resul
     }
     *own = whole;
     Ok(())
+}
+
+/// Removes the field registry's annotations, which mean nothing to validators and editors.
+fn remove_annotations(schema: &mut Value) {
+    if let Value::Object(keywords) = schema {
+        keywords.remove(template_fields::KEYWORD);
+        keywords.values_mut().for_each(remove_annotations);
+    } else if let Value::Array(branches) = schema {
+        branches.iter_mut().for_each(remove_annotations);
+    }
 }
 
 /// Resolves the reference from an init step to `run`, which would dangle in a kind's schema.
