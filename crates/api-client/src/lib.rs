@@ -12,6 +12,7 @@
 mod address;
 mod api;
 mod error;
+mod objects;
 mod relay;
 mod retry;
 mod stream;
@@ -22,6 +23,7 @@ mod tunnel;
 pub use address::{Address, DEFAULT_ADDRESS, Supervisor, parse_addresses};
 pub use api::{Client, Done, WatchBatch, WatchRow, user};
 pub use error::{ClientError, ErrorKind};
+pub use objects::object_query;
 pub use retry::{RETRY_PAUSE, RetryWindow};
 pub use stream::ByteStream;
 pub use task_logs::{LogFilter, TaskLogStream};

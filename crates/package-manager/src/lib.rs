@@ -29,12 +29,16 @@ mod prediction;
 mod render;
 mod repository;
 mod scaffold;
+mod checkout;
+mod patch;
 mod secrets;
 mod test_format;
 mod upgrade;
 mod verify;
 
 pub use catalog::{Catalog, Origin};
+pub use checkout::{Checkout, write_files};
+pub use patch::patch_of_new_files;
 pub use change::Change;
 pub use checks::{Checks, Validated, check_names};
 pub use connect::ConnectionView;

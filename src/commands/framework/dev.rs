@@ -8,6 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kelson_api_client::object_query;
 use anyhow::Result;
 use kelson_api_client::Client;
 use kelson_model::id::Digest;
@@ -21,7 +22,6 @@ use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use super::authoring::build;
-use crate::commands::options::target::object_query;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{self, Palette, eprint_line, sanitize};

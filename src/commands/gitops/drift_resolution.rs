@@ -1,5 +1,6 @@
 //! `kelson drift accept`, `revert` and `orphans`: the commands that resolve drift.
 
+use kelson_api_client::object_query;
 use anyhow::Result;
 use clap::Subcommand;
 use kelson_api_client::Client;
@@ -16,7 +17,7 @@ use serde_json::{Value, json};
 use super::overrides::blocking_override;
 use crate::commands::manifests::local::{open_checker, overlay_options};
 use crate::commands::manifests::plan::observe;
-use crate::commands::options::target::{Target, object_query, scope, status};
+use crate::commands::options::target::{Target, scope, status};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{Cell, Table, eprint_line, print};

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use kelson_api_client::object_query;
 use anyhow::Result;
 use clap::Args;
 use jiff::Timestamp;
@@ -20,7 +21,7 @@ use serde::Serialize;
 
 use super::source::Which;
 use crate::commands::inspect::status::short_revision;
-use crate::commands::options::target::{Target, object_query, status, task};
+use crate::commands::options::target::{Target, status, task};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{

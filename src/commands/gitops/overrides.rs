@@ -4,6 +4,7 @@
 use std::path::Path;
 use std::process::Command;
 
+use kelson_api_client::object_query;
 use anyhow::{Context as _, Result};
 use clap::Args;
 use kelson_api_client::Client;
@@ -22,7 +23,7 @@ use super::history;
 use super::source::{Which, print_result, source_objects};
 use crate::commands::inspect::status::short_revision;
 use crate::commands::manifests::local::resolve_revision;
-use crate::commands::options::target::{Target, object_query, status};
+use crate::commands::options::target::{Target, status};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
+use kelson_api_client::object_query;
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use kelson_api_client::Client;
@@ -22,7 +23,7 @@ use kelson_reconciler_core::manifest::{Kinds, declaration_errors};
 use serde_json::{Map, Value, json};
 
 use crate::commands::inspect::status::{health_tint, short_revision, sync_tint};
-use crate::commands::options::target::{object_query, status};
+use crate::commands::options::target::{status};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{Cell, Palette, Table, eprint_line, from_yaml, print, sanitize};

@@ -1,5 +1,6 @@
 //! `kelson describe`: shows an object's status, tasks, drift, events and specification.
 
+use kelson_api_client::object_query;
 use anyhow::Result;
 use clap::Args;
 use kelson_api_client::Client;
@@ -19,7 +20,7 @@ use crate::commands::options::agent::find_agent;
 use crate::commands::options::kind::find_kind;
 use crate::commands::options::stale::Freshness;
 use crate::commands::options::target::{
-    Target, keys, newest_task, object_query, scope, status, tasks,
+    Target, keys, newest_task, scope, status, tasks,
 };
 use crate::context::Context;
 use crate::exit::{Exit, Failure};

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use kelson_api_client::object_query;
 use anyhow::Result;
 use clap::Args;
 use kelson_model::discovery::{EndpointPort, ScopedName};
@@ -11,7 +12,7 @@ use kelson_model::view::List;
 
 use crate::commands::options::agent::{AgentNames, agent_names};
 use crate::commands::options::stale::Freshness;
-use crate::commands::options::target::{Target, object_query, scope};
+use crate::commands::options::target::{Target, scope};
 use crate::context::Context;
 use crate::exit::Exit;
 use crate::output::{Cell, Palette, Table, Tint, eprint_line, print, sanitize};

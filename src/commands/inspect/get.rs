@@ -1,5 +1,6 @@
 //! `kelson get`: prints a stored object, or lists objects.
 
+use kelson_api_client::object_query;
 use anyhow::Result;
 use clap::Args;
 use kelson_api_client::Client;
@@ -12,7 +13,7 @@ use crate::commands::cluster::agents;
 use crate::commands::options::kind::find_kind;
 use crate::commands::options::selector::Selecting;
 use crate::commands::options::stale::Freshness;
-use crate::commands::options::target::{Target, keys, object_query, scope, status};
+use crate::commands::options::target::{Target, keys, scope, status};
 use crate::commands::options::watch::Watching;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};

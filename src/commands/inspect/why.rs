@@ -2,6 +2,7 @@
 
 use std::str::FromStr;
 
+use kelson_api_client::object_query;
 use anyhow::Result;
 use clap::Args;
 use kelson_api_client::{Client, ClientError, ErrorKind};
@@ -11,7 +12,7 @@ use kelson_model::view::WhyReport;
 use super::tasks::{state_label, task_message};
 use crate::commands::options::stale::Freshness;
 use crate::commands::options::target::{
-    Target, is_task, keys, newest_task, object_query, status, workload_of_slot,
+    Target, is_task, keys, newest_task, status, workload_of_slot,
 };
 use crate::context::Context;
 use crate::exit::{Exit, exit_for_error};

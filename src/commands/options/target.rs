@@ -223,14 +223,6 @@ pub(crate) fn scope(limit: Option<&Namespace>) -> Vec<(&'static str, &str)> {
         .collect()
 }
 
-/// The query that names an object.
-pub(crate) fn object_query(key: &ObjectKey) -> [(&'static str, &str); 3] {
-    [
-        ("kind", &key.kind),
-        ("namespace", key.namespace.as_str()),
-        ("name", &key.name),
-    ]
-}
 
 /// The keys of a report's objects.
 ///

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use kelson_package_manager::write_files;
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
 use kelson_model::report::API_VERSION;
@@ -74,17 +75,6 @@ pub(super) fn new(arguments: &New, context: &Context) -> Result<Exit> {
     Ok(Exit::Success)
 }
 
-/// Writes a package into a directory, and returns the paths.
-pub(super) fn write_files(directory: &std::path::Path, files: &Files) -> Result<Vec<PathBuf>> {
-    let write = |(path, bytes): (&String, &bytes::Bytes)| {
-        let file = directory.join(path);
-        let made = std::fs::create_dir_all(file.parent().unwrap_or(directory));
-        let written = made.and_then(|()| std::fs::write(&file, bytes));
-        written.with_context(|| format!("cannot write {}", file.display()))?;
-        Ok(file)
-    };
-    files.iter().map(write).collect()
-}
 
 pub(super) async fn lint(arguments: &Lint, context: &Context) -> Result<Exit> {
     let (name, report) = match arguments.check().await {

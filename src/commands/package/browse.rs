@@ -1,5 +1,6 @@
 //! `kelson package list`, `search` and `show`.
 
+use kelson_package_manager::Checkout;
 use anyhow::Result;
 use clap::Args;
 use kelson_model::object::Namespace;
@@ -12,7 +13,6 @@ use serde_json::{Value, json};
 
 use super::catalogs::CatalogFlags;
 use super::connections;
-use super::work_tree::Checkout;
 use crate::connect::local_dev;
 use crate::context::Context;
 use crate::dev_directory::LiveDev;

@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use kelson_package_manager::Checkout;
 use anyhow::{Result, bail};
 use clap::Args;
 use kelson_model::reason::HoldReason;
@@ -22,7 +23,6 @@ use super::catalogs::{self, CatalogFlags};
 use super::cluster::Cluster;
 use super::connections;
 use super::progress::{self, Goal};
-use super::work_tree::Checkout;
 use crate::commands::inspect::status::short_revision;
 use crate::commands::inspect::wait::parse_duration;
 use crate::commands::manifests::local::open_checker;

@@ -4,12 +4,8 @@ use std::collections::BTreeMap;
 
 use anyhow::Result;
 use kelson_api_client::Client;
-use kelson_model::endpoints::ServiceView;
-use kelson_model::object::ObjectKey;
-use kelson_model::view::List;
 use kelson_package_manager::{ConnectionView, Instance};
 
-use crate::commands::options::target::object_query;
 use crate::output::sanitize;
 
 /// Without a cluster, a workload has only its DNS name.
@@ -19,18 +15,11 @@ pub(super) async fn for_instance(
 ) -> Result<Vec<ConnectionView>> {
     let mut services = BTreeMap::new();
     for key in instance.connection_workloads()? {
-        services.extend(service(&key, client).await.map(|it| (key, it)));
+        if let Some(client) = client { services.extend(client.service(&key).await.map(|it| (key, it))); }
     }
     Ok(instance.connections(|key| services.get(key).cloned())?)
 }
 
-pub(super) async fn service(key: &ObjectKey, client: Option<&Client>) -> Option<ServiceView> {
-    let list: List<ServiceView> = client?
-        .get_as("/v1/endpoints", &object_query(key))
-        .await
-        .ok()?;
-    list.items.into_iter().next()
-}
 
 pub(super) fn text(views: &[ConnectionView]) -> String {
     let width = views

@@ -11,8 +11,6 @@ mod connections;
 mod lock;
 mod progress;
 mod testing;
-mod work_tree;
 
 pub(crate) use catalogs::built_in;
 pub(crate) use command::{Package, run};
-pub(crate) use work_tree::Checkout;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use kelson_api_client::object_query;
 use anyhow::Result;
 use clap::Args;
 use kelson_model::object::RolloutState;
@@ -9,7 +10,7 @@ use kelson_model::report::ObjectStatus;
 use kelson_model::view::ObjectView;
 
 use crate::commands::inspect::wait;
-use crate::commands::options::target::{Target, object_query};
+use crate::commands::options::target::{Target};
 use crate::context::Context;
 use crate::exit::Exit;
 use crate::output::{print, sanitize};

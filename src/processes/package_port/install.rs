@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use kelson_package_manager::patch_of_new_files;
 use kelson_kernel::api::{GitCall, GitError, InstallError, InstallReport, InstallRequest};
 use kelson_model::agent::AgentState;
 use kelson_model::id::Revision;
@@ -17,10 +18,8 @@ use kelson_package_manager::{
 use kelson_reconciler::browse::revision_plan;
 use tokio::sync::{Mutex, MutexGuard};
 
-use super::patch;
 use super::target::{Target, unreadable};
 use crate::commands::package::built_in;
-use crate::exit::find_failure;
 use crate::processes::git_port::{DryRun, MemberRepositories};
 
 /// Held from reading the repository to the commit, so that two installs cannot take one name.
@@ -223,12 +222,12 @@ async fn deliver(
             let commit = checkout.commit(&edits, &change.files, message);
             let commit = commit.map_err(|error| {
                 let why =
-                    find_failure(&error).map_or_else(|| format!("{error:#}"), |it| it.message);
+                    format!("{error:#}");
                 Error::new(Cause::Conflict, why, "nothing was changed")
             })?;
             report.commit = commit.and_then(|it| it.parse().ok());
         } else {
-            let patch = patch::from_new_files(&edits, message, &caller);
+            let patch = patch_of_new_files(&edits, message, &caller);
             report.patch = Some(patch.map_err(unreadable)?);
         }
         let (source, delivery) = (&target.source, report.delivery);

@@ -1,12 +1,12 @@
 //! The repository that an install is for.
 
+use kelson_package_manager::Checkout;
 use kelson_kernel::api::{GitCall, GitError, InstallDelivery};
 use kelson_model::id::Revision;
 use kelson_package_manager::{DEV, PRODUCTION, Repository, manifest_directory};
 use kelson_reconciler::ReconcilerConfig;
 use kelson_reconciler::source::ManifestLocation;
 
-use crate::commands::package::Checkout;
 use crate::dev_directory::{self, Ready};
 use crate::processes::git_port::{MemberRepositories, failure};
 

@@ -1,19 +1,17 @@
-//! Lints a package, runs its tests one after another, and awards a level.
+//! `kelson package test`: lints a package, runs its tests one after another, and awards a level.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
+use kelson_package_tester::TestRunner;
 use anyhow::{Result, bail};
 use clap::Args;
 use kelson_model::report::API_VERSION;
-use kelson_package_manager::{Catalog, Error, Level, Package, PackageTest};
+use kelson_package_manager::{Error, Level, Package, PackageTest};
 use serde::Serialize;
 use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::Instant;
 
-use super::cluster::TestCluster;
-use super::steps::Run;
 use crate::commands::inspect::wait::parse_duration;
 use crate::commands::package::authoring::Lint;
 use crate::context::Context;
@@ -22,7 +20,7 @@ use crate::output::{Cell, Table, Tint, eprint_line, print, sanitize_lines};
 
 /// The arguments of `package test`.
 #[derive(Debug, Args)]
-pub(in crate::commands::package) struct Test {
+pub(super) struct Test {
     #[command(flatten)]
     package: Lint,
     /// Run only this test; may be repeated
@@ -45,7 +43,7 @@ struct Outcome {
     error: Option<String>,
 }
 
-pub(in crate::commands::package) async fn run(arguments: &Test, context: &Context) -> Result<Exit> {
+pub(super) async fn run(arguments: &Test, context: &Context) -> Result<Exit> {
     let (package, catalog, findings) = arguments.package.check().await?;
     if !findings.errors.is_empty() {
         bail!(Error::invalid(
@@ -54,8 +52,7 @@ pub(in crate::commands::package) async fn run(arguments: &Test, context: &Contex
         ));
     }
     let tests = selected(&package, &arguments.only)?;
-    let mut packages = BTreeMap::new();
-    with_dependencies(package.clone(), &catalog, &mut packages)?;
+let runner = TestRunner { package: &package, catalog: &catalog, keep: arguments.keep, timeout: arguments.timeout, report: |text| eprint_line(&sanitize_lines(text)) };
     // Dropping a test stops its cluster, which the default action of these signals would skip.
     let (mut terminate, mut hangup) = (
         signal(SignalKind::terminate())?,
@@ -65,7 +62,7 @@ pub(in crate::commands::package) async fn run(arguments: &Test, context: &Contex
     for test in &tests {
         let started = Instant::now();
         let outcome = tokio::select! {
-            outcome = run_one(arguments, (&package, &packages), test) => outcome,
+            outcome = runner.run(test) => outcome,
             _ = terminate.recv() => return Ok(Exit::Interrupted),
             _ = hangup.recv() => return Ok(Exit::Interrupted),
         };
@@ -132,47 +129,4 @@ fn selected(package: &Package, only: &[String]) -> Result<Vec<PackageTest>> {
     Ok(tests)
 }
 
-fn with_dependencies(
-    package: Package,
-    catalog: &Catalog,
-    all: &mut BTreeMap<String, Package>,
-) -> Result<()> {
-    let dependencies = package.spec.dependencies.clone();
-    all.insert(package.name.clone(), package);
-    for name in dependencies.iter().map(|it| &it.package) {
-        // Lint has found all but the disabled ones.
-        if let (false, Ok(catalog)) = (all.contains_key(name), catalog.providing(name)) {
-            with_dependencies(catalog.package(name, None)?, catalog, all)?;
-        }
-    }
-    Ok(())
-}
 
-async fn run_one(
-    arguments: &Test,
-    (package, packages): (&Package, &BTreeMap<String, Package>),
-    test: &PackageTest,
-) -> Result<()> {
-    let mut cluster = TestCluster::start(packages, test.agents, arguments.keep).await?;
-    let timeout = arguments
-        .timeout
-        .unwrap_or(Duration::from_millis(test.timeout.0));
-    let mut run = Run::new(&mut cluster, package, test, timeout);
-    let outcome = run.all().await;
-    if let Err(error) = &outcome {
-        eprint_line(
-            sanitize_lines(&format!(
-                "{}: {error:#}\n{}",
-                test.name,
-                run.diagnosis().await
-            ))
-            .trim_end(),
-        );
-    }
-    drop(run);
-    match arguments.keep && outcome.is_err() {
-        true => eprint_line(&cluster.keep()),
-        false => cluster.stop().await,
-    }
-    outcome
-}

@@ -8,28 +8,28 @@ use std::process::{Command, Stdio};
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result, bail};
-use kelson_package_manager::{Repository, manifest_directory};
 use kelson_reconciler::source::{Edits, ManifestSource, WorkTree, open_repository};
 
-use crate::exit::{Exit, Failure};
+use crate::{Cause, Error, Files, Repository, manifest_directory};
 
 /// A repository with a working tree.
-pub(crate) struct Checkout {
-    pub(super) root: PathBuf,
+pub struct Checkout {
+/// The top of the working tree.
+    pub root: PathBuf,
     /// The files on disk.
-    pub(crate) working: Repository,
+    pub working: Repository,
     /// The files of `HEAD`; none before the first commit.
-    pub(crate) committed: Repository,
+    pub committed: Repository,
 }
 
 impl Checkout {
     /// Opens the repository that holds the current directory.
-    pub(super) fn open(directory: Option<&str>) -> Result<Self> {
+    pub fn open(directory: Option<&str>) -> Result<Self> {
         Self::open_in(Path::new("."), directory)
     }
 
     /// `directory` is the manifest directory, if it is known.
-    pub(crate) fn open_in(repository: &Path, directory: Option<&str>) -> Result<Self> {
+    pub fn open_in(repository: &Path, directory: Option<&str>) -> Result<Self> {
         let git = Arc::new(open_repository(repository, None)?);
         let working = Arc::new(WorkTree::open(repository, None)?);
         let head = git.resolve("HEAD").ok().map(|it| Arc::new(git.at(it)));
@@ -38,8 +38,8 @@ impl Checkout {
         });
         let directory = match directory {
             Some(path) if path.starts_with('/') || path.split('/').any(|it| it == "..") => {
-                bail!(Failure::usage(
-                    "--path must be relative to the repository root, without .."
+                bail!(Error::new(Cause::Request, 
+                    "--path must be relative to the repository root, without ..", ""
                 ))
             }
             Some(path) => path.to_owned(),
@@ -54,13 +54,13 @@ impl Checkout {
     }
 
     /// The commit that is checked out.
-    pub(crate) fn head(&self) -> Result<String> {
+    pub fn head(&self) -> Result<String> {
         let id = self.git(&["rev-parse", "HEAD"], b"")?;
         Ok(String::from_utf8_lossy(&id).trim().to_owned())
     }
 
     /// The branch that is checked out.
-    pub(crate) fn branch(&self) -> Option<String> {
+    pub fn branch(&self) -> Option<String> {
         let name = self
             .git(&["symbolic-ref", "-q", "--short", "HEAD"], b"")
             .ok()?;
@@ -68,13 +68,13 @@ impl Checkout {
     }
 
     /// Whether git would leave one of these paths out of `git add`.
-    pub(super) fn ignores_any<'a>(&self, paths: impl Iterator<Item = &'a String>) -> bool {
+    pub fn ignores_any<'a>(&self, paths: impl Iterator<Item = &'a String>) -> bool {
         let listed = self.git(&["check-ignore", "-z", "--stdin"], &terminated(paths));
         listed.is_ok_and(|it| !it.is_empty())
     }
 
     /// Whether a file exists, and `HEAD` lacks its content on disk or in the index.
-    pub(super) fn is_uncommitted(&self, path: &str) -> Result<bool> {
+    pub fn is_uncommitted(&self, path: &str) -> Result<bool> {
         let Some(working) = self.working.read(path)? else {
             return Ok(false);
         };
@@ -101,13 +101,12 @@ impl Checkout {
     }
 
     /// Writes and deletes files. After an error, all are as before.
-    pub(super) fn write(&self, edits: &Edits) -> Result<Edits> {
+    pub fn write(&self, edits: &Edits) -> Result<Edits> {
         let mut before = Edits::new();
         for path in edits.keys() {
             let mut above = Path::new(path).ancestors().map(|it| self.root.join(it));
             if let Some(link) = above.find(|it| it.is_symlink()) {
-                let failure = Failure::usage(format!("{} is a symbolic link", link.display()));
-                bail!(failure.with_hint("the cluster does not follow links; use a directory"));
+                bail!(Error::new(Cause::Request, format!("{} is a symbolic link", link.display()), "the cluster does not follow links; use a directory"));
             }
             before.insert(path.clone(), self.working.read(path)?);
         }
@@ -139,7 +138,7 @@ impl Checkout {
 
     /// Writes `edits`, and commits the paths of `own`. `None`: `HEAD` has them already. If git or
     /// a hook refuses, the files and the index are as before.
-    pub(crate) fn commit(
+    pub fn commit(
         &self,
         edits: &Edits,
         own: &Edits,
@@ -163,8 +162,7 @@ impl Checkout {
                     &terminated(own.keys()),
                 )?;
                 self.git(&["update-index", "-z", "--index-info"], &staged)?;
-                let failure = Failure::new(Exit::Usage, format!("cannot commit: {error}"));
-                bail!(failure.with_hint("nothing was changed; --no-commit only writes the files"))
+                bail!(Error::new(Cause::Request, format!("cannot commit: {error}"), "nothing was changed; --no-commit only writes the files"))
             })
     }
 
@@ -234,4 +232,16 @@ impl Checkout {
 
 fn terminated<'a>(paths: impl Iterator<Item = &'a String>) -> Vec<u8> {
     paths.flat_map(|it| it.bytes().chain([0])).collect()
+}
+
+/// Writes a package into a directory, and returns the paths.
+pub fn write_files(directory: &Path, files: &Files) -> Result<Vec<PathBuf>> {
+    let write = |(path, bytes): (&String, &bytes::Bytes)| {
+        let file = directory.join(path);
+        let made = std::fs::create_dir_all(file.parent().unwrap_or(directory));
+        let written = made.and_then(|()| std::fs::write(&file, bytes));
+        written.with_context(|| format!("cannot write {}", file.display()))?;
+        Ok(file)
+    };
+    files.iter().map(write).collect()
 }

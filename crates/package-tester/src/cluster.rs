@@ -18,14 +18,12 @@ use kelson_api_client::Client;
 use kelson_model::agent::AgentState;
 use kelson_model::report::{TaskList, TaskRow};
 use kelson_model::view::{AgentView, List, VolumeView};
-use kelson_package_manager::Package;
+use kelson_package_manager::{Package, write_files};
 use kelson_reconciler::source::READABLE_FORMATS;
 use rustix::process::{Pid, Signal, geteuid, kill_process};
 use tempfile::TempDir;
 use tokio::time::sleep;
 
-use crate::commands::package::authoring::write_files;
-use crate::processes::kernel::Listening;
 
 /// Each cluster takes one block of ports, below the default range of agents.
 const FIRST_PORT: u16 = 10_000;
@@ -450,4 +448,10 @@ fn await_exit(process: &mut Child) {
     }
     drop(process.kill());
     drop(process.wait());
+}
+
+/// The line that a kernel prints once its API is ready.
+#[derive(serde::Deserialize)]
+struct Listening {
+    address: String,
 }

@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result, ensure};
 use kelson_reconciler::source::Edits;
 
 /// `author` is the name of the commit's author.
-pub(super) fn from_new_files(files: &Edits, message: &str, author: &str) -> Result<String> {
+pub fn patch_of_new_files(files: &Edits, message: &str, author: &str) -> Result<String> {
     let scratch = tempfile::tempdir()?;
     let git = |arguments: &[&str]| git(scratch.path(), arguments, author);
     git(&["init", "-q", "--template="])?;

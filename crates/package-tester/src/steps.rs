@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use kelson_model::object::{Health, ObjectKey, Sync};
-use kelson_model::report::{ObjectStatus, StatusReport, TaskRow};
+use kelson_model::report::{ObjectStatus, StatusReport, TaskList, TaskRow};
 use kelson_model::task::TaskState;
 use kelson_model::view::{List, VolumeView};
 use kelson_package_manager::{
@@ -18,9 +18,6 @@ use serde_json::{Map, Value, json};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::cluster::{POLL_INTERVAL, TestCluster, kill_all};
-use crate::commands::options::target::{status, tasks};
-use crate::commands::package::connections::service;
-use crate::output::{eprint_line, sanitize};
 
 /// The prefix of the client Jobs' names.
 const CLIENT: &str = "test-client-";
@@ -34,6 +31,7 @@ pub(super) struct Run<'a> {
     package: &'a Package,
     test: &'a PackageTest,
     timeout: Duration,
+report: fn(&str),
     /// The options so far, for a reinstall.
     set: Values,
     clients: u32,
@@ -57,12 +55,13 @@ impl<'a> Run<'a> {
         package: &'a Package,
         test: &'a PackageTest,
         timeout: Duration,
+report: fn(&str),
     ) -> Self {
         Self {
             cluster,
             package,
             test,
-            timeout,
+timeout, report,
             set: test.set.clone(),
             clients: 0,
             started: Vec::new(),
@@ -76,7 +75,7 @@ impl<'a> Run<'a> {
         for step in [None].into_iter().chain(test.steps.iter().map(Some)) {
             let label = step.map_or("install".to_owned(), describe);
             let started = Instant::now();
-            eprint_line(&sanitize(&format!("{}: {label}", test.name)));
+            (self.report)(&format!("{}: {label}", test.name).replace('\n', " "));
             let outcome = match step {
                 None => timeout(limit, self.install()).await,
                 Some(step) => timeout(limit, self.step(step)).await,
@@ -84,7 +83,7 @@ impl<'a> Run<'a> {
             let outcome =
                 outcome.unwrap_or_else(|_| Err(anyhow!("timed out after {} s", limit.as_secs())));
             outcome.with_context(|| label.clone())?;
-            eprint_line(&format!("  ok in {:.1} s", started.elapsed().as_secs_f64()));
+            (self.report)(&format!("  ok in {:.1} s", started.elapsed().as_secs_f64()));
         }
         Ok(())
     }
@@ -192,7 +191,7 @@ impl<'a> Run<'a> {
 
     /// The cluster's status, unless the repository has errors.
     async fn status(&self) -> Result<StatusReport> {
-        let report = status(&self.cluster.client()?, None).await?;
+        let report: StatusReport = self.cluster.client()?.get_as("/v1/status", &[]).await?;
         let mut errors = report.sources.iter().flat_map(|it| &it.errors);
         match errors.find(|it| it.is_blocking()) {
             Some(error) => bail!("{}:{}: {}", error.file, error.line, error.message),
@@ -370,7 +369,7 @@ impl<'a> Run<'a> {
         let last = self.cluster.kelson(&arguments).await.unwrap_or_default();
         last.lines()
             .take(1)
-            .for_each(|it| eprint_line(&sanitize(&format!("  {it}"))));
+            .for_each(|it| (self.report)(&format!("  {it}")));
         Ok(())
     }
 
@@ -378,7 +377,7 @@ impl<'a> Run<'a> {
     async fn tasks_of(&self, replica: &Replica) -> Result<Vec<TaskRow>> {
         let (key, client) = (self.key(&replica.workload)?, self.cluster.client()?);
         loop {
-            let subsets = service(&key, Some(&client))
+            let subsets = client.service(&key)
                 .await
                 .map(|it| it.subsets)
                 .unwrap_or_default();
@@ -487,7 +486,7 @@ impl<'a> Run<'a> {
         let Ok(client) = self.cluster.client() else {
             return text;
         };
-        let mut all = tasks(&client, None)
+        let mut all = client.get_as::<TaskList>("/v1/tasks", &[("all", "true")])
             .await
             .map(|it| it.items)
             .unwrap_or_default();
