@@ -10,9 +10,12 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Instant;
 
+use kelson_kernel_runtime::watchdog::Watchdog;
 use kelson_model::agent::AgentState;
 use kelson_model::report::LoopState;
+use kelson_model::time::WallTime;
 use kelson_model::usage::UsageRow;
+use kelson_state::State;
 use prometheus_client::encoding::text;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -21,9 +24,7 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Metric, Registry};
 
 use self::sources::Fetches;
-use crate::kernel::Kernel;
-use crate::proposals::SubmitError;
-use kelson_kernel_raft::{ProposeError, WriteObserver};
+use kelson_kernel_raft::{Member, WriteObserver};
 
 /// The media type of [`Metrics::scrape`].
 pub(crate) const MEDIA_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
@@ -60,6 +61,16 @@ impl Default for Metrics {
             }),
         }
     }
+}
+
+/// The member at the time of a scrape.
+pub(crate) struct Scrape<'a> {
+    pub(crate) member: &'a Member,
+    pub(crate) watchdog: &'a Watchdog,
+    pub(crate) state: State,
+    pub(crate) wall: WallTime,
+    /// The number of agent sessions.
+    pub(crate) sessions: usize,
 }
 
 struct Inner {
@@ -193,17 +204,17 @@ impl Gauges {
         }
     }
 
-    fn read(&self, kernel: &Kernel) {
-        let (member, state) = (kernel.member(), kernel.state());
+    fn read(&self, scrape: &Scrape<'_>) {
+        let (member, state) = (scrape.member, &scrape.state);
         self.term.set(member.term());
         self.leads.set(u64::from(member.is_leader()));
         self.applied.set(member.applied().index);
         self.logged.set(member.logged_bytes());
-        self.sessions.set(count(kernel.sessions().count()));
+        self.sessions.set(count(scrape.sessions));
         self.tasks.set(count(state.tasks.len()));
         self.objects.set(count(state.objects.len()));
         self.seats.set(count(state.seats.len()));
-        let problems = kelson_state::report::network_problems(&state);
+        let problems = kelson_state::report::network_problems(state);
         self.network_problems.set(count(problems.count()));
         for (known, name) in [
             (AgentState::Ready, "ready"),
@@ -214,7 +225,7 @@ impl Gauges {
             let label = [("state", name.to_owned())];
             self.agents.get_or_create(&label).set(count(agents.count()));
         }
-        for one in kernel.watchdog().report() {
+        for one in scrape.watchdog.report() {
             let is_stopped = u64::from(one.state != LoopState::Alive);
             let label = [("loop", one.name)];
             self.stopped_loops.get_or_create(&label).set(is_stopped);
@@ -269,21 +280,8 @@ impl Metrics {
     }
 
     /// Records a proposal's outcome and latency.
-    pub(crate) fn record_proposal<T>(&self, outcome: &Result<T, SubmitError>, timer: Stopwatch) {
+    pub(crate) fn record_proposal(&self, name: &str, timer: Stopwatch) {
         let instruments = &self.inner.instruments;
-        let name = match outcome {
-            Ok(_) => "applied",
-            Err(SubmitError::Codec(_)) => "unreadable",
-            Err(SubmitError::Propose(error)) => match error {
-                ProposeError::NotLeader { .. } => "notLeader",
-                ProposeError::TermOver { .. } => "termOver",
-                ProposeError::TooLarge { .. } => "tooLarge",
-                ProposeError::DiskFull => "diskFull",
-                ProposeError::NoLeaderInTime => "noLeader",
-                ProposeError::Unknown { .. } => "unknown",
-                ProposeError::Stopped { .. } => "stopped",
-            },
-        };
         let label = [("outcome", name.to_owned())];
         instruments.proposals.get_or_create(&label).inc();
         instruments.proposal.observe(timer.seconds());
@@ -317,13 +315,13 @@ impl Metrics {
     }
 
     /// Encodes all metrics in the OpenMetrics text format.
-    pub(crate) fn scrape(&self, kernel: &Kernel, usage: &[UsageRow]) -> String {
-        self.inner.gauges.read(kernel);
+    pub(crate) fn scrape(&self, scrape: &Scrape<'_>, usage: &[UsageRow]) -> String {
+        self.inner.gauges.read(scrape);
         let mut page = String::new();
         // Writing to a string cannot fail.
         let written = text::encode_registry(&mut page, &self.inner.registry)
             .and_then(|()| text::encode_registry(&mut page, &tasks::read(usage)))
-            .and_then(|()| text::encode(&mut page, &sources::read(kernel, self.fetches())));
+            .and_then(|()| text::encode(&mut page, &sources::read(scrape, self.fetches())));
         if let Err(error) = written {
             tracing::error!(%error, "cannot encode the metrics");
         }

@@ -2,8 +2,6 @@
 
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 
-use std::collections::BTreeSet;
-
 use serde_json::{Value, json};
 
 use crate::sessions::with_task;
@@ -30,34 +28,6 @@ async fn the_committed_document_is_current() {
         is_current,
         "rerun with KELSON_BLESS=1, then run `npm run types` in ui/"
     );
-}
-
-#[tokio::test]
-async fn every_method_of_every_route_is_documented() {
-    let mut routed = BTreeSet::new();
-    for route in include_str!("../src/api/routes.rs")
-        .split(".route(")
-        .skip(1)
-    {
-        let path = route.split('"').nth(1).unwrap();
-        let handlers = route.split(';').next().unwrap();
-        let methods = ["get", "post"]
-            .into_iter()
-            .filter(|it| handlers.contains(&format!("{it}(")));
-        routed.extend(methods.map(|method| format!("{method} {path}")));
-    }
-    let mut documented = BTreeSet::new();
-    for (path, methods) in document().await["paths"].as_object().unwrap() {
-        documented.extend(
-            methods
-                .as_object()
-                .unwrap()
-                .keys()
-                .map(|it| format!("{it} {path}")),
-        );
-    }
-    let differing: Vec<_> = routed.symmetric_difference(&documented).collect();
-    assert!(differing.is_empty(), "{differing:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -203,7 +203,7 @@ async fn run_member(
     if let Some(entrance) = network.entrance {
         api::spawn_acceptor(&member, entrance);
     }
-    member.set_git_port(super::git_port::MemberRepositories {
+    let repositories = Arc::new(super::git_port::MemberRepositories {
         local: arguments.local_source(),
         own: network.local_dialer.clone(),
         data_dir: absolute(&arguments.data_dir),
@@ -215,7 +215,13 @@ async fn run_member(
     subsystems.spawn(async move {
         let shutdown = async move { drop(notification.await) };
         web_ui
-            .serve(own, network.listener, network.trust, shutdown)
+            .serve(
+                own,
+                network.listener,
+                network.trust,
+                Some(repositories),
+                shutdown,
+            )
             .await?;
         Ok("the API")
     });

@@ -70,6 +70,7 @@ impl WebUi {
         kernel: Kernel,
         listener: Listener,
         trust: Option<MemberTrust>,
+        repositories: api::Repositories,
         shutdown: impl Future<Output = ()> + Send + 'static,
     ) -> std::io::Result<()> {
         let bundle = match std::env::var_os("KELSON_UI_DIR").filter(|it| !it.is_empty()) {
@@ -88,7 +89,7 @@ impl WebUi {
         if let Some(files) = self.certificate {
             reloading.spawn(files.reload());
         }
-        api::serve_with_ui(kernel, listener, trust, routes, shutdown).await
+        api::serve_with_ui(kernel, listener, trust, routes, repositories, shutdown).await
     }
 }
 

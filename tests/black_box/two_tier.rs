@@ -61,7 +61,12 @@ fn no_request_fails_through_routine_operations_on_three_hosts() -> Result<()> {
     let (registry, repo) = (Registry::on(LanHost::BRIDGE)?, TestRepo::init()?);
     repo.commit_file("README.md", "", "begin")?;
     let insecure = ["--insecure-registry", registry.address()];
-    let mut members = Members::on_hosts(&kelson_testkit::programs::kelson()?, &hosts, repo.path(), &insecure)?;
+    let mut members = Members::on_hosts(
+        &kelson_testkit::programs::kelson()?,
+        &hosts,
+        repo.path(),
+        &insecure,
+    )?;
     let all: Vec<SocketAddr> = hosts.iter().map(|it| (it.address(), 80).into()).collect();
     for ingress in &all {
         let (address, ingress) = (ingress.ip().to_string(), ingress.to_string());

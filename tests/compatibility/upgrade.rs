@@ -27,7 +27,14 @@ fn settle(cli: &Cli, revision: &str) -> Result<BTreeMap<String, String>> {
         Ok(())
     })?;
     let tasks = cli.tasks()?.into_iter();
-    Ok(tasks.map(|it| (it["id"].to_string(), format!("{} {}", it["pid"], it["state"]))).collect())
+    Ok(tasks
+        .map(|it| {
+            (
+                it["id"].to_string(),
+                format!("{} {}", it["pid"], it["state"]),
+            )
+        })
+        .collect())
 }
 
 #[test]
@@ -36,7 +43,10 @@ fn slow_upgrade_from_release_fails_no_request_and_restarts_no_container() -> Res
     if !containers::enter() {
         return Ok(());
     }
-    let (released, current) = (programs::released("KELSON_RELEASED_BINARY")?, programs::kelson()?);
+    let (released, current) = (
+        programs::released("KELSON_RELEASED_BINARY")?,
+        programs::kelson()?,
+    );
     let hosts = LanHost::create(3)?;
     let (registry, repo) = (Registry::on(LanHost::BRIDGE)?, TestRepo::init()?);
     repo.commit_file("README.md", "", "begin")?;
@@ -44,7 +54,10 @@ fn slow_upgrade_from_release_fails_no_request_and_restarts_no_container() -> Res
     let mut members = Members::on_hosts(&released, &hosts, repo.path(), &insecure)?;
     let ingresses: Vec<SocketAddr> = hosts.iter().map(|it| (it.address(), 80).into()).collect();
     for ingress in &ingresses {
-        let flags = format!("--address {} --ingress {ingress} --dns-upstream none", ingress.ip());
+        let flags = format!(
+            "--address {} --ingress {ingress} --dns-upstream none",
+            ingress.ip()
+        );
         members.join_agent(&Vec::from_iter(flags.split(' ').chain(insecure)))?;
     }
     // The client stays on the release throughout.
@@ -56,7 +69,9 @@ fn slow_upgrade_from_release_fails_no_request_and_restarts_no_container() -> Res
     two_tier::write(&repo, &registry, "default")?;
     let mut tasks = settle(&cli, &repo.commit("deploy")?)?;
     eventually("each ingress answers", || {
-        ingresses.iter().try_for_each(|it| traffic::page(*it).map(drop))
+        ingresses
+            .iter()
+            .try_for_each(|it| traffic::page(*it).map(drop))
     })?;
 
     // Proves that the mixed cluster schedules, and that every earlier task is untouched.
@@ -66,7 +81,10 @@ fn slow_upgrade_from_release_fails_no_request_and_restarts_no_container() -> Res
         instances += 1;
         let now = settle(&cli, &repo.commit_edit(WEB, &from, &to, "scale up")?)?;
         let is_kept = tasks.iter().all(|(id, it)| now.get(id) == Some(it));
-        ensure!(is_kept && now.len() == tasks.len() + 1, "{tasks:?} became {now:?}");
+        ensure!(
+            is_kept && now.len() == tasks.len() + 1,
+            "{tasks:?} became {now:?}"
+        );
         tasks = now;
         Ok(())
     };
@@ -95,7 +113,8 @@ fn slow_upgrade_from_release_fails_no_request_and_restarts_no_container() -> Res
             eventually("the released proxy has handed over", || {
                 let processes = belonging_to(members.agent_dir(agent)?).into_iter();
                 let proxies = processes.filter(|it| it.is_kelson("network-proxy"));
-                let binaries = proxies.flat_map(|it| std::fs::read_link(format!("/proc/{}/exe", it.pid)));
+                let binaries =
+                    proxies.flat_map(|it| std::fs::read_link(format!("/proc/{}/exe", it.pid)));
                 ensure!(Vec::from_iter(binaries) == [current.canonicalize()?]);
                 Ok(())
             })?;
@@ -105,6 +124,9 @@ fn slow_upgrade_from_release_fails_no_request_and_restarts_no_container() -> Res
         settle(&cli, &repo.commit_edit(WEB, ": one", ": two", "update")?).map(drop)
     })?;
     assert_eq!(seen.failures, []);
-    assert_eq!(Vec::from_iter(seen.pages.keys()), ["version one", "version two"]);
+    assert_eq!(
+        Vec::from_iter(seen.pages.keys()),
+        ["version one", "version two"]
+    );
     Ok(())
 }

@@ -23,7 +23,8 @@ pub(crate) fn name_servers(path: &Path, own: SocketAddr) -> std::io::Result<Vec<
     };
     let content = String::from_utf8_lossy(&content);
     let content = content.trim_start_matches('\u{feff}').replace('\r', "\n");
-    let (config, _invalid_lines) = Config::parse_with_errors(content.as_bytes());
+    let (config, _invalid_lines) =
+        Config::parse_with_errors(with_numeric_zones(&content).as_bytes());
     let servers = config
         .nameservers
         .iter()
@@ -36,7 +37,21 @@ fn socket_address(server: &ScopedIp) -> Option<SocketAddr> {
     let ScopedIp::V6(address, Some(interface)) = server else {
         return Some((IpAddr::from(server), 53).into());
     };
-    let index = std::fs::read_to_string(format!("/sys/class/net/{interface}/ifindex"));
-    let scope = index.as_deref().unwrap_or(interface).trim().parse().ok()?;
+    let scope = interface.parse().ok()?;
     Some(SocketAddrV6::new(*address, 53, 0, scope).into())
+}
+
+/// Replaces each `%INTERFACE` with its index. The parser rejects names such as `br-lan`.
+fn with_numeric_zones(content: &str) -> String {
+    let is_separator = |it: char| it.is_whitespace() || "#;".contains(it);
+    let replace = |word: &str| {
+        let (address, zone) = word.split_once('%')?;
+        let (interface, rest) = zone.split_at(zone.trim_end_matches(is_separator).len());
+        let index = std::fs::read_to_string(format!("/sys/class/net/{interface}/ifindex")).ok()?;
+        Some(format!("{address}%{}{rest}", index.trim()))
+    };
+    let words = content.split_inclusive(is_separator);
+    words
+        .map(|it| replace(it).unwrap_or_else(|| it.to_owned()))
+        .collect()
 }

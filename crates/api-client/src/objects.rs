@@ -18,7 +18,10 @@ pub fn object_query(key: &ObjectKey) -> [(&'static str, &str); 3] {
 impl Client {
     /// The endpoints of a workload; `None` if it has none or the request fails.
     pub async fn service(&self, key: &ObjectKey) -> Option<ServiceView> {
-        let list: List<ServiceView> = self.get_as("/v1/endpoints", &object_query(key)).await.ok()?;
+        let list: List<ServiceView> = self
+            .get_as("/v1/endpoints", &object_query(key))
+            .await
+            .ok()?;
         list.items.into_iter().next()
     }
 }

@@ -14,7 +14,7 @@ use crate::{Cause, Error, Files, Repository, manifest_directory};
 
 /// A repository with a working tree.
 pub struct Checkout {
-/// The top of the working tree.
+    /// The top of the working tree.
     pub root: PathBuf,
     /// The files on disk.
     pub working: Repository,
@@ -38,8 +38,10 @@ impl Checkout {
         });
         let directory = match directory {
             Some(path) if path.starts_with('/') || path.split('/').any(|it| it == "..") => {
-                bail!(Error::new(Cause::Request, 
-                    "--path must be relative to the repository root, without ..", ""
+                bail!(Error::new(
+                    Cause::Request,
+                    "--path must be relative to the repository root, without ..",
+                    ""
                 ))
             }
             Some(path) => path.to_owned(),
@@ -106,7 +108,11 @@ impl Checkout {
         for path in edits.keys() {
             let mut above = Path::new(path).ancestors().map(|it| self.root.join(it));
             if let Some(link) = above.find(|it| it.is_symlink()) {
-                bail!(Error::new(Cause::Request, format!("{} is a symbolic link", link.display()), "the cluster does not follow links; use a directory"));
+                bail!(Error::new(
+                    Cause::Request,
+                    format!("{} is a symbolic link", link.display()),
+                    "the cluster does not follow links; use a directory"
+                ));
             }
             before.insert(path.clone(), self.working.read(path)?);
         }
@@ -138,12 +144,7 @@ impl Checkout {
 
     /// Writes `edits`, and commits the paths of `own`. `None`: `HEAD` has them already. If git or
     /// a hook refuses, the files and the index are as before.
-    pub fn commit(
-        &self,
-        edits: &Edits,
-        own: &Edits,
-        message: &str,
-    ) -> Result<Option<String>> {
+    pub fn commit(&self, edits: &Edits, own: &Edits, message: &str) -> Result<Option<String>> {
         let paths = Vec::from_iter(own.keys().map(String::as_str));
         let staged = self.git(
             &[
@@ -162,7 +163,11 @@ impl Checkout {
                     &terminated(own.keys()),
                 )?;
                 self.git(&["update-index", "-z", "--index-info"], &staged)?;
-                bail!(Error::new(Cause::Request, format!("cannot commit: {error}"), "nothing was changed; --no-commit only writes the files"))
+                bail!(Error::new(
+                    Cause::Request,
+                    format!("cannot commit: {error}"),
+                    "nothing was changed; --no-commit only writes the files"
+                ))
             })
     }
 

@@ -24,7 +24,6 @@ use rustix::process::{Pid, Signal, geteuid, kill_process};
 use tempfile::TempDir;
 use tokio::time::sleep;
 
-
 /// Each cluster takes one block of ports, below the default range of agents.
 const FIRST_PORT: u16 = 10_000;
 const BLOCKS: u16 = 10;

@@ -32,7 +32,9 @@ impl TestRunner<'_> {
         let mut packages = BTreeMap::new();
         with_dependencies(self.package.clone(), self.catalog, &mut packages)?;
         let mut cluster = TestCluster::start(&packages, test.agents, self.keep).await?;
-        let timeout = self.timeout.unwrap_or(Duration::from_millis(test.timeout.0));
+        let timeout = self
+            .timeout
+            .unwrap_or(Duration::from_millis(test.timeout.0));
         let mut run = Run::new(&mut cluster, self.package, test, timeout, self.report);
         let outcome = run.all().await;
         if let Err(error) = &outcome {

@@ -31,7 +31,7 @@ pub(super) struct Run<'a> {
     package: &'a Package,
     test: &'a PackageTest,
     timeout: Duration,
-report: fn(&str),
+    report: fn(&str),
     /// The options so far, for a reinstall.
     set: Values,
     clients: u32,
@@ -55,13 +55,14 @@ impl<'a> Run<'a> {
         package: &'a Package,
         test: &'a PackageTest,
         timeout: Duration,
-report: fn(&str),
+        report: fn(&str),
     ) -> Self {
         Self {
             cluster,
             package,
             test,
-timeout, report,
+            timeout,
+            report,
             set: test.set.clone(),
             clients: 0,
             started: Vec::new(),
@@ -377,7 +378,8 @@ timeout, report,
     async fn tasks_of(&self, replica: &Replica) -> Result<Vec<TaskRow>> {
         let (key, client) = (self.key(&replica.workload)?, self.cluster.client()?);
         loop {
-            let subsets = client.service(&key)
+            let subsets = client
+                .service(&key)
                 .await
                 .map(|it| it.subsets)
                 .unwrap_or_default();
@@ -486,7 +488,8 @@ timeout, report,
         let Ok(client) = self.cluster.client() else {
             return text;
         };
-        let mut all = client.get_as::<TaskList>("/v1/tasks", &[("all", "true")])
+        let mut all = client
+            .get_as::<TaskList>("/v1/tasks", &[("all", "true")])
             .await
             .map(|it| it.items)
             .unwrap_or_default();

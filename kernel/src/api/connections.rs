@@ -25,7 +25,7 @@ use kelson_trust::{Connection, Listener, Peer, PortAcceptor};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use crate::kernel::Kernel;
+use crate::handle::kernel::Kernel;
 
 /// Maximum streams per connection, which many agent sessions may share.
 const MAX_STREAMS: u32 = 4096;

@@ -12,9 +12,9 @@ use axum::response::{IntoResponse, Response};
 use kelson_state::authz::Requester;
 use tonic::client::GrpcService;
 
-use super::access_control::set_forwarded_caller;
+use super::auth::access_control::set_forwarded_caller;
 use super::http::HttpError;
-use crate::kernel::Kernel;
+use crate::handle::kernel::Kernel;
 
 /// The header that carries the hop count.
 const HOPS_HEADER: HeaderName = HeaderName::from_static("kelson-hops");

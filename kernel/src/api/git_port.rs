@@ -15,10 +15,12 @@ use kelson_model::view::NamespaceView;
 use kelson_state::authz::Requester;
 use tokio::sync::SemaphorePermit;
 
+use super::handlers::{images, previews};
 use super::http::HttpError;
 use super::package_port::PackagePort;
-use super::{images, previews, secrets, views};
-use crate::kernel::Kernel;
+use super::views;
+use crate::handle::kernel::Kernel;
+use crate::replication::secret_keys::replicated_keys;
 
 /// The result of a [`GitPort`] method. Dropping it cancels the request.
 pub type GitFuture<'a, T> = BoxFuture<'a, Result<T, GitError>>;
@@ -37,6 +39,9 @@ pub trait GitPort: PackagePort {
     /// Plans a revision against the cluster.
     fn plan(&self, call: GitCall, revision: String) -> GitFuture<'_, RevisionPlan>;
 }
+
+/// The port of a running API, if it has one.
+pub type Repositories = Option<Arc<dyn GitPort>>;
 
 /// An error response.
 pub struct GitError(pub(super) HttpError);
@@ -114,8 +119,8 @@ impl GitCall {
     /// # Errors
     /// Too few members hold them.
     pub async fn secret_keys(&self) -> Result<KeysReport, GitError> {
-        let keys = secrets::replicated_keys(&self.kernel).await;
-        keys.map_err(GitError)
+        let keys = replicated_keys(&self.kernel).await;
+        keys.map_err(|error| GitError(HttpError::unavailable(error)))
     }
 
     /// The caller's name, as in the audit log.

@@ -18,10 +18,11 @@ use tokio::task::spawn_blocking;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::api::access_control::deny;
+use crate::api::auth::access_control::deny;
 use crate::api::watch;
-use crate::blobs::{BlobError, MAX_BLOB, PutError};
-use crate::kernel::Kernel;
+use crate::handle::kernel::Kernel;
+use crate::replication::blobs::put::PutError;
+use crate::storage::blob_store::{BlobError, MAX_BLOB};
 
 /// Maximum pipelined requests per client. Replies are sent in order.
 const MAX_IN_FLIGHT: usize = 64;

@@ -14,9 +14,10 @@ use kelson_state::State;
 use kelson_state::object::Object;
 use serde::Deserialize;
 
-use crate::api::logs::SinceTime;
-use crate::api::read_consistency::{self, ReadConsistency};
-use crate::kernel::Kernel;
+use crate::api::handlers::logs::SinceTime;
+use crate::api::read_consistency;
+use crate::api::read_consistency::ReadConsistency;
+use crate::handle::kernel::Kernel;
 
 /// An error response.
 pub(crate) struct HttpError(StatusCode, Refusal);

@@ -7,25 +7,14 @@ use axum::body::Bytes;
 use axum::extract::State as Shared;
 use axum::routing::post;
 use axum::{Extension, Router};
-use kelson_model::id::MemberId;
 use kelson_model::principal::Principal;
-use kelson_state::State;
 use kelson_state::authz::Requester;
 use kelson_state::command::{Command, Note};
-use kelson_state::version::CLUSTER_VERSION;
 use serde_json::Value;
 
+use super::handlers::tokens::require_success;
 use super::http::{HttpResult, reply};
-use super::tokens::require_success;
-use crate::kernel::Kernel;
-
-/// The member that received a request, if the cluster version can record it.
-pub(crate) fn receiving_member(kernel: &Kernel, state: &State) -> MemberId {
-    match state.cluster_version < CLUSTER_VERSION {
-        true => MemberId::default(),
-        false => MemberId(kernel.member().id()),
-    }
-}
+use crate::handle::kernel::Kernel;
 
 /// Adds a route that only the newer release has.
 pub(super) fn with_notes(routes: Router<Kernel>) -> Router<Kernel> {

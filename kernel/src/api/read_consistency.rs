@@ -12,7 +12,7 @@ use kelson_state::authz::{AccessScope, Requester};
 use tokio::time::timeout;
 
 use super::http::HttpError;
-use crate::kernel::Kernel;
+use crate::handle::kernel::Kernel;
 use kelson_kernel_raft::ReadError;
 
 /// How long a lagging member may take to reach an index.

@@ -1,131 +1,344 @@
-//! The table of HTTP routes. Each also needs a row in `access_control.rs` and in
-//! `openapi/operations.rs`.
+//! The table of HTTP routes, from which the router and the OpenAPI document are built.
+//!
+//! A route is denied until `auth/access_control.rs` gives it a role.
 
-use axum::extract::DefaultBodyLimit;
-use axum::routing::{get, post};
-use axum::{Extension, Router};
-
-use crate::api::forward::to_leader;
-use crate::api::origin_check::reject_cross_origin;
-use crate::api::read_audit::ReadAudit;
-use crate::api::{
-    audit, backup, ca, endpoints, enrollment, frameworks, grants, lists, members, monitoring,
-    packages, queries, secrets, streaming, summaries, tokens, upgrade, why, writes,
+use kelson_model::summary::Paged;
+use kelson_model::view::List;
+use kelson_model::{
+    audit, ca, cluster, dependencies, endpoints, enrol, framework, grant, history, id, image_pins,
+    member, moves, preview, report, repository, request, secret, spec, summary, token, usage, view,
 };
-use crate::kernel::Kernel;
 
-/// Largest body of a request: a plan of many objects.
-const MAX_BODY: usize = 64 << 20;
+use crate::api::openapi::operation::{Content, Operation, get, json, post};
+use crate::api::package_port::{InstallReport, InstallRequest, InstalledPackages, PackageView};
+use crate::api::router::Route;
+use crate::api::{handlers, lists, summaries};
+
+const BINARY: &str = "application/octet-stream";
+const OBJECT: &str = "kind! namespace name!";
+const OPTIONAL_OBJECT: &str = "kind namespace name";
+const OBJECT_FILTERS: &str = "namespace kind health sync source selector workloads:boolean";
 
 /// All routes.
-pub(crate) fn routes(kernel: Kernel) -> Router {
-    // Enrollment is unauthenticated, so its body limit is small.
-    let joining = DefaultBodyLimit::max(enrollment::MAX_BODY);
-    let installing = DefaultBodyLimit::max(packages::MAX_BODY);
-    let audited = Extension(super::task_access::AuditedForwards::default());
-    let leader_routes = Router::new()
-        .route("/v1/frameworks", get(queries::list_frameworks))
-        .route("/v1/frameworks/reset", post(frameworks::reset))
-        .route("/v1/frameworks/logs", get(frameworks::logs))
-        .route("/v1/frameworks/usage", get(frameworks::usage))
-        .route("/v1/frameworks/query", post(frameworks::query))
-        .route(
+pub(super) fn routes() -> impl Iterator<Item = Route> {
+    let groups = [
+        monitoring(),
+        workloads(),
+        gitops(),
+        packages(),
+        frameworks(),
+        nodes(),
+        security(),
+    ];
+    groups.into_iter().flatten()
+}
+
+fn download(path: &'static str, summary: &'static str, media_type: &'static str) -> Operation {
+    Operation::new("get", path, summary).ok(Content::Raw(media_type))
+}
+
+fn websocket(path: &'static str, summary: &'static str) -> Operation {
+    let meaning = "A WebSocket with the subprotocol kelson.v1";
+    Operation::new("get", path, summary).response(101, meaning, Content::Empty)
+}
+
+fn monitoring() -> Vec<Route> {
+    vec![
+        download("/healthz", "Check liveness", "text/plain")
+            .public()
+            .to(handlers::monitoring::healthz),
+        get::<view::Readiness>("/readyz", "Check readiness")
+            .response(503, "Not ready", json::<view::Readiness>())
+            .public()
+            .to(handlers::monitoring::readyz),
+        download("/metrics", "Scrape metrics", "text/plain")
+            .query("tasks:boolean")
+            .to(handlers::monitoring::metrics),
+        download("/v1/openapi.json", "Get this document", "application/json")
+            .to(handlers::queries::openapi),
+        get::<view::MemberInfo>("/v1/info", "Describe this member").to(handlers::monitoring::info),
+        get::<summary::Overview>("/v1/overview", "Summarize health and capacity")
+            .read("namespace")
+            .to(summaries::overview::get),
+        get::<List<summary::SearchResult>>("/v1/search", "Search names and IDs")
+            .read("q! limit:integer")
+            .to(summaries::search::get),
+        get::<summary::ChangeCursor>("/v1/changes", "Wait for any change")
+            .query("since:integer cluster")
+            .to(summaries::changes::wait),
+        download("/v1/watch", "Stream changed rows", "application/jsonl")
+            .query("kinds namespace resume:integer cluster")
+            .to(handlers::streaming::watch_rows),
+        get::<Paged<List<view::EventView>>>("/v1/events", "List events")
+            .read("since:integer kind namespace name")
+            .paged()
+            .to(lists::events::list),
+    ]
+}
+
+fn workloads() -> Vec<Route> {
+    vec![
+        get::<Paged<report::StatusReport>>("/v1/status", "Get the status of sources and objects")
+            .read(OBJECT_FILTERS)
+            .paged()
+            .to(lists::objects::status),
+        get::<Paged<List<view::ObjectView>>>("/v1/objects", "List objects")
+            .read(OBJECT_FILTERS)
+            .paged()
+            .to(lists::objects::list),
+        get::<view::ObjectView>("/v1/object", "Get an object")
+            .read(OBJECT)
+            .to(handlers::queries::object),
+        get::<dependencies::DependencyGraph>("/v1/object/dependencies", "Get a dependency graph")
+            .read(OBJECT)
+            .to(handlers::dependencies::get),
+        get::<view::WhyReport>("/v1/why", "Explain an object's status")
+            .read("kind namespace name!")
+            .to(handlers::why::why)
+            .on_leader(),
+        get::<Paged<report::TaskList>>("/v1/tasks", "List tasks")
+            .read("namespace all:boolean kind name agent state selector")
+            .paged()
+            .to(lists::tasks::list),
+        get::<report::TaskRow>("/v1/task", "Get a task")
+            .read("task!")
+            .to(lists::tasks::get),
+        get::<List<view::NamespaceView>>("/v1/namespaces", "List namespaces")
+            .read("namespace")
+            .to(handlers::queries::namespaces),
+        get::<Paged<List<view::VolumeView>>>("/v1/volumes", "List volumes")
+            .read("namespace kind name agent state")
+            .paged()
+            .to(lists::volumes::list),
+        get::<List<endpoints::ServiceView>>("/v1/endpoints", "List endpoints")
+            .read(OPTIONAL_OBJECT)
+            .to(handlers::endpoints::services),
+        get::<Vec<endpoints::TargetGroup>>("/v1/endpoints/prometheus", "List Prometheus targets")
+            .read("kind namespace name port")
+            .to(handlers::endpoints::prometheus),
+        get::<endpoints::VirtualIpReport>("/v1/virtual-ips", "List virtual IPs")
+            .read("namespace")
+            .to(handlers::endpoints::virtual_ips),
+        get::<List<usage::UsageRow>>("/v1/usage", "Measure resource usage")
+            .read(OPTIONAL_OBJECT)
+            .to(handlers::usage::list_usage),
+        get::<usage::UsageTotal>("/v1/usage/total", "Measure total usage")
+            .read(OPTIONAL_OBJECT)
+            .to(handlers::usage::total_usage),
+        download("/v1/logs", "Read a task's output", BINARY)
+            .query("task! stream tail:integer lines:integer since_time")
+            .query("timestamps:boolean follow:boolean")
+            .to(handlers::streaming::logs),
+        websocket("/v1/exec", "Run a command in a task")
+            .query("task! command! tty:boolean columns:integer rows:integer term actor")
+            .to(handlers::task_access::exec),
+        websocket("/v1/port-forward", "Connect to a task's port")
+            .query("task! port! actor")
+            .to(handlers::task_access::port_forward),
+        get::<request::Beginning>("/v1/client", "Start a client session")
+            .to(handlers::writes::client),
+        post::<request::Submission, request::Answer>("/v1/requests", "Submit a change")
+            .response(409, "Rejected", json::<request::Answer>())
+            .to(handlers::writes::requests),
+    ]
+}
+
+fn gitops() -> Vec<Route> {
+    vec![
+        get::<List<history::Happening>>("/v1/history", "List the sync history")
+            .query("source before:integer limit:integer")
+            .to(handlers::history::list),
+        get::<repository::RollbackTarget>("/v1/history/rollback", "Get the rollback target")
+            .query("source!")
+            .to(handlers::sources::rollback_target),
+        get::<List<repository::SourceView>>("/v1/sources", "List sources")
+            .read("namespace")
+            .to(handlers::sources::list_sources),
+        get::<List<repository::Branch>>("/v1/git/branches", "List branches")
+            .query("source!")
+            .to(handlers::git::branches)
+            .on_leader(),
+        get::<List<repository::Commit>>("/v1/git/commits", "List commits")
+            .query("source! revision limit:integer")
+            .to(handlers::git::commits)
+            .on_leader(),
+        get::<repository::RevisionDiff>("/v1/git/diff", "Compare two revisions")
+            .query("source! from to!")
+            .to(handlers::git::diff)
+            .on_leader(),
+        get::<repository::RevisionPlan>("/v1/git/plan", "Plan a revision")
+            .query("source! revision!")
+            .to(handlers::git::plan)
+            .on_leader(),
+        get::<report::DriftReport>("/v1/drift", "Get the drift report")
+            .read("namespace")
+            .to(handlers::queries::drift),
+        get::<report::FetchReport>("/v1/fetch", "Get a source's last fetch")
+            .read(OBJECT)
+            .to(handlers::queries::last_fetch)
+            .on_leader(),
+        post::<preview::PlanRequest, preview::Preview>("/v1/plan", "Preview placements")
+            .query("namespace")
+            .to(handlers::previews::plan)
+            .on_leader(),
+        post::<image_pins::ResolveRequest, image_pins::Resolution>(
+            "/v1/images/resolve",
+            "Resolve an image tag",
+        )
+        .query("namespace")
+        .to(handlers::images::resolve)
+        .on_leader(),
+        post::<spec::Spec, image_pins::PrefetchStatus>("/v1/images/prefetch", "Pre-pull images")
+            .query(OBJECT)
+            .to(handlers::images::prefetch)
+            .on_leader(),
+    ]
+}
+
+fn packages() -> Vec<Route> {
+    vec![
+        get::<List<PackageView>>("/v1/packages", "List the built-in packages")
+            .to(handlers::packages::catalog),
+        get::<InstalledPackages>("/v1/packages/instances", "List installed packages")
+            .query("source!")
+            .to(handlers::packages::instances)
+            .on_leader(),
+        post::<InstallRequest, InstallReport>("/v1/packages/plan", "Plan an install")
+            .to(handlers::packages::plan)
+            .body_limit(handlers::packages::MAX_BODY)
+            .on_leader(),
+        post::<InstallRequest, InstallReport>("/v1/packages/install", "Install a package")
+            .response(422, "Refused", json::<InstallReport>())
+            .to(handlers::packages::install)
+            .body_limit(handlers::packages::MAX_BODY)
+            .on_leader(),
+    ]
+}
+
+fn frameworks() -> Vec<Route> {
+    vec![
+        get::<List<view::KindView>>("/v1/kinds", "List kinds and their schemas")
+            .read("")
+            .to(handlers::queries::kinds),
+        get::<List<view::FrameworkView>>("/v1/frameworks", "List frameworks")
+            .read("")
+            .to(handlers::queries::list_frameworks)
+            .on_leader(),
+        get::<List<view::LogLineView>>("/v1/frameworks/logs", "Read a scheduler's log")
+            .query("name! namespace tail:integer")
+            .to(handlers::frameworks::logs)
+            .on_leader(),
+        get::<List<framework::SeatUsage>>("/v1/frameworks/usage", "List the usage of seats")
+            .to(handlers::frameworks::usage)
+            .on_leader(),
+        post::<view::ResetRequest, view::ResetReport>("/v1/frameworks/reset", "Retry paused seats")
+            .to(handlers::frameworks::reset)
+            .on_leader(),
+        post::<view::QueryRequest, view::QueryReport>("/v1/frameworks/query", "Query a scheduler")
+            .to(handlers::frameworks::query)
+            .on_leader(),
+        get::<request::CallReport>("/v1/frameworks/call", "Wait for a scheduler command")
+            .query("framework! namespace! call:integer!")
+            .to(handlers::frameworks::call),
+        download("/v1/frameworks/recording", "Download a recording", BINARY)
+            .query("framework! namespace!")
+            .to(handlers::frameworks::recording)
+            .on_leader(),
+        post::<framework::RecordRequest, framework::RecordRequest>(
             "/v1/frameworks/recording",
-            get(frameworks::recording).post(frameworks::record),
+            "Start or stop recording",
         )
-        .route("/v1/why", get(why::why))
-        .route("/v1/fetch", get(queries::last_fetch))
-        .route("/v1/git/branches", get(super::git::branches))
-        .route("/v1/git/commits", get(super::git::commits))
-        .route("/v1/git/diff", get(super::git::diff))
-        .route("/v1/git/plan", get(super::git::plan))
-        .route("/v1/packages/instances", get(packages::instances))
-        .route("/v1/packages/plan", post(packages::plan).layer(installing))
-        .route(
-            "/v1/packages/install",
-            post(packages::install).layer(installing),
-        )
-        .route("/v1/images/resolve", post(super::images::resolve))
-        .route("/v1/images/prefetch", post(super::images::prefetch))
-        .route("/v1/plan", post(super::previews::plan))
-        .route("/v1/secrets/keys", get(secrets::keys).post(secrets::change))
-        .route("/v1/members", get(members::list).post(members::change))
-        .route_layer(axum::middleware::from_fn_with_state(
-            kernel.clone(),
-            to_leader,
-        ));
-    let routes = Router::new()
-        .merge(leader_routes)
-        .route("/healthz", get(monitoring::healthz))
-        .route("/readyz", get(monitoring::readyz))
-        .route("/metrics", get(monitoring::metrics))
-        .route("/v1/status", get(lists::objects::status))
-        .route("/v1/tasks", get(lists::tasks::list))
-        .route("/v1/task", get(lists::tasks::get))
-        .route("/v1/overview", get(summaries::overview::get))
-        .route("/v1/search", get(summaries::search::get))
-        .route("/v1/map", get(summaries::map::get))
-        .route("/v1/changes", get(summaries::changes::wait))
-        .route("/v1/openapi.json", get(queries::openapi))
-        .route("/v1/agents", get(lists::agents::list))
-        .route("/v1/namespaces", get(queries::namespaces))
-        .route("/v1/endpoints", get(endpoints::services))
-        .route("/v1/endpoints/prometheus", get(endpoints::prometheus))
-        .route("/v1/virtual-ips", get(endpoints::virtual_ips))
-        .route("/v1/volumes", get(lists::volumes::list))
-        .route("/v1/rebalance", get(queries::rebalance))
-        .route("/v1/drift", get(queries::drift))
-        .route("/v1/sources", get(super::sources::list_sources))
-        .route("/v1/history/rollback", get(super::sources::rollback_target))
-        .route("/v1/history", get(super::history::list))
-        .route("/v1/events", get(lists::events::list))
-        .route("/v1/objects", get(lists::objects::list))
-        .route("/v1/object", get(queries::object))
-        .route("/v1/object/dependencies", get(super::dependencies::get))
-        .route("/v1/packages", get(packages::catalog))
-        .route("/v1/kinds", get(queries::kinds))
-        .route("/v1/frameworks/call", get(frameworks::call))
-        .route("/v1/client", get(writes::client))
-        .route("/v1/requests", post(writes::requests))
-        .route("/v1/logs", get(streaming::logs))
-        .route("/v1/exec", get(super::task_access::exec))
-        .route(
-            "/v1/port-forward",
-            get(super::task_access::port_forward).layer(audited),
-        )
-        .route("/v1/usage", get(super::usage::list_usage))
-        .route("/v1/usage/total", get(super::usage::total_usage))
-        .route("/v1/watch", get(streaming::watch_rows))
-        .route("/v1/info", get(monitoring::info))
-        .route("/v1/snapshot", get(backup::snapshot))
-        .route("/v1/authorities", get(ca::get_bundle))
-        .route("/v1/authorities/followed", post(ca::acknowledge))
-        .route("/v1/authorities/key", post(ca::receive_key))
-        .route("/v1/ca", get(ca::report).post(ca::rotate))
-        .route("/v1/secrets/show", post(secrets::show))
-        .route("/v1/secrets/ring", post(secrets::receive_keyring))
-        .route("/v1/audit", get(audit::list))
-        .route("/v1/audit/refused", get(audit::list_denials))
-        .route("/v1/access", get(grants::list).post(grants::change))
-        .route("/v1/access/check", get(grants::check))
-        .route("/v1/tokens", get(tokens::list_tokens).post(tokens::create))
-        .route("/v1/tokens/revoke", post(tokens::revoke))
-        .route("/v1/cluster", post(upgrade::change))
-        .route("/v1/blobs", post(writes::store_blob))
-        .route(
+        .to(handlers::frameworks::record)
+        .on_leader(),
+    ]
+}
+
+fn nodes() -> Vec<Route> {
+    vec![
+        get::<Paged<List<view::AgentView>>>("/v1/agents", "List agents")
+            .read("agent state selector")
+            .paged()
+            .to(lists::agents::list),
+        get::<summary::ClusterMap>("/v1/map", "Get the load of all agents")
+            .read("group q state selector")
+            .to(summaries::map::get),
+        get::<List<moves::Move>>("/v1/rebalance", "Propose task moves")
+            .read("most:integer empty:boolean")
+            .to(handlers::queries::rebalance),
+        get::<member::MemberList>("/v1/members", "List members")
+            .read("")
+            .to(handlers::members::list)
+            .on_leader(),
+        post::<member::MemberRequest, member::MemberAnswer>("/v1/members", "Change the membership")
+            .to(handlers::members::change)
+            .on_leader(),
+        download("/v1/snapshot", "Download a backup", BINARY).to(handlers::backup::snapshot),
+        Operation::new("post", "/v1/blobs", "Store a blob")
+            .body(Content::Raw(BINARY))
+            .ok(json::<id::Digest>())
+            .to(handlers::writes::store_blob),
+        post::<cluster::ClusterRequest, cluster::ClusterChange>("/v1/cluster", "Change an upgrade")
+            .to(handlers::upgrade::change),
+        get::<cluster::ReplacementAnswer>("/v1/cluster/replacement", "Get a node's upgrade target")
+            .to(handlers::upgrade::get_instruction),
+        post::<cluster::ProgramNews, cluster::ReplacementAnswer>(
             "/v1/cluster/replacement",
-            get(upgrade::get_instruction).post(upgrade::report_progress),
+            "Report a node's upgrade",
         )
-        .route("/v1/cluster/program", get(upgrade::download_binary))
-        .route("/v1/renew", post(enrollment::renew))
-        .route("/v1/enrol", post(enrollment::enroll).layer(joining));
-    #[cfg(feature = "faults")]
-    let routes = crate::api::next_version::with_notes(routes);
-    routes
-        .layer(Extension(ReadAudit::default()))
-        .layer(Extension(lists::statuses::StatusCache::default()))
-        .layer(Extension(frameworks::TenantQueries::default()))
-        .layer(DefaultBodyLimit::max(MAX_BODY))
-        .layer(axum::middleware::from_fn(reject_cross_origin))
-        .with_state(kernel)
+        .to(handlers::upgrade::report_progress),
+        download("/v1/cluster/program", "Download the target binary", BINARY)
+            .to(handlers::upgrade::download_binary),
+    ]
+}
+
+fn security() -> Vec<Route> {
+    vec![
+        get::<List<token::TokenView>>("/v1/tokens", "List tokens")
+            .to(handlers::tokens::list_tokens),
+        post::<token::TokenRequest, token::TokenAnswer>("/v1/tokens", "Create a token")
+            .to(handlers::tokens::create),
+        post::<token::RevokeRequest, token::RevokeAnswer>("/v1/tokens/revoke", "Revoke a token")
+            .to(handlers::tokens::revoke),
+        get::<grant::AccessList>("/v1/access", "List access rules").to(handlers::grants::list),
+        post::<grant::AccessRequest, grant::AccessAnswer>("/v1/access", "Change access rules")
+            .to(handlers::grants::change),
+        get::<grant::AccessCheck>("/v1/access/check", "Check a role")
+            .query("role! who namespace")
+            .to(handlers::grants::check),
+        get::<Paged<audit::AuditList>>("/v1/audit", "Read the audit log")
+            .query("since:integer wait:boolean")
+            .paged()
+            .to(handlers::audit::list),
+        get::<audit::RefusedList>("/v1/audit/refused", "List denied requests")
+            .to(handlers::audit::list_denials),
+        post::<enrol::EnrolRequest, enrol::EnrolAnswer>("/v1/enrol", "Join a node")
+            .public()
+            .to(handlers::enrollment::enroll)
+            .body_limit(handlers::enrollment::MAX_BODY),
+        post::<enrol::RenewRequest, enrol::EnrolAnswer>("/v1/renew", "Renew a certificate")
+            .to(handlers::enrollment::renew),
+        get::<enrol::AuthoritiesAnswer>("/v1/authorities", "Get the trusted CAs")
+            .public()
+            .to(handlers::ca::get_bundle),
+        post::<enrol::FollowRequest, enrol::FollowRequest>(
+            "/v1/authorities/followed",
+            "Acknowledge a CA change",
+        )
+        .to(handlers::ca::acknowledge),
+        post::<String, String>("/v1/authorities/key", "Transfer the CA key between members")
+            .query("since:integer!")
+            .to(handlers::ca::receive_key),
+        get::<ca::CaReport>("/v1/ca", "Get the state of CA rotation").to(handlers::ca::report),
+        post::<ca::CaRequest, ca::CaReport>("/v1/ca", "Rotate the CA").to(handlers::ca::rotate),
+        get::<secret::KeysReport>("/v1/secrets/keys", "List secret keys")
+            .to(handlers::secrets::keys)
+            .on_leader(),
+        post::<secret::KeysRequest, secret::KeysReport>("/v1/secrets/keys", "Rotate secret keys")
+            .to(handlers::secrets::change)
+            .on_leader(),
+        post::<secret::ShowRequest, secret::ShowAnswer>("/v1/secrets/show", "Re-encrypt a secret")
+            .to(handlers::secrets::show),
+        post::<String, bool>("/v1/secrets/ring", "Transfer secret keys between members")
+            .to(handlers::secrets::receive_keyring),
+    ]
 }

@@ -15,14 +15,17 @@ use kelson_proto::v1::secrets_server::SecretsServer;
 use kelson_trust::Listener;
 use tokio::net::TcpListener;
 
-use crate::api::secrets::SecretService;
-use crate::api::tokens::TrustExtension;
-use crate::api::{access_control, agent_service, connections, grpc_service, http};
-use crate::discovery::DiscoveryService;
-use crate::kernel::Kernel;
+use super::git_port::Repositories;
+use crate::api::agents::agent_service;
+use crate::api::auth::access_control;
+use crate::api::handlers::secrets::SecretService;
+use crate::api::handlers::tokens::TrustExtension;
+use crate::api::relay_service::RelayService;
+use crate::api::{connections, grpc_service, http};
+use crate::handle::kernel::Kernel;
 use crate::metrics::Metrics;
-use crate::relay::RelayService;
-use crate::trust_store::MemberTrust;
+use crate::network::discovery::DiscoveryService;
+use crate::security::trust_store::MemberTrust;
 
 /// Serves the API in plaintext on a loopback listener until `shutdown` completes.
 ///
@@ -47,10 +50,11 @@ pub async fn serve_api(
     trust: Option<MemberTrust>,
     shutdown: impl Future<Output = ()> + Send + 'static,
 ) -> io::Result<()> {
-    serve_with_ui(kernel, listener, trust, Router::new(), shutdown).await
+    serve_with_ui(kernel, listener, trust, Router::new(), None, shutdown).await
 }
 
-/// Like [`serve_api`], with the routes of the web UI. Only `/` and paths under `/ui` are public.
+/// Like [`serve_api`], with the web UI and the repositories behind `/v1/git`. Of `ui`,
+/// only `/` and paths under `/ui` are public.
 ///
 /// # Errors
 /// The listener failed.
@@ -59,6 +63,7 @@ pub async fn serve_with_ui(
     listener: Listener,
     trust: Option<MemberTrust>,
     ui: Router,
+    repositories: Repositories,
     shutdown: impl Future<Output = ()> + Send + 'static,
 ) -> io::Result<()> {
     let agents = AgentsServer::new(agent_service::AgentService::new(kernel.clone()))
@@ -90,10 +95,11 @@ pub async fn serve_with_ui(
         own.sessions()
             .redirect_all("this member is shutting down", &own.addresses());
     };
-    let router = super::routes::routes(kernel.clone())
-        .merge(ui.layer(from_fn(super::origin_check::reject_cross_origin)))
+    let router = super::router::router(kernel.clone())
+        .merge(ui.layer(from_fn(crate::api::auth::origin_check::reject_cross_origin)))
         .merge(grpc)
         .fallback(http::no_such_route)
+        .layer(Extension(repositories))
         .layer(Extension(TrustExtension(trust)))
         .layer(from_fn_with_state(
             kernel,

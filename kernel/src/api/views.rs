@@ -207,7 +207,8 @@ pub(crate) fn volume_view(state: &State, volume: &Volume) -> VolumeView {
         size: volume.size,
         state: volume.state,
         made_at: volume.created.to_string(),
-        orphaned_at: crate::volume_owner::orphaned_at(state, volume).map(|at| at.to_string()),
+        orphaned_at: crate::handle::volume_owner::orphaned_at(state, volume)
+            .map(|at| at.to_string()),
         task: state
             .users_of(volume)
             .next()

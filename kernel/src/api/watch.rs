@@ -15,7 +15,7 @@ use serde::Serialize;
 use tokio::sync::{mpsc, watch};
 
 use crate::api::views;
-use crate::kernel::Kernel;
+use crate::handle::kernel::Kernel;
 use kelson_kernel_raft::ReadError;
 
 /// Limits of a batch in rows and JSON bytes, well below the message size limit.

@@ -23,8 +23,8 @@ use kelson_trust::Plaintext;
 use serde::Deserialize as _;
 
 use super::resolve::delay;
-use crate::blobs::MAX_BLOB;
-use crate::kernel::Kernel;
+use crate::handle::kernel::Kernel;
+use crate::storage::blob_store::MAX_BLOB;
 
 const CONCURRENT_AGENTS: usize = 32;
 const AGENT_CHECK: Duration = Duration::from_secs(5);

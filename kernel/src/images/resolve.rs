@@ -12,7 +12,7 @@ use kelson_state::State;
 use kelson_state::object::Object;
 use kelson_trust::Plaintext;
 
-use crate::kernel::Kernel;
+use crate::handle::kernel::Kernel;
 
 const DEADLINE: Duration = Duration::from_secs(45);
 

@@ -18,8 +18,8 @@ use kelson_state::command::{Command, SetClock};
 use tokio::time::sleep;
 use tracing::{error, info, warn};
 
-use super::{LeaderLoopResult, LeaderTerm};
-use crate::proposals::SubmitError;
+use crate::handle::leader_term::{LeaderLoopResult, LeaderTerm};
+use crate::handle::proposals::SubmitError;
 use kelson_kernel_raft::{MemberView, Role};
 
 /// The first interval of a term, before the others have responded. It doubles after each check.

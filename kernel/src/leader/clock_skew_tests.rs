@@ -8,10 +8,10 @@ use kelson_state::command::SetClusterVersion;
 use kelson_state::{Entry, apply};
 
 use super::*;
-use crate::Kernel;
 use crate::leader::{LeaderLoop, run_leader};
+use crate::support::NoHost;
 use crate::support::trio::{Start, leader, until};
-use crate::support::{self, NoHost};
+use crate::{Kernel, support};
 
 const HOUR: i64 = 3_600_000;
 

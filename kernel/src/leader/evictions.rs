@@ -14,8 +14,8 @@ use kelson_state::command::{Command, ProcessAgentDeadlines};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
-use crate::leader::LeaderTerm;
-use crate::proposals::SubmitError;
+use crate::handle::leader_term::LeaderTerm;
+use crate::handle::proposals::SubmitError;
 use kelson_kernel_raft::ProposeError;
 
 /// Polling interval while evictions are possible.

@@ -26,15 +26,14 @@ use kelson_state::command::{
 use kelson_state::version::template_lists_unsupported;
 use kelson_state::{Reply, State};
 use kelson_trust::check_certified;
-use serde::Deserialize;
 use tokio::time::Instant;
 use tracing::{info, warn};
 
-use crate::blobs::BlobError;
-use crate::kernel::BuiltIn;
-use crate::leader::LeaderTerm;
-use crate::proposals::SubmitError;
-use crate::throttled_watch::ThrottledWatch;
+use crate::handle::config::BuiltIn;
+use crate::handle::leader_term::LeaderTerm;
+use crate::handle::proposals::SubmitError;
+use crate::handle::throttled_watch::ThrottledWatch;
+use crate::storage::blob_store::BlobError;
 use kelson_kernel_raft::ProposeError;
 use kelson_kernel_runtime::blocking::blocking;
 

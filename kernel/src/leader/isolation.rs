@@ -8,7 +8,7 @@ use kelson_scheduling::isolation::{Retries, outdated};
 use kelson_state::command::Command;
 use tracing::warn;
 
-use crate::leader::LeaderTerm;
+use crate::handle::leader_term::LeaderTerm;
 
 /// How often the isolated workloads are checked.
 const INTERVAL: Duration = Duration::from_secs(1);

@@ -20,21 +20,18 @@ use tracing::{info, warn};
 
 use super::isolation::run_isolation;
 use super::{
-    LeaderTerm, TransferAttempts, run_clock, run_evictions, run_frameworks, run_leases, run_rounds,
-    run_upgrade,
+    TransferAttempts, run_clock, run_evictions, run_frameworks, run_leases, run_rounds, run_upgrade,
 };
-use crate::blobs::run_blob_records;
-use crate::ingress::run_routes;
-use crate::kernel::{Inner, Kernel};
-use crate::member_changes::run_membership;
+use crate::handle::kernel::{Inner, Kernel};
+use crate::handle::leader_term::{LeaderLoopResult, LeaderTerm};
+use crate::membership::member_changes::run_membership;
+use crate::network::ingress::run_routes;
+use crate::replication::blobs::sync::run_blob_records;
 use kelson_kernel_raft::{Leadership, ReadError};
 use kelson_kernel_runtime::executor::DedicatedRuntime;
 
 /// Delay after a failed barrier or an unexpected loop exit.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
-
-/// The result of a loop that exits by itself. An error is fatal and prevents a restart.
-pub type LeaderLoopResult = Result<(), String>;
 
 type Running = Pin<Box<dyn Future<Output = LeaderLoopResult> + Send>>;
 

@@ -8,10 +8,10 @@ use kelson_state::command::{AgentBatch, AgentCommand, Command, SetAgentState};
 use kelson_state::{RowKey, State};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::heartbeats::LivenessTable;
-use crate::leader::LeaderTerm;
-use crate::proposals::SubmitError;
+use crate::handle::leader_term::LeaderTerm;
+use crate::handle::proposals::SubmitError;
 use crate::sessions::SessionId;
+use crate::sessions::liveness::LivenessTable;
 
 /// The leader waits an extra lease divided by this, which exceeds the clock drift between nodes.
 const MARGIN_DIVISOR: u32 = 10;

@@ -8,15 +8,14 @@ mod isolation;
 mod leadership;
 mod leases;
 mod rounds;
-mod term;
 mod upgrade;
 
+pub use crate::handle::leader_term::{LeaderLoopResult, LeaderTerm};
 pub(crate) use clock_skew::{run_clock, sync_epoch};
 pub use evictions::run_evictions;
 pub use frameworks::run_frameworks;
 pub(crate) use leadership::track_leadership;
-pub use leadership::{LeaderLoop, LeaderLoopResult, run_leader};
+pub use leadership::{LeaderLoop, run_leader};
 pub use leases::run_leases;
 pub use rounds::run_rounds;
-pub use term::LeaderTerm;
 pub(crate) use upgrade::{TransferAttempts, run_upgrade};

@@ -27,12 +27,12 @@ use kelson_state::{Reply, State};
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
-use tracing::{Instrument, info_span, warn};
+use tracing::{info_span, warn};
 
-use crate::kernel::Kernel;
-use crate::leader::LeaderTerm;
+use crate::handle::kernel::Kernel;
+use crate::handle::leader_term::LeaderTerm;
+use crate::handle::proposals::SubmitError;
 use crate::metrics::{Metrics, Stopwatch};
-use crate::proposals::SubmitError;
 use kelson_kernel_raft::ProposeError;
 use kelson_kernel_runtime::blocking::blocking;
 use kelson_kernel_runtime::watchdog::WatchdogHandle;

@@ -439,7 +439,7 @@ async fn only_a_stopped_log_ends_the_loop() {
 #[tokio::test(start_paused = true)]
 async fn a_turn_that_the_cluster_version_cannot_encode_pauses_only_its_seat() {
     let world = World::begin(|request, before| Ok(changing_status(request, before)));
-    let unknown = crate::codec::CodecError::from(CodecError::NotYet {
+    let unknown = crate::storage::codec::CodecError::from(CodecError::NotYet {
         what: "a new wish",
         since: 9,
         version: 1,

@@ -11,8 +11,8 @@ use kelson_state::upgrade::{UpgradePlan, plan_upgrade};
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
-use super::{LeaderLoopResult, LeaderTerm};
-use crate::proposals::SubmitError;
+use crate::handle::leader_term::{LeaderLoopResult, LeaderTerm};
+use crate::handle::proposals::SubmitError;
 use kelson_kernel_raft::{MAX_CAUGHT_UP_LAG, MemberView, Role};
 
 /// Polling interval. A pass writes at most one entry, however many nodes have reported.

@@ -18,8 +18,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::registry::Registry;
 
-use super::{Label, Number, count, register};
-use crate::kernel::Kernel;
+use super::{Label, Number, Scrape, count, register};
 
 type Numbers = Family<Vec<(&'static str, String)>, Number>;
 
@@ -39,15 +38,15 @@ impl Fetches {
     /// Records a fetch and forgets removed sources.
     pub(crate) fn record(
         &self,
-        kernel: &Kernel,
+        state: &State,
+        now: WallTime,
         source: &str,
         after: Index,
         found: Result<Revision, String>,
     ) {
-        let (state, now) = (kernel.state(), kernel.wall());
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if !all.contains_key(source) {
-            all.retain(|name, _| is_fetched(&state, name));
+            all.retain(|name, _| is_fetched(state, name));
         }
         let stats = all.entry(source.to_owned()).or_default();
         if found.is_ok() {
@@ -104,13 +103,13 @@ fn is_fetched(state: &State, source: &str) -> bool {
 }
 
 /// Collects the current metrics.
-pub(super) fn read(kernel: &Kernel, fetches: &Fetches) -> Registry {
-    let (state, mut registry) = (kernel.state(), Registry::with_prefix("kelson"));
-    read_sources(&state, kernel.wall(), &mut registry);
-    read_drift(&state, &mut registry);
+pub(super) fn read(scrape: &Scrape<'_>, fetches: &Fetches) -> Registry {
+    let (state, mut registry) = (&scrape.state, Registry::with_prefix("kelson"));
+    read_sources(state, scrape.wall, &mut registry);
+    read_drift(state, &mut registry);
     // Only the leader fetches. A former leader's values would look like stalled fetches.
-    if kernel.member().is_leader() {
-        fetches.read(&state, &mut registry);
+    if scrape.member.is_leader() {
+        fetches.read(state, &mut registry);
     }
     registry
 }

@@ -6,18 +6,20 @@
 //! - Inbound: `inbox.rs` queues updates for the log, `heartbeat_queue.rs` queues heartbeats for the
 //!   leader, `log_streams.rs` routes task logs to clients, and `rate_limit.rs` limits task
 //!   messages.
+//! - On the leader: `liveness.rs` tracks all agents, and `rebalance.rs` spreads them.
 //!
-//! These modules do not depend on the API. `api/agent_service.rs` is the service that agents attach
-//! to.
+//! `api/agents` is the service that agents attach to.
 
 mod attach_limit;
 mod dispatch;
 mod heartbeat_queue;
 mod inbox;
+pub(crate) mod liveness;
 mod log_streams;
 mod pages;
 mod pending_assignments;
 mod rate_limit;
+pub(crate) mod rebalance;
 mod registry;
 mod templates;
 mod writer;

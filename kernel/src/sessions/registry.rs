@@ -17,7 +17,6 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tonic::Status;
 
-use crate::blobs::BlobStore;
 use crate::sessions::attach_limit::AttachLimiter;
 use crate::sessions::heartbeat_queue::{HeartbeatQueue, SessionChange};
 use crate::sessions::inbox::Inbox;
@@ -26,6 +25,7 @@ use crate::sessions::pending_assignments::PendingAssignments;
 use crate::sessions::rate_limit::MessageRateLimiter;
 use crate::sessions::templates::{TemplateCache, TemplateEncoder};
 use crate::sessions::writer::kernel_message;
+use crate::storage::blob_store::BlobStore;
 
 /// The sender of messages to an agent.
 pub(crate) type Outbox = mpsc::Sender<Result<v1::KernelMessage, Status>>;

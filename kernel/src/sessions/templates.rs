@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use kelson_model::template::{File, TaskTemplate};
 
-use crate::blobs::BlobStore;
+use crate::storage::blob_store::BlobStore;
 
 /// Maximum size of a file that is sent inline with its assignment.
 pub(crate) const MAX_INLINE_BYTES: usize = 4 << 10;

@@ -23,7 +23,7 @@ use tonic::Streaming;
 use super::clients::World;
 use super::network::{address, random_delay};
 use super::tasks::Tasks;
-use crate::leader::{LeaderLoopResult, LeaderTerm};
+use crate::handle::leader_term::{LeaderLoopResult, LeaderTerm};
 use crate::support::session::attach;
 use kelson_kernel_raft::{Dialer, Lane};
 use kelson_kernel_runtime::simulation::context::{self, below, one_of};

@@ -17,7 +17,7 @@ use tokio::time::{sleep, timeout};
 use super::agents::Leases;
 use super::network::{SimNetwork, random_delay};
 use super::tasks::Ledger;
-use crate::kernel::Kernel;
+use crate::handle::kernel::Kernel;
 use kelson_kernel_runtime::simulation::context::{below, one_of};
 
 /// How many registers there are.

@@ -8,9 +8,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kelson_api_client::object_query;
 use anyhow::Result;
 use kelson_api_client::Client;
+use kelson_api_client::object_query;
 use kelson_model::id::Digest;
 use kelson_model::object::{DriftPolicy, ObjectKey, Sync};
 use kelson_model::request::{Request, SetField};

@@ -1,9 +1,9 @@
 //! `kelson drift accept`, `revert` and `orphans`: the commands that resolve drift.
 
-use kelson_api_client::object_query;
 use anyhow::Result;
 use clap::Subcommand;
 use kelson_api_client::Client;
+use kelson_api_client::object_query;
 use kelson_model::drift::{DriftState, FieldDrift, Plane};
 use kelson_model::image_pins::TAG_MOVED;
 use kelson_model::object::ObjectKey;

@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use kelson_api_client::object_query;
 use anyhow::Result;
 use kelson_api_client::Client;
+use kelson_api_client::object_query;
 use kelson_backoff::Backoff;
 use kelson_model::code::Code;
 use kelson_model::declared;
@@ -19,7 +19,7 @@ use kelson_model::request::{AskFetch, Request};
 
 use super::source::{print_result, resolve_name_in, source_names};
 use crate::commands::inspect::status::short_revision;
-use crate::commands::options::target::{status};
+use crate::commands::options::target::status;
 use crate::connect::OutageRetry;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};

@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use kelson_api_client::object_query;
 use anyhow::Result;
 use clap::Args;
 use jiff::Timestamp;
 use kelson_api_client::Client;
+use kelson_api_client::object_query;
 use kelson_model::code::Code;
 use kelson_model::declared::MANUAL_OWNER;
 use kelson_model::history::{Change, Happening, Operation, Outcome};

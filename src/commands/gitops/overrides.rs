@@ -4,10 +4,10 @@
 use std::path::Path;
 use std::process::Command;
 
-use kelson_api_client::object_query;
 use anyhow::{Context as _, Result};
 use clap::Args;
 use kelson_api_client::Client;
+use kelson_api_client::object_query;
 use kelson_model::declared::{self, ENVIRONMENT, SourceSpec};
 use kelson_model::history::last_good;
 use kelson_model::id::Revision;

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use kelson_api_client::object_query;
 use anyhow::Result;
 use clap::{Args, Subcommand};
 use kelson_api_client::Client;
+use kelson_api_client::object_query;
 use kelson_model::code::Code;
 use kelson_model::declared::{self, RESERVED_KINDS, SOURCE, SourceSpec};
 use kelson_model::object::{DesiredObject, Lifecycle, Namespace, ObjectKey, Origin, is_valid_name};
@@ -23,7 +23,7 @@ use kelson_reconciler_core::manifest::{Kinds, declaration_errors};
 use serde_json::{Map, Value, json};
 
 use crate::commands::inspect::status::{health_tint, short_revision, sync_tint};
-use crate::commands::options::target::{status};
+use crate::commands::options::target::status;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{Cell, Palette, Table, eprint_line, from_yaml, print, sanitize};

@@ -1,9 +1,9 @@
 //! `kelson describe`: shows an object's status, tasks, drift, events and specification.
 
-use kelson_api_client::object_query;
 use anyhow::Result;
 use clap::Args;
 use kelson_api_client::Client;
+use kelson_api_client::object_query;
 use kelson_model::drift::DriftState;
 use kelson_model::object::ObjectKey;
 use kelson_model::report::{DriftReport, DriftRow, ObjectStatus, TaskList};
@@ -19,9 +19,7 @@ use crate::commands::gitops::drift;
 use crate::commands::options::agent::find_agent;
 use crate::commands::options::kind::find_kind;
 use crate::commands::options::stale::Freshness;
-use crate::commands::options::target::{
-    Target, keys, newest_task, scope, status, tasks,
-};
+use crate::commands::options::target::{Target, keys, newest_task, scope, status, tasks};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{Palette, Tint, print, sanitize, to_yaml};

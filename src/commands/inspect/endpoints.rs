@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use kelson_api_client::object_query;
 use anyhow::Result;
 use clap::Args;
+use kelson_api_client::object_query;
 use kelson_model::discovery::{EndpointPort, ScopedName};
 use kelson_model::endpoints::ServiceView;
 use kelson_model::template::Protocol;

@@ -1,9 +1,9 @@
 //! `kelson get`: prints a stored object, or lists objects.
 
-use kelson_api_client::object_query;
 use anyhow::Result;
 use clap::Args;
 use kelson_api_client::Client;
+use kelson_api_client::object_query;
 use kelson_model::object::ObjectKey;
 use kelson_model::view::{KindView, List, ObjectView};
 use kelson_reconciler_core::manifest::Kinds;

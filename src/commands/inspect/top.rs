@@ -3,9 +3,9 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use kelson_api_client::object_query;
 use anyhow::Result;
 use clap::{Args, ValueEnum};
+use kelson_api_client::object_query;
 use kelson_model::quantity::Bytes;
 use kelson_model::usage::UsageRow;
 use kelson_model::view::List;

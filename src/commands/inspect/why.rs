@@ -2,9 +2,9 @@
 
 use std::str::FromStr;
 
-use kelson_api_client::object_query;
 use anyhow::Result;
 use clap::Args;
+use kelson_api_client::object_query;
 use kelson_api_client::{Client, ClientError, ErrorKind};
 use kelson_model::report::TaskRow;
 use kelson_model::view::WhyReport;

@@ -223,7 +223,6 @@ pub(crate) fn scope(limit: Option<&Namespace>) -> Vec<(&'static str, &str)> {
         .collect()
 }
 
-
 /// The keys of a report's objects.
 ///
 /// # Errors

@@ -2,11 +2,11 @@
 
 use std::path::PathBuf;
 
-use kelson_package_manager::write_files;
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
 use kelson_model::report::API_VERSION;
 use kelson_model::text::pluralize;
+use kelson_package_manager::write_files;
 use kelson_package_manager::{Catalog, Error, Files, LintReport, Package};
 use serde_json::json;
 
@@ -74,7 +74,6 @@ pub(super) fn new(arguments: &New, context: &Context) -> Result<Exit> {
     )));
     Ok(Exit::Success)
 }
-
 
 pub(super) async fn lint(arguments: &Lint, context: &Context) -> Result<Exit> {
     let (name, report) = match arguments.check().await {

@@ -1,10 +1,10 @@
 //! `kelson package list`, `search` and `show`.
 
-use kelson_package_manager::Checkout;
 use anyhow::Result;
 use clap::Args;
 use kelson_model::object::Namespace;
 use kelson_model::report::API_VERSION;
+use kelson_package_manager::Checkout;
 use kelson_package_manager::{
     Catalog, DEV, Instance, OptionSpec, Origin, PRODUCTION, Package, Values, text_of,
 };

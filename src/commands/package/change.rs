@@ -5,12 +5,12 @@
 
 use std::time::Duration;
 
-use kelson_package_manager::Checkout;
 use anyhow::{Result, bail};
 use clap::Args;
 use kelson_model::reason::HoldReason;
 use kelson_model::report::API_VERSION;
 use kelson_model::secret::{KeyView, KeysReport, key_id};
+use kelson_package_manager::Checkout;
 use kelson_package_manager::{
     Change, ConnectionView, DEV, InstallRequest, Origin, PRODUCTION, UpgradeRequest,
 };

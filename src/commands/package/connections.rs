@@ -15,11 +15,12 @@ pub(super) async fn for_instance(
 ) -> Result<Vec<ConnectionView>> {
     let mut services = BTreeMap::new();
     for key in instance.connection_workloads()? {
-        if let Some(client) = client { services.extend(client.service(&key).await.map(|it| (key, it))); }
+        if let Some(client) = client {
+            services.extend(client.service(&key).await.map(|it| (key, it)));
+        }
     }
     Ok(instance.connections(|key| services.get(key).cloned())?)
 }
-
 
 pub(super) fn text(views: &[ConnectionView]) -> String {
     let width = views

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use kelson_package_tester::TestRunner;
 use anyhow::{Result, bail};
 use clap::Args;
 use kelson_model::report::API_VERSION;
 use kelson_package_manager::{Error, Level, Package, PackageTest};
+use kelson_package_tester::TestRunner;
 use serde::Serialize;
 use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
@@ -52,7 +52,13 @@ pub(super) async fn run(arguments: &Test, context: &Context) -> Result<Exit> {
         ));
     }
     let tests = selected(&package, &arguments.only)?;
-let runner = TestRunner { package: &package, catalog: &catalog, keep: arguments.keep, timeout: arguments.timeout, report: |text| eprint_line(&sanitize_lines(text)) };
+    let runner = TestRunner {
+        package: &package,
+        catalog: &catalog,
+        keep: arguments.keep,
+        timeout: arguments.timeout,
+        report: |text| eprint_line(&sanitize_lines(text)),
+    };
     // Dropping a test stops its cluster, which the default action of these signals would skip.
     let (mut terminate, mut hangup) = (
         signal(SignalKind::terminate())?,
@@ -128,5 +134,3 @@ fn selected(package: &Package, only: &[String]) -> Result<Vec<PackageTest>> {
     tests.retain(|it| only.is_empty() || only.contains(&it.name));
     Ok(tests)
 }
-
-

@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
-use kelson_api_client::object_query;
 use anyhow::Result;
 use clap::Args;
+use kelson_api_client::object_query;
 use kelson_model::object::RolloutState;
 use kelson_model::report::ObjectStatus;
 use kelson_model::view::ObjectView;
 
 use crate::commands::inspect::wait;
-use crate::commands::options::target::{Target};
+use crate::commands::options::target::Target;
 use crate::context::Context;
 use crate::exit::Exit;
 use crate::output::{print, sanitize};

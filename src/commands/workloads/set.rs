@@ -2,10 +2,10 @@
 
 use std::str::FromStr;
 
-use kelson_api_client::object_query;
 use anyhow::Result;
 use clap::Args;
 use kelson_api_client::Client;
+use kelson_api_client::object_query;
 use kelson_model::framework::Description;
 use kelson_model::object::ObjectKey;
 use kelson_model::request::{Request, SetField};
@@ -15,7 +15,7 @@ use serde_json::Value;
 
 use super::set_images::Images;
 use crate::commands::gitops::drift::{field_path, short_value};
-use crate::commands::options::target::{Target};
+use crate::commands::options::target::Target;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{eprint_line, from_yaml, print, sanitize};

@@ -6,12 +6,12 @@
 
 use std::sync::Arc;
 
-use kelson_package_manager::patch_of_new_files;
 use kelson_kernel::api::{GitCall, GitError, InstallError, InstallReport, InstallRequest};
 use kelson_model::agent::AgentState;
 use kelson_model::id::Revision;
 use kelson_model::object::Namespace;
 use kelson_model::repository::Commit;
+use kelson_package_manager::patch_of_new_files;
 use kelson_package_manager::{
     Cause, Change, Checks, Error, Field, check_names, displaced_workloads, unchecked_capacity,
 };
@@ -221,8 +221,7 @@ async fn deliver(
         if let Some(checkout) = &target.checkout {
             let commit = checkout.commit(&edits, &change.files, message);
             let commit = commit.map_err(|error| {
-                let why =
-                    format!("{error:#}");
+                let why = format!("{error:#}");
                 Error::new(Cause::Conflict, why, "nothing was changed")
             })?;
             report.commit = commit.and_then(|it| it.parse().ok());

@@ -1,8 +1,8 @@
 //! The repository that an install is for.
 
-use kelson_package_manager::Checkout;
 use kelson_kernel::api::{GitCall, GitError, InstallDelivery};
 use kelson_model::id::Revision;
+use kelson_package_manager::Checkout;
 use kelson_package_manager::{DEV, PRODUCTION, Repository, manifest_directory};
 use kelson_reconciler::ReconcilerConfig;
 use kelson_reconciler::source::ManifestLocation;

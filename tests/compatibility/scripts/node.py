@@ -65,7 +65,7 @@ def containers(box: Sandbox) -> Any:
         for path in ("/", "/dependency/greeting", "/data/starts"):
             found[path] = fetch(box, path)
         found["file that a layer deleted"] = fetch(box, "/deleted")[0]
-        client = f"exec site -n shop -i -- /mnt/busybox nc {resolve(SITE)[0]} 80"
+        client = f"exec Service/site -n shop -i -- /mnt/busybox nc {resolve(SITE)[0]} 80"
         request = "GET / HTTP/1.0\r\n\r\n"
         wait_for("the virtual IP answers", lambda: box.run(client, request).stdout)
         found["through the virtual IP"] = box.ok(client, request).splitlines()[-1]

@@ -137,7 +137,12 @@ impl Members {
     ///
     /// # Errors
     /// As [`Members::raise`].
-    pub fn on_hosts(binary: &Path, hosts: &[LanHost], repo: &Path, args: &[&str]) -> Result<Members> {
+    pub fn on_hosts(
+        binary: &Path,
+        hosts: &[LanHost],
+        repo: &Path,
+        args: &[&str],
+    ) -> Result<Members> {
         let args = [&["--repo", text(repo)?], args].concat();
         let args = args.into_iter().map(str::to_owned).collect();
         Members::found(

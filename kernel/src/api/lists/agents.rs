@@ -16,7 +16,7 @@ use super::filter::{AnyOf, Terms, allow_only, selector};
 use super::page::{Paging, SortKey};
 use crate::api::http::{HttpError, HttpResult, QueryParams, offload, reply};
 use crate::api::views;
-use crate::kernel::Kernel;
+use crate::handle::kernel::Kernel;
 
 /// An agent's state combined with its drain and cordon, the most urgent first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Deserialize)]

@@ -12,9 +12,10 @@ use kelson_state::{State, report};
 use super::filter::{AnyOf, KeyFilter, Terms, allow_only, selector};
 use super::page::{Paging, SortKey};
 use super::statuses::{StatusCache, StatusRow, Statuses};
+use crate::api::handlers::members;
 use crate::api::http::{HttpError, HttpResult, QueryParams, offload, reply};
-use crate::api::{members, read_consistency, views};
-use crate::kernel::Kernel;
+use crate::api::{read_consistency, views};
+use crate::handle::kernel::Kernel;
 
 pub(crate) async fn list(
     Shared(kernel): Shared<Kernel>,

@@ -11,9 +11,8 @@ use kelson_model::object::ObjectKey;
 use kelson_model::report::{API_VERSION, TaskList};
 use kelson_model::summary::Paged;
 use kelson_model::task::{CheckState, TaskState};
-use kelson_state::TaskRef;
 use kelson_state::authz::Requester;
-use kelson_state::{State, report};
+use kelson_state::{State, TaskRef, report};
 
 use super::agents::{AgentFilter, AgentNames};
 use super::filter::{AnyOf, KeyFilter, Terms, allow_only, selector};
@@ -21,7 +20,7 @@ use super::page::{Paging, SortKey};
 use super::task_text::TaskText;
 use crate::api::http::{HttpError, HttpResult, QueryParams, offload, reply};
 use crate::api::read_consistency;
-use crate::kernel::Kernel;
+use crate::handle::kernel::Kernel;
 
 pub(crate) async fn list(
     Shared(kernel): Shared<Kernel>,

@@ -11,7 +11,7 @@ use super::filter::{AnyOf, KeyFilter, Terms, allow_only};
 use super::page::{Paging, SortKey};
 use crate::api::http::{HttpResult, QueryParams, offload, reply};
 use crate::api::views;
-use crate::kernel::Kernel;
+use crate::handle::kernel::Kernel;
 
 pub(crate) async fn list(Shared(kernel): Shared<Kernel>, params: QueryParams) -> HttpResult {
     allow_only(&params, &["agent", "state"])?;

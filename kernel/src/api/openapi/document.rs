@@ -7,7 +7,7 @@ use schemars::generate::SchemaSettings;
 use schemars::transform::RecursiveTransform;
 use serde_json::{Map, Value, json};
 
-use super::operations::operations;
+use crate::api::routes::routes;
 
 const SCHEMAS: &str = "/components/schemas/";
 /// Where request schemas are referenced until they have their final names.
@@ -24,7 +24,7 @@ pub(crate) fn document() -> Value {
     let output = settings(SCHEMAS).with_transform(RecursiveTransform(allow_new_fields));
     let mut output = output.for_serialize().into_generator();
     let mut paths: BTreeMap<&str, BTreeMap<&str, Value>> = BTreeMap::new();
-    for operation in operations() {
+    for operation in routes().map(|it| it.operation) {
         let described = operation.describe(&mut input, &mut output);
         paths
             .entry(operation.path)

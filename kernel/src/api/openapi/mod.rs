@@ -1,11 +1,9 @@
 //! The OpenAPI document of the HTTP API, generated from the request and response types.
 //!
-//! `operations.rs` lists the routes, `operation.rs` describes one, and `document.rs` assembles
-//! them. A test compares the result with the router and with `docs/reference/openapi.json`, from
-//! which the web UI's types are generated.
+//! `operation.rs` describes one route, and `document.rs` assembles those of `routes.rs`. A test
+//! compares the result with `docs/reference/openapi.json`, the source of the web UI's types.
 
 mod document;
-mod operation;
-mod operations;
+pub(super) mod operation;
 
 pub(super) use document::document;

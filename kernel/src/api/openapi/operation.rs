@@ -6,7 +6,7 @@ use serde_json::{Map, Value, json};
 
 /// The content of a request or a response.
 #[derive(Clone, Copy)]
-pub(super) enum Content {
+pub(crate) enum Content {
     Json(fn(&mut SchemaGenerator) -> Schema),
     /// Content of this media type, without a schema.
     Raw(&'static str),
@@ -14,7 +14,7 @@ pub(super) enum Content {
 }
 
 /// The JSON encoding of `T`.
-pub(super) fn json<T: JsonSchema>() -> Content {
+pub(crate) fn json<T: JsonSchema>() -> Content {
     Content::Json(SchemaGenerator::subschema_for::<T>)
 }
 
@@ -28,9 +28,9 @@ impl Content {
     }
 }
 
-pub(super) struct Operation {
-    pub(super) method: &'static str,
-    pub(super) path: &'static str,
+pub(crate) struct Operation {
+    pub(crate) method: &'static str,
+    pub(crate) path: &'static str,
     summary: &'static str,
     parameters: Vec<&'static str>,
     body: Option<Content>,
@@ -39,12 +39,12 @@ pub(super) struct Operation {
 }
 
 /// A GET that returns `T`.
-pub(super) fn get<T: JsonSchema>(path: &'static str, summary: &'static str) -> Operation {
+pub(crate) fn get<T: JsonSchema>(path: &'static str, summary: &'static str) -> Operation {
     Operation::new("get", path, summary).ok(json::<T>())
 }
 
 /// A POST that takes `B` and returns `T`.
-pub(super) fn post<B: JsonSchema, T: JsonSchema>(
+pub(crate) fn post<B: JsonSchema, T: JsonSchema>(
     path: &'static str,
     summary: &'static str,
 ) -> Operation {
@@ -54,7 +54,7 @@ pub(super) fn post<B: JsonSchema, T: JsonSchema>(
 }
 
 impl Operation {
-    pub(super) fn new(method: &'static str, path: &'static str, summary: &'static str) -> Self {
+    pub(crate) fn new(method: &'static str, path: &'static str, summary: &'static str) -> Self {
         Self {
             method,
             path,
@@ -68,44 +68,44 @@ impl Operation {
 
     /// Adds query parameters, separated by spaces. Each is `NAME` for a string or `NAME:TYPE`,
     /// followed by `!` if it is required.
-    pub(super) fn query(mut self, parameters: &'static str) -> Self {
+    pub(crate) fn query(mut self, parameters: &'static str) -> Self {
         self.parameters.extend(parameters.split_whitespace());
         self
     }
 
     /// Adds query parameters and those that select the consistency of a read.
-    pub(super) fn read(self, parameters: &'static str) -> Self {
+    pub(crate) fn read(self, parameters: &'static str) -> Self {
         self.query(parameters)
             .query("stale:boolean lease:boolean min_index:integer")
     }
 
     /// Adds the parameters that all paged lists share.
-    pub(super) fn paged(self) -> Self {
+    pub(crate) fn paged(self) -> Self {
         self.query("q sort offset:integer limit:integer")
     }
 
-    pub(super) fn body(mut self, content: Content) -> Self {
+    pub(crate) fn body(mut self, content: Content) -> Self {
         self.body = Some(content);
         self
     }
 
-    pub(super) fn ok(self, content: Content) -> Self {
+    pub(crate) fn ok(self, content: Content) -> Self {
         self.response(200, "Success", content)
     }
 
-    pub(super) fn response(mut self, status: u16, meaning: &'static str, content: Content) -> Self {
+    pub(crate) fn response(mut self, status: u16, meaning: &'static str, content: Content) -> Self {
         self.responses.push((status, meaning, content));
         self
     }
 
     /// Marks it as needing no authentication.
-    pub(super) fn public(mut self) -> Self {
+    pub(crate) fn public(mut self) -> Self {
         self.is_public = true;
         self
     }
 
     /// Returns the Operation Object, and registers its types with the generators.
-    pub(super) fn describe(
+    pub(crate) fn describe(
         &self,
         input: &mut SchemaGenerator,
         output: &mut SchemaGenerator,

@@ -12,7 +12,7 @@ use kelson_state::State;
 use tokio::time::timeout;
 
 use crate::api::http::{HttpResult, QueryParams, reply};
-use crate::kernel::Kernel;
+use crate::handle::kernel::Kernel;
 
 const MAX_WAIT: Duration = Duration::from_secs(5);
 const MIN_PAUSE_MS: usize = 250;

@@ -12,7 +12,7 @@ use kelson_state::{State, TaskRef, report};
 use crate::api::http::{HttpResult, QueryParams, offload, reply};
 use crate::api::lists::agents::{cpu_percent, memory_percent, select};
 use crate::api::lists::tasks::is_unhealthy;
-use crate::kernel::Kernel;
+use crate::handle::kernel::Kernel;
 
 const MAX_DETAILED_AGENTS: usize = 48;
 const MAX_TASKS_PER_AGENT: usize = 40;

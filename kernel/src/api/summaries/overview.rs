@@ -10,10 +10,9 @@ use kelson_model::report::TaskCounts;
 use kelson_model::resources::Resources;
 use kelson_model::summary::{AgentSummary, Overview, Problem};
 use kelson_model::task::{StopReason, TaskState};
-use kelson_state::TaskRef;
 use kelson_state::authz::Requester;
 use kelson_state::object::Object;
-use kelson_state::{State, report};
+use kelson_state::{State, TaskRef, report};
 
 use crate::api::http::{HttpResult, QueryParams, reply};
 use crate::api::lists::agents::Availability;
@@ -21,7 +20,7 @@ use crate::api::lists::objects::{StatusRead, health_rank, with_status};
 use crate::api::lists::statuses::{BriefStatus, StatusCache};
 use crate::api::lists::tasks::is_unhealthy;
 use crate::api::views;
-use crate::kernel::Kernel;
+use crate::handle::kernel::Kernel;
 
 /// The length of each list in the response.
 const MAX_ROWS: usize = 20;

@@ -15,7 +15,7 @@ use crate::api::http::{HttpError, HttpResult, QueryParams, list, offload};
 use crate::api::lists::filter::{Terms, allow_only};
 use crate::api::lists::task_text::TaskText;
 use crate::api::read_consistency;
-use crate::kernel::Kernel;
+use crate::handle::kernel::Kernel;
 
 const DEFAULT_LIMIT: usize = 20;
 const MAX_LIMIT: usize = 100;

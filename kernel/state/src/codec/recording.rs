@@ -1,9 +1,8 @@
 //! Records scheduler turns with all their inputs, so that they can be replayed elsewhere.
 //!
 //! *Flow:* the host runs a turn with a recorder's request, which logs every read of the state. A
-//! [`TurnReplayer`] rebuilds the same requests from that log. *Limits:* only the release that wrote
-//! a recording can read it. A component that reads more than the recorded one did gets empty
-//! answers, which the replayer reports.
+//! [`TurnReplayer`] rebuilds the same requests from that log. *Limits:* a component that reads more
+//! than the recorded one did gets empty answers, which the replayer reports.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -70,7 +69,7 @@ fn join(turns: Vec<Arc<[u8]>>) -> Vec<u8> {
 /// Decodes a recording.
 ///
 /// # Errors
-/// The bytes are not a recording from this release.
+/// The bytes are not a recording in a known format.
 pub fn read(bytes: &[u8]) -> Result<Vec<RecordedTurn>, CodecError> {
     let turns = bytes.strip_prefix(HEADER.as_bytes());
     let turns = turns.ok_or(CodecError::Value("a recording of this version of Kelson"))?;

@@ -1,4 +1,4 @@
-//! Import cycles between the top-level modules of a crate.
+//! Import cycles and layer violations between the top-level modules of a crate.
 //!
 //! A module depends on another if its non-test code has a path to it through `crate::` or
 //! `super::`. A path to a re-export or glob of the crate root is a violation, because it would hide
@@ -9,8 +9,29 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use super::sources::Source;
 use super::violation::Violation;
 
-/// The source folders of the crates that must have no cycle.
-const LAYERED: &[&str] = &["kernel/state/src/", "kernel/scheduling/src/"];
+/// The source folders of the crates that must have no cycle, each with its layers, if it has any.
+const LAYERED: &[(&str, &[&str])] = &[
+    ("kernel/state/src/", &[]),
+    ("kernel/scheduling/src/", &[]),
+    ("kernel/src/", KERNEL),
+];
+/// The kernel's modules. Each imports only later ones.
+const KERNEL: &[&str] = &[
+    "api",
+    "startup",
+    "leader",
+    "network",
+    "images",
+    "membership",
+    "replication",
+    "handle",
+    "sessions",
+    "storage",
+    "security",
+    "peers",
+    "metrics",
+    "version",
+];
 
 /// For each module, the modules that it imports and the position of one such import.
 type Graph<'a> = BTreeMap<&'a str, BTreeMap<&'a str, String>>;
@@ -19,11 +40,11 @@ type Graph<'a> = BTreeMap<&'a str, BTreeMap<&'a str, String>>;
 pub(crate) fn violations(sources: &[Source]) -> Vec<Violation> {
     LAYERED
         .iter()
-        .flat_map(|folder| of_crate(folder, sources))
+        .flat_map(|(folder, layers)| of_crate(folder, layers, sources))
         .collect()
 }
 
-fn of_crate(folder: &str, sources: &[Source]) -> Vec<Violation> {
+fn of_crate(folder: &str, layers: &[&str], sources: &[Source]) -> Vec<Violation> {
     let files: Vec<_> = sources
         .iter()
         .filter_map(|source| Some((source, module_of(folder, &source.name)?)))
@@ -53,7 +74,13 @@ fn of_crate(folder: &str, sources: &[Source]) -> Vec<Violation> {
     }
     for (from, imports) in &graph {
         for (to, place) in imports {
-            if let Some(back) = shortest_path(&graph, to, from) {
+            let rank = |module| layers.iter().position(|it| it == module);
+            if !layers.is_empty() && rank(from).is_none_or(|own| rank(to) < Some(own)) {
+                report(
+                    place.clone(),
+                    format!("`{from}` imports `{to}`, which is not a lower layer"),
+                );
+            } else if let Some(back) = shortest_path(&graph, to, from) {
                 report(place.clone(), format!("module cycle: {from} -> {back}"));
             }
         }
@@ -64,7 +91,7 @@ fn of_crate(folder: &str, sources: &[Source]) -> Vec<Violation> {
 /// The top-level module of a file, and the file's depth below the crate root.
 fn module_of<'a>(folder: &str, file: &'a str) -> Option<(&'a str, usize)> {
     let path = file.strip_prefix(folder)?.strip_suffix(".rs")?;
-    if path == "lib" || path.ends_with("_tests") {
+    if path == "lib" || path.ends_with("tests") || path.starts_with("simulation/") {
         return None;
     }
     let mut parts = path.trim_end_matches("/mod").split('/');
@@ -143,7 +170,7 @@ mod tests {
             .iter()
             .map(|(name, text)| Source::new(&format!("src/{name}"), text, true))
             .collect();
-        of_crate("src/", &sources)
+        of_crate("src/", &[], &sources)
             .iter()
             .map(ToString::to_string)
             .collect()
@@ -165,6 +192,15 @@ mod tests {
                 "src/c/mod.rs:1: module cycle: c -> a -> b -> c"
             ]
         );
+    }
+
+    #[test]
+    fn a_layer_imports_only_lower_ones_even_without_a_cycle() {
+        let sources = [("src/a.rs", "use crate::b::B;"), ("src/b.rs", "")]
+            .map(|(name, text)| Source::new(name, text, true));
+        let count = |layers: &[&str]| of_crate("src/", layers, &sources).len();
+        assert_eq!(count(&["a", "b"]), 0);
+        assert_eq!([count(&["b", "a"]), count(&["a"]), count(&["b"])], [1; 3]);
     }
 
     #[test]

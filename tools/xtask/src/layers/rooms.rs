@@ -126,7 +126,15 @@ pub(crate) const ROOMS: &[Room] = &[
             "kelson-reconciler",
         ],
     ),
-room("kelson-package-tester", &["kelson-api-client", "kelson-model", "kelson-package-manager", "kelson-reconciler"]),
+    room(
+        "kelson-package-tester",
+        &[
+            "kelson-api-client",
+            "kelson-model",
+            "kelson-package-manager",
+            "kelson-reconciler",
+        ],
+    ),
     room("kelson-http-client", &[]),
     room("kelson-images", &["kelson-model", "kelson-trust"]),
     room(

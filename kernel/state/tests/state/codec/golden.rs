@@ -113,8 +113,8 @@ fn each_reply_has_the_bytes_of_its_golden() {
     assert_lines(&written, include_str!("golden/replies.hex"));
 }
 
-/// The chunks of the golden state: of each table those in the newest released version.
-fn golden_chunks() -> Vec<Chunk> {
+/// The chunks of the golden state: of each table those of a released cluster version.
+fn golden_chunks(release: u32) -> Vec<Chunk> {
     let golden = lines(include_str!("golden/tables.hex"));
     let chunk = |table: &Table| {
         let TableEncoding {
@@ -122,7 +122,7 @@ fn golden_chunks() -> Vec<Chunk> {
             name,
             since,
         } = table.form();
-        let version = u32::try_from(since.iter().rposition(|it| *it <= RELEASED)? + 1).unwrap();
+        let version = u32::try_from(since.iter().rposition(|it| *it <= release)? + 1).unwrap();
         let line = &golden[&(name.replace(' ', "-"), version)];
         let (rows, bytes) = line.split_once(':').unwrap();
         Some(Chunk {
@@ -149,15 +149,17 @@ fn each_unreleased_table_has_the_bytes_of_its_golden() {
 
 #[test]
 fn the_rows_of_each_table_are_read_and_written_as_their_golden_has_them() {
-    let golden = golden_chunks();
-    let mut state = SnapshotDecoder::default();
-    for chunk in &golden {
-        assert!(chunk.rows > 0, "table {} has no row", chunk.table);
-        state.add(chunk).unwrap();
+    for release in 2..=RELEASED {
+        let golden = golden_chunks(release);
+        let mut state = SnapshotDecoder::default();
+        for chunk in &golden {
+            assert!(chunk.rows > 0, "table {} has no row", chunk.table);
+            state.add(chunk).unwrap();
+        }
+        let state = state.finish().unwrap();
+        let written: Vec<Chunk> = chunks(&state).map(Result::unwrap).collect();
+        assert_eq!(written, golden);
     }
-    let state = state.finish().unwrap();
-    let written: Vec<Chunk> = chunks(&state).map(Result::unwrap).collect();
-    assert_eq!(written, golden);
 }
 
 #[test]

@@ -1,0 +1,29 @@
+//! The HTTP handlers, each named after its routes.
+
+pub(crate) mod audit;
+pub(crate) mod backup;
+pub(crate) mod backup_stream;
+pub(crate) mod ca;
+pub(crate) mod dependencies;
+pub(crate) mod endpoints;
+pub(crate) mod enrollment;
+pub(crate) mod frameworks;
+pub(crate) mod git;
+pub(crate) mod grants;
+pub(crate) mod history;
+pub(crate) mod images;
+pub(crate) mod logs;
+pub(crate) mod members;
+pub(crate) mod monitoring;
+pub(crate) mod packages;
+pub(crate) mod previews;
+pub(crate) mod queries;
+pub(crate) mod secrets;
+pub(crate) mod sources;
+pub(crate) mod streaming;
+pub(crate) mod task_access;
+pub(crate) mod tokens;
+pub(crate) mod upgrade;
+pub(crate) mod usage;
+pub(crate) mod why;
+pub(crate) mod writes;

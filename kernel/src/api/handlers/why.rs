@@ -1,0 +1,78 @@
+//! The HTTP handler of `kelson why`.
+
+use axum::Extension;
+use axum::extract::State as Shared;
+use kelson_kernel_runtime::blocking::blocking;
+use kelson_model::object::Namespace;
+use kelson_model::report::{LoopReport, LoopState};
+use kelson_model::view::{Explanation, WhyReport};
+use kelson_scheduling::explain::{
+    SeatSnapshot, explain_absent, explain_from_snapshot, explain_unhealthy,
+};
+use kelson_state::authz::Requester;
+use kelson_state::endpoints::explain_endpoints;
+
+use crate::api::http::{HttpError, HttpResult, QueryParams, reply};
+use crate::api::read_consistency;
+use crate::handle::kernel::Kernel;
+
+/// Reports blocked kernel loops, which affect every object.
+fn blocked(kernel: &Kernel) -> impl Iterator<Item = Explanation> {
+    let late = kernel.watchdog().unhealthy().into_iter();
+    let is_blocked = |one: &LoopReport| one.state == LoopState::Blocked;
+    late.filter(is_blocked).map(|one| Explanation {
+        reason: "KernelBlocked".to_owned(),
+        message: one.to_string(),
+    })
+}
+
+pub(crate) async fn why(
+    Shared(kernel): Shared<Kernel>,
+    Extension(who): Extension<Requester>,
+    params: QueryParams,
+) -> HttpResult {
+    let state = params.state(&kernel).await?;
+    let namespace = params
+        .namespace()?
+        .unwrap_or_else(Namespace::default_namespace);
+    let state = read_consistency::as_seen_by(&kernel, &who, state, Some(&namespace));
+    let found = params.object(&state).map(|object| object.key.clone());
+    let missing = match found {
+        Ok(object) => {
+            let (key, now) = (object.clone(), kernel.now());
+            // Hold the round lock only for this copy, not for the scan of agents and tasks.
+            let round_view = SeatSnapshot::capture(&state, &kernel.memory(), &key, now);
+            let limit = (!read_consistency::reads_all(&kernel, &who)).then_some(namespace);
+            let explain = move || {
+                let mut lines =
+                    explain_from_snapshot(&state, &round_view, &key, now).unwrap_or_default();
+                lines.extend(explain_unhealthy(&state, &key, limit.as_ref()));
+                let object = state.objects.get(&key);
+                lines.extend(
+                    object
+                        .into_iter()
+                        .flat_map(|it| explain_endpoints(&state, it)),
+                );
+                lines
+            };
+            let lines = blocking(explain).await;
+            let lines = lines.map_err(|error| HttpError::unavailable(error.to_string()))?;
+            return reply(WhyReport {
+                object,
+                lines: blocked(&kernel).chain(lines).collect(),
+            });
+        }
+        Err(missing) => missing,
+    };
+    // A source may know of an object that was never accepted. The kind is optional in that case.
+    let Some(name) = &params.name else {
+        return Err(missing);
+    };
+    match explain_absent(&state, params.kind.as_deref(), &namespace, name) {
+        Some(absent) => reply(WhyReport {
+            object: absent.key,
+            lines: blocked(&kernel).chain(absent.lines).collect(),
+        }),
+        None => Err(missing),
+    }
+}

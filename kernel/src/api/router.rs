@@ -1,0 +1,79 @@
+//! Builds the HTTP router from the table in `routes.rs`.
+
+use axum::extract::DefaultBodyLimit;
+use axum::handler::Handler;
+use axum::middleware::{from_fn, from_fn_with_state};
+use axum::routing::{MethodRouter, get, post};
+use axum::{Extension, Router};
+
+use crate::api::auth::origin_check::reject_cross_origin;
+use crate::api::auth::read_audit::ReadAudit;
+use crate::api::forward::to_leader;
+use crate::api::handlers::frameworks::TenantQueries;
+use crate::api::handlers::task_access::AuditedForwards;
+use crate::api::lists::statuses::StatusCache;
+use crate::api::openapi::operation::Operation;
+use crate::api::routes::routes;
+use crate::handle::kernel::Kernel;
+
+/// Largest body of a request: a plan of many objects.
+const MAX_BODY: usize = 64 << 20;
+
+/// A documented operation and its handler.
+pub(super) struct Route {
+    pub(super) operation: Operation,
+    handler: MethodRouter<Kernel>,
+    needs_leader: bool,
+}
+
+impl Operation {
+    /// Routes the operation to a handler.
+    pub(super) fn to<T: 'static>(self, handler: impl Handler<T, Kernel>) -> Route {
+        let handler = if self.method == "post" {
+            post(handler)
+        } else {
+            get(handler)
+        };
+        Route {
+            operation: self,
+            handler,
+            needs_leader: false,
+        }
+    }
+}
+
+impl Route {
+    /// Has followers forward the request to the leader.
+    pub(super) fn on_leader(mut self) -> Self {
+        self.needs_leader = true;
+        self
+    }
+
+    /// Lowers the size limit of the body, as an unauthenticated route must.
+    pub(super) fn body_limit(mut self, bytes: usize) -> Self {
+        self.handler = self.handler.layer(DefaultBodyLimit::max(bytes));
+        self
+    }
+}
+
+pub(super) fn router(kernel: Kernel) -> Router {
+    let router = routes().fold(Router::new(), |router, route| {
+        let handler = match route.needs_leader {
+            true => route
+                .handler
+                .route_layer(from_fn_with_state(kernel.clone(), to_leader)),
+            false => route.handler,
+        };
+        router.route(route.operation.path, handler)
+    });
+    #[cfg(feature = "faults")]
+    let router = crate::api::next_version::with_notes(router);
+    router
+        .layer(Extension(AuditedForwards::default()))
+        .layer(Extension(ReadAudit::default()))
+        .layer(Extension(StatusCache::default()))
+        .layer(Extension(TenantQueries::default()))
+        .layer(DefaultBodyLimit::max(MAX_BODY))
+        .layer(from_fn(reject_cross_origin))
+        .with_state(kernel)
+}

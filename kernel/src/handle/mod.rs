@@ -1,0 +1,12 @@
+//! The `Kernel` handle, through which the layers above read the state, propose commands and reach
+//! agents.
+
+pub(crate) mod agent_streams;
+pub(crate) mod cluster_clock;
+pub(crate) mod config;
+pub(crate) mod kernel;
+pub(crate) mod leader_term;
+pub(crate) mod proposals;
+pub(crate) mod status_batching;
+pub(crate) mod throttled_watch;
+pub(crate) mod volume_owner;

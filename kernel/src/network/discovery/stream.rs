@@ -1,0 +1,174 @@
+//! The gRPC service: reads an agent's interests and sends its changes in bounded messages.
+
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::Duration;
+
+use futures_util::stream::BoxStream;
+use futures_util::{StreamExt, stream};
+use kelson_model::discovery::{Change, Interest};
+use kelson_proto::PAGE;
+use kelson_proto::v1::discovery_server::Discovery;
+use kelson_proto::v1::{DiscoveryBatch, DiscoveryRequest};
+use kelson_state::authz::Requester;
+use tokio::sync::{mpsc, watch};
+use tokio::time::{interval, timeout};
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Request, Response, Status, Streaming};
+
+use super::hub::{Hub, current_index};
+use super::subscription::Subscription;
+use crate::handle::kernel::Kernel;
+
+/// The time between two empty batches, by which an agent detects a dead member.
+const KEEP_ALIVE: Duration = Duration::from_secs(10);
+/// How long an agent may take to open its stream, or to accept one message.
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+type Batches = mpsc::Sender<Result<DiscoveryBatch, Status>>;
+
+/// Serves `kelson.v1.Discovery`.
+pub(crate) struct DiscoveryService {
+    kernel: Kernel,
+    /// The streams own the hub.
+    hub: Mutex<Weak<Hub>>,
+    /// Its sender is dropped when the API shuts down, which waits for all streams to end.
+    serving: watch::Receiver<()>,
+}
+
+impl DiscoveryService {
+    pub(crate) fn new(kernel: Kernel, serving: watch::Receiver<()>) -> Self {
+        Self {
+            kernel,
+            hub: Mutex::default(),
+            serving,
+        }
+    }
+
+    fn hub(&self) -> Arc<Hub> {
+        let mut shared = self.hub.lock().unwrap_or_else(PoisonError::into_inner);
+        let running = shared.upgrade().filter(|it| it.is_running());
+        let hub = running.unwrap_or_else(|| Arc::new(Hub::start(self.kernel.clone())));
+        *shared = Arc::downgrade(&hub);
+        hub
+    }
+}
+
+#[tonic::async_trait]
+impl Discovery for DiscoveryService {
+    type WatchStream = ReceiverStream<Result<DiscoveryBatch, Status>>;
+
+    async fn watch(
+        &self,
+        request: Request<Streaming<DiscoveryRequest>>,
+    ) -> Result<Response<Self::WatchStream>, Status> {
+        let who = request
+            .extensions()
+            .get::<Requester>()
+            .cloned()
+            .unwrap_or(Requester::Stranger(None));
+        let mut requests = request.into_inner();
+        let first = timeout(TIMEOUT, requests.message())
+            .await
+            .unwrap_or(Ok(None))?;
+        let first = first.ok_or_else(|| Status::invalid_argument("the stream has no request"))?;
+        let Interest::Open {
+            services,
+            is_ingress,
+        } = interest_of(&first)?
+        else {
+            return Err(Status::invalid_argument("the first request must be `open`"));
+        };
+        let index = current_index(&self.kernel).await?;
+        let mut subscription =
+            Subscription::new(self.hub().register(index, is_ingress).await?, first.host);
+        for name in services {
+            subscription.add(name)?;
+        }
+        let tls = match is_ingress {
+            true => crate::network::ingress::tls_changes(self.kernel.clone(), who)
+                .fuse()
+                .boxed(),
+            false => stream::pending().boxed(),
+        };
+        let (batches, receiver) = mpsc::channel(1);
+        let mut serving = self.serving.clone();
+        tokio::spawn(async move {
+            let outcome = tokio::select! {
+                outcome = serve(subscription, requests, tls, &batches) => outcome,
+                _ = serving.changed() => Err(Status::unavailable("this member is shutting down")),
+            };
+            if let Err(status) = outcome {
+                tracing::debug!(reason = status.message(), "a discovery stream failed");
+                // An agent that has gone or does not read sees only the end of the stream.
+                let _ = batches.send_timeout(Err(status), TIMEOUT).await;
+            }
+        });
+        Ok(Response::new(ReceiverStream::new(receiver)))
+    }
+}
+
+fn interest_of(request: &DiscoveryRequest) -> Result<Interest, Status> {
+    serde_json::from_slice(&request.interest)
+        .map_err(|error| Status::invalid_argument(format!("invalid interest: {error}")))
+}
+
+/// Runs until the agent closes either direction.
+async fn serve(
+    mut subscription: Subscription,
+    mut requests: Streaming<DiscoveryRequest>,
+    mut tls: BoxStream<'static, Vec<Change>>,
+    batches: &Batches,
+) -> Result<(), Status> {
+    let mut keep_alive = interval(KEEP_ALIVE);
+    keep_alive.reset();
+    loop {
+        let changes = subscription.changes()?;
+        if !changes.is_empty() {
+            send(batches, changes).await?;
+        }
+        tokio::select! {
+            () = subscription.registration.changed() => {}
+            request = requests.message() => match request?.as_ref().map(interest_of).transpose()? {
+                Some(Interest::Add(name)) => subscription.add(name)?,
+                Some(Interest::Remove(name)) => subscription.registration.set(name, false),
+                Some(Interest::Open { .. }) => {
+                    return Err(Status::invalid_argument("the stream is already open"));
+                }
+                None => return Ok(()),
+            },
+            Some(changes) = tls.next() => send(batches, changes).await?,
+            _ = keep_alive.tick() => send(batches, Vec::new()).await?,
+            () = batches.closed() => return Ok(()),
+        }
+    }
+}
+
+/// Sends one JSON list, or several if the changes exceed a page.
+async fn send(batches: &Batches, changes: Vec<Change>) -> Result<(), Status> {
+    let mut changes = changes.into_iter();
+    loop {
+        let mut json = vec![b'['];
+        while json.len() < PAGE
+            && let Some(change) = changes.next()
+        {
+            if json.len() > 1 {
+                json.push(b',');
+            }
+            serde_json::to_writer(&mut json, &change)
+                .map_err(|error| Status::internal(error.to_string()))?;
+        }
+        json.push(b']');
+        let sent = batches
+            .send_timeout(
+                Ok(DiscoveryBatch {
+                    changes: json.into(),
+                }),
+                TIMEOUT,
+            )
+            .await;
+        sent.map_err(|_| Status::deadline_exceeded("the agent does not read its stream"))?;
+        if changes.as_slice().is_empty() {
+            return Ok(());
+        }
+    }
+}

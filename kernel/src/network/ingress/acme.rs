@@ -1,0 +1,177 @@
+//! Orders certificates, and stores them encrypted in the replicated state.
+//!
+//! *Guarantees*: no private key is in the log, a snapshot or a backup unencrypted. *Caveats*: an
+//! order in progress is lost with the leader; the next leader places a new one.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use kelson_kernel_runtime::blocking::blocking;
+use kelson_model::object::ObjectKey;
+use kelson_model::pool::AcmeIssuer;
+use kelson_model::secret::{SecretName, key_id};
+use kelson_state::command::{Command, RecordAcme};
+use kelson_state::record::{AcmeRecord, IssuedCertificate};
+use kelson_state::{Reply, State};
+use kelson_trust::{AcmeAccount, AcmeError, Plaintext, ServerCertificate};
+use tokio::time::sleep;
+use tracing::warn;
+
+use crate::handle::kernel::Kernel;
+use crate::handle::leader_term::LeaderTerm;
+use crate::replication::secret_keys::secret_recipient;
+use crate::security::secret_error::OpenSecretError;
+
+/// Lets a new Route or account reach the ingress nodes before the CA validates.
+const PROPAGATION: Duration = Duration::from_secs(1);
+/// Limits the rate of new accounts at a CA that keeps losing them.
+const REREGISTRATION: Duration = Duration::from_secs(5);
+/// Lets the cluster keys reach a new member before a record counts as lost.
+const KEY_ARRIVAL: Duration = Duration::from_secs(30);
+
+/// The cluster's CA, with the AgentPool that configures it.
+pub(super) fn issuer(state: &State) -> Option<(ObjectKey, AcmeIssuer)> {
+    state
+        .ingress_pools()
+        .find_map(|(key, pool)| Some((key.clone(), pool.ingress?.acme?)))
+}
+
+pub(super) async fn register(
+    kernel: &LeaderTerm,
+    pool: &ObjectKey,
+    issuer: &AcmeIssuer,
+) -> Result<(), String> {
+    let recipient = secret_recipient(kernel).await?;
+    let (account, credentials) = AcmeAccount::register(issuer).await.map_err(message)?;
+    let record = AcmeRecord {
+        directory: issuer.directory.clone(),
+        thumbprint: account.thumbprint().to_owned(),
+        key_id: key_id(&recipient),
+        encrypted: encrypt(pool, credentials.expose().as_bytes(), recipient).await?,
+        certificate: None,
+    };
+    store(kernel, pool, Some(record)).await
+}
+
+/// The certificate that a Route needs.
+#[derive(Clone, PartialEq)]
+pub(super) struct Order {
+    pub(super) pool: ObjectKey,
+    pub(super) issuer: AcmeIssuer,
+    pub(super) hosts: Vec<String>,
+}
+
+impl Order {
+    pub(super) async fn place(&self, kernel: &LeaderTerm, route: &ObjectKey) -> Result<(), String> {
+        sleep(PROPAGATION).await;
+        let recipient = secret_recipient(kernel).await?;
+        let account = kernel.state().acme.get(&self.pool).cloned();
+        let account = account.ok_or("the ACME account has been deleted")?;
+        let credentials = decrypt(kernel, &self.pool, &account)
+            .await
+            .map_err(message)?;
+        let ordering = async {
+            let account = AcmeAccount::restore(&self.issuer, credentials.expose()).await?;
+            account.order(&self.hosts).await
+        };
+        let pem = ordering.await;
+        // The controller then registers one account for all Routes.
+        if matches!(pem, Err(AcmeError::UnknownAccount)) {
+            warn!(object = %self.pool, "the ACME CA does not know the account; replacing it");
+            sleep(REREGISTRATION).await;
+            store(kernel, &self.pool, None).await?;
+        }
+        let pem = pem.map_err(message)?;
+        let issued = ServerCertificate::from_pem(pem.expose().as_bytes());
+        let issued = issued.map_err(|why| format!("the CA's response is unusable: {why}"))?;
+        let record = AcmeRecord {
+            key_id: key_id(&recipient),
+            encrypted: encrypt(route, pem.expose().as_bytes(), recipient).await?,
+            certificate: Some(IssuedCertificate {
+                hosts: self.hosts.clone(),
+                not_before: issued.not_before,
+                not_after: issued.not_after,
+            }),
+            ..AcmeRecord::clone(&account)
+        };
+        store(kernel, route, Some(record)).await
+    }
+}
+
+/// Encrypts a record for the newest key. One that no key decrypts is deleted, and so replaced.
+pub(super) async fn reencrypt(
+    kernel: &LeaderTerm,
+    owner: &ObjectKey,
+    record: &AcmeRecord,
+) -> Result<(), String> {
+    if !kernel
+        .secret_keys()
+        .iter()
+        .any(|it| it.key == record.key_id)
+    {
+        sleep(KEY_ARRIVAL).await;
+    }
+    let value = match decrypt(kernel, owner, record).await {
+        Err(OpenSecretError::File(error)) => {
+            warn!(object = %owner, %error, "cannot decrypt an ACME record; replacing it");
+            return store(kernel, owner, None).await;
+        }
+        other => other.map_err(message)?,
+    };
+    let recipient = secret_recipient(kernel).await?;
+    let record = AcmeRecord {
+        key_id: key_id(&recipient),
+        encrypted: encrypt(owner, value.expose(), recipient).await?,
+        ..record.clone()
+    };
+    store(kernel, owner, Some(record)).await
+}
+
+pub(super) async fn store(
+    kernel: &LeaderTerm,
+    owner: &ObjectKey,
+    record: Option<AcmeRecord>,
+) -> Result<(), String> {
+    let command = RecordAcme {
+        owner: owner.clone(),
+        record: record.map(Arc::new),
+    };
+    if let Reply::Refused(refusal) = kernel
+        .propose(Command::RecordAcme(command))
+        .await
+        .map_err(message)?
+    {
+        return Err(refusal.message);
+    }
+    Ok(())
+}
+
+pub(super) async fn decrypt(
+    kernel: &Kernel,
+    owner: &ObjectKey,
+    record: &AcmeRecord,
+) -> Result<Plaintext, OpenSecretError> {
+    let file = record.encrypted.clone().into_bytes();
+    kernel.open_secret_file(&secret_name(owner), file).await
+}
+
+async fn encrypt(owner: &ObjectKey, value: &[u8], recipient: String) -> Result<String, String> {
+    let (name, value) = (
+        secret_name(owner),
+        Plaintext::new(value.to_vec()).map_err(message)?,
+    );
+    let file = blocking(move || kelson_trust::encrypt(&name, &value, &[recipient])).await;
+    file.map_err(message)?.map_err(message)
+}
+
+/// Not a valid name, so neither a manifest nor `kelson secret show` can refer to it.
+fn secret_name(owner: &ObjectKey) -> SecretName {
+    SecretName {
+        namespace: owner.namespace.clone(),
+        name: format!("acme.{}.{}", owner.kind, owner.name),
+    }
+}
+
+fn message(error: impl ToString) -> String {
+    error.to_string()
+}

@@ -1,0 +1,5 @@
+//! The control plane of service networking: endpoints for the proxies, and Routes with their
+//! certificates.
+
+pub(crate) mod discovery;
+pub(crate) mod ingress;
