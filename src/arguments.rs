@@ -20,15 +20,15 @@ use crate::{commands, processes};
 Exit codes: 0 success; 1 check failed; 2 usage or local setup error; 3 cannot connect; \
 4 timed out; 5 refused; 130 interrupted.")]
 pub(crate) struct Arguments {
-    /// What every verb takes.
+    /// The global flags.
     #[command(flatten)]
     pub(crate) common: Common,
     /// What to do.
     #[command(subcommand)]
-    pub(crate) verb: Verb,
+    pub(crate) verb: CliCommand,
 }
 
-/// What every verb takes.
+/// The global flags.
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Global options")]
 pub(crate) struct Common {
@@ -97,7 +97,7 @@ impl Common {
 /// What to do.
 #[derive(Debug, Subcommand)]
 #[expect(clippy::large_enum_variant, reason = "there is one value per process")]
-pub(crate) enum Verb {
+pub(crate) enum CliCommand {
     /// Create a repository with an example Service
     Init(commands::manifests::init::Init),
     /// Run a local development cluster that tracks a git repository
@@ -191,7 +191,7 @@ pub(crate) enum Verb {
     /// Pin a source to a revision
     Pin(commands::gitops::overrides::Pin),
     /// Remove a pin or rollback
-    Unpin(commands::gitops::source::Which),
+    Unpin(commands::gitops::source::SourceFlag),
     /// Pin a source to the healthy revision before its last change
     Rollback(commands::gitops::overrides::Rollback),
     /// Promote the preceding environment's revision immediately
@@ -353,7 +353,7 @@ mod tests {
     fn dev_takes_text_and_a_port_range() {
         let arguments = parse("kelson dev repo -o text --port-range 21000-21099").unwrap();
         assert_eq!(arguments.common.output, Output::Table);
-        let Verb::Dev(dev) = arguments.verb else {
+        let CliCommand::Dev(dev) = arguments.verb else {
             panic!("not dev")
         };
         assert_eq!((dev.port_range.first, dev.port_range.last), (21000, 21099));

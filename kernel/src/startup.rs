@@ -40,7 +40,9 @@ impl Kernel {
         if self.state().cluster.is_empty() {
             let cluster = self.member().cluster().to_string();
             let found = BootstrapCluster { cluster };
-            leader_term.propose(Command::FoundCluster(found)).await?;
+            leader_term
+                .propose(Command::BootstrapCluster(found))
+                .await?;
         }
         if self.member().members().len() > 1 {
             return Ok(());

@@ -97,7 +97,7 @@ async fn a_removal_that_cannot_be_done_holds_up_no_other_change_and_is_done_when
     let start = start();
     let first = alone(&start).await;
     // As where two are removed at the same moment.
-    let dismiss = Command::DismissMember(RemoveMember { member: first.id() });
+    let dismiss = Command::RemoveMember(RemoveMember { member: first.id() });
     first.kernel.propose(dismiss).await.unwrap();
     let second = start.join(&first, "b").await;
     until("the second is the only voter", async || {

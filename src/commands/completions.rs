@@ -8,7 +8,7 @@ use crate::arguments::Arguments;
 use crate::exit::Exit;
 use crate::output::emit;
 
-/// What may be typed behind `completions`.
+/// The arguments of `completions`.
 #[derive(Debug, Args)]
 pub(crate) struct Completions {
     /// The shell

@@ -8,7 +8,7 @@ use crate::context::Context;
 use crate::exit::Exit;
 use crate::output::print;
 
-/// What may be typed behind `version`.
+/// The arguments of `version`.
 #[derive(Debug, Args)]
 pub(crate) struct Version {}
 

@@ -21,7 +21,7 @@ pub(crate) enum Format {
     Wide,
 }
 
-/// What may be typed behind `-o`: the forms of every answer, and those of one verb.
+/// The values of `-o`: the common formats, and those of single commands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
 pub(crate) enum Output {
     /// Human-readable table.

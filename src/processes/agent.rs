@@ -24,24 +24,24 @@ use crate::exit::{Exit, Failure};
 /// The default kernel address.
 const DEFAULT_KERNEL_ADDRESS: &str = "127.0.0.1:7460";
 
-/// What may be typed behind `agent`.
+/// The arguments of `agent`.
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
 pub(crate) struct Agent {
     #[command(subcommand)]
-    verb: Option<AgentVerb>,
+    verb: Option<AgentAction>,
     #[command(flatten)]
     run: Option<Run>,
 }
 
 /// What makes an agent, before running it.
 #[derive(Debug, Subcommand)]
-enum AgentVerb {
+enum AgentAction {
     /// Join a cluster with a token and run the agent
     Join(Join),
 }
 
-/// What may be typed behind `agent join`.
+/// The arguments of `agent join`.
 #[derive(Debug, Args)]
 struct Join {
     /// Comma-separated member addresses
@@ -63,7 +63,7 @@ struct Join {
     run: Run,
 }
 
-/// What may be typed to run an agent.
+/// The flags of a running agent.
 #[derive(Debug, Args)]
 // clap leaves the group of a struct with a flattened field empty; `Option<Run>` needs a member.
 #[group(args = ["data_dir"])]
@@ -188,7 +188,7 @@ pub(crate) async fn run(arguments: Agent) -> Result<Exit> {
     kelson_agent::set_descriptors_cloexec();
     log::start()?;
     match (arguments.verb, arguments.run) {
-        (Some(AgentVerb::Join(join_arguments)), _) => {
+        (Some(AgentAction::Join(join_arguments)), _) => {
             join(&join_arguments).await?;
             start(join_arguments.run).await
         }

@@ -17,7 +17,7 @@ use kelson_trust::{
 
 use super::kernel::start_member;
 use super::log;
-use super::member_endpoint::{MemberEndpoint, Typed, with_chosen_port};
+use super::member_endpoint::{EndpointFlags, MemberEndpoint, with_chosen_port};
 use crate::exit::{Exit, Failure};
 use crate::output::eprint_line;
 
@@ -28,7 +28,7 @@ const INIT: &str = "kernel init";
 /// The administrator's credentials file.
 const ADMIN_CREDENTIALS: &str = "admin.credentials";
 
-/// What may be typed behind `kernel init`.
+/// The arguments of `kernel init`.
 #[derive(Debug, Args)]
 pub(crate) struct Init {
     /// Data directory of the first member, created if missing
@@ -40,7 +40,7 @@ pub(crate) struct Init {
     )]
     data_dir: PathBuf,
     #[command(flatten)]
-    whereabouts: Typed,
+    endpoint_flags: EndpointFlags,
     /// Public key from `kelson cluster key` that must sign upgrade binaries [default: none, so
     /// upgrades are manual]
     #[arg(long, value_name = "SIGNER")]
@@ -51,7 +51,7 @@ pub(crate) struct Init {
 /// administrator's credentials.
 pub(crate) async fn init(arguments: Init) -> Result<Exit> {
     log::start()?;
-    let bootstrap = Bootstrap::begin(&arguments.data_dir, &arguments.whereabouts, INIT)?;
+    let bootstrap = Bootstrap::begin(&arguments.data_dir, &arguments.endpoint_flags, INIT)?;
     bootstrap.finish(arguments.signer.as_ref()).await?;
     Ok(Exit::Success)
 }
@@ -71,7 +71,7 @@ impl<'a> Bootstrap<'a> {
     ///
     /// # Errors
     /// It is not empty, or the member's address is unknown.
-    pub(crate) fn begin(data_dir: &'a Path, flags: &Typed, command: &str) -> Result<Self> {
+    pub(crate) fn begin(data_dir: &'a Path, flags: &EndpointFlags, command: &str) -> Result<Self> {
         let listen = flags.listen.as_deref();
         let listen = listen.ok_or_else(|| Failure::usage("no listen address; pass --listen"))?;
         let endpoint = MemberEndpoint::new(flags, None, &with_chosen_port(listen)?)?;

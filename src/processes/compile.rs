@@ -12,7 +12,7 @@ use crate::output::eprint_line;
 /// The subcommand that the sandbox host invokes.
 const SUBCOMMAND: &str = "compile-component";
 
-/// What may be typed behind `compile-component`.
+/// The arguments of `compile-component`.
 #[derive(Debug, Args)]
 pub(crate) struct CompileComponent {
     /// The component

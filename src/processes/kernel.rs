@@ -49,7 +49,7 @@ use super::joining::JoinOptions;
 use super::kernel_options::Run;
 use super::listener;
 use super::log;
-use super::member_endpoint::Typed;
+use super::member_endpoint::EndpointFlags;
 use super::member_identity::{resolve_identity, update_endpoint};
 use super::shutdown::ShutdownSignals;
 use super::sources;
@@ -73,29 +73,29 @@ const COMPONENT_LOAD_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long open connections may take to close.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// What may be typed behind `kernel`.
+/// The arguments of `kernel`.
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
 pub(crate) struct Kernel {
     #[command(subcommand)]
-    verb: Option<KernelVerb>,
+    verb: Option<KernelAction>,
     #[command(flatten)]
     run: Option<Run>,
     // Beside them: clap sees no optional group that has another one in it.
     #[command(flatten)]
-    whereabouts: Typed,
+    endpoint_flags: EndpointFlags,
 }
 
 /// What makes a member.
 #[derive(Debug, Subcommand)]
-enum KernelVerb {
+enum KernelAction {
     /// Initialize a cluster with this node as its first member
     Init(Init),
     /// Join a cluster with a token and run as a member
     Join(Box<Join>),
 }
 
-/// What may be typed behind `kernel join`.
+/// The arguments of `kernel join`.
 #[derive(Debug, Args)]
 struct Join {
     /// Comma-separated member addresses
@@ -112,7 +112,7 @@ struct Join {
     #[command(flatten)]
     run: Run,
     #[command(flatten)]
-    whereabouts: Typed,
+    endpoint_flags: EndpointFlags,
 }
 
 /// The record that the process prints and writes to `kernel.json` once its API is ready.
@@ -127,24 +127,24 @@ pub(crate) struct Listening {
 
 pub(crate) async fn run(arguments: Kernel) -> Result<Exit> {
     match (arguments.verb, arguments.run) {
-        (Some(KernelVerb::Init(init)), _) => bootstrap::init(init).await,
-        (Some(KernelVerb::Join(join)), _) => {
+        (Some(KernelAction::Init(init)), _) => bootstrap::init(init).await,
+        (Some(KernelAction::Join(join)), _) => {
             let token = parse_token(&join.token)?;
             let join_options = JoinOptions {
                 addresses: &join.member,
                 token: &token,
                 takes_over: false,
             };
-            serve(join.run, &join.whereabouts, Some(join_options)).await
+            serve(join.run, &join.endpoint_flags, Some(join_options)).await
         }
-        (None, Some(run)) => serve(run, &arguments.whereabouts, None).await,
+        (None, Some(run)) => serve(run, &arguments.endpoint_flags, None).await,
         (None, None) => Err(Failure::usage("no data directory; pass --data-dir FOLDER").into()),
     }
 }
 
 async fn serve(
     arguments: Run,
-    flags: &Typed,
+    flags: &EndpointFlags,
     join_options: Option<JoinOptions<'_>>,
 ) -> Result<Exit> {
     log::start()?;
@@ -157,7 +157,7 @@ async fn serve(
 async fn run_member(
     running: &RunningBinary,
     arguments: Run,
-    flags: &Typed,
+    flags: &EndpointFlags,
     join_options: Option<JoinOptions<'_>>,
 ) -> Result<Option<ReplacementOrder>> {
     let mut signals = ShutdownSignals::watch(arguments.supervised)?;
@@ -200,8 +200,8 @@ async fn run_member(
             "without --repo, only declared sources are synced while this member is the leader"
         );
     }
-    if let Some(entrance) = network.entrance {
-        api::spawn_acceptor(&member, entrance);
+    if let Some(acceptor) = network.acceptor {
+        api::spawn_acceptor(&member, acceptor);
     }
     let repositories = Arc::new(super::git_port::MemberRepositories {
         local: arguments.local_source(),
@@ -438,7 +438,7 @@ fn announce(data_dir: &Path, address: SocketAddr, is_secure: bool) -> Result<()>
 /// clients of this kernel, except that they share its sandbox.
 fn reconcilers(arguments: &Run, own: &Dialer) -> Vec<LeaderLoop> {
     let local = arguments.local_source();
-    let local_duty = local.clone().map(|config| {
+    let local_loop = local.clone().map(|config| {
         if let Err(error) = config.open() {
             tracing::warn!(%error, "--repo is not synced while this member is the leader");
         }
@@ -448,11 +448,11 @@ fn reconcilers(arguments: &Run, own: &Dialer) -> Vec<LeaderLoop> {
         })
     });
     let own = own.clone();
-    let declared_duty = LeaderLoop::new("sources", move |term| {
+    let declared_loop = LeaderLoop::new("sources", move |term| {
         let home = sources::home(term.kernel());
         sources::sync_declared_sources(term, home, local.clone(), own.clone())
     });
-    local_duty.into_iter().chain([declared_duty]).collect()
+    local_loop.into_iter().chain([declared_loop]).collect()
 }
 
 /// The hooks that connect a sync loop to this member.

@@ -13,7 +13,7 @@ use super::registry_flags::RegistryFlags;
 use super::web_ui::WebUiFlags;
 use crate::exit::Failure;
 
-/// What may be typed to run a member.
+/// The flags of a running member.
 #[derive(Debug, Args)]
 // clap leaves the group of a struct with a flattened field empty; `Option<Run>` needs a member.
 #[group(args = ["data_dir"])]

@@ -16,7 +16,7 @@ use tokio::net::TcpListener;
 
 use super::joining::{JoinOptions, join_as_member};
 use super::loopback::{ensure_loopback, reachable};
-use super::member_endpoint::{MemberEndpoint, Typed, with_bound_port};
+use super::member_endpoint::{EndpointFlags, MemberEndpoint, with_bound_port};
 use super::member_identity::MemberCredentials;
 use crate::exit::Failure;
 
@@ -29,7 +29,7 @@ pub(super) struct MemberListener {
     pub(super) listener: Listener,
     /// With TLS, the acceptor in front of the listener, which separates member connections from
     /// others.
-    pub(super) entrance: Option<PortAcceptor>,
+    pub(super) acceptor: Option<PortAcceptor>,
     /// The bound address.
     pub(super) address: SocketAddr,
     /// Its name and advertised address.
@@ -52,7 +52,7 @@ pub(super) struct MemberListener {
 /// is rejected, or the certificate is unusable.
 pub(super) async fn open(
     data_dir: &Path,
-    flags: &Typed,
+    flags: &EndpointFlags,
     join_options: Option<JoinOptions<'_>>,
 ) -> Result<MemberListener> {
     let files = raise_open_file_limit();
@@ -78,7 +78,7 @@ pub(super) async fn open(
     let Some((identity, bundle)) = trust_directory.load()? else {
         return Ok(MemberListener {
             listener: Listener::plain(tcp)?,
-            entrance: None,
+            acceptor: None,
             address,
             endpoint,
             certified: None,
@@ -99,10 +99,10 @@ pub(super) async fn open(
         client: client.clone(),
         ca_changes: trust.watch(),
     };
-    let (entrance, listener) = PortAcceptor::new(tcp, server, ListenerLimits::within(files))?;
+    let (acceptor, listener) = PortAcceptor::new(tcp, server, ListenerLimits::within(files))?;
     Ok(MemberListener {
         listener,
-        entrance: Some(entrance),
+        acceptor: Some(acceptor),
         address,
         endpoint,
         certified: Some(MemberCredentials {

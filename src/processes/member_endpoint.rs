@@ -17,9 +17,9 @@ const FILE: &str = "member.json";
 /// Maximum size of [`FILE`].
 const MAX_FILE_BYTES: u64 = 64 << 10;
 
-/// What may be typed of it.
+/// The member's name and addresses.
 #[derive(Debug, Clone, Default, Args)]
-pub(crate) struct Typed {
+pub(crate) struct EndpointFlags {
     /// Listen address for members, agents and clients; port 0 picks a free port [default: the
     /// previous address, or 127.0.0.1:7460]
     #[arg(long, value_name = "HOST:PORT")]
@@ -50,7 +50,7 @@ impl MemberEndpoint {
     ///
     /// # Errors
     /// An address is invalid, or the advertised one is a wildcard.
-    pub(crate) fn new(given: &Typed, saved: Option<&Self>, listen: &str) -> Result<Self> {
+    pub(crate) fn new(given: &EndpointFlags, saved: Option<&Self>, listen: &str) -> Result<Self> {
         let parse = |text: &str| {
             text.parse::<Address>()
                 .map_err(|error| Failure::usage(error.to_string()).with_hint("write HOST:PORT"))
@@ -161,8 +161,8 @@ mod tests {
     #![expect(clippy::unwrap_used, reason = "tests")]
     use super::*;
 
-    fn given(listen: Option<&str>, advertise: Option<&str>) -> Typed {
-        Typed {
+    fn given(listen: Option<&str>, advertise: Option<&str>) -> EndpointFlags {
+        EndpointFlags {
             listen: listen.map(str::to_owned),
             advertise: advertise.map(str::to_owned),
             name: None,

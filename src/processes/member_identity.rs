@@ -133,13 +133,13 @@ mod tests {
     #![expect(clippy::unwrap_used, reason = "tests")]
     use kelson_kernel::raft::claim_directory;
 
-    use super::super::member_endpoint::Typed;
+    use super::super::member_endpoint::EndpointFlags;
     use super::*;
 
     #[test]
     fn a_directory_that_lost_its_certificate_does_not_bootstrap_a_new_cluster() {
         let folder = tempfile::tempdir().unwrap();
-        let own = MemberEndpoint::new(&Typed::default(), None, "127.0.0.1:7460").unwrap();
+        let own = MemberEndpoint::new(&EndpointFlags::default(), None, "127.0.0.1:7460").unwrap();
         let place = resolve_identity(folder.path(), &own, None).unwrap();
         assert_eq!(
             (place.member.0, place.bootstrap_mode),

@@ -67,7 +67,7 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
 /// The delay before retrying to declare an agent with fenced tasks gone.
 const FENCE_RETRY_DELAY: Duration = Duration::from_secs(5);
 
-/// What may be typed behind `simulate`.
+/// The arguments of `simulate`.
 #[derive(Debug, Args)]
 pub(crate) struct Simulate {
     /// Start a dedicated, empty kernel that tracks this repository [default: join --addr or this

@@ -184,7 +184,7 @@ async fn record_delivered(
         for delivery in started {
             delivery.settled(super::kernel::notify_supervisor).await;
         }
-        let notified = Command::RecordTold(RecordNotified { number });
+        let notified = Command::RecordNotified(RecordNotified { number });
         if let Err(error) = term.propose(notified).await {
             tracing::debug!(%error, number, "the next leader may repeat this notification");
         }

@@ -77,7 +77,7 @@ pub struct Mailbox {
     taken: u64,
     /// Whether `taken` must be reported to the kernel.
     #[serde(skip)]
-    is_taken_news: bool,
+    has_unreported_ack: bool,
 }
 
 impl Mailbox {
@@ -131,7 +131,7 @@ impl Mailbox {
         self.unsaid.drain(..recorded.min(self.unsaid.len()));
         if again {
             self.sent = self.last_acknowledged();
-            self.is_taken_news = self.taken > 0;
+            self.has_unreported_ack = self.taken > 0;
         }
     }
 
@@ -145,7 +145,7 @@ impl Mailbox {
     pub fn deliver(&mut self, first: u64, messages: Vec<String>) {
         for (number, text) in (first..).zip(messages) {
             if number <= self.taken {
-                self.is_taken_news = true;
+                self.has_unreported_ack = true;
                 continue;
             }
             // Re-serialize, so that the message is one line however it was formatted.
@@ -170,7 +170,7 @@ impl Mailbox {
         if number > self.taken {
             self.taken = number;
             self.told = self.told.split_off(&number.saturating_add(1));
-            self.is_taken_news = true;
+            self.has_unreported_ack = true;
         }
     }
 
@@ -184,13 +184,13 @@ impl Mailbox {
         let known = usize::try_from(sent.saturating_sub(self.last_acknowledged()));
         let unsent = self.unsaid.iter().skip(known.unwrap_or(usize::MAX));
         let said: Vec<String> = unsent.take(limit).cloned().collect();
-        if said.is_empty() && !self.is_taken_news {
+        if said.is_empty() && !self.has_unreported_ack {
             return None;
         }
         let count = u64::try_from(said.len()).unwrap_or(u64::MAX);
         self.sent = sent.saturating_add(count);
         self.unanswered = self.unanswered.saturating_add(1);
-        self.is_taken_news = false;
+        self.has_unreported_ack = false;
         Some(OutgoingMessages {
             first: sent.saturating_add(1),
             messages: said,
@@ -204,7 +204,7 @@ impl Mailbox {
         self.sent = 0;
         self.unanswered = 0;
         self.is_refused = false;
-        self.is_taken_news = self.taken > 0;
+        self.has_unreported_ack = self.taken > 0;
     }
 }
 

@@ -59,7 +59,7 @@ mod tests {
         let files: [(&str, &[u8]); 2] = [("a/b.wasm", b"\0asm\xff"), ("a/c.txt", b"no newline")];
         let edits = Edits::from_iter(files.map(|(path, it)| (path.to_owned(), Some(it.into()))));
         let clone = tempfile::tempdir().unwrap();
-        let patch = from_new_files(&edits, "Install a", "ada").unwrap();
+        let patch = patch_of_new_files(&edits, "Install a", "ada").unwrap();
         std::fs::write(clone.path().join("a.patch"), patch).unwrap();
         git(clone.path(), &["init", "-q"], "ada").unwrap();
         git(clone.path(), &["apply", "a.patch"], "ada").unwrap();

@@ -105,7 +105,7 @@ mod absent {
 }
 
 #[cfg(not(feature = "testing"))]
-pub use absent::{happened, has, reach, small_log};
+pub use absent::{fail_point, has_bug, record_event, small_log};
 #[cfg(feature = "testing")]
 pub use present::{fail_point, has_bug, record_event, small_log};
 

@@ -451,7 +451,7 @@ impl Fork {
     ) -> bool {
         let before = self.state.index;
         for enforce in quotas_to_enforce(&self.state) {
-            self.apply(Command::EnforceLimit(enforce));
+            self.apply(Command::EnforceQuota(enforce));
         }
         for preempt in planner.plan(&self.state, self.now) {
             self.apply(Command::Preempt(preempt));
@@ -462,7 +462,9 @@ impl Fork {
             let there = agents.iter().flat_map(|agent| self.state.tasks_on(*agent));
             let staying = there.filter(|task| task.stop().is_none());
             let staying: Vec<TaskId> = staying.map(|task| task.id()).collect();
-            self.apply(Command::SettleAgents(ProcessAgentDeadlines { agents }));
+            self.apply(Command::ProcessAgentDeadlines(ProcessAgentDeadlines {
+                agents,
+            }));
             for task in staying
                 .iter()
                 .filter_map(|task| self.state.tasks.get(*task))

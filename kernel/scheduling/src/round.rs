@@ -203,7 +203,7 @@ pub fn plan_round(state: &State, memory: &mut RoundMemory, now: ClusterTime) -> 
         }
         if reasons.demand {
             known.allocated_at = Some(AllocationVersion {
-                capacity_version: state.room_version,
+                capacity_version: state.capacity_version,
                 release_count: times_left,
                 demand: seat.demand_version,
             });
@@ -369,7 +369,7 @@ fn plan_turn(
     let rooms = offered
         .iter()
         .filter_map(|id| state.agents.get(id))
-        .map(|agent| (agent.id, agent.room_version))
+        .map(|agent| (agent.id, agent.capacity_version))
         .collect();
     let calls = record.pending_calls(now);
     let calls = calls.filter(|(at, _)| known.delivery.shows(delivery, *at));

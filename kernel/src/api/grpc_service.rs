@@ -173,7 +173,7 @@ impl v1::kernel_server::Kernel for ClientService {
     ) -> Result<Response<Self::SubmitStream>, Status> {
         let kernel = self.kernel.clone();
         let who = request.extensions().get::<Requester>().cloned();
-        let who = who.unwrap_or(Requester::Stranger(None));
+        let who = who.unwrap_or(Requester::Anonymous(None));
         let execute = move |request: Result<v1::SubmitRequest, Status>| {
             let (kernel, who) = (kernel.clone(), who.clone());
             async move {

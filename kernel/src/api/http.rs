@@ -101,7 +101,7 @@ pub(super) async fn offload(build: impl FnOnce() -> HttpResult + Send + 'static)
 /// The query parameters of all routes. Each route reads those that it needs.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub(super) struct QueryParams {
+pub(crate) struct QueryParams {
     namespace: Option<String>,
     pub(super) kind: Option<String>,
     pub(super) name: Option<String>,

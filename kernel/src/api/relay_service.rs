@@ -197,32 +197,32 @@ fn is_forwardable(command: &Command) -> bool {
         | Command::DeleteVolume(_)
         | Command::AdmitMember(_)
         | Command::RecordMember(_)
-        | Command::DismissMember(_)
+        | Command::RemoveMember(_)
         | Command::CreateToken(_)
         | Command::UseToken(_)
         | Command::RevokeToken(_)
         | Command::GrantRole(_)
         | Command::RevokeRole(_)
         | Command::LockOut(_)
-        | Command::LetIn(_)
+        | Command::Unlock(_)
         | Command::SetProvider(_)
-        | Command::RecordDeed(_)
-        | Command::ReplaceAuthority(_)
-        | Command::FollowAuthorities(_)
+        | Command::RecordAudit(_)
+        | Command::RotateCa(_)
+        | Command::AcknowledgeCaRotation(_)
         | Command::RecordBlobs(_)
-        | Command::RecordStrangers(_)
+        | Command::RecordUnknownTasks(_)
         | Command::RecordProxy(_)
         | Command::RecordVolumes(_)
         | Command::CallFramework(_)
-        | Command::RecordWords(_)
-        | Command::Together(_) => true,
+        | Command::RecordTaskMessages(_)
+        | Command::AgentBatch(_) => true,
         #[cfg(feature = "faults")]
         Command::Note(_) => true,
         Command::ChangeUpgrade(change) => match **change {
             ChangeUpgrade::Requested(_) | ChangeUpgrade::Reported(..) => true,
             ChangeUpgrade::Halt(_) | ChangeUpgrade::AdvanceWithoutRestart(_) => false,
         },
-        Command::FoundCluster(_)
+        Command::BootstrapCluster(_)
         | Command::CommitTurn(_)
         | Command::InstallFramework(_)
         | Command::FailFramework(_)
@@ -232,12 +232,12 @@ fn is_forwardable(command: &Command) -> bool {
         | Command::AdvanceUpgrade(_)
         | Command::SetClusterVersion(_)
         | Command::SetClock(_)
-        | Command::RecordTold(_)
+        | Command::RecordNotified(_)
         | Command::RecordRouteStatuses(_)
         | Command::RecordAcme(_)
-        | Command::SettleAgents(_)
+        | Command::ProcessAgentDeadlines(_)
         | Command::Preempt(_)
-        | Command::EnforceLimit(_)
+        | Command::EnforceQuota(_)
         | Command::ForgetBlobs(_) => false,
     }
 }

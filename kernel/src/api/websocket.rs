@@ -10,8 +10,8 @@ use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use futures_util::StreamExt;
 use futures_util::stream::{SplitSink, SplitStream};
+use futures_util::{SinkExt, StreamExt};
 use hyper::upgrade::{OnUpgrade, Upgraded};
 use hyper_util::rt::TokioIo;
 use kelson_model::code::Code;
@@ -67,7 +67,7 @@ pub(super) fn refusal_of(error: StreamError) -> Refusal {
 }
 
 /// A valid opening handshake that has not been answered.
-pub(super) struct Handshake {
+pub(crate) struct Handshake {
     upgrade: OnUpgrade,
     accept: String,
     offers_protocol: bool,

@@ -11,7 +11,7 @@ use kelson_scheduler_api::SchedulerHost;
 use kelson_scheduler_api::turn_size::{ENTRY_HEAD_BYTES, TURN_BYTES};
 use kelson_scheduling::round::RoundMemory;
 use kelson_state::State;
-use kelson_state::authz::{AccessScope as Where, Authorizer, Requester};
+use kelson_state::authz::{AccessScope, Authorizer, Requester};
 use kelson_trust::{KeyringFile, TrustError};
 use tokio::sync::watch;
 
@@ -304,7 +304,7 @@ impl Kernel {
         &self,
         caller: &Requester,
         roles: &[Role],
-        place: &Where,
+        place: &AccessScope,
     ) -> Result<(), Refusal> {
         self.rules(&self.state()).authorize(caller, roles, place)
     }

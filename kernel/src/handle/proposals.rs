@@ -141,7 +141,7 @@ impl Kernel {
         claimed: Principal,
         deed: RecordAudit,
     ) {
-        let command = Command::RecordDeed(deed.clone());
+        let command = Command::RecordAudit(deed.clone());
         let why = match self.propose_for(who, claimed, command).await {
             Ok(Reply::Refused(refusal)) => refusal.to_string(),
             Ok(_) => return,

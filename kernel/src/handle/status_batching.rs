@@ -120,7 +120,7 @@ async fn flush(kernel: Kernel) {
             (Some(only), true) => Command::from(only),
             (Some(last), false) => {
                 commands.push(last);
-                Command::Together(AgentBatch { commands })
+                Command::AgentBatch(AgentBatch { commands })
             }
         };
         let replies = match kernel.propose(command).await {
@@ -161,27 +161,27 @@ mod tests {
 
     #[test]
     fn batches_respect_their_limits_and_are_pipelined_under_a_backlog() {
-        let gathering = StatusBatcher::default();
+        let batch = StatusBatcher::default();
         let begun = (0..2 * MAX_COMMANDS)
-            .filter(|_| gathering.add(pending(1)))
+            .filter(|_| batch.add(pending(1)))
             .count();
         assert_eq!(begun, MAX_IN_FLIGHT);
-        assert_eq!(gathering.take_batch().len(), MAX_COMMANDS);
-        assert_eq!(gathering.take_batch().len(), MAX_COMMANDS);
+        assert_eq!(batch.take_batch().len(), MAX_COMMANDS);
+        assert_eq!(batch.take_batch().len(), MAX_COMMANDS);
         for _ in 0..4 {
-            assert!(!gathering.add(pending(MAX_BYTES / 2)));
+            assert!(!batch.add(pending(MAX_BYTES / 2)));
         }
-        assert!(!gathering.add(pending(2 * MAX_BYTES)), "it goes alone");
+        assert!(!batch.add(pending(2 * MAX_BYTES)), "it goes alone");
         let sizes: Vec<usize> = (0..MAX_IN_FLIGHT)
-            .map(|_| gathering.take_batch().len())
+            .map(|_| batch.take_batch().len())
             .collect();
         assert_eq!(sizes, [2, 2, 1, 0]);
-        assert!(!gathering.add(pending(1)), "it goes with the next one");
-        assert_eq!(gathering.take_batch().len(), 1);
+        assert!(!batch.add(pending(1)), "it goes with the next one");
+        assert_eq!(batch.take_batch().len(), 1);
         for _ in 1..MAX_IN_FLIGHT {
-            assert!(gathering.take_batch().is_empty());
+            assert!(batch.take_batch().is_empty());
         }
-        assert!(gathering.add(pending(1)), "it comes alone");
-        assert!(!gathering.add(pending(1)), "there is one under way");
+        assert!(batch.add(pending(1)), "it comes alone");
+        assert!(!batch.add(pending(1)), "there is one under way");
     }
 }

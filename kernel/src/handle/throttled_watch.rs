@@ -61,18 +61,18 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn the_first_change_is_immediate_and_the_last_is_never_lost() {
         let (states, view) = watch::channel(State::default());
-        let mut calm = ThrottledWatch::new(view);
+        let mut throttled = ThrottledWatch::new(view);
         let begun = Instant::now();
         states.send_replace(State::default());
-        calm.changed().await.unwrap();
+        throttled.changed().await.unwrap();
         assert_eq!(begun.elapsed(), Duration::ZERO);
-        calm.latest();
+        throttled.latest();
         for _ in 0..1000 {
             states.send_replace(State::default());
         }
-        calm.changed().await.unwrap();
+        throttled.changed().await.unwrap();
         assert_eq!(begun.elapsed(), MIN_INTERVAL);
-        calm.latest();
-        assert!(!calm.view.has_changed().unwrap());
+        throttled.latest();
+        assert!(!throttled.view.has_changed().unwrap());
     }
 }

@@ -56,7 +56,7 @@ pub async fn run_evictions(kernel: LeaderTerm) -> Result<(), SubmitError> {
         let due = deadlines.due(&kernel.state(), kernel.now());
         let settle = |agents: &[AgentId]| {
             let agents = agents.to_vec();
-            Command::SettleAgents(ProcessAgentDeadlines { agents })
+            Command::ProcessAgentDeadlines(ProcessAgentDeadlines { agents })
         };
         let settle = due.chunks(ProcessAgentDeadlines::MAX_AGENTS).map(settle);
         let mut commands: Vec<Command> = settle.collect();
@@ -117,7 +117,7 @@ async fn find_evictions(
             wanted.extend(
                 quotas_to_enforce(&state)
                     .into_iter()
-                    .map(Command::EnforceLimit),
+                    .map(Command::EnforceQuota),
             );
             scan.limits_at = wanted
                 .is_empty()

@@ -26,6 +26,7 @@ use kelson_state::command::{
 use kelson_state::version::template_lists_unsupported;
 use kelson_state::{Reply, State};
 use kelson_trust::check_certified;
+use serde::Deserialize;
 use tokio::time::Instant;
 use tracing::{info, warn};
 

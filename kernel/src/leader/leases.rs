@@ -117,7 +117,7 @@ async fn mark_unreachable(
     let outcome = if commands.is_empty() {
         Ok(())
     } else {
-        let batch = Command::Together(AgentBatch { commands });
+        let batch = Command::AgentBatch(AgentBatch { commands });
         kernel.propose(batch).await.map(drop)
     };
     if let Err(error) = &outcome {

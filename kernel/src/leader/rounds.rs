@@ -27,7 +27,7 @@ use kelson_state::{Reply, State};
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
-use tracing::{info_span, warn};
+use tracing::{Instrument, info_span, warn};
 
 use crate::handle::kernel::Kernel;
 use crate::handle::leader_term::LeaderTerm;

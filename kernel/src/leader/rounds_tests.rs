@@ -150,7 +150,7 @@ impl World {
         let world = Self {
             inner: Arc::new(inner),
         };
-        world.apply(Command::FoundCluster(BootstrapCluster {
+        world.apply(Command::BootstrapCluster(BootstrapCluster {
             cluster: "test".to_owned(),
         }));
         let flock = KindDescription {
@@ -175,8 +175,8 @@ impl World {
             ceiling: None,
             generation: None,
         })));
-        let heart = world.inner.hearts.register("rounds");
-        tokio::spawn(run_rounds_on(world.clone(), heart, 2));
+        let loop_handle = world.inner.hearts.register("rounds");
+        tokio::spawn(run_rounds_on(world.clone(), loop_handle, 2));
         world
     }
 

@@ -111,7 +111,7 @@ impl Kernel {
             }
             MemberChange::Remove { member } => {
                 self.ensure_removable(member).await?;
-                let dismiss = Command::DismissMember(RemoveMember { member });
+                let dismiss = Command::RemoveMember(RemoveMember { member });
                 let proposed = self.propose_for(caller, request.principal, dismiss).await;
                 match proposed.map_err(AdmitError::from)? {
                     Reply::Done { .. } => {}
@@ -537,7 +537,7 @@ mod tests {
         assert_eq!(next_step(&known, &[founder.clone(), voter.clone()]), None);
         let mut commands = commands;
         let member = MemberId(2);
-        commands.push(Command::DismissMember(RemoveMember { member }));
+        commands.push(Command::RemoveMember(RemoveMember { member }));
         let known = state(commands);
         let remove = Some(Step::Remove(MemberId(2)));
         assert_eq!(next_step(&known, &[founder.clone(), voter]), remove);

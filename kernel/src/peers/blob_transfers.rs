@@ -1,12 +1,11 @@
 //! The connections, limits and progress of blob transfers between members.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::Read;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use kelson_model::id::Digest;
-use tokio::sync::{Mutex as Turn, Semaphore};
+use tokio::sync::{Mutex as AsyncMutex, Semaphore};
 
 use crate::peers::channels::PeerChannels;
 use kelson_kernel_raft::Dialer;
@@ -19,7 +18,7 @@ pub(crate) struct BlobFetcher {
     /// Dedicated connections, so that urgent traffic does not queue behind a large blob.
     pub(crate) links: PeerChannels,
     /// One lock per digest, which deduplicates concurrent fetches.
-    pub(crate) locks: Mutex<BTreeMap<Digest, Weak<Turn<()>>>>,
+    pub(crate) locks: Mutex<BTreeMap<Digest, Weak<AsyncMutex<()>>>>,
     pub(crate) permits: Semaphore,
 }
 
@@ -32,7 +31,7 @@ impl BlobFetcher {
         }
     }
 
-    pub(crate) fn lock_for(&self, digest: &Digest) -> Arc<Turn<()>> {
+    pub(crate) fn lock_for(&self, digest: &Digest) -> Arc<AsyncMutex<()>> {
         let mut locks = self.locks.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(lock) = locks.get(digest).and_then(Weak::upgrade) {
             return lock;

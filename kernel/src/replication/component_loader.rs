@@ -14,6 +14,7 @@ use kelson_model::id::Digest;
 use kelson_model::object::ObjectKey;
 use kelson_scheduler_api::{COMPILE_TIMEOUT, ComponentLoadError};
 use kelson_state::State;
+use serde::Deserialize;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::sleep;

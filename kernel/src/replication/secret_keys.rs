@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use kelson_model::id::MemberId;
-use kelson_model::secret::KeysReport;
+use kelson_model::secret::{KeysReport, key_id};
 use kelson_state::Reply;
 use kelson_state::command::{Command, RecordAudit};
-use kelson_trust::{AgeKey, Keyring, key_id};
+use kelson_trust::{AgeKey, Keyring};
 use tokio::time::sleep;
 
 use crate::handle::kernel::Kernel;
@@ -125,7 +125,7 @@ pub(crate) async fn replicated_keys(kernel: &Kernel) -> Result<KeysReport, Strin
     if kernel.keys().ring().keys().is_empty() {
         let key = AgeKey::generate();
         let action = RecordAudit::CreateKey(key_id(&key.public()));
-        let reply = kernel.propose(Command::RecordDeed(action)).await;
+        let reply = kernel.propose(Command::RecordAudit(action)).await;
         if let Reply::Refused(refusal) = reply.map_err(|error| error.to_string())? {
             return Err(refusal.message);
         }

@@ -8,7 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, OpenOptions};
-use std::io::{BufReader, Write as _};
+use std::io::{BufRead, BufReader, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -116,7 +116,7 @@ impl DenialLog {
         tracing::info!(?who, what, %refusal, "refused");
         let actor = match who {
             Requester::Known(known) => Some(known.name.clone()),
-            Requester::Local | Requester::Stranger(_) => None,
+            Requester::Local | Requester::Anonymous(_) => None,
         };
         let row = RefusedRow {
             at: at.to_string(),

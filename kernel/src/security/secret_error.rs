@@ -1,7 +1,5 @@
 //! The reasons why a secret's value is unavailable.
 
-use std::io::Read as _;
-
 use kelson_model::secret::{SECRETS_DIRECTORY, SecretName};
 use kelson_trust::SecretError;
 

@@ -302,7 +302,7 @@ impl Cluster {
         let state = kernel.state();
         let known = state.members.get(&member);
         let next = if !known.is_some_and(|known| known.is_removed()) {
-            Command::DismissMember(RemoveMember { member })
+            Command::RemoveMember(RemoveMember { member })
         } else if kernel
             .member()
             .members()

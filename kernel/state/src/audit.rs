@@ -42,7 +42,7 @@ impl Command {
             Some((_, AccessScope::Unscoped | AccessScope::ClusterWide)) | None => String::new(),
         };
         // Otherwise a reader could evict the changes of their own tenant.
-        if matches!(self, Self::RecordDeed(action) if action.is_read()) {
+        if matches!(self, Self::RecordAudit(action) if action.is_read()) {
             return format!("read:{tenant}");
         }
         tenant
@@ -50,7 +50,7 @@ impl Command {
 
     /// The action's name in the audit log.
     pub(crate) fn audit_action(&self) -> &'static str {
-        if let Self::RecordDeed(action) = self {
+        if let Self::RecordAudit(action) = self {
             return action.name();
         }
         if let Self::RecordTaskAccess(access) = self {
@@ -102,7 +102,7 @@ impl Command {
                 let description = &admit.description;
                 format!("{} at {}", description.name, description.address)
             }
-            Self::DismissMember(dismiss) => dismiss.member.to_string(),
+            Self::RemoveMember(dismiss) => dismiss.member.to_string(),
             Self::CreateToken(create) => {
                 let place = in_namespace(&create.namespace);
                 format!("{} {}{place}", create.role, create.name)
@@ -117,8 +117,8 @@ impl Command {
                 format!("{}{}", revoke.who, in_namespace(&revoke.namespace))
             }
             Self::LockOut(lock) => lock.who.to_string(),
-            Self::LetIn(unlock) => unlock.who.to_string(),
-            Self::RecordDeed(action) => match action {
+            Self::Unlock(unlock) => unlock.who.to_string(),
+            Self::RecordAudit(action) => match action {
                 RecordAudit::Promote(member) | RecordAudit::Transfer(member) => member.to_string(),
                 RecordAudit::Reset {
                     framework,
@@ -139,7 +139,7 @@ impl Command {
                     .map(|provider| provider.issuer.as_str());
                 issuer.unwrap_or("none").to_owned()
             }
-            Self::ReplaceAuthority(step) => match **step {
+            Self::RotateCa(step) => match **step {
                 RotateCa::Begin { .. } => "a new CA is believed",
                 RotateCa::Switch { .. } => "the new CA certifies",
                 RotateCa::Drop { .. } => "the old CA is dropped",
@@ -156,15 +156,15 @@ impl Command {
                     return None;
                 }
             },
-            Self::FoundCluster(_)
+            Self::BootstrapCluster(_)
             | Self::RegisterAgent(_)
             | Self::SetAgentState(_)
             | Self::RecordStatuses(_)
             | Self::RecordAgentDrift(_)
-            | Self::Together(_)
-            | Self::SettleAgents(_)
+            | Self::AgentBatch(_)
+            | Self::ProcessAgentDeadlines(_)
             | Self::Preempt(_)
-            | Self::EnforceLimit(_)
+            | Self::EnforceQuota(_)
             | Self::CommitTurn(_)
             | Self::InstallFramework(_)
             | Self::UpgradeFramework(_)
@@ -177,19 +177,19 @@ impl Command {
             | Self::RecordDrift(_)
             | Self::RecordFate(_)
             | Self::AskFetch(_)
-            | Self::RecordTold(_)
+            | Self::RecordNotified(_)
             | Self::RecordRouteStatuses(_)
             | Self::RecordAcme(_)
             | Self::SetClusterVersion(_)
             | Self::SetClock(_)
             | Self::RecordMember(_)
-            | Self::FollowAuthorities(_)
+            | Self::AcknowledgeCaRotation(_)
             | Self::RecordBlobs(_)
             | Self::ForgetBlobs(_)
-            | Self::RecordStrangers(_)
+            | Self::RecordUnknownTasks(_)
             | Self::RecordProxy(_)
             | Self::RecordVolumes(_)
-            | Self::RecordWords(_) => return None,
+            | Self::RecordTaskMessages(_) => return None,
         };
         Some(text::message(&about))
     }

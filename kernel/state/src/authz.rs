@@ -36,7 +36,8 @@ pub enum Requester {
     /// A user on this node, connected to a plaintext listener.
     Local,
     /// An unauthenticated client, with its address if known.
-    Stranger(Option<IpAddr>),
+    #[serde(rename = "Stranger")]
+    Anonymous(Option<IpAddr>),
     /// A client authenticated by a certificate or token.
     Known(Known),
 }
@@ -82,7 +83,7 @@ impl Requester {
     /// token ID is included, ahead of anything that the bearer supplies.
     pub fn principal(&self, claimed: Principal) -> Principal {
         match self {
-            Self::Local | Self::Stranger(_) => claimed,
+            Self::Local | Self::Anonymous(_) => claimed,
             Self::Known(known) if known.node_role() == Some(Role::Member) => claimed,
             Self::Known(known) => match &known.proof {
                 CallerCredential::Token(id) if known.name != id.to_string() => {
@@ -99,7 +100,7 @@ impl Requester {
     pub fn from(&self) -> Option<IpAddr> {
         match self {
             Self::Local => None,
-            Self::Stranger(from) => *from,
+            Self::Anonymous(from) => *from,
             Self::Known(known) => Some(known.from),
         }
     }
@@ -266,7 +267,7 @@ impl Authorizer<'_> {
         }
         match who {
             Requester::Local => Ok(()),
-            Requester::Stranger(_) => Err(unauthenticated(
+            Requester::Anonymous(_) => Err(unauthenticated(
                 "the request is not authenticated".to_owned(),
             )),
             Requester::Known(known) => {
@@ -597,23 +598,23 @@ impl Command {
             | Self::FinishRestore(_)
             | Self::SetVirtualIpRange(_)
             | Self::AdmitMember(_)
-            | Self::DismissMember(_) => (Role::Admin, AccessScope::ClusterWide),
-            Self::RecordDeed(RecordAudit::Reset { .. }) => {
+            | Self::RemoveMember(_) => (Role::Admin, AccessScope::ClusterWide),
+            Self::RecordAudit(RecordAudit::Reset { .. }) => {
                 (Role::Operator, AccessScope::ClusterWide)
             }
-            Self::RecordDeed(RecordAudit::ReadLogs(object)) => {
+            Self::RecordAudit(RecordAudit::ReadLogs(object)) => {
                 (Role::Reader, AccessScope::In(object.namespace.clone()))
             }
-            Self::RecordDeed(RecordAudit::ReadUsage(namespace)) => (
+            Self::RecordAudit(RecordAudit::ReadUsage(namespace)) => (
                 Role::Reader,
                 namespace
                     .clone()
                     .map_or(AccessScope::ClusterWide, AccessScope::In),
             ),
-            Self::RecordDeed(RecordAudit::ShowSecret(secret)) => {
+            Self::RecordAudit(RecordAudit::ShowSecret(secret)) => {
                 (Role::Admin, AccessScope::In(secret.namespace.clone()))
             }
-            Self::RecordDeed(
+            Self::RecordAudit(
                 RecordAudit::Promote(_)
                 | RecordAudit::Transfer(_)
                 | RecordAudit::SaveSnapshot
@@ -638,10 +639,9 @@ impl Command {
                 Role::Admin,
                 AccessScope::for_namespace(revoke.namespace.as_ref()),
             ),
-            Self::LockOut(_)
-            | Self::LetIn(_)
-            | Self::SetProvider(_)
-            | Self::ReplaceAuthority(_) => (Role::Admin, AccessScope::ClusterWide),
+            Self::LockOut(_) | Self::Unlock(_) | Self::SetProvider(_) | Self::RotateCa(_) => {
+                (Role::Admin, AccessScope::ClusterWide)
+            }
             Self::ChangeUpgrade(change) => match **change {
                 ChangeUpgrade::Requested(ClusterChange::Upload(_)) => {
                     (Role::Admin, AccessScope::ClusterWide)
@@ -656,15 +656,15 @@ impl Command {
                 }
             },
             // Commands that members propose, for themselves or for agents.
-            Self::FoundCluster(_)
+            Self::BootstrapCluster(_)
             | Self::RegisterAgent(_)
             | Self::SetAgentState(_)
             | Self::RecordStatuses(_)
             | Self::RecordAgentDrift(_)
-            | Self::Together(_)
-            | Self::SettleAgents(_)
+            | Self::AgentBatch(_)
+            | Self::ProcessAgentDeadlines(_)
             | Self::Preempt(_)
-            | Self::EnforceLimit(_)
+            | Self::EnforceQuota(_)
             | Self::CommitTurn(_)
             | Self::InstallFramework(_)
             | Self::UpgradeFramework(_)
@@ -673,16 +673,16 @@ impl Command {
             | Self::AdvanceUpgrade(_)
             | Self::SetClusterVersion(_)
             | Self::SetClock(_)
-            | Self::RecordTold(_)
+            | Self::RecordNotified(_)
             | Self::RecordRouteStatuses(_)
             | Self::RecordAcme(_)
             | Self::RecordMember(_)
-            | Self::FollowAuthorities(_)
+            | Self::AcknowledgeCaRotation(_)
             | Self::RecordBlobs(_)
             | Self::ForgetBlobs(_)
-            | Self::RecordStrangers(_)
+            | Self::RecordUnknownTasks(_)
             | Self::RecordProxy(_)
-            | Self::RecordWords(_)
+            | Self::RecordTaskMessages(_)
             | Self::RecordVolumes(_)
             | Self::FailFramework(_) => (Role::Member, AccessScope::ClusterWide),
             Self::UseToken(_) => return None,

@@ -213,7 +213,8 @@ pub struct Records {
     /// The last workload ID assigned.
     pub last_workload: WorkloadId,
     /// Increases whenever capacity is freed anywhere.
-    pub room_version: u64,
+    #[serde(rename = "room_version")]
+    pub capacity_version: u64,
     /// The percentage of agents that may be lost at once; `None` for the default.
     #[serde(skip)]
     pub loss_limit: Option<u32>,

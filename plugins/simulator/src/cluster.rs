@@ -134,7 +134,7 @@ impl Cluster {
             revision: 0,
             overlooked: BTreeSet::new(),
         };
-        cluster.apply(Command::FoundCluster(BootstrapCluster {
+        cluster.apply(Command::BootstrapCluster(BootstrapCluster {
             cluster: "sim".to_owned(),
         }));
         cluster
@@ -421,7 +421,7 @@ impl Cluster {
             self.apply(Command::IsolateWorkload(command));
         }
         for enforce in quotas_to_enforce(&self.state) {
-            self.apply(Command::EnforceLimit(enforce));
+            self.apply(Command::EnforceQuota(enforce));
         }
         for preempt in self.preemption.plan(&self.state, self.now) {
             self.apply(Command::Preempt(preempt));
@@ -433,7 +433,9 @@ impl Cluster {
         });
         let agents: Vec<AgentId> = due.map(|agent| agent.id).collect();
         if !agents.is_empty() {
-            self.apply(Command::SettleAgents(ProcessAgentDeadlines { agents }));
+            self.apply(Command::ProcessAgentDeadlines(ProcessAgentDeadlines {
+                agents,
+            }));
         }
     }
 

@@ -106,11 +106,12 @@ impl World {
             acknowledged: 0,
             recorded: 0,
         }];
-        self.cluster.apply(Command::RecordWords(RecordTaskMessages {
-            agent,
-            incarnation: 1,
-            tasks,
-        }));
+        self.cluster
+            .apply(Command::RecordTaskMessages(RecordTaskMessages {
+                agent,
+                incarnation: 1,
+                tasks,
+            }));
         task
     }
 

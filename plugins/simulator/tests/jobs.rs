@@ -27,7 +27,7 @@ fn say(world: &mut World, name: &str, body: &Value) {
     let agent = world.cluster.state.tasks.get(task).unwrap().agent();
     world
         .cluster
-        .apply(Command::RecordWords(RecordTaskMessages {
+        .apply(Command::RecordTaskMessages(RecordTaskMessages {
             agent,
             incarnation: 1,
             tasks: vec![words],
@@ -475,7 +475,7 @@ fn tasks_that_say_as_much_as_they_may_hold_up_nobody() {
     let tasks = world.tasks(JOB).into_iter().map(words).collect();
     world
         .cluster
-        .apply(Command::RecordWords(RecordTaskMessages {
+        .apply(Command::RecordTaskMessages(RecordTaskMessages {
             agent: kelson_model::id::AgentId(1),
             incarnation: 1,
             tasks,

@@ -74,7 +74,7 @@ fn a_turn_that_is_proposed_twice_counts_once() {
     let components = Components::new().unwrap();
     // An entry that changes nothing stands where the second proposal stands: events and cursors
     // carry the index.
-    let nothing = Command::FoundCluster(BootstrapCluster {
+    let nothing = Command::BootstrapCluster(BootstrapCluster {
         cluster: "another".to_owned(),
     });
     let once = run(&components, None, Some(nothing));

@@ -3,7 +3,7 @@
 //! This crate defines each language's project layout and build (`project`), the meaning of
 //! scenarios (`scenario`), and the checks for each certification level (`certify`). It never
 //! contacts a kernel and prints nothing. Schedulers run in the real sandbox, or in their author's
-//! tests, against the simulated cluster of `sim`.
+//! tests, against the simulated cluster of `kelson-simulator`.
 //!
 //! Read `scenario/runner.rs`, then `certify/checks.rs` and `project/toolchain.rs`.
 

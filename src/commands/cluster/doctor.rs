@@ -13,7 +13,7 @@ use crate::exit::{Exit, Failure};
 use crate::output::Progress;
 use crate::output::print;
 
-/// What may be typed behind `doctor`.
+/// The arguments of `doctor`.
 #[derive(Debug, Args)]
 pub(crate) struct Doctor {
     /// Data directory of a member or of `kelson dev`

@@ -14,7 +14,7 @@ use crate::context::Context;
 use crate::exit::Exit;
 use crate::output::{Cell, Palette, Table, Tint, eprint_line, print, sanitize};
 
-/// What may be typed behind `members`.
+/// The arguments of `members`.
 #[derive(Debug, Args)]
 pub(crate) struct Members {
     #[command(subcommand)]

@@ -12,7 +12,7 @@ use crate::context::Context;
 use crate::exit::Exit;
 use crate::output::{Cell, Format, Palette, Table, Tint, eprint_line, print, sanitize};
 
-/// What may be typed behind `namespaces`.
+/// The arguments of `namespaces`.
 #[derive(Debug, Args)]
 pub(crate) struct Namespaces {
     #[command(flatten)]

@@ -22,18 +22,18 @@ use crate::exit::{Exit, Failure};
 use crate::output::{Progress, eprint_line, print};
 use crate::processes::bootstrap::Bootstrap;
 use crate::processes::log;
-use crate::processes::member_endpoint::Typed;
+use crate::processes::member_endpoint::EndpointFlags;
 
-/// What may be typed behind `snapshot`.
+/// The arguments of `snapshot`.
 #[derive(Debug, Args)]
 pub(crate) struct Snapshot {
     #[command(subcommand)]
-    verb: SnapshotVerb,
+    verb: SnapshotAction,
 }
 
 /// What to do with snapshots of a cluster.
 #[derive(Debug, Subcommand)]
-enum SnapshotVerb {
+enum SnapshotAction {
     /// Save a consistent snapshot of the cluster state
     Save {
         /// Output file, overwritten if it exists
@@ -56,7 +56,7 @@ enum SnapshotVerb {
         #[arg(long, value_name = "FOLDER")]
         data_dir: PathBuf,
         #[command(flatten)]
-        whereabouts: Typed,
+        endpoint_flags: EndpointFlags,
         /// Public key that must sign upgrade binaries [default: none]
         #[arg(long, value_name = "SIGNER")]
         signer: Option<PinnedSigner>,
@@ -71,7 +71,7 @@ enum SnapshotVerb {
 
 pub(crate) async fn run(arguments: &Snapshot, context: &Context) -> Result<Exit> {
     match &arguments.verb {
-        SnapshotVerb::Save { file, data_dir } => {
+        SnapshotAction::Save { file, data_dir } => {
             let part = partial_path(file);
             let saved = match data_dir {
                 Some(data_dir) => save_offline(data_dir, &part),
@@ -103,7 +103,7 @@ pub(crate) async fn run(arguments: &Snapshot, context: &Context) -> Result<Exit>
                 )
             })?;
         }
-        SnapshotVerb::Finish => {
+        SnapshotAction::Finish => {
             let finish = FinishRestore { object: None };
             let client = context.client().await?;
             client
@@ -113,18 +113,19 @@ pub(crate) async fn run(arguments: &Snapshot, context: &Context) -> Result<Exit>
                 "tasks no longer wait for agents that joined after the backup\n".to_owned()
             })?;
         }
-        SnapshotVerb::Inspect { file } => {
+        SnapshotAction::Inspect { file } => {
             let report = inspect_backup(file).map_err(to_failure)?;
             print(context.format(), &report, |_| show(&report))?;
         }
-        SnapshotVerb::Restore {
+        SnapshotAction::Restore {
             file,
             data_dir,
-            whereabouts,
+            endpoint_flags,
             signer,
             strict,
         } => {
-            let restored = restore(file, data_dir, whereabouts, signer.as_ref(), *strict).await?;
+            let restored =
+                restore(file, data_dir, endpoint_flags, signer.as_ref(), *strict).await?;
             if *strict && restored.before.cluster_version < 3 {
                 eprint_line(
                     "warning: --strict has no effect on a snapshot below cluster version 3; \
@@ -203,7 +204,7 @@ fn save_offline(data_dir: &Path, part: &Path) -> Result<BackupSaved> {
 async fn restore(
     file: &Path,
     data_dir: &Path,
-    flags: &Typed,
+    flags: &EndpointFlags,
     signer: Option<&PinnedSigner>,
     is_strict: bool,
 ) -> Result<BackupRestored> {

@@ -26,15 +26,15 @@ use crate::output::{Progress, emit, eprint_line, print};
 /// Maximum size of a signature file.
 const MAX_SIGNATURE_BYTES: u64 = 4 << 10;
 
-/// What may be typed behind `cluster`.
+/// The arguments of `cluster`.
 #[derive(Debug, Args)]
 pub(crate) struct Cluster {
     #[command(subcommand)]
-    verb: ClusterVerb,
+    verb: ClusterAction,
 }
 
 #[derive(Debug, Subcommand)]
-enum ClusterVerb {
+enum ClusterAction {
     /// Print the public key for `kelson kernel init --signer`
     Key {
         /// Private key file, created if missing
@@ -68,12 +68,12 @@ enum ClusterVerb {
 
 pub(crate) async fn run(arguments: &Cluster, context: &Context) -> Result<Exit> {
     match &arguments.verb {
-        ClusterVerb::Key { file } => {
+        ClusterAction::Key { file } => {
             let signer = Signer::read_or_create(file)?.name();
             let answer = json!({"signer": signer});
             print(context.format(), &answer, |_| format!("{signer}\n"))?;
         }
-        ClusterVerb::Sign { file, version, key } => {
+        ClusterAction::Sign { file, version, key } => {
             let (digest, size) = digest_of(file).with_context(|| unreadable(file))?;
             let version = version.clone();
             let name = ProgramName { version, digest };
@@ -81,7 +81,7 @@ pub(crate) async fn run(arguments: &Cluster, context: &Context) -> Result<Exit> 
             files::replace(&signature_path(file), &serde_json::to_vec_pretty(&signed)?)?;
             print(context.format(), &signed, |_| manifest_snippet(&signed))?;
         }
-        ClusterVerb::Upload { file } => {
+        ClusterAction::Upload { file } => {
             let client = context.client().await?;
             let _progress = Progress::start("Uploading the binary");
             let program = upload(&client, file).await?;
@@ -89,11 +89,11 @@ pub(crate) async fn run(arguments: &Cluster, context: &Context) -> Result<Exit> 
             submit(&client, ClusterChange::Upload(program)).await?;
             print(context.format(), &signed, |_| manifest_snippet(&signed))?;
         }
-        ClusterVerb::Retry => {
+        ClusterAction::Retry => {
             submit(&context.client().await?, ClusterChange::Retry).await?;
             eprint_line("the upgrade is resumed");
         }
-        ClusterVerb::Try { arguments } => {
+        ClusterAction::Try { arguments } => {
             Arguments::try_parse_from(arguments)?;
             emit(&serde_json::to_string(&BinaryInfo {
                 version: kelson_kernel::version().to_owned(),

@@ -70,9 +70,9 @@ pub(crate) enum Authoring {
     Replay(Replay),
 }
 
-/// What is tried, and with what.
+/// Selects the scenarios and the component.
 #[derive(Debug, Args)]
-struct Tried {
+struct ScenarioFlags {
     /// The scenarios [default: scenarios/*.yaml]
     #[arg(value_name = "FILE")]
     scenarios: Vec<PathBuf>,
@@ -86,11 +86,11 @@ struct Tried {
     component: Option<PathBuf>,
 }
 
-/// What may be typed behind `test`.
+/// The arguments of `test`.
 #[derive(Debug, Args)]
 pub(crate) struct Test {
     #[command(flatten)]
-    tried: Tried,
+    tried: ScenarioFlags,
     /// Save each passing scenario's transcript as its expected output
     #[arg(long)]
     bless: bool,
@@ -102,11 +102,11 @@ pub(crate) struct Test {
     serve: bool,
 }
 
-/// What may be typed behind `certify`.
+/// The arguments of `certify`.
 #[derive(Debug, Args)]
 pub(crate) struct Certify {
     #[command(flatten)]
-    tried: Tried,
+    tried: ScenarioFlags,
     /// Required certification level: alpha, beta or production
     #[arg(long)]
     level: Option<Level>,
@@ -246,7 +246,7 @@ fn format_size(bytes: usize) -> String {
     Bytes(u64::try_from(bytes).unwrap_or(u64::MAX)).humanize()
 }
 
-impl Tried {
+impl ScenarioFlags {
     /// Reads the scenarios before the build, which may take a minute.
     fn open(&self, host: &Arc<WasmHost>, existing: Existing) -> Result<(Subject, Vec<Scenario>)> {
         let mut files = self.scenarios.clone();

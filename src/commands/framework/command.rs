@@ -18,7 +18,7 @@ use tokio::time::timeout;
 use super::authoring::{self, Authoring};
 use crate::commands::options::stale::Freshness;
 use crate::commands::options::target::Target;
-use crate::commands::options::watch::Watching;
+use crate::commands::options::watch::WatchFlag;
 use crate::connect::OutageRetry;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
@@ -28,11 +28,11 @@ use crate::runtime;
 /// How long to wait for a built-in framework's response.
 const CALL_TIMEOUT: Millis = Millis(30_000);
 
-/// What may be typed behind `frameworks`.
+/// The arguments of `frameworks`.
 #[derive(Debug, Args)]
 pub(crate) struct Frameworks {
     #[command(subcommand)]
-    verb: Option<Verb>,
+    verb: Option<Action>,
     #[command(flatten)]
     listing: Listing,
 }
@@ -41,23 +41,23 @@ pub(crate) struct Frameworks {
 #[derive(Debug, Clone, Copy, Args)]
 struct Listing {
     #[command(flatten)]
-    watching: Watching,
+    watching: WatchFlag,
     #[command(flatten)]
     freshness: Freshness,
 }
 
 /// What to do with frameworks; otherwise they are listed.
 #[derive(Debug, Subcommand)]
-enum Verb {
+enum Action {
     #[command(flatten)]
-    OfCluster(FrameworkVerb),
+    OfCluster(FrameworkAction),
     #[command(flatten)]
     Authoring(Authoring),
 }
 
 /// What to do with those of a cluster.
 #[derive(Debug, Subcommand)]
-enum FrameworkVerb {
+enum FrameworkAction {
     /// List frameworks and their seats
     List(Listing),
     /// Retry a failed seat immediately, skipping its backoff
@@ -118,8 +118,8 @@ enum FrameworkVerb {
 
 pub(crate) fn run(arguments: &Frameworks, context: &Context) -> Result<Exit> {
     match &arguments.verb {
-        Some(Verb::Authoring(verb)) => authoring::run(verb, context),
-        Some(Verb::OfCluster(verb)) => {
+        Some(Action::Authoring(verb)) => authoring::run(verb, context),
+        Some(Action::OfCluster(verb)) => {
             runtime::run_command(run_on_cluster(arguments, Some(verb), context))
         }
         None => runtime::run_command(run_on_cluster(arguments, None, context)),
@@ -128,12 +128,12 @@ pub(crate) fn run(arguments: &Frameworks, context: &Context) -> Result<Exit> {
 
 async fn run_on_cluster(
     arguments: &Frameworks,
-    verb: Option<&FrameworkVerb>,
+    verb: Option<&FrameworkAction>,
     context: &Context,
 ) -> Result<Exit> {
     let client = context.client().await?;
     let listing = match verb {
-        Some(FrameworkVerb::Reset { framework }) => {
+        Some(FrameworkAction::Reset { framework }) => {
             let namespace = context.namespace()?;
             let body = ResetRequest {
                 framework: framework.clone(),
@@ -145,7 +145,7 @@ async fn run_on_cluster(
             ));
             return Ok(Exit::Success);
         }
-        Some(FrameworkVerb::Skip { object, undo }) => {
+        Some(FrameworkAction::Skip { object, undo }) => {
             let (object, skips) = (object.find(&client, context).await?, !undo);
             let message = match skips {
                 true => format!("{object} is skipped until it changes; its tasks keep running"),
@@ -156,7 +156,7 @@ async fn run_on_cluster(
             eprint_line(&message);
             return Ok(Exit::Success);
         }
-        Some(FrameworkVerb::Record { framework, stop }) => {
+        Some(FrameworkAction::Record { framework, stop }) => {
             let body = RecordRequest {
                 framework: framework.clone(),
                 namespace: context.namespace()?,
@@ -174,17 +174,17 @@ async fn run_on_cluster(
             ));
             return Ok(Exit::Success);
         }
-        Some(FrameworkVerb::Logs { framework, tail }) => {
+        Some(FrameworkAction::Logs { framework, tail }) => {
             return logs(&client, context, framework, *tail).await;
         }
-        Some(FrameworkVerb::Top) => {
+        Some(FrameworkAction::Top) => {
             let list: List<SeatUsage> = client.get_as("/v1/frameworks/usage", &[]).await?;
             print(context.format(), &list, |_| {
                 top(&list.items, context.palette())
             })?;
             return Ok(Exit::Success);
         }
-        Some(FrameworkVerb::Query {
+        Some(FrameworkAction::Query {
             framework,
             verb,
             arguments,
@@ -194,7 +194,7 @@ async fn run_on_cluster(
             emit(&format!("{answer}\n"))?;
             return Ok(Exit::Success);
         }
-        Some(FrameworkVerb::Call {
+        Some(FrameworkAction::Call {
             framework,
             verb,
             arguments,
@@ -209,7 +209,7 @@ async fn run_on_cluster(
             emit(&format!("{}\n", call(&client, request, *timeout).await?))?;
             return Ok(Exit::Success);
         }
-        Some(FrameworkVerb::List(listing)) => *listing,
+        Some(FrameworkAction::List(listing)) => *listing,
         None => arguments.listing,
     };
     let client = listing.freshness.apply(client);

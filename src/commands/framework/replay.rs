@@ -20,7 +20,7 @@ use crate::runtime;
 /// Maximum size of a recording.
 const MAX_RECORDING_BYTES: usize = 512 << 20;
 
-/// What may be typed behind `replay`.
+/// The arguments of `replay`.
 #[derive(Debug, Args)]
 pub(crate) struct Replay {
     /// Framework being recorded in the namespace given by -n [default: the component's]

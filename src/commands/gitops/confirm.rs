@@ -16,7 +16,7 @@ use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{eprint_line, print, sanitize};
 
-/// What may be typed behind `confirm`.
+/// The arguments of `confirm`.
 #[derive(Debug, Args)]
 pub(crate) struct Confirm {
     /// Commit hash (at least seven digits) or local git reference, such as HEAD

@@ -11,28 +11,28 @@ use kelson_model::report::{DriftReport, DriftRow, DriftSummary};
 use kelson_model::text::pluralize;
 use serde_json::Value;
 
-use super::drift_resolution::Undrift;
+use super::drift_resolution::DriftResolution;
 use super::source::source_objects;
 use crate::commands::options::stale::Freshness;
 use crate::commands::options::target::{Target, keys, scope, status};
-use crate::commands::options::watch::Watching;
+use crate::commands::options::watch::WatchFlag;
 use crate::context::Context;
 use crate::exit::Exit;
 use crate::output::{Cell, Palette, Table, Tint, age, eprint_line, now, sanitize};
 
-/// What may be typed behind `drift`.
+/// The arguments of `drift`.
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true)]
 pub(crate) struct Drift {
     #[command(subcommand)]
-    verb: Option<DriftVerb>,
+    verb: Option<DriftAction>,
     #[command(flatten)]
     list: List,
 }
 
 /// What to do about drift; otherwise it is listed.
 #[derive(Debug, Subcommand)]
-enum DriftVerb {
+enum DriftAction {
     /// List current and past drift
     List(List),
     /// Show drift with one field per line and full values
@@ -40,7 +40,7 @@ enum DriftVerb {
     /// List drift whenever it changes
     Watch(List),
     #[command(flatten)]
-    Undrift(Undrift),
+    DriftResolution(DriftResolution),
 }
 
 /// Which drift is meant.
@@ -59,7 +59,7 @@ struct List {
     #[arg(long, default_value = "low", value_name = "SEVERITY", value_parser = severity)]
     severity: Severity,
     #[command(flatten)]
-    watching: Watching,
+    watching: WatchFlag,
     #[command(flatten)]
     freshness: Freshness,
 }
@@ -68,11 +68,11 @@ pub(crate) async fn run(arguments: &Drift, context: &Context) -> Result<Exit> {
     let verb = arguments.verb.as_ref();
     let arguments = match verb {
         None => &arguments.list,
-        Some(DriftVerb::List(list) | DriftVerb::Show(list) | DriftVerb::Watch(list)) => list,
-        Some(DriftVerb::Undrift(verb)) => return verb.run(context).await,
+        Some(DriftAction::List(list) | DriftAction::Show(list) | DriftAction::Watch(list)) => list,
+        Some(DriftAction::DriftResolution(verb)) => return verb.run(context).await,
     };
-    let watch = arguments.watching.watch || matches!(verb, Some(DriftVerb::Watch(_)));
-    let is_detailed = matches!(verb, Some(DriftVerb::Show(_)));
+    let watch = arguments.watching.watch || matches!(verb, Some(DriftAction::Watch(_)));
+    let is_detailed = matches!(verb, Some(DriftAction::Show(_)));
     let client = arguments.freshness.apply(context.client().await?);
     // A scripted check covers all namespaces, unless one was named.
     let limit = if arguments.exit_code || arguments.source.is_some() {
@@ -114,7 +114,7 @@ pub(crate) async fn run(arguments: &Drift, context: &Context) -> Result<Exit> {
         report.summary = summary(&report.items);
         Ok(report)
     };
-    let report = Watching { watch }
+    let report = WatchFlag { watch }
         .show(
             &client,
             context,

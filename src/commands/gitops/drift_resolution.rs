@@ -22,9 +22,9 @@ use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{Cell, Table, eprint_line, print};
 
-/// The ways out.
+/// The commands that resolve drift.
 #[derive(Debug, Subcommand)]
-pub(crate) enum Undrift {
+pub(crate) enum DriftResolution {
     /// Print a patch that adds manual changes to the local manifests; pipe it to `git apply`
     Accept {
         /// The object
@@ -45,7 +45,7 @@ pub(crate) enum Undrift {
     },
 }
 
-impl Undrift {
+impl DriftResolution {
     pub(crate) async fn run(&self, context: &Context) -> Result<Exit> {
         let client = context.client().await?;
         let (object, sentence) = match self {

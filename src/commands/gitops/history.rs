@@ -19,7 +19,7 @@ use kelson_model::view::{List, ObjectView};
 use kelson_reconciler::source::open_repository;
 use serde::Serialize;
 
-use super::source::Which;
+use super::source::SourceFlag;
 use crate::commands::inspect::status::short_revision;
 use crate::commands::options::target::{Target, status, task};
 use crate::context::Context;
@@ -28,7 +28,7 @@ use crate::output::{
     Cell, Format, Palette, Table, Tint, age, emit, eprint_line, json_line, now, print, sanitize,
 };
 
-/// What may be typed behind `history`.
+/// The arguments of `history`.
 #[derive(Debug, Args)]
 pub(crate) struct History {
     /// Filter by affected object
@@ -84,7 +84,7 @@ impl History {
     }
 }
 
-/// What may be typed behind `trace`.
+/// The arguments of `trace`.
 #[derive(Debug, Args)]
 pub(crate) struct Trace {
     /// A task (tsk_7, web.0) or an object ([KIND/]NAME)
@@ -153,7 +153,7 @@ pub(crate) async fn run(arguments: &History, context: &Context) -> Result<Exit> 
         // A source that is no longer declared still has a history.
         Some(whole) if kelson_model::declared::source_key(whole).is_some() => Some(whole.clone()),
         Some(_) => Some(
-            Which {
+            SourceFlag {
                 source: arguments.source.clone(),
             }
             .find(&client)

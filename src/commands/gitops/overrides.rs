@@ -20,16 +20,16 @@ use kelson_model::view::ObjectView;
 use kelson_reconciler::source::open_repository;
 
 use super::history;
-use super::source::{Which, print_result, source_objects};
+use super::source::{SourceFlag, print_result, source_objects};
 use crate::commands::inspect::status::short_revision;
 use crate::commands::manifests::local::resolve_revision;
 use crate::commands::options::target::{Target, status};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 
-/// What is said of every override.
+/// The flags that all overrides share.
 #[derive(Debug, Args)]
-struct Terms {
+struct OverrideFlags {
     /// Reason to record
     #[arg(long, value_name = "TEXT")]
     reason: String,
@@ -38,46 +38,46 @@ struct Terms {
     lasts: Option<Millis>,
 }
 
-/// What may be typed behind `resume`.
+/// The arguments of `resume`.
 #[derive(Debug, Args)]
 pub(crate) struct Resume {
     /// Target object [default: the whole source]
     #[arg(value_name = "[KIND/]NAME")]
     object: Option<Target>,
     #[command(flatten)]
-    which: Which,
+    which: SourceFlag,
 }
 
-/// What may be typed behind `suspend`.
+/// The arguments of `suspend`.
 #[derive(Debug, Args)]
 pub(crate) struct Suspend {
     #[command(flatten)]
     what: Resume,
     #[command(flatten)]
-    terms: Terms,
+    terms: OverrideFlags,
 }
 
-/// What may be typed behind `pin`.
+/// The arguments of `pin`.
 #[derive(Debug, Args)]
 pub(crate) struct Pin {
     /// Revision prefix from `kelson history`, full commit hash, or local git reference
     revision: String,
     #[command(flatten)]
-    which: Which,
+    which: SourceFlag,
     #[command(flatten)]
-    terms: Terms,
+    terms: OverrideFlags,
 }
 
-/// What may be typed behind `rollback`.
+/// The arguments of `rollback`.
 #[derive(Debug, Args)]
 pub(crate) struct Rollback {
     #[command(flatten)]
-    which: Which,
+    which: SourceFlag,
     #[command(flatten)]
-    terms: Terms,
+    terms: OverrideFlags,
 }
 
-/// What may be typed behind `promote`.
+/// The arguments of `promote`.
 #[derive(Debug, Args)]
 pub(crate) struct Promote {
     /// Environment to promote to; with --git, the environment whose revision is tagged
@@ -118,7 +118,7 @@ impl Promote {
     }
 }
 
-fn new_override(source: &str, order: Order, terms: Option<&Terms>) -> SetOverride {
+fn new_override(source: &str, order: Order, terms: Option<&OverrideFlags>) -> SetOverride {
     SetOverride {
         source: source.to_owned(),
         order,
@@ -274,7 +274,7 @@ pub(crate) async fn pin(arguments: &Pin, context: &Context) -> Result<Exit> {
     submit(&client, context, set, &pin_notice(&source)).await
 }
 
-pub(crate) async fn unpin(which: &Which, context: &Context) -> Result<Exit> {
+pub(crate) async fn unpin(which: &SourceFlag, context: &Context) -> Result<Exit> {
     let client = context.client().await?;
     let source = which.find(&client).await?;
     let promoted = source
@@ -315,7 +315,7 @@ pub(crate) async fn rollback(arguments: &Rollback, context: &Context) -> Result<
 
 pub(crate) async fn promote(arguments: &Promote, context: &Context) -> Result<Exit> {
     let client = context.client().await?;
-    let named = |source: String| Which {
+    let named = |source: String| SourceFlag {
         source: Some(source),
     };
     let typed = arguments.environment.as_ref().or(arguments.source.as_ref());

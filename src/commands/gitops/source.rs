@@ -28,16 +28,16 @@ use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{Cell, Palette, Table, eprint_line, from_yaml, print, sanitize};
 
-/// What may be typed behind `source`.
+/// The arguments of `source`.
 #[derive(Debug, Args)]
 pub(crate) struct Source {
     #[command(subcommand)]
-    verb: Option<SourceVerb>,
+    verb: Option<SourceAction>,
 }
 
 /// What to do with sources; otherwise they are listed.
 #[derive(Debug, Subcommand)]
-enum SourceVerb {
+enum SourceAction {
     /// List sources
     List,
     /// Track a repository, or update a source created by this command
@@ -60,7 +60,7 @@ enum SourceVerb {
     },
 }
 
-/// What may be typed behind `source add`.
+/// The arguments of `source add`.
 #[derive(Debug, Args)]
 struct Add {
     /// Source name
@@ -103,15 +103,15 @@ struct Add {
     spec: Option<String>,
 }
 
-/// Which source a verb is about.
+/// Selects a source.
 #[derive(Debug, Clone, Default, Args)]
-pub(crate) struct Which {
+pub(crate) struct SourceFlag {
     /// Source or environment name from `kelson source`, or its last segment [default: the only one]
     #[arg(long, visible_alias = "env", value_name = "SOURCE")]
     pub(crate) source: Option<String>,
 }
 
-impl Which {
+impl SourceFlag {
     /// The status of the selected source.
     ///
     /// # Errors
@@ -234,7 +234,7 @@ pub(crate) fn print_result(context: &Context, source: &str, summary: &str) -> Re
 
 pub(crate) async fn run(arguments: &Source, context: &Context) -> Result<Exit> {
     match &arguments.verb {
-        None | Some(SourceVerb::List) => {
+        None | Some(SourceAction::List) => {
             let client = context.client().await?;
             let sources = status(&client, context.explicit_namespace_filter()?.as_ref())
                 .await?
@@ -248,7 +248,7 @@ pub(crate) async fn run(arguments: &Source, context: &Context) -> Result<Exit> {
             }
             Ok(Exit::Success)
         }
-        Some(SourceVerb::Add(add)) => {
+        Some(SourceAction::Add(add)) => {
             let object = add.object(context)?;
             let name = declared::source_name(&object.key);
             let request = Request::DeclareSource(DeclareSource { object });
@@ -259,8 +259,8 @@ pub(crate) async fn run(arguments: &Source, context: &Context) -> Result<Exit> {
                 &format!("tracking {name}; check progress with `kelson source`"),
             )
         }
-        Some(SourceVerb::Remove { name, yes }) => remove(name, *yes, context).await,
-        Some(SourceVerb::Fetch { name, timeout }) => {
+        Some(SourceAction::Remove { name, yes }) => remove(name, *yes, context).await,
+        Some(SourceAction::Fetch { name, timeout }) => {
             super::fetch::run(name.as_deref(), *timeout, context).await
         }
     }

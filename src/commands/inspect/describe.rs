@@ -24,7 +24,7 @@ use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{Palette, Tint, print, sanitize, to_yaml};
 
-/// What may be typed behind `describe`.
+/// The arguments of `describe`.
 #[derive(Debug, Args)]
 pub(crate) struct Describe {
     /// An object, a task (tsk_7, web.0) or an agent (agt_2, agent/NAME)

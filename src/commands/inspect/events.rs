@@ -23,7 +23,7 @@ use crate::output::{
 
 const MISSED: &str = "events may be missing here: the kernel no longer retains them";
 
-/// What may be typed behind `events`.
+/// The arguments of `events`.
 #[derive(Debug, Args)]
 pub(crate) struct Events {
     /// Filter by object

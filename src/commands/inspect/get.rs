@@ -11,15 +11,15 @@ use kelson_reconciler_core::manifest::Kinds;
 use super::tasks::{self, Tasks};
 use crate::commands::cluster::agents;
 use crate::commands::options::kind::find_kind;
-use crate::commands::options::selector::Selecting;
+use crate::commands::options::selector::SelectorFlags;
 use crate::commands::options::stale::Freshness;
 use crate::commands::options::target::{Target, keys, scope, status};
-use crate::commands::options::watch::Watching;
+use crate::commands::options::watch::WatchFlag;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{Cell, Palette, Table, eprint_line, to_yaml};
 
-/// What may be typed behind `get`.
+/// The arguments of `get`.
 #[derive(Debug, Args)]
 pub(crate) struct Get {
     /// Object to print, or else a kind to list [default: all objects]
@@ -29,9 +29,9 @@ pub(crate) struct Get {
     #[arg(conflicts_with = "selector")]
     name: Option<String>,
     #[command(flatten)]
-    selecting: Selecting,
+    selecting: SelectorFlags,
     #[command(flatten)]
-    watching: Watching,
+    watching: WatchFlag,
     #[command(flatten)]
     freshness: Freshness,
 }

@@ -28,7 +28,7 @@ use crate::context::Context;
 use crate::exit::{Exit, Failure, find_failure};
 use crate::output::{Format, emit, eprint_line, sanitize};
 
-/// What may be typed behind `logs`.
+/// The arguments of `logs`.
 #[derive(Debug, Args)]
 pub(crate) struct Logs {
     /// A task (tsk_7, web.0), or an object to select all its active tasks

@@ -11,7 +11,7 @@ use kelson_model::quantity::Millis;
 use crate::exit::Exit;
 use crate::output::eprint_line;
 
-/// What may be typed behind `probe`.
+/// The arguments of `probe`.
 #[derive(Debug, Args)]
 pub(crate) struct Probe {
     /// Comma-separated addresses to probe

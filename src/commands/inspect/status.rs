@@ -12,16 +12,16 @@ use kelson_model::view::WhyReport;
 
 use super::rollup::{self, GroupBy};
 use crate::commands::cluster::members;
-use crate::commands::options::selector::Selecting;
+use crate::commands::options::selector::SelectorFlags;
 use crate::commands::options::stale::Freshness;
 use crate::commands::options::target::{Target, keys, status};
-use crate::commands::options::watch::Watching;
+use crate::commands::options::watch::WatchFlag;
 use crate::context::Context;
 use crate::exit::Exit;
 use crate::output::{Cell, Format, Palette, Table, Tint, eprint_line, render_diagnostic, sanitize};
 use kelson_model::text::pluralize;
 
-/// What may be typed behind `status`.
+/// The arguments of `status`.
 #[derive(Debug, Args)]
 pub(crate) struct Status {
     /// Only these objects
@@ -31,9 +31,9 @@ pub(crate) struct Status {
     #[arg(long, value_name = "WHAT")]
     by: Option<GroupBy>,
     #[command(flatten)]
-    selecting: Selecting,
+    selecting: SelectorFlags,
     #[command(flatten)]
-    watching: Watching,
+    watching: WatchFlag,
     #[command(flatten)]
     freshness: Freshness,
 }

@@ -7,15 +7,15 @@ use kelson_model::report::{ExitRow, TaskList, TaskRow};
 use kelson_model::task::{CheckState, TaskState};
 
 use crate::commands::options::agent::find_agent;
-use crate::commands::options::selector::Selecting;
+use crate::commands::options::selector::SelectorFlags;
 use crate::commands::options::stale::Freshness;
 use crate::commands::options::target::{Target, tasks};
-use crate::commands::options::watch::Watching;
+use crate::commands::options::watch::WatchFlag;
 use crate::context::Context;
 use crate::exit::Exit;
 use crate::output::{Cell, Palette, Table, Tint, age, eprint_line, now};
 
-/// What may be typed behind `tasks`.
+/// The arguments of `tasks`.
 #[derive(Debug, Args)]
 pub(crate) struct Tasks {
     /// Only the tasks of these objects
@@ -28,16 +28,16 @@ pub(crate) struct Tasks {
     #[arg(long, value_name = "AGENT")]
     agent: Option<String>,
     #[command(flatten)]
-    selecting: Selecting,
+    selecting: SelectorFlags,
     #[command(flatten)]
-    watching: Watching,
+    watching: WatchFlag,
     #[command(flatten)]
     freshness: Freshness,
 }
 
 impl Tasks {
     /// The equivalent of `kelson get tasks`.
-    pub(super) fn all(selecting: Selecting, watching: Watching, freshness: Freshness) -> Self {
+    pub(super) fn all(selecting: SelectorFlags, watching: WatchFlag, freshness: Freshness) -> Self {
         Self {
             objects: Vec::new(),
             live: false,

@@ -11,7 +11,7 @@ use kelson_model::usage::UsageRow;
 use kelson_model::view::List;
 
 use crate::commands::options::agent::{AgentNames, agent_names};
-use crate::commands::options::selector::Selecting;
+use crate::commands::options::selector::SelectorFlags;
 use crate::commands::options::target::{Target, scope};
 use crate::context::Context;
 use crate::exit::Exit;
@@ -30,7 +30,7 @@ pub(crate) struct Top {
     #[arg(long, value_enum, default_value = "cpu")]
     sort: Column,
     #[command(flatten)]
-    selecting: Selecting,
+    selecting: SelectorFlags,
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]

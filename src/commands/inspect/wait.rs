@@ -31,7 +31,7 @@ use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{Palette, Progress, eprint_line, print, render_diagnostic};
 
-/// What may be typed behind `wait`.
+/// The arguments of `wait`.
 #[derive(Debug, Args)]
 pub(crate) struct Wait {
     /// Object to wait for [default: all]

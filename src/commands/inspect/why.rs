@@ -18,7 +18,7 @@ use crate::context::Context;
 use crate::exit::{Exit, exit_for_error};
 use crate::output::{Palette, Tint, print, sanitize};
 
-/// What may be typed behind `why`.
+/// The arguments of `why`.
 #[derive(Debug, Args)]
 pub(crate) struct Why {
     /// An object, which may come from a rejected manifest, or a task (web.0, tsk_7)

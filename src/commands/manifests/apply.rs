@@ -23,7 +23,7 @@ use kelson_reconciler_core::plan::{Plan, StepKind};
 use kelson_reconciler_core::window::closed;
 use serde::{Deserialize, Serialize};
 
-use super::local::Where;
+use super::local::ManifestFlags;
 use super::plan::{now_wall, observe};
 use crate::commands::gitops::overrides::submit;
 use crate::commands::gitops::source::print_result;
@@ -36,7 +36,7 @@ const MAX_BYTES: u64 = 64 << 20;
 /// The default lifetime of an approval.
 const DEFAULT_APPROVAL_TTL: Millis = Millis(24 * 60 * 60_000);
 
-/// What may be typed behind `apply`.
+/// The arguments of `apply`.
 #[derive(Debug, Args)]
 pub(crate) struct Apply {
     /// Plan file from `kelson plan --out`
@@ -81,7 +81,11 @@ fn is_manual(mirror: &Mirror, source: &str) -> bool {
 }
 
 /// Explains why a pin would not apply the planned manifests, with a hint.
-fn pin_conflict(selection: &Where, name: &str, mirror: &Mirror) -> Option<(String, &'static str)> {
+fn pin_conflict(
+    selection: &ManifestFlags,
+    name: &str,
+    mirror: &Mirror,
+) -> Option<(String, &'static str)> {
     let declaration = mirror.declaration(name);
     if let Some(before) = declaration.preceding_environment(name) {
         let why = format!("{name} only receives commits that are promoted from {before}");
@@ -106,7 +110,7 @@ fn pin_conflict(selection: &Where, name: &str, mirror: &Mirror) -> Option<(Strin
 pub(crate) fn save(
     file: &Path,
     plan: &Plan,
-    (selection, revision): (&Where, Option<&Revision>),
+    (selection, revision): (&ManifestFlags, Option<&Revision>),
     record: &SourceRecord,
     mirror: &Mirror,
 ) -> Result<()> {
@@ -295,8 +299,8 @@ mod tests {
 
     use super::*;
 
-    fn here() -> Where {
-        Where {
+    fn here() -> ManifestFlags {
+        ManifestFlags {
             repo: ".".into(),
             reference: None,
             path: None,

@@ -19,7 +19,7 @@ const TOKEN_VARIABLE: &str = "KELSON_FORGE_TOKEN";
 /// GitHub's size limit for a comment.
 const MAX_BYTES: u64 = 65_536;
 
-/// What may be typed behind `comment`.
+/// The arguments of `comment`.
 #[derive(Debug, Args)]
 #[command(after_help = "The forge's token is read from KELSON_FORGE_TOKEN.")]
 pub(crate) struct Comment {

@@ -14,7 +14,7 @@ use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{eprint_line, print};
 
-/// What may be typed behind `init`.
+/// The arguments of `init`.
 #[derive(Debug, Args)]
 pub(crate) struct Init {
     /// Target directory, created if missing

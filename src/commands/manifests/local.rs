@@ -20,9 +20,9 @@ use kelson_scheduler_api::SchedulerHost;
 use crate::exit::Failure;
 use crate::processes::compile::compiler;
 
-/// Which manifests.
+/// Selects the manifests.
 #[derive(Debug, Clone, Args)]
-pub(crate) struct Where {
+pub(crate) struct ManifestFlags {
     /// Repository, or a directory inside it
     #[arg(value_name = "REPO", default_value = ".")]
     pub(crate) repo: PathBuf,
@@ -38,7 +38,7 @@ pub(crate) struct Where {
     pub(crate) overlay: Option<String>,
 }
 
-impl Where {
+impl ManifestFlags {
     /// The location that these arguments name.
     pub(crate) fn location(&self) -> ManifestLocation {
         let Self {

@@ -22,7 +22,7 @@ use kelson_reconciler::{
 use kelson_reconciler_core::plan::Plan as CorePlan;
 use kelson_reconciler_core::render::{FileContents, Mark, plan_lines};
 
-use super::local::{Where, open_checker};
+use super::local::{ManifestFlags, open_checker};
 use super::validate::render_warning;
 use crate::commands::options::agent::{agent_label, agent_names};
 use crate::context::Context;
@@ -31,7 +31,7 @@ use crate::output::{
     Palette, Progress, Tint, emit, eprint_line, print, render_diagnostic, render_review, sanitize,
 };
 
-/// What may be typed behind `plan`.
+/// The arguments of `plan`.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Additional formats: -o markdown prints a comment for a merge request, -o \
@@ -39,7 +39,7 @@ sarif SARIF 2.1.0, and -o github GitHub Actions annotations."
 )]
 pub(crate) struct Plan {
     #[command(flatten)]
-    place: Where,
+    place: ManifestFlags,
     /// Target source or environment [default: the first that applied a commit of this repository,
     /// or the only one]
     #[arg(long, visible_alias = "env", value_name = "SOURCE")]

@@ -6,17 +6,17 @@ use kelson_model::report::API_VERSION;
 use kelson_reconciler::{DesiredState, overlay_of};
 use serde_json::{Value, json};
 
-use super::local::{Where, open_checker, overlay_options};
+use super::local::{ManifestFlags, open_checker, overlay_options};
 use super::validate::render_warning;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{Format, Palette, emit, eprint_line, print, render_diagnostic, to_yaml};
 
-/// What may be typed behind `render`.
+/// The arguments of `render`.
 #[derive(Debug, Args)]
 pub(crate) struct Render {
     #[command(flatten)]
-    place: Where,
+    place: ManifestFlags,
     /// Use this Environment's overlay
     #[arg(long, value_name = "NAME", conflicts_with = "overlay")]
     env: Option<String>,

@@ -10,7 +10,7 @@ use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{Format, emit, print};
 
-/// What may be typed behind `schema`.
+/// The arguments of `schema`.
 #[derive(Debug, Args)]
 pub(crate) struct Schema {
     /// Only the specification of this kind

@@ -11,7 +11,7 @@ use kelson_reconciler::validation;
 use kelson_reconciler_core::manifest::{Kinds, fix};
 use kelson_reconciler_core::render::replacement;
 
-use super::local::{Where, open_checker, overlay_options};
+use super::local::{ManifestFlags, open_checker, overlay_options};
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{
@@ -19,7 +19,7 @@ use crate::output::{
     sarif,
 };
 
-/// What may be typed behind `validate`.
+/// The arguments of `validate`.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Additional formats: -o sarif prints SARIF 2.1.0, and -o \
@@ -27,7 +27,7 @@ github GitHub Actions annotations."
 )]
 pub(crate) struct Validate {
     #[command(flatten)]
-    place: Where,
+    place: ManifestFlags,
     /// Apply unambiguous fixes to the files and report them
     #[arg(long, conflicts_with = "reference")]
     fix: bool,

@@ -12,13 +12,13 @@ use super::target::{keys, status};
 
 /// Label selectors, all of which must match.
 #[derive(Debug, Clone, Args)]
-pub(crate) struct Selecting {
+pub(crate) struct SelectorFlags {
     /// Filter by labels (for agents, attributes): team=shop,tier!=db or 'zone in (a,b)'
     #[arg(short = 'l', long, value_name = "SELECTOR")]
     selector: Vec<Selector>,
 }
 
-impl Selecting {
+impl SelectorFlags {
     pub(crate) fn is_set(&self) -> bool {
         !self.selector.is_empty()
     }

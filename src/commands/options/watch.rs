@@ -16,15 +16,15 @@ use crate::output::{Format, emit, json_line, print, to_yaml};
 /// The row kinds that can affect a result: all but events.
 const WATCHED_KINDS: &str = "object,task,agent,framework,source,drift";
 
-/// Whether to go on.
+/// The `--watch` flag.
 #[derive(Debug, Clone, Copy, Args)]
-pub(crate) struct Watching {
+pub(crate) struct WatchFlag {
     /// Print again on every change (one line each with -o json)
     #[arg(short, long)]
     pub(crate) watch: bool,
 }
 
-impl Watching {
+impl WatchFlag {
     /// Prints and returns the result of `fetch`. With `--watch`, keeps printing it whenever a
     /// change in the namespace `limit`, or in any, alters it, and reconnects if a member fails.
     ///

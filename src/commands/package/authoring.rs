@@ -2,12 +2,12 @@
 
 use std::path::PathBuf;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Result, bail};
 use clap::Args;
 use kelson_model::report::API_VERSION;
 use kelson_model::text::pluralize;
 use kelson_package_manager::write_files;
-use kelson_package_manager::{Catalog, Error, Files, LintReport, Package};
+use kelson_package_manager::{Catalog, Error, LintReport, Package};
 use serde_json::json;
 
 use super::catalogs::CatalogFlags;

@@ -13,11 +13,11 @@ use crate::output::{Palette, eprint_line, render_diagnostic};
 #[derive(Debug, Args)]
 pub(crate) struct Package {
     #[command(subcommand)]
-    verb: Verb,
+    verb: Action,
 }
 
 #[derive(Debug, Subcommand)]
-enum Verb {
+enum Action {
     /// List the catalog and the installed instances
     List(browse::List),
     /// Search the catalog by name, description and keywords
@@ -42,16 +42,16 @@ enum Verb {
 
 pub(crate) async fn run(arguments: &Package, context: &Context) -> Result<Exit> {
     let outcome = match &arguments.verb {
-        Verb::List(list) => browse::list(list, context).await,
-        Verb::Search(search) => browse::search(search, context).await,
-        Verb::Show(show) => browse::show(show, context).await,
-        Verb::Install(install) => change::install(install, context).await,
-        Verb::Upgrade(upgrade) => change::upgrade(upgrade, context).await,
-        Verb::Uninstall(uninstall) => change::uninstall(uninstall, context).await,
-        Verb::New(new) => authoring::new(new, context),
-        Verb::Lint(lint) => authoring::lint(lint, context).await,
-        Verb::Test(test) => testing::run(test, context).await,
-        Verb::Lock(packages) => lock::run(packages, context).await,
+        Action::List(list) => browse::list(list, context).await,
+        Action::Search(search) => browse::search(search, context).await,
+        Action::Show(show) => browse::show(show, context).await,
+        Action::Install(install) => change::install(install, context).await,
+        Action::Upgrade(upgrade) => change::upgrade(upgrade, context).await,
+        Action::Uninstall(uninstall) => change::uninstall(uninstall, context).await,
+        Action::New(new) => authoring::new(new, context),
+        Action::Lint(lint) => authoring::lint(lint, context).await,
+        Action::Test(test) => testing::run(test, context).await,
+        Action::Lock(packages) => lock::run(packages, context).await,
     };
     outcome.map_err(|error| match error.downcast::<Error>() {
         Ok(refusal) => failure(refusal).into(),

@@ -22,16 +22,16 @@ const MAX_KEY_SET_BYTES: u64 = 64 << 10;
 const PATH: &str = "/v1/access";
 const CHECK: &str = "/v1/access/check";
 
-/// What may be typed behind `access`.
+/// The arguments of `access`.
 #[derive(Debug, Args)]
 pub(crate) struct Access {
     #[command(subcommand)]
-    verb: AccessVerb,
+    verb: AccessAction,
 }
 
 /// What to do with the rules.
 #[derive(Debug, Subcommand)]
-enum AccessVerb {
+enum AccessAction {
     /// List granted roles
     List,
     /// Grant a role cluster-wide, or with -n in a namespace and its descendants
@@ -59,7 +59,7 @@ enum AccessVerb {
     /// Show or configure the OpenID Connect identity provider
     Provider {
         #[command(subcommand)]
-        verb: Option<ProviderVerb>,
+        verb: Option<ProviderAction>,
     },
     /// Check whether a user has a role and explain why; exit with 1 if not
     Check {
@@ -81,7 +81,7 @@ enum AccessVerb {
 
 /// What to do with the identity provider.
 #[derive(Debug, Subcommand)]
-enum ProviderVerb {
+enum ProviderAction {
     /// Set or replace the identity provider
     Set {
         /// Token issuer, such as https://accounts.example.com
@@ -106,24 +106,24 @@ enum ProviderVerb {
 pub(crate) async fn run(arguments: &Access, context: &Context) -> Result<Exit> {
     let namespace = context.explicit_namespace_filter()?;
     let change = match &arguments.verb {
-        AccessVerb::List => return list(context).await,
-        AccessVerb::Check { who, role } => return check(context, who, *role, namespace).await,
-        AccessVerb::Whoami => return whoami(context).await,
-        AccessVerb::Ca { step } => return ca::run(step.as_ref(), context).await,
-        AccessVerb::Renew => return ca::renew(context).await,
-        AccessVerb::Provider { verb: None } => return provider(context).await,
-        AccessVerb::Provider { verb: Some(verb) } => provider_change(verb)?,
-        AccessVerb::Grant { who, role } => AccessChange::Grant {
+        AccessAction::List => return list(context).await,
+        AccessAction::Check { who, role } => return check(context, who, *role, namespace).await,
+        AccessAction::Whoami => return whoami(context).await,
+        AccessAction::Ca { step } => return ca::run(step.as_ref(), context).await,
+        AccessAction::Renew => return ca::renew(context).await,
+        AccessAction::Provider { verb: None } => return provider(context).await,
+        AccessAction::Provider { verb: Some(verb) } => provider_change(verb)?,
+        AccessAction::Grant { who, role } => AccessChange::Grant {
             who: who.clone(),
             role: *role,
             namespace,
         },
-        AccessVerb::Revoke { who } => AccessChange::Revoke {
+        AccessAction::Revoke { who } => AccessChange::Revoke {
             who: who.clone(),
             namespace,
         },
-        AccessVerb::Lock { who } => AccessChange::Lock { who: who.clone() },
-        AccessVerb::Unlock { who } => AccessChange::Unlock { who: who.clone() },
+        AccessAction::Lock { who } => AccessChange::Lock { who: who.clone() },
+        AccessAction::Unlock { who } => AccessChange::Unlock { who: who.clone() },
     };
     let done = match &change {
         AccessChange::Grant {
@@ -156,8 +156,8 @@ fn namespace_suffix(namespace: Option<&Namespace>) -> String {
     namespace.map_or_else(String::new, |namespace| format!(" in {namespace}"))
 }
 
-fn provider_change(verb: &ProviderVerb) -> Result<AccessChange> {
-    let ProviderVerb::Set {
+fn provider_change(verb: &ProviderAction) -> Result<AccessChange> {
+    let ProviderAction::Set {
         issuer,
         audience,
         name_claim,

@@ -11,7 +11,7 @@ use crate::output::{Format, Palette, Table, emit, eprint_line, json_line, print,
 
 const PATH: &str = "/v1/audit";
 
-/// What may be typed behind `audit`.
+/// The arguments of `audit`.
 #[derive(Debug, Args)]
 pub(crate) struct Audit {
     /// Show entries after this log index, oldest first [default: the latest entries]

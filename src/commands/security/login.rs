@@ -16,7 +16,7 @@ use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::eprint_line;
 
-/// What may be typed behind `login`.
+/// The arguments of `login`.
 #[derive(Debug, Args)]
 pub(crate) struct Login {
     /// Comma-separated member addresses

@@ -12,16 +12,16 @@ use crate::context::Context;
 use crate::exit::Exit;
 use crate::output::{Palette, Table, eprint_line, print};
 
-/// What may be typed behind `token`.
+/// The arguments of `token`.
 #[derive(Debug, Args)]
 pub(crate) struct Token {
     #[command(subcommand)]
-    verb: TokenVerb,
+    verb: TokenAction,
 }
 
 /// What to do with tokens.
 #[derive(Debug, Subcommand)]
-enum TokenVerb {
+enum TokenAction {
     /// Create and print a token; it is shown only once
     Create {
         /// Role: member or agent for nodes; reader, operator or admin for users, limited by -n to a
@@ -50,7 +50,7 @@ enum TokenVerb {
 pub(crate) async fn run(arguments: &Token, context: &Context) -> Result<Exit> {
     let client = context.client().await?;
     match &arguments.verb {
-        TokenVerb::Create {
+        TokenAction::Create {
             role,
             ttl,
             uses,
@@ -67,7 +67,7 @@ pub(crate) async fn run(arguments: &Token, context: &Context) -> Result<Exit> {
             let answer: TokenAnswer = client.post_as("/v1/tokens", &request).await?;
             print(context.format(), &answer, |_| format!("{}\n", answer.token))?;
         }
-        TokenVerb::List => {
+        TokenAction::List => {
             let answer: List<TokenView> = client.get_as("/v1/tokens", &[]).await?;
             let palette = context.palette();
             print(context.format(), &answer, |_| table(&answer, palette))?;
@@ -75,7 +75,7 @@ pub(crate) async fn run(arguments: &Token, context: &Context) -> Result<Exit> {
                 eprint_line("no tokens; create one with `kelson token create`");
             }
         }
-        TokenVerb::Revoke { token } => {
+        TokenAction::Revoke { token } => {
             let request = RevokeRequest { token: *token };
             let answer: RevokeAnswer = client.post_as("/v1/tokens/revoke", &request).await?;
             print(context.format(), &answer, |_| {

@@ -12,35 +12,35 @@ use crate::output::{Cell, Palette, Table, Tint, eprint_line, print};
 
 const BATCH: &str = "batch";
 
-/// What may be typed behind `jobs`.
+/// The arguments of `jobs`.
 #[derive(Debug, Args)]
 pub(crate) struct Jobs {
     #[command(subcommand)]
-    verb: JobVerb,
+    verb: JobAction,
 }
 
 #[derive(Debug, Subcommand)]
-enum JobVerb {
+enum JobAction {
     /// List recent runs and their results
-    History(Which),
+    History(WorkloadArgument),
     /// Start a run now
     Run {
         #[command(flatten)]
-        which: Which,
+        which: WorkloadArgument,
         /// Environment variables for the run's tasks
         #[arg(value_name = "NAME=VALUE", value_parser = parameter)]
         parameters: Vec<(String, String)>,
     },
     /// Cancel active runs
-    Cancel(Which),
+    Cancel(WorkloadArgument),
     /// Pause a Job, or stop a CronJob from starting runs
-    Suspend(Which),
+    Suspend(WorkloadArgument),
     /// Resume a Job or CronJob
-    Resume(Which),
+    Resume(WorkloadArgument),
 }
 
 #[derive(Debug, Args)]
-struct Which {
+struct WorkloadArgument {
     /// A Job or CronJob
     #[arg(value_name = "[KIND/]NAME")]
     name: String,
@@ -76,8 +76,8 @@ struct Record {
 }
 
 pub(crate) async fn run(arguments: &Jobs, context: &Context) -> Result<Exit> {
-    let (verb, Which { name }, parameters) = match &arguments.verb {
-        JobVerb::History(Which { name }) => {
+    let (verb, WorkloadArgument { name }, parameters) = match &arguments.verb {
+        JobAction::History(WorkloadArgument { name }) => {
             let client = context.client().await?;
             let answer = query(&client, context, BATCH, "history", json!({"name": name})).await?;
             let history = History::deserialize(&answer)?;
@@ -87,10 +87,10 @@ pub(crate) async fn run(arguments: &Jobs, context: &Context) -> Result<Exit> {
             eprint_line(&totals(&history));
             return Ok(Exit::Success);
         }
-        JobVerb::Run { which, parameters } => ("run", which, parameters.as_slice()),
-        JobVerb::Cancel(which) => ("cancel", which, &[][..]),
-        JobVerb::Suspend(which) => ("suspend", which, &[][..]),
-        JobVerb::Resume(which) => ("resume", which, &[][..]),
+        JobAction::Run { which, parameters } => ("run", which, parameters.as_slice()),
+        JobAction::Cancel(which) => ("cancel", which, &[][..]),
+        JobAction::Suspend(which) => ("suspend", which, &[][..]),
+        JobAction::Resume(which) => ("resume", which, &[][..]),
     };
     let parameters = parameters.iter().cloned();
     let parameters: Map<String, Value> = parameters.map(|(name, it)| (name, it.into())).collect();

@@ -11,7 +11,7 @@ use crate::context::Context;
 use crate::exit::Exit;
 use crate::output::{Palette, Table, eprint_line, print};
 
-/// What may be typed behind `rebalance`.
+/// The arguments of `rebalance`.
 #[derive(Debug, Args)]
 pub(crate) struct Rebalance {
     /// Only show what would move

@@ -9,38 +9,38 @@ use crate::commands::framework::command::call_for_workload;
 use crate::context::Context;
 use crate::exit::Exit;
 
-/// What may be typed behind `rollout`.
+/// The arguments of `rollout`.
 #[derive(Debug, Args)]
 pub(crate) struct Rollout {
     #[command(subcommand)]
-    verb: RolloutVerb,
+    verb: RolloutAction,
 }
 
 #[derive(Debug, Subcommand)]
-enum RolloutVerb {
+enum RolloutAction {
     /// Follow a rollout until it completes or fails
     Status(RolloutStatus),
     /// Advance the rollout past its current step
-    Promote(Which),
+    Promote(WorkloadArgument),
     /// Stop updating further slots
-    Pause(Which),
+    Pause(WorkloadArgument),
     /// Resume a paused rollout
-    Resume(Which),
+    Resume(WorkloadArgument),
 }
 
 #[derive(Debug, Args)]
-struct Which {
+struct WorkloadArgument {
     /// A Service
     #[arg(value_name = "[KIND/]NAME")]
     name: String,
 }
 
 pub(crate) async fn run(arguments: &Rollout, context: &Context) -> Result<Exit> {
-    let (verb, Which { name }) = match &arguments.verb {
-        RolloutVerb::Status(status) => return rollout_status::run(status, context).await,
-        RolloutVerb::Promote(which) => ("promote", which),
-        RolloutVerb::Pause(which) => ("pause", which),
-        RolloutVerb::Resume(which) => ("resume", which),
+    let (verb, WorkloadArgument { name }) = match &arguments.verb {
+        RolloutAction::Status(status) => return rollout_status::run(status, context).await,
+        RolloutAction::Promote(which) => ("promote", which),
+        RolloutAction::Pause(which) => ("pause", which),
+        RolloutAction::Resume(which) => ("resume", which),
     };
     call_for_workload(context, "service", verb, json!({"name": name})).await
 }

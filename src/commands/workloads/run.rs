@@ -9,7 +9,7 @@ use crate::commands::framework::command::call_for_workload;
 use crate::context::Context;
 use crate::exit::Exit;
 
-/// What may be typed behind `run`.
+/// The arguments of `run`.
 #[derive(Debug, Args)]
 pub(crate) struct Run {
     /// A Service

@@ -20,7 +20,7 @@ use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{eprint_line, from_yaml, print, sanitize};
 
-/// What may be typed behind `set`.
+/// The arguments of `set`.
 #[derive(Debug, Args)]
 pub(crate) struct Set {
     /// The object

@@ -11,7 +11,7 @@ use crate::context::Context;
 use crate::exit::Exit;
 use crate::output::print;
 
-/// What may be typed behind `stop`.
+/// The arguments of `stop`.
 #[derive(Debug, Args)]
 pub(crate) struct Stop {
     /// Task ID (tsk_7) or name (web.0)

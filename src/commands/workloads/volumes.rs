@@ -15,19 +15,19 @@ use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{Cell, Palette, Table, Tint, age, eprint_line, now, print, sanitize};
 
-/// What may be typed behind `volumes`.
+/// The arguments of `volumes`.
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true)]
 pub(crate) struct Volumes {
     #[command(subcommand)]
-    verb: Option<VolumeVerb>,
+    verb: Option<VolumeAction>,
     #[command(flatten)]
     freshness: Freshness,
 }
 
 /// What to do with volumes; otherwise they are listed.
 #[derive(Debug, Subcommand)]
-enum VolumeVerb {
+enum VolumeAction {
     /// Delete a volume and its data
     Delete {
         /// The volume's id (vol_3)
@@ -40,7 +40,7 @@ enum VolumeVerb {
 
 pub(crate) async fn run(arguments: &Volumes, context: &Context) -> Result<Exit> {
     let client = context.client().await?;
-    if let Some(VolumeVerb::Delete { volume, yes }) = &arguments.verb {
+    if let Some(VolumeAction::Delete { volume, yes }) = &arguments.verb {
         return delete(&client, context, *volume, *yes).await;
     }
     let client = arguments.freshness.apply(client);

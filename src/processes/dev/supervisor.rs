@@ -46,7 +46,7 @@ const MAX_STARTUP_CRASHES: u32 = 8;
 /// How long a child may take to exit.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What may be typed behind `dev`.
+/// The arguments of `dev`.
 #[derive(Debug, Args)]
 pub(crate) struct Dev {
     /// The repository

@@ -79,7 +79,7 @@ impl Crowd {
             workloads: objects.len() as u64,
             component: component.clone(),
         };
-        crowd.put(Command::FoundCluster(BootstrapCluster {
+        crowd.put(Command::BootstrapCluster(BootstrapCluster {
             cluster: "crowd".to_owned(),
         }))?;
         let framework = framework(component, description);

@@ -51,17 +51,17 @@ macro_rules! id {
     };
 }
 
-id!(/// Names one task for ever; a number is never used twice.
+id!(/// Identifies a task. IDs are never reused.
     TaskId, "tsk_", "a task id such as tsk_1");
-id!(/// Names one agent for ever.
+id!(/// Identifies an agent.
     AgentId, "agt_", "an agent id such as agt_1");
-id!(/// Names one token, by which a machine joins or a person is let in, for ever.
+id!(/// Identifies a join token or an access token.
     TokenId, "tok_", "a token id such as tok_1");
-id!(/// Names one member of the kernel for ever; a number is never used twice.
+id!(/// Identifies a kernel member. IDs are never reused.
     MemberId, "mbr_", "a member id such as mbr_1");
-id!(/// Names one volume for ever; a number is never used twice.
+id!(/// Identifies a volume. IDs are never reused.
     VolumeId, "vol_", "a volume id such as vol_1");
-id!(/// Names one workload (an object of a framework's kind) from its creation to its removal; a re-created object gets a new one.
+id!(/// Identifies a workload from its creation to its removal. A re-created one gets a new ID.
     WorkloadId, "wkl_", "a workload id such as wkl_1");
 
 /// The index of an entry in the replicated log, and so of a state.

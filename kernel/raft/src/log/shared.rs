@@ -467,14 +467,14 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let shared = Arc::new(without_writer(directory.path()));
         let watchdog = shared.options.watchdog.clone();
-        let heart = watchdog.register("log");
+        let loop_handle = watchdog.register("log");
         // A pipe blocks after 64 KiB without a reader.
         let (mut disk, full) = io::pipe().unwrap();
         let votes: Vec<_> = (1..4_000).map(|term| write_vote(&shared, term)).collect();
         let writing = Arc::clone(&shared);
         let writer = std::thread::spawn(move || {
             let file = Arc::new(File::from(OwnedFd::from(full)));
-            run_writer(&writing, &heart, 1, file);
+            run_writer(&writing, &loop_handle, 1, file);
         });
         io::Read::read_exact(&mut disk, &mut [0]).unwrap();
         assert_eq!(watchdog.report()[0].doing, "writes to the disk");

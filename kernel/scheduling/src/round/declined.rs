@@ -64,7 +64,7 @@ impl Declined {
 
 impl Declines for Declined {
     fn has(&self, key: u64, agent: &Agent) -> bool {
-        let version = agent.room_version;
+        let version = agent.capacity_version;
         self.floor.is_some_and(|floor| version <= floor)
             || self.versions.get(&(key, agent.id)) == Some(&version)
     }

@@ -148,7 +148,7 @@ impl RoundMemory {
             ..TurnReasons::default()
         };
         let cut = AllocationVersion {
-            capacity_version: state.room_version,
+            capacity_version: state.capacity_version,
             release_count: self.release_count,
             demand: seat.demand_version,
         };

@@ -291,7 +291,7 @@ impl RoundMemory {
     pub(super) fn take_dirty(&mut self, state: &State, now: ClusterTime) -> BTreeSet<SeatId> {
         let mut seats = std::mem::take(&mut self.dirty);
         seats.extend(self.demand_grace.renew(now));
-        let capacity_version = Some((state.room_version, self.release_count));
+        let capacity_version = Some((state.capacity_version, self.release_count));
         if self.capacity_version != capacity_version {
             self.capacity_version = capacity_version;
             seats.extend(self.wanting.iter().cloned());
@@ -590,7 +590,7 @@ impl RoundMemory {
                 .unwrap_or(0);
             known.declined.add(offer, capacity_version);
         }
-        known.declined.bound(after.room_version);
+        known.declined.bound(after.capacity_version);
         if !is_behind {
             self.behind.remove(seat);
         } else if self.behind.has(seat) {

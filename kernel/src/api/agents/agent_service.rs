@@ -17,7 +17,7 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
-use tracing::{debug, info, info_span};
+use tracing::{Instrument, debug, info, info_span};
 
 use crate::api::agents::attach::{Attached, attach_agent, authorize_attach};
 use crate::api::agents::multiplexing;
@@ -99,7 +99,7 @@ impl v1::agents_server::Agents for AgentService {
 
 fn caller_of<T>(request: &Request<T>) -> Requester {
     let who = request.extensions().get::<Requester>().cloned();
-    who.unwrap_or(Requester::Stranger(None))
+    who.unwrap_or(Requester::Anonymous(None))
 }
 
 /// Reads the stream of one session to its end.

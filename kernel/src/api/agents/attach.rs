@@ -53,7 +53,7 @@ impl AgentScope {
                     Status::permission_denied(format!("{} is not an agent", known.name))
                 })
             }
-            Requester::Stranger(_) => Err(Status::unauthenticated("cannot identify the agent")),
+            Requester::Anonymous(_) => Err(Status::unauthenticated("cannot identify the agent")),
         }
     }
 

@@ -10,8 +10,8 @@ use std::collections::HashMap;
 use std::pin::pin;
 use std::sync::Weak;
 
-use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
+use futures_util::{StreamExt, TryStreamExt};
 use kelson_proto::v1::agent_message::Message as Up;
 use kelson_proto::{MAX_MULTIPLEXED_SESSIONS, v1};
 use kelson_state::authz::{AccessScope, Requester};

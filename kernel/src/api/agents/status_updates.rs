@@ -194,7 +194,7 @@ impl UpdateRecorder {
             incarnation: self.session.incarnation,
             tasks: tasks.collect(),
         };
-        self.propose(Command::RecordStrangers(command)).await
+        self.propose(Command::RecordUnknownTasks(command)).await
     }
 
     /// Records differences from the known volumes. Usually there are none.

@@ -43,7 +43,7 @@ pub(crate) async fn record_task_messages(
             incarnation: session.incarnation,
             tasks,
         };
-        match kernel.propose(Command::RecordWords(command)).await {
+        match kernel.propose(Command::RecordTaskMessages(command)).await {
             Ok(Reply::SessionOver { end, refusal }) => {
                 return Err(CloseReason::new(
                     end,

@@ -279,7 +279,7 @@ fn forwarded_caller(rules: &Authorizer<'_>, who: Requester, headers: &HeaderMap)
     };
     match headers.get(CALLER_HEADER).filter(may_impersonate) {
         Some(encoded) => {
-            serde_json::from_slice(encoded.as_bytes()).unwrap_or(Requester::Stranger(None))
+            serde_json::from_slice(encoded.as_bytes()).unwrap_or(Requester::Anonymous(None))
         }
         None => who,
     }
@@ -309,7 +309,7 @@ pub(crate) async fn authorize_request(
             let who = forwarded_caller(&kernel.rules(&state), who, request.headers());
             (who, None)
         }
-        Err(refusal) => (Requester::Stranger(from), Some(refusal)),
+        Err(refusal) => (Requester::Anonymous(from), Some(refusal)),
     };
     let (roles, place) = required_access(request.method(), request.uri(), &kernel.state());
     let is_grpc = is_grpc(request.headers());

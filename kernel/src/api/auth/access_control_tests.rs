@@ -57,7 +57,7 @@ fn state_with_removed_member() -> State {
         })
     };
     let member = MemberId(2);
-    let dismiss = Command::DismissMember(RemoveMember { member });
+    let dismiss = Command::RemoveMember(RemoveMember { member });
     let mut state = State::default();
     for (place, command) in (1..).zip([admit("b"), admit("c"), dismiss]) {
         let entry = Entry {
@@ -132,7 +132,7 @@ fn nodes_can_call_node_routes_but_not_user_routes() {
 #[test]
 fn anonymous_callers_can_call_only_public_routes() {
     assert_eq!(
-        allowed_routes(&Requester::Stranger(None), &AccessScope::Unscoped),
+        allowed_routes(&Requester::Anonymous(None), &AccessScope::Unscoped),
         ["/healthz", "/readyz", "/v1/authorities", "/v1/enrol"]
     );
 }
@@ -150,12 +150,12 @@ fn only_members_can_forward_a_caller_identity() {
         certified_as("mbr_2", Role::Member),
         certified(Role::Admin),
         certified(Role::Agent),
-        Requester::Stranger(None),
+        Requester::Anonymous(None),
     ] {
         assert_eq!(vouched(other.clone(), &headers), other);
     }
     headers.insert(CALLER_HEADER, HeaderValue::from_static("{"));
-    assert_eq!(vouched(third, &headers), Requester::Stranger(None));
+    assert_eq!(vouched(third, &headers), Requester::Anonymous(None));
 }
 
 #[test]

@@ -2,8 +2,7 @@
 
 use std::net::IpAddr;
 
-use axum::http::{HeaderValue, header};
-use axum::response::IntoResponse;
+use axum::http::HeaderValue;
 use kelson_model::access::Subject;
 use kelson_model::code::Code;
 use kelson_model::request::Refusal;
@@ -27,7 +26,7 @@ pub(crate) async fn authenticate(
     authorization: Option<HeaderValue>,
 ) -> Result<Requester, Refusal> {
     let Some(ConnectionPeer(peer)) = caller else {
-        return Ok(Requester::Stranger(None));
+        return Ok(Requester::Anonymous(None));
     };
     if !peer.is_secure {
         return Ok(Requester::Local);
@@ -44,7 +43,7 @@ pub(crate) async fn authenticate(
             from,
         })),
         (None, Some(header)) => authenticate_token(kernel, from, &header).await,
-        (None, None) => Ok(Requester::Stranger(Some(from))),
+        (None, None) => Ok(Requester::Anonymous(Some(from))),
     }
 }
 
@@ -63,7 +62,7 @@ async fn authenticate_token(
 ) -> Result<Requester, Refusal> {
     let header = header.to_str().ok();
     let Some(line) = header.and_then(bearer_token) else {
-        return Ok(Requester::Stranger(Some(from)));
+        return Ok(Requester::Anonymous(Some(from)));
     };
     let known = |state: &State| {
         let token = find_token(state, line)?;
@@ -84,10 +83,10 @@ async fn authenticate_token(
             .await
             .ok();
         let who = state.and_then(|state| known(&state));
-        return Ok(who.unwrap_or(Requester::Stranger(Some(from))));
+        return Ok(who.unwrap_or(Requester::Anonymous(Some(from))));
     }
     let Some(provider) = state.provider.clone() else {
-        return Ok(Requester::Stranger(Some(from)));
+        return Ok(Requester::Anonymous(Some(from)));
     };
     let refuse = |message: String| Refusal {
         code: Code::Unauthenticated.into(),

@@ -64,7 +64,7 @@ impl ReadAudit {
         let (audit, kernel, who) = (self.clone(), kernel.clone(), who.clone());
         // Spawned, so that a client cannot cancel the row that covers its next reads.
         let committing = tokio::spawn(async move {
-            let proposal = kernel.propose_for(&who, principal, Command::RecordDeed(row.clone()));
+            let proposal = kernel.propose_for(&who, principal, Command::RecordAudit(row.clone()));
             let reason = match timeout(RETRY, proposal).await {
                 Ok(Ok(Reply::Refused(refusal))) => refusal.to_string(),
                 Ok(Ok(_)) => {

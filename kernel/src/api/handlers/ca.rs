@@ -61,7 +61,7 @@ pub(crate) async fn acknowledge(
     let FollowRequest { since } = parse(&body)?;
     let machine = match &who {
         Requester::Known(known) if known.node_role().is_some() => &known.name,
-        Requester::Known(_) | Requester::Local | Requester::Stranger(_) => {
+        Requester::Known(_) | Requester::Local | Requester::Anonymous(_) => {
             return Err(HttpError::bad_request(
                 "only nodes can acknowledge a CA change",
             ));
@@ -74,7 +74,7 @@ pub(crate) async fn acknowledge(
     let state = kernel.state();
     let known = state.authorities.as_ref().map(|known| known.since);
     if known != Some(since) || !state.has_acknowledged_ca(machine.as_str()) {
-        let follow = Command::FollowAuthorities(AcknowledgeCaRotation {
+        let follow = Command::AcknowledgeCaRotation(AcknowledgeCaRotation {
             node: machine,
             since,
         });
@@ -173,7 +173,7 @@ pub(crate) async fn rotate(
             skip_agents: anyway,
         },
     };
-    let step = Command::ReplaceAuthority(Box::new(step));
+    let step = Command::RotateCa(Box::new(step));
     require_success(kernel.propose_for(&who, principal, step).await)?;
     drop(rotation);
     report(Shared(kernel), Extension(TrustExtension(Some(trust)))).await

@@ -183,7 +183,7 @@ async fn verify_join_token(
     // This member may be behind.
     let state = read_consistency::state(kernel, ReadConsistency::Linearizable).await?;
     verify(&state).map_err(|refusal| {
-        kernel.record_denial(&Requester::Stranger(Some(from)), "/v1/enrol", &refusal);
+        kernel.record_denial(&Requester::Anonymous(Some(from)), "/v1/enrol", &refusal);
         HttpError::from_refusal(StatusCode::CONFLICT, refusal)
     })
 }
@@ -202,7 +202,7 @@ pub(crate) async fn renew(
             let known = (Role::Agent, known.name.as_str());
             reply(issue_certificate(&kernel, &trust, &request, known, &[])?)
         }
-        Requester::Known(_) | Requester::Local | Requester::Stranger(_) => {
+        Requester::Known(_) | Requester::Local | Requester::Anonymous(_) => {
             let message = "only an agent of this cluster can renew its certificate";
             Err(refused(StatusCode::FORBIDDEN, message))
         }

@@ -129,7 +129,7 @@ pub(crate) async fn change(
             refuse_self_lockout(&who, &other)?;
             Command::LockOut(LockOut { who: other })
         }
-        AccessChange::Unlock { who } => Command::LetIn(Unlock { who }),
+        AccessChange::Unlock { who } => Command::Unlock(Unlock { who }),
         AccessChange::Provider(view) => {
             let provider = Some(provider_from_view(view)?);
             Command::SetProvider(Box::new(SetProvider { provider }))
@@ -160,7 +160,7 @@ fn refuse_self_lockout(who: &Requester, locked: &Subject) -> Result<(), HttpErro
             ),
             "ask an administrator outside that group",
         ),
-        Requester::Known(_) | Requester::Local | Requester::Stranger(_) => return Ok(()),
+        Requester::Known(_) | Requester::Local | Requester::Anonymous(_) => return Ok(()),
     };
     let refusal = Refusal {
         code: Code::GrantRefused.into(),
@@ -209,7 +209,7 @@ pub(crate) async fn check(
         (None, Requester::Known(known)) => {
             (known.name.clone(), rules.rights(known).map_err(denied)?)
         }
-        (None, Requester::Local | Requester::Stranger(_)) => {
+        (None, Requester::Local | Requester::Anonymous(_)) => {
             ("any local user".to_owned(), vec![LOCAL])
         }
     };

@@ -42,7 +42,7 @@ impl v1::secrets_server::Secrets for SecretService {
     ) -> Result<Response<v1::WrappedSecret>, Status> {
         let Self(kernel) = self;
         let who = request.extensions().get::<Requester>().cloned();
-        let who = who.unwrap_or(Requester::Stranger(None));
+        let who = who.unwrap_or(Requester::Anonymous(None));
         let params = request.into_inner();
         let task = TaskId(params.task);
         // This member may not know yet that the agent was marked gone.
@@ -52,7 +52,7 @@ impl v1::secrets_server::Secrets for SecretService {
         let named = match &who {
             Requester::Local => of(None),
             Requester::Known(known) => known.agent().and_then(|agent| of(Some(agent))),
-            Requester::Stranger(_) => None,
+            Requester::Anonymous(_) => None,
         };
         let Some((secret, digest)) = named else {
             let message =
@@ -84,7 +84,7 @@ async fn authorize_and_audit(
     principal: Principal,
     action: RecordAudit,
 ) -> Result<(), HttpError> {
-    let action = Command::RecordDeed(action);
+    let action = Command::RecordAudit(action);
     require_success(kernel.propose_for(who, principal, action).await).map(drop)
 }
 

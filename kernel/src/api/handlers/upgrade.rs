@@ -40,7 +40,7 @@ fn calling_node(who: &Requester) -> Result<UpgradeNode, HttpError> {
             Some(agent) => Some(UpgradeNode::Agent(agent)),
             None => known.name.parse().ok().map(UpgradeNode::Member),
         },
-        Requester::Known(_) | Requester::Local | Requester::Stranger(_) => None,
+        Requester::Known(_) | Requester::Local | Requester::Anonymous(_) => None,
     };
     node.ok_or_else(|| HttpError::bad_request("only nodes can download binaries"))
 }

@@ -65,7 +65,7 @@ impl Discovery for DiscoveryService {
             .extensions()
             .get::<Requester>()
             .cloned()
-            .unwrap_or(Requester::Stranger(None));
+            .unwrap_or(Requester::Anonymous(None));
         let mut requests = request.into_inner();
         let first = timeout(TIMEOUT, requests.message())
             .await

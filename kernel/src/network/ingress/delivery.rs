@@ -205,7 +205,7 @@ impl Feed {
 fn may_hold_keys(state: &State, who: &Requester) -> bool {
     let agent = match who {
         Requester::Local => return true,
-        Requester::Stranger(_) => None,
+        Requester::Anonymous(_) => None,
         Requester::Known(known) => known.agent().and_then(|id| state.agents.get(&id)),
     };
     let Some(agent) = agent.filter(|it| it.state != AgentState::Gone) else {

@@ -23,14 +23,6 @@ const ROWS_PER_MESSAGE: usize = 2000;
 /// How long a request waits for this member to reach a checkpoint.
 const CHECKPOINT_WAIT: Duration = Duration::from_secs(2);
 
-/// This member's state has diverged from the cluster's.
-#[derive(Debug, Clone, thiserror::Error)]
-#[error(
-    "this member's state has diverged from the cluster's; see {} for the differences and recovery \
-     steps",
-    report.display()
-)]
-
 /// Returns a checkpoint's hash for another member.
 ///
 /// # Errors

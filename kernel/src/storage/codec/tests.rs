@@ -28,7 +28,7 @@ fn entry(command: Command) -> Entry {
 
 fn sample() -> Vec<Entry> {
     vec![
-        entry(Command::FoundCluster(BootstrapCluster {
+        entry(Command::BootstrapCluster(BootstrapCluster {
             cluster: "c1".to_owned(),
         })),
         Entry {

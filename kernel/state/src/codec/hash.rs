@@ -212,7 +212,7 @@ fn diff_records(before: &Records, after: &Records, visit: &mut Visitor<'_>) {
         last_workload: _,
         last_member: _,
         forgotten: _,
-        room_version: _,
+        capacity_version: _,
         loss_limit: _,
         losses_released: _,
         rules: _,

@@ -140,7 +140,7 @@ form!(AgentDescription {
 });
 form!(Agent {
     id, token, speaker, incarnation, session, description, attributes as Name, state, state_since, state_at,
-    is_written_off, is_awaited, drain, used, used_ports, used_in_range, last_port, taken_ports, room_version,
+    is_written_off, is_awaited, drain, used, used_ports, used_in_range, last_port, taken_ports, capacity_version,
     used_devices since 2, claim since 2, unfit_until since 2, reservations since 2, proxy since 3,
     cordon since 3,
 });

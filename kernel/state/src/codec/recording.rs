@@ -326,3 +326,39 @@ impl TurnReplayer {
         locked(&self.view.as_ref()?.missed).clone()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use kelson_model::object::{Health, RolloutState};
+
+    use super::*;
+
+    #[test]
+    fn the_header_and_the_debug_text_in_stored_queries_are_frozen() {
+        assert!(join(Vec::new()).starts_with(b"kelson turns 0.1.0\n"));
+        let (workload, generation) = (WorkloadId(1), 2);
+        let agents = Suitable {
+            workload,
+            generation,
+            template: 3,
+            after: AgentId(4),
+            most: 5,
+        };
+        let status = Op::SetStatus {
+            workload,
+            generation,
+            health: Health::Healthy,
+            rollout: RolloutState::Complete,
+            reason: "a".into(),
+            message: "b".into(),
+        };
+        assert_eq!(
+            format!("{agents:?}"),
+            "Suitable { workload: WorkloadId(1), generation: 2, template: 3, after: AgentId(4), most: 5 }"
+        );
+        assert_eq!(
+            format!("{status:?}"),
+            r#"SetStatus { workload: WorkloadId(1), generation: 2, health: Healthy, rollout: Complete, reason: "a", message: "b" }"#
+        );
+    }
+}

@@ -27,13 +27,13 @@ pub(super) fn check_spec_fields(command: &Command, state: &State) -> Result<(), 
         let mut objects = stage.objects.iter();
         return objects.try_for_each(|it| check(state, &it.key, &it.spec.value()));
     }
-    if let Command::RecordDeed(
+    if let Command::RecordAudit(
         action @ (RecordAudit::ShowSecret(_) | RecordAudit::CreateKey(_) | RecordAudit::DropKey(_)),
     ) = command
     {
         return require(state, SINCE, action.name());
     }
-    if let Command::RecordDeed(action) = command
+    if let Command::RecordAudit(action) = command
         && action.is_read()
     {
         return require(state, RecordAudit::READS_SINCE, action.name());

@@ -542,7 +542,7 @@ form!(HeadRow {
     last_workload,
     last_member,
     forgotten,
-    room_version,
+    capacity_version,
     loss_limit,
     losses_released,
     rules,

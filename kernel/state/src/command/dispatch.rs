@@ -41,7 +41,8 @@ use crate::state::State;
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub enum Command {
     /// Bootstraps the cluster by setting its ID; the first entry.
-    FoundCluster(BootstrapCluster),
+    #[serde(rename = "foundCluster")]
+    BootstrapCluster(BootstrapCluster),
     /// Attaches an agent, new or known.
     RegisterAgent(RegisterAgent),
     /// Marks an agent reachable or unreachable.
@@ -86,7 +87,7 @@ pub enum Command {
     RecordMember(RecordMember),
     /// Removes a member permanently.
     #[serde(skip)]
-    DismissMember(RemoveMember),
+    RemoveMember(RemoveMember),
     /// Issues a token.
     #[serde(skip)]
     CreateToken(CreateToken),
@@ -98,7 +99,7 @@ pub enum Command {
     RevokeToken(RevokeToken),
     /// Applies a batch of agent commands.
     #[serde(skip)]
-    Together(AgentBatch),
+    AgentBatch(AgentBatch),
     /// Records blobs that a quorum has stored.
     #[serde(skip)]
     RecordBlobs(RecordBlobs),
@@ -107,7 +108,7 @@ pub enum Command {
     ForgetBlobs(ForgetBlobs),
     /// Processes expired deadlines on agents.
     #[serde(skip)]
-    SettleAgents(ProcessAgentDeadlines),
+    ProcessAgentDeadlines(ProcessAgentDeadlines),
     /// Drains an agent.
     #[serde(skip)]
     DrainAgent(request::DrainAgent),
@@ -125,7 +126,7 @@ pub enum Command {
     SetLossLimit(request::SetLossLimit),
     /// Records the unknown tasks that an agent runs.
     #[serde(skip)]
-    RecordStrangers(RecordUnknownTasks),
+    RecordUnknownTasks(RecordUnknownTasks),
     /// An agent reports the state of its network proxy.
     #[serde(skip)]
     RecordProxy(RecordProxy),
@@ -146,19 +147,19 @@ pub enum Command {
     LockOut(LockOut),
     /// Unlocks a subject.
     #[serde(skip)]
-    LetIn(Unlock),
+    Unlock(Unlock),
     /// Configures the identity provider.
     #[serde(skip)]
     SetProvider(Box<SetProvider>),
     /// Adds an audit record.
     #[serde(skip)]
-    RecordDeed(RecordAudit),
+    RecordAudit(RecordAudit),
     /// Advances a CA rotation by one step.
     #[serde(skip)]
-    ReplaceAuthority(Box<RotateCa>),
+    RotateCa(Box<RotateCa>),
     /// Records that a node has completed a CA rotation step.
     #[serde(skip)]
-    FollowAuthorities(AcknowledgeCaRotation),
+    AcknowledgeCaRotation(AcknowledgeCaRotation),
     /// Deletes a volume.
     #[serde(skip)]
     DeleteVolume(request::DeleteVolume),
@@ -170,7 +171,7 @@ pub enum Command {
     CallFramework(CallFramework),
     /// Records messages from tasks to their schedulers.
     #[serde(skip)]
-    RecordWords(RecordTaskMessages),
+    RecordTaskMessages(RecordTaskMessages),
     /// Preempts tasks for a demand of higher priority.
     #[serde(skip)]
     Preempt(Preempt),
@@ -179,7 +180,7 @@ pub enum Command {
     MoveTasks(request::MoveTasks),
     /// Starts evicting tasks that exceed a namespace's quota.
     #[serde(skip)]
-    EnforceLimit(EnforceQuota),
+    EnforceQuota(EnforceQuota),
     /// Activates a new component, on probation.
     #[serde(skip)]
     UpgradeFramework(Box<UpgradeFramework>),
@@ -221,7 +222,7 @@ pub enum Command {
     AskFetch(request::AskFetch),
     /// Records the last history row for which notifications were sent.
     #[serde(skip)]
-    RecordTold(RecordNotified),
+    RecordNotified(RecordNotified),
     /// Sets the health of Routes.
     #[serde(skip)]
     RecordRouteStatuses(record_route_statuses::RecordRouteStatuses),
@@ -271,7 +272,7 @@ impl Command {
     /// discard it.
     pub(crate) fn apply(&self, state: &mut State, context: &Context) -> Result<Reply, Refusal> {
         match self {
-            Self::FoundCluster(command) => bootstrap::apply(state, context, command),
+            Self::BootstrapCluster(command) => bootstrap::apply(state, context, command),
             Self::RegisterAgent(command) => Ok(register_agent::apply(state, context, command)),
             Self::SetAgentState(command) => Ok(agent_state::apply(state, context, command)),
             Self::RecordStatuses(command) => Ok(record_statuses::apply(state, context, command)),
@@ -295,14 +296,16 @@ impl Command {
             Self::SetClock(command) => Ok(set_clock::apply(state, context, command)),
             Self::AdmitMember(command) => admit_member::apply(state, context, command),
             Self::RecordMember(command) => record_member::apply(state, context, command),
-            Self::DismissMember(command) => remove_member::apply(state, context, command),
+            Self::RemoveMember(command) => remove_member::apply(state, context, command),
             Self::CreateToken(command) => create_token::apply(state, context, command),
             Self::UseToken(command) => use_token::apply(state, context, command),
             Self::RevokeToken(command) => revoke_token::apply(state, context, command),
-            Self::Together(command) => Ok(batch::apply(state, context, command)),
+            Self::AgentBatch(command) => Ok(batch::apply(state, context, command)),
             Self::RecordBlobs(command) => record_blobs::apply(state, context, command),
             Self::ForgetBlobs(command) => forget_blobs::apply(state, context, command),
-            Self::SettleAgents(command) => Ok(process_deadlines::apply(state, context, command)),
+            Self::ProcessAgentDeadlines(command) => {
+                Ok(process_deadlines::apply(state, context, command))
+            }
             Self::DrainAgent(command) => drain_agent::apply(state, context, command),
             Self::CordonAgent(command) => cordon_agent::apply(state, context, command),
             Self::ResumeAgent(command) => drain_agent::apply_resume(state, context, command),
@@ -313,24 +316,28 @@ impl Command {
             }
             Self::SetLossLimit(command) => set_loss_limit::apply(state, context, command),
             Self::RecordProxy(command) => Ok(record_proxy::apply(state, context, command)),
-            Self::RecordStrangers(command) => record_unknown_tasks::apply(state, context, command),
+            Self::RecordUnknownTasks(command) => {
+                record_unknown_tasks::apply(state, context, command)
+            }
             Self::GrantRole(command) => grant_role::apply(state, context, command),
             Self::RevokeRole(command) => revoke_role::apply(state, context, command),
             Self::LockOut(command) => lock_out::apply(state, context, command),
-            Self::LetIn(command) => unlock::apply(state, context, command),
+            Self::Unlock(command) => unlock::apply(state, context, command),
             Self::SetProvider(command) => set_provider::apply(state, context, command),
-            Self::RecordDeed(_) | Self::RecordTaskAccess(_) => Ok(context.done(None)),
-            Self::ReplaceAuthority(command) => rotate_ca::apply(state, context, command),
-            Self::FollowAuthorities(command) => {
+            Self::RecordAudit(_) | Self::RecordTaskAccess(_) => Ok(context.done(None)),
+            Self::RotateCa(command) => rotate_ca::apply(state, context, command),
+            Self::AcknowledgeCaRotation(command) => {
                 acknowledge_ca_rotation::apply(state, context, command)
             }
             Self::DeleteVolume(command) => delete_volume::apply(state, context, command),
             Self::RecordVolumes(command) => record_volumes::apply(state, context, command),
             Self::CallFramework(command) => call_framework::apply(state, context, command),
-            Self::RecordWords(command) => record_task_messages::apply(state, context, command),
+            Self::RecordTaskMessages(command) => {
+                record_task_messages::apply(state, context, command)
+            }
             Self::Preempt(command) => Ok(preempt::apply(state, context, command)),
             Self::MoveTasks(command) => move_tasks::apply(state, context, command),
-            Self::EnforceLimit(command) => Ok(enforce_quota::apply(state, context, command)),
+            Self::EnforceQuota(command) => Ok(enforce_quota::apply(state, context, command)),
             Self::UpgradeFramework(command) => upgrade_framework::apply(state, context, command),
             Self::EndProbation(command) => end_probation::apply(state, context, command),
             Self::IsolateWorkload(command) => isolate_workload::apply(state, context, command),
@@ -343,7 +350,7 @@ impl Command {
             Self::RecordFate(command) => Ok(record_revision_health::apply(state, context, command)),
             Self::RecordRouteStatuses(it) => Ok(record_route_statuses::apply(state, context, it)),
             Self::RecordAcme(command) => Ok(record_acme::apply(state, context, command)),
-            Self::RecordTold(command) => Ok(record_notified::apply(state, context, command)),
+            Self::RecordNotified(command) => Ok(record_notified::apply(state, context, command)),
             Self::DeclareSource(command) => declare_source::apply(state, context, command),
             Self::RemoveObject(command) => remove_object::apply(state, context, command),
             #[cfg(feature = "next")]

@@ -237,10 +237,10 @@ fn release_claim(state: &mut State, agent: &Agent) {
     let known = leaving.filter_map(|task| state.tasks.get(*task));
     let staying = known.filter(|task| !task.state().is_terminal() && task.stop().is_none());
     let staying: Vec<TaskId> = staying.map(|task| task.id()).collect();
-    let room_version = state.next_capacity_version();
+    let capacity_version = state.next_capacity_version();
     state.put_agent(Agent {
         claim: None,
-        room_version,
+        capacity_version,
         ..agent.clone()
     });
     staying.into_iter().for_each(|task| state.touch_task(task));

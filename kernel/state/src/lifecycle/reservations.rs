@@ -177,9 +177,9 @@ fn is_eligible(state: &State, agent: &Agent, request: &ReservationSpec) -> bool 
 
 /// Stores an agent whose reservations changed, which changes the capacity available to others.
 fn put(state: &mut State, agent: Agent) {
-    let room_version = state.next_capacity_version();
+    let capacity_version = state.next_capacity_version();
     state.put_agent(Agent {
-        room_version,
+        capacity_version,
         ..agent
     });
 }

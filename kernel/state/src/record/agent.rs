@@ -82,7 +82,8 @@ pub struct Agent {
     pub used_devices: OrdMap<TaskId, Arc<Vec<HeldDevice>>>,
     /// Increases when capacity is freed on it or its description changes. A declined offer is
     /// repeated after that.
-    pub room_version: u64,
+    #[serde(rename = "room_version")]
+    pub capacity_version: u64,
 }
 
 impl Agent {

@@ -44,9 +44,9 @@ impl State {
     pub(crate) fn release_resources(&mut self, task: TaskRef<'_>) {
         let less = |used: &Resources| used.minus(task.resources());
         self.charge(task.seat(), less);
-        let room_version = self.next_capacity_version();
+        let capacity_version = self.next_capacity_version();
         if let Some(agent) = self.account(&task.object().namespace, task.agent(), less) {
-            agent.room_version = room_version;
+            agent.capacity_version = capacity_version;
             agent.release_ports_and_devices(task);
         }
     }
@@ -120,8 +120,8 @@ impl State {
 
     /// Allocates a capacity version for an agent with freed capacity or a new description.
     pub(crate) fn next_capacity_version(&mut self) -> u64 {
-        self.records.room_version += 1;
-        self.records.room_version
+        self.records.capacity_version += 1;
+        self.records.capacity_version
     }
 }
 

@@ -26,7 +26,7 @@ pub(crate) struct HeadRow {
     pub(crate) last_workload: WorkloadId,
     pub(crate) last_member: MemberId,
     pub(crate) forgotten: Option<ClusterTime>,
-    pub(crate) room_version: u64,
+    pub(crate) capacity_version: u64,
     pub(crate) loss_limit: Option<u32>,
     pub(crate) losses_released: ClusterTime,
     pub(crate) rules: u64,
@@ -71,7 +71,7 @@ impl StateBuilder {
             last_workload,
             last_member,
             forgotten,
-            room_version,
+            capacity_version,
             loss_limit,
             losses_released,
             rules,
@@ -98,7 +98,7 @@ impl StateBuilder {
         records.last_workload = last_workload;
         records.last_member = last_member;
         records.forgotten = forgotten;
-        records.room_version = room_version;
+        records.capacity_version = capacity_version;
         records.loss_limit = loss_limit;
         records.losses_released = losses_released;
         records.rules = rules;
@@ -169,7 +169,7 @@ impl Records {
             last_workload: self.last_workload,
             last_member: self.last_member,
             forgotten: self.forgotten,
-            room_version: self.room_version,
+            capacity_version: self.capacity_version,
             loss_limit: self.loss_limit,
             losses_released: self.losses_released,
             rules: self.rules,

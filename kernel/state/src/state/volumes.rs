@@ -149,10 +149,10 @@ impl State {
     pub(crate) fn mark_volumes_reported(&mut self, agent: AgentId) {
         let awaited = self.agents.get(&agent).filter(|agent| agent.is_awaited);
         if let Some(agent) = awaited.cloned() {
-            let room_version = self.next_capacity_version();
+            let capacity_version = self.next_capacity_version();
             self.put_agent(Agent {
                 is_awaited: false,
-                room_version,
+                capacity_version,
                 ..Arc::unwrap_or_clone(agent)
             });
         }
@@ -213,7 +213,7 @@ impl State {
             .and_then(|agent| self.agents.get(&agent));
         if let Some(agent) = agent.cloned() {
             let mut agent = Arc::unwrap_or_clone(agent);
-            agent.room_version = self.next_capacity_version();
+            agent.capacity_version = self.next_capacity_version();
             self.put_agent(agent);
         }
     }

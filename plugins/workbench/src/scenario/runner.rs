@@ -326,17 +326,18 @@ impl<'a> ScenarioRun<'a> {
         let recorded = state
             .mailbox_of(task)
             .map_or(0, |mailbox| mailbox.last_received);
-        self.cluster.apply(Command::RecordWords(RecordTaskMessages {
-            agent,
-            incarnation: 1,
-            tasks: vec![TaskMessageUpdate {
-                task,
-                first: recorded + 1,
-                messages: said,
-                acknowledged: taken,
-                recorded,
-            }],
-        }));
+        self.cluster
+            .apply(Command::RecordTaskMessages(RecordTaskMessages {
+                agent,
+                incarnation: 1,
+                tasks: vec![TaskMessageUpdate {
+                    task,
+                    first: recorded + 1,
+                    messages: said,
+                    acknowledged: taken,
+                    recorded,
+                }],
+            }));
     }
 
     /// The next deadline.

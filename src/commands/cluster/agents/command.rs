@@ -5,31 +5,31 @@ use clap::{Args, Subcommand};
 
 use super::lifecycle::{AgentAdmin, Cordon, Drain, Gone, Limit, Resume};
 use super::list;
-use crate::commands::options::selector::Selecting;
+use crate::commands::options::selector::SelectorFlags;
 use crate::commands::options::stale::Freshness;
-use crate::commands::options::watch::Watching;
+use crate::commands::options::watch::WatchFlag;
 use crate::context::Context;
 use crate::exit::Exit;
 
-/// What may be typed behind `agents`.
+/// The arguments of `agents`.
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true)]
 pub(crate) struct Agents {
     #[command(subcommand)]
-    verb: Option<Verb>,
+    verb: Option<Action>,
     /// Include gone agents that have no tasks
     #[arg(long)]
     all: bool,
     #[command(flatten)]
-    selecting: Selecting,
+    selecting: SelectorFlags,
     #[command(flatten)]
-    watching: Watching,
+    watching: WatchFlag,
     #[command(flatten)]
     freshness: Freshness,
 }
 
 #[derive(Debug, Subcommand)]
-enum Verb {
+enum Action {
     /// Stop scheduling on an agent and move its tasks within their disruption budgets
     Drain(Drain),
     /// Stop scheduling on an agent, and leave its tasks running
@@ -57,10 +57,10 @@ pub(crate) async fn run(arguments: &Agents, context: &Context) -> Result<Exit> {
     };
     let change = AgentAdmin::new(context).await?;
     match verb {
-        Verb::Drain(drain) => change.drain(drain).await,
-        Verb::Cordon(cordon) => change.cordon(cordon).await,
-        Verb::Resume(resume) => change.resume(resume).await,
-        Verb::Gone(gone) => change.gone(gone).await,
-        Verb::Limit(limit) => change.limit(limit).await,
+        Action::Drain(drain) => change.drain(drain).await,
+        Action::Cordon(cordon) => change.cordon(cordon).await,
+        Action::Resume(resume) => change.resume(resume).await,
+        Action::Gone(gone) => change.gone(gone).await,
+        Action::Limit(limit) => change.limit(limit).await,
     }
 }

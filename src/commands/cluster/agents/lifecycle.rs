@@ -21,7 +21,7 @@ use crate::output::{Progress, eprint_line, print, sanitize};
 /// Maximum number of tasks listed by name.
 const MAX_LISTED_TASKS: usize = 20;
 
-/// What may be typed behind `drain`.
+/// The arguments of `drain`.
 #[derive(Debug, Args)]
 pub(super) struct Drain {
     /// Agent ID (agt_2) or unique name
@@ -42,7 +42,7 @@ pub(super) struct Drain {
     wait: bool,
 }
 
-/// What may be typed behind `resume`.
+/// The arguments of `resume`.
 #[derive(Debug, Args)]
 pub(crate) struct Resume {
     /// Agent ID (agt_2) or unique name
@@ -71,7 +71,7 @@ impl Cordon {
     }
 }
 
-/// What may be typed behind `gone`.
+/// The arguments of `gone`.
 #[derive(Debug, Args)]
 pub(super) struct Gone {
     /// Agent ID (agt_2) or unique name
@@ -81,7 +81,7 @@ pub(super) struct Gone {
     yes: bool,
 }
 
-/// What may be typed behind `limit`.
+/// The arguments of `limit`.
 #[derive(Debug, Args)]
 pub(super) struct Limit {
     /// Percentage of all agents, such as 25

@@ -6,8 +6,8 @@ use kelson_model::agent::AgentState;
 use kelson_model::text::pluralize;
 use kelson_model::view::{AgentView, List};
 
-use crate::commands::options::selector::Selecting;
-use crate::commands::options::watch::Watching;
+use crate::commands::options::selector::SelectorFlags;
+use crate::commands::options::watch::WatchFlag;
 use crate::context::Context;
 use crate::exit::Exit;
 use crate::output::{Cell, Palette, Table, Tint, eprint_line, sanitize, time_of_day};
@@ -15,9 +15,9 @@ use crate::output::{Cell, Palette, Table, Tint, eprint_line, sanitize, time_of_d
 /// Lists agents. Gone agents without tasks appear in the table only with `show_all`.
 pub(crate) async fn run(
     client: &Client,
-    watching: Watching,
+    watching: WatchFlag,
     show_all: bool,
-    selecting: &Selecting,
+    selecting: &SelectorFlags,
     context: &Context,
 ) -> Result<Exit> {
     let palette = context.palette();

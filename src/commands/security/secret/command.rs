@@ -32,16 +32,16 @@ const KEYS: &str = "/v1/secrets/keys";
 /// How long `encrypt`, which also works offline, waits for the cluster's keys.
 const KEY_CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What may be typed behind `secret`.
+/// The arguments of `secret`.
 #[derive(Debug, Args)]
 pub(crate) struct Secret {
     #[command(subcommand)]
-    verb: SecretVerb,
+    verb: SecretAction,
 }
 
 /// What to do with secrets.
 #[derive(Debug, Subcommand)]
-enum SecretVerb {
+enum SecretAction {
     /// Encrypt standard input to secrets/NAMESPACE/NAME.age
     Encrypt {
         /// Secret name, as used in secretRef
@@ -63,7 +63,7 @@ enum SecretVerb {
         /// Secret name, as used in secretRef
         name: String,
         #[command(flatten)]
-        opener: Opener,
+        opener: DecryptionFlags,
     },
     /// Re-encrypt secrets with the newest key; committing them restarts the tasks that use them
     Rotate {
@@ -74,7 +74,7 @@ enum SecretVerb {
         #[arg(long)]
         new_key: bool,
         #[command(flatten)]
-        opener: Opener,
+        opener: DecryptionFlags,
     },
     /// List the cluster's encryption keys
     Keys {
@@ -92,9 +92,9 @@ enum SecretVerb {
     },
 }
 
-/// Who opens a secret, and who beside the cluster may get its value then.
+/// Selects the decryption key, and the recipients besides the cluster.
 #[derive(Debug, Args)]
-struct Opener {
+struct DecryptionFlags {
     /// Decrypt with this age private key [default: a member decrypts, for namespace admins]
     #[arg(long, value_name = "FILE")]
     identity: Option<PathBuf>,
@@ -105,7 +105,7 @@ struct Opener {
 
 pub(crate) async fn run(arguments: &Secret, context: &Context) -> Result<Exit> {
     match &arguments.verb {
-        SecretVerb::Encrypt { name, on_members } => {
+        SecretAction::Encrypt { name, on_members } => {
             let (directory, secret) = (SecretsDirectory::nearest()?, named(name, context)?);
             let path = if *on_members {
                 write_marker(&directory, &secret)?
@@ -123,10 +123,10 @@ pub(crate) async fn run(arguments: &Secret, context: &Context) -> Result<Exit> {
             warn_of_duplicates(&directory, &secret);
             exit
         }
-        SecretVerb::Show { name, identity } => {
+        SecretAction::Show { name, identity } => {
             reveal(&named(name, context)?, identity.clone(), context).await
         }
-        SecretVerb::Edit { name, opener } => {
+        SecretAction::Edit { name, opener } => {
             let (directory, secret) = (SecretsDirectory::nearest()?, named(name, context)?);
             let (SecretStorage::Encrypted, file) = directory.read(&secret)? else {
                 let hint = "change it on each member, then run `kelson secret rotate NAME`";
@@ -153,17 +153,17 @@ pub(crate) async fn run(arguments: &Secret, context: &Context) -> Result<Exit> {
             }
             print_written(changed.as_slice(), context)
         }
-        SecretVerb::Rotate {
+        SecretAction::Rotate {
             names,
             new_key,
             opener,
         } => rotate(names, *new_key, opener, context).await,
-        SecretVerb::Keys { public: false } => show(&keys(None, context).await?, context),
-        SecretVerb::Keys { public: true } => {
+        SecretAction::Keys { public: false } => show(&keys(None, context).await?, context),
+        SecretAction::Keys { public: true } => {
             emit(&(keys(None, context).await?.recipient + "\n"))?;
             Ok(Exit::Success)
         }
-        SecretVerb::DropKey { key, anyway } => {
+        SecretAction::DropKey { key, anyway } => {
             let (key, anyway) = (key.clone(), *anyway);
             let change = KeysChange::Drop { key, anyway };
             show(&keys(Some(change), context).await?, context)
@@ -187,7 +187,7 @@ async fn reveal(secret: &SecretName, identity: Option<PathBuf>, context: &Contex
         .into());
     };
     let also = Vec::new();
-    let value = Opener { identity, also }
+    let value = DecryptionFlags { identity, also }
         .decrypt(secret, file, context)
         .await?;
     match (value.as_text(), context.format()) {
@@ -289,7 +289,7 @@ fn warn_of_duplicates(directory: &SecretsDirectory, secret: &SecretName) {
     }
 }
 
-impl Opener {
+impl DecryptionFlags {
     /// The cluster's keys. With `--identity`, the cluster need not be reachable.
     async fn cluster_keys(&self, context: &Context) -> Result<Option<KeysReport>> {
         match keys(None, context).await {
@@ -383,7 +383,7 @@ fn select_secrets<'a>(
 async fn rotate(
     names: &[String],
     new_key: bool,
-    opener: &Opener,
+    opener: &DecryptionFlags,
     context: &Context,
 ) -> Result<Exit> {
     let here = SecretsDirectory::nearest()?;

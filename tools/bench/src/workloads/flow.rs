@@ -284,7 +284,10 @@ impl Flow {
             let said: Vec<AgentCommand> = said.collect();
             for commands in said.chunks(TOGETHER) {
                 let commands = commands.to_vec();
-                self.carry(Command::Together(AgentBatch { commands }), Stage::Statuses)?;
+                self.carry(
+                    Command::AgentBatch(AgentBatch { commands }),
+                    Stage::Statuses,
+                )?;
             }
         }
         Ok(by_agent.values().map(Vec::len).sum())

@@ -49,7 +49,7 @@ pub(crate) fn run(root: &Path) -> Result<()> {
     }
     if !violations.is_empty() {
         bail!(
-            "{} rule(s) broken; the rules are in tools/xtask/src/layers/rooms.rs and housekeeping.rs",
+            "{} rule(s) broken; the rules are in tools/xtask/src/layers/rules.rs and housekeeping.rs",
             violations.len()
         );
     }

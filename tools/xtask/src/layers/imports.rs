@@ -1,17 +1,17 @@
 //! Which package depends on which.
 
 use super::metadata::{Dependency, Kind, Package};
-use super::rooms::{
-    FOR_TESTS, Imports, KEPT, PURE, PURE_FOR_TESTS, ROOMS, Room, SCHEDULER, SCHEDULER_PREFIXES,
-    TEST_SUPPORT,
+use super::rules::{
+    CONFINED, CRATES, CrateRule, FOR_TESTS, Imports, PURE, PURE_FOR_TESTS, SCHEDULER,
+    SCHEDULER_PREFIXES, TEST_SUPPORT,
 };
 use super::violation::Violation;
 
 /// The rule for a package, if there is one.
-pub(crate) fn room_of(package: &str) -> Option<&'static Room> {
-    ROOMS
+pub(crate) fn room_of(package: &str) -> Option<&'static CrateRule> {
+    CRATES
         .iter()
-        .find(|room| room.package == package)
+        .find(|rule| rule.package == package)
         .or_else(|| {
             SCHEDULER_PREFIXES
                 .iter()
@@ -30,16 +30,16 @@ pub(crate) fn violations(packages: &[Package]) -> Vec<Violation> {
                 problem,
             })
         };
-        let Some(room) = room_of(&package.name) else {
-            violation("has no rule; add it to the table in rooms.rs".to_owned());
+        let Some(rule) = room_of(&package.name) else {
+            violation("has no rule; add it to the table in rules.rs".to_owned());
             continue;
         };
         for dependency in &package.dependencies {
             let is_ours = packages.iter().any(|other| other.name == dependency.name);
             let problem = if is_ours {
-                of_ours(room, dependency)
+                of_ours(rule, dependency)
             } else {
-                from_outside(room, &package.name, dependency)
+                from_outside(rule, &package.name, dependency)
             };
             problem.into_iter().for_each(&mut violation);
         }
@@ -47,21 +47,21 @@ pub(crate) fn violations(packages: &[Package]) -> Vec<Violation> {
     found
 }
 
-fn of_ours(room: &Room, dependency: &Dependency) -> Option<String> {
+fn of_ours(rule: &CrateRule, dependency: &Dependency) -> Option<String> {
     let name = dependency.name.as_str();
     // A crate names itself to enable one of its features in its own tests.
     let is_for_tests =
-        (name == TEST_SUPPORT || name == room.package) || FOR_TESTS.contains(&(room.package, name));
+        (name == TEST_SUPPORT || name == rule.package) || FOR_TESTS.contains(&(rule.package, name));
     if is_for_tests && dependency.kind == Kind::Dev {
         return None;
     }
-    match room.imports {
+    match rule.imports {
         // Any crate that does I/O may write files and retry.
         Imports::Only(_)
             if ["kelson-atomic-file", "kelson-backoff"]
                 .iter()
                 .any(|it| *it == name)
-                && !room.is_core =>
+                && !rule.is_core =>
         {
             None
         }
@@ -74,7 +74,7 @@ fn of_ours(room: &Room, dependency: &Dependency) -> Option<String> {
         // The binary ships: what exists for tests and for this workspace stays out of it. The demo
         // uses the test harness.
         Imports::Everything
-            if room.package == "kelson"
+            if rule.package == "kelson"
                 && matches!(
                     name,
                     "kelson-testkit" | "xtask" | "kelson-bench" | "kelson-sim-components"
@@ -86,9 +86,9 @@ fn of_ours(room: &Room, dependency: &Dependency) -> Option<String> {
     }
 }
 
-fn from_outside(room: &Room, package: &str, dependency: &Dependency) -> Option<String> {
+fn from_outside(rule: &CrateRule, package: &str, dependency: &Dependency) -> Option<String> {
     let name = dependency.name.as_str();
-    if room.is_core {
+    if rule.is_core {
         let is_pure = PURE.contains(&name)
             || (dependency.kind == Kind::Dev && PURE_FOR_TESTS.contains(&name));
         if !is_pure {
@@ -98,7 +98,7 @@ fn from_outside(room: &Room, package: &str, dependency: &Dependency) -> Option<S
             ));
         }
     }
-    let kept = KEPT.iter().find(|kept| kept.dependency == name)?;
+    let kept = CONFINED.iter().find(|kept| kept.dependency == name)?;
     (!kept.packages.contains(&package)).then(|| {
         format!(
             "uses {name}, which only {} may use",
@@ -205,7 +205,7 @@ mod tests {
     fn a_package_without_a_rule_is_a_violation() {
         assert_eq!(
             problems(&[("kelson-novelty", &[])]),
-            ["kelson-novelty: has no rule; add it to the table in rooms.rs"]
+            ["kelson-novelty: has no rule; add it to the table in rules.rs"]
         );
     }
 

@@ -1,7 +1,7 @@
 //! What may stand in Cargo.lock. `cargo deny check` looks at more (advisories, licences) where it
 //! is installed; this much is checked everywhere.
 
-use super::rooms::BANNED;
+use super::rules::BANNED;
 use super::violation::Violation;
 
 /// Where packages may come from.

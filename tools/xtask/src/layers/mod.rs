@@ -14,7 +14,7 @@ mod housekeeping;
 mod imports;
 mod lock;
 mod metadata;
-mod rooms;
+mod rules;
 mod sources;
 mod texts;
 mod violation;

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 
 use super::metadata::Package;
-use super::rooms::{KEPT, NOT_IN_A_CORE};
+use super::rules::{CONFINED, NOT_IN_A_CORE};
 use super::violation::Violation;
 use super::{code, imports};
 
@@ -35,7 +35,7 @@ impl Source {
     pub(crate) fn read_all(root: &Path, packages: &[Package]) -> Result<Vec<Source>> {
         let mut sources = Vec::new();
         for package in packages {
-            let is_core = imports::room_of(&package.name).is_some_and(|room| room.is_core);
+            let is_core = imports::room_of(&package.name).is_some_and(|rule| rule.is_core);
             let mut paths = Vec::new();
             collect(&package.folder.join("src"), &mut paths)?;
             for path in paths {
@@ -68,7 +68,7 @@ pub(crate) fn violations(source: &Source) -> Vec<Violation> {
             problem: problem.to_owned(),
         }));
     };
-    for kept in KEPT {
+    for kept in CONFINED {
         if kept.folders.iter().any(|folder| name.starts_with(folder)) {
             continue;
         }

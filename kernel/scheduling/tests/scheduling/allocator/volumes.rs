@@ -290,7 +290,7 @@ fn a_task_with_a_volume_is_waited_for_until_the_volume_is_given_up() {
     world.say(task, TaskState::Running);
     world.set_agent(one, AgentState::Unreachable);
     world.wait(24 * 60 * 60 * 1000);
-    world.done(Command::SettleAgents(ProcessAgentDeadlines {
+    world.done(Command::ProcessAgentDeadlines(ProcessAgentDeadlines {
         agents: vec![one],
     }));
     assert_eq!(world.task(task).state, TaskState::Running);

@@ -64,7 +64,9 @@ fn look_with(lookout: &mut PreemptionPlanner, world: &mut World) -> usize {
 
 pub(super) fn settle(world: &mut World, agent: AgentId) {
     let agents = vec![agent];
-    world.done(Command::SettleAgents(ProcessAgentDeadlines { agents }));
+    world.done(Command::ProcessAgentDeadlines(ProcessAgentDeadlines {
+        agents,
+    }));
 }
 
 /// The tasks that give way on an agent.

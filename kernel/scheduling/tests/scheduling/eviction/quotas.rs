@@ -50,7 +50,7 @@ pub(crate) fn look(world: &mut World) -> usize {
     let wanted = quotas_to_enforce(&world.state);
     let count = wanted.len();
     for enforce in wanted {
-        world.done(Command::EnforceLimit(enforce));
+        world.done(Command::EnforceQuota(enforce));
     }
     count
 }
@@ -63,7 +63,9 @@ pub(crate) fn settle_after(world: &mut World, millis: u64) {
         at.is_some_and(|at| at <= world.now)
     });
     let agents: Vec<AgentId> = due.map(|agent| agent.id).collect();
-    world.done(Command::SettleAgents(ProcessAgentDeadlines { agents }));
+    world.done(Command::ProcessAgentDeadlines(ProcessAgentDeadlines {
+        agents,
+    }));
 }
 
 /// The tasks that have notice.

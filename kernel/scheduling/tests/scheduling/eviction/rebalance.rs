@@ -268,7 +268,9 @@ fn with_one_that_moves() -> (Leader, AgentId, TaskId) {
 
 fn settle(world: &mut World, agent: AgentId) {
     let agents = vec![agent];
-    world.done(Command::SettleAgents(ProcessAgentDeadlines { agents }));
+    world.done(Command::ProcessAgentDeadlines(ProcessAgentDeadlines {
+        agents,
+    }));
 }
 
 /// How many tasks are offered room in the next round.

@@ -207,7 +207,9 @@ impl Scene {
         let agents: Vec<AgentId> = due.map(|agent| agent.id).collect();
         let is_quiet = moves.is_empty() && agents.is_empty();
         if !agents.is_empty() {
-            world.done(Command::SettleAgents(ProcessAgentDeadlines { agents }));
+            world.done(Command::ProcessAgentDeadlines(ProcessAgentDeadlines {
+                agents,
+            }));
         }
         !is_quiet
     }

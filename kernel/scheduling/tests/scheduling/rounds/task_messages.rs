@@ -34,11 +34,13 @@ fn words(task: TaskId, first: u64, said: &[&str], taken: u64) -> TaskMessageUpda
 }
 
 fn record(leader: &mut Leader, agent: AgentId, tasks: Vec<TaskMessageUpdate>) {
-    leader.world.done(Command::RecordWords(RecordTaskMessages {
-        agent,
-        incarnation: 1,
-        tasks,
-    }));
+    leader
+        .world
+        .done(Command::RecordTaskMessages(RecordTaskMessages {
+            agent,
+            incarnation: 1,
+            tasks,
+        }));
 }
 
 /// What a turn hears, by task and number.

@@ -133,7 +133,7 @@ fn admit_agent(
     let id = state.next_agent();
     let message = format!("{id} ({name}) joined with {token}");
     state.push_event(context.event("AgentJoined", None, message));
-    let room_version = state.next_capacity_version();
+    let capacity_version = state.next_capacity_version();
     state.put_agent(Agent {
         id,
         token: directory.into(),
@@ -169,7 +169,7 @@ fn admit_agent(
         proxy: None,
         used_devices: OrdMap::new(),
         reservations: Vec::new(),
-        room_version,
+        capacity_version,
     });
     Ok(id)
 }

@@ -56,7 +56,7 @@ pub(crate) fn apply(state: &mut State, context: &Context, command: &SetAgentStat
     }
     agent.state_at = context.wall;
     agent.is_written_off = false;
-    agent.room_version = state.next_capacity_version();
+    agent.capacity_version = state.next_capacity_version();
     let id = agent.id;
     let (reason, message) = if command.state == AgentState::Ready {
         ("AgentReady", format!("{id} can be reached again"))

@@ -26,10 +26,10 @@ pub(crate) fn apply(
         "" => format!("{} is cordoned", command.agent),
         reason => format!("{} is cordoned: {reason}", command.agent),
     };
-    let room_version = state.next_capacity_version();
+    let capacity_version = state.next_capacity_version();
     state.put_agent(Agent {
         cordon: Some(Arc::new(cordon)),
-        room_version,
+        capacity_version,
         ..Agent::clone(&agent)
     });
     state.push_event(context.event("AgentCordoned", None, message));

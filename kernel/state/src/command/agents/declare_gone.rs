@@ -96,7 +96,7 @@ pub(crate) fn mark_gone(state: &mut State, context: &Context, id: AgentId) {
     agent.is_awaited = false;
     // Invalidates all earlier sessions, on any member.
     agent.session = context.index;
-    agent.room_version = state.next_capacity_version();
+    agent.capacity_version = state.next_capacity_version();
     state.put_agent(agent);
     // If it returns, it reports its tasks again.
     state.put_unknown_tasks(id, OrdMap::new());

@@ -59,11 +59,11 @@ pub(crate) fn apply_resume(
 
 /// A drain replaces a cordon, and resuming ends both.
 fn set_drain(state: &mut State, agent: &Agent, drain: Option<Drain>) {
-    let room_version = state.next_capacity_version();
+    let capacity_version = state.next_capacity_version();
     state.put_agent(Agent {
         drain: drain.map(Arc::new),
         cordon: None,
-        room_version,
+        capacity_version,
         ..agent.clone()
     });
 }

@@ -105,7 +105,7 @@ pub(crate) fn apply(state: &mut State, context: &Context, command: &RegisterAgen
                 is_written_off: false,
                 is_awaited,
                 used_in_range: u32::try_from(used_in_range).unwrap_or(u32::MAX),
-                room_version: state.next_capacity_version(),
+                capacity_version: state.next_capacity_version(),
                 ..(*known).clone()
             }
         }
@@ -134,7 +134,7 @@ pub(crate) fn apply(state: &mut State, context: &Context, command: &RegisterAgen
             used_devices: OrdMap::new(),
             reservations: Vec::new(),
             description,
-            room_version: state.next_capacity_version(),
+            capacity_version: state.next_capacity_version(),
         },
     };
     let (id, name) = (agent.id, agent.description.name.clone());

@@ -38,7 +38,7 @@ fn what_comes_together_counts_each_for_itself_and_in_its_order() {
         statuses(two, 9, 2, TaskState::Failed),
         statuses(two, 1, 3, TaskState::Stopping),
     ];
-    let Reply::Together(replies) = world.apply(Command::Together(AgentBatch { commands })) else {
+    let Reply::Together(replies) = world.apply(Command::AgentBatch(AgentBatch { commands })) else {
         panic!("one reply for each");
     };
     let [first, second, unknown, older, last] = replies.try_into().unwrap();

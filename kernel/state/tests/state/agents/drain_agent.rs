@@ -33,7 +33,9 @@ fn a_drained_agent_gets_nothing_new_and_ends_nothing_by_itself() {
     assert_eq!(refused[0].reason, "the agent is drained");
     world.wait(10_000_000);
     let agents = vec![agent];
-    world.done(Command::SettleAgents(ProcessAgentDeadlines { agents }));
+    world.done(Command::ProcessAgentDeadlines(ProcessAgentDeadlines {
+        agents,
+    }));
     assert_eq!(world.task(task).stop, None);
     world.done(Command::ResumeAgent(ResumeAgent { agent }));
     world.launch(&service("web"), 1, agent);
@@ -65,7 +67,7 @@ fn what_a_drain_has_left_is_ended_at_its_deadline_and_not_before() {
     world.done(drain(agent, Some(Millis(60_000))));
     let settle = || {
         let agents = vec![agent];
-        Command::SettleAgents(ProcessAgentDeadlines { agents })
+        Command::ProcessAgentDeadlines(ProcessAgentDeadlines { agents })
     };
     world.wait(59_999);
     world.done(settle());

@@ -19,7 +19,7 @@ fn waiting(replace_after: &str) -> Value {
 
 impl World {
     fn settle(&mut self, agent: AgentId) {
-        self.done(Command::SettleAgents(ProcessAgentDeadlines {
+        self.done(Command::ProcessAgentDeadlines(ProcessAgentDeadlines {
             agents: vec![agent],
         }));
     }

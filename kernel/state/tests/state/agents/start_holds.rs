@@ -40,7 +40,7 @@ fn report(world: &mut World, agent: AgentId, unmanaged: Option<&str>) {
         .iter()
         .map(|it| (TaskId(99), (*it).to_owned()))
         .collect();
-    world.done(Command::RecordStrangers(RecordUnknownTasks {
+    world.done(Command::RecordUnknownTasks(RecordUnknownTasks {
         agent,
         incarnation: 1,
         tasks,

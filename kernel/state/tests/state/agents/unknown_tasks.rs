@@ -9,7 +9,7 @@ use kelson_state::record::MAX_UNKNOWN_TASKS;
 use crate::support::world::{World, service, spec};
 
 fn told(agent: AgentId, tasks: impl Iterator<Item = u64>) -> Command {
-    Command::RecordStrangers(RecordUnknownTasks {
+    Command::RecordUnknownTasks(RecordUnknownTasks {
         agent,
         incarnation: 1,
         tasks: tasks

@@ -145,7 +145,7 @@ fn reads_do_not_evict_the_changes_of_their_tenant() {
     let mut world = World::new();
     world.done(Command::SetClusterVersion(SetClusterVersion { version: 3 }));
     world.apply_entry(&asked(&world, weigh(2)));
-    let read = asked(&world, Command::RecordDeed(RecordAudit::ReadUsage(None)));
+    let read = asked(&world, Command::RecordAudit(RecordAudit::ReadUsage(None)));
     for _ in 0..=AuditRecord::MAX_RETAINED {
         let index = Index(world.state.index.0 + 1);
         apply(&mut world.state, index, &read);

@@ -10,20 +10,20 @@ use crate::support::world::{World, through_snapshot};
 
 fn begin(next: &str) -> Command {
     let (present, next) = ("first ".to_owned(), format!("{next} "));
-    Command::ReplaceAuthority(Box::new(RotateCa::Begin {
+    Command::RotateCa(Box::new(RotateCa::Begin {
         current: present,
         next,
     }))
 }
 
 fn certify(anyway: bool) -> Command {
-    Command::ReplaceAuthority(Box::new(RotateCa::Switch {
+    Command::RotateCa(Box::new(RotateCa::Switch {
         skip_agents: anyway,
     }))
 }
 
 fn drop_old(anyway: bool) -> Command {
-    Command::ReplaceAuthority(Box::new(RotateCa::Drop {
+    Command::RotateCa(Box::new(RotateCa::Drop {
         skip_agents: anyway,
     }))
 }
@@ -49,7 +49,7 @@ fn believed(world: &World) -> String {
 
 /// A machine has followed the last step.
 fn follow(world: &World, machine: &str) -> Command {
-    Command::FollowAuthorities(AcknowledgeCaRotation {
+    Command::AcknowledgeCaRotation(AcknowledgeCaRotation {
         node: machine.parse().unwrap(),
         since: world.state.authorities.as_ref().unwrap().since,
     })
@@ -92,7 +92,7 @@ fn agents_can_be_left_behind_and_members_cannot() {
     assert!(refused.message.contains("mbr_3"), "{refused}");
     // One that was removed is awaited no more.
     let member = MemberId(3);
-    world.done(Command::DismissMember(RemoveMember { member }));
+    world.done(Command::RemoveMember(RemoveMember { member }));
     let refused = world.refused(certify(false));
     assert!(refused.message.contains(&away.to_string()), "{refused}");
     world.done(certify(true));

@@ -128,7 +128,7 @@ fn a_role_in_a_namespace_holds_there_and_below() {
     );
     let stranger = refused(
         &world,
-        &Requester::Stranger(None),
+        &Requester::Anonymous(None),
         Role::Reader,
         &AccessScope::Unscoped,
     );
@@ -283,7 +283,7 @@ fn people_of_a_provider_have_what_they_and_their_groups_were_granted_and_nothing
     let locked_out = Some(Code::LockedOut.into());
     assert_eq!(refused(&world, &alice, Role::Reader, &data), locked_out);
     let who = "group:shop".parse().unwrap();
-    world.done(Command::LetIn(Unlock { who }));
+    world.done(Command::Unlock(Unlock { who }));
     world.done(set(None));
     assert_eq!(refused(&world, &alice, Role::Reader, &data), not_known());
 }
@@ -314,7 +314,7 @@ fn who_is_locked_out_is_refused_whatever_they_show_until_they_are_let_in() {
         );
     }
     let who = "alice".parse().unwrap();
-    world.done(Command::LetIn(Unlock { who }));
+    world.done(Command::Unlock(Unlock { who }));
     assert_eq!(
         refused(&world, &alice, Role::Admin, &AccessScope::ClusterWide),
         None
@@ -386,7 +386,7 @@ fn a_member_that_was_removed_is_told_so_and_let_in_nowhere_else() {
         refused(&world, &second, Role::Member, &AccessScope::ClusterWide),
         None
     );
-    world.done(Command::DismissMember(RemoveMember { member }));
+    world.done(Command::RemoveMember(RemoveMember { member }));
     let may = |place| refused(&world, &second, Role::Member, &place);
     assert_eq!(may(AccessScope::ClusterWide), Some(Code::LockedOut.into()));
     assert_eq!(may(AccessScope::Unscoped), None);

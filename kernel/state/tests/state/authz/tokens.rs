@@ -233,7 +233,7 @@ fn a_member_that_was_removed_gets_nothing_by_the_token_that_it_joined_by() {
     joined(&mut world, of("one"));
     let member = MemberId(joined(&mut world, of("two")).0);
     assert_eq!(joined(&mut world, of("two")).0, member.0);
-    world.done(Command::DismissMember(RemoveMember { member }));
+    world.done(Command::RemoveMember(RemoveMember { member }));
     refused(&mut world, Command::UseToken(of("two")));
     refused(&mut world, Command::UseToken(of("anew")));
 }

@@ -6,7 +6,7 @@ use crate::support::world::World;
 fn a_cluster_keeps_the_name_that_it_was_given_first() {
     let mut world = World::empty();
     for name in ["one", "two"] {
-        world.done(Command::FoundCluster(BootstrapCluster {
+        world.done(Command::BootstrapCluster(BootstrapCluster {
             cluster: name.to_owned(),
         }));
     }

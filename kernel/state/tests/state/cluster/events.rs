@@ -107,7 +107,7 @@ fn many_tasks_of_a_workload_that_start_at_once_are_one_event_and_a_few_are_told_
         })
     });
     let commands = statuses.into();
-    let reply = world.apply(Command::Together(AgentBatch { commands }));
+    let reply = world.apply(Command::AgentBatch(AgentBatch { commands }));
     assert!(matches!(reply, Reply::Together(_)), "{reply:?}");
     let running = "12 tasks of generation 1, web.0 among them, run on 2 agents";
     assert_eq!(told(&world.state), [("TaskRunning", running)]);

@@ -66,7 +66,7 @@ fn record(world: &mut World, id: u64, name: &str, port: u16) -> Reply {
 
 fn dismiss(world: &mut World, id: u64) -> Reply {
     let member = MemberId(id);
-    world.apply(Command::DismissMember(RemoveMember { member }))
+    world.apply(Command::RemoveMember(RemoveMember { member }))
 }
 
 fn admitted(reply: Reply) -> u64 {

@@ -222,7 +222,7 @@ fn gpus() -> Devices {
 /// One of each command, with all that it can say.
 pub(crate) fn commands() -> Vec<Command> {
     vec![
-        Command::FoundCluster(BootstrapCluster {
+        Command::BootstrapCluster(BootstrapCluster {
             cluster: "c1".to_owned(),
         }),
         Command::RegisterAgent(RegisterAgent {
@@ -349,13 +349,13 @@ pub(crate) fn commands() -> Vec<Command> {
                 ..member()
             },
         }),
-        Command::DismissMember(RemoveMember {
+        Command::RemoveMember(RemoveMember {
             member: MemberId(2),
         }),
         token(),
         Command::UseToken(joining()),
         Command::RevokeToken(RevokeToken { token: TokenId(88) }),
-        Command::Together(AgentBatch {
+        Command::AgentBatch(AgentBatch {
             commands: vec![
                 AgentCommand::State(SetAgentState {
                     agent: AgentId(7),
@@ -373,7 +373,7 @@ pub(crate) fn commands() -> Vec<Command> {
         Command::ForgetBlobs(ForgetBlobs {
             blobs: vec![digest()],
         }),
-        Command::SettleAgents(ProcessAgentDeadlines {
+        Command::ProcessAgentDeadlines(ProcessAgentDeadlines {
             agents: vec![AgentId(17), AgentId(18)],
         }),
         Command::DrainAgent(DrainAgent {
@@ -384,7 +384,7 @@ pub(crate) fn commands() -> Vec<Command> {
         Command::ResumeAgent(ResumeAgent { agent: AgentId(17) }),
         Command::DeclareGone(DeclareGone { agent: AgentId(17) }),
         Command::SetLossLimit(SetLossLimit { percent: 30 }),
-        Command::RecordStrangers(RecordUnknownTasks {
+        Command::RecordUnknownTasks(RecordUnknownTasks {
             agent: AgentId(1),
             incarnation: 1,
             tasks: vec![(TaskId(4711), "web.2 of Service default/web".to_owned())],
@@ -395,7 +395,7 @@ pub(crate) fn commands() -> Vec<Command> {
             namespace: grant().namespace,
         }),
         Command::LockOut(LockOut { who: grant().who }),
-        Command::LetIn(Unlock { who: grant().who }),
+        Command::Unlock(Unlock { who: grant().who }),
         Command::SetProvider(Box::new(SetProvider {
             provider: Some(Provider {
                 issuer: "https://id.example.com".to_owned(),
@@ -405,11 +405,11 @@ pub(crate) fn commands() -> Vec<Command> {
                 keys: KeySource::Url("https://id.example.com/keys".to_owned()),
             }),
         })),
-        Command::ReplaceAuthority(Box::new(RotateCa::Begin {
+        Command::RotateCa(Box::new(RotateCa::Begin {
             current: "old".to_owned(),
             next: "new".to_owned(),
         })),
-        Command::FollowAuthorities(AcknowledgeCaRotation {
+        Command::AcknowledgeCaRotation(AcknowledgeCaRotation {
             node: "agt_1".parse().unwrap(),
             since: Index(7),
         }),
@@ -429,7 +429,7 @@ pub(crate) fn commands() -> Vec<Command> {
             verb: "scale".to_owned(),
             arguments: "[1]".to_owned(),
         }),
-        Command::RecordWords(RecordTaskMessages {
+        Command::RecordTaskMessages(RecordTaskMessages {
             agent: AgentId(1),
             incarnation: 1,
             tasks: vec![TaskMessageUpdate {
@@ -440,7 +440,7 @@ pub(crate) fn commands() -> Vec<Command> {
                 recorded: 0,
             }],
         }),
-        Command::RecordDeed(RecordAudit::Reset {
+        Command::RecordAudit(RecordAudit::Reset {
             framework: "birds".to_owned(),
             namespace: Some("data".parse().unwrap()),
         }),
@@ -452,7 +452,7 @@ pub(crate) fn commands() -> Vec<Command> {
         Command::MoveTasks(MoveTasks {
             tasks: vec![TaskId(7), TaskId(9)],
         }),
-        Command::EnforceLimit(EnforceQuota {
+        Command::EnforceQuota(EnforceQuota {
             namespace: ns("shop/checkout"),
         }),
         Command::UpgradeFramework(Box::new(UpgradeFramework {
@@ -538,7 +538,7 @@ pub(crate) fn state() -> State {
     world.done(raise(1));
     // Members of the version before this one.
     for command in commands() {
-        if let Command::AdmitMember(_) | Command::RecordMember(_) | Command::DismissMember(_) =
+        if let Command::AdmitMember(_) | Command::RecordMember(_) | Command::RemoveMember(_) =
             command
         {
             world.apply(command);
@@ -654,14 +654,14 @@ pub(crate) fn state() -> State {
             | Command::DrainAgent(_)
             | Command::SetLossLimit(_)
             | Command::RecordBlobs(_)
-            | Command::RecordStrangers(_)
+            | Command::RecordUnknownTasks(_)
             | Command::RecordVolumes(_)
             | Command::GrantRole(_)
             | Command::LockOut(_)
             | Command::SetProvider(_)
             | Command::CallFramework(_)
-            | Command::RecordWords(_)
-            | Command::ReplaceAuthority(_) => {
+            | Command::RecordTaskMessages(_)
+            | Command::RotateCa(_) => {
                 let entry = Entry {
                     at: world.now,
                     asked: None,
@@ -675,7 +675,7 @@ pub(crate) fn state() -> State {
             _ => {}
         }
     }
-    world.done(Command::FollowAuthorities(AcknowledgeCaRotation {
+    world.done(Command::AcknowledgeCaRotation(AcknowledgeCaRotation {
         node: agent.to_string().parse().unwrap(),
         since: world.state.authorities.as_ref().unwrap().since,
     }));

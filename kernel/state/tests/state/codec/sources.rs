@@ -100,6 +100,6 @@ pub(super) fn commands() -> Vec<Command> {
         })),
         Command::RemoveObject(RemoveObject { object }),
         Command::AskFetch(AskFetch { source }),
-        Command::RecordTold(RecordNotified { number: 3 }),
+        Command::RecordNotified(RecordNotified { number: 3 }),
     ]
 }

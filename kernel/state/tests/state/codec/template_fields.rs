@@ -124,7 +124,12 @@ fn a_new_field_in_a_sidecar_keeps_the_content_id_of_the_main_task() {
 #[test]
 fn a_kinds_own_field_is_not_read_as_a_new_template_field() {
     // `priority` stands in for a new top-level field.
-    const FIELDS: &[Field] = &[Field::v3("priority")];
+    const FIELDS: &[Field] = &[Field {
+        path: "priority",
+        since: 3,
+        needs: kelson_model::capability::Capability::TEMPLATE_V3,
+        ..kelson_model::template_fields::FIELDS[0]
+    }];
     let is_read = |item: &Value, version| {
         let kind = KindDescription {
             schema: json!({"properties": {"tasks": {"items": {"$ref": "#/$defs/task"}}}, "$defs": {"task": item}}),

@@ -211,7 +211,7 @@ fn when_a_framework_goes_its_workloads_fall_to_the_one_that_waits_for_the_kind()
     let before = world.state.seat_of(&flock()).unwrap();
     let task = launched(&mut world, &before, workload, agent);
     world.done(Command::SetClusterVersion(SetClusterVersion { version: 2 }));
-    world.done(Command::RecordWords(RecordTaskMessages {
+    world.done(Command::RecordTaskMessages(RecordTaskMessages {
         agent,
         incarnation: 1,
         tasks: vec![TaskMessageUpdate {

@@ -563,7 +563,7 @@ fn what_is_done_by_hand_has_a_row_with_who_and_no_value() {
 fn how_far_receivers_were_told_only_goes_up_and_is_kept() {
     let mut world = with_shop(json!({}));
     for number in [2, 1] {
-        world.done(Command::RecordTold(RecordNotified { number }));
+        world.done(Command::RecordNotified(RecordNotified { number }));
     }
     assert_eq!(through_snapshot(&world.state).told, 2);
 }

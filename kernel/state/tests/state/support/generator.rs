@@ -472,7 +472,7 @@ fn commands(state: &State, step: &Step, number: u32) -> Vec<Command> {
         19 => Command::DeclareGone(DeclareGone {
             agent: an_agent(state, first),
         }),
-        20 => Command::SettleAgents(ProcessAgentDeadlines {
+        20 => Command::ProcessAgentDeadlines(ProcessAgentDeadlines {
             agents: state.agents.keys().copied().collect(),
         }),
         21 => Command::SetLossLimit(SetLossLimit {
@@ -507,7 +507,7 @@ fn commands(state: &State, step: &Step, number: u32) -> Vec<Command> {
         25 => Command::MoveTasks(MoveTasks {
             tasks: vec![a_task(state, first), a_task(state, second)],
         }),
-        26 => Command::EnforceLimit(EnforceQuota {
+        26 => Command::EnforceQuota(EnforceQuota {
             namespace: ns(NAMESPACES[usize::from(first) % 2]),
         }),
         _ => Command::RecordDrift(DriftReportUpdate {

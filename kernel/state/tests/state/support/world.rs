@@ -303,7 +303,7 @@ impl World {
     /// A cluster with a framework for `Service` and `Duo`, and no agent.
     pub(crate) fn new() -> Self {
         let mut world = Self::empty();
-        world.done(Command::FoundCluster(BootstrapCluster {
+        world.done(Command::BootstrapCluster(BootstrapCluster {
             cluster: "test".to_owned(),
         }));
         world.done(Command::InstallFramework(Box::new(install("1"))));

@@ -106,11 +106,11 @@ fn health_is_counted_from_when_the_agent_says_it_began() {
 fn what_a_task_held_is_given_back_once_when_it_ends() {
     let (mut world, task) = with_task();
     let agent = world.task(task).agent;
-    let before = world.the_agent(agent).room_version;
+    let before = world.the_agent(agent).capacity_version;
     world.say(task, TaskState::Failed);
     let after = world.the_agent(agent);
     assert_eq!(after.used.cpus.0, 0);
-    assert!(after.room_version > before);
+    assert!(after.capacity_version > before);
     assert_eq!(
         world.state.seats[&crate::support::world::seat("default")]
             .used

@@ -11,50 +11,50 @@ pub(crate) enum Imports {
 
 /// One package and what it may see.
 #[derive(Debug)]
-pub(crate) struct Room {
+pub(crate) struct CrateRule {
     pub(crate) package: &'static str,
     pub(crate) imports: Imports,
     /// A core is a function of its input: no tokio, I/O, clock, randomness, unordered map or float.
     pub(crate) is_core: bool,
 }
 
-const fn room(package: &'static str, imports: &'static [&'static str]) -> Room {
-    Room {
+const fn rule(package: &'static str, imports: &'static [&'static str]) -> CrateRule {
+    CrateRule {
         package,
         imports: Imports::Only(imports),
         is_core: false,
     }
 }
 
-const fn core(package: &'static str, imports: &'static [&'static str]) -> Room {
-    Room {
+const fn core(package: &'static str, imports: &'static [&'static str]) -> CrateRule {
+    CrateRule {
         package,
         imports: Imports::Only(imports),
         is_core: true,
     }
 }
 
-const fn above(package: &'static str) -> Room {
-    Room {
+const fn above(package: &'static str) -> CrateRule {
+    CrateRule {
         package,
         imports: Imports::Everything,
         is_core: false,
     }
 }
 
-/// Every package of the workspace. One that is missing here is a violation, so that a new room
+/// Every package of the workspace. One that is missing here is a violation, so that a new crate
 /// starts with a rule.
-pub(crate) const ROOMS: &[Room] = &[
+pub(crate) const CRATES: &[CrateRule] = &[
     core("kelson-model", &[]),
-    room("kelson-proto", &["kelson-model"]),
-    room("kelson-trust", &["kelson-http-client", "kelson-model"]),
+    rule("kelson-proto", &["kelson-model"]),
+    rule("kelson-trust", &["kelson-http-client", "kelson-model"]),
     core("kelson-scheduler-api", &["kelson-model"]),
     core("kelson-state", &["kelson-model", "kelson-scheduler-api"]),
     core(
         "kelson-scheduling",
         &["kelson-model", "kelson-scheduler-api", "kelson-state"],
     ),
-    room(
+    rule(
         "kelson-kernel",
         &[
             "kelson-format-v1",
@@ -69,13 +69,13 @@ pub(crate) const ROOMS: &[Room] = &[
             "kelson-scheduling",
         ],
     ),
-    room("kelson-kernel-runtime", &["kelson-model"]),
-    room(
+    rule("kelson-kernel-runtime", &["kelson-model"]),
+    rule(
         "kelson-kernel-raft",
         &["kelson-model", "kelson-proto", "kelson-kernel-runtime"],
     ),
     core("kelson-reconciler-core", &["kelson-model"]),
-    room(
+    rule(
         "kelson-reconciler",
         &[
             "kelson-model",
@@ -85,7 +85,7 @@ pub(crate) const ROOMS: &[Room] = &[
         ],
     ),
     core("kelson-agent-core", &["kelson-model"]),
-    room(
+    rule(
         "kelson-agent",
         &[
             "kelson-dependencies",
@@ -100,10 +100,10 @@ pub(crate) const ROOMS: &[Room] = &[
             "kelson-shim",
         ],
     ),
-    room("kelson-shim", &[]),
-    room("kelson-dependencies", &["kelson-model"]),
-    room("kelson-api-client", &["kelson-model", "kelson-trust"]),
-    room(
+    rule("kelson-shim", &[]),
+    rule("kelson-dependencies", &["kelson-model"]),
+    rule("kelson-api-client", &["kelson-model", "kelson-trust"]),
+    rule(
         "kelson-node-lifecycle",
         &[
             "kelson-model",
@@ -113,11 +113,11 @@ pub(crate) const ROOMS: &[Room] = &[
             "kelson-kernel",
         ],
     ),
-    room(
+    rule(
         "kelson-ui-server",
         &["kelson-model", "kelson-trust", "kelson-api-client"],
     ),
-    room(
+    rule(
         "kelson-package-manager",
         &[
             "kelson-model",
@@ -126,22 +126,23 @@ pub(crate) const ROOMS: &[Room] = &[
             "kelson-reconciler",
         ],
     ),
-    room(
+    rule(
         "kelson-package-tester",
         &[
+            "kelson-trust",
             "kelson-api-client",
             "kelson-model",
             "kelson-package-manager",
             "kelson-reconciler",
         ],
     ),
-    room("kelson-http-client", &[]),
-    room("kelson-images", &["kelson-model", "kelson-trust"]),
-    room(
+    rule("kelson-http-client", &[]),
+    rule("kelson-images", &["kelson-model", "kelson-trust"]),
+    rule(
         "kelson-load-generator",
         &["kelson-model", "kelson-proto", "kelson-trust"],
     ),
-    room(
+    rule(
         "kelson-plugin-host",
         // The builder makes the schedulers of its tests.
         &[
@@ -152,17 +153,17 @@ pub(crate) const ROOMS: &[Room] = &[
     ),
     // The bundle builds the first-party schedulers in a target directory of their own and embeds
     // the result: it imports none of them.
-    room("kelson-plugins-bundle", &["kelson-plugins-builder"]),
-    room("kelson-plugins-builder", &[]),
-    room("kelson-format-v1", &["kelson-state"]),
-    room("kelson-atomic-file", &[]),
-    room("kelson-backoff", &[]),
-    room("kelson-agent-catalog", &["kelson-model"]),
-    room(
+    rule("kelson-plugins-bundle", &["kelson-plugins-builder"]),
+    rule("kelson-plugins-builder", &[]),
+    rule("kelson-format-v1", &["kelson-state"]),
+    rule("kelson-atomic-file", &[]),
+    rule("kelson-backoff", &[]),
+    rule("kelson-agent-catalog", &["kelson-model"]),
+    rule(
         "kelson-agent-dns",
         &["kelson-model", "kelson-agent-catalog"],
     ),
-    room(
+    rule(
         "kelson-agent-proxy",
         &[
             "kelson-model",
@@ -172,12 +173,12 @@ pub(crate) const ROOMS: &[Room] = &[
             "kelson-agent-vip",
         ],
     ),
-    room(
+    rule(
         "kelson-agent-ingress",
         &["kelson-agent-catalog", "kelson-model", "kelson-trust"],
     ),
-    room("kelson-agent-network", &[]),
-    room(
+    rule("kelson-agent-network", &[]),
+    rule(
         "kelson-agent-vip",
         &[
             "kelson-model",
@@ -186,9 +187,9 @@ pub(crate) const ROOMS: &[Room] = &[
             "kelson-shim",
         ],
     ),
-    room("kelson-sdk", &[]),
-    room("kelson-sdk-bindings", &[]),
-    room(
+    rule("kelson-sdk", &[]),
+    rule("kelson-sdk-bindings", &[]),
+    rule(
         "kelson-simulator",
         &[
             "kelson-model",
@@ -197,7 +198,7 @@ pub(crate) const ROOMS: &[Room] = &[
             "kelson-scheduling",
         ],
     ),
-    room(
+    rule(
         "kelson-sim-components",
         &[
             "kelson-scheduler-api",
@@ -205,7 +206,7 @@ pub(crate) const ROOMS: &[Room] = &[
             "kelson-plugins-builder",
         ],
     ),
-    room(
+    rule(
         "kelson-workbench",
         &[
             "kelson-model",
@@ -217,13 +218,13 @@ pub(crate) const ROOMS: &[Room] = &[
             "kelson-simulator",
         ],
     ),
-    room("kelson-plugin-service", &["kelson-sdk"]),
-    room("kelson-plugin-batch", &["kelson-sdk"]),
-    room("kelson-importer", &["kelson-model"]),
-    room("kelson-plugin-daemon", &["kelson-sdk"]),
-    room("kelson-plugin-spark", &["kelson-sdk"]),
-    room("kelson-plugin-stateful", &["kelson-sdk"]),
-    room("kelson-example-http", &[]),
+    rule("kelson-plugin-service", &["kelson-sdk"]),
+    rule("kelson-plugin-batch", &["kelson-sdk"]),
+    rule("kelson-importer", &["kelson-model"]),
+    rule("kelson-plugin-daemon", &["kelson-sdk"]),
+    rule("kelson-plugin-spark", &["kelson-sdk"]),
+    rule("kelson-plugin-stateful", &["kelson-sdk"]),
+    rule("kelson-example-http", &[]),
     above("kelson"),
     above("kelson-testkit"),
     above("kelson-bench"),
@@ -238,7 +239,7 @@ pub(crate) const SCHEDULER_PREFIXES: &[&str] = &[
     "kelson-example-scheduler-",
 ];
 /// What a scheduler may import of ours.
-pub(crate) const SCHEDULER: Room = room("(a scheduler)", &["kelson-sdk"]);
+pub(crate) const SCHEDULER: CrateRule = rule("(a scheduler)", &["kelson-sdk"]);
 
 /// Pairs of a package and a crate that it may have as a dev-dependency only.
 pub(crate) const FOR_TESTS: &[(&str, &str)] = &[
@@ -280,7 +281,7 @@ pub(crate) const PURE_FOR_TESTS: &[&str] = &["proptest", "rmp-serde"];
 
 /// A dependency that is kept in one place.
 #[derive(Debug)]
-pub(crate) struct Kept {
+pub(crate) struct Confined {
     /// The package on crates.io.
     pub(crate) dependency: &'static str,
     /// The name it has in our code.
@@ -291,7 +292,7 @@ pub(crate) struct Kept {
     pub(crate) folders: &'static [&'static str],
 }
 
-/// Agents that pretend speak as real ones do, and so do clients that a bench holds against others.
+/// Simulated agents and the benchmark clients also use gRPC.
 const KERNEL_FOLDERS: &[&str] = &[
     "crates/proto/",
     "kernel/src/",
@@ -314,44 +315,44 @@ const GRPC_PACKAGES: &[&str] = &[
 ];
 
 /// Where the dependencies with a home live.
-pub(crate) const KEPT: &[Kept] = &[
-    Kept {
+pub(crate) const CONFINED: &[Confined] = &[
+    Confined {
         dependency: "openraft",
         path: "openraft",
         packages: &["kelson-kernel-raft"],
         folders: &["kernel/raft/"],
     },
-    Kept {
+    Confined {
         dependency: "wasmtime",
         path: "wasmtime",
         packages: &["kelson-plugin-host"],
         folders: &["plugins/host/"],
     },
-    Kept {
+    Confined {
         dependency: "ring",
         path: "ring",
         packages: &["kelson-trust"],
         folders: &["crates/trust/"],
     },
-    Kept {
+    Confined {
         dependency: "age",
         path: "age",
         packages: &["kelson-trust"],
         folders: &["crates/trust/"],
     },
-    Kept {
+    Confined {
         dependency: "jsonwebtoken",
         path: "jsonwebtoken",
         packages: &["kelson-trust"],
         folders: &["crates/trust/"],
     },
-    Kept {
+    Confined {
         dependency: "git2",
         path: "git2",
         packages: &["kelson-reconciler"],
         folders: &["reconciler/src/source"],
     },
-    Kept {
+    Confined {
         dependency: "notify",
         path: "notify",
         packages: &["kelson-reconciler"],
@@ -359,7 +360,7 @@ pub(crate) const KEPT: &[Kept] = &[
     },
     // Reading manifests and CDI specifications; the binary prints `-o yaml`; and it is what a bench
     // holds our reading against.
-    Kept {
+    Confined {
         dependency: "yaml_serde",
         path: "serde_yaml",
         packages: &[
@@ -375,40 +376,40 @@ pub(crate) const KEPT: &[Kept] = &[
             "tools/bench/src/workloads",
         ],
     },
-    Kept {
+    Confined {
         dependency: "tonic",
         path: "tonic",
         packages: GRPC_PACKAGES,
         folders: KERNEL_FOLDERS,
     },
-    Kept {
+    Confined {
         dependency: "tonic-prost",
         path: "tonic_prost",
         packages: &["kelson-proto", "kelson-bench"],
         folders: &["crates/proto/", "tools/bench/src/puts"],
     },
-    Kept {
+    Confined {
         dependency: "prost",
         path: "prost",
         packages: GRPC_PACKAGES,
         folders: KERNEL_FOLDERS,
     },
-    Kept {
+    Confined {
         dependency: "rustls",
         path: "rustls",
         packages: &["kelson-trust", "kelson-testkit"],
         folders: &["crates/trust/", "tools/testkit/src/"],
     },
-    Kept {
+    Confined {
         dependency: "rcgen",
         path: "rcgen",
         packages: &["kelson-trust"],
         folders: &["crates/trust/"],
     },
-    Kept {
+    Confined {
         dependency: "wit-bindgen",
         path: "wit_bindgen",
-        // The cheat imports what the treaty does not give.
+        // The cheat imports what the scheduler API does not provide.
         packages: &["kelson-sdk", "kelson-test-cheat"],
         folders: &["sdk/rust/", "tests/components/"],
     },
