@@ -5,8 +5,7 @@
 //! commands of agents and members are idempotent. *Guarantees:* a write can be read on this member
 //! once it is answered. Without a leader, a call fails in bounded time. Client requests are
 //! authorized, and an entry has no effect if the access rules changed while it was in flight.
-//! *Caveats:* leader-only commands go through [`LeaderTerm`](crate::handle::leader_term::LeaderTerm) and are
-//! never retried.
+//! *Caveats:* leader-only commands go through [`LeaderTerm`] and are never retried.
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::time::Duration;

@@ -1,5 +1,6 @@
 //! One pass of the sync loop: observes the whole state, decides, and performs one action.
 
+mod drift_correction;
 mod reporting;
 
 use std::sync::Arc;
@@ -37,7 +38,7 @@ use crate::planning::{Lineage, PlanInputs, plan_revision};
 use crate::revision::authors::Authors;
 use crate::revision::hold;
 use crate::revision::revision_health::{BranchView, HealthReporter, Progress};
-use crate::revision::store::{RevisionStore, loaded};
+use crate::revision::store::RevisionStore;
 use crate::revision::target_revision::{Target, TargetDecision, TargetSelector, Upstream};
 use crate::revision::tip::{ChangeSignal, TipState, TipWatcher};
 use crate::source::{GitSource, SourceError};
@@ -661,57 +662,5 @@ impl Reconciler {
         }
         self.mark_dirty();
         Ok(())
-    }
-
-    /// Records new and healed drift. The same rows are not scanned twice.
-    async fn scan_drift(&mut self, record: &SourceRecord, now: WallTime) -> Result<(), PassError> {
-        if self.drift.has_scanned(&self.mirror) && !self.tags.has_updates() {
-            return Ok(());
-        }
-        let has_changes = !self.mirror.manually_changed().is_empty();
-        let manifests = match &record.applied {
-            Some(applied) if has_changes => {
-                self.revisions.applied_state(applied, &self.mirror).await?
-            }
-            Some(_) | None => None,
-        };
-        let source = &self.reporter.source;
-        let known = (loaded(manifests.as_ref()), &**self.mirror.kinds());
-        self.reporter.persistent_errors = self
-            .drift
-            .record(
-                source,
-                &self.mirror,
-                known,
-                &mut self.tags,
-                &mut self.submitter,
-                now,
-            )
-            .await?;
-        Ok(())
-    }
-
-    /// Reverts manual changes. Returns whether there were any.
-    async fn enforce(&mut self, record: &SourceRecord, now: WallTime) -> Result<bool, PassError> {
-        let channels = (&mut self.submitter, &mut self.tip_watcher);
-        let has_enforced = self
-            .drift
-            .enforce(&self.mirror, record, channels, now)
-            .await?;
-        self.is_dirty |= has_enforced;
-        Ok(has_enforced)
-    }
-
-    /// Reverts manual changes or, if there are none, reports the source's status.
-    async fn enforce_or_report(
-        &mut self,
-        status: StatusUpdate,
-        record: &SourceRecord,
-        now: WallTime,
-    ) -> Result<(), PassError> {
-        if self.enforce(record, now).await? {
-            return Ok(());
-        }
-        self.report_status(status, record, now).await
     }
 }

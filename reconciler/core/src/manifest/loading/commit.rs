@@ -129,7 +129,7 @@ pub struct LoadedCommit {
     pub overlays: BTreeSet<String>,
     /// Those of `overlays` whose objects are among the plain ones, because of `deploy: true`.
     pub deployed_overlays: BTreeSet<String>,
-    /// Warnings about the applied overlays; [`crate::manifest::doubts`] reports them.
+    /// Warnings about the applied overlays; [`crate::manifest::commit_warnings`] reports them.
     pub(crate) warnings: Vec<Fault>,
     /// The commit's plain policies, if the objects come from an overlay.
     pub(crate) policies: Vec<Arc<LoadedObject>>,

@@ -1,0 +1,130 @@
+
+#![expect(clippy::unwrap_used, reason = "tests")]
+use super::*;
+
+fn object_row(name: &str, health: &str, instances: u32) -> Row {
+    Row {
+        kind: RowKind::Object,
+        key: format!("Service shop/{name}"),
+        json: Some(format!(
+            r#"{{"key":{{"kind":"Service","namespace":"shop","name":"{name}"}},"spec":{{"instances":{instances}}},"health":"{health}"}}"#
+        )),
+    }
+}
+
+fn task_row(id: u64, state: &str, rest: &str) -> Row {
+    Row {
+        kind: RowKind::Task,
+        key: format!("tsk_{id}"),
+        json: Some(format!(
+            r#"{{"id":"tsk_{id}","name":"web.0","workload":{{"kind":"Service","namespace":"shop","name":"web"}},"state":"{state}"{rest}}}"#
+        )),
+    }
+}
+
+fn batch(index: u64, is_restart: bool, rows: Vec<Row>) -> Batch {
+    Batch {
+        index: Index(index),
+        is_restart,
+        is_current: true,
+        rows,
+    }
+}
+
+#[test]
+fn a_restart_replaces_everything() {
+    let mut mirror = Mirror::default();
+    mirror.apply_batch(
+        batch(1, true, vec![object_row("web", "Healthy", 1)]),
+        WallTime(1),
+    );
+    mirror.apply_batch(
+        batch(9, true, vec![object_row("api", "Healthy", 1)]),
+        WallTime(2),
+    );
+    let names: Vec<&str> = mirror.objects().keys().map(|key| &*key.name).collect();
+    assert_eq!(names, ["api"]);
+    assert_eq!(mirror.index(), Index(9));
+}
+
+#[test]
+fn an_object_in_ordered_removal_is_changeable_until_it_is_gone() {
+    for is_ordered in [false, true] {
+        let schema = serde_json::json!({"x-kelson-ordered-removal": is_ordered});
+        let kind = serde_json::json!({"kind": "Service", "schema": schema, "templates": []});
+        let framework = serde_json::json!({"name": "service", "namespace": "shop",
+                "description": {"name": "service", "version": "1", "kinds": [kind]}});
+        let framework = Row {
+            kind: RowKind::Framework,
+            key: "service".to_owned(),
+            json: Some(framework.to_string()),
+        };
+        let [mut going, mut gone] = ["web"; 2].map(|name| object_row(name, "Healthy", 1));
+        let json = gone.json.take().unwrap();
+        going.json = Some(json.replacen('{', r#"{"isRemoved":true,"#, 1));
+        let mut mirror = Mirror::default();
+        mirror.apply_batch(batch(1, true, vec![framework, going]), WallTime(1));
+        assert_eq!(mirror.changeable().len(), usize::from(is_ordered));
+        let changes = mirror.apply_batch(batch(2, false, vec![gone]), WallTime(2));
+        assert_eq!(changes.objects, is_ordered);
+        assert!(mirror.changeable().is_empty());
+    }
+}
+
+#[test]
+fn a_health_change_alone_does_not_trigger_a_plan() {
+    let mut mirror = Mirror::default();
+    let first = vec![object_row("web", "Healthy", 1)];
+    assert!(
+        mirror
+            .apply_batch(batch(1, true, first), WallTime(1))
+            .objects
+    );
+    let sicker = vec![object_row("web", "Degraded", 1)];
+    let changes = mirror.apply_batch(batch(2, false, sicker), WallTime(2));
+    assert!(changes.is_none());
+    let scaled = vec![object_row("web", "Degraded", 2)];
+    assert!(
+        mirror
+            .apply_batch(batch(3, false, scaled), WallTime(3))
+            .objects
+    );
+}
+
+#[test]
+fn externally_stopped_tasks_and_their_replacements_trigger_a_drift_scan() {
+    let mut mirror = Mirror::default();
+    mirror.apply_batch(batch(1, true, Vec::new()), WallTime(1));
+    let killed =
+        r#","exit":{"code":null,"signal":9,"oom":false,"reason":null},"exitByAgent":false"#;
+    let changes = mirror.apply_batch(
+        batch(2, false, vec![task_row(1, "failed", killed)]),
+        WallTime(7),
+    );
+    assert!(changes.drift);
+    let after = mirror.apply_batch(
+        batch(3, false, vec![task_row(2, "running", "")]),
+        WallTime(8),
+    );
+    assert!(after.drift);
+    let tasks = mirror.tasks_of_interest(WallTime(9));
+    let ids: Vec<u64> = tasks.iter().map(|task| task.id.0).collect();
+    assert_eq!(ids, [1, 2]);
+    assert_eq!(tasks.first().unwrap().ended_at, Some(WallTime(7)));
+    // The end time survives a watch restart.
+    let again = vec![task_row(1, "failed", killed), task_row(2, "running", "")];
+    mirror.apply_batch(batch(3, true, again), WallTime(9));
+    let tasks = mirror.tasks_of_interest(WallTime(10));
+    assert_eq!(tasks.first().unwrap().ended_at, Some(WallTime(7)));
+    let gone = Row {
+        json: None,
+        ..task_row(1, "failed", "")
+    };
+    assert!(
+        mirror
+            .apply_batch(batch(4, false, vec![gone]), WallTime(9))
+            .drift
+    );
+    let left = mirror.tasks_of_interest(WallTime(9));
+    assert_eq!(left.first().unwrap().id, TaskId(2));
+}
