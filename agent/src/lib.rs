@@ -26,7 +26,6 @@
 mod agent;
 mod blob_cache;
 mod capacity;
-mod check;
 mod clock;
 mod config;
 mod connection;
@@ -35,6 +34,7 @@ mod drift;
 mod driver;
 mod fetch;
 mod gpus;
+mod health;
 mod host_network;
 mod identity;
 mod isolation;
@@ -60,9 +60,9 @@ mod volumes;
 
 pub use agent::{Agent, run_agent};
 pub use capacity::host_name;
-pub use check::probe_once;
 pub use config::{AgentConfig, AgentError, ShutdownMode};
 pub use driver::{ContainerSettings, remove_tree};
+pub use health::probe_once;
 pub use identity::{directory_token, prepare_takeover, save_agent_id};
 pub use kelson_agent_network::Subnet;
 pub use kelson_shim::set_descriptors_cloexec;

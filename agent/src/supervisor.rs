@@ -31,10 +31,10 @@ use tokio::sync::{Notify, mpsc};
 use tokio::task::{AbortHandle, JoinSet};
 use volumes::{VolumeScan, VolumeTracker, VolumeUsage};
 
-use crate::check::Prober;
 use crate::clock;
 use crate::config::ShutdownMode;
 use crate::drift::{DriftObservation, DriftTracker};
+use crate::health::Prober;
 use crate::isolation::TaskCgroups;
 use crate::launch::{Launcher, prepare_failure};
 use crate::program_drift::ProgramBaseline;

@@ -113,15 +113,15 @@ mod tests {
         let tasks = |ids: &[u64]| ids.iter().copied().map(TaskId).collect::<BTreeSet<_>>();
         assert!(!UnknownTasks::load(folder.path()).contains(TaskId(1)));
         write_unknown_tasks(folder.path(), tasks(&[1, 2, 3])).unwrap();
-        let mut strangers = UnknownTasks::load(folder.path());
+        let mut unknown_tasks = UnknownTasks::load(folder.path());
         assert_eq!(
-            strangers.take_report(),
+            unknown_tasks.take_report(),
             None,
             "nobody knows yet whose they are"
         );
-        strangers.apply_list(&tasks(&[2, 9]));
-        assert_eq!(strangers.take_report(), Some(tasks(&[1, 3])));
-        assert_eq!(strangers.take_report(), None);
+        unknown_tasks.apply_list(&tasks(&[2, 9]));
+        assert_eq!(unknown_tasks.take_report(), Some(tasks(&[1, 3])));
+        assert_eq!(unknown_tasks.take_report(), None);
         let mut again = UnknownTasks::load(folder.path());
         assert!(again.contains(TaskId(1)) && !again.contains(TaskId(2)));
         again.remove(TaskId(1));

@@ -249,7 +249,8 @@ async fn an_agent_speaks_for_itself_and_for_nobody_else() {
 
     let dialer = stage.dialer(Some((Role::Agent, "agt_7")), Protocol::Http2);
     let endpoint = Endpoint::from_static("http://members.kelson.internal");
-    let mut rack = crate::racks::Rack::over(endpoint.connect_with_connector_lazy(dialer)).await;
+    let mut rack =
+        crate::multiplexing::Rack::over(endpoint.connect_with_connector_lazy(dialer)).await;
     rack.attach(1, 7);
     assert!(matches!(rack.next().await, Ok((1, Down::Goodbye(_)))));
     rack.attach(2, 9);

@@ -147,7 +147,11 @@ async fn replay_history(notifier: &Notifier, state: &State) {
         declarations(state),
         notifier.recipients_of(LOCAL_SOURCE).await,
     );
-    for row in state.history.iter().filter(|row| row.number <= state.told) {
+    for row in state
+        .history
+        .iter()
+        .filter(|row| row.number <= state.notified_through)
+    {
         if let Some(declaration) = all.get(&row.source) {
             notifier.replay(&declaration.spec.notify, row);
         } else if row.source == LOCAL_SOURCE {
@@ -171,7 +175,7 @@ fn notification_cursor(state: &State, now: WallTime) -> u64 {
     let lifetime = DeliveryLimits::default().lifetime;
     let is_old = |at: WallTime| Duration::from_millis(now.0.saturating_sub(at.0)) > lifetime;
     let old = state.history.iter().rev().find(|row| is_old(row.at));
-    state.told.max(old.map_or(0, |row| row.number))
+    state.notified_through.max(old.map_or(0, |row| row.number))
 }
 
 /// Records a row's number once all notifications up to it have settled, and warns the supervisor of
@@ -326,7 +330,7 @@ mod tests {
         for (notified, minute, done) in [(0, 6, 0), (2, 6, 2), (2, 19, 3), (5, 19, 5), (0, 60, 5)] {
             let state = State::from(Records {
                 history: (1..=5).filter_map(row).collect(),
-                told: notified,
+                notified_through: notified,
                 ..Records::default()
             });
             assert_eq!(notification_cursor(&state, WallTime(minute * MINUTE)), done);

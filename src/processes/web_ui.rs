@@ -1,4 +1,4 @@
-//! A member's web UI: the embedded bundle, the certificate for browsers and the OIDC client secret.
+//! Serves a member's web UI, with the certificate for browsers and the OIDC client secret.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

@@ -255,7 +255,11 @@ fn every_command_of_an_upgrade_works() {
     operator.read(UPGRADE);
     let risen = wait_for("the cluster has the new version", DEADLINE, || {
         let seen = operator.run("kelson events");
-        let is_there = seen.contains("the cluster version is now 4 (was 3)");
+        let old = kelson_state::version::CLUSTER_VERSION;
+        let is_there = seen.contains(&format!(
+            "the cluster version is now {} (was {old})",
+            old + 1
+        ));
         Ok(if is_there {
             Look::Found(())
         } else {

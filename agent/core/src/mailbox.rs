@@ -57,9 +57,11 @@ pub struct OutgoingMessages {
 #[serde(rename_all = "camelCase")]
 pub struct Mailbox {
     /// The number of the task's newest message.
-    said: u64,
+    #[serde(rename = "said")]
+    last_outgoing: u64,
     /// Unacknowledged outgoing messages, oldest first.
-    unsaid: VecDeque<String>,
+    #[serde(rename = "unsaid")]
+    outbox: VecDeque<String>,
     /// The number of the last message sent in this session.
     #[serde(skip)]
     sent: u64,
@@ -71,7 +73,7 @@ pub struct Mailbox {
     is_refused: bool,
     /// Incoming messages that the task has not consumed, by number.
     #[serde(skip)]
-    told: BTreeMap<u64, String>,
+    inbox: BTreeMap<u64, String>,
     /// The number of the last consumed message.
     #[serde(skip)]
     taken: u64,
@@ -83,12 +85,12 @@ pub struct Mailbox {
 impl Mailbox {
     /// Whether another outgoing message fits. If not, the task must wait.
     pub fn has_capacity(&self) -> bool {
-        self.unsaid.len() < MAX_UNACKNOWLEDGED
+        self.outbox.len() < MAX_UNACKNOWLEDGED
     }
 
     /// Whether the kernel has acknowledged all of the task's messages.
     pub fn is_flushed(&self) -> bool {
-        self.unsaid.is_empty()
+        self.outbox.is_empty()
     }
 
     /// Queues a message from the task and returns its number. A number that was already used marks
@@ -97,7 +99,7 @@ impl Mailbox {
     /// # Errors
     /// The message is too long, or its number leaves a gap.
     pub fn send(&mut self, number: Option<u64>, body: &Value) -> Result<u64, MessageError> {
-        let next = self.said.saturating_add(1);
+        let next = self.last_outgoing.saturating_add(1);
         let given = number.unwrap_or(next);
         if given < next {
             return Ok(given);
@@ -109,8 +111,8 @@ impl Mailbox {
         if body.len() > MAX_MESSAGE_BYTES {
             return Err(MessageError::TooLong(body.len()));
         }
-        self.unsaid.push_back(body);
-        self.said = next;
+        self.outbox.push_back(body);
+        self.last_outgoing = next;
         Ok(next)
     }
 
@@ -120,15 +122,15 @@ impl Mailbox {
         self.unanswered = self.unanswered.saturating_sub(1);
         self.is_refused = again;
         let before = self.last_acknowledged();
-        if said > self.said {
+        if said > self.last_outgoing {
             // The saved mailbox of a previous run was lost. Renumber the queued messages to follow
             // the kernel's last one.
-            self.said = said.saturating_add(self.said - before);
+            self.last_outgoing = said.saturating_add(self.last_outgoing - before);
             self.sent = said;
             return;
         }
         let recorded = usize::try_from(said.saturating_sub(before)).unwrap_or(usize::MAX);
-        self.unsaid.drain(..recorded.min(self.unsaid.len()));
+        self.outbox.drain(..recorded.min(self.outbox.len()));
         if again {
             self.sent = self.last_acknowledged();
             self.has_unreported_ack = self.taken > 0;
@@ -137,8 +139,8 @@ impl Mailbox {
 
     /// The number of the last message that the kernel has.
     fn last_acknowledged(&self) -> u64 {
-        let waiting = u64::try_from(self.unsaid.len()).unwrap_or(u64::MAX);
-        self.said.saturating_sub(waiting)
+        let waiting = u64::try_from(self.outbox.len()).unwrap_or(u64::MAX);
+        self.last_outgoing.saturating_sub(waiting)
     }
 
     /// Stores incoming messages for the task, numbered from `first`.
@@ -150,26 +152,26 @@ impl Mailbox {
             }
             // Re-serialize, so that the message is one line however it was formatted.
             if let Ok(body) = serde_json::from_str::<Value>(&text) {
-                self.told.insert(number, body.to_string());
+                self.inbox.insert(number, body.to_string());
             }
         }
     }
 
     /// Returns the unconsumed incoming messages after `number`, with their numbers.
     pub fn inbox_after(&self, number: u64) -> Vec<(u64, String)> {
-        let told = self.told.range(number.saturating_add(1)..);
+        let told = self.inbox.range(number.saturating_add(1)..);
         told.map(|(number, body)| (*number, body.clone())).collect()
     }
 
     /// Marks incoming messages up to `number` as consumed.
     pub fn consume(&mut self, number: u64) {
-        let newest = self.told.last_key_value().map(|(newest, _)| *newest);
+        let newest = self.inbox.last_key_value().map(|(newest, _)| *newest);
         let Some(number) = newest.map(|newest| newest.min(number)) else {
             return;
         };
         if number > self.taken {
             self.taken = number;
-            self.told = self.told.split_off(&number.saturating_add(1));
+            self.inbox = self.inbox.split_off(&number.saturating_add(1));
             self.has_unreported_ack = true;
         }
     }
@@ -182,7 +184,7 @@ impl Mailbox {
         let limit = if self.is_refused { 1 } else { usize::MAX };
         let sent = self.sent.max(self.last_acknowledged());
         let known = usize::try_from(sent.saturating_sub(self.last_acknowledged()));
-        let unsent = self.unsaid.iter().skip(known.unwrap_or(usize::MAX));
+        let unsent = self.outbox.iter().skip(known.unwrap_or(usize::MAX));
         let said: Vec<String> = unsent.take(limit).cloned().collect();
         if said.is_empty() && !self.has_unreported_ack {
             return None;

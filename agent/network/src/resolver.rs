@@ -24,20 +24,25 @@ pub fn resolv_conf() -> String {
 /// host's file after `domains`.
 #[must_use]
 pub fn cluster_resolv_conf(server: Ipv4Addr, domains: &[&str], of_host: &str) -> String {
-    let (mut config, _invalid_lines) = Config::parse_with_errors(of_host.as_bytes());
+    let (config, _invalid_lines) = Config::parse_with_errors(of_host.as_bytes());
     let mut search = Vec::from_iter(domains.iter().map(|it| (*it).to_owned()));
     for domain in config.get_last_search_or_domain().filter(|it| *it != ".") {
         if "search ".len() + search.join(" ").len() + domain.len() < MAX_LINE {
             search.push(domain.clone());
         }
     }
-    config.ndots = 2;
-    // Only the options are inherited: resolvers disagree on `domain` beside `search`.
-    let rendered = config.to_string();
-    let options = Vec::from_iter(
-        rendered
-            .lines()
-            .filter_map(|it| it.strip_prefix("options ")),
+    // Copied as text, because the parser drops the options of resolvers other than glibc's.
+    let lines = of_host.lines().filter_map(|it| {
+        it.trim_start()
+            .strip_prefix("options")?
+            .split(['#', ';'])
+            .next()
+    });
+    let mut options = vec!["ndots:2"];
+    options.extend(
+        lines
+            .flat_map(str::split_whitespace)
+            .filter(|it| !it.starts_with("ndots:")),
     );
     format!(
         "nameserver {server}\nsearch {}\noptions {}\n",
@@ -67,11 +72,14 @@ pub fn cluster_nsswitch_conf(of_host: &str) -> Option<String> {
 
 /// Returns `None` if no server remains.
 fn reachable(configuration: &str) -> Option<String> {
-    let (mut config, _invalid_lines) = Config::parse_with_errors(configuration.as_bytes());
-    config
-        .nameservers
-        .retain(|it| matches!(it, ScopedIp::V4(address) if !address.is_loopback()));
-    (!config.nameservers.is_empty()).then(|| config.to_string())
+    let servers = |text: &str| Config::parse_with_errors(text.as_bytes()).0.nameservers;
+    let is_reachable =
+        |it: &ScopedIp| matches!(it, ScopedIp::V4(address) if !address.is_loopback());
+    let lines = configuration.lines().filter(|line| {
+        !line.trim_start().starts_with("nameserver") || servers(line).iter().any(is_reachable)
+    });
+    let kept: String = lines.flat_map(|line| [line, "\n"]).collect();
+    (!servers(&kept).is_empty()).then_some(kept)
 }
 
 #[cfg(test)]
@@ -83,6 +91,6 @@ mod tests {
         let stub = "search lan\nnameserver 127.0.0.53\nnameserver ::1\n";
         assert_eq!(reachable(stub), None);
         let kept = reachable(&format!("{stub}nameserver\t192.0.2.1"));
-        assert_eq!(kept.as_deref(), Some("nameserver 192.0.2.1\nsearch lan\n"));
+        assert_eq!(kept.as_deref(), Some("search lan\nnameserver\t192.0.2.1\n"));
     }
 }

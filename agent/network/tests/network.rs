@@ -166,11 +166,12 @@ fn a_udp_sender_that_keeps_its_socket_reaches_each_new_container() {
 #[test]
 fn cluster_dns_keeps_the_search_domains_and_options_of_the_host() {
     let long = "x".repeat(250);
-    let host =
-        format!("domain old\nnameserver ::1\nsearch\t. {long} lan # a\r\noptions ndots:5 edns0");
+    let host = format!(
+        "domain old\nnameserver ::1\nsearch\t. {long} lan # a\r\noptions ndots:5 edns0 retry:2"
+    );
     assert_eq!(
         cluster_resolv_conf(HOST, &["a.b", "b"], &host),
-        "nameserver 192.0.2.1\nsearch a.b b lan\noptions ndots:2 edns0\n"
+        "nameserver 192.0.2.1\nsearch a.b b lan\noptions ndots:2 edns0 retry:2\n"
     );
 }
 

@@ -2,7 +2,7 @@
 //!
 //! These two functions instantiate a decoder for every stored type: megabytes of code that runs
 //! once, in an upgrade. As a crate, it is not optimized and not rebuilt with the kernel. Its tests
-//! are the kernel's: `src/codec` and `tests/before.rs`.
+//! are the kernel's: `src/codec` and `tests/format_v1.rs`.
 
 mod decode;
 

@@ -12,7 +12,7 @@ use crate::api::forward::to_leader;
 use crate::api::handlers::frameworks::TenantQueries;
 use crate::api::handlers::task_access::AuditedForwards;
 use crate::api::lists::statuses::StatusCache;
-use crate::api::openapi::operation::Operation;
+use crate::api::openapi::operation::{Method, Operation};
 use crate::api::routes::routes;
 use crate::handle::kernel::Kernel;
 
@@ -29,10 +29,9 @@ pub(super) struct Route {
 impl Operation {
     /// Routes the operation to a handler.
     pub(super) fn to<T: 'static>(self, handler: impl Handler<T, Kernel>) -> Route {
-        let handler = if self.method == "post" {
-            post(handler)
-        } else {
-            get(handler)
+        let handler = match self.method {
+            Method::Get => get(handler),
+            Method::Post => post(handler),
         };
         Route {
             operation: self,

@@ -9,7 +9,7 @@ use kelson_model::{
     member, moves, preview, report, repository, request, secret, spec, summary, token, usage, view,
 };
 
-use crate::api::openapi::operation::{Content, Operation, get, json, post};
+use crate::api::openapi::operation::{Content, Method, Operation, get, json, post};
 use crate::api::package_port::{InstallReport, InstallRequest, InstalledPackages, PackageView};
 use crate::api::router::Route;
 use crate::api::{handlers, lists, summaries};
@@ -34,12 +34,12 @@ pub(super) fn routes() -> impl Iterator<Item = Route> {
 }
 
 fn download(path: &'static str, summary: &'static str, media_type: &'static str) -> Operation {
-    Operation::new("get", path, summary).ok(Content::Raw(media_type))
+    Operation::new(Method::Get, path, summary).ok(Content::Raw(media_type))
 }
 
 fn websocket(path: &'static str, summary: &'static str) -> Operation {
     let meaning = "A WebSocket with the subprotocol kelson.v1";
-    Operation::new("get", path, summary).response(101, meaning, Content::Empty)
+    Operation::new(Method::Get, path, summary).response(101, meaning, Content::Empty)
 }
 
 fn monitoring() -> Vec<Route> {
@@ -273,7 +273,7 @@ fn nodes() -> Vec<Route> {
             .to(handlers::members::change)
             .on_leader(),
         download("/v1/snapshot", "Download a backup", BINARY).to(handlers::backup::snapshot),
-        Operation::new("post", "/v1/blobs", "Store a blob")
+        Operation::new(Method::Post, "/v1/blobs", "Store a blob")
             .body(Content::Raw(BINARY))
             .ok(json::<id::Digest>())
             .to(handlers::writes::store_blob),

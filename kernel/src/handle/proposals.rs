@@ -138,9 +138,9 @@ impl Kernel {
         &self,
         who: &Requester,
         claimed: Principal,
-        deed: RecordAudit,
+        record: RecordAudit,
     ) {
-        let command = Command::RecordAudit(deed.clone());
+        let command = Command::RecordAudit(record.clone());
         let why = match self.propose_for(who, claimed, command).await {
             Ok(Reply::Refused(refusal)) => refusal.to_string(),
             Ok(_) => return,
@@ -148,7 +148,7 @@ impl Kernel {
         };
         tracing::warn!(
             ?who,
-            ?deed,
+            deed = ?record,
             why,
             "this command cannot be recorded in the audit log"
         );

@@ -122,9 +122,9 @@ pub async fn run_leader(kernel: Kernel, loops: Vec<LeaderLoop>) -> Result<(), St
         };
         let leader = LeaderTerm::new(kernel.clone(), term);
         let mut work: JoinSet<(&'static str, LeaderLoopResult)> = JoinSet::new();
-        for duty in &loops {
-            let (name, running) = (duty.name, (duty.start)(leader.clone()));
-            let runtime = if duty.has_own_runtime {
+        for entry in &loops {
+            let (name, running) = (entry.name, (entry.start)(leader.clone()));
+            let runtime = if entry.has_own_runtime {
                 dedicated.handle()
             } else {
                 &here
@@ -137,8 +137,8 @@ pub async fn run_leader(kernel: Kernel, loops: Vec<LeaderLoop>) -> Result<(), St
             ended = work.join_next() => Err(Some(ended)),
         };
         work.shutdown().await;
-        for duty in &loops {
-            kernel.watchdog().unregister(duty.name);
+        for entry in &loops {
+            kernel.watchdog().unregister(entry.name);
         }
         drop_instances(&kernel);
         *kernel.memory() = RoundMemory::default();

@@ -112,7 +112,7 @@ pub fn broken_invariants(state: &State) -> Vec<String> {
                 seat.pairs_size
             ));
         }
-        let waiting: u64 = seat.talks.values().map(|mailbox| mailbox.size()).sum();
+        let waiting: u64 = seat.mailboxes.values().map(|mailbox| mailbox.size()).sum();
         if waiting != seat.waiting_size {
             broken.push(format!(
                 "seat {id} says that {} bytes wait for its tasks, and {waiting} do",
@@ -120,13 +120,13 @@ pub fn broken_invariants(state: &State) -> Vec<String> {
             ));
         }
         let pending = seat
-            .talks
+            .mailboxes
             .iter()
             .filter(|(_, mailbox)| !mailbox.waiting.is_empty());
         let pending: OrdSet<(Index, TaskId)> = pending
             .map(|(task, mailbox)| (mailbox.sent_at, *task))
             .collect();
-        if pending != seat.told {
+        if pending != seat.recipients {
             broken.push(format!(
                 "seat {id} does not know for which tasks something waits"
             ));

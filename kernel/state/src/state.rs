@@ -183,7 +183,7 @@ pub struct Records {
     pub blobs: OrdMap<Digest, BlobRecord>,
     /// Unknown tasks: those that agents run but this cluster did not launch.
     #[serde(skip)]
-    pub strangers: OrdMap<AgentId, OrdMap<TaskId, UnknownTask>>,
+    pub unknown_tasks: OrdMap<AgentId, OrdMap<TaskId, UnknownTask>>,
     /// The index at which a strict restore began, until `kelson snapshot finish`.
     #[serde(skip)]
     pub unfinished_restore: Option<Index>,
@@ -251,7 +251,7 @@ pub struct Records {
     pub history: Vector<Arc<Happening>>,
     /// The history row after which a new leader resumes sending notifications.
     #[serde(skip)]
-    pub told: u64,
+    pub notified_through: u64,
     /// The most recent audit records.
     #[serde(skip)]
     pub audit: AuditLog,

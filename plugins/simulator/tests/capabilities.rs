@@ -7,7 +7,7 @@ use kelson_model::id::AgentId;
 use kelson_scheduling::explain::explain_object;
 use serde_json::{Value, json};
 
-use crate::boxed::{Way, World, key};
+use crate::built_in::{Way, World, key};
 
 #[test]
 fn a_rollout_keeps_its_task_and_names_the_cause_until_the_agent_is_upgraded() {

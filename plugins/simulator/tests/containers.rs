@@ -14,7 +14,7 @@ use kelson_sim_components::Components;
 use kelson_simulator::object;
 use serde_json::{Value, json};
 
-use crate::boxed::{Way, World, key};
+use crate::built_in::{Way, World, key};
 
 /// A container with no command and with every other field.
 fn container() -> Value {

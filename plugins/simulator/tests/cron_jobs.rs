@@ -6,7 +6,7 @@ use kelson_model::time::WallTime;
 use kelson_state::command::{Command, SetClock};
 use serde_json::{Value, json};
 
-use crate::boxed::{Way, World, each_way};
+use crate::built_in::{Way, World, each_way};
 
 const CRON: &str = "CronJob/a";
 const NONE: [u32; 0] = [];

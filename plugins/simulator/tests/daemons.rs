@@ -7,7 +7,7 @@ use kelson_model::id::AgentId;
 use kelson_model::request::{DrainAgent, Request, ResumeAgent};
 use serde_json::{Value, json};
 
-use crate::boxed::{Way, World, each_way, key};
+use crate::built_in::{Way, World, each_way, key};
 
 const LOGS: &str = "Daemon/logs";
 

@@ -8,7 +8,7 @@ use kelson_simulator::object;
 use kelson_state::report::object_status;
 use serde_json::{Value, json};
 
-use crate::boxed::{Way, World, each_way, key};
+use crate::built_in::{Way, World, each_way, key};
 
 const WEB: &str = "Service/web";
 const KINDS: [&str; 3] = [WEB, "Daemon/logs", "Stateful/db"];

@@ -293,7 +293,7 @@ fn a_workload_that_reads_no_messages_does_not_block_those_of_others() {
     assert_eq!(world.degraded(), [""; 0]);
     let task = world.send("a", "flood");
     world.run(30);
-    assert_eq!(world.seat().talks[&task].waiting.len(), 32);
+    assert_eq!(world.seat().mailboxes[&task].waiting.len(), 32);
     assert_eq!(world.degraded(), ["big"]);
     assert!(world.message("big").contains("messages to tasks"));
     for task in flooded {

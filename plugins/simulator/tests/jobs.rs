@@ -10,7 +10,7 @@ use kelson_model::request::{DeclareGone, Request, StopTask};
 use kelson_state::command::{Command, RecordBlobs, RecordTaskMessages, TaskMessageUpdate};
 use serde_json::{Value, json};
 
-use crate::boxed::{Way, World, each_way, seat};
+use crate::built_in::{Way, World, each_way, seat};
 
 const JOB: &str = "Job/a";
 const NONE: [u32; 0] = [];

@@ -13,7 +13,7 @@ use kelson_sim_components::Components;
 use kelson_simulator::{Cluster, object};
 use serde_json::json;
 
-use crate::boxed::{each_way, seat};
+use crate::built_in::{each_way, seat};
 use crate::disruption::drain;
 
 const BIRDS: &[u8] = include_bytes!("fixtures/birds-5ac7a69.wasm");

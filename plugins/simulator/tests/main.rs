@@ -3,7 +3,7 @@
 //! One program, so that it is linked once. A file that is not named here is not tested, which
 //! `cargo xtask layers` refuses.
 
-mod boxed;
+mod built_in;
 mod capabilities;
 mod choosing;
 mod containers;
@@ -18,6 +18,6 @@ mod legacy;
 mod many;
 mod no_outage;
 mod priorities;
+mod scheduler_api;
 mod statefuls;
-mod treaty;
 mod turns;

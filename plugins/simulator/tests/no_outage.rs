@@ -17,7 +17,7 @@ use kelson_scheduling::rebalance::{RebalanceOptions, plan_moves};
 use kelson_simulator::object;
 use serde_json::{Value, json};
 
-use crate::boxed::{Way, World, key};
+use crate::built_in::{Way, World, key};
 use crate::disruption::{deploy, drain, manifest, task};
 
 const DAEMON: &str = "Daemon/logs";

@@ -11,7 +11,7 @@ use kelson_simulator::object;
 use kelson_state::command::{Command, RecordVolumes};
 use serde_json::json;
 
-use crate::boxed::{Way, World};
+use crate::built_in::{Way, World};
 
 const DB: &str = "Stateful/db";
 

@@ -11,7 +11,7 @@ use kelson_simulator::{Cluster, Fault, object, service};
 use kelson_state::command::{BootstrapCluster, Command};
 use serde_json::json;
 
-use crate::boxed::{Way, World};
+use crate::built_in::{Way, World};
 
 fn cluster(components: &Components) -> Cluster {
     let mut cluster = Cluster::new(components.host.clone());

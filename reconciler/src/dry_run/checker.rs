@@ -6,8 +6,8 @@ use kelson_model::report::Validation;
 use kelson_model::view::FrameworkRow;
 use kelson_reconciler_core::manifest::Kinds;
 
+use crate::dry_run::framework_changes::{Components, PredictedSource, check_source};
 use crate::dry_run::overlays::check_tree;
-use crate::dry_run::prediction::{Components, PredictedSource, check_source};
 use crate::load::desired::LoadOptions;
 use crate::load::kinds::compile_kinds;
 use crate::observed::mirror::Mirror;

@@ -13,8 +13,8 @@ use kelson_reconciler_core::render::summary;
 
 use super::planner::Planner;
 use super::source_name::resolve_source;
+use crate::dry_run::framework_changes::PredictedSource;
 use crate::dry_run::offline::plan_source;
-use crate::dry_run::prediction::PredictedSource;
 use crate::load::desired::DesiredState;
 use crate::observed::mirror::Mirror;
 use crate::planning::Lineage;

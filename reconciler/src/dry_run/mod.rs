@@ -10,11 +10,11 @@
 pub(crate) mod checker;
 mod declarations;
 pub(crate) mod error;
+pub(crate) mod framework_changes;
 pub(crate) mod images;
 pub(crate) mod namespace_scope;
 pub(crate) mod offline;
 pub(crate) mod overlays;
 pub(crate) mod planner;
-pub(crate) mod prediction;
 pub(crate) mod report;
 pub(crate) mod source_name;

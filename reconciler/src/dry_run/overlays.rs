@@ -11,8 +11,8 @@ use kelson_reconciler_core::manifest::{
     Kinds, LoadedCommit, LoadedObject, diagnostic_at, sort_and_truncate,
 };
 
+use super::framework_changes::{Components, SourceChecker};
 use super::offline::validation;
-use super::prediction::{Components, SourceChecker};
 use crate::source::{ManifestSource, SourceError};
 
 /// Why an environment's overlay cannot be determined from a tree.

@@ -1,4 +1,4 @@
-//! `run.rlimits` of a process.
+//! Applies `run.rlimits` to the current process with `setrlimit`.
 
 use std::collections::BTreeMap;
 

@@ -155,7 +155,7 @@ fn message_overuse(state: &State, seat: &Seat, outcome: &TurnOutcome) -> Option<
     for (_, id, bytes) in sends {
         let task = state.tasks.get(id);
         let task = task.filter(|it| *it.seat() == seat.id && !it.state().is_terminal());
-        let waiting = seat.talks.get(&id).map_or(0, |it| it.waiting.len());
+        let waiting = seat.mailboxes.get(&id).map_or(0, |it| it.waiting.len());
         let count = counts.entry(id).or_insert(waiting);
         let Some(task) = task.filter(|_| *count < MAX_MESSAGES) else {
             continue;

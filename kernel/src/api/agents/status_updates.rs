@@ -182,7 +182,7 @@ impl UpdateRecorder {
             && !self
                 .kernel
                 .state()
-                .strangers
+                .unknown_tasks
                 .contains_key(&self.session.agent)
         {
             return Ok(());

@@ -29,7 +29,7 @@ pub(crate) fn document() -> Value {
         paths
             .entry(operation.path)
             .or_default()
-            .insert(operation.method, described);
+            .insert(operation.method.name(), described);
     }
     let mut schemas = output.take_definitions(true);
     let references = merge_inputs(&mut schemas, input.take_definitions(true));

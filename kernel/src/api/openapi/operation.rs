@@ -28,8 +28,24 @@ impl Content {
     }
 }
 
+/// The HTTP methods that the API uses.
+#[derive(Clone, Copy)]
+pub(crate) enum Method {
+    Get,
+    Post,
+}
+
+impl Method {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Get => "get",
+            Self::Post => "post",
+        }
+    }
+}
+
 pub(crate) struct Operation {
-    pub(crate) method: &'static str,
+    pub(crate) method: Method,
     pub(crate) path: &'static str,
     summary: &'static str,
     parameters: Vec<&'static str>,
@@ -40,7 +56,7 @@ pub(crate) struct Operation {
 
 /// A GET that returns `T`.
 pub(crate) fn get<T: JsonSchema>(path: &'static str, summary: &'static str) -> Operation {
-    Operation::new("get", path, summary).ok(json::<T>())
+    Operation::new(Method::Get, path, summary).ok(json::<T>())
 }
 
 /// A POST that takes `B` and returns `T`.
@@ -48,13 +64,13 @@ pub(crate) fn post<B: JsonSchema, T: JsonSchema>(
     path: &'static str,
     summary: &'static str,
 ) -> Operation {
-    Operation::new("post", path, summary)
+    Operation::new(Method::Post, path, summary)
         .body(json::<B>())
         .ok(json::<T>())
 }
 
 impl Operation {
-    pub(crate) fn new(method: &'static str, path: &'static str, summary: &'static str) -> Self {
+    pub(crate) fn new(method: Method, path: &'static str, summary: &'static str) -> Self {
         Self {
             method,
             path,
@@ -126,7 +142,10 @@ impl Operation {
             .body
             .map(|it| json!({"required": true, "content": it.describe(input)}));
         let fields = [
-            ("operationId", Some(format!("{}{name}", self.method).into())),
+            (
+                "operationId",
+                Some(format!("{}{name}", self.method.name()).into()),
+            ),
             ("summary", Some(self.summary.into())),
             ("parameters", Some(parameters)),
             ("requestBody", body),

@@ -218,7 +218,7 @@ fn diff_records(before: &Records, after: &Records, visit: &mut Visitor<'_>) {
         rules: _,
         audit_floor: _,
         last_volume: _,
-        told: _,
+        notified_through: _,
         objects,
         workloads,
         tasks,
@@ -234,7 +234,7 @@ fn diff_records(before: &Records, after: &Records, visit: &mut Visitor<'_>) {
         clients,
         tokens,
         blobs,
-        strangers,
+        unknown_tasks,
         members,
         grants,
         lockouts,
@@ -266,7 +266,12 @@ fn diff_records(before: &Records, after: &Records, visit: &mut Visitor<'_>) {
     diff_map(Table::Members, &before.members, members, visit);
     diff_map(Table::Tokens, &before.tokens, tokens, visit);
     diff_map(Table::Blobs, &before.blobs, blobs, visit);
-    diff_map(Table::UnknownTasks, &before.strangers, strangers, visit);
+    diff_map(
+        Table::UnknownTasks,
+        &before.unknown_tasks,
+        unknown_tasks,
+        visit,
+    );
     diff_map(Table::Grants, &before.grants, grants, visit);
     if before.provider != *provider {
         let (old, new) = (before.provider.as_ref(), provider.as_ref());
@@ -319,7 +324,13 @@ fn diff_records(before: &Records, after: &Records, visit: &mut Visitor<'_>) {
             |seat| &seat.messages,
             visit,
         );
-        diff_seat_table(Table::Mailboxes, id, (old, new), |seat| &seat.talks, visit);
+        diff_seat_table(
+            Table::Mailboxes,
+            id,
+            (old, new),
+            |seat| &seat.mailboxes,
+            visit,
+        );
         diff_seat_table(
             Table::PairsBefore,
             id,

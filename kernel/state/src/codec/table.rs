@@ -254,7 +254,7 @@ impl Table {
                 digest.put(to);
                 row.put(to);
             }),
-            Self::UnknownTasks => each(state, &state.strangers, |(agent, row), to| {
+            Self::UnknownTasks => each(state, &state.unknown_tasks, |(agent, row), to| {
                 agent.put(to);
                 row.put(to);
             }),
@@ -292,7 +292,7 @@ impl Table {
             Self::AddressPool => each(state, &state.address_pool, |row, to| row.put(to)),
             Self::Calls => seat_rows(state, |seat| &seat.calls),
             Self::Messages => seat_rows(state, |seat| &seat.messages),
-            Self::Mailboxes => seat_rows(state, |seat| &seat.talks),
+            Self::Mailboxes => seat_rows(state, |seat| &seat.mailboxes),
             Self::Probations => each(state, &state.probations, |(key, row), to| {
                 key.put(to);
                 row.put(to);
@@ -427,7 +427,10 @@ impl Table {
             }
             Self::UnknownTasks => {
                 let agent = Form::take(from)?;
-                records.strangers.insert(agent, Form::take(from)?).is_none()
+                records
+                    .unknown_tasks
+                    .insert(agent, Form::take(from)?)
+                    .is_none()
             }
             Self::Grants => {
                 let key = Form::take(from)?;
@@ -554,7 +557,7 @@ form!(HeadRow {
     events_of_entry,
     epoch since 2,
     last_volume since 2,
-    told since 2,
+    notified_through since 2,
 });
 
 /// A closure that encodes one row.

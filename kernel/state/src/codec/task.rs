@@ -26,7 +26,7 @@ form!(Exit { code, signal, oom, by_agent, reason as UnhashedName, cause, taken_p
 form!(Seat {
     id, turn_no, cursor, demand as Columns, demand_version, wake_at, pairs as Omitted, pairs_size, said_at,
     refusals, used, wake_at_wall since 2, calls as Omitted, heard since 2, messages as Omitted,
-    talks as Omitted, waiting_size since 2, told as Omitted, pairs_before as Omitted,
+    mailboxes as Omitted, waiting_size since 2, recipients as Omitted, pairs_before as Omitted,
     skipped as Omitted, isolated as Omitted,
 });
 form!(Call { verb as Name, arguments, by, since, answer });

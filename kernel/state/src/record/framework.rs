@@ -59,13 +59,13 @@ pub struct Seat {
     pub messages: OrdMap<Index, Arc<Vec<Message>>>,
     /// The mailboxes of the tasks with which it exchanges messages.
     #[serde(skip)]
-    pub talks: OrdMap<TaskId, Arc<TaskMailbox>>,
+    pub mailboxes: OrdMap<TaskId, Arc<TaskMailbox>>,
     /// The total size of the messages queued for those tasks.
     #[serde(skip)]
     pub waiting_size: u64,
     /// The tasks with queued messages, ordered by the entry that added the newest.
     #[serde(skip)]
-    pub told: OrdSet<(Index, TaskId)>,
+    pub recipients: OrdSet<(Index, TaskId)>,
     /// Its pairs from before the component on probation was activated.
     #[serde(skip)]
     pub pairs_before: OrdMap<String, Arc<[u8]>>,

@@ -88,9 +88,9 @@ impl State {
 
     /// The usage of the budget for messages that wait for tasks.
     pub fn message_usage(&self, seat: &Seat) -> BudgetUsage {
-        let sizes = seat.told.iter().map(|(_, task)| {
+        let sizes = seat.recipients.iter().map(|(_, task)| {
             let owner = self.tasks.get(*task).map(|it| it.workload());
-            (owner, seat.talks.get(task).map_or(0, |it| it.size()))
+            (owner, seat.mailboxes.get(task).map_or(0, |it| it.size()))
         });
         self.budget_usage(seat, MAX_WAITING_BYTES, sizes)
     }

@@ -41,7 +41,7 @@ pub(crate) struct HeadRow {
     pub(crate) events_of_entry: u32,
     pub(crate) epoch: WallTime,
     pub(crate) last_volume: VolumeId,
-    pub(crate) told: u64,
+    pub(crate) notified_through: u64,
 }
 
 /// A state that is being read.
@@ -83,7 +83,7 @@ impl StateBuilder {
             events_of_entry,
             epoch,
             last_volume,
-            told,
+            notified_through,
         } = row;
         let records = &mut self.records;
         records.cluster = cluster;
@@ -104,7 +104,7 @@ impl StateBuilder {
         records.rules = rules;
         records.audit_floor = audit_floor;
         records.last_volume = last_volume;
-        records.told = told;
+        records.notified_through = notified_through;
         self.journal
             .set_floors(floor, seat_tombstone_floor, event_floor, events_of_entry);
         self.put_changed(RowKey::Drift, drift_changed);
@@ -181,7 +181,7 @@ impl Records {
             events_of_entry: 0,
             epoch: self.epoch,
             last_volume: self.last_volume,
-            told: self.told,
+            notified_through: self.notified_through,
         }
     }
 }

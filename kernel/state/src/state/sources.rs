@@ -157,7 +157,7 @@ impl State {
 
     /// Advances the notification cursor.
     pub(crate) fn set_notified(&mut self, number: u64) {
-        self.records.told = self.told.max(number);
+        self.records.notified_through = self.notified_through.max(number);
     }
 
     /// The rows to evict for a new one: the oldest of the source that uses most of the exceeded

@@ -42,7 +42,7 @@ pub(super) fn parse_task_name(task: &UnknownTask) -> Option<(ObjectKey, u32)> {
 
 impl State {
     fn may_hold_starts(&self) -> bool {
-        let is_recovering = !self.strangers.is_empty()
+        let is_recovering = !self.unknown_tasks.is_empty()
             || !self.unaccounted.is_empty()
             || !self.directory.awaited().is_empty();
         is_recovering && self.cluster_version >= HOLDS_SINCE
@@ -70,7 +70,7 @@ impl State {
                     key == object.key && (slot == task.slot() || !is_replicated)
                 })
         };
-        let unmanaged = self.strangers.iter().find_map(|(agent, tasks)| {
+        let unmanaged = self.unknown_tasks.iter().find_map(|(agent, tasks)| {
             let (id, _) = tasks.iter().find(|(_, other)| is_duplicate(other))?;
             Some(StartHold::Unmanaged(*agent, *id))
         });
@@ -153,7 +153,7 @@ impl State {
                 DiffItem::Add(..) => None,
             });
         }
-        for item in before.strangers.diff(&self.strangers) {
+        for item in before.unknown_tasks.diff(&self.unknown_tasks) {
             if let DiffItem::Update {
                 old: (_, tasks), ..
             }

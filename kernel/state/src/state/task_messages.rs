@@ -78,7 +78,7 @@ impl Seat {
 
     /// The number of a task's last recorded message, in this cluster or the one before a restore.
     fn last_recorded(&self, update: &TaskMessageUpdate) -> u64 {
-        let mailbox = self.talks.get(&update.task);
+        let mailbox = self.mailboxes.get(&update.task);
         mailbox
             .map_or(0, |mailbox| mailbox.last_received)
             .max(update.recorded)
@@ -120,9 +120,9 @@ impl Seat {
     /// Inserts a mailbox whose size is already accounted for. Returns whether it is new.
     pub(crate) fn add_mailbox(&mut self, task: TaskId, mailbox: Arc<TaskMailbox>) -> bool {
         if !mailbox.waiting.is_empty() {
-            self.told.insert((mailbox.sent_at, task));
+            self.recipients.insert((mailbox.sent_at, task));
         }
-        self.talks.insert(task, mailbox).is_none()
+        self.mailboxes.insert(task, mailbox).is_none()
     }
 
     fn put_mailbox(&mut self, task: TaskId, mailbox: Arc<TaskMailbox>) {
@@ -132,8 +132,8 @@ impl Seat {
     }
 
     fn take_mailbox(&mut self, task: TaskId) -> Option<Arc<TaskMailbox>> {
-        let mailbox = self.talks.remove(&task)?;
-        self.told.remove(&(mailbox.sent_at, task));
+        let mailbox = self.mailboxes.remove(&task)?;
+        self.recipients.remove(&(mailbox.sent_at, task));
         self.waiting_size = self.waiting_size.saturating_sub(mailbox.size());
         Some(mailbox)
     }
@@ -143,7 +143,7 @@ impl State {
     /// A task's mailbox; `None` if it has none or is unknown.
     pub fn mailbox_of(&self, task: TaskId) -> Option<&TaskMailbox> {
         let seat = self.seats.get(self.tasks.get(task)?.seat())?;
-        seat.talks.get(&task).map(|mailbox| &**mailbox)
+        seat.mailboxes.get(&task).map(|mailbox| &**mailbox)
     }
 
     /// Whether recording this update would change anything now.
@@ -159,7 +159,7 @@ impl State {
                 .first_waiting()
                 .is_some_and(|it| it <= update.acknowledged)
         };
-        seat.talks.get(&update.task).is_some_and(waits)
+        seat.mailboxes.get(&update.task).is_some_and(waits)
             || !seat.acceptable_messages(update, task.workload()).is_empty()
     }
 
@@ -249,7 +249,7 @@ impl State {
 
     /// Removes a task's mailbox from a seat.
     pub(super) fn drop_mailbox(&mut self, seat: &SeatId, task: TaskId) -> Option<Arc<TaskMailbox>> {
-        let has_mailbox = |seat: &Arc<Seat>| seat.talks.contains_key(&task);
+        let has_mailbox = |seat: &Arc<Seat>| seat.mailboxes.contains_key(&task);
         if !self.seats.get(seat).is_some_and(has_mailbox) {
             return None;
         }
@@ -291,7 +291,7 @@ impl State {
         let changed: BTreeSet<&SeatId> = self.seats_since(since)?.collect();
         let seats = changed.into_iter().filter_map(|id| self.seats.get(id));
         let next = (Index(since.0.saturating_add(1)), TaskId(0));
-        let recipients = seats.flat_map(|seat| seat.told.range(next..));
+        let recipients = seats.flat_map(|seat| seat.recipients.range(next..));
         let agent_of = |task: TaskId| Some((self.tasks.get(task)?.agent(), task));
         Some(recipients.filter_map(|(_, task)| agent_of(*task)).collect())
     }
@@ -311,7 +311,7 @@ impl State {
         let Some(seat) = self.seat_mut(seat) else {
             return;
         };
-        let mut mailbox = match seat.talks.get(&task) {
+        let mut mailbox = match seat.mailboxes.get(&task) {
             Some(mailbox) => TaskMailbox::clone(mailbox),
             None => TaskMailbox::default(),
         };

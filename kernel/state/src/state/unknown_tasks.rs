@@ -15,7 +15,7 @@ impl State {
         &self,
         agent: AgentId,
     ) -> impl Iterator<Item = (TaskId, &UnknownTask)> + '_ {
-        let known = self.strangers.get(&agent).into_iter().flatten();
+        let known = self.unknown_tasks.get(&agent).into_iter().flatten();
         known.map(|(task, unknown)| (*task, unknown))
     }
 
@@ -26,9 +26,9 @@ impl State {
         reported: OrdMap<TaskId, UnknownTask>,
     ) {
         if reported.is_empty() {
-            self.records.strangers.remove(&agent);
+            self.records.unknown_tasks.remove(&agent);
         } else {
-            self.records.strangers.insert(agent, reported);
+            self.records.unknown_tasks.insert(agent, reported);
             self.account_for_unmanaged(agent);
         }
         self.touch_agent(agent);
@@ -42,12 +42,12 @@ impl State {
 
     /// Orders an unknown task to stop. Returns `false` if there is none.
     pub(crate) fn stop_unknown_task(&mut self, task: TaskId) -> bool {
-        let mut all = self.strangers.iter();
+        let mut all = self.unknown_tasks.iter();
         let found = all.find(|(_, tasks)| tasks.contains_key(&task));
         let Some(agent) = found.map(|(agent, _)| *agent) else {
             return false;
         };
-        let tasks = self.records.strangers.get_mut(&agent);
+        let tasks = self.records.unknown_tasks.get_mut(&agent);
         if let Some(unknown) = tasks.and_then(|tasks| tasks.get_mut(&task)) {
             unknown.is_stopping = true;
         }

@@ -299,7 +299,7 @@ impl<'a> ScenarioRun<'a> {
             let is_due = task.stop().is_some() || task.state_since().after(slow) <= now;
             is_due && is_reached(state, task)
         });
-        let mailboxes = self.record().map(|seat| seat.talks.clone());
+        let mailboxes = self.record().map(|seat| seat.mailboxes.clone());
         for (task, mailbox) in mailboxes.iter().flatten() {
             let state = &self.cluster.state;
             let can_receive =

@@ -34,7 +34,7 @@ pub(crate) fn apply(
         return Ok(over);
     }
     state.skip_task_ids(command.tasks.iter().map(|(task, _)| *task));
-    let known = state.strangers.get(&agent).cloned().unwrap_or_default();
+    let known = state.unknown_tasks.get(&agent).cloned().unwrap_or_default();
     let unknown = command.tasks.iter();
     let unknown = unknown.filter(|(task, _)| !state.tasks.contains(*task));
     let reported = unknown.take(MAX_UNKNOWN_TASKS).map(|(task, name)| {

@@ -26,15 +26,15 @@ fn tasks_that_nobody_here_launched_are_known_and_end_by_name_alone() {
     let own = world.launch(&service("web"), 0, agent);
     world.done(told(agent, [own.0, 4711, 4712].into_iter()));
     let ids = |world: &World| -> Vec<u64> {
-        let strangers = world.state.unknown_tasks_on(agent);
-        strangers.map(|(task, _)| task.0).collect()
+        let unknown_tasks = world.state.unknown_tasks_on(agent);
+        unknown_tasks.map(|(task, _)| task.0).collect()
     };
     assert_eq!(ids(&world), [4711, 4712], "its own is none");
     world.done(Command::StopTask(StopTask { task: TaskId(4711) }));
     let before = world.state.index;
     // It says so again, and what was asked for stays so.
     world.done(told(agent, [4711, 4712].into_iter()));
-    let ending = |task| world.state.strangers[&agent][&TaskId(task)].is_stopping;
+    let ending = |task| world.state.unknown_tasks[&agent][&TaskId(task)].is_stopping;
     assert!(ending(4711) && !ending(4712));
     assert!(world.state.index > before);
     world.done(told(agent, [4712].into_iter()));

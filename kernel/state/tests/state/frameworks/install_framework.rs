@@ -237,7 +237,7 @@ fn when_a_framework_goes_its_workloads_fall_to_the_one_that_waits_for_the_kind()
     assert_eq!(world.state.seats[&before].used.cpus.0, 0);
     let heard_by = |seat: &SeatId| {
         let seat = &world.state.seats[seat];
-        (seat.has_undelivered(), seat.talks.contains_key(&task))
+        (seat.has_undelivered(), seat.mailboxes.contains_key(&task))
     };
     assert_eq!(heard_by(&after), (true, true));
     assert_eq!(heard_by(&before), (false, false));

@@ -565,7 +565,7 @@ fn how_far_receivers_were_told_only_goes_up_and_is_kept() {
     for number in [2, 1] {
         world.done(Command::RecordNotified(RecordNotified { number }));
     }
-    assert_eq!(through_snapshot(&world.state).told, 2);
+    assert_eq!(through_snapshot(&world.state).notified_through, 2);
 }
 
 #[test]

@@ -5,9 +5,9 @@ use std::cell::OnceCell;
 use serde::Deserialize;
 use serde_json::Value as Json;
 
+use super::cel_rules::{Object, Program};
 use super::evaluate::holds;
 use super::rule::{self, Rule};
-use super::standard::{Object, Program};
 use super::tokens::RuleError;
 use super::value::Value;
 

@@ -7,12 +7,12 @@
 //! of policies without `language`. It is frozen: it gains no syntax, and its results do not change.
 
 mod admission;
+mod cel_rules;
 mod constants;
 mod evaluate;
 mod language;
 mod rule;
 mod schema;
-mod standard;
 mod tokens;
 mod value;
 mod warnings;
