@@ -9,8 +9,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::supervisor_message::SupervisorMessage;
 
 /// How long a built-in scheduler is waited for: the compiler's own time limit.
-pub(super) const COMPILE_TIMEOUT: Duration =
-    Duration::from_millis(kelson_scheduler_api::COMPILE_TIMEOUT.0);
+const COMPILE_TIMEOUT: Duration = Duration::from_millis(kelson_scheduler_api::COMPILE_TIMEOUT.0);
 /// Loading from the cache takes less than this, and is not reported.
 const FIRST_REPORT_DELAY: Duration = Duration::from_secs(1);
 /// The longest time between two reports.

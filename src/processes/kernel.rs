@@ -1,15 +1,14 @@
 //! `kelson kernel`: runs one kernel member, and the reconciler while it is the leader.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow};
 use clap::{Args, Subcommand};
-use kelson_kernel::WatchdogHandle;
-use kelson_kernel::leader::{LeaderLoop, LeaderLoopResult, run_leader};
+use kelson_kernel::leader::{LeaderLoop, run_leader};
 use kelson_kernel::raft::{RaftError, Timers};
 use kelson_kernel::{
     Kernel as Member, KernelConfig, KernelError, MemberIdentity, api, run_blob_sync,
@@ -19,28 +18,18 @@ use kelson_kernel::{
 use kelson_model::cluster::ReplacementOrder;
 use kelson_model::declared;
 use kelson_model::framework::Ceiling;
-use kelson_model::id::Digest;
-use kelson_model::object::ObjectKey;
-use kelson_model::principal::Principal;
 use kelson_model::report::LoopReport;
-use kelson_model::secret::{KeyView, SecretName};
-use kelson_model::spec::Spec;
 use kelson_node_lifecycle::files;
 use kelson_node_lifecycle::upgrade::{RunningBinary, UpgradeTrigger, Upgrader};
 use kelson_plugin_host::{HostConfig, WasmHost, kernel_cache_dir};
-use kelson_reconciler::client::{GrpcKernel, KernelPort};
-use kelson_reconciler::{
-    Problem, ReconcilerConfig, ReconcilerHooks, UnusableSecret, Validator, change_baseline,
-    report_blocked, run_reconciler,
+use kelson_reconciler_server::{
+    MemberRepositories, leader_loops, remote_directories, run_webhooks,
 };
 use kelson_scheduler_api::SchedulerHost;
 use kelson_state::LEASE;
-use kelson_trust::Dialer;
 use serde::{Deserialize, Serialize};
-use tokio::runtime::Handle;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::oneshot;
 use tokio::task::JoinSet;
-use tokio::time::timeout_at;
 
 use super::bootstrap::{self, Init};
 use super::built_ins;
@@ -52,9 +41,7 @@ use super::log;
 use super::member_endpoint::EndpointFlags;
 use super::member_identity::{resolve_identity, update_endpoint};
 use super::shutdown::ShutdownSignals;
-use super::sources;
 use super::supervisor_message::SupervisorMessage;
-use crate::commands::manifests::local::validate_spec;
 use crate::commands::security::login::parse_token;
 use crate::connect::own_credentials;
 use crate::exit::{Exit, Failure};
@@ -64,12 +51,6 @@ use crate::output::emit;
 const DIRECTORY_LOCK_TIMEOUT: Duration = Duration::from_secs(3);
 /// The interval between checks for stalled loops.
 const WATCHDOG_INTERVAL: Duration = Duration::from_secs(2);
-/// The retry interval for a repository that cannot be opened.
-const REOPEN_INTERVAL: Duration = Duration::from_secs(1);
-/// The total time that validation waits for an active component to load on this member. Loading
-/// usually takes seconds, but if this node cannot compile it, syncing would otherwise block
-/// forever.
-const COMPONENT_LOAD_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long open connections may take to close.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(300);
 
@@ -203,10 +184,13 @@ async fn run_member(
     if let Some(acceptor) = network.acceptor {
         api::spawn_acceptor(&member, acceptor);
     }
-    let repositories = Arc::new(super::git_port::MemberRepositories {
+    let data_dir = absolute(&arguments.data_dir);
+    let repositories = Arc::new(MemberRepositories {
         local: arguments.local_source(),
         own: network.local_dialer.clone(),
-        data_dir: absolute(&arguments.data_dir),
+        dev_branch: Box::new(move || {
+            Some(crate::dev_directory::ready_in(data_dir.parent()?)?.branch)
+        }),
     });
     let trust = network.trust.clone();
     let (stop_api, notification) = oneshot::channel::<()>();
@@ -240,16 +224,20 @@ async fn run_member(
     }
     spawn_member(&member, &mut subsystems);
     let mut duties = LeaderLoop::defaults();
-    duties.extend(reconcilers(&arguments, &network.local_dialer));
+    duties.extend(leader_loops(
+        arguments.local_source(),
+        &network.local_dialer,
+        notify_supervisor,
+    ));
     if let Some(address) = &arguments.webhooks {
         let listener = tokio::net::TcpListener::bind(address).await;
         let listener = listener.map_err(|error| {
             Failure::usage(format!("cannot listen for webhooks at {address}: {error}"))
         })?;
         tracing::info!(address = %listener.local_addr()?, "listening for webhooks");
-        let (own, home) = (member.clone(), sources::home(&member));
+        let (own, home) = (member.clone(), remote_directories(&member));
         subsystems.spawn(async move {
-            sources::run_webhooks(own, listener, home, network.local_dialer).await;
+            run_webhooks(own, listener, home, network.local_dialer).await;
             Ok("the webhook listener")
         });
     }
@@ -434,75 +422,6 @@ fn announce(data_dir: &Path, address: SocketAddr, is_secure: bool) -> Result<()>
     Ok(())
 }
 
-/// The leader duties that sync the declared sources and the `--repo` repository. They are ordinary
-/// clients of this kernel, except that they share its sandbox.
-fn reconcilers(arguments: &Run, own: &Dialer) -> Vec<LeaderLoop> {
-    let local = arguments.local_source();
-    let local_loop = local.clone().map(|config| {
-        if let Err(error) = config.open() {
-            tracing::warn!(%error, "--repo is not synced while this member is the leader");
-        }
-        let own = own.clone();
-        LeaderLoop::new("reconciler", move |term| {
-            sync_local_source(term.kernel().clone(), config.clone(), own.clone())
-        })
-    });
-    let own = own.clone();
-    let declared_loop = LeaderLoop::new("sources", move |term| {
-        let home = sources::home(term.kernel());
-        sources::sync_declared_sources(term, home, local.clone(), own.clone())
-    });
-    local_loop.into_iter().chain([declared_loop]).collect()
-}
-
-/// The hooks that connect a sync loop to this member.
-pub(super) fn hooks(member: &Member, watchdog: WatchdogHandle) -> ReconcilerHooks {
-    ReconcilerHooks {
-        validator: Arc::new(FrameworkValidator {
-            member: member.clone(),
-            runtime: Handle::current(),
-            deadlines: Mutex::default(),
-        }),
-        images: Arc::new(super::image_port::MemberImages(member.clone())),
-        on_note: Arc::new(notify_supervisor),
-        on_heartbeat: Arc::new(move |doing, limit| watchdog.working(doing, limit)),
-        ..ReconcilerHooks::default()
-    }
-}
-
-/// Syncs the `--repo` repository. Failing to open it does not stop the member: if all members had
-/// that problem, each new leader would exit until quorum is lost.
-async fn sync_local_source(
-    member: Member,
-    config: ReconcilerConfig,
-    own: Dialer,
-) -> LeaderLoopResult {
-    let port: Arc<dyn KernelPort> = Arc::new(GrpcKernel::new(own, Principal::reconciler()));
-    let mut hooks = hooks(&member, member.watchdog().register("reconciler"));
-    let fault = watch::Sender::new(None);
-    let (last_error, cleared, on_beat) = (fault.subscribe(), fault.clone(), hooks.on_heartbeat);
-    member
-        .watchdog()
-        .set_check("reconciler", move || last_error.borrow().clone());
-    // The first watchdog beat shows that the repository is open.
-    hooks.on_heartbeat = Arc::new(move |doing, limit| {
-        cleared.send_replace(None);
-        on_beat(doing, limit);
-    });
-    // Until then, the built-in kinds are unknown and every manifest would be invalid.
-    built_in_loaded(&member).await;
-    loop {
-        let (shared, hooks) = (Arc::clone(&port), hooks.clone());
-        let ended = run_reconciler(config.clone(), shared, hooks, std::future::pending()).await;
-        let Err(error) = ended else {
-            return Err("it stopped unexpectedly".to_owned());
-        };
-        fault.send_replace(Some(error.to_string()));
-        report_blocked(&*port, &config.source, error.to_string()).await;
-        tokio::time::sleep(REOPEN_INTERVAL).await;
-    }
-}
-
 /// Sends a warning to the supervising process, which may not read it.
 pub(super) fn notify_supervisor(message: String) {
     SupervisorMessage::print(message, false);
@@ -532,135 +451,11 @@ fn loop_status_changes(reported: &mut BTreeSet<String>, late: Vec<LoopReport>) -
     changes
 }
 
-/// Waits until every built-in framework is active or has failed.
-pub(super) async fn built_in_loaded(member: &Member) {
-    let names = member.config().built_in.iter();
-    let names: Vec<String> = names.map(|framework| framework.name.clone()).collect();
-    let mut states = member.watch();
-    let loaded = states.wait_for(|state| {
-        names.iter().all(|name| {
-            state.frameworks.values().any(|framework| {
-                let is_settled = framework.component.is_some() || framework.fault.is_some();
-                framework.is_built_in && framework.key.name == *name && is_settled
-            })
-        })
-    });
-    if loaded.await.is_err() {
-        tracing::debug!("the log has stopped");
-    }
-}
-
-/// Validates specifications with the active frameworks.
-struct FrameworkValidator {
-    member: Member,
-    runtime: Handle,
-    /// The deadline for each component that was not loaded when first needed.
-    deadlines: Mutex<BTreeMap<Digest, tokio::time::Instant>>,
-}
-
-impl FrameworkValidator {
-    /// Waits until a component is loaded or found invalid; returns whether that happened in time.
-    fn wait_for(&self, component: &Digest) -> bool {
-        let mut built_in = self.member.config().built_in.iter();
-        let limit = match built_in.any(|it| it.digest == *component) {
-            true => built_ins::COMPILE_TIMEOUT,
-            false => COMPONENT_LOAD_TIMEOUT,
-        };
-        let deadline = {
-            let deadlines = self.deadlines.lock();
-            let mut deadlines = deadlines.unwrap_or_else(PoisonError::into_inner);
-            let begin = || tokio::time::Instant::now() + limit;
-            *deadlines.entry(component.clone()).or_insert_with(begin)
-        };
-        let components = self.member.watch_components();
-        self.runtime
-            .block_on(wait_until_loaded(components, component, deadline))
-    }
-}
-
-async fn wait_until_loaded(
-    mut components: watch::Receiver<Arc<BTreeSet<Digest>>>,
-    component: &Digest,
-    deadline: tokio::time::Instant,
-) -> bool {
-    let loaded = components.wait_for(|components| components.contains(component));
-    let loaded = timeout_at(deadline, loaded).await;
-    loaded.is_ok_and(|loaded| loaded.is_ok())
-}
-
-impl Validator for FrameworkValidator {
-    fn keys(&self) -> Vec<KeyView> {
-        self.member.secret_keys()
-    }
-
-    fn check_secret(&self, secret: &SecretName, file: &[u8]) -> Result<(), UnusableSecret> {
-        let checked = self.member.check_secret(secret, file);
-        checked.map_err(|error| UnusableSecret {
-            why: error.to_string(),
-            is_transient: error.is_transient(),
-        })
-    }
-
-    fn validate(&self, key: &ObjectKey, spec: &Spec) -> Vec<Problem> {
-        loop {
-            let state = self.member.state();
-            let framework = state.framework_for(&key.kind, &key.namespace);
-            let Some(component) = framework.and_then(|framework| framework.component.as_ref())
-            else {
-                return Vec::new();
-            };
-            // After an upgrade the state briefly names the previous release's built-in component,
-            // which this binary does not have.
-            let mut built_in = self.member.config().built_in.iter();
-            let own = built_in
-                .find(|it| framework.is_some_and(|of| of.is_built_in && of.key.name == it.name));
-            let component = own.map_or(component, |it| &it.digest);
-            let known = state.objects.get(key);
-            if !self.member.components().contains(component) {
-                if known.is_some_and(|known| known.desired == Some(spec.digest())) {
-                    // This specification was validated when it was accepted, so it need not wait
-                    // for the component.
-                    return Vec::new();
-                }
-                if !self.wait_for(component) {
-                    // Results are cached, so a "cannot validate" error would persist after the
-                    // component loads. Its scheduler sees the object once it is loaded.
-                    tracing::warn!(object = %key, %component, "the component is not loaded; validated against the schema only");
-                    return Vec::new();
-                }
-            }
-            let kind = framework.and_then(|framework| framework.kind(&key.kind));
-            let may_stay = kind.is_some_and(|(_, kind)| kind.has_ordered_removal());
-            let known = known.filter(|it| !it.is_removed || may_stay);
-            let old = known.and_then(|it| {
-                let is_manual = it.by_hand.is_some();
-                change_baseline(spec, &it.spec, is_manual, it.generation, it.good_generation)
-            });
-            let problems =
-                validate_spec(self.member.host().as_ref(), component, &key.kind, spec, old);
-            if problems.is_empty() || self.member.components().contains(component) {
-                return problems;
-            }
-            // Another component became active and this one was unloaded, so retry.
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use kelson_model::report::LoopState;
 
     use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn a_component_that_cannot_be_loaded_is_waited_for_until_a_deadline() {
-        let (known, components) = watch::channel(Arc::<BTreeSet<Digest>>::default());
-        let birds = Digest::of(b"birds");
-        let deadline = tokio::time::Instant::now() + COMPONENT_LOAD_TIMEOUT;
-        assert!(!wait_until_loaded(components.clone(), &birds, deadline).await);
-        known.send_replace(Arc::new(BTreeSet::from([birds.clone()])));
-        assert!(wait_until_loaded(components, &birds, deadline).await);
-    }
 
     #[test]
     fn a_stalled_loop_is_reported_once_and_again_when_it_recovers() {

@@ -4,7 +4,7 @@
 //! Overlay that holds the user's options, so the reconciler knows nothing of packages.
 //!
 //! [`install`], [`upgrade`] and [`uninstall`] read a [`Repository`], which is a working tree or any
-//! commit, and return a [`Change`]. This crate never writes to a repository and never talks to a
+//! commit, and return a [`Change`]. Only [`Checkout`] writes files, and nothing here talks to a
 //! cluster: the caller plans the change, runs the [`Checks`], and turns it into a commit or a
 //! patch. Only [`Catalog`] does I/O, and only [`Change::generate_secrets`] is random.
 //!

@@ -15,6 +15,7 @@ use kelson_plugin_host::{HostConfig, WasmHost, command_cache_dir};
 use kelson_reconciler::source::{GitSource, ManifestLocation, ManifestSource, open_repository};
 use kelson_reconciler::{Components, LoadOptions, ManifestChecker, Problem};
 use kelson_reconciler_core::manifest::FRAMEWORK;
+use kelson_reconciler_server::validate_spec;
 use kelson_scheduler_api::SchedulerHost;
 
 use crate::exit::Failure;
@@ -160,29 +161,6 @@ impl Components for Sandbox {
         } else {
             Vec::new()
         }
-    }
-}
-
-/// Has a component validate a specification. A failure of the component is returned as a problem.
-pub(crate) fn validate_spec(
-    host: &dyn SchedulerHost,
-    component: &Digest,
-    kind: &str,
-    spec: &Spec,
-    before: Option<&Spec>,
-) -> Vec<Problem> {
-    match host.validate_change(component, kind, spec.text(), before.map(Spec::text)) {
-        Ok(problems) => problems
-            .into_iter()
-            .map(|problem| Problem {
-                pointer: problem.pointer,
-                message: problem.message,
-            })
-            .collect(),
-        Err(fault) => vec![Problem {
-            pointer: String::new(),
-            message: format!("the framework cannot validate it: {fault}"),
-        }],
     }
 }
 

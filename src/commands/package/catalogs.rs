@@ -6,14 +6,10 @@ use anyhow::{Context as _, Result};
 use clap::Args;
 use kelson_node_lifecycle::files::read_bounded;
 use kelson_package_manager::{Catalog, Origin};
+use kelson_reconciler_server::built_in_catalog;
 
 use crate::exit::Failure;
 use crate::output::Progress;
-
-/// The built-in catalog, with the scheduler components that the build produces.
-pub(crate) fn built_in() -> Catalog {
-    Catalog::built_in(kelson_plugins_bundle::CATALOG_FILES)
-}
 
 /// Which catalog to use.
 #[derive(Debug, Args)]
@@ -91,7 +87,7 @@ impl CatalogFlags {
 
 pub(super) async fn open(origin: &Origin, root: Option<&Path>) -> Result<Catalog> {
     let _progress = Progress::start("Reading the catalog");
-    Ok(Catalog::open(origin, root.unwrap_or(Path::new(".")), built_in()).await?)
+    Ok(Catalog::open(origin, root.unwrap_or(Path::new(".")), built_in_catalog()).await?)
 }
 
 /// A local path is read through git if it has a ref, must be signed, or is a bare repository.

@@ -12,5 +12,4 @@ mod lock;
 mod progress;
 mod testing;
 
-pub(crate) use catalogs::built_in;
 pub(crate) use command::{Package, run};

@@ -136,6 +136,20 @@ pub(crate) const CRATES: &[CrateRule] = &[
             "kelson-reconciler",
         ],
     ),
+    rule(
+        "kelson-reconciler-server",
+        &[
+            "kelson-kernel",
+            "kelson-model",
+            "kelson-package-manager",
+            "kelson-plugins-bundle",
+            "kelson-reconciler",
+            "kelson-reconciler-core",
+            "kelson-scheduler-api",
+            "kelson-state",
+            "kelson-trust",
+        ],
+    ),
     rule("kelson-http-client", &[]),
     rule("kelson-images", &["kelson-model", "kelson-trust"]),
     rule(

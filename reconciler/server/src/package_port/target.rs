@@ -7,8 +7,7 @@ use kelson_package_manager::{DEV, PRODUCTION, Repository, manifest_directory};
 use kelson_reconciler::ReconcilerConfig;
 use kelson_reconciler::source::ManifestLocation;
 
-use crate::dev_directory::{self, Ready};
-use crate::processes::git_port::{MemberRepositories, failure};
+use crate::git_port::{MemberRepositories, failure};
 
 /// The newest commit of a source.
 pub(super) struct Target {
@@ -23,7 +22,7 @@ pub(super) struct Target {
 
 impl Target {
     pub(super) async fn open(port: &MemberRepositories, call: &GitCall) -> Result<Self, GitError> {
-        let dev = port.data_dir.parent().and_then(dev_directory::ready_in);
+        let dev = (port.dev_branch)();
         let (source, default_profile) = (
             call.source.clone(),
             dev.as_ref().map_or(PRODUCTION, |_| DEV),
@@ -54,10 +53,10 @@ impl Target {
     }
 
     /// `None` if another branch is checked out: a commit there would not be deployed.
-    fn for_dev(dev: &Ready, local: ReconcilerConfig) -> Result<Option<Self>, GitError> {
+    fn for_dev(branch: &str, local: ReconcilerConfig) -> Result<Option<Self>, GitError> {
         let checkout = Checkout::open_in(&local.repository, local.subpath.as_deref());
         let checkout = checkout.map_err(unreadable)?;
-        if checkout.branch().as_ref() != Some(&dev.branch) {
+        if checkout.branch().as_deref() != Some(branch) {
             return Ok(None);
         }
         let location = ManifestLocation {

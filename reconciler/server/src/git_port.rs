@@ -1,6 +1,5 @@
 //! Connects the kernel's `/v1/git` routes to the reconciler's repositories and planner.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use futures_util::stream::{self, StreamExt as _};
@@ -22,19 +21,19 @@ use kelson_reconciler::{
 };
 use kelson_trust::Dialer;
 
-use super::sources::{declarations, home};
-use crate::commands::manifests::local::validate_spec;
+use crate::declared_sources::{declarations, remote_directories};
+use crate::validator::validate_spec;
 
 const LOCAL_PLAN: &str = "run `kelson plan` in a clone of the repository";
 
 /// The repositories that a member can read.
-pub(super) struct MemberRepositories {
+pub struct MemberRepositories {
     /// The `--repo` repository.
-    pub(super) local: Option<ReconcilerConfig>,
+    pub local: Option<ReconcilerConfig>,
     /// Connects to this member.
-    pub(super) own: Dialer,
-    /// Its data directory, whose parent is that of `kelson dev` if that runs it.
-    pub(super) data_dir: PathBuf,
+    pub own: Dialer,
+    /// Returns the branch that `kelson dev` deploys, if that runs this member.
+    pub dev_branch: Box<dyn Fn() -> Option<String> + Send + Sync>,
 }
 
 impl MemberRepositories {
@@ -45,7 +44,7 @@ impl MemberRepositories {
             .iter()
             .filter_map(|it| it.revision.clone())
             .collect();
-        let (all, home) = (declarations(&state), home(&call.kernel));
+        let (all, home) = (declarations(&state), remote_directories(&call.kernel));
         let opened = Repository::open(&call.source, &all, &home, self.local.as_ref(), known);
         opened.await.map_err(failure)
     }

@@ -29,7 +29,7 @@ use kelson_trust::{Dialer, Plaintext};
 use tokio::net::TcpListener;
 use tokio::sync::{Notify, mpsc, watch};
 
-use super::kernel::{built_in_loaded, hooks};
+use crate::leader_loops::{built_in_loaded, hooks};
 
 /// The minimum interval between reads of the state, and between log entries for one source's
 /// webhooks.
@@ -38,7 +38,7 @@ const MIN_INTERVAL: Duration = Duration::from_millis(20);
 const LOCAL_SOURCE: &str = "dev";
 
 /// The locations of a member's git mirrors and credentials.
-pub(super) fn home(member: &Member) -> RemoteDirectories {
+pub fn remote_directories(member: &Member) -> RemoteDirectories {
     let data_dir = &member.config().data_dir;
     RemoteDirectories {
         mirrors: data_dir.join("sources"),
@@ -74,6 +74,7 @@ pub(super) async fn sync_declared_sources(
     home: RemoteDirectories,
     local: Option<ReconcilerConfig>,
     own: Dialer,
+    warn: fn(String),
 ) -> LeaderLoopResult {
     let member = term.kernel().clone();
     let mut states = member.watch();
@@ -95,7 +96,7 @@ pub(super) async fn sync_declared_sources(
         local,
         port: Arc::new(move || Arc::new(GrpcKernel::new(own.clone(), Principal::reconciler()))),
         on_fetch: Arc::new(move |source| begin_fetch(&measured, source)),
-        hooks: Arc::new(move |source| source_hooks(&member, source)),
+        hooks: Arc::new(move |source| source_hooks(&member, source, warn)),
     };
     let watching = async {
         while states.changed().await.is_ok() {
@@ -136,7 +137,7 @@ pub(super) async fn sync_declared_sources(
     tokio::select! {
         () = watching => {}
         () = run_sources(dependencies, receiver) => {}
-        () = record_delivered(&term, deliveries) => {}
+        () = record_delivered(&term, deliveries, warn) => {}
     }
     Ok(())
 }
@@ -183,10 +184,11 @@ fn notification_cursor(state: &State, now: WallTime) -> u64 {
 async fn record_delivered(
     term: &LeaderTerm,
     mut deliveries: mpsc::UnboundedReceiver<(u64, Vec<DeliveryHandle>)>,
+    warn: fn(String),
 ) {
     while let Some((number, started)) = deliveries.recv().await {
         for delivery in started {
-            delivery.settled(super::kernel::notify_supervisor).await;
+            delivery.settled(warn).await;
         }
         let notified = Command::RecordNotified(RecordNotified { number });
         if let Err(error) = term.propose(notified).await {
@@ -202,14 +204,14 @@ fn begin_fetch(member: &Member, source: &str) -> FetchEnd {
 }
 
 /// The hooks for a declared source's sync loop. Its watchdog is removed when the loop stops.
-fn source_hooks(member: &Member, source: &str) -> ReconcilerHooks {
+fn source_hooks(member: &Member, source: &str, warn: fn(String)) -> ReconcilerHooks {
     let watchdog = member
         .watchdog()
         .register_transient(&format!("source {source}"));
     let (kernel, source) = (member.clone(), source.to_owned());
     ReconcilerHooks {
         has_applied: Arc::new(move |it: &Revision| kernel.state().has_applied(&source, it)),
-        ..hooks(member, watchdog)
+        ..hooks(member, watchdog, warn)
     }
 }
 
@@ -282,7 +284,7 @@ impl WebhookSources for WebhookHandler {
 
 /// Serves webhooks indefinitely. Any number that arrive during a submission cause one further log
 /// entry per source.
-pub(super) async fn run_webhooks(
+pub async fn run_webhooks(
     member: Member,
     listener: TcpListener,
     home: RemoteDirectories,

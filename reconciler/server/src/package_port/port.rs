@@ -8,10 +8,10 @@ use kelson_kernel::api::{
 
 use super::target::Target;
 use super::{install, views};
-use crate::commands::package::built_in;
-use crate::processes::git_port::MemberRepositories;
+use crate::catalog::built_in_catalog;
+use crate::git_port::MemberRepositories;
 
-static CATALOG: LazyLock<Vec<PackageView>> = LazyLock::new(|| views::catalog(&built_in()));
+static CATALOG: LazyLock<Vec<PackageView>> = LazyLock::new(|| views::catalog(&built_in_catalog()));
 
 impl PackagePort for MemberRepositories {
     fn catalog(&self) -> Vec<PackageView> {

@@ -19,8 +19,8 @@ use kelson_reconciler::browse::revision_plan;
 use tokio::sync::{Mutex, MutexGuard};
 
 use super::target::{Target, unreadable};
-use crate::commands::package::built_in;
-use crate::processes::git_port::{DryRun, MemberRepositories};
+use crate::catalog::built_in_catalog;
+use crate::git_port::{DryRun, MemberRepositories};
 
 /// Held from reading the repository to the commit, so that two installs cannot take one name.
 static INSTALLING: Mutex<()> = Mutex::const_new(());
@@ -127,7 +127,7 @@ fn compute(target: &Target, run: &DryRun, request: InstallRequest) -> Result<Cha
         profile: request.profile.unwrap_or(target.default_profile.to_owned()),
         set: request.set.into_iter().collect(),
     };
-    let (catalog, checker) = (built_in(), run.planner().checker);
+    let (catalog, checker) = (built_in_catalog(), run.planner().checker);
     loop {
         let error =
             match kelson_package_manager::install(target.working(), &catalog, checker, &request) {
