@@ -24,6 +24,7 @@ use tokio::sync::{Semaphore, mpsc};
 use tonic::transport::Channel;
 
 use crate::blob_cache::BlobCache;
+use crate::cgroup_migration::has_unseen_oom_kill;
 use crate::config::AgentConfig;
 use crate::dependencies::Dependencies;
 use crate::driver::{Drivers, Preparation, remove_tree};
@@ -33,7 +34,6 @@ use crate::isolation::{Isolation, TaskCgroups};
 use crate::kill::TaskProcesses;
 use crate::layout::Layout;
 use crate::log_retention::RetainedLogs;
-use crate::migration::has_unseen_oom_kill;
 use crate::program_drift::ProgramDigests;
 use crate::record::{
     EXITED, ExitedRecord, LOCK, LOGS, LogLimit, ProcessIdentity, RECORD_VERSION, RUNNING,

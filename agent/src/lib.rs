@@ -26,6 +26,7 @@
 mod agent;
 mod blob_cache;
 mod capacity;
+mod cgroup_migration;
 mod clock;
 mod config;
 mod connection;
@@ -45,7 +46,6 @@ mod lease;
 mod leftovers;
 mod log_retention;
 mod machine_id;
-mod migration;
 mod program_drift;
 mod proxy;
 mod record;

@@ -21,9 +21,9 @@ use kelson_model::task::ExitCause;
 use kelson_model::time::WallTime;
 use rustix::fs::{FlockOperation, IFlags, flock, ioctl_getflags, ioctl_setflags};
 
+use crate::cgroup_migration::migrate;
 use crate::isolation::TaskCgroups;
 use crate::launch::{AdoptedShim, Launcher, read_exit};
-use crate::migration::migrate;
 use crate::record::{
     EXITED, LOCK, RUNNING, RecordError, RunningRecord, SPEC, Spec, SpecRecord, read_checkpoint,
     read_record, read_stop,

@@ -7,8 +7,8 @@ use kelson_model::cluster::{ProgramName, SignedProgram};
 use kelson_model::time::WallTime;
 use ring::signature::{ED25519, UnparsedPublicKey};
 
+use crate::component_signing::{SIGNER_PREFIX, Signer, unhex};
 use crate::error::TrustError;
-use crate::signer::{SIGNER_PREFIX, Signer, unhex};
 
 /// The public key, `ed25519:…`, that must have signed any binary that a node accepts.
 #[derive(Debug, Clone, PartialEq, Eq)]

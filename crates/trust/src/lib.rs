@@ -15,6 +15,7 @@ mod bundle;
 mod ca;
 mod cert_store;
 mod chain;
+mod component_signing;
 mod connection;
 mod connection_limit;
 mod credentials;
@@ -29,7 +30,6 @@ mod oidc;
 mod secret;
 mod secrets;
 mod server_certificate;
-mod signer;
 mod tls;
 mod token;
 mod unverified;
@@ -45,6 +45,7 @@ pub use ca::{
     csr_key_digest,
 };
 pub use cert_store::{KeyedCertificate, TrustDirectory, needs_renewal};
+pub use component_signing::{Signer, check_certified};
 pub use connection::Connection;
 pub use connection_limit::{ConnectionLimiter, ConnectionPermit};
 pub use credentials::{ClientAuth, Credentials};
@@ -64,7 +65,6 @@ pub use secrets::{
     path_of_open, storage_of,
 };
 pub use server_certificate::{CertificateError, ServerCertificate, SniAcceptor};
-pub use signer::{Signer, check_certified};
 pub use tls::{ClientTls, Protocol, ServerTls, explain, install_tls_provider, is_rejection};
 pub use token::{ParseTokenError, Token, hash_of, is_same_hash};
 pub use unverified::connect_unverified;

@@ -22,7 +22,7 @@
 //!   order, the last may be rejected, as may a task whose disk a volume has since grown into.
 //!
 //! `filling.rs` picks the next seat, `capacity_index.rs` orders agents by free capacity, `pools.rs`
-//! filters them by constraints, and `search.rs` finds agents for one demand. `precedence.rs` picks
+//! filters them by constraints, and `search.rs` finds agents for one demand. `starvation.rs` picks
 //! the demand for which `gangs.rs` holds capacity, and `backfill.rs` uses agents on which a
 //! preemption is in progress. Constraints and victim selection are in [`kelson_state::placement`].
 
@@ -31,8 +31,8 @@ mod capacity_index;
 mod filling;
 mod gangs;
 mod pools;
-mod precedence;
 mod search;
+mod starvation;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -56,7 +56,7 @@ use self::search::{Search, SearchContext};
 pub(crate) use self::capacity_index::CapacityIndex;
 pub(crate) use self::filling::{allocate_offers, remaining_demand};
 pub(crate) use self::gangs::count_placeable;
-pub(crate) use self::precedence::{Precedence, count_on_empty_agents};
+pub(crate) use self::starvation::{Precedence, count_on_empty_agents};
 
 /// The number of demands evaluated so far, for seats that have too many for one round.
 pub(crate) type DemandCursors = BTreeMap<SeatId, usize>;

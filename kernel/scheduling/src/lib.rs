@@ -38,7 +38,7 @@ pub mod preview;
 pub mod probation;
 pub mod quota;
 pub mod rebalance;
-mod replacement;
+mod replacement_fit;
 pub mod round;
 #[cfg(test)]
 mod test_objects;

@@ -20,7 +20,7 @@ use kelson_state::record::{Agent, Drain, Seat};
 use kelson_state::{SeatTombstone, State, TaskRef};
 
 use crate::per_agent::suitable_agents;
-use crate::replacement::capacity_flags;
+use crate::replacement_fit::capacity_flags;
 
 /// A state as one seat reads it.
 #[derive(Clone)]

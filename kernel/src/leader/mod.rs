@@ -8,7 +8,7 @@ mod isolation;
 mod leadership;
 mod leases;
 mod rounds;
-mod upgrade;
+mod self_upgrade;
 
 pub use crate::handle::leader_term::{LeaderLoopResult, LeaderTerm};
 pub(crate) use clock_skew::{run_clock, sync_epoch};
@@ -18,4 +18,4 @@ pub(crate) use leadership::track_leadership;
 pub use leadership::{LeaderLoop, run_leader};
 pub use leases::run_leases;
 pub use rounds::run_rounds;
-pub(crate) use upgrade::{TransferAttempts, run_upgrade};
+pub(crate) use self_upgrade::{TransferAttempts, run_upgrade};

@@ -25,7 +25,7 @@ use wasmtime::Engine;
 use wasmtime::component::Component;
 
 use crate::limits;
-use crate::trusted;
+use crate::precompiled;
 
 /// Maximum size of a failure record.
 const MAX_FAILURE_BYTES: u64 = 16 << 10;
@@ -210,7 +210,7 @@ impl CompileCache {
             tracing::warn!(component = %digest, "a compiled component is damaged; compiling again");
             return None;
         }
-        match trusted::component(engine, &code) {
+        match precompiled::component(engine, &code) {
             Ok(component) => Some(component),
             Err(error) => {
                 tracing::warn!(component = %digest, %error, "a compiled component cannot be used; compiling again");

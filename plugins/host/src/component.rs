@@ -12,9 +12,9 @@ use crate::bindings::{Framework, FrameworkPre};
 use crate::instance::Instance;
 use crate::legacy;
 use crate::limits;
-use crate::native::Native;
 use crate::sandbox::Sandbox;
 use crate::text;
+use crate::unsandboxed::Native;
 
 /// The interfaces that the sandbox provides, without their version.
 const ALLOWED_IMPORTS: [&str; 6] = [

@@ -14,9 +14,9 @@ use crate::instance::Budget;
 use crate::legacy;
 use crate::limits;
 use crate::meter::Meter;
-use crate::native::NativeInstance;
 use crate::question::Question;
 use crate::sandbox::{Call, Sandbox};
+use crate::unsandboxed::NativeInstance;
 
 /// An export with its arguments.
 #[derive(Debug, Clone, Copy)]

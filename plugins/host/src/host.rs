@@ -25,12 +25,12 @@ use crate::engine::{self, Ticker};
 use crate::instance::{Budget, Instance, WarmInstance};
 use crate::limits;
 use crate::log_store::LogStore;
-use crate::native::Native;
+use crate::precompiled;
 use crate::question::{self, Question};
 use crate::recordings::Recordings;
 use crate::seats::Seats;
 use crate::template;
-use crate::trusted;
+use crate::unsandboxed::Native;
 use crate::usage::{TurnUsage, Usage};
 
 /// The configuration of a host.
@@ -335,7 +335,7 @@ impl WasmHost {
             .compiler
             .compile(content, &input, &output, &functions)
             .and_then(|code| {
-                trusted::component(&self.engine, &code)
+                precompiled::component(&self.engine, &code)
                     .map(|component| (component, code))
                     .map_err(|error| CompileFailure::Host(format!("{error:#}")))
             });

@@ -7,7 +7,7 @@
 //! set aside only where the seat could use it. *Limits:* up to an eighth too much is set aside, and
 //! only for the first [`MAX_REMAINDER_ROWS`] rows of a turn in flight. None is set aside for a seat
 //! that is backing off, rate-limited or evaluated in parts, or for gangs, which use
-//! `precedence.rs`.
+//! `starvation.rs`.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,7 +19,7 @@ use kelson_state::State;
 use kelson_state::placement::has_topology_constraints;
 
 use super::capacity_index::CapacityIndex;
-use super::precedence::Precedence;
+use super::starvation::Precedence;
 use super::{Allocator, Declines, DemandAllocation, DemandCursors, Offers, Skipped};
 use crate::fairness::{FairShareQueue, InFlightUsage};
 

@@ -10,8 +10,8 @@ use kelson_state::State;
 use kelson_state::placement::{AgentCapacity, has_topology_constraints};
 
 use super::capacity_index::CapacityIndex;
-use super::precedence::{MAX_AGENTS_TRIED, Precedence};
 use super::search::Search;
+use super::starvation::{MAX_AGENTS_TRIED, Precedence};
 use super::{Allocator, DemandAllocation};
 
 impl Allocator<'_> {

@@ -12,11 +12,11 @@
 mod comparison;
 mod gates;
 mod holds;
-mod limits;
 mod make;
 mod model;
 mod moves;
 mod prune;
+mod quota_warnings;
 mod release;
 mod set_digest;
 mod transfer;
@@ -24,12 +24,12 @@ mod volumes;
 
 pub use comparison::Comparison;
 pub use gates::apply_gates;
-pub use limits::lowered_limits;
 pub use make::plan;
 pub use model::{
     FieldChange, Plan, PlanContext, ReportLine, SkipReason, SourceControls, Step, StepKind,
     is_owned_by,
 };
+pub use quota_warnings::lowered_limits;
 pub use release::{Stamps, release};
 pub use transfer::{Reservation, ReservationCause, branch};
 pub use volumes::orphaned_volumes;

@@ -230,5 +230,5 @@ fn bytes(reply: &Reply) -> usize {
 }
 
 #[cfg(test)]
-#[path = "clients_tests.rs"]
+#[path = "request_dedup_tests.rs"]
 mod tests;
