@@ -41,7 +41,7 @@ fn main() -> ExitCode {
         ..getrlimit(Resource::Core)
     };
     let _ = setrlimit(Resource::Core, none);
-    if let Some(exit) = processes::shim::run() {
+    if let Some(exit) = processes::internal_modes::run() {
         return exit;
     }
     let matches = help::command().get_matches();

@@ -8,7 +8,7 @@
 //! *Guarantees*: no task directory is deleted before the kernel has recorded the exit. All spawned
 //! futures stop with the loop; shims do not.
 
-mod drain;
+mod connection_drain;
 mod duplicates;
 mod effects;
 mod groups;

@@ -29,12 +29,12 @@ mod config;
 mod dry_run;
 mod images;
 mod load;
+mod move_detection;
 pub mod notify;
 mod observed;
 mod planning;
 /// Remote repositories: fetching, signature verification and webhooks.
 pub mod remote;
-mod reservations;
 mod revision;
 /// Reads manifests from git commits and directories, and watches for changes.
 pub mod source;

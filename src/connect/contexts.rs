@@ -11,7 +11,7 @@ use kelson_model::object::is_valid_name;
 use kelson_node_lifecycle::files;
 use serde::{Deserialize, Serialize};
 
-use super::credentials::default_file;
+use super::credentials_lookup::default_file;
 use super::discovery::local_dev;
 use crate::arguments::Common;
 use crate::exit::Failure;

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use kelson_api_client::{Address, Client, DEFAULT_ADDRESS, Supervisor, parse_addresses};
 use kelson_reconciler::source::{GitSource, open_repository};
 
-use super::credentials::{default_file, load, load_if_exists};
+use super::credentials_lookup::{default_file, load, load_if_exists};
 use crate::dev_directory::{self, LiveDev, Ready};
 use crate::exit::{Exit, Failure};
 use crate::output::{eprint_line, sanitize};

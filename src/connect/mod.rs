@@ -2,10 +2,10 @@
 //! requests themselves are in `kelson-api-client`.
 
 pub(crate) mod contexts;
-mod credentials;
+mod credentials_lookup;
 mod discovery;
 mod retry;
 
-pub(crate) use credentials::default_file as own_credentials;
+pub(crate) use credentials_lookup::default_file as own_credentials;
 pub(crate) use discovery::{local_dev, local_dev_at, resolve_address};
 pub(crate) use retry::OutageRetry;

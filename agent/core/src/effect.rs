@@ -5,7 +5,7 @@ use kelson_model::time::WallTime;
 use serde::{Deserialize, Serialize};
 
 use crate::boot_time::BootTime;
-use crate::probe::ProbeCheckpoint;
+use crate::health_state::ProbeCheckpoint;
 use crate::update_queue::Report;
 
 /// Selects the health check or the readiness check.

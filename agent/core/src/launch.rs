@@ -10,7 +10,7 @@ use kelson_model::volume::VolumeLabel;
 use serde::{Deserialize, Serialize};
 
 use crate::environment::{Environment, EnvironmentInputs, InterpolateError};
-use crate::probe::ProbeTiming;
+use crate::health_state::ProbeTiming;
 use crate::signal::{SignalError, parse_signal};
 use crate::step::{StepPlan, arguments};
 

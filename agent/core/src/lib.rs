@@ -12,9 +12,9 @@ mod boot_time;
 mod container;
 mod effect;
 mod environment;
+mod health_state;
 mod launch;
 mod mailbox;
-mod probe;
 mod signal;
 mod step;
 mod task;
@@ -27,12 +27,12 @@ pub use effect::{CheckKind, Effect, Input, ProcessExit, StopCheckpoint, TaskChec
 pub use environment::{
     Environment, EnvironmentInputs, InterpolateError, interpolate, port_variable,
 };
+pub use health_state::{ProbeCheckpoint, ProbeSchedule, ProbeTiming};
 pub use launch::{
     FileContent, LaunchError, LaunchPlan, PlannedFile, PlannedVolume, Probe, ProbeKind, TaskOrder,
     VolumeOrder,
 };
 pub use mailbox::{Mailbox, MessageError, OutgoingMessages};
-pub use probe::{ProbeCheckpoint, ProbeSchedule, ProbeTiming};
 pub use signal::{SignalError, parse_image_signal, parse_signal, signal_name};
 pub use step::{PlannedDependency, StepPlan};
 pub use task::{AdoptedTask, Task, TaskSettings};

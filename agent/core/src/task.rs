@@ -11,7 +11,7 @@ use kelson_model::time::WallTime;
 use self::shutdown::stop_text;
 use crate::boot_time::BootTime;
 use crate::effect::{CheckKind, Effect, Input, ProcessExit, StopCheckpoint, TaskCheckpoint};
-use crate::probe::{ProbeSchedule, ProbeTiming};
+use crate::health_state::{ProbeSchedule, ProbeTiming};
 use crate::signal::signal_name;
 use crate::step::in_step;
 

@@ -6,9 +6,9 @@
 //! `zone.rs` maps names to records, `response.rs` encodes them, `server.rs` decides how a query is
 //! answered, and `transport.rs` serves sockets.
 
+mod client_limit;
 mod forward;
 mod mesos;
-mod quota;
 mod resolv_conf;
 mod response;
 mod server;

@@ -14,7 +14,7 @@ use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use crate::quota::Quota;
+use crate::client_limit::Quota;
 use crate::server::Server;
 
 const MAX_QUERY_BYTES: usize = 4096;

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU32, AtomicUsize};
 use arc_swap::ArcSwap;
 use kelson_model::id::TaskId;
 
-use crate::backend::Backend;
+use crate::backend_health::Backend;
 
 /// 2^32 divided by the golden ratio. Its multiples spread evenly over any run of requests.
 const GOLDEN_STEP: u32 = 0x9E37_79B9;

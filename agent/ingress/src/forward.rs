@@ -13,7 +13,7 @@ use hyper::body::Incoming;
 use tokio::time::{Instant, sleep};
 use tracing::debug;
 
-use crate::backend::Backend;
+use crate::backend_health::Backend;
 use crate::body::RequestBody;
 use crate::ingress::Shared;
 use crate::pool::Lease;

@@ -2,9 +2,10 @@
 //!
 //! It reads the agent's catalog and never contacts the kernel. `updater.rs` compiles the catalog
 //! into `table.rs`. A request passes `listener.rs`, `connection.rs`, `request.rs` and `forward.rs`,
-//! which picks a task (`balancer.rs`, `backend.rs`) and borrows a connection to it (`pool.rs`).
+//! which picks a task (`balancer.rs`, `backend_health.rs`) and borrows a connection to it
+//! (`pool.rs`).
 
-mod backend;
+mod backend_health;
 mod balancer;
 mod body;
 mod certificates;

@@ -46,6 +46,7 @@ pub mod lease;
 pub mod log_rotation;
 mod modes;
 pub mod namespaces;
+mod node_shutdown;
 mod oom;
 pub mod ports;
 pub mod proc;
@@ -56,7 +57,6 @@ mod run;
 pub mod sandbox;
 mod secrets;
 pub mod spec;
-mod termination;
 pub mod time_index;
 mod watch;
 

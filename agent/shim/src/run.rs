@@ -17,13 +17,13 @@ use crate::channel::{await_published, send_line};
 use crate::container::Container;
 use crate::fence::Fence;
 use crate::inheritance::{SIGCHLD, set_descriptors_cloexec, stop_ignoring};
+use crate::node_shutdown::Termination;
 use crate::reaper::kill_orphans;
 use crate::record::{
     EXITED, ExitedRecord, LOCK, RECORD_VERSION, RUNNING, RecordError, RunningRecord, reserve_exit,
     sync_spec, write_exit, write_record,
 };
 use crate::spec::Spec;
-use crate::termination::Termination;
 use crate::watch::Watcher;
 use crate::{namespaces, proc, resolver, sandbox, secrets};
 

@@ -16,12 +16,12 @@ use crate::container::Container;
 use crate::control::{Command, listen};
 use crate::fence::Fence;
 use crate::log_rotation::{RotatedFile, Stream};
+use crate::node_shutdown::{Termination, stop_settings};
 use crate::oom::OomWatch;
 use crate::proc;
 use crate::reaper::{kill_all, kill_orphans, reap_orphans, survivor};
 use crate::record::{ExitedRecord, LOGS};
 use crate::spec::Spec;
-use crate::termination::{Termination, stop_settings};
 
 /// How often exited orphans are reaped.
 const REAP_INTERVAL: Duration = Duration::from_secs(5);

@@ -22,7 +22,7 @@ use crate::error::TrustError;
 use crate::files;
 use crate::identity::{Identity, member_host};
 use crate::key::PrivateKey;
-use crate::secret::{Secret, random_bytes};
+use crate::redacted_string::{Secret, random_bytes};
 
 const DAY: u64 = 24 * 60 * 60 * 1000;
 /// The lifetime of a CA.

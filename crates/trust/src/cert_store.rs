@@ -18,7 +18,7 @@ use crate::error::TrustError;
 use crate::files;
 use crate::identity::CertificateInfo;
 use crate::key::PrivateKey;
-use crate::secret::Secret;
+use crate::redacted_string::Secret;
 
 /// A certificate chain and the leaf's private key.
 #[derive(Debug)]

@@ -14,7 +14,7 @@ use serde_json::Value;
 
 use crate::error::TrustError;
 use crate::files;
-use crate::secret::Secret;
+use crate::redacted_string::Secret;
 
 /// A signer's name is this prefix followed by its public key.
 pub(crate) const SIGNER_PREFIX: &str = "ed25519:";

@@ -4,7 +4,7 @@ use rcgen::{CertificateParams, KeyPair};
 use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
 
 use crate::error::TrustError;
-use crate::secret::Secret;
+use crate::redacted_string::Secret;
 
 /// The P-256 private key of a member, agent, user or CA. `Debug` does not reveal it.
 pub struct PrivateKey {

@@ -1,9 +1,9 @@
 //! The cluster's CA, certificates, tokens, credentials and TLS connections.
 //!
 //! This crate authenticates peers. It defines certificates (`identity.rs`, `ca.rs`), tokens
-//! (`token.rs`), their files (`cert_store.rs`, `credentials.rs`) and connections (`tls.rs`,
+//! (`token.rs`), their files (`cert_store.rs`, `credentials_file.rs`) and connections (`tls.rs`,
 //! `acceptor.rs`, `listener.rs`, `dialer.rs`). `oidc/` verifies an identity provider's tokens,
-//! `webhook_auth.rs` signs webhooks, and `secrets/` encrypts secrets in repositories. It does not
+//! `hmac_signing.rs` signs webhooks, and `secrets/` encrypts secrets in repositories. It does not
 //! authorize or store a list of tokens. All cryptography comes from rcgen, rustls, ring and age.
 //! Read `identity.rs` first, then `ca.rs` and `tls.rs`.
 
@@ -18,22 +18,22 @@ mod chain;
 mod component_signing;
 mod connection;
 mod connection_limit;
-mod credentials;
+mod credentials_file;
 mod dialer;
 mod error;
 mod files;
 mod handshakes;
+mod hmac_signing;
 mod identity;
 mod key;
 mod listener;
 mod oidc;
-mod secret;
+mod redacted_string;
 mod secrets;
 mod server_certificate;
 mod tls;
 mod token;
 mod unverified;
-mod webhook_auth;
 
 pub use acceptor::PortAcceptor;
 pub use acme::{AcmeAccount, AcmeError};
@@ -48,7 +48,7 @@ pub use cert_store::{KeyedCertificate, TrustDirectory, needs_renewal};
 pub use component_signing::{Signer, check_certified};
 pub use connection::Connection;
 pub use connection_limit::{ConnectionLimiter, ConnectionPermit};
-pub use credentials::{ClientAuth, Credentials};
+pub use credentials_file::{ClientAuth, Credentials};
 pub use dialer::{DialError, Dialer};
 pub use error::TrustError;
 pub use identity::{CertificateInfo, Identity, member_host};
@@ -59,7 +59,7 @@ pub use oidc::{
     ExpectedClaims, FetchError, Fetcher, OidcIdentity, OidcTokenError, OutboundError,
     OutboundRequest, OutboundResponse, ProviderKeys,
 };
-pub use secret::Secret;
+pub use redacted_string::Secret;
 pub use secrets::{
     AgeKey, Keyring, KeyringFile, Plaintext, SecretError, encrypt, in_memory, on_members,
     path_of_open, storage_of,

@@ -7,7 +7,7 @@ use kelson_model::access::Role;
 use kelson_model::id::{Digest, TokenId};
 
 use crate::error::TrustError;
-use crate::secret::Secret;
+use crate::redacted_string::Secret;
 
 /// Random bytes of a token's secret.
 const SECRET_BYTES: usize = 20;

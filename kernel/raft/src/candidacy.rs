@@ -21,7 +21,7 @@ use super::types::TypeConfig;
 /// How often a full disk is checked for free space.
 const DISK_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How many election timeouts a stuck leader abstains for. It exceeds the [heartbeat
-/// pause](super::quorum_check), during which the others hold an election.
+/// pause](super::heartbeat_pause), during which the others hold an election.
 const ABSTAIN_TIMEOUTS: u32 = 10;
 
 /// Decides whether this member campaigns.

@@ -5,8 +5,8 @@
 //! every blob. A dismissed member is removed from the Raft group. *Guarantees:* an ID belongs to
 //! one data directory and is never reused. The records are the desired state, so the next leader
 //! resumes an unfinished change. No member is dismissed or removed if the others could not continue
-//! (`removal.rs`). A blocked step does not delay other steps. *Caveats:* a member that never starts
-//! is shown as an unreachable learner.
+//! (`removal_quorum_check.rs`). A blocked step does not delay other steps. *Caveats:* a member that
+//! never starts is shown as an unreachable learner.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

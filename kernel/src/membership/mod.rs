@@ -3,4 +3,4 @@
 
 pub(crate) mod heartbeats;
 pub(crate) mod member_changes;
-pub(crate) mod removal;
+pub(crate) mod removal_quorum_check;

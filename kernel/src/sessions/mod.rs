@@ -4,8 +4,8 @@
 //! - Outbound: `dispatch.rs` finds each agent's changes, `pending_assignments.rs` queues them, and
 //!   `writer.rs` sends them, using `pages.rs` and `templates.rs`.
 //! - Inbound: `inbox.rs` queues updates for the log, `heartbeat_queue.rs` queues heartbeats for the
-//!   leader, `log_streams.rs` routes task logs to clients, and `rate_limit.rs` limits task
-//!   messages.
+//!   leader, `log_streams.rs` routes task logs to clients, and `task_message_rate_limit.rs`
+//!   limits task messages.
 //! - On the leader: `liveness.rs` tracks all agents, and `rebalance.rs` spreads them.
 //!
 //! `api/agents` is the service that agents attach to.
@@ -18,9 +18,9 @@ pub(crate) mod liveness;
 mod log_streams;
 mod pages;
 mod pending_assignments;
-mod rate_limit;
 pub(crate) mod rebalance;
 mod registry;
+mod task_message_rate_limit;
 mod templates;
 mod writer;
 

@@ -22,7 +22,7 @@ use crate::sessions::heartbeat_queue::{HeartbeatQueue, SessionChange};
 use crate::sessions::inbox::Inbox;
 use crate::sessions::log_streams::LogStreams;
 use crate::sessions::pending_assignments::PendingAssignments;
-use crate::sessions::rate_limit::MessageRateLimiter;
+use crate::sessions::task_message_rate_limit::MessageRateLimiter;
 use crate::sessions::templates::{TemplateCache, TemplateEncoder};
 use crate::sessions::writer::kernel_message;
 use crate::storage::blob_store::BlobStore;

@@ -8,7 +8,6 @@
 //! Read next: `job.rs` and `cron_job.rs` (when a run starts), `run.rs` (how it proceeds),
 //! `ledger.rs` (the stored state) and `docs/guides/jobs.md`.
 
-mod capacity;
 mod commands;
 mod cron_job;
 mod dependencies;
@@ -21,6 +20,7 @@ mod ranges;
 mod run;
 mod schedule;
 mod status;
+mod successor_fit;
 mod template_identity;
 
 use kelson_sdk::Framework;

@@ -7,10 +7,9 @@
 //! Read next: `spec.rs` (the manifest), `ledger.rs` (the stored state) and `reconcile.rs` (the
 //! order of everything else).
 
-mod capacity;
-mod change;
 mod commands;
 mod failover;
+mod immutable_fields;
 mod launches;
 mod ledger;
 mod members;
@@ -27,6 +26,7 @@ mod spec;
 mod status;
 mod steps;
 mod subsets;
+mod successor_fit;
 mod tasks;
 mod validate;
 mod volume_notes;

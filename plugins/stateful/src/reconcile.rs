@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kelson_sdk::{Successors, Work};
 
-use crate::change;
+use crate::immutable_fields;
 use crate::ledger::{LEDGER, Ledger};
 use crate::plans::{self, Plan};
 use crate::spec::Stateful;
@@ -58,7 +58,8 @@ pub(crate) fn run(newest: &Stateful, work: &mut Work<'_, '_>) -> Result<(), Stri
         let retained = Stateful::at_generation(work.turn.read, id, ledger.generation);
         before = Some(retained.ok_or("the active version is no longer retained")?);
     }
-    let refusal = (before.as_ref()).and_then(|before| change::refusal(before, newest, &ledger));
+    let refusal =
+        (before.as_ref()).and_then(|before| immutable_fields::refusal(before, newest, &ledger));
     let spec = before.as_ref().filter(|_| refusal.is_some());
     let spec = spec.unwrap_or(newest);
     let plans = plans::all(spec);

@@ -9,7 +9,7 @@ use schemars::{JsonSchema, Schema};
 use serde::{Deserialize, Serialize};
 
 use crate::plans::Plan;
-use crate::{change, commands, launches, ledger, queries, reconcile, removal, validate};
+use crate::{commands, immutable_fields, launches, ledger, queries, reconcile, removal, validate};
 
 /// The pattern for names of groups, tasks, plans and phases.
 pub(crate) const NAME: &str = "^[a-z][a-z0-9-]{0,23}$";
@@ -238,7 +238,9 @@ impl Spec for Stateful {
     }
 
     fn problems_of_change(&self, before: &Self) -> Vec<Problem> {
-        change::problem(before, self).into_iter().collect()
+        immutable_fields::problem(before, self)
+            .into_iter()
+            .collect()
     }
 
     fn variables_of(&self, template: usize) -> Vec<String> {

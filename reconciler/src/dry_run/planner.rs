@@ -22,9 +22,9 @@ use super::source_name::{SourceNameError, resolve_source};
 use crate::dry_run::framework_changes::PredictedSource;
 use crate::dry_run::offline::{plan_reserving, plan_source};
 use crate::load::desired::{DesiredState, LoadOptions};
+use crate::move_detection::{Deletions, Inventory, Selection};
 use crate::observed::mirror::Mirror;
 use crate::planning::Lineage;
-use crate::reservations::{Deletions, Inventory, Selection};
 use crate::source::{
     Artifact, GitSource, ManifestLocation, ManifestSource, SourceError, Tip, open_repository,
     skipped_files,

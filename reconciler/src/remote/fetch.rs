@@ -10,9 +10,9 @@ use kelson_model::id::Revision;
 use kelson_model::quantity::{Bytes, Millis};
 use kelson_reconciler_core::manifest::{FieldViolation, Location, Selector, check_git};
 
-use super::access::{Access, AccessIdentity};
 use super::directories::RemoteDirectories;
 use super::error::RemoteError;
+use super::git_credentials::{Access, AccessIdentity};
 use super::mirror::{GitMirror, Quarantine};
 use super::signatures::{Verified, verify_commits};
 

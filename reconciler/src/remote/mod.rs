@@ -16,13 +16,13 @@
 //! *Assumes.* `sh` and `git` on the member; `ssh`, `ssh-keygen` and `gpg` where a source needs
 //! them.
 //!
-//! Read next: `fetch.rs`, then `mirror.rs` (storage) and `access.rs` (network).
+//! Read next: `fetch.rs`, then `mirror.rs` (storage) and `git_credentials.rs` (network).
 //! docs/decisions/0038-the-systems-git.md explains why the system's git is used.
 
-mod access;
 mod directories;
 mod error;
 mod fetch;
+mod git_credentials;
 mod mirror;
 mod poll_interval;
 mod signatures;
@@ -30,10 +30,10 @@ mod subprocess;
 mod webhook_auth;
 mod webhooks;
 
-pub use access::AccessIdentity;
 pub use directories::{RemoteDirectories, SourceSecretOpener, remove_unused_mirrors};
 pub use error::RemoteError;
 pub use fetch::{FetchLimits, Fetched, Remote};
+pub use git_credentials::AccessIdentity;
 pub use kelson_reconciler_core::manifest::{check_git, check_verify};
 pub use mirror::TRACKING_BRANCH;
 pub use poll_interval::next_fetch_delay;

@@ -10,8 +10,8 @@ use kelson_reconciler_core::plan::{Plan, Reservation};
 use super::retry::{PassError, blocking};
 use crate::load::desired::{DesiredState, Loader};
 use crate::load::validator::SchemaOnly;
+use crate::move_detection::{Deletions, Inventory, Selection};
 use crate::observed::mirror::Mirror;
-use crate::reservations::{Deletions, Inventory, Selection};
 use crate::source::{GitSource, Limits, Search, SourceError, Tip, skipped_files};
 
 #[derive(Default)]

@@ -5,7 +5,7 @@ use kelson_model::task::{CheckState, TaskStatus};
 use super::{Phase, Task};
 use crate::boot_time::BootTime;
 use crate::effect::Effect;
-use crate::probe::ProbeSchedule;
+use crate::health_state::ProbeSchedule;
 use crate::update_queue::Report;
 
 impl Task {

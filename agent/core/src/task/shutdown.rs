@@ -7,7 +7,7 @@ use kelson_model::task::{ExitCause, StopReason};
 use super::{Phase, Task};
 use crate::boot_time::BootTime;
 use crate::effect::Effect;
-use crate::probe::ProbeSchedule;
+use crate::health_state::ProbeSchedule;
 
 /// The longest drain of a preempted task, which a task of higher priority waits for.
 const MAX_PREEMPTED_DRAIN: Millis = Millis(5000);

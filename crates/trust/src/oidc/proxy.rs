@@ -11,7 +11,7 @@ use hyper_util::rt::TokioIo;
 use kelson_http_client::HttpStream;
 use tower_service::Service;
 
-use super::fetch::OutboundError;
+use super::outbound_https::OutboundError;
 
 /// A TCP or TLS connection.
 pub(super) type Stream = Box<dyn HttpStream>;

@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 use age::scrypt;
 use kelson_model::secret::{KeyView, SecretName, key_id};
 
-use super::file::{self, AgeKey, Plaintext, SecretError, decrypt_armored, encrypt_armored};
+use super::encryption::{self, AgeKey, Plaintext, SecretError, decrypt_armored, encrypt_armored};
 use crate::error::TrustError;
 use crate::files;
-use crate::secret::Secret;
+use crate::redacted_string::Secret;
 
 /// The first line of an encoded keyring. Each further line has a key's number, ID and, unless it
 /// was dropped, private key.
@@ -73,7 +73,7 @@ impl Keyring {
     /// # Errors
     /// The file is for another secret or an unknown key.
     pub fn open(&self, secret: &SecretName, file: &[u8]) -> Result<Plaintext, SecretError> {
-        file::open(self.0.values().rev().flatten(), secret, file)
+        encryption::open(self.0.values().rev().flatten(), secret, file)
     }
 
     /// Encodes the keyring, including its private keys.

@@ -9,8 +9,8 @@ use kelson_state::record::IssuedCertificate;
 
 use super::acme;
 use super::condition::Condition;
-use super::delivery::Origin;
 use super::jobs::{Jobs, Work};
+use super::tls_key_delivery::Origin;
 
 /// How long before its expiry a certificate from a secret is reported.
 const WARNING_MILLIS: u64 = 14 * 24 * 3_600_000;

@@ -15,7 +15,7 @@ use tokio::time::sleep;
 use tracing::warn;
 
 use super::acme;
-use super::delivery::Origin;
+use super::tls_key_delivery::Origin;
 use crate::handle::leader_term::LeaderTerm;
 
 const FIRST_RETRY: Duration = Duration::from_secs(10);

@@ -1,15 +1,16 @@
 //! The control plane of Routes.
 //!
 //! The leader (`controller.rs`) records their health (`backends.rs`, `certificates.rs`) and orders
-//! certificates (`acme.rs`). Any member sends certificates to ingress nodes (`delivery.rs`).
+//! certificates (`acme.rs`). Any member sends certificates to ingress nodes
+//! (`tls_key_delivery.rs`).
 
 mod acme;
 mod backends;
 mod certificates;
 mod condition;
 mod controller;
-mod delivery;
 mod jobs;
+mod tls_key_delivery;
 
 pub(crate) use controller::run_routes;
-pub(crate) use delivery::tls_changes;
+pub(crate) use tls_key_delivery::tls_changes;

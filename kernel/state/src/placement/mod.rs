@@ -8,7 +8,7 @@ mod claims;
 mod demand;
 mod devices;
 mod matchers;
-mod quota;
+mod quota_victims;
 mod topology;
 mod victims;
 mod volumes;
@@ -18,8 +18,8 @@ pub use self::demand::{demanded_template, may_launch};
 pub use self::devices::FreeDevices;
 pub(crate) use self::devices::{devices_of, oversubscribed_devices};
 pub use self::matchers::{Matcher, Matchers, attribute, missing_capability};
-pub(crate) use self::quota::RequiredEvictions;
-pub use self::quota::{QuotaEviction, quota_victims};
+pub(crate) use self::quota_victims::RequiredEvictions;
+pub use self::quota_victims::{QuotaEviction, quota_victims};
 pub use self::topology::{
     TopologyConstraint, TopologyConstraints, has_topology_constraints, is_still_eligible,
     max_tasks_under,

@@ -9,11 +9,11 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 use kelson_model::code::Code;
+use kelson_model::guarantee_check::{Excess, excesses};
 use kelson_model::namespace::{
     Amounts, NAMESPACE, NamespaceSpec, declared_namespace, describe_amount,
 };
 use kelson_model::object::{Namespace, ObjectKey};
-use kelson_model::overcommit::{Excess, excesses};
 use kelson_model::request::Refusal;
 use kelson_model::resources::Resources;
 use kelson_model::spec::Spec;

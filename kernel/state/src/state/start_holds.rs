@@ -2,7 +2,7 @@
 //!
 //! *Flow*: sessions withhold the run order of a held task. The entry that ends the hold assigns the
 //! task again, so that its agent gets the order from whichever member it is attached to.
-//! Agents that joined after the snapshot are covered by `unaccounted.rs`.
+//! Agents that joined after the snapshot are covered by `restored_singletons.rs`.
 
 use std::collections::BTreeSet;
 

@@ -12,7 +12,7 @@ use kelson_model::resources::Resources;
 use kelson_model::time::ClusterTime;
 use kelson_scheduler_api::SeatId;
 
-use super::drift::{limit_agent_items, truncate_healed};
+use super::drift_size_limits::{limit_agent_items, truncate_healed};
 use super::journal::SeatTombstone;
 use super::{RowKey, State};
 use crate::object::{Object, row_of};

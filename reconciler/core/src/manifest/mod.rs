@@ -8,9 +8,9 @@
 mod builtin;
 mod diagnostics;
 mod document;
+mod drift_patch;
 mod loading;
 mod overlay;
-mod patch;
 mod pointer;
 mod policy;
 mod scale;
@@ -37,6 +37,7 @@ pub use diagnostics::rejected::rejected;
 pub use diagnostics::route_backends::missing_backends;
 pub use diagnostics::suggestions::{Suggestion, nearest};
 pub use diagnostics::warnings::{commit_warnings, object_warnings};
+pub use drift_patch::manifest_patch;
 pub use loading::commit::{
     Checker, LoadedCommit, LoadedObject, ManifestFile, ParseCache, UnreadableFile, diagnostic_at,
     load,
@@ -53,7 +54,6 @@ pub use loading::resolve::{FileReference, resolve};
 pub use overlay::{
     Layout, ManifestListing, ManifestTree, OVERLAY, OverlaySelector, amended, is_within,
 };
-pub use patch::manifest_patch;
 pub use pointer::join as pointer_join;
 pub use policy::Policies;
 pub use scale::scaled;

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 
 use kelson_model::code::Code;
 use kelson_model::declared::declares_source;
+use kelson_model::guarantee_check::{Excess, Fit, excesses};
 use kelson_model::namespace::{
     Amounts, NAMESPACE, NamespaceSpec, ReservationSpec, declared_namespace,
 };
 use kelson_model::object::{Lifecycle, Namespace, PrunePolicy};
-use kelson_model::overcommit::{Excess, Fit, excesses};
 use kelson_model::priority::Priority;
 use kelson_model::source::{Fault, Related};
 use serde_json::{Value, json};

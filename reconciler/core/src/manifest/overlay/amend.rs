@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 
 use super::declaration::items;
 use super::variables::VARIABLE_PREFIX;
+use crate::manifest::drift_patch::unified_diff;
 use crate::manifest::loading::commit::LoadedObject;
-use crate::manifest::patch::unified_diff;
 use crate::manifest::pointer;
 use crate::manifest::yaml::lines::Lines;
 use crate::manifest::yaml::parse::{read, read_value};

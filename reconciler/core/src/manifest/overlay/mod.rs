@@ -10,8 +10,8 @@
 //! rendered. `amend` writes manual changes back to an overlay.
 
 mod amend;
+mod base_detection;
 mod bases;
-mod claims;
 mod contribution;
 mod declaration;
 mod image;

@@ -15,8 +15,8 @@ use std::sync::Arc;
 use kelson_model::code::Code;
 use kelson_model::source::Fault;
 
+use super::base_detection::Claims;
 use super::bases::{Base, Bases, ResolvedBase};
-use super::claims::Claims;
 use super::contribution::{Layout, UsageMark};
 use super::declaration::{Overlay, items};
 use super::image;

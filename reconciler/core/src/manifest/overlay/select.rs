@@ -9,8 +9,8 @@ use kelson_model::declared::POLICY;
 use kelson_model::object::Namespace;
 use kelson_model::source::{Fault, Related};
 
+use super::base_detection::{Claims, MAX_OVERLAYS};
 use super::bases::{Bases, ManifestTree};
-use super::claims::{Claims, MAX_OVERLAYS};
 use super::contribution::Layout;
 use super::declaration::Overlay;
 use super::layers::Layers;

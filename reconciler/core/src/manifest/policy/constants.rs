@@ -1,8 +1,8 @@
 //! Finds errors in the constant parts of a rule, which would otherwise surface only when an object
 //! first reaches them. Only manifests are checked, never a policy that is already active.
 
-use super::evaluate::constant_error;
-use super::rule::{ExprKind, Rule};
+use super::legacy_evaluator::constant_error;
+use super::legacy_parser::{ExprKind, Rule};
 use super::tokens::{Token, tokens};
 use super::value::Value;
 use crate::manifest::yaml::tree::truncate;

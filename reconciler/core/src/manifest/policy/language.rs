@@ -6,8 +6,8 @@ use serde::Deserialize;
 use serde_json::Value as Json;
 
 use super::cel_rules::{Object, Program};
-use super::evaluate::holds;
-use super::rule::{self, Rule};
+use super::legacy_evaluator::holds;
+use super::legacy_parser::{self, Rule};
 use super::tokens::RuleError;
 use super::value::Value;
 
@@ -45,7 +45,7 @@ impl Subject {
 impl Language {
     pub(super) fn compile(self, source: &str) -> Result<Compiled, RuleError> {
         match self {
-            Self::Legacy => rule::parse(source).map(Compiled::Legacy),
+            Self::Legacy => legacy_parser::parse(source).map(Compiled::Legacy),
             Self::Cel => Program::compile(source).map(Compiled::Cel),
         }
     }

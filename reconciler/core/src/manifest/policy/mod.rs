@@ -9,9 +9,9 @@
 mod admission;
 mod cel_rules;
 mod constants;
-mod evaluate;
 mod language;
-mod rule;
+mod legacy_evaluator;
+mod legacy_parser;
 mod schema;
 mod tokens;
 mod value;

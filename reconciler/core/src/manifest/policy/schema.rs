@@ -8,7 +8,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::language::Language;
-use super::rule::MAX_LENGTH;
+use super::legacy_parser::MAX_LENGTH;
 use crate::manifest::diagnostics::error::SpanError;
 use crate::manifest::yaml::tree::{Content, Node};
 

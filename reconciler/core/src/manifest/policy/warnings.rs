@@ -5,7 +5,7 @@ use kelson_model::source::Fault;
 
 use super::constants::{certain_error, invalid_literal};
 use super::language::Language;
-use super::rule;
+use super::legacy_parser;
 use super::schema::PolicySpec;
 use super::tokens::{Token, tokens};
 use super::value::Value;
@@ -33,7 +33,7 @@ pub(crate) fn policy_warnings(policy: &LoadedObject, kinds: &Kinds) -> Vec<Fault
         }
     }
     if spec.language == Language::Legacy
-        && let Ok(rule) = rule::parse(&spec.rule)
+        && let Ok(rule) = legacy_parser::parse(&spec.rule)
         && let Some(why) = invalid_literal(&spec.rule).or_else(|| certain_error(&rule))
     {
         let message = format!("part of this rule always fails: {why}");

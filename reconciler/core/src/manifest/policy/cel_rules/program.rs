@@ -10,7 +10,7 @@ use super::library::environment;
 use super::meter::Meter;
 use super::patterns::Patterns;
 use super::values::Object;
-use crate::manifest::policy::rule::MAX_LENGTH;
+use crate::manifest::policy::legacy_parser::MAX_LENGTH;
 use crate::manifest::policy::tokens::RuleError;
 use crate::manifest::yaml::tree::truncate;
 

@@ -6,7 +6,7 @@
 use std::cmp::Ordering;
 use std::sync::Arc;
 
-use super::rule::{Comprehension, ExprKind, Function, Rule, Search};
+use super::legacy_parser::{Comprehension, ExprKind, Function, Rule, Search};
 use super::value::{ONE, Value};
 use crate::manifest::yaml::tree::truncate;
 

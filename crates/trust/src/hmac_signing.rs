@@ -2,7 +2,7 @@
 
 use ring::hmac;
 
-use crate::secret::Secret;
+use crate::redacted_string::Secret;
 use crate::token::{hash_of, is_same_hash};
 
 impl Secret {

@@ -10,7 +10,7 @@ use age::{DecryptError, Decryptor, Encryptor, pq};
 use kelson_model::secret::{MAX_FILE, MAX_VALUE, SecretName, SecretStorage};
 use zeroize::Zeroizing;
 
-use crate::secret::Secret;
+use crate::redacted_string::Secret;
 
 /// The plaintext's prefix, followed by the name and a newline.
 const HEADER: &str = "kelson-secret/v1 ";

@@ -10,7 +10,7 @@ use crate::bundle::CaBundle;
 use crate::cert_store::KeyedCertificate;
 use crate::error::TrustError;
 use crate::files;
-use crate::secret::Secret;
+use crate::redacted_string::Secret;
 use crate::token::Token;
 
 const VERSION: u32 = 1;
