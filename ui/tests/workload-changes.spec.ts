@@ -13,7 +13,10 @@ test("an open page follows a third-party workload from creation to removal @slow
 }) => {
   await page.goto("/ui/workloads/Flock/wren?ns=default");
   await expect(page.getByText("This object does not exist")).toBeVisible();
-  const component = new URL("../../plugins/simulator/tests/fixtures/birds-5ac7a69.wasm", import.meta.url);
+  const component = new URL(
+    "../../plugins/simulator/tests/fixtures/birds-5ac7a69.wasm",
+    import.meta.url,
+  );
   await cp(component, join(cluster.directory, "git/platform/kelson/birds.wasm"));
   await cluster.commit(
     {

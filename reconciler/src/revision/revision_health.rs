@@ -25,7 +25,7 @@ const RETRY_DELAY_MILLIS: u64 = 30_000;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Progress {
     /// Some steps are still waiting.
-    InProgress,
+    Releasing,
     /// Part of it has an error and will never be released.
     Invalid,
     /// All of it is released.
@@ -106,7 +106,7 @@ impl HealthReporter {
                     None => (Health::Healthy, "all its objects are healthy".to_owned()),
                 }
             }
-            (Some(Progress::InProgress | Progress::Released) | None, _) => {
+            (Some(Progress::Releasing | Progress::Released) | None, _) => {
                 (Health::Progressing, String::new())
             }
         };

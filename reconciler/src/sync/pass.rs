@@ -550,7 +550,7 @@ impl Reconciler {
         let progress = if has_failed || !desired.loaded.faults.is_empty() {
             Progress::Invalid
         } else if plan.report.iter().any(waits) || plan.steps.iter().any(is_due) {
-            Progress::InProgress
+            Progress::Releasing
         } else {
             Progress::Released
         };

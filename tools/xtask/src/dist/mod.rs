@@ -1,4 +1,4 @@
-//! `cargo xtask dist`: a tarball and a Debian package of one binary and the files in `packaging`,
+//! `cargo xtask dist`: a tarball and a Debian package of one binary and `tools/packaging`,
 //! and a package of each SDK.
 
 mod archives;

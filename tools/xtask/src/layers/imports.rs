@@ -58,10 +58,7 @@ fn of_ours(rule: &CrateRule, dependency: &Dependency) -> Option<String> {
     match rule.imports {
         // Any crate that does I/O may write files and retry.
         Imports::Only(_)
-            if ["kelson-atomic-file", "kelson-backoff"]
-                .iter()
-                .any(|it| *it == name)
-                && !rule.is_core =>
+            if ["kelson-atomic-file", "kelson-backoff"].contains(&name) && !rule.is_core =>
         {
             None
         }
