@@ -154,7 +154,7 @@ async fn a_new_leader_or_a_loop_that_cannot_start_resets_the_soak() {
     let ended = async {
         kernel.until("its end before any loop", is_over).await;
         it.after(0).await;
-        assert_eq!(kernel.inspect(is_over), None, "its loop begins it anew");
+        assert_eq!(kernel.inspect(is_over), None, "its loop restarts it");
         sender.send_replace(all);
         kernel.until("its end without a loop", is_over).await;
     };
