@@ -206,11 +206,12 @@ fn has_namespace(state: &State, namespace: &Namespace) -> bool {
 }
 
 /// The condition for which an agent's traffic takes host ports instead of the tunnel. An overlap
-/// with a new range leaves the running tasks on it.
+/// with a new range leaves the running tasks on it, and so does the tunnel's fallback port.
 pub fn tunnel_failure(agent: &Agent) -> Option<&NodeCondition> {
     agent
         .conditions()
-        .find(|it| it.kind == ConditionKind::TunnelUnavailable && it.reason != "RangeOverlap")
+        .filter(|it| it.kind == ConditionKind::TunnelUnavailable)
+        .find(|it| !matches!(it.reason.as_str(), "RangeOverlap" | "UsingFallbackPort"))
 }
 
 /// Explains that a client which an inbound list names is denied, because it cannot be identified.
