@@ -154,8 +154,9 @@ impl Agent {
         self.proxy.shutdown().await;
         if mode == ShutdownMode::StopTasks {
             proxy::stop(self.layout.root());
-            self.isolation.remove();
+            // The holders of tables are in the proxy's cgroup.
             remove_firewall(&self.layout);
+            self.isolation.remove();
         }
     }
 }

@@ -38,9 +38,9 @@ pub fn kill_all_tasks(data_dir: &Path) -> Result<(), AgentError> {
         processes.remove_groups();
     }
     crate::proxy::stop(layout.root());
+    remove_firewall(&layout);
     isolation.sweep(|_| false);
     isolation.remove();
-    remove_firewall(&layout);
     if left.is_empty() {
         return Ok(());
     }

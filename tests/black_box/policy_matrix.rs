@@ -177,6 +177,7 @@ fn restart_everything(
             proxy.context("no proxy")?.pid,
             Signal::KILL
         ));
+        host.run("nft flush ruleset")?;
         let refused = differences(policy, &before, true);
         ensure!(
             refused.is_empty(),

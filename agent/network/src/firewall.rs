@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io;
+use std::os::fd::OwnedFd;
 use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
 use std::process::{Command, ExitStatus, Stdio};
@@ -63,13 +64,12 @@ fn run(command: &mut Command, script: &str) -> io::Result<(ExitStatus, String)> 
     input.write_all_at(script.as_bytes(), 0)?;
     command.stdin(input).stdout(Stdio::null());
     let mut child = command.stderr(errors.try_clone()?).spawn()?;
-    let exited = pidfd_open(Pid::from_child(&child), PidfdFlags::empty()).and_then(|it| {
-        retry_on_intr(|| poll(&mut [PollFd::new(&it, PollFlags::IN)], Some(&TIMEOUT)))
-    });
-    if exited != Ok(1) {
+    let exited =
+        pidfd_open(Pid::from_child(&child), PidfdFlags::empty()).and_then(|it| await_exit(&it));
+    if let Err(error) = exited {
         child.kill()?;
         child.wait()?;
-        return Err(exited.err().unwrap_or(Errno::TIMEDOUT).into());
+        return Err(error.into());
     }
     let mut message = vec![0; 400];
     let length = errors.read_at(&mut message, 0)?;
@@ -78,4 +78,11 @@ fn run(command: &mut Command, script: &str) -> io::Result<(ExitStatus, String)> 
         child.wait()?,
         String::from_utf8_lossy(&message).into_owned(),
     ))
+}
+
+pub(crate) fn await_exit(pidfd: &OwnedFd) -> Result<(), Errno> {
+    match retry_on_intr(|| poll(&mut [PollFd::new(pidfd, PollFlags::IN)], Some(&TIMEOUT)))? {
+        0 => Err(Errno::TIMEDOUT),
+        _ => Ok(()),
+    }
 }

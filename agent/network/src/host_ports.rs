@@ -13,9 +13,8 @@ use crate::firewall::is_port_table;
 use crate::network::{PortMapping, PortScope};
 use crate::nfnetlink::{self, Attributes, attribute};
 use crate::routes::is_local;
-use crate::ruleset::TABLE;
+use crate::ruleset::{TABLE, table_names};
 
-const GET_TABLE: u16 = 0xa01;
 const GET_ELEMENTS: u16 = 0xa0d;
 const SET: u16 = 2;
 const ELEMENTS: u16 = 3;
@@ -43,12 +42,8 @@ impl HostPorts {
     /// # Errors
     /// The caller lacks `CAP_NET_ADMIN`.
     pub fn read() -> io::Result<Self> {
-        let (socket, mut tables, mut all) = (nfnetlink::open()?, Vec::new(), Self::default());
-        nfnetlink::dump(&socket, GET_TABLE, &[], |table| {
-            let name = table.get(TABLE).and_then(Attributes::string);
-            tables.extend(name.filter(|it| is_port_table(it)).map(str::to_owned));
-        })?;
-        for table in tables {
+        let (socket, mut all) = (nfnetlink::open()?, Self::default());
+        for table in table_names()?.into_iter().filter(|it| is_port_table(it)) {
             let addresses = elements(&socket, &table, "addresses", |it| {
                 it.get(KEY)?.get(VALUE)?.address()
             })?;

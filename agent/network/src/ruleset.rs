@@ -6,6 +6,7 @@
 
 use std::io::{self, Read as _};
 use std::os::fd::{AsFd, BorrowedFd};
+use std::path::{Path, PathBuf};
 
 use rustix::net::netlink::SocketAddrNetlink;
 use rustix::net::sockopt::set_socket_recv_buffer_size_force;
@@ -13,10 +14,11 @@ use socket2::Socket;
 
 use crate::error::{NetworkError, during};
 use crate::firewall;
-use crate::nfnetlink::{self, DATAGRAM, Message};
-use crate::twin::Twin;
+use crate::nfnetlink::{self, Attributes, DATAGRAM, Message};
+use crate::twin::{self, Twin};
 
 const NFTABLES_GROUP: u32 = 1 << 6;
+const GET_TABLE: u16 = 0xa01;
 const END_OF_TRANSACTION: u16 = 0xa0f;
 /// The attribute that names the table, in every kind of object.
 pub(crate) const TABLE: u16 = 1;
@@ -40,6 +42,8 @@ pub struct Ruleset {
     /// Whether Kelson has created the namespace, so that no other program manages its firewall.
     is_private: bool,
     twin: Option<Twin>,
+    /// Set if the twin is persistent.
+    data_dir: Option<PathBuf>,
     integrity: Integrity,
     /// Whether the transaction that is being read has been counted.
     is_counted: bool,
@@ -67,9 +71,18 @@ impl Ruleset {
             integrity: Integrity::Intact,
             is_private: crate::netns::is_entered(),
             twin: None,
+            data_dir: None,
             is_counted: false,
             have_mappings_changed: false,
         })
+    }
+
+    /// Keeps the rules through firewall reloads after this process has exited, for as long as its
+    /// executable and `data_dir` exist. For tables whose absence would let traffic pass.
+    #[must_use]
+    pub fn persistent(mut self, data_dir: &Path) -> Self {
+        self.data_dir = Some(data_dir.to_owned());
+        self
     }
 
     /// Deletes a table, if it exists.
@@ -77,13 +90,14 @@ impl Ruleset {
     /// # Errors
     /// `nft` failed.
     pub fn delete(table: &str) -> Result<(), NetworkError> {
-        firewall::apply(&deletion(table))
+        firewall::apply(&deletion(table))?;
+        twin::delete_persistent(table, None).map_err(during("delete the copy of a table"))
     }
 
     /// Deletes the table and runs a script that defines it, in one transaction.
     ///
     /// # Errors
-    /// `nft` failed, and nothing has changed.
+    /// `nft` failed, and nothing has changed; or an outdated twin cannot be deleted.
     pub fn replace(&mut self, script: &str) -> Result<(), NetworkError> {
         self.read_events(0);
         firewall::apply(&(deletion(&self.table) + script))?;
@@ -94,6 +108,10 @@ impl Ruleset {
         {
             tracing::warn!(%error, table = self.table, "a firewall reload will interrupt this table");
         }
+        if !self.is_private && self.data_dir.is_some() {
+            twin::delete_persistent(&self.table, self.twin.as_ref())
+                .map_err(during("delete the outdated copy of a table"))?;
+        }
         Ok(())
     }
 
@@ -103,7 +121,7 @@ impl Ruleset {
         let mut twin = self
             .twin
             .take()
-            .map_or_else(|| Twin::create(&self.table), Ok)?;
+            .map_or_else(|| Twin::create(&self.table, self.data_dir.as_deref()), Ok)?;
         twin.replace(script)?;
         self.twin = Some(twin);
         // As for the table itself, an overflow by this transaction is no reason to rebuild.
@@ -200,4 +218,18 @@ impl AsFd for Ruleset {
 
 fn deletion(table: &str) -> String {
     format!("add table ip {table}\ndelete table ip {table}\n")
+}
+
+/// Lists the tables of the `ip` family.
+pub(crate) fn table_names() -> io::Result<Vec<String>> {
+    let mut names = Vec::new();
+    nfnetlink::dump(&nfnetlink::open()?, GET_TABLE, &[], |table| {
+        names.extend(
+            table
+                .get(TABLE)
+                .and_then(Attributes::string)
+                .map(str::to_owned),
+        );
+    })?;
+    Ok(names)
 }

@@ -10,8 +10,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use kelson_agent_network::{
-    HostFirewall, Network, NetworkError, PortMapping, PortScope, Published, Sandbox, Subnet,
-    cluster_nsswitch_conf, cluster_resolv_conf, lists_twin,
+    HostFirewall, Network, NetworkError, PortMapping, PortScope, Published, Ruleset, Sandbox,
+    Subnet, cluster_nsswitch_conf, cluster_resolv_conf, lists_twin,
 };
 use kelson_testkit::{Look, containers, wait_for};
 
@@ -147,6 +147,41 @@ fn mappings_survive_a_late_predecessor_a_flush_and_a_restart() {
     assert!(![old.address, new.address].contains(&after.create().unwrap().address));
     after.restore(BTreeMap::new()).unwrap();
     assert_eq!(sh("nft list ruleset"), "");
+}
+
+#[test]
+fn a_persistent_table_outlives_its_owner_until_it_is_replaced_or_removed() {
+    if !containers::enter() {
+        return;
+    }
+    let data_dir = sh("mktemp -d");
+    let data_dir = Path::new(data_dir.trim());
+    let abandon = |chain: &str| {
+        let mut rules = Ruleset::watch("kelson_test", 1 << 20)
+            .unwrap()
+            .persistent(data_dir);
+        rules
+            .replace(&format!(
+                "table ip kelson_test {{ chain {chain} {{ }}; }}\n"
+            ))
+            .unwrap();
+        drop(rules);
+        let chains = sh("nft flush ruleset; nft list ruleset | grep -o 'chain [a-z]*'");
+        assert_eq!(chains, format!("chain {chain}\n"));
+    };
+    abandon("one");
+    abandon("two");
+    Ruleset::delete("kelson_test").unwrap();
+    assert_eq!(sh("nft list tables"), "");
+    abandon("three");
+    std::fs::remove_dir(data_dir).unwrap();
+    let look = || {
+        Ok(match sh("nft list tables") {
+            tables if tables.is_empty() => Look::Found(()),
+            tables => Look::NotYet(tables),
+        })
+    };
+    wait_for("the holder exits", DEADLINE, look).unwrap();
 }
 
 #[test]

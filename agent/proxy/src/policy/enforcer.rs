@@ -171,7 +171,8 @@ impl Enforcer {
             None => rules.insert(
                 netns
                     .enter(|| Ruleset::watch(&name, BACKLOG))?
-                    .map_err(io::Error::other)?,
+                    .map_err(io::Error::other)?
+                    .persistent(&self.data_dir),
             ),
         };
         if compiler.has_sealed() {
