@@ -80,6 +80,12 @@ fn content(mut spec: Value) -> u64 {
     forget(spec.get_mut("placement"), "preferences");
     forget(spec.get_mut("placement"), "strategy");
     forget(spec.get_mut("unreachable"), "replaceAfter");
+    let removed = ["aliases", "allowFrom", "allowTo", "headless"]
+        .map(|field| forget(spec.get_mut("network"), field).is_some());
+    let rest = spec.get("network").and_then(Value::as_object);
+    if removed.contains(&true) && rest.is_some_and(serde_json::Map::is_empty) {
+        forget(Some(&mut spec), "network");
+    }
     let volumes = spec.get_mut("volumes").and_then(Value::as_array_mut);
     for volume in volumes.into_iter().flatten() {
         forget(Some(volume), "size");
@@ -155,6 +161,14 @@ mod tests {
         let content = listed("db", "1Gi", 0).content;
         assert_eq!(listed("db", "2Gi", 5).content, content);
         assert_ne!(listed("db2", "1Gi", 0).content, content);
+    }
+
+    #[test]
+    fn of_the_network_fields_only_the_host_name_changes_the_content() {
+        let plain = content(json!({"run": {}}));
+        let with = |network: Value| content(json!({"run": {}, "network": network}));
+        assert_eq!(with(json!({"allowFrom": [], "aliases": ["db"]})), plain);
+        assert_ne!(with(json!({"resolvableHostname": true})), plain);
     }
 
     #[test]
