@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use kelson_agent_catalog::{Catalog, Changed, TunnelState, Watch};
 use kelson_agent_network::{
-    Netns, Network, Origin, PortMapping, PortScope, Published, Subnet, abort_socket,
+    Netns, Network, Origin, PortMapping, PortScope, Published, Subnet, abort_socket, interface_of,
 };
 use kelson_agent_proxy::Enforcer;
 use kelson_model::agent::PortRange;
@@ -422,7 +422,7 @@ fn rules_and_connections_survive_a_firewall_reload_and_the_exit_of_their_owner()
 }
 
 #[test]
-fn a_client_waits_for_its_record_and_a_server_without_one_stays_closed() {
+fn a_client_waits_for_its_record() {
     if !containers::enter() {
         return;
     }
@@ -438,19 +438,68 @@ fn a_client_waits_for_its_record_and_a_server_without_one_stays_closed() {
     assert_eq!(early.unwrap().unwrap_err().kind(), ErrorKind::TimedOut);
     world.apply(vec![PolicyChange::PutTask(identity.into())]);
     assert!(world.dial_db(5).is_some());
-    world.apply(vec![
+}
+
+#[test]
+fn a_task_that_the_catalog_drops_keeps_its_identity_and_lists_while_it_runs() {
+    if !containers::enter() {
+        return;
+    }
+    let mut world = World::new();
+    let web = json!([{"workload": "Service/web"}]);
+    world.set(world.owner(0), json!({"allowFrom": web, "allowTo": web}));
+    let open = world.dial_db(1).unwrap();
+    let holds = |world: &World| {
+        let from_db = |to: u8| {
+            dial(
+                &world.tasks[0].0,
+                None,
+                Tcp,
+                ([10, 216, 0, to], 8080).into(),
+            )
+        };
+        let all = [world.dial_db(1), from_db(4), world.dial_db(3), from_db(5)];
+        echoes(&open) && all.map(|it| it.is_some()) == [true, true, false, false]
+    };
+    let restart = |world: &mut World| {
+        world.enforcer = Enforcer::new(
+            world.data.path(),
+            Some(Netns::default()),
+            world.catalog.clone(),
+        );
+        world.watch = world.catalog.watch();
+        world.apply(Vec::new());
+    };
+    let closed: Policy = serde_json::from_value(json!({"allowFrom": []})).unwrap();
+    for change in [
         PolicyChange::RemoveTask(world.tasks[0].1.task),
+        PolicyChange::RemoveTask(world.tasks[1].1.task),
         PolicyChange::RemovePolicy(world.owner(0)),
-    ]);
-    assert!(world.dial_db(3).is_none());
-    world.enforcer = Enforcer::new(
-        world.data.path(),
-        Some(Netns::default()),
-        world.catalog.clone(),
-    );
-    world.watch = world.catalog.watch();
-    world.apply(Vec::new());
-    assert!(world.dial_db(3).is_none(), "after a restart of the proxy");
+        // The version that a backup has.
+        PolicyChange::PutPolicy(world.owner(0), closed.clone()),
+    ] {
+        world.apply(vec![change.clone()]);
+        assert!(holds(&world), "{change:?}");
+        restart(&mut world);
+        assert!(holds(&world), "after a restart: {change:?}");
+    }
+    let shop = Owner::Namespace("shop".parse().unwrap());
+    world.apply(vec![PolicyChange::PutPolicy(shop, closed)]);
+    assert!(!echoes(&open) && world.dial_db(1).is_none());
+
+    let saved = world.data.path().join("proxy/policy");
+    let is_kept = || {
+        std::fs::read_to_string(&saved)
+            .unwrap()
+            .contains("10.216.0.2")
+    };
+    assert!(is_kept());
+    sh(&format!(
+        "busybox ip link del {}",
+        interface_of(Ipv4Addr::new(10, 216, 0, 2))
+    ));
+    restart(&mut world);
+    assert!(!is_kept());
 }
 
 #[test]

@@ -34,8 +34,6 @@ pub(super) struct Compiler {
     /// Whether the lists of a running task have changed since its connections were checked.
     pub(super) needs_cut: bool,
     selected: BTreeMap<Selector, BTreeSet<TaskId>>,
-    /// The addresses whose last task had lists. A task that is declared lost may still be running.
-    sealed: BTreeSet<IpAddr>,
     /// In the order of their dependencies.
     dirty: BTreeSet<Part>,
     layers: Counted<IpAddr, Layer>,
@@ -104,8 +102,6 @@ impl Compiler {
             }
             if let Some(address) = old.address.filter(|it| self.local.remove(&(*it, id))) {
                 self.dirty.insert(Part::Guard(address));
-                self.sealed
-                    .extend((!old.owners.is_empty()).then_some(address));
                 self.needs_cut |= new.as_ref().is_some_and(|it| it.owners != old.owners);
             }
         }
@@ -120,46 +116,15 @@ impl Compiler {
             .filter(|_| self.topology.agent == Some(new.agent))
         {
             self.local.insert((address, id));
-            self.sealed.remove(&address);
             self.dirty.insert(Part::Guard(address));
         }
         self.tasks.insert(id, new);
     }
 
-    /// Closes these addresses until their tasks are known.
-    pub(super) fn seal(&mut self, addresses: BTreeSet<IpAddr>) {
-        self.sealed = addresses;
-    }
-
-    /// The addresses that a successor must seal.
-    pub(super) fn restricted(&self) -> BTreeSet<IpAddr> {
-        let own = self.local.iter().filter(|it| {
-            self.tasks
-                .get(&it.1)
-                .is_some_and(|it| !it.owners.is_empty())
-        });
-        own.map(|it| it.0)
-            .chain(self.sealed.iter().copied())
-            .collect()
-    }
-
-    /// Releases the sealed addresses whose container is gone.
-    pub(super) fn unseal(&mut self, is_gone: impl Fn(IpAddr) -> bool) {
-        self.dirty.extend(
-            self.sealed
-                .extract_if(.., |it| is_gone(*it))
-                .map(Part::Guard),
-        );
-    }
-
-    pub(super) fn has_sealed(&self) -> bool {
-        !self.sealed.is_empty()
-    }
-
     /// Makes the next script start from an empty table.
     pub(super) fn reset(&mut self) {
         (self.layers, self.memberships, self.items, self.installed) = Default::default();
-        let addresses = self.local.iter().map(|it| &it.0).chain(&self.sealed);
+        let addresses = self.local.iter().map(|it| &it.0);
         self.dirty
             .extend(addresses.copied().map(Part::Guard).chain([Part::Topology]));
         self.dirty
@@ -203,9 +168,6 @@ impl Compiler {
             (Direction::Inbound, "servers"),
         ] {
             let Some(group) = &group else {
-                if self.sealed.contains(&address) {
-                    out.element(map, address, "jump deny");
-                }
                 continue;
             };
             let layers = self.layers_of(group, direction);

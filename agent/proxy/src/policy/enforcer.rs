@@ -16,7 +16,7 @@ use kelson_agent_network::{Integrity, Netlink, Netns, Origin, Ruleset, agent_id,
 use kelson_backoff::Backoff;
 use kelson_model::id::TaskId;
 use kelson_model::policy::ENFORCEMENT_PROBLEM;
-use kelson_model::policy_check::Flow;
+use kelson_model::policy_check::{Flow, PolicyChange};
 use socket2::Socket;
 use tokio::net::TcpSocket;
 use tokio::sync::watch;
@@ -24,6 +24,7 @@ use tokio::task::block_in_place;
 use tokio::time::{sleep, timeout};
 
 use super::compiler::Compiler;
+use super::orphans::{Orphans, local_records};
 use super::topology::Topology;
 use super::{flows, table};
 use crate::directory::Directory;
@@ -34,7 +35,7 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_secs(25);
 /// Entering a namespace costs a process.
 const SOCKET_BATCH: usize = 32;
 const BACKLOG: usize = 32 << 20;
-/// Exists in the proxy's directory while the table may, and lists the addresses with policies.
+/// Exists in the proxy's directory while the table may, and holds the local records as JSON.
 const MARKER: &str = "policy";
 
 /// Enforces the policies of a catalog.
@@ -54,11 +55,13 @@ pub struct Enforcer {
 #[derive(Debug, Default)]
 struct Worker {
     compiler: Compiler,
+    orphans: Orphans,
     rules: Option<Ruleset>,
     is_current: bool,
     is_retired: bool,
     /// The content of the marker.
-    saved: Option<BTreeSet<IpAddr>>,
+    saved: Option<Vec<PolicyChange>>,
+    has_save_failed: bool,
     inspected: Option<Instant>,
 }
 
@@ -75,10 +78,12 @@ impl Enforcer {
     /// Changes nothing yet.
     pub fn new(data_dir: &Path, netns: Option<Netns>, catalog: Catalog) -> Self {
         let mut worker = Worker::default();
-        let saved = fs::read_to_string(Directory::of(data_dir).file(MARKER)).unwrap_or_default();
-        worker
-            .compiler
-            .seal(saved.lines().filter_map(|it| it.parse().ok()).collect());
+        let saved = fs::read(Directory::of(data_dir).file(MARKER));
+        match saved.and_then(|it| Ok(serde_json::from_slice(&it)?)) {
+            Ok(records) => worker.orphans = Orphans::load(&mut worker.compiler, records),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            Err(error) => tracing::warn!(%error, "cannot read the saved policies of local tasks"),
+        }
         Self {
             data_dir: data_dir.to_owned(),
             netns,
@@ -130,10 +135,10 @@ impl Enforcer {
             return Ok(());
         }
         worker.inspected = Some(Instant::now());
-        if let Some(network) = network {
-            worker.compiler.set_topology(Topology::new(&network));
-        }
-        records.into_iter().for_each(|it| worker.compiler.apply(it));
+        let topology = network.map(|it| Topology::new(&it));
+        worker
+            .orphans
+            .apply(&mut worker.compiler, topology, records);
         let result = self.install(worker);
         self.enforced.send_modify(|it| {
             *it = match &result {
@@ -151,6 +156,8 @@ impl Enforcer {
             rules,
             is_current,
             saved,
+            orphans,
+            has_save_failed,
             ..
         } = worker;
         let is_needed = rules.is_some()
@@ -175,20 +182,22 @@ impl Enforcer {
                     .persistent(&self.data_dir),
             ),
         };
-        if compiler.has_sealed() {
+        if !orphans.is_empty() {
             let links = netns.enter(Netlink::open)??;
-            compiler.unseal(
+            orphans.release(
+                compiler,
                 |it| !matches!(it, IpAddr::V4(it) if links.index_of(&interface_of(it)).is_ok()),
             );
         }
-        if saved.replace(compiler.restricted()) != *saved {
+        if saved.replace(local_records(compiler)) != *saved || *has_save_failed {
             // It needs no sync, since no container survives a power loss.
-            let lines = saved.iter().flatten().map(|it| it.to_string() + "\n");
             let temporary = self.marker().with_added_extension("new");
-            if let Err(error) = fs::write(&temporary, String::from_iter(lines))
-                .and_then(|()| fs::rename(&temporary, self.marker()))
+            let written = fs::write(&temporary, serde_json::to_vec(&*saved)?)
+                .and_then(|()| fs::rename(&temporary, self.marker()));
+            if !std::mem::replace(has_save_failed, written.is_err())
+                && let Err(error) = written
             {
-                tracing::warn!(%error, "cannot record which addresses have policies");
+                tracing::warn!(%error, "cannot save the policies of local tasks; retrying");
             }
         }
         let integrity = rules.integrity();

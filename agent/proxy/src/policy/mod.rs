@@ -2,7 +2,8 @@
 //!
 //! *Flow*: `enforcer.rs` follows the catalog. `compiler.rs` turns its tasks and allow lists into
 //! chains and set elements, and `table.rs` their changes into scripts. `flows.rs` finds the open
-//! connections that a new policy forbids.
+//! connections that a new policy forbids. `orphans.rs` keeps the records of containers that the
+//! catalog has dropped.
 //!
 //! *Guarantees*: packets are filtered after address translation, so a task address, a virtual IP
 //! and a host port get one verdict. Only the first packet of a connection meets the allow lists.
@@ -13,6 +14,7 @@ mod counted;
 mod enforcer;
 mod flows;
 mod layer;
+mod orphans;
 mod table;
 mod topology;
 
