@@ -234,7 +234,7 @@ impl Device<'_> {
                 Some((device, key)) => {
                     device.put_peer(key, SocketAddrV4::new(*address, spec.port), &peer.blocks)?
                 }
-                None => host.set_vxlan_peer(link, *address, true)?,
+                None => host.set_vxlan_peer(link, *address, spec.port_of(peer), true)?,
             }
             for block in &peer.blocks {
                 // This host may have held the block before.
@@ -314,10 +314,13 @@ impl Device<'_> {
     fn prune_peers(&self, link: u32, wireguard: Option<&WireGuard>) -> io::Result<()> {
         let peers = &self.spec.peers;
         let Some(device) = wireguard else {
-            let known = self.old.iter().flat_map(|it| it.peers.keys());
+            let known = self.old.iter().flat_map(|it| &it.peers);
             return known
-                .filter(|it| !peers.contains_key(it))
-                .try_for_each(|it| self.host.set_vxlan_peer(link, *it, false));
+                .filter(|it| !peers.contains_key(it.0))
+                .try_for_each(|(address, it)| {
+                    self.host
+                        .set_vxlan_peer(link, *address, self.spec.port_of(it), false)
+                });
         };
         let wanted = BTreeSet::from_iter(peers.values().filter_map(|it| it.key));
         device

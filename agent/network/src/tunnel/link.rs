@@ -86,6 +86,7 @@ impl Netlink {
         &self,
         link: u32,
         peer: Ipv4Addr,
+        port: u16,
         is_wanted: bool,
     ) -> io::Result<()> {
         for (family, flags) in [
@@ -99,6 +100,9 @@ impl Netlink {
                 NeighbourAttribute::Destination(NeighbourAddress::Inet(peer)),
                 NeighbourAttribute::LinkLayerAddress(hardware_address(peer)),
             ];
+            if family == AddressFamily::Bridge {
+                entry.attributes.push(NeighbourAttribute::Port(port));
+            }
             match is_wanted {
                 true => self.request(Request::NewNeighbour(entry), REPLACE),
                 false => {

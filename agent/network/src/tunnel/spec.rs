@@ -15,6 +15,8 @@ pub struct TunnelSpec {
     pub id: u32,
     /// The UDP port on all hosts.
     pub port: u16,
+    /// A second UDP port on which this host accepts VXLAN. It stays available to tasks.
+    pub fallback_port: u16,
     /// The MTU between hosts; by default, that of the uplink.
     pub mtu: Option<u32>,
     /// This host's address.
@@ -34,6 +36,10 @@ pub struct TunnelSpec {
 pub struct TunnelPeer {
     /// Its blocks.
     pub blocks: Vec<Ipv4Net>,
+    /// Its [`TunnelSpec::fallback_port`].
+    pub fallback_port: u16,
+    /// Whether VXLAN is sent to that port.
+    pub uses_fallback: bool,
     /// Its public key, with encryption.
     pub key: Option<Key>,
 }
@@ -50,6 +56,20 @@ pub struct Encrypted {
 }
 
 impl TunnelSpec {
+    /// An ICMP echo with this tag at byte 12 takes the tunnel port in both directions, whichever
+    /// port other traffic takes.
+    pub const PRIMARY_TAG: [u8; 4] = *b"kls1";
+    /// The same for the fallback ports.
+    pub const FALLBACK_TAG: [u8; 4] = *b"kls2";
+
+    /// The port to which VXLAN for a peer is sent.
+    pub(super) fn port_of(&self, peer: &TunnelPeer) -> u16 {
+        match peer.uses_fallback {
+            true => peer.fallback_port,
+            false => self.port,
+        }
+    }
+
     /// The address that stands for the host in one of its blocks.
     #[must_use]
     pub fn host_in(block: &Ipv4Net) -> Ipv4Addr {

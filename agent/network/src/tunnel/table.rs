@@ -6,7 +6,8 @@ use std::ops::Range;
 use super::spec::{TunnelSpec, device_name};
 use crate::subnet::INTERFACE;
 
-/// On a packet: it must be encrypted. On a connection: it was opened to no task's host port.
+/// On a packet: it must be encrypted, or it is VXLAN that arrived on the fallback port. On a
+/// connection: it was opened to no task's host port.
 pub(super) const MARK: u32 = crate::marks::TUNNEL_MARK;
 /// The source ports of VXLAN. They are privileged, so that no other user of a node can forge it.
 pub(super) const SOURCE_PORTS: Range<u16> = 512..1024;
@@ -67,11 +68,13 @@ pub(super) fn define(name: &str, spec: &TunnelSpec) -> String {
     )
 }
 
-/// Masquerading would give a container's packet a node's address, so VXLAN is not forwarded. The
-/// network identifier is at bit 96 of the UDP packet. Returns the chains, and a forwarding rule.
+/// Masquerading would give a container's packet a node's address, so VXLAN is not forwarded, to
+/// any port. Its header is at bit 64 of the UDP packet, and the network identifier at bit 96.
+/// Returns the chains, and the forwarding rules.
 fn vxlan_chains(spec: &TunnelSpec, ours: &str) -> (String, String) {
     let vxlan = format!("udp dport {} @th,96,24 {}", spec.port, spec.id);
-    let unprivileged = SOURCE_PORTS.end;
+    let header = format!("@th,64,64 0x08000000{:06x}00", spec.id);
+    let (unprivileged, fallback) = (SOURCE_PORTS.end, fallback_chains(spec, ours, &header));
     let chains = format!(
         "chain from_nodes {{
             iifname != {ours} ip saddr @peers udp sport < {unprivileged} accept
@@ -80,9 +83,59 @@ fn vxlan_chains(spec: &TunnelSpec, ours: &str) -> (String, String) {
         chain vxlan_input {{
             type filter hook input priority -2
             {vxlan} goto from_nodes
-        }}"
+        }}
+        {fallback}"
     );
-    (chains, format!("{vxlan} goto from_nodes"))
+    (
+        chains,
+        format!("{vxlan} goto from_nodes\nmeta l4proto udp {header} goto from_nodes"),
+    )
+}
+
+/// Delivers a peer's VXLAN on the fallback port to the device, and pins tagged probes to a port.
+///
+/// The host's firewall must see the fallback port, so the port changes after its input chains. It
+/// also changes between prerouting and input, where early demultiplexing would hand the packet to
+/// any user's connected socket. The rules are idempotent, because the table's twin repeats them.
+fn fallback_chains(spec: &TunnelSpec, ours: &str, header: &str) -> String {
+    let (port, fallback, other_marks) = (spec.port, spec.fallback_port, !MARK);
+    let vxlan = format!(
+        "udp sport {}-{} {header}",
+        SOURCE_PORTS.start,
+        SOURCE_PORTS.end - 1
+    );
+    let inbound = format!("udp dport {fallback} {vxlan} iifname != {ours} ip saddr @peers");
+    // The inner packet's protocol is at bit 312, and its ICMP message starts at bit 400.
+    let [primary_probe, fallback_probe] = [TunnelSpec::PRIMARY_TAG, TunnelSpec::FALLBACK_TAG]
+        .map(|it| format!("@th,312,8 1 @th,496,32 {}", u32::from_be_bytes(it)));
+    format!(
+        "map fallback_ports {{ type ipv4_addr : inet_service; }}
+        chain pin_probes {{
+            {primary_probe} udp dport set {port}
+            {fallback_probe} udp dport set ip daddr map @fallback_ports
+        }}
+        chain vxlan_output {{
+            type filter hook output priority -310
+            {vxlan} ip daddr @peers notrack goto pin_probes
+        }}
+        chain fallback_untracked {{
+            type filter hook prerouting priority -300
+            {inbound} notrack
+        }}
+        chain fallback_before_demux {{
+            type filter hook prerouting priority 10000
+            {inbound} fib daddr type local meta mark set meta mark | {MARK} udp dport set {port}
+        }}
+        chain fallback_before_firewall {{
+            type filter hook input priority -10000
+            meta mark & {MARK} != 0 {vxlan} meta mark set meta mark & {other_marks} \
+                udp dport set {fallback}
+        }}
+        chain fallback_after_firewall {{
+            type filter hook input priority 10000
+            {inbound} udp dport set {port}
+        }}"
+    )
 }
 
 /// A packet between nodes is encrypted if either of its ports is a host port. The exception is a
@@ -152,6 +205,12 @@ fn elements(spec: &TunnelSpec) -> BTreeSet<(&'static str, String)> {
     );
     for (address, peer) in &spec.peers {
         all.insert(("peers", address.to_string()));
+        if spec.encrypted.is_none() {
+            all.insert((
+                "fallback_ports",
+                format!("{address} : {}", peer.fallback_port),
+            ));
+        }
         all.extend(
             peer.blocks
                 .iter()

@@ -40,6 +40,8 @@ struct Record {
     /// The ID of the tunnel that this agent runs.
     id: Option<u32>,
     verified: BTreeSet<Ipv4Addr>,
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    on_fallback: BTreeSet<Ipv4Addr>,
 }
 
 /// The health of the tunnel.
@@ -78,6 +80,7 @@ impl TunnelKeeper {
             .unwrap_or_default();
         let mut prober = TunnelProber::default();
         prober.verified.clone_from(&saved.verified);
+        prober.on_fallback = saved.on_fallback.iter().map(|it| (*it, 0)).collect();
         Self {
             data_dir: data_dir.to_owned(),
             catalog,
@@ -101,6 +104,9 @@ impl TunnelKeeper {
         // A sibling with a newer catalog may have taken over.
         if !is_synced && plan.has_siblings && self.is_applied {
             return;
+        }
+        for (address, peer) in &mut plan.spec.peers {
+            peer.uses_fallback = self.prober.on_fallback.contains_key(address);
         }
         let applied =
             Tunnel::avoid_overlaps(&mut plan.spec).and_then(|it| self.apply(&plan).map(|()| it));
@@ -180,7 +186,6 @@ impl TunnelKeeper {
 
     /// Evaluates the last round of probes, and sends the next.
     pub fn probe(&mut self, is_synced: bool) {
-        self.prober.receive();
         let spec = self
             .plan
             .as_ref()
@@ -192,10 +197,15 @@ impl TunnelKeeper {
             .into_iter()
             .flat_map(|it| &it.peers);
         let targets = peers
-            .filter_map(|(address, it)| Some((*address, TunnelSpec::host_in(it.blocks.first()?))));
+            .filter_map(|(address, it)| Some((*address, TunnelSpec::host_in(it.blocks.first()?))))
+            .collect();
+        let has_fallback = spec.is_some_and(|it| it.encrypted.is_none());
+        if self.prober.receive(&targets) {
+            self.reconcile(is_synced);
+        }
         if let Err(error) = self
             .prober
-            .send(&targets.collect(), mtu.unwrap_or_default())
+            .send(&targets, mtu.unwrap_or_default(), has_fallback)
         {
             let remedy = "give the agent CAP_NET_RAW".to_owned();
             self.local_fault = Some(condition(
@@ -250,6 +260,7 @@ impl TunnelKeeper {
             Record {
                 id: self.id,
                 verified: self.prober.verified.clone(),
+                on_fallback: self.prober.on_fallback.keys().copied().collect(),
             },
             Directory::of(&self.data_dir).file(RECORD),
         );
@@ -277,12 +288,16 @@ impl TunnelKeeper {
             .iter()
             .filter_map(|(address, it)| Some((*address, it.first()?)));
         let ready = BTreeMap::from_iter(owners.filter(|it| it.1.is_ready));
-        let failed =
-            Vec::from_iter(ready.iter().filter_map(|(address, it)| {
-                Some((it.name.as_str(), self.prober.failure(*address)?))
-            }));
-        if let Some(found) = describe(&plan.spec, &failed) {
-            match failed.len() * 2 > ready.len() {
+        let (bypassed, failed): (Vec<_>, Vec<_>) = ready
+            .iter()
+            .filter_map(|(address, it)| Some((it.name.as_str(), self.prober.failure(*address)?)))
+            .partition(|it| it.1 == Failure::Bypassed);
+        // If both are minorities, lost traffic is the problem to report.
+        for peers in [bypassed, failed] {
+            let Some(found) = describe(&plan.spec, &peers) else {
+                continue;
+            };
+            match peers.len() * 2 > ready.len() {
                 true => report.condition = Some(found),
                 false => report.problem = Some(format!("{}; fix: {}", found.message, found.remedy)),
             }
@@ -336,6 +351,15 @@ fn describe(spec: &TunnelSpec, failed: &[(&str, Failure)]) -> Option<NodeConditi
                 spec.port
             ),
         ),
+        Failure::Bypassed => {
+            return Some(condition(
+                "UsingFallbackPort",
+                format!(
+                    "the tunnel port to or from {names}{others} is blocked; traffic continues on a fallback port"
+                ),
+                format!("allow UDP port {} between the nodes", spec.port),
+            ));
+        }
         Failure::Mtu => (
             "MtuTooLarge",
             "loses full-size packets to",

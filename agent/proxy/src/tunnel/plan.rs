@@ -60,8 +60,13 @@ impl Plan {
                     .push(node.clone());
             }
         }
+        // Firewalls between nodes have to pass the task ports anyway.
+        let fallback_port =
+            |owner: Option<&Node>| owner.map_or(settings.tunnel_port, |it| it.ports.last);
         let peer = |nodes: &[Node]| TunnelPeer {
             blocks: nodes.iter().flat_map(blocks).collect(),
+            fallback_port: fallback_port(nodes.first()),
+            uses_fallback: false,
             key: nodes
                 .first()
                 .filter(|_| settings.is_encrypted())
@@ -71,6 +76,7 @@ impl Plan {
             spec: TunnelSpec {
                 id: view.id,
                 port: settings.tunnel_port,
+                fallback_port: fallback_port(owner.map(|it| it.1)),
                 mtu: settings.mtu,
                 address: owner.map_or(Ipv4Addr::LOCALHOST, |it| it.0),
                 blocks: routed().flat_map(|it| blocks(it.1)).collect(),

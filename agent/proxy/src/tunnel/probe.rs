@@ -2,11 +2,13 @@
 //!
 //! Linux answers them, so a peer needs no running proxy. A peer that misses one also gets a small
 //! one, and one outside the tunnel, which tell a low MTU and a blocked port from a lost node.
+//! With VXLAN, it gets one more on each of its two ports, and traffic moves to one that answers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{Ipv4Addr, UdpSocket};
 
+use kelson_agent_network::TunnelSpec;
 use rustix::net::sockopt::{set_socket_recv_buffer_size_force, set_socket_send_buffer_size_force};
 use socket2::{Domain, Protocol, Socket, Type};
 
@@ -27,19 +29,23 @@ const ECHO_REQUEST: u8 = 8;
 const FULL: u8 = 0;
 const SMALL: u8 = 1;
 const OUTSIDE: u8 = 2;
+const PRIMARY: u8 = 3;
+const FALLBACK: u8 = 4;
 
 /// Why the tunnel to a peer fails.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Failure {
     Blocked,
     Mtu,
+    /// The tunnel port is blocked, but the fallback port carries the traffic.
+    Bypassed,
 }
 
 #[derive(Debug, Default)]
 struct Peer {
     /// The probes since its last full-size answer.
     misses: u32,
-    /// Its answers to the other two kinds since then.
+    /// Its answers to small and outside probes since then.
     small: u32,
     outside: u32,
 }
@@ -51,15 +57,20 @@ pub(super) struct TunnelProber {
     peers: BTreeMap<Ipv4Addr, Peer>,
     rounds: usize,
     pub(super) verified: BTreeSet<Ipv4Addr>,
+    /// The peers that are reached on their fallback ports, and for how many rounds.
+    pub(super) on_fallback: BTreeMap<Ipv4Addr, u32>,
 }
 
 impl TunnelProber {
-    /// Reads the replies so far.
-    pub(super) fn receive(&mut self) {
-        let Some(socket) = &self.socket else { return };
+    /// Reads the replies so far. Returns whether a peer has moved to its other port.
+    pub(super) fn receive(&mut self, targets: &BTreeMap<Ipv4Addr, Ipv4Addr>) -> bool {
+        let Some(socket) = &self.socket else {
+            return false;
+        };
+        let mut is_primary_open = BTreeMap::<_, bool>::new();
         let mut packet = [0; IP_HEADER + 12];
         for _ in 0..MAX_REPLIES {
-            let Ok(length) = socket.recv(&mut packet) else {
+            let Ok((length, source)) = socket.recv_from(&mut packet) else {
                 break;
             };
             let Some(&[0, 0, _, _, high, low, 0, kind, a, b, c, d]) = packet.get(IP_HEADER..length)
@@ -82,8 +93,33 @@ impl TunnelProber {
                     }
                 }
                 SMALL => peer.small = peer.small.saturating_add(1),
-                _ => peer.outside = peer.outside.saturating_add(1),
+                OUTSIDE => peer.outside = peer.outside.saturating_add(1),
+                PRIMARY | FALLBACK
+                    if targets.get(&address).is_some_and(|it| *it == source.ip()) =>
+                {
+                    *is_primary_open.entry(address).or_default() |= kind == PRIMARY;
+                }
+                _ => {}
             }
+        }
+        is_primary_open
+            .retain(|address, is_open| *is_open == self.on_fallback.contains_key(address));
+        for address in is_primary_open.keys() {
+            self.switch_port(*address);
+        }
+        !is_primary_open.is_empty()
+    }
+
+    fn switch_port(&mut self, address: Ipv4Addr) {
+        if self.on_fallback.remove(&address).is_some() {
+            tracing::info!(%address, "the tunnel port of a node is reachable again");
+        } else {
+            tracing::warn!(%address, "the tunnel port of a node is blocked; using its fallback port");
+            self.on_fallback.insert(address, 0);
+        }
+        // The misses were on the other port, and replies pass only once the peer has switched too.
+        if let Some(peer) = self.peers.get_mut(&address) {
+            peer.misses = peer.misses.min(1);
         }
     }
 
@@ -92,9 +128,14 @@ impl TunnelProber {
         &mut self,
         targets: &BTreeMap<Ipv4Addr, Ipv4Addr>,
         mtu: u32,
+        has_fallback: bool,
     ) -> io::Result<()> {
         self.peers.retain(|it, _| targets.contains_key(it));
         self.verified.retain(|it| targets.contains_key(it));
+        self.on_fallback.retain(|it, rounds| {
+            *rounds = rounds.saturating_add(1);
+            has_fallback && targets.contains_key(it)
+        });
         if targets.is_empty() {
             self.socket = None;
             return Ok(());
@@ -112,11 +153,14 @@ impl TunnelProber {
             if peer.misses >= MAX_MISSES && self.verified.remove(address) {
                 tracing::warn!(%address, "the tunnel no longer reaches a node");
             }
-            let probes = [(FULL, inner, mtu), (SMALL, inner, 0), (OUTSIDE, address, 0)];
-            for (kind, to, size) in probes
-                .into_iter()
-                .filter(|it| it.0 == FULL || peer.misses > 0)
-            {
+            let mut probes = vec![(FULL, inner, mtu)];
+            if peer.misses > 0 {
+                probes.extend([(SMALL, inner, 0), (OUTSIDE, address, 0)]);
+            }
+            if has_fallback && (peer.misses > 0 || self.on_fallback.contains_key(address)) {
+                probes.extend([(PRIMARY, inner, 0), (FALLBACK, inner, 0)]);
+            }
+            for (kind, to, size) in probes {
                 // A probe that cannot be sent counts as missed.
                 let _ = socket.send_to(&echo(kind, *address, size as usize), (*to, 0));
             }
@@ -141,7 +185,11 @@ impl TunnelProber {
         if peer.small >= LASTING_MISSES {
             return Some(Failure::Mtu);
         }
-        (peer.outside > LASTING_MISSES || peer.misses >= SILENT_MISSES).then_some(Failure::Blocked)
+        if peer.outside > LASTING_MISSES || peer.misses >= SILENT_MISSES {
+            return Some(Failure::Blocked);
+        }
+        let is_lasting = *self.on_fallback.get(&address)? >= LASTING_MISSES;
+        (is_lasting && self.verified.contains(&address)).then_some(Failure::Bypassed)
     }
 
     /// Forgets how long a peer has failed, so that it is not reported as soon as it returns.
@@ -174,6 +222,11 @@ fn identifier() -> [u8; 2] {
 /// An echo request that names its peer, padded so that the IP packet has `size` bytes.
 fn echo(kind: u8, peer: Ipv4Addr, size: usize) -> Vec<u8> {
     let [a, b, c, d] = peer.octets();
+    let tag = match kind {
+        PRIMARY => TunnelSpec::PRIMARY_TAG,
+        FALLBACK => TunnelSpec::FALLBACK_TAG,
+        _ => [0; 4],
+    };
     let mut words = [
         [ECHO_REQUEST, 0],
         [0, 0],
@@ -181,6 +234,8 @@ fn echo(kind: u8, peer: Ipv4Addr, size: usize) -> Vec<u8> {
         [0, kind],
         [a, b],
         [c, d],
+        [tag[0], tag[1]],
+        [tag[2], tag[3]],
     ];
     let sum = words.iter().fold(0_u16, |sum, word| {
         let (sum, carry) = sum.overflowing_add(u16::from_be_bytes(*word));

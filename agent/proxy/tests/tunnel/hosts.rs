@@ -59,7 +59,7 @@ pub(crate) struct Host {
     pub(crate) catalog: Catalog,
     pub(crate) keeper: TunnelKeeper,
     pub(crate) directory: TempDir,
-    _network: Network,
+    pub(crate) network: Network,
 }
 
 impl Host {
@@ -115,7 +115,7 @@ impl Host {
             container,
             catalog,
             directory,
-            _network: network,
+            network,
         }
     }
 
@@ -145,6 +145,14 @@ impl Host {
     pub(crate) fn reason(&self) -> Option<String> {
         self.keeper.report().condition.map(|it| it.reason)
     }
+}
+
+/// Hosts of which the first two share a working tunnel.
+pub(crate) fn linked<const N: usize>() -> [Host; N] {
+    let mut hosts = Host::create();
+    announce(&hosts[..2], NetworkSettings::default());
+    until(&mut hosts, "the tunnel is up", are_linked);
+    hosts
 }
 
 pub(crate) fn announce(hosts: &[Host], settings: NetworkSettings) {

@@ -2,6 +2,7 @@
 
 #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
 
+mod fallback;
 mod hosts;
 mod vxlan;
 mod wireguard;

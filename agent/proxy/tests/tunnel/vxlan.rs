@@ -10,14 +10,9 @@ use kelson_model::id::AgentId;
 use kelson_model::task_network::{Block, Encryption, NetworkSettings, NetworkView, Node};
 use kelson_testkit::containers;
 
-use crate::hosts::{DEVICE, Host, TIMEOUT, announce, are_linked, exchange, inside, sh, until};
-
-fn linked<const N: usize>() -> [Host; N] {
-    let mut hosts = Host::create();
-    announce(&hosts[..2], NetworkSettings::default());
-    until(&mut hosts, "the tunnel is up", are_linked);
-    hosts
-}
+use crate::hosts::{
+    DEVICE, Host, TIMEOUT, announce, are_linked, exchange, inside, linked, sh, until,
+};
 
 fn assert_source_is_kept([one, other]: &[Host; 2]) {
     assert_eq!(
@@ -120,7 +115,7 @@ fn two_agents_of_a_host_share_one_tunnel() {
 }
 
 #[test]
-fn a_blocked_port_a_low_mtu_and_an_overlap_are_reported() {
+fn blocked_ports_a_low_mtu_and_an_overlap_are_reported() {
     if !containers::enter() {
         return;
     }
@@ -128,7 +123,7 @@ fn a_blocked_port_a_low_mtu_and_an_overlap_are_reported() {
     let reports = |reason| move |it: &[Host]| it[0].reason().as_deref() == Some(reason);
     for (matching, reason) in [("", "PortBlocked"), ("ip length > 1400", "MtuTooLarge")] {
         let chain = format!(
-            "chain cut {{ type filter hook forward priority -9; udp dport 7461 {matching} drop; }}"
+            "chain cut {{ type filter hook forward priority -9; udp dport {{ 7461, 20099 }} {matching} drop; }}"
         );
         sh(&format!(
             "nft 'add table cut; flush table cut; table cut {{ {chain}; }}'"
@@ -185,7 +180,7 @@ fn only_the_kernel_of_a_node_can_send_into_the_tunnel() {
     }
     let [one, other, outsider] = linked();
     let receiver = inside(&other.container, || UdpSocket::bind("0.0.0.0:9").unwrap());
-    let send = |from: &Sandbox, port: u16, tag: u8| {
+    let send = |from: &Sandbox, port: u16, to: u16, tag: u8| {
         let (vxlan, own) = ([8, 0, 0, 0, 0, 0, 7, 0], other.host.address.octets());
         let ethernet = [&[2, 0x6b], &own[..], &[2, 0, 0, 0, 0, 1, 8, 0]].concat();
         let ip = [
@@ -193,17 +188,19 @@ fn only_the_kernel_of_a_node_can_send_into_the_tunnel() {
         ];
         let packet = [&vxlan[..], &ethernet, &ip, &[0, 9, 0, 9, 0, 9, 0, 0, tag]].concat();
         let socket = inside(from, || UdpSocket::bind(("0.0.0.0", port)).unwrap());
-        socket.send_to(&packet, other.port(7461)).unwrap();
+        socket.send_to(&packet, other.port(to)).unwrap();
     };
-    send(&outsider.host, 600, 1);
-    send(&one.container, 600, 2);
-    send(&other.container, 600, 3);
-    send(&one.host, 40_000, 4);
-    send(&one.host, 600, 5);
-    let mut tag = [0];
-    receiver.set_read_timeout(Some(TIMEOUT)).unwrap();
-    receiver.recv(&mut tag).unwrap();
-    assert_eq!(tag, [5]);
+    for to in [7461, 20_099] {
+        send(&outsider.host, 600, to, 1);
+        send(&one.container, 600, to, 2);
+        send(&other.container, 600, to, 3);
+        send(&one.host, 40_000, to, 4);
+        send(&one.host, 600, to, 5);
+        let mut tag = [0];
+        receiver.set_read_timeout(Some(TIMEOUT)).unwrap();
+        receiver.recv(&mut tag).unwrap();
+        assert_eq!(tag, [5]);
+    }
 }
 
 #[test]
