@@ -44,7 +44,8 @@ impl Netlink {
         let mut options = vec![
             InfoVxlan::Id(spec.id),
             InfoVxlan::Port(spec.port),
-            InfoVxlan::PortRange((SOURCE_PORTS.start, SOURCE_PORTS.end)),
+            // Some versions of Linux use the upper bound too.
+            InfoVxlan::PortRange((SOURCE_PORTS.start, SOURCE_PORTS.end - 1)),
             InfoVxlan::Learning(false),
         ];
         options.extend(is_local(spec.address).then_some(InfoVxlan::Local(spec.address)));

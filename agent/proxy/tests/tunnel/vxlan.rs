@@ -74,6 +74,24 @@ fn the_tunnel_keeps_sources_repairs_itself_and_ends_with_the_last_peer() {
 }
 
 #[test]
+fn every_flow_hashes_to_an_accepted_source_port() {
+    if !containers::enter() {
+        return;
+    }
+    let [one, other] = linked();
+    let receiver = inside(&other.container, || UdpSocket::bind("0.0.0.0:9").unwrap());
+    receiver.set_read_timeout(Some(TIMEOUT)).unwrap();
+    inside(&one.container, || {
+        // About eight flows for each source port of VXLAN.
+        for port in 10_000..14_096 {
+            let sender = UdpSocket::bind(("0.0.0.0", port)).unwrap();
+            sender.send_to(b"x", (other.container.address, 9)).unwrap();
+            assert_eq!(receiver.recv_from(&mut [0]).unwrap().1.port(), port);
+        }
+    });
+}
+
+#[test]
 fn two_agents_of_a_host_share_one_tunnel() {
     if !containers::enter() {
         return;
