@@ -90,6 +90,12 @@ fn check(state: &State, key: &ObjectKey, spec: &Value) -> Result<(), Refusal> {
             require(state, 3, &format!("'{field}' of {key}"))?;
         }
     }
+    // An older member would publish the endpoints that are on standby.
+    let steps = spec.pointer("/update/steps").and_then(Value::as_array);
+    let holds_traffic = |step: &Value| step.get("holdTraffic") == Some(&Value::Bool(true));
+    if key.kind == "Service" && steps.is_some_and(|it| it.iter().any(holds_traffic)) {
+        require(state, EXTENDED_SINCE, &format!("'holdTraffic' of {key}"))?;
+    }
     match newer_field(spec, state.template_reader(key)) {
         Some((field, since)) => require(state, since, &format!("'{field}' of {key}")),
         None => Ok(()),

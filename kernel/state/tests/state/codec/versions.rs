@@ -150,3 +150,22 @@ fn an_unknown_form_command_or_version_is_an_error_that_names_it() {
     assert_eq!(decode_entry(&longer), Err(CodecError::Trailing(1)));
     assert_eq!(decode_reply(&[]), Err(CodecError::Truncated));
 }
+
+#[test]
+fn hold_traffic_is_rejected_while_a_member_would_ignore_it() {
+    let mut world = World::new();
+    world.serve(&service("web"), spec("a", 1));
+    let set = |holds: bool| {
+        Command::SetField(SetField {
+            object: service("web"),
+            path: "/spec/update".to_owned(),
+            value: json!({"steps": [{"share": "100%", "keepOld": true, "holdTraffic": holds}]}),
+        })
+    };
+    world.done(raise(3));
+    assert_eq!(check_cluster_version(&set(false), &world.state), Ok(()));
+    let refusal = check_cluster_version(&set(true), &world.state).unwrap_err();
+    assert!(refusal.message.starts_with("'holdTraffic' of"), "{refusal}");
+    world.done(raise(4));
+    assert_eq!(check_cluster_version(&set(true), &world.state), Ok(()));
+}
