@@ -25,6 +25,16 @@ static SYSTEM_ROOTS: LazyLock<Arc<Verifier>> = LazyLock::new(|| {
     Arc::new(Verifier::new(found.certs))
 });
 
+/// Whether the CAs of this host accept a chain for a name now.
+pub(crate) fn is_trusted(chain: &[CertificateDer<'_>], host: &str) -> bool {
+    let parts = chain.split_first().zip(ServerName::try_from(host).ok());
+    parts.is_some_and(|((leaf, rest), name)| {
+        SYSTEM_ROOTS
+            .verify_server_cert(leaf, rest, &name, &[], UnixTime::now())
+            .is_ok()
+    })
+}
+
 /// Starts TLS 1.2 or 1.3 with the servers of one name.
 #[derive(Clone)]
 pub struct BackendConnector {

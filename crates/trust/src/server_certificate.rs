@@ -74,6 +74,11 @@ impl ServerCertificate {
         (self.not_before..self.not_after).contains(&time)
     }
 
+    /// Whether a client with the CAs of this host accepts it for a name now.
+    pub fn is_trusted_for(&self, host: &str) -> bool {
+        crate::backend_tls::is_trusted(&self.key.cert, host)
+    }
+
     /// The DNS names of its leaf.
     pub fn names(&self) -> Vec<String> {
         let leaf = self

@@ -1,6 +1,7 @@
 //! ACME against Pebble, in a network namespace that has only loopback.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::{Child, Stdio};
 
@@ -108,7 +109,7 @@ fn certificates_are_ordered_shared_renewed_and_served_without_the_kernel() -> Re
     let why = |name| Ok(cli.run(&["why", name, "-n", "shop"])?.stdout);
     shows("no ACME CA is configured", || why("Route/shop"))?;
 
-    let acme = json!({"directory": "https://127.0.0.1:14000/dir", "acceptTerms": true, "email": "ops@shop.test", "ca": fs::read_to_string(ca)?});
+    let acme = json!({"directory": "https://127.0.0.1:14000/dir", "acceptTerms": true, "email": "ops@shop.test", "ca": fs::read_to_string(&ca)?});
     let spec = json!({"ingress": {"agents": ["agt_1", "agt_2"], "acme": acme}});
     let pool =
         format!("apiVersion: kelson/v1\nkind: AgentPool\nmetadata: {{name: edge}}\nspec: {spec}\n");
@@ -186,6 +187,20 @@ fn certificates_are_ordered_shared_renewed_and_served_without_the_kernel() -> Re
     members.run_agent(0)?;
     shows("hello", || https(NODES[0], &root))?;
 
+    // From here on, the member trusts this CA as it would a public one.
+    let (bundle, wrapper) = (folder.path().join("bundle"), folder.path().join("kelson"));
+    fs::write(&bundle, [fs::read(&ca)?, fs::read(&root)?].concat())?;
+    let program = cli.command(&[]).get_program().to_owned();
+    fs::write(
+        &wrapper,
+        format!(
+            "#!/bin/sh\nSSL_CERT_FILE='{}' exec '{}' \"$@\"",
+            bundle.display(),
+            program.display()
+        ),
+    )?;
+    fs::set_permissions(&wrapper, fs::Permissions::from_mode(0o755))?;
+    members.install(&wrapper);
     members.run(0)?;
     drop(long_lived);
     repo.edit("route.yaml", "name: shop", "name: renamed")?;
@@ -193,5 +208,17 @@ fn certificates_are_ordered_shared_renewed_and_served_without_the_kernel() -> Re
     eventually("the key has moved", || {
         ensure!(served_certificate(NODES[2])? == lasting && served_certificate(NODES[0]).is_err());
         Ok(())
-    })
+    })?;
+
+    let _staging = pebble(&package, folder.path(), 3600)?;
+    let staging = json!({"directory": "https://127.0.0.1:14000/dir?staging", "acceptTerms": true});
+    repo.commit_edit(
+        "pool.yaml",
+        &acme.to_string(),
+        &staging.to_string(),
+        "use a staging CA",
+    )?;
+    shows("untrusted certificate", || why("Route/renamed"))?;
+    assert_eq!(served_certificate(NODES[2])?, lasting);
+    Ok(())
 }

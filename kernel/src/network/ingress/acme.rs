@@ -30,6 +30,8 @@ const PROPAGATION: Duration = Duration::from_secs(1);
 const REREGISTRATION: Duration = Duration::from_secs(5);
 /// Lets the cluster keys reach a new member before a record counts as lost.
 const KEY_ARRIVAL: Duration = Duration::from_secs(30);
+const UNTRUSTED: &str = "the CA issued an untrusted certificate, so the trusted one keeps \
+    serving; use a production `acme.directory`, or set `acme.ca` for a private CA";
 
 /// The cluster's CA, with the AgentPool that configures it.
 pub(super) fn issuer(state: &State) -> Option<(ObjectKey, AcmeIssuer)> {
@@ -123,6 +125,7 @@ impl Order {
         let owner = &self.free_owner(&kernel.state(), route);
         let issued = ServerCertificate::from_pem(pem.expose().as_bytes());
         let issued = issued.map_err(|why| format!("the CA's response is unusable: {why}"))?;
+        self.check_trust(kernel, route, &issued).await?;
         let record = AcmeRecord {
             key_id: key_id(&recipient),
             encrypted: encrypt(owner, pem.expose().as_bytes(), recipient).await?,
@@ -134,6 +137,37 @@ impl Order {
             ..AcmeRecord::clone(&account)
         };
         Ok(store(kernel, owner, Some(record)).await?)
+    }
+
+    /// Fails for the hosts that a change of the CA would leave with an untrusted certificate in
+    /// place of a trusted one. Only its own clients need to trust a private CA.
+    async fn check_trust(
+        &self,
+        kernel: &LeaderTerm,
+        route: &ObjectKey,
+        new: &ServerCertificate,
+    ) -> Result<(), AcmeError> {
+        if self.issuer.ca.is_some() {
+            return Ok(());
+        }
+        let state = kernel.state();
+        let (issued, mut causes) = (Issued::new(&state), BTreeMap::new());
+        for host in &self.hosts {
+            if let Some((owner, record, _)) = issued.get(route, host)
+                && record.directory != self.issuer.directory
+                && !new.is_trusted_for(host)
+            {
+                let pem = decrypt(kernel, owner, record).await.map_err(message)?;
+                if ServerCertificate::from_pem(pem.expose()).is_ok_and(|it| it.is_trusted_for(host))
+                {
+                    causes.insert(host.clone(), UNTRUSTED.to_owned());
+                }
+            }
+        }
+        match causes.is_empty() {
+            true => Ok(()),
+            false => Err(AcmeError::InvalidHosts(causes)),
+        }
     }
 
     /// A key under which its certificate replaces none that another host needs.
