@@ -73,6 +73,29 @@ fn a_rule_for_the_ingress_cuts_the_planned_connections_and_admits_nothing_else()
         ensure!(get(web.address.to_string()).is_err());
     }
     assert_eq!(find("web")?.network, web.network);
+
+    let only_own_node = json!({"allowFrom": [{"cidr": format!("{}/32", hosts[1].address())}]});
+    write("client", "machine-1", only_own_node)?;
+    let mut switched = route.clone();
+    switched["rules"][0]["service"] = json!("client");
+    cluster.write("Route", "default", "site", &switched)?;
+    let reports_hold = |args: &[&str]| {
+        let text = cluster.cli.run(args)?.stdout;
+        ensure!(
+            text.contains(&format!("denies the ingress at {}", hosts[0].address())),
+            "{text}"
+        );
+        Ok(())
+    };
+    reports_hold(&["plan", &cluster.repo.path().to_string_lossy()])?;
+    cluster.repo.commit("switch")?;
+    LanCluster::eventually("the switch is held", || reports_hold(&["status"]))?;
+    hosts[0].run(&format!(
+        "busybox wget -Y off -qO- http://{}/hosts",
+        hosts[0].address()
+    ))?;
+
+    cluster.write("Route", "default", "site", &route)?;
     write("web", "machine-0", json!({"allowFrom": []}))?;
     cluster.repo.commit("deny the ingress")?;
     LanCluster::eventually("the Route reports the denial", || {

@@ -13,6 +13,7 @@ pub(crate) mod git_port;
 pub(crate) mod grpc_service;
 pub(crate) mod handlers;
 pub(crate) mod http;
+mod ingress_addresses;
 pub(crate) mod lists;
 #[cfg(feature = "faults")]
 mod next_version;

@@ -14,6 +14,7 @@ use kelson_state::{RowKey, State, report};
 use serde::Serialize;
 use tokio::sync::{mpsc, watch};
 
+use crate::api::ingress_addresses::{ReconcilerRow, changed_routes};
 use crate::api::{served_ports, views};
 use crate::handle::kernel::Kernel;
 use kelson_kernel_raft::ReadError;
@@ -212,6 +213,8 @@ async fn run_watch(
             None => (true, all_keys(&state)),
         };
         add_frameworks(&state, &mut untried, &mut keys);
+        let routes = (wanted.is_brief && !restart && wanted.namespace.is_none())
+            .then(|| changed_routes(before.as_ref(), &state, &keys));
         keys.retain(|key| wanted.matches(&state, key));
         let has_changes = !keys.is_empty();
         if let Some(before) = before.as_ref().filter(|_| !restart) {
@@ -220,6 +223,7 @@ async fn run_watch(
         if wanted.is_brief && !restart && wanted.has("object") {
             let serving = served_ports::changed_objects(before.as_ref(), &state, &keys);
             let mut serving = BTreeSet::from_iter(serving);
+            serving.extend(routes.into_iter().flatten());
             for key in &keys {
                 serving.remove(key);
             }
@@ -432,7 +436,10 @@ fn row(state: &State, key: &RowKey, namespace: Option<&Namespace>, is_brief: boo
     let (name, json) = match key {
         RowKey::Object(name) => {
             let object = state.objects.get(&**name);
-            let json = object.map(|object| to_json(&views::object_row(state, object)));
+            let json = object.map(|object| match namespace.is_none() {
+                true => to_json(&ReconcilerRow::new(state, object)),
+                false => to_json(&views::object_row(state, object)),
+            });
             (name.to_string(), json)
         }
         RowKey::Task(id) => {

@@ -1,6 +1,7 @@
 //! The subset of the kernel's state that planning and drift detection read.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use kelson_model::drift::ManualChanges;
@@ -72,6 +73,9 @@ pub struct ObservedObject {
     /// The names of its ports that have an endpoint that gets traffic.
     #[serde(default)]
     pub served_ports: Vec<String>,
+    /// For a Route: the addresses of each of its ingress nodes, if known.
+    #[serde(default)]
+    pub ingress_addresses: Vec<Vec<IpAddr>>,
 }
 
 impl ObservedObject {
@@ -94,6 +98,7 @@ impl ObservedObject {
             is_word_unknown: true,
             has_left_volumes: false,
             served_ports: Vec::new(),
+            ingress_addresses: Vec::new(),
             image_pins: Default::default(),
             health: Health::Unknown,
         }

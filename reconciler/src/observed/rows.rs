@@ -35,6 +35,13 @@ pub(crate) fn object(json: &str) -> Result<(ObservedObject, bool), RowError> {
         Health::Suspended if !is_complete && !is_requested() => Health::Progressing,
         health => gating_health(&row.key.kind, health, row.reason.as_deref()),
     };
+    let mut ingress_addresses = Vec::new();
+    if row.key.kind == kelson_model::route::ROUTE
+        && let Some(it) =
+            serde_json::from_str::<serde_json::Value>(json)?.get_mut("ingressAddresses")
+    {
+        ingress_addresses = serde_json::from_value(it.take())?;
+    }
     let object = ObservedObject {
         key: row.key,
         labels: row.labels,
@@ -52,6 +59,7 @@ pub(crate) fn object(json: &str) -> Result<(ObservedObject, bool), RowError> {
         is_word_unknown: row.sync == Sync::Unknown,
         has_left_volumes: row.has_left_volumes,
         served_ports: row.served_ports,
+        ingress_addresses,
         image_pins: row.image_pins,
         health,
     };

@@ -154,3 +154,77 @@ fn tcp_listeners_narrow_matches_and_authentication_wait_for_their_new_backend() 
         assert_eq!(world.finish(), ["shop", "-blue"]);
     }
 }
+
+fn protected(name: &str, list: &str) -> File {
+    let spec = "run: {image: a}, ports: [{name: http, containerPort: 80}]";
+    file(
+        "Service",
+        name,
+        "",
+        &format!("{spec}, network: {{allowFrom: [{list}]}}"),
+    )
+}
+
+#[test]
+fn a_backend_takes_traffic_only_if_it_admits_every_ingress() {
+    for (list, admits) in [
+        ("", false),
+        ("{namespace: default}", false),
+        ("{ingress: true, ports: [81, 80/udp]}", false),
+        ("{cidr: 192.0.2.1/32}", false),
+        ("{cidr: 192.0.2.0/24}", true),
+        ("{ingress: true, ports: [80]}", true),
+        ("{ingress: true, ports: [http]}", true),
+    ] {
+        let mut world = switching(&[protected("green", list), route("green", "")]);
+        world.live("shop").ingress_addresses = [1, 2].map(|it| vec![[192, 0, 2, it].into()]).into();
+        let why = world.why("shop");
+        assert_eq!(
+            why.contains("green denies the ingress"),
+            !admits,
+            "{list}: {why}"
+        );
+        assert_eq!(world.pass(), ["green"]);
+        serve(&mut world, "green");
+        if !admits {
+            assert_eq!(world.finish(), NOTHING, "{list}");
+            world.commit_loaded(load_texts(&[
+                protected("green", "{ingress: true}"),
+                route("green", ""),
+            ]));
+            assert_eq!(world.pass(), ["green"]);
+        }
+        assert_eq!(world.finish(), ["shop", "-blue"], "{list}");
+    }
+}
+
+#[test]
+fn a_namespace_list_holds_a_switch_unless_it_denies_the_old_backend_too() {
+    for (list, waits) in [("{ingress: true, ports: [http]}", true), ("", false)] {
+        let files = |port| {
+            load_texts(&[
+                file(
+                    "Namespace",
+                    "default",
+                    "",
+                    &format!("network: {{allowFrom: [{list}]}}"),
+                ),
+                file(
+                    "Service",
+                    "blue",
+                    "",
+                    "run: {image: a}, ports: [{name: http}, {name: next}]",
+                ),
+                rules(&format!("{{path: /, service: blue, port: {port}}}"), ""),
+            ])
+        };
+        let mut world = World::default();
+        world.commit_loaded(files("http"));
+        assert_eq!(world.loaded.faults, []);
+        world.finish();
+        world.live("blue").served_ports = vec!["http".to_owned(), "next".to_owned()];
+        world.commit_loaded(files("next"));
+        assert_eq!(world.why("shop").contains("allowFrom of Namespace"), waits);
+        assert_eq!(world.finish().is_empty(), waits);
+    }
+}

@@ -19,9 +19,10 @@ use crate::support::{accepted, load_with};
 
 /// Service, and a Job that says the same of its tasks.
 static KINDS: LazyLock<Kinds> = LazyLock::new(|| {
+    let schema = serde_json::json!({"$ref": "urn:kelson:template", "properties": {"instances": {"type": "integer", "default": 1}}});
     let kind = |name: &str| KindDescription {
         kind: name.to_owned(),
-        schema: serde_json::from_str(include_str!("../fixtures/service.schema.json")).unwrap(),
+        schema: schema.clone(),
         templates: vec![String::new()],
         count: None,
     };

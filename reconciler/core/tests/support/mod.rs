@@ -112,6 +112,7 @@ pub(crate) fn accepted(object: &DesiredObject) -> ObservedObject {
         is_word_unknown: false,
         has_left_volumes: false,
         served_ports: Vec::new(),
+        ingress_addresses: Vec::new(),
         image_pins: Default::default(),
         good_generation: 0,
         health: kelson_model::object::Health::Healthy,

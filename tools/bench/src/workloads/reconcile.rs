@@ -400,6 +400,7 @@ fn accepted(wish: &DesiredObject) -> ObservedObject {
         is_word_unknown: false,
         has_left_volumes: false,
         served_ports: Vec::new(),
+        ingress_addresses: Vec::new(),
         image_pins: Default::default(),
         good_generation: 0,
         health: Health::Healthy,

@@ -1,8 +1,10 @@
-//! Makes a Route keep a backend that serves until its replacement is ready.
+//! Makes a Route keep a backend that serves until its replacement is ready and admits the ingress.
 //!
 //! The Route's update waits for the new backend, and the old backend's deletion or scaling to zero
 //! waits for the Route. No wait is added that would form a cycle with `dependsOn`.
 
+use core::cell::LazyCell;
+use core::net::IpAddr;
 use std::collections::{BTreeMap, BTreeSet};
 
 use kelson_model::object::{Health, ObjectKey};
@@ -10,9 +12,10 @@ use kelson_model::route::{Backend, RouteSpec, Rule};
 use kelson_model::spec::Spec;
 
 use super::graph::{ObjectState, ReleaseGraph, is_change};
+use super::ingress_policy::InboundLists;
 use crate::manifest::{Kinds, LoadedCommit};
 use crate::observed::{Observed, ObservedObject};
-use crate::plan::model::Step;
+use crate::plan::model::{Step, StepKind};
 
 /// Requests that a Route's update moves from a backend that serves them to another one.
 pub(super) struct Switch<'a> {
@@ -23,6 +26,8 @@ pub(super) struct Switch<'a> {
     port: String,
     /// Whether the new backend declares that port.
     has_port: bool,
+    /// Why the new backend denies an ingress that the old one admits.
+    denial: Option<String>,
 }
 
 /// Finds the switches that a plan's steps make.
@@ -33,6 +38,13 @@ pub(super) fn switches<'a>(
     kinds: &Kinds,
 ) -> Vec<Switch<'a>> {
     let wanted = |key: &ObjectKey| loaded.object(key).map(|it| &it.desired);
+    let by_object = LazyCell::new(|| BTreeMap::from_iter(steps.iter().map(|it| (&it.object, it))));
+    let live = |key: &ObjectKey| observed.get(key).map(|it| &it.spec);
+    let planned = |key: &ObjectKey| match by_object.get(key) {
+        Some(step) if is_change(step) => wanted(key).map(|it| &it.spec),
+        Some(step) if step.kind == StepKind::Delete && step.held.is_none() => None,
+        _ => live(key),
+    };
     let mut found = Vec::new();
     for step in steps
         .iter()
@@ -72,7 +84,23 @@ pub(super) fn switches<'a>(
             let is_rename = former.as_ref() == Some(&old.key)
                 || old.lifecycle.previous_key(&old.key).as_ref() == Some(&new);
             if !is_rename || observed.contains_key(&new) || wanted(&old.key).is_some() {
+                let old_lists = InboundLists::new(&old.key, &from.port, kinds, live);
+                let new_lists = InboundLists::new(&new, &to.port, kinds, planned);
+                let denial = ingresses(before, &after.spec)
+                    .into_iter()
+                    .filter(|it| old_lists.denied_by(it).is_none())
+                    .find_map(|addresses| {
+                        let owner = new_lists.denied_by(addresses)?;
+                        let place = addresses
+                            .first()
+                            .map(|it| format!(" at {it}"))
+                            .unwrap_or_default();
+                        Some(format!(
+                            "network.allowFrom of {owner} denies the ingress{place}"
+                        ))
+                    });
                 found.push(Switch {
+                    denial,
                     route: route.clone(),
                     old,
                     has_port: ports(&new).is_some_and(|it| it.contains(&to.port)),
@@ -82,7 +110,18 @@ pub(super) fn switches<'a>(
             }
         }
     }
+    // A Route reports its last wait, and a denial does not end by itself.
+    found.sort_by_key(|it| it.denial.is_some());
     found
+}
+
+/// The addresses of each ingress of an updated Route. One empty list means unknown.
+fn ingresses<'a>(route: &'a ObservedObject, after: &Spec) -> Vec<&'a [IpAddr]> {
+    let is_same_pool = route.spec.pointer("/ingressPool") == after.pointer("/ingressPool");
+    match is_same_pool && !route.ingress_addresses.is_empty() {
+        true => route.ingress_addresses.iter().map(Vec::as_slice).collect(),
+        false => vec![&[]],
+    }
 }
 
 /// Pairs the backends of each match or TCP port with those that get its traffic only afterwards.
@@ -225,7 +264,8 @@ fn order_after(
 }
 
 impl<'a> Switch<'a> {
-    /// Makes the Route wait, unless the new backend is ready or its `dependsOn` names it.
+    /// Makes the Route wait, unless the new backend is ready or its `dependsOn` names it. A denial
+    /// holds it in both cases.
     fn await_new(
         &self,
         graph: &mut ReleaseGraph<'a>,
@@ -241,7 +281,7 @@ impl<'a> Switch<'a> {
             .any(|(on, _)| *on == new);
         let node = graph.get(new)?;
         let is_ready = !node.state.is_pending() && node.live.is_some_and(|it| self.is_ready(it));
-        if is_ready || is_explicit {
+        if self.denial.is_none() && (is_ready || is_explicit) {
             return None;
         }
         order_after(graph, dependents, route, new)?;
@@ -252,6 +292,11 @@ impl<'a> Switch<'a> {
         );
         if !self.has_port {
             note.push_str(", but no manifest declares that port");
+        } else if let Some(denial) = &self.denial {
+            note = format!(
+                "; it forwards to {} while {denial}: add {{ingress: true}} for port {port:?}",
+                old.key.name
+            );
         }
         graph.node_mut(route)?.new_backend = Some((new, note));
         Some(())

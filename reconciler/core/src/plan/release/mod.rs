@@ -17,6 +17,7 @@ mod chain;
 mod confirmation;
 mod graph;
 mod hooks;
+mod ingress_policy;
 mod partition;
 mod policy_peers;
 mod waits;
