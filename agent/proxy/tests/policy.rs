@@ -417,8 +417,45 @@ fn rules_and_connections_survive_a_firewall_reload_and_the_exit_of_their_owner()
         ]
     );
     world.enforcer = Enforcer::new(Path::new("/nonexistent"), None, Catalog::default());
+    sh("nft flush ruleset");
+    assert!(holds(&world));
+    assert!(world.network.repair().unwrap());
     world.network = Network::new(Path::new("/nonexistent"), None, Subnet::default());
     assert!(holds(&world));
+
+    // Without the agent, a reload closes the host ports.
+    sh("nft flush ruleset");
+    let reaches_db = |client: usize| {
+        dial(
+            &world.tasks[client].0,
+            None,
+            Tcp,
+            ([10, 216, 0, 2], 5432).into(),
+        )
+        .is_some()
+    };
+    assert!(reaches_db(1) && !reaches_db(3));
+    let bind = |task: usize, address| {
+        world.tasks[task]
+            .0
+            .enter(|| UdpSocket::bind(address))
+            .unwrap()
+            .unwrap()
+    };
+    world.tasks[3]
+        .0
+        .enter(|| sh("busybox ip addr add 10.216.0.3/32 dev lo"))
+        .unwrap();
+    let server = bind(0, "10.216.0.2:9001");
+    server.set_read_timeout(Some(DEADLINE)).unwrap();
+    for (task, source) in [(3, "10.216.0.3:3"), (1, "10.216.0.3:1")] {
+        bind(task, source).send_to(b"x", "10.216.0.2:9001").unwrap();
+    }
+    assert_eq!(
+        server.recv_from(&mut [0]).unwrap().1.port(),
+        1,
+        "a forged source is dropped"
+    );
 }
 
 #[test]

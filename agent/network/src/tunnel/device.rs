@@ -43,7 +43,7 @@ impl Tunnel {
     pub fn new(data_dir: &Path) -> Result<Self, NetworkError> {
         let table = table_name(data_dir);
         Ok(Self {
-            rules: Ruleset::watch(&table, BACKLOG)?,
+            rules: Ruleset::watch(&table, BACKLOG)?.persistent(data_dir),
             table,
             filtered: None,
             linked: None,

@@ -43,7 +43,8 @@ pub(super) fn name_for(prefix: &str, meaning: &impl Debug) -> String {
 /// Defines the table without tasks.
 ///
 /// Source translation precedes that of the tunnel, and destination translation follows that of
-/// virtual IPs.
+/// virtual IPs. Identities rest on source addresses, so `sources` repeats the checks of the agent's
+/// table, which a firewall reload deletes while the agent is down.
 pub(super) fn define(table: &str) -> String {
     let (ingress, probe, cut) = (Origin::Ingress.bit(), Origin::Probe.bit(), TrackedFlow::CUT);
     // The first pattern includes the second.
@@ -82,6 +83,13 @@ pub(super) fn define(table: &str) -> String {
             chain inbound {{
                 jump paused
                 ip daddr vmap @servers
+            }}
+            chain sources {{
+                type filter hook prerouting priority -150
+                ct state established,related accept
+                iifname != {veth} accept
+                ip daddr 127.0.0.0/8 drop
+                iifname != {tunnel} fib saddr . iif oif missing drop
             }}
             chain forward {{
                 type filter hook forward priority -10

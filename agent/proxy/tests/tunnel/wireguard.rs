@@ -4,6 +4,7 @@ use std::io::Read as _;
 use std::net::{TcpListener, UdpSocket};
 
 use kelson_agent_network::Sandbox;
+use kelson_agent_proxy::TunnelKeeper;
 use kelson_model::task_network::{Encryption, NetworkSettings};
 use kelson_testkit::vm::{Vm, is_guest};
 use rustix::net::sockopt::set_socket_recv_buffer_size_force;
@@ -64,6 +65,8 @@ fn assert_every_path([one, other, _]: &[Host; 3], is_clear: bool) {
     }
 }
 
+const PROXY_DOWN: &str = "nft flush ruleset # while the proxy is down";
+
 #[test]
 #[ignore = "boots a virtual machine: cargo xtask test --suite vm"]
 fn in_a_vm_a_packet_capture_shows_no_task_traffic_in_clear_text() {
@@ -109,9 +112,14 @@ fn in_a_vm_a_packet_capture_shows_no_task_traffic_in_clear_text() {
 
     for damage in [
         "nft flush ruleset",
+        PROXY_DOWN,
         "busybox ip rule del pref 90",
         &format!("busybox ip link del {DEVICE}"),
     ] {
+        if damage == PROXY_DOWN {
+            let [one, ..] = &mut hosts;
+            one.keeper = TunnelKeeper::new(one.directory.path(), one.catalog.clone());
+        }
         let [one, other, rootless] = &hosts;
         one.run(damage);
         let send_all = || {
