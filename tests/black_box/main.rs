@@ -42,6 +42,7 @@ mod pipelines;
 mod placement;
 mod policy_change;
 mod policy_matrix;
+mod policy_restore;
 mod priorities;
 mod recovery;
 mod releases;

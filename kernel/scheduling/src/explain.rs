@@ -280,6 +280,9 @@ pub fn explain_from_snapshot(
     lines.extend(kelson_state::report::explain_node_conditions(state, object));
     lines.extend(kelson_state::policy::explain_unprotected(state, object));
     lines.extend(kelson_state::policy::explain_denied_client(state, object));
+    lines.extend(kelson_state::policy::explain_pending_revocation(
+        state, object,
+    ));
     lines.extend(kelson_state::policy::explain_ineffective_rule(
         state, object,
     ));

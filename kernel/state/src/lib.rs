@@ -46,6 +46,7 @@ pub mod network_faults;
 pub mod object;
 pub mod placement;
 pub mod policy;
+mod policy_history;
 mod port_allocation;
 pub mod record;
 mod reply;

@@ -385,11 +385,12 @@ impl Object {
             restart,
         }));
         let good = self.good_generation;
+        let pinned = crate::policy_history::pinned_generations(self);
         let mut surplus = self.history.len().saturating_sub(RETAINED_GENERATIONS);
         self.history.retain(|generation| {
             let is_old = surplus > 0;
             surplus = surplus.saturating_sub(1);
-            !is_old || generation.number == good
+            !is_old || generation.number == good || pinned.contains(&generation.number)
         });
     }
 }

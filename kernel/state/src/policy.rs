@@ -3,20 +3,20 @@
 use core::net::IpAddr;
 use std::collections::BTreeSet;
 
-use kelson_model::id::AgentId;
+use kelson_model::id::{AgentId, TaskId};
 use kelson_model::namespace::declared_namespace;
 use kelson_model::node_health::{ConditionKind, NodeCondition};
 use kelson_model::object::Namespace;
 use kelson_model::policy::{ENFORCEMENT_PROBLEM, Peer};
 use kelson_model::policy_check::{Identity, Owner, TaskPort};
-use kelson_model::task_network::ROUTED;
+use kelson_model::task_network::{Block, ROUTED};
 use kelson_model::template::{Port, TaskTemplate};
 use kelson_model::view::Explanation;
 
 use crate::endpoints::{ip_of, main_of, ports_of};
 use crate::object::Object;
 use crate::record::Agent;
-use crate::state::State;
+use crate::state::{State, parse_task_name};
 use crate::tasks::TaskRef;
 
 /// The identity of a live task.
@@ -25,13 +25,7 @@ pub fn identity_of(state: &State, task: TaskRef<'_>) -> Option<Identity> {
         .object_of(task.workload())
         .filter(|_| !task.state().is_terminal())?;
     let address = state.task_address(task.id());
-    // A sidecar stays protected after its main task has terminated.
-    let group = address
-        .into_iter()
-        .flat_map(|_| main_of(state, task).into_iter().chain([task]));
-    let owners: BTreeSet<Owner> = group
-        .flat_map(|it| state.policy_owners(object, it.template(), it.template_id()))
-        .collect();
+    let owners = owners_of_task(state, object, task, Some(&group_templates(state, task)));
     let ports = ports_of(object, task).into_iter().map(|it| TaskPort {
         name: it.name,
         protocol: it.protocol,
@@ -57,6 +51,84 @@ pub fn identity_of(state: &State, task: TaskRef<'_>) -> Option<Identity> {
         ports,
         is_protected: state.restricts_inbound(&owners),
         owners,
+    })
+}
+
+/// The IDs of the templates of a task, its main task and its sidecars.
+fn group_templates(state: &State, task: TaskRef<'_>) -> Vec<u64> {
+    let address = state.task_address(task.id());
+    let group = address.into_iter().flat_map(|it| state.tasks_at(it));
+    let group = group.filter_map(|it| state.tasks.get(it));
+    let main = address.and_then(|_| main_of(state, task));
+    group
+        .map(TaskRef::template_id)
+        .chain(main.map(TaskRef::template_id))
+        .collect()
+}
+
+fn owners_of_task(
+    state: &State,
+    object: &Object,
+    task: TaskRef<'_>,
+    group: Option<&[u64]>,
+) -> BTreeSet<Owner> {
+    let address = state.task_address(task.id());
+    // A sidecar stays protected after its main task has terminated.
+    address
+        .into_iter()
+        .flat_map(|_| main_of(state, task).into_iter().chain([task]))
+        .flat_map(|it| state.owners_in_group(object, (it.template(), it.template_id()), group))
+        .collect()
+}
+
+/// The identity of a live task, with the lists of the task that will replace it.
+pub fn identity_after_rollout(state: &State, task: TaskRef<'_>) -> Option<Identity> {
+    let owners = owners_of_task(state, state.object_of(task.workload())?, task, None);
+    Some(Identity {
+        is_protected: state.restricts_inbound(&owners),
+        owners,
+        ..identity_of(state, task)?
+    })
+}
+
+/// The identity of an unmanaged task for its peers. Only its node knows its own lists and its host
+/// ports. It has none if its address could be another task's.
+pub fn unmanaged_identity(state: &State, task: TaskId) -> Option<Identity> {
+    let address = state.task_address(task)?;
+    let (agent, reported) = state
+        .unknown_tasks
+        .iter()
+        .find(|it| it.1.contains_key(&task))?;
+    let workload_of = |id: TaskId| Some(parse_task_name(reported.get(&id)?)?.0);
+    let workload = workload_of(task)?;
+    if !state.blocks_of(*agent).contains(&Block::of(address))
+        || state
+            .tasks_at(address)
+            .any(|it| workload_of(it).as_ref() != Some(&workload))
+    {
+        return None;
+    }
+    let object = state.objects.get(&workload);
+    let templates = object.into_iter().flat_map(|it| it.newest_templates());
+    let ports = Vec::from_iter(templates.flat_map(|it| &it.ports).filter_map(|it| {
+        Some(TaskPort {
+            name: it.name.clone(),
+            protocol: it.protocol.unwrap_or_default(),
+            bound: it.container_port?,
+            host: 0,
+            service: it.virtual_port(),
+        })
+    }));
+    let owners = state.namespace_owners(&workload.namespace).collect();
+    Some(Identity {
+        task,
+        workload,
+        agent: *agent,
+        node: None,
+        address: Some(address),
+        ports,
+        owners,
+        is_protected: false,
     })
 }
 
@@ -163,6 +235,26 @@ pub fn explain_unprotected(state: &State, object: &Object) -> Option<Explanation
         );
         Some(line("PolicyNotEnforced", message))
     })
+}
+
+/// Explains that old tasks are allowed more than the newest lists say.
+pub fn explain_pending_revocation(state: &State, object: &Object) -> Option<Explanation> {
+    let workload = object.workload.filter(|_| !object.is_removed)?;
+    object
+        .newest_templates()
+        .find_map(|it| it.network.policy())?;
+    let mut seen = BTreeSet::new();
+    let task = state.live_tasks_of(workload).find(|task| {
+        let group = group_templates(state, *task);
+        seen.insert((task.template(), group.clone()))
+            && owners_of_task(state, object, *task, Some(&group))
+                != owners_of_task(state, object, *task, None)
+    })?;
+    let message = format!(
+        "old tasks, such as {}, keep the access that the new allow lists revoke until they are replaced; to revoke it now, commit the lists with the previous version",
+        task.name()
+    );
+    Some(line("RevocationPending", message))
 }
 
 /// Explains a rule of an object that allows less than it appears to.

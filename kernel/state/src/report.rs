@@ -34,7 +34,10 @@ use self::conditions::{explain_failing_checks, explain_reservations, explain_und
 use crate::command::built_in_conflict;
 use crate::lifecycle::{deletion_blocker, task_blocking_removal};
 use crate::object::{Object, references_component};
-use crate::policy::{explain_denied_client, explain_ineffective_rule, explain_unprotected};
+use crate::policy::{
+    explain_denied_client, explain_ineffective_rule, explain_pending_revocation,
+    explain_unprotected,
+};
 use crate::state::{Losses, State, counts_first_only, desired_count};
 use crate::tasks::TaskRef;
 
@@ -306,6 +309,14 @@ pub fn object_status(state: &State, object: &Object) -> ObjectStatus {
             reported(&object.status.message),
             Some(object.status.rollout),
         )
+    };
+    // It matters most when a rollout has failed, so no other reason hides it.
+    let (reason, message) = match explain_pending_revocation(state, object) {
+        Some(it) => {
+            let parts = Vec::from_iter(message.into_iter().chain([it.message]));
+            (reason.or(Some(it.reason)), Some(parts.join("; ")))
+        }
+        None => (reason, message),
     };
     ObjectStatus {
         kind: object.key.kind.clone(),

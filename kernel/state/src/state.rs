@@ -79,6 +79,7 @@ use self::request_dedup::ClientIndex;
 pub use self::restart_policies::RestartPolicies;
 use self::shared::Shared;
 pub use self::start_holds::StartHold;
+pub(crate) use self::start_holds::parse_task_name;
 use self::task_addresses::AddressIndex;
 use self::task_index::TaskIndex;
 use self::virtual_ips::ServiceIndex;

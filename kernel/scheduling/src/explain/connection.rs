@@ -10,13 +10,14 @@ use kelson_model::id::{AgentId, TaskId};
 use kelson_model::node_health::ConditionKind;
 use kelson_model::object::Namespace;
 use kelson_model::policy::{Direction, RulePort};
-use kelson_model::policy_check::{Connection, Flow, Identity, Listener, TaskPort, Verdict};
+use kelson_model::policy_check::{Connection, Flow, Identity, Listener, Owner, TaskPort, Verdict};
 use kelson_model::template::{DnsMode, Protocol};
 use kelson_model::view::Explanation;
 use kelson_state::endpoints::{Readiness, explain_endpoints, host_of, ip_of, slot_of};
 use kelson_state::object::Object;
 use kelson_state::policy::{
-    SAME_NODE, explain_unprotected, identity_of, is_on_tunnel, tasks_behind,
+    SAME_NODE, explain_pending_revocation, explain_unprotected, identity_of, is_on_tunnel,
+    tasks_behind,
 };
 use kelson_state::report::{condition_row, network_condition_of};
 use kelson_state::{State, TaskRef};
@@ -87,8 +88,19 @@ pub fn explain_connection(
         servers.iter().for_each(|it| trace.follow(&client, it));
     }
     let Trace {
-        mut broken, passed, ..
+        mut broken,
+        mut passed,
+        ..
     } = trace;
+    let server = servers
+        .first()
+        .and_then(|it| state.objects.get(&it.task.as_ref()?.workload));
+    let server = server.filter(|it| state.is_visible(&it.key.namespace));
+    for end in [object].into_iter().chain(server.map(|it| &**it)) {
+        if let Some(it) = explain_pending_revocation(state, end) {
+            add(&mut passed, &it.reason, it.message);
+        }
+    }
     let is_reachable = broken.is_empty();
     if is_reachable {
         add(
@@ -536,7 +548,14 @@ impl Trace<'_> {
                 Verdict::Undeclared => (&mut self.broken, "PortClosed".to_owned()),
             };
             let message = match is_visible || *verdict == Verdict::Undeclared {
-                true => verdict.to_string(),
+                true => match verdict {
+                    // Its index is not that of any manifest.
+                    Verdict::Allowed(_, owner @ Owner::RemovedTemplate(..), _, peer) => format!(
+                        "network.{} of the old tasks of {owner} matches: {{{peer}}}",
+                        direction.field()
+                    ),
+                    _ => verdict.to_string(),
+                },
                 false => "by a network policy of another namespace".to_owned(),
             };
             add(lines, &reason, message);

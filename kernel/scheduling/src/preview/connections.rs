@@ -16,7 +16,8 @@ use kelson_state::State;
 use kelson_state::endpoints::ip_of;
 use kelson_state::object::Object;
 use kelson_state::policy::{
-    explain_denied_client, explain_ineffective_rule, explain_unprotected, identity_of, owners_of,
+    explain_denied_client, explain_ineffective_rule, explain_pending_revocation,
+    explain_unprotected, identity_after_rollout, identity_of, owners_of,
 };
 
 use super::Fork;
@@ -65,8 +66,17 @@ impl PolicyImpact {
                 .flat_map(|it| it.newest_templates());
             Vec::from_iter(templates.flat_map(|it| it.ports.clone()))
         };
+        let ends_retention = |key: &ObjectKey| {
+            let both = before.objects.get(key).zip(after.objects.get(key));
+            both.is_some_and(|(old, new)| {
+                old.generation != new.generation
+                    && explain_pending_revocation(&before, old).is_some()
+            })
+        };
         let changed = given().chain(below).filter(|it| {
-            lists(&before, it) != lists(&after, it) || ports(&before, it) != ports(&after, it)
+            lists(&before, it) != lists(&after, it)
+                || ports(&before, it) != ports(&after, it)
+                || ends_retention(it)
         });
         let visible = changed
             .chain(&request.prune)
@@ -108,6 +118,7 @@ impl PolicyImpact {
                     explain_unprotected,
                     explain_denied_client,
                     explain_ineffective_rule,
+                    explain_pending_revocation,
                 ]
                 .map(|it| it(&self.after, object));
                 found.into_iter().flatten().map(|it| PolicyWarning {
@@ -121,7 +132,9 @@ impl PolicyImpact {
 
     /// Judges the flows that agents have reported, each with its count.
     pub fn cuts(&self, flows: &[(AgentId, Flow, u64)]) -> Vec<CutConnection> {
-        let [before, after] = [&self.before, &self.after].map(|it| directory(it, flows));
+        let [now, later] = [false, true].map(|is_replaced| {
+            [&self.before, &self.after].map(|it| directory(it, flows, is_replaced))
+        });
         let mut counts = BTreeMap::<CutConnection, u64>::new();
         let nodes = BTreeSet::from_iter(self.after.agents.values().filter_map(|it| ip_of(it)));
         // Connections are still tracked after one of their tasks has stopped.
@@ -136,16 +149,20 @@ impl PolicyImpact {
             {
                 continue;
             }
-            let connection = after.connection(*flow);
+            let connection = now[1].connection(*flow);
             // Both nodes track a connection. It counts at the first that would cut it.
-            let Some((subject, message)) =
-                denial(&self.after, connection, &nodes).filter(|it| it.0 == *agent)
-            else {
+            let new_denial = |[before, after]: &[Directory; 2]| {
+                let new = denial(&self.after, after.connection(*flow), &nodes)?;
+                let old = denial(&self.before, before.connection(*flow), &nodes);
+                old.is_none_or(|it| it.0 != new.0).then_some(new)
+            };
+            let Some((subject, message)) = new_denial(&now).or_else(|| {
+                let (subject, why) = new_denial(&later)?;
+                Some((subject, format!("once the old tasks are replaced, {why}")))
+            }) else {
                 continue;
             };
-            let is_new = denial(&self.before, before.connection(*flow), &nodes)
-                .is_none_or(|it| it.0 != subject);
-            if !is_new
+            if subject != *agent
                 || connection
                     .client
                     .is_some_and(|it| is_removed(&self.after, it))
@@ -248,8 +265,13 @@ fn closure(
     }
 }
 
-/// Indexes the tasks that the flows can involve.
-fn directory(state: &State, flows: &[(AgentId, Flow, u64)]) -> Directory {
+/// Indexes the tasks that the flows can involve, with their own lists or their replacements'.
+fn directory(state: &State, flows: &[(AgentId, Flow, u64)], is_replaced: bool) -> Directory {
+    let identity = if is_replaced {
+        identity_after_rollout
+    } else {
+        identity_of
+    };
     let addresses = BTreeSet::from_iter(
         flows
             .iter()
@@ -266,6 +288,6 @@ fn directory(state: &State, flows: &[(AgentId, Flow, u64)]) -> Directory {
     let tasks = BTreeSet::from_iter(direct.chain(hosted.map(|it| it.id())));
     let tasks = tasks
         .into_iter()
-        .filter_map(|it| identity_of(state, state.tasks.get(it)?));
+        .filter_map(|it| identity(state, state.tasks.get(it)?));
     Directory::new(&Vec::from_iter(tasks))
 }

@@ -2,6 +2,9 @@
 //!
 //! An agent gets the policies of its own containers, the tasks of their namespaces and of those
 //! that the policies name, and the tasks with inbound lists, whose host ports it redirects.
+//!
+//! An agent keeps its own records of its unmanaged tasks. The kernel does not know whom their lists
+//! name, so that agent gets all other tasks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,7 +17,7 @@ use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::policy::{Peer, Policy};
 use kelson_model::policy_check::{Identity, Owner, PolicyChange};
 use kelson_state::endpoints::ip_of;
-use kelson_state::policy::identity_of;
+use kelson_state::policy::{identity_of, unmanaged_identity};
 use kelson_state::{RowKey, State};
 
 use super::catalog::changed_keys;
@@ -29,6 +32,8 @@ pub(super) struct PolicyIndex {
     by_namespace: OrdSet<(Namespace, TaskId)>,
     /// The tasks with addresses.
     by_agent: OrdSet<(AgentId, TaskId)>,
+    /// With or without an identity.
+    unmanaged: OrdSet<(AgentId, TaskId)>,
     /// With the number of tasks that use each.
     policies: OrdMap<Owner, (Arc<Policy>, usize)>,
 }
@@ -65,12 +70,24 @@ impl PolicyIndex {
             ),
         }
         let (mut has_changed, mut owners) = (false, BTreeSet::new());
+        if old.is_none_or(|it| !it.unknown_tasks.ptr_eq(&state.unknown_tasks)) {
+            let all = state.unknown_tasks.iter();
+            let all = all.flat_map(|(agent, tasks)| tasks.keys().map(move |it| (*agent, *it)));
+            let new: OrdSet<(AgentId, TaskId)> = all
+                .filter(|it| state.task_address(it.1).is_some())
+                .collect();
+            tasks.extend(self.unmanaged.iter().chain(&new).map(|it| it.1));
+            has_changed = new != self.unmanaged;
+            self.unmanaged = new;
+        }
         for id in tasks {
             let task = state
                 .tasks
                 .get(id)
                 .filter(|it| !it.port_numbers().is_empty() || state.task_address(id).is_some());
-            let new = task.and_then(|it| identity_of(state, it));
+            let new = task
+                .and_then(|it| identity_of(state, it))
+                .or_else(|| unmanaged_identity(state, id));
             owners.extend(new.iter().flat_map(|it| it.owners.iter().cloned()));
             if self.tasks.get(&id).map(AsRef::as_ref) != new.as_ref() {
                 self.set(id, new);
@@ -90,7 +107,13 @@ impl PolicyIndex {
 
     fn affected(&self, old: &State, state: &State, row: &RowKey, tasks: &mut BTreeSet<TaskId>) {
         match row {
-            RowKey::Task(task) => tasks.extend([*task]),
+            RowKey::Task(task) => {
+                tasks.insert(*task);
+                // An identity depends on the other holders of its address.
+                if let Some(address) = old.task_address(*task).xor(state.task_address(*task)) {
+                    tasks.extend(state.tasks_at(address));
+                }
+            }
             RowKey::Agent(id) => {
                 let address = |it: &State| ip_of(it.agents.get(id)?);
                 if address(old) != address(state) {
@@ -109,6 +132,8 @@ impl PolicyIndex {
                     && let Some(workload) = state.objects.get(key).and_then(|it| it.workload)
                 {
                     tasks.extend(state.live_tasks_of(workload).map(|it| it.id()));
+                    let unmanaged = self.unmanaged.iter().filter_map(|it| self.tasks.get(&it.1));
+                    tasks.extend(unmanaged.filter(|it| it.workload == *key).map(|it| it.task));
                 }
             }
             RowKey::Framework(_) | RowKey::Source(_) | RowKey::Drift | RowKey::Event(..) => {}
@@ -143,6 +168,7 @@ impl PolicyIndex {
 pub(super) struct PolicyFeed {
     tasks: OrdMap<TaskId, Arc<Identity>>,
     namespaces: BTreeSet<Namespace>,
+    unmanaged: BTreeSet<TaskId>,
     policies: BTreeMap<Owner, Arc<Policy>>,
 }
 
@@ -170,16 +196,31 @@ impl PolicyFeed {
                 .get(owner)
                 .is_some_and(|it| Arc::ptr_eq(&it.0, policy))
         };
-        let old = (ids.iter().any(is_own) || !self.policies.iter().all(is_current))
-            .then(|| self.resubscribe(index, agent));
+        let old = (ids.iter().any(is_own)
+            || !self.policies.iter().all(is_current)
+            || !tasks_under(&index.unmanaged, &agent).eq(self.unmanaged.iter().copied()))
+        .then(|| self.resubscribe(index, agent));
         let old = old.as_ref().unwrap_or(self);
         for namespace in old.namespaces.symmetric_difference(&self.namespaces) {
             ids.extend(tasks_under(&index.by_namespace, namespace));
         }
-        let [mut remote, mut own, mut removed]: [Vec<PolicyChange>; 3] = Default::default();
+        if old.unmanaged.is_empty() != self.unmanaged.is_empty() {
+            ids.extend(index.tasks.keys().copied());
+        }
+        // An old task moves to the lists that it keeps before those of its template change.
+        let is_kept = |it: &Owner| matches!(it, Owner::RemovedTemplate(..));
+        let [mut remote, mut outdated, mut own, mut removed]: [Vec<PolicyChange>; 4] =
+            Default::default();
         for id in ids {
             match index.tasks.get(&id).filter(|it| self.wants(it)) {
                 new if new == old_tasks.get(&id).filter(|it| old.wants(it)) => {}
+                Some(new)
+                    if new.agent == agent
+                        && old_tasks.contains_key(&id)
+                        && new.owners.iter().any(is_kept) =>
+                {
+                    outdated.push(PolicyChange::PutTask(Arc::clone(new)));
+                }
                 Some(new) if new.agent == agent => own.push(PolicyChange::PutTask(Arc::clone(new))),
                 Some(new) => remote.push(PolicyChange::PutTask(Arc::clone(new))),
                 None => removed.push(PolicyChange::RemoveTask(id)),
@@ -189,7 +230,11 @@ impl PolicyFeed {
             .policies
             .iter()
             .filter(|(owner, it)| old.policies.get(*owner) != Some(*it));
-        let put = put.map(|(owner, it)| PolicyChange::PutPolicy(owner.clone(), Policy::clone(it)));
+        let (changed, added): (Vec<_>, Vec<_>) =
+            put.partition(|it| old.policies.contains_key(it.0));
+        let put = |(owner, it): (&Owner, &Arc<Policy>)| {
+            PolicyChange::PutPolicy(owner.clone(), Policy::clone(it))
+        };
         let unused = old
             .policies
             .keys()
@@ -198,7 +243,9 @@ impl PolicyFeed {
         changes.extend(
             remote
                 .into_iter()
-                .chain(put)
+                .chain(added.into_iter().map(put))
+                .chain(outdated)
+                .chain(changed.into_iter().map(put))
                 .chain(own)
                 .chain(removed)
                 .chain(unused)
@@ -207,6 +254,9 @@ impl PolicyFeed {
     }
 
     fn wants(&self, task: &Identity) -> bool {
+        if !self.unmanaged.is_empty() {
+            return !self.unmanaged.contains(&task.task);
+        }
         task.is_protected
             || task
                 .workload
@@ -221,6 +271,7 @@ impl PolicyFeed {
             self,
             Self {
                 tasks: index.tasks.clone(),
+                unmanaged: tasks_under(&index.unmanaged, &agent).collect(),
                 ..Self::default()
             },
         );

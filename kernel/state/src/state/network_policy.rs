@@ -1,6 +1,6 @@
 //! Which allow lists apply to a template, and where its tasks can therefore run.
 //!
-//! The lists are those of the newest generation, so a change applies to all tasks immediately.
+//! The lists are those of the newest generation, plus what `policy_history.rs` lets old tasks keep.
 //! *Guarantees*: no task with a list is launched on an agent that cannot enforce it.
 
 use std::sync::Arc;
@@ -16,16 +16,10 @@ use kelson_model::view::Explanation;
 
 use super::State;
 use crate::object::{Generation, Object};
+use crate::policy_history::{during_rollout, has_lists, last_with};
 
-/// The newest generation that has a template, and its index there.
-fn find_by_id(object: &Object, id: u64) -> Option<(&Generation, usize)> {
-    object.history.iter().rev().find_map(|it| {
-        Some((
-            it.as_ref(),
-            it.template_ids.iter().position(|it| *it == id)?,
-        ))
-    })
-}
+/// The number in an [`Owner::RemovedTemplate`] is its generation times this, plus its index there.
+const GENERATION_STRIDE: u64 = 1000;
 
 impl State {
     /// The lists of a Namespace or a template, if it has any.
@@ -43,9 +37,21 @@ impl State {
                 .nth(*index as usize)?
                 .network
                 .policy(),
-            Owner::RemovedTemplate(key, id) => {
-                let (generation, index) = find_by_id(self.objects.get(key)?, *id)?;
-                generation.templates.get(index)?.network.policy()
+            Owner::RemovedTemplate(key, number) => {
+                let object = self.objects.get(key)?;
+                let generation = object.generation_of(number / GENERATION_STRIDE)?;
+                let index = u32::try_from(number % GENERATION_STRIDE).ok()?;
+                let old = generation.templates.get(index as usize)?;
+                let id = *generation.template_ids.get(index as usize)?;
+                match self.successor_of(object, index, id) {
+                    Some(it) => during_rollout(
+                        object,
+                        generation.number,
+                        old,
+                        object.newest_templates().nth(it)?,
+                    ),
+                    None => old.network.policy(),
+                }
             }
         }
     }
@@ -93,16 +99,40 @@ impl State {
 
     /// The policies of the tasks that are launched from the template with this index and ID.
     pub fn policy_owners(&self, object: &Object, template: u32, id: u64) -> Vec<Owner> {
-        let mut retained = object.history.iter().flat_map(|it| &it.templates);
-        let own = retained.any(|it| it.network.policy().is_some()).then(|| {
-            match self
-                .successor_of(object, template, id)
-                .and_then(|it| u32::try_from(it).ok())
-            {
-                Some(index) => Owner::Template(object.key.clone(), index),
-                None => Owner::RemovedTemplate(object.key.clone(), id),
-            }
-        });
+        self.owners_in_group(object, (template, id), Some(&[id]))
+    }
+
+    /// The same for a task whose group runs the templates with the IDs in `group`, so that a change
+    /// of any of them replaces it. Without a group, the policies of the task that replaces it.
+    pub(crate) fn owners_in_group(
+        &self,
+        object: &Object,
+        (template, id): (u32, u64),
+        group: Option<&[u64]>,
+    ) -> Vec<Owner> {
+        let outdated = |ids: &[u64]| {
+            let last = last_with(object, ids).filter(|it| it.number != object.generation)?;
+            let index = match last.template_ids.get(template as usize) == Some(&id) {
+                true => template.into(),
+                false => (0_u64..).zip(&last.template_ids).find(|it| *it.1 == id)?.0,
+            };
+            Some(Owner::RemovedTemplate(
+                object.key.clone(),
+                last.number * GENERATION_STRIDE + index,
+            ))
+        };
+        let own = || {
+            let Some(index) = self.successor_of(object, template, id) else {
+                return outdated(&[id]);
+            };
+            let newest = Owner::Template(object.key.clone(), u32::try_from(index).ok()?);
+            let old = group.and_then(outdated);
+            Some(
+                old.filter(|it| self.policy_of(it) != self.policy_of(&newest))
+                    .unwrap_or(newest),
+            )
+        };
+        let own = has_lists(object).then(own).flatten();
         let own = own.filter(|it| self.policy_of(it).is_some());
         self.namespace_owners(&object.key.namespace)
             .chain(own)

@@ -32,7 +32,7 @@ pub enum StartHold {
 }
 
 /// Parses the name that agents report: `web.2 of Service shop/web`.
-pub(super) fn parse_task_name(task: &UnknownTask) -> Option<(ObjectKey, u32)> {
+pub(crate) fn parse_task_name(task: &UnknownTask) -> Option<(ObjectKey, u32)> {
     let (name, object) = task.name.split_once(" of ")?;
     let (kind, path) = object.split_once(' ')?;
     let (namespace, workload) = path.rsplit_once('/')?;
