@@ -5,11 +5,12 @@
 use kelson_model::agent::AgentDescription;
 use kelson_model::capability::Capability;
 use kelson_model::discovery::HOST_ID;
-use kelson_model::id::AgentId;
+use kelson_model::id::{AgentId, TaskId};
 use kelson_model::node_health::{ConditionKind, NodeCondition};
 use kelson_model::object::DesiredObject;
 use kelson_model::policy_check::{Flow, Identity};
 use kelson_model::preview::PlanRequest;
+use kelson_model::quantity::Millis;
 use kelson_model::task_network::{Block, ROUTED};
 use kelson_model::template::Protocol;
 use kelson_model::time::WallTime;
@@ -18,8 +19,8 @@ use kelson_scheduling::explain::explain_object;
 use kelson_scheduling::preview::Fork;
 use kelson_scheduling::preview::connections::PolicyImpact;
 use kelson_simulator::object;
-use kelson_state::command::{Command, RecordNodeHealth, SetClusterVersion};
-use kelson_state::policy::identity_of;
+use kelson_state::command::{Command, RecordNodeHealth, RecordUnknownTasks, SetClusterVersion};
+use kelson_state::policy::{identity_of, unmanaged_identity};
 use kelson_state::report::object_status;
 use serde_json::{Value, json};
 
@@ -522,4 +523,198 @@ fn a_server_is_degraded_while_a_failed_tunnel_hides_its_clients() {
             }],
         );
     }
+}
+
+/// `web` with some fields replaced, and with access to these Services.
+fn client(world: &World, fields: &Value, servers: &[&str]) -> DesiredObject {
+    let rules = Value::from_iter(
+        servers
+            .iter()
+            .map(|it| json!({"workload": format!("Service/{it}")})),
+    );
+    let mut web = service(world, "default", "web", "m1", &json!({"allowTo": rules}));
+    let mut spec = web.spec.value();
+    spec.as_object_mut()
+        .unwrap()
+        .extend(fields.as_object().unwrap().clone());
+    web.spec = world.judge("Service", &spec).unwrap().into();
+    web
+}
+
+/// Accepts a version without letting its rollout start.
+fn stall(world: &mut World, fields: &Value, servers: &[&str]) {
+    let web = client(world, fields, servers);
+    world.cluster.accept(vec![web], Vec::new()).unwrap();
+}
+
+fn client_of_a(fields: &Value) -> World {
+    let mut world = world();
+    for name in ["a", "b", "c"] {
+        run(&mut world, name, "m2", &json!({}));
+    }
+    let web = client(&world, fields, &["a"]);
+    accept(&mut world, web);
+    world.wait(60);
+    world
+}
+
+fn reachable(world: &World) -> String {
+    let state = &world.cluster.state;
+    let web = &state.objects[&key("Service/web")];
+    let is_open =
+        |it: &&str| explain_connection(state, web, &format!("{it}:5432").parse().unwrap()).0;
+    ["a", "b", "c"].into_iter().filter(is_open).collect()
+}
+
+#[test]
+fn old_tasks_keep_their_rules_until_they_are_replaced() {
+    let main = |image: &str| json!({"run": {"image": image}});
+    let sidecar = |image: &str| json!({"sidecars": [{"name": "pool", "run": {"image": image}}]});
+    for [old, new] in [["v1", "v2"].map(main), ["v1", "v2"].map(sidecar)] {
+        let mut world = client_of_a(&old);
+        stall(&mut world, &new, &["b"]);
+        assert_eq!(reachable(&world), "ab");
+        assert_why(
+            &world,
+            "Service/web",
+            "a:5432",
+            &["Reachable", "of the old tasks", "RevocationPending"],
+        );
+        assert_eq!(
+            status(&world, "Service/web"),
+            "Progressing RevocationPending"
+        );
+        (0..4).for_each(|_| world.wait(30));
+        assert_eq!(reachable(&world), "b");
+        assert_eq!(status(&world, "Service/web"), "Healthy ");
+    }
+}
+
+#[test]
+fn a_stuck_rollout_reports_the_kept_rules_and_a_change_of_the_lists_revokes_them_for_good() {
+    let mut world = client_of_a(&json!({}));
+    let before = world.tasks("Service/web");
+    let mut new = json!({"resources": {"cpus": 100}});
+    stall(&mut world, &new, &["b"]);
+    (0..3).for_each(|_| world.wait(600));
+    let said = world.status("Service/web");
+    assert!(
+        said.starts_with("Progressing NoOffers") && said.contains("to revoke it now"),
+        "{said}"
+    );
+    for (servers, expected) in [(&["b"][..], "ab"), (&["c", "b"], "abc"), (&["b"], "b")] {
+        // More generations than the history retains.
+        for instances in 1..15 {
+            new["instances"] = instances.into();
+            stall(&mut world, &new, servers);
+            assert_eq!(reachable(&world), expected);
+        }
+    }
+    assert!(!world.status("Service/web").contains("revoke"));
+    assert_eq!(world.tasks("Service/web"), before);
+    world.cluster.check().unwrap();
+}
+
+#[test]
+fn a_task_that_starts_after_a_rollback_has_the_rules_of_its_version() {
+    let (mut world, web) = (client_of_a(&json!({})), "Service/web");
+    let old = world.task(web, 0);
+    let new = json!({"run": {"image": "v2"}, "update": {"progressDeadline": "1m"}});
+    stall(&mut world, &new, &["b"]);
+    // No agent starts the new task before the deadline.
+    for _ in 0..10 {
+        world.cluster.pass(Millis(20_000));
+        world.turns();
+    }
+    world.go();
+    assert!(
+        world.cluster.state.objects[&key(web)].quarantine.is_some(),
+        "{}",
+        world.status(web)
+    );
+    world.exit(web, 0, 1);
+    world.wait(600);
+    assert_ne!(world.task(web, 0), old);
+    assert_eq!(reachable(&world), "ab");
+    assert!(world.status(web).contains("to revoke it now"));
+}
+
+#[test]
+fn an_old_server_stays_open_on_its_old_port() {
+    let mut world = world();
+    let only = |port: u16| json!({"allowFrom": [{"workload": "Service/web", "ports": [port]}]});
+    run(&mut world, "web", "m1", &json!({}));
+    run(&mut world, "db", "m2", &only(5432));
+    let next = with_port(
+        &world,
+        &json!({"name": "pg", "containerPort": 6432}),
+        &only(6432),
+    );
+    world.cluster.accept(vec![next], Vec::new()).unwrap();
+    assert_why(
+        &world,
+        "Service/web",
+        "db:5432",
+        &["Reachable", "RevocationPending"],
+    );
+    assert_why(&world, "Service/web", "db:9000", &["InboundDenied"]);
+}
+
+#[test]
+fn a_plan_tells_an_immediate_cut_from_one_that_follows_the_rollout() {
+    let (old, new) = (json!({}), json!({"run": {"image": "v2"}}));
+    let mut world = client_of_a(&old);
+    let flow = Flow {
+        source: task(&world, "Service/web").address.unwrap(),
+        source_node: None,
+        tasks_behind: None,
+        is_ingress: false,
+        destination: (task(&world, "Service/a").address.unwrap(), 5432).into(),
+        protocol: Protocol::Tcp,
+    };
+    let plan = |world: &World, fields: &Value| {
+        let state = &world.cluster.state;
+        let request = PlanRequest {
+            source: state.sources.keys().next().unwrap().clone(),
+            objects: vec![client(world, fields, &["b"])],
+            prune: Vec::new(),
+        };
+        let fork = Fork::new(state, world.cluster.now, WallTime(0));
+        let impact = PolicyImpact::new(fork, &request, None).unwrap();
+        let flows = Vec::from_iter(impact.agents().into_iter().map(|it| (it, flow, 1)));
+        let cuts = impact.cuts(&flows).into_iter().map(|it| it.message);
+        Vec::from_iter(cuts.chain(impact.warnings().into_iter().map(|it| it.reason)))
+    };
+    let denial = "no rule in network.allowTo of Service default/web matches";
+    let later = format!("once the old tasks are replaced, {denial}");
+    assert_eq!(plan(&world, &old), [denial]);
+    assert_eq!(plan(&world, &new), [later.as_str(), "RevocationPending"]);
+    stall(&mut world, &new, &["b"]);
+    assert_eq!(plan(&world, &old), [denial]);
+}
+
+#[test]
+fn an_unmanaged_task_is_identified_only_at_an_address_that_is_its_alone() {
+    let mut world = client_of_a(&json!({}));
+    let [own, other] = ["Service/web", "Service/a"].map(|it| task(&world, it).address.unwrap());
+    let (agent, ids) = (AgentId(1), [901, 902, 903].map(TaskId));
+    let addresses = [
+        Block::of(own).address(99),
+        own,
+        Block::of(other).address(99),
+    ];
+    let report = RecordUnknownTasks {
+        agent,
+        incarnation: world.cluster.state.agents[&agent].incarnation,
+        tasks: ids
+            .map(|it| (it, "b.1 of Service default/b".to_owned()))
+            .into(),
+        addresses: ids.into_iter().zip(addresses).collect(),
+    };
+    world.cluster.apply(Command::RecordUnknownTasks(report));
+    let found = ids.map(|it| unmanaged_identity(&world.cluster.state, it));
+    assert_eq!(
+        found.map(|it| it.map(|it| (it.workload, it.ports[0].bound))),
+        [Some((key("Service/b"), 5432)), None, None]
+    );
 }
