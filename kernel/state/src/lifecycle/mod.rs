@@ -38,7 +38,7 @@ pub(crate) use self::reservations::{fill_reservations, move_reservations, reconc
 pub(crate) use self::restarts::record_restarts;
 pub(crate) use self::spec_diff::changed_fields;
 pub(crate) use self::stop::order_stop;
-pub(crate) use self::task_network::{enable_by_default, settle_task_network};
+pub(crate) use self::task_network::{default_range_beside, enable_by_default, settle_task_network};
 pub(crate) use self::termination::{forget, terminate_task};
 pub(crate) use self::volume_notes::clear_notes;
 pub use self::volumes::free_disk_on;

@@ -2,6 +2,7 @@
 
 use core::net::IpAddr;
 
+use kelson_model::address_range::AddressRange;
 use kelson_model::agent::AgentState;
 use kelson_model::cluster::CLUSTER;
 use kelson_model::code::Code;
@@ -32,6 +33,28 @@ pub(crate) fn enable_by_default(state: &mut State) {
             ..state.task_network()
         });
     }
+}
+
+/// Moves a task range that nobody chose out of the way of the virtual IPs, unless a task has one
+/// of their addresses.
+pub(crate) fn default_range_beside(
+    state: &State,
+    virtual_ips: AddressRange,
+) -> Option<TaskNetwork> {
+    let mut network = state.task_network();
+    let mut clusters = state.objects_of_kind(CLUSTER);
+    if network.settings.range != AddressRange::TASKS
+        || clusters.any(|(_, it)| it.spec.pointer("/network").is_some())
+        || state.has_tasks_in(virtual_ips)
+    {
+        return None;
+    }
+    // Its halves come first, since firewalls already admit them.
+    let candidates = ["10.216.0.0/14", "10.220.0.0/14", "10.184.0.0/13"].iter();
+    network.settings.range = candidates
+        .filter_map(|it| it.parse().ok())
+        .find(|it| !virtual_ips.overlaps(*it))?;
+    Some(network)
 }
 
 /// Updates the settings and the leases that an entry has touched.

@@ -7,6 +7,7 @@
 use core::net::IpAddr;
 
 use imbl::{OrdMap, OrdSet};
+use kelson_model::address_range::AddressRange;
 use kelson_model::agent::AgentState;
 use kelson_model::capability::Capability;
 use kelson_model::discovery::HOST_ID;
@@ -107,6 +108,13 @@ impl State {
         self.address_index
             .holders
             .range((first, TaskId(0))..=(last, TaskId(u64::MAX)))
+    }
+
+    pub(crate) fn has_tasks_in(&self, range: AddressRange) -> bool {
+        let last = range.assignable().end.to_be_bytes();
+        self.holders(range.parts().0.into(), last.into())
+            .next()
+            .is_some()
     }
 
     fn used_in(&self, block: Block) -> usize {

@@ -202,13 +202,26 @@ fn settings_that_would_break_the_cluster_are_refused() {
         let refusal = world.refused(accept);
         assert!(refusal.message.contains(expected), "{refusal:?}");
     }
-    let range = "10.217.0.0/16".parse().unwrap();
-    assert_eq!(
-        world
-            .refused(Command::SetVirtualIpRange(SetVirtualIpRange { range }))
-            .code,
-        Code::BadNetwork
-    );
+}
+
+#[test]
+fn the_default_range_yields_to_virtual_ips_unless_it_is_declared_or_in_use() {
+    for (is_declared, is_used) in [(false, false), (true, false), (false, true)] {
+        let mut world = world(&[4]);
+        let agent = attach(&mut world);
+        let range = "10.216.0.0/20".parse().unwrap();
+        let command = Command::SetVirtualIpRange(SetVirtualIpRange { range });
+        if is_declared {
+            world.commit(cluster(&json!({})), Vec::new());
+        } else if is_used {
+            start(&mut world, agent);
+        } else {
+            world.done(command);
+            assert!(!range.contains(start(&mut world, agent).1.unwrap()));
+            continue;
+        }
+        assert_eq!(world.refused(command).code, Code::BadNetwork);
+    }
 }
 
 #[test]

@@ -4,14 +4,18 @@ use kelson_model::code::Code;
 use kelson_model::request::SetVirtualIpRange;
 
 use crate::context::Context;
+use crate::lifecycle::default_range_beside;
 use crate::reply::{Reply, refusal};
 use crate::state::State;
 
 pub(crate) fn apply(state: &mut State, context: &Context, command: &SetVirtualIpRange) -> Reply {
     let (old, new) = (state.virtual_ip_range(), command.range);
     let tasks = state.network_settings().range;
+    let overlaps = state.has_task_addresses() && new.overlaps(tasks);
     let mut blocks = state.block_leases.values().flat_map(|it| &it.blocks);
-    if state.has_task_addresses() && new.overlaps(tasks)
+    if overlaps && let Some(network) = default_range_beside(state, new) {
+        state.put_task_network(network);
+    } else if overlaps
         || blocks.any(|it| new.contains(it.node_address()) || it.contains(new.parts().0.into()))
     {
         let message = format!("{new} overlaps the task addresses, whose range is {tasks}");
