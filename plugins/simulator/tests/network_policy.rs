@@ -494,7 +494,11 @@ fn a_server_is_degraded_while_a_failed_tunnel_hides_its_clients() {
         "m2",
         &json!({"allowFrom": [{"namespace": "default"}]}),
     );
-    for (reason, is_denied) in [("ProbesFail", true), ("RangeOverlap", false)] {
+    for (reason, is_denied) in [
+        ("ProbesFail", true),
+        ("RangeOverlap", false),
+        ("UsingFallbackPort", false),
+    ] {
         let agent = AgentId(1);
         let report = RecordNodeHealth {
             agent,
@@ -523,6 +527,12 @@ fn a_server_is_degraded_while_a_failed_tunnel_hides_its_clients() {
             }],
         );
     }
+    assert_why(
+        &world,
+        "Service/web",
+        "db:5432",
+        &["Reachable", "UsingFallbackPort"],
+    );
 }
 
 /// `web` with some fields replaced, and with access to these Services.

@@ -576,6 +576,17 @@ impl Trace<'_> {
             );
             add(&mut self.broken, "AgentUnreachable", message);
         }
+        if let Some(agent) = state.agents.get(&end.agent).filter(|_| is_remote)
+            && let Some(it) = agent
+                .conditions()
+                .find(|it| it.reason == "UsingFallbackPort")
+        {
+            add(
+                &mut self.passed,
+                &it.reason,
+                condition_row(agent, it).to_string(),
+            );
+        }
         if let Some((object, task)) = state
             .objects
             .get(&end.workload)
