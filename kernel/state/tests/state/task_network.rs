@@ -209,7 +209,7 @@ fn the_default_range_yields_to_virtual_ips_unless_it_is_declared_or_in_use() {
     for (is_declared, is_used) in [(false, false), (true, false), (false, true)] {
         let mut world = world(&[4]);
         let agent = attach(&mut world);
-        let range = "10.216.0.0/20".parse().unwrap();
+        let range = "10.216.0.0/13".parse().unwrap();
         let command = Command::SetVirtualIpRange(SetVirtualIpRange { range });
         if is_declared {
             world.commit(cluster(&json!({})), Vec::new());
