@@ -177,11 +177,17 @@ fn restart_everything(
             proxy.context("no proxy")?.pid,
             Signal::KILL
         ));
-        host.run("nft flush ruleset")?;
         let refused = differences(policy, &before, true);
         ensure!(
             refused.is_empty(),
             "without the agent and the proxy: {refused:#?}"
+        );
+        // This stops virtual IPs and host ports, but must open nothing.
+        host.run("nft flush ruleset")?;
+        let opened = differences(policy, &before, false);
+        ensure!(
+            opened.is_empty(),
+            "after a reload without them: {opened:#?}"
         );
         cluster.members.run_agent(number)?;
         await_agreement(cluster, policy)?;
