@@ -103,7 +103,10 @@ impl AssignmentPages {
     pub(crate) fn is_cheap(&self) -> bool {
         let left = self.tasks.as_slice();
         let known = left.iter().filter_map(|id| self.state.tasks.get(*id));
-        let ids = known.map(|task| task.template_id());
+        let mut last = None;
+        let ids = known
+            .map(|task| task.template_id())
+            .filter(|id| last.replace(*id) != Some(*id));
         left.len() <= MAX_INLINE_TASKS && self.templates.are_cached(ids)
     }
 
@@ -229,31 +232,33 @@ fn shared_spec(task: TaskRef<'_>, template_json: &str) -> v1::TaskSpec {
 }
 
 /// Adds the task's own fields.
-fn spec(task: TaskRef<'_>, run: RunOrder, shared_spec: v1::TaskSpec) -> v1::TaskSpec {
-    let ports = task.named_ports();
-    let ports = ports.map(|(name, port)| (name.clone(), u32::from(port)));
-    let devices = run.devices.into_iter();
-    let devices = devices.map(|(resource, ids)| (resource, v1::Devices { ids }));
-    let volumes = run.volumes.iter().map(|order| v1::TaskVolume {
-        volume: Some(v1::Volume::from(&order.label)),
-        new: order.is_new,
-    });
-    v1::TaskSpec {
-        name: task.name(),
-        slot: task.slot(),
-        ports: ports.collect(),
-        enforce_drift: run.is_drift_enforced,
-        forbids_root: run.forbids_root,
-        task_address: run
-            .task_address
-            .map(|it| it.to_string())
-            .unwrap_or_default(),
-        environment: task.environment().into_iter().collect(),
-        resources: run.resources.into_iter().collect(),
-        devices: devices.collect(),
-        volumes: volumes.collect(),
-        ..shared_spec
+fn spec(task: TaskRef<'_>, run: RunOrder, mut spec: v1::TaskSpec) -> v1::TaskSpec {
+    (spec.name, spec.slot) = (task.name(), task.slot());
+    (spec.enforce_drift, spec.forbids_root) = (run.is_drift_enforced, run.forbids_root);
+    if let Some(address) = run.task_address {
+        spec.task_address = address.to_string();
     }
+    // In place: most of these are empty, and a new hash map for each is not free.
+    for (name, port) in task.named_ports() {
+        spec.ports.insert(name.clone(), port.into());
+    }
+    for (name, value) in task.environment() {
+        spec.environment.insert(name, value);
+    }
+    for (name, amount) in run.resources {
+        spec.resources.insert(name, amount);
+    }
+    for (resource, ids) in run.devices {
+        spec.devices.insert(resource, v1::Devices { ids });
+    }
+    for order in &run.volumes {
+        let volume = Some(v1::Volume::from(&order.label));
+        spec.volumes.push(v1::TaskVolume {
+            volume,
+            new: order.is_new,
+        });
+    }
+    spec
 }
 
 /// The scheduler's messages that a task has not consumed.

@@ -26,7 +26,8 @@ pub enum Owner {
     Namespace(Namespace),
     /// In the template with this index, in a workload's newest generation.
     Template(ObjectKey, u32),
-    /// In the template with this ID, which the newest generation has removed.
+    /// In a template that the newest generation has replaced or removed, by a number that the
+    /// kernel derives from its generation and index.
     RemovedTemplate(ObjectKey, u64),
 }
 

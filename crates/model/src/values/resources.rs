@@ -195,6 +195,9 @@ impl Resources {
     /// The amounts that are lower than in `whole`. [`Resources::capped_at`] rebuilds `self` from
     /// `whole` and these.
     pub fn reductions_from(&self, whole: &Resources) -> BTreeMap<String, u64> {
+        if self == whole {
+            return BTreeMap::new();
+        }
         let others = whole.custom.iter().map(|(name, _)| &**name);
         let names = ["cpus", "memory", "disk"].into_iter().chain(others);
         let amounts = names.map(|name| (name, self.amount_of(name)));

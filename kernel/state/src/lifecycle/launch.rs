@@ -82,10 +82,12 @@ pub(crate) fn launch(
     if let Some(violation) = state.violations(&object.key.namespace, spec).first() {
         return Err(RefusalCode::Beyond.because(violation.to_string()));
     }
-    if let Some(why) = state.explain_unenforceable(object, generation, template) {
+    let owners = state.policy_owners(object, template, *template_id);
+    if !owners.is_empty()
+        && let Some(why) = state.explain_unenforceable(object, generation, template)
+    {
         return Err(RefusalCode::Beyond.because(why.message));
     }
-    let owners = state.policy_owners(object, template, *template_id);
     let spec = state.with_policy_placement(object, Arc::clone(spec), &owners);
     let exceeds_request =
         |(name, amount): &(&String, &u64)| **amount > spec.resources.amount_of(name);
