@@ -48,6 +48,7 @@ pub mod placement;
 pub mod policy;
 mod policy_history;
 mod port_allocation;
+mod pull_secrets;
 pub mod record;
 mod reply;
 pub mod report;

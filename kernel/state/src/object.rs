@@ -82,13 +82,13 @@ pub struct Generation {
     pub templates: Vec<Arc<TaskTemplate>>,
     /// Their content ids.
     pub template_ids: Vec<u64>,
-    /// Present once the workload has been restarted.
+    /// Present once the workload has been restarted, or a pull secret rotated.
     #[serde(skip)]
     pub restart: Option<Restart>,
 }
 
 impl Generation {
-    /// The specification that schedulers read and that the templates come from.
+    /// The specification that schedulers read and that the template IDs come from.
     pub fn effective_spec(&self) -> &Spec {
         self.restart.as_ref().map_or(&self.spec, |it| &it.spec)
     }
@@ -100,7 +100,8 @@ impl Generation {
 pub struct Restart {
     /// How often the workload has been restarted.
     pub count: u64,
-    /// The generation's specification, with `count` as `KELSON_RESTART` in every template.
+    /// The generation's specification, with `count` as `KELSON_RESTART` in every template unless
+    /// it is 0, and with the first digest of each pull secret.
     pub spec: Spec,
 }
 
@@ -361,19 +362,25 @@ impl Object {
     }
 
     fn bind_restarted(&mut self, reader: TemplateReader<'_>, restarts: u64) {
-        let restart = (restarts > 0).then(|| Restart::new(restarts, &self.spec, reader));
+        let mut restart = (restarts > 0).then(|| Restart::new(restarts, &self.spec, reader));
         // Templates are identified by index, so if one cannot be parsed, none is used.
-        let spec = restart.as_ref().map_or(&self.spec, |it| &it.spec).value();
-        let templates: Vec<Arc<TaskTemplate>> = reader
-            .read(&spec)
-            .into_iter()
-            .map(|template| template.map(Arc::new))
-            .collect::<Result<_, _>>()
-            .unwrap_or_default();
-        let template_ids = templates
-            .iter()
-            .map(|template| template.content_id())
-            .collect();
+        let parse = |spec: &Value| -> Vec<Arc<TaskTemplate>> {
+            let templates = reader.read(spec).into_iter().map(|it| it.map(Arc::new));
+            templates.collect::<Result<_, _>>().unwrap_or_default()
+        };
+        let mut spec = restart.as_ref().map_or(&self.spec, |it| &it.spec).value();
+        let templates = parse(&spec);
+        let mut identified = templates.clone();
+        if let Some(last) = self.history.last()
+            && crate::pull_secrets::hide_rotation(&mut spec, last.effective_spec(), reader)
+        {
+            identified = parse(&spec);
+            restart = Some(Restart {
+                count: restarts,
+                spec: spec.into(),
+            });
+        }
+        let template_ids = identified.iter().map(|it| it.content_id()).collect();
         let number = self.generation;
         self.history
             .retain(|generation| generation.number != number);

@@ -198,3 +198,31 @@ fn files_and_secrets_of_init_steps_and_registries_are_retained_and_given_only_to
         }
     }
 }
+
+#[test]
+fn a_rotated_pull_secret_reaches_agents_and_changes_nothing_for_schedulers() {
+    for version in [3, 4] {
+        let ((mut world, agent), web) = (world(version), service("web"));
+        let digests = [b"1", b"2", b"3"].map(|it| Digest::of(it));
+        world.done(Command::RecordBlobs(RecordBlobs {
+            blobs: digests.iter().map(|it| (it.clone(), 9)).collect(),
+        }));
+        let with = |it: &Digest| json!({"run": {"image": "a", "pullSecret": {"secretRef": "login", "digest": it}}});
+        let seen = |world: &World| {
+            let newest = world.object(&web).history.last().unwrap().clone();
+            (newest.template_ids.clone(), newest.effective_spec().clone())
+        };
+        world.serve(&web, with(&digests[0]));
+        let (task, before) = (world.launch(&web, 0, agent), seen(&world));
+        for digest in &digests[1..] {
+            world.serve(&web, with(digest));
+            let given = secret_of(&world.state, Some(agent), task, "login")
+                .unwrap()
+                .1;
+            assert_eq!(
+                [seen(&world) == before, given == *digest],
+                [version == 4; 2]
+            );
+        }
+    }
+}
