@@ -197,7 +197,7 @@ impl Launcher {
             return Ok(None);
         };
         let secret = match &step.run.pull_secret {
-            Some(secret) => Some(self.secrets.get(order, &secret.secret_ref).await?),
+            Some(secret) => Some(self.secrets.get(order, &secret.secret_ref).await),
             None => None,
         };
         let holder = self.layout.task(order.task);
@@ -205,12 +205,20 @@ impl Launcher {
             image,
             digest: step.run.image_digest.as_ref(),
             namespace: &order.namespace,
-            secret: secret.as_ref().map(|it| it.expose()),
+            // A login command can fail with its registry. An empty secret still finds the image
+            // that the namespace has cached.
+            secret: secret
+                .as_ref()
+                .map(|it| it.as_ref().map(|it| it.expose()).unwrap_or_default()),
             holder: Some(&holder),
         };
         let progress = |progress| report(format!("pulling {image}: {progress}"));
         let pulled = self.images.pull(pull, &progress).await;
-        pulled.map(Some).map_err(|error| error.to_string())
+        pulled.map(Some).map_err(|error| {
+            secret
+                .and_then(Result::err)
+                .unwrap_or_else(|| error.to_string())
+        })
     }
 
     async fn fetch_files(

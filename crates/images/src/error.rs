@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 use std::io;
+use std::time::Duration;
 
 use kelson_model::text::truncate;
 
@@ -40,13 +41,19 @@ pub enum ErrorKind {
 pub struct Error {
     kind: ErrorKind,
     message: String,
+    /// The pause that the server has asked for.
+    pub(crate) retry_after: Option<Duration>,
 }
 
 impl Error {
     pub(crate) fn new(kind: ErrorKind, message: impl Display) -> Self {
         // Parts of it come from servers and archives.
         let message = truncate(&message.to_string(), 1000).replace(char::is_control, " ");
-        Self { kind, message }
+        Self {
+            kind,
+            message,
+            retry_after: None,
+        }
     }
 
     pub(crate) fn invalid(message: impl Display) -> Self {
@@ -54,7 +61,14 @@ impl Error {
     }
 
     pub(crate) fn context(self, what: impl Display) -> Self {
-        Self::new(self.kind, format!("{what}: {self}"))
+        self.with_message(format!("{what}: {self}"))
+    }
+
+    pub(crate) fn with_message(&self, message: impl Display) -> Self {
+        Self {
+            retry_after: self.retry_after,
+            ..Self::new(self.kind, message)
+        }
     }
 
     /// The cause.

@@ -1,18 +1,16 @@
-//! HTTP requests with timeouts, retries and size limits.
+//! HTTP requests with timeouts, redirects and retries.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
-use bytes::Bytes;
-use kelson_model::id::{Digest, Digester};
 use reqwest::{Certificate, Client, RequestBuilder, Response, Url, header, redirect};
 
 use crate::error::{Error, ErrorKind};
 
-const ATTEMPTS: u32 = 3;
+pub(crate) const ATTEMPTS: u32 = 3;
 /// A longer `Retry-After` fails the request, so that the reason becomes visible.
-const MAX_PAUSE: Duration = Duration::from_secs(10);
+pub(crate) const MAX_PAUSE: Duration = Duration::from_secs(10);
 const MAX_REDIRECTS: usize = 10;
 
 /// Builds a client. Blocks.
@@ -55,10 +53,18 @@ async fn follow(request: RequestBuilder) -> Result<Response, Error> {
         request.url().clone(),
         request.headers().clone(),
     );
+    // A body holds credentials, and goes to the first hop only.
+    let mut body = request
+        .body()
+        .and_then(|it| it.as_bytes())
+        .map(<[u8]>::to_vec);
     for _ in 0..=MAX_REDIRECTS {
-        let hop = client
+        let mut hop = client
             .request(method.clone(), url.clone())
             .headers(headers.clone());
+        if let Some(body) = body.take() {
+            hop = hop.body(body);
+        }
         let response = hop.send().await.map_err(unanswered)?;
         let location = response.headers().get(header::LOCATION);
         let next = location.and_then(|it| url.join(&String::from_utf8_lossy(it.as_bytes())).ok());
@@ -107,7 +113,7 @@ pub(crate) fn redacted(url: &Url) -> String {
     format!("{}://{}{}", url.scheme(), host(url), url.path())
 }
 
-fn cause(error: reqwest::Error) -> String {
+pub(crate) fn cause(error: reqwest::Error) -> String {
     let error = error.without_url();
     let mut last: &dyn std::error::Error = &error;
     while let Some(source) = last.source() {
@@ -140,9 +146,7 @@ pub(crate) async fn send(request: impl Fn() -> RequestBuilder) -> Result<Respons
     loop {
         let response = follow(request()).await?;
         let status = response.status();
-        let asked = response.headers().get(header::RETRY_AFTER);
-        let asked = asked.and_then(|it| it.to_str().ok()?.parse().ok());
-        let pause = asked.map_or(Duration::from_millis(250) * attempt, Duration::from_secs);
+        let pause = retry_after(&response).unwrap_or(Duration::from_millis(250) * attempt);
         let is_busy = status.as_u16() == 429 || status.is_server_error();
         if !is_busy || attempt == ATTEMPTS || pause > MAX_PAUSE {
             return Ok(response);
@@ -154,10 +158,10 @@ pub(crate) async fn send(request: impl Fn() -> RequestBuilder) -> Result<Respons
 }
 
 /// Turns an unsuccessful status into an error.
-pub(crate) fn successful(response: Response) -> Result<Response, Error> {
+pub(crate) fn check(response: &Response) -> Result<(), Error> {
     let status = response.status();
     let (kind, hint) = match status.as_u16() {
-        200 => return Ok(response),
+        200 | 206 => return Ok(()),
         401 | 403 => (ErrorKind::Denied, "; check the name and the credentials"),
         404 | 410 => (ErrorKind::NotFound, "; check the name and the version"),
         429 => (
@@ -167,108 +171,27 @@ pub(crate) fn successful(response: Response) -> Result<Response, Error> {
         408 | 500.. => (ErrorKind::Unavailable, ""),
         _ => (ErrorKind::Invalid, ""),
     };
-    Err(Error::new(
+    let mut error = Error::new(
         kind,
         format!("{} answered {status}{hint}", host(response.url())),
-    ))
+    );
+    error.retry_after = retry_after(response);
+    Err(error)
 }
 
-/// Repeats a download that was cut off.
-pub(crate) async fn retrying<T, F>(download: impl Fn() -> F) -> Result<T, Error>
-where
-    F: Future<Output = Result<T, Error>>,
-{
-    for _ in 1..ATTEMPTS {
-        match download().await {
-            Err(error) if error.kind() == ErrorKind::Truncated => {
-                tracing::warn!(%error, "restarting a download");
-            }
-            result => return result,
-        }
-    }
-    download().await
+/// `Retry-After`, which is a number of seconds or a date.
+fn retry_after(response: &Response) -> Option<Duration> {
+    let text = response.headers().get(header::RETRY_AFTER)?.to_str().ok()?;
+    text.parse().ok().map(Duration::from_secs).or_else(|| {
+        let date = httpdate::parse_http_date(text).ok()?;
+        date.duration_since(SystemTime::now()).ok()
+    })
 }
 
-/// The size that a body must have, in bytes.
-#[derive(Debug, Clone, Copy)]
-pub(crate) enum Size {
-    Exactly(u64),
-    AtMost(u64),
-}
-
-/// A response body that is verified as it is read.
-pub(crate) struct Body {
-    response: Response,
-    size: Size,
-    expected: Option<Digest>,
-    received: u64,
-    digester: Digester,
-}
-
-impl Body {
-    pub(crate) fn new(response: Response, size: Size, expected: Option<&Digest>) -> Self {
-        Self {
-            response,
-            size,
-            expected: expected.cloned(),
-            received: 0,
-            digester: Digester::default(),
-        }
-    }
-
-    pub(crate) fn received(&self) -> u64 {
-        self.received
-    }
-
-    /// The next chunk; `None` only if the whole body has the right size and digest.
-    pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, Error> {
-        let (limit, name) = match self.size {
-            Size::Exactly(size) => (size, "its stated size"),
-            Size::AtMost(size) => (size, "the limit"),
-        };
-        let announced = self.response.content_length().unwrap_or(0);
-        let chunk = self.response.chunk().await;
-        let Some(chunk) = chunk.map_err(|error| self.truncated(&cause(error)))? else {
-            return self.verify().map(|()| None);
-        };
-        self.received += chunk.len() as u64;
-        if self.received.max(announced) > limit {
-            let message = format!("the download exceeds {name} of {limit} bytes");
-            return Err(Error::new(ErrorKind::TooLarge, message));
-        }
-        self.digester.update(&chunk);
-        Ok(Some(chunk))
-    }
-
-    fn verify(&self) -> Result<(), Error> {
-        if let Size::Exactly(size) = self.size
-            && self.received < size
-        {
-            return Err(self.truncated(&format!("expected {size}")));
-        }
-        let actual = self.digester.clone().finish();
-        match &self.expected {
-            Some(expected) if *expected != actual => Err(Error::new(
-                ErrorKind::Digest,
-                format!("digest mismatch: expected {expected}, received {actual}"),
-            )),
-            Some(_) | None => Ok(()),
-        }
-    }
-
-    fn truncated(&self, why: &str) -> Error {
-        let message = format!(
-            "the download was truncated after {} bytes: {why}",
-            self.received
-        );
-        Error::new(ErrorKind::Truncated, message)
-    }
-
-    pub(crate) async fn collect(mut self) -> Result<Vec<u8>, Error> {
-        let mut all = Vec::new();
-        while let Some(chunk) = self.next().await? {
-            all.extend_from_slice(&chunk);
-        }
-        Ok(all)
+/// Asks for the content from byte `offset` on.
+pub(crate) fn from_offset(request: RequestBuilder, offset: u64) -> RequestBuilder {
+    match offset {
+        0 => request,
+        _ => request.header(header::RANGE, format!("bytes={offset}-")),
     }
 }

@@ -12,6 +12,7 @@
 //! `archive/tree.rs` for how unpacking is confined.
 
 mod archive;
+mod body;
 mod error;
 mod http;
 mod registry;

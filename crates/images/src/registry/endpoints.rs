@@ -4,14 +4,15 @@ use std::sync::Arc;
 
 use kelson_model::id::Digest;
 use oci_client::Reference;
-use reqwest::{Client, Response, Url};
+use reqwest::{Client, Url};
 use tokio::sync::OnceCell;
 
-use super::credentials::login;
+use super::credentials::{Login, login};
 use super::session::Session;
 use super::settings::{RegistrySettings, canonical};
+use crate::body::{Body, Size};
 use crate::error::{Error, ErrorKind};
-use crate::http::{self, Body, Size};
+use crate::http;
 
 /// A client of registries and web servers. Clones share connections.
 #[derive(Debug, Clone, Default)]
@@ -89,17 +90,16 @@ impl Registries {
                 .await;
         }
         let url = http::parse_url(url)?;
-        http::retrying(|| async {
-            Body::new(self.get(&url).await?, size, Some(digest))
-                .collect()
-                .await
-        })
-        .await
+        self.get(&url, size, digest).collect().await
     }
 
-    pub(crate) async fn get(&self, url: &Url) -> Result<Response, Error> {
-        let client = self.client(url).await?;
-        http::successful(http::send(|| client.get(url.clone())).await?)
+    pub(crate) fn get<'a>(&'a self, url: &'a Url, size: Size, digest: &'a Digest) -> Body<'a> {
+        Body::new(size, Some(digest), move |offset| async move {
+            let client = self.client(url).await?;
+            let response =
+                http::send(|| http::from_offset(client.get(url.clone()), offset)).await?;
+            http::check(&response).map(|()| response)
+        })
     }
 
     async fn client(&self, url: &Url) -> Result<Client, Error> {
@@ -133,14 +133,21 @@ impl Registries {
             } else {
                 registry
             };
-            let login = secret.map(|it| login(it, host)).transpose()?;
+            let path = format!(
+                "{}/{}",
+                url.path().trim_end_matches('/'),
+                reference.repository()
+            );
+            let login = secret
+                .map(|it| login(it, host, path.trim_start_matches('/')))
+                .transpose()?;
             let client = self.client(&url).await?;
             work(Session::new(
                 client,
                 url,
                 reference,
                 is_mirror,
-                login.flatten(),
+                login.unwrap_or(Login::Anonymous),
             ))
             .await
         };
@@ -174,9 +181,9 @@ impl Registries {
         result.map_err(|error| match of_mirror {
             // On an air-gapped node, the mirror has the last word.
             Some(first) if error.kind() == ErrorKind::Unreachable => {
-                Error::new(first.kind(), format!("{first} (registry: {error})"))
+                first.with_message(format!("{first} (registry: {error})"))
             }
-            Some(first) => Error::new(error.kind(), format!("{error} (mirror: {first})")),
+            Some(first) => error.with_message(format!("{error} (mirror: {first})")),
             None => error,
         })
     }

@@ -1,6 +1,7 @@
 //! From a digest to the layers and the configuration for this node's platform.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
 use kelson_model::id::Digest;
 use oci_client::manifest::{OciDescriptor, OciImageIndex, OciImageManifest, OciManifest};
@@ -54,8 +55,9 @@ pub(crate) struct Layer {
 pub(crate) async fn describe(
     session: &Session,
     digest: &Digest,
+    cache: &Path,
 ) -> Result<(ImageConfig, Vec<Layer>), Error> {
-    let manifest = platform_manifest(session, digest.clone()).await?;
+    let manifest = platform_manifest(session, digest.clone(), cache).await?;
     let mut layers: Vec<Layer> = manifest
         .layers
         .iter()
@@ -84,9 +86,10 @@ pub(crate) fn parse_digest(text: &str) -> Result<Digest, Error> {
 async fn platform_manifest(
     session: &Session,
     mut digest: Digest,
+    cache: &Path,
 ) -> Result<OciImageManifest, Error> {
     for _ in 0..MAX_NESTING {
-        match serde_json::from_slice(&session.read_manifest(&digest).await?) {
+        match serde_json::from_slice(&session.read_manifest(&digest, cache).await?) {
             Ok(OciManifest::Image(manifest)) => return Ok(manifest),
             Ok(OciManifest::ImageIndex(index)) => digest = select(&index)?,
             Err(_) => {

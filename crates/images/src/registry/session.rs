@@ -6,6 +6,8 @@
 //! *Guarantees*: credentials go only to the server and to the token service that it names, never
 //! to the target of a redirect, and never from HTTPS to HTTP.
 
+use std::path::Path;
+
 use http_auth::ChallengeRef;
 use kelson_model::id::Digest;
 use oci_client::Reference;
@@ -13,14 +15,14 @@ use oci_client::manifest::{
     IMAGE_MANIFEST_LIST_MEDIA_TYPE, IMAGE_MANIFEST_MEDIA_TYPE, OCI_IMAGE_INDEX_MEDIA_TYPE,
     OCI_IMAGE_MEDIA_TYPE,
 };
-use oci_client::secrets::RegistryAuth;
 use reqwest::{Client, Method, RequestBuilder, Response, StatusCode, Url, header};
 use serde_json::Value;
 use tokio::sync::Mutex;
 
 use super::credentials::Login;
+use crate::body::{Body, Size};
 use crate::error::{Error, ErrorKind};
-use crate::http::{self, Body, Size};
+use crate::http;
 
 /// The limit of a manifest, an image configuration or a token.
 pub(super) const DOCUMENT: Size = Size::AtMost(4 << 20);
@@ -36,15 +38,15 @@ pub(crate) struct Session {
     client: Client,
     server: Url,
     repository: String,
-    login: RegistryAuth,
-    authorization: Mutex<RegistryAuth>,
+    login: Login,
+    authorization: Mutex<Login>,
 }
 
-fn authorized(request: RequestBuilder, authorization: &RegistryAuth) -> RequestBuilder {
+fn authorized(request: RequestBuilder, authorization: &Login) -> RequestBuilder {
     match authorization {
-        RegistryAuth::Anonymous => request,
-        RegistryAuth::Basic(user, password) => request.basic_auth(user, Some(password)),
-        RegistryAuth::Bearer(token) => request.bearer_auth(token),
+        Login::Anonymous | Login::IdentityToken(_) => request,
+        Login::Password(user, password) => request.basic_auth(user, Some(password)),
+        Login::Bearer(token) => request.bearer_auth(token),
     }
 }
 
@@ -54,7 +56,7 @@ impl Session {
         mut server: Url,
         reference: &Reference,
         is_mirror: bool,
-        login: Option<Login>,
+        login: Login,
     ) -> Self {
         let path = format!(
             "{}/{}",
@@ -70,10 +72,8 @@ impl Session {
             client,
             server,
             repository: path.trim_start_matches('/').to_owned(),
-            login: login.map_or(RegistryAuth::Anonymous, |it| {
-                RegistryAuth::Basic(it.0, it.1)
-            }),
-            authorization: Mutex::new(RegistryAuth::Anonymous),
+            login,
+            authorization: Mutex::new(Login::Anonymous),
         }
     }
 
@@ -83,67 +83,79 @@ impl Session {
 
     /// The digest of a tag. HEAD comes first, because it does not count as a pull.
     pub(super) async fn resolve(&self, name: &str) -> Result<Digest, Error> {
-        let response = self
-            .request(Method::HEAD, &format!("manifests/{name}"))
-            .await?;
-        let stated = response.headers().get("docker-content-digest");
-        match name
-            .parse()
-            .ok()
-            .or_else(|| stated?.to_str().ok()?.parse().ok())
+        let path = format!("manifests/{name}");
+        let response = self.send(Method::HEAD, &path, 0).await?;
+        if ![StatusCode::METHOD_NOT_ALLOWED, StatusCode::NOT_IMPLEMENTED]
+            .contains(&response.status())
         {
-            Some(digest) => Ok(digest),
-            None => Ok(Digest::of(
-                &self
-                    .read(&format!("manifests/{name}"), DOCUMENT, None)
-                    .await?,
-            )),
+            let response = self.successful(response).await?;
+            let stated = response.headers().get("docker-content-digest");
+            let stated = || stated?.to_str().ok()?.parse::<Digest>().ok();
+            if let Some(digest) = name.parse().ok().or_else(stated) {
+                return Ok(digest);
+            }
         }
+        Ok(Digest::of(
+            &self.body(path, DOCUMENT, None).collect().await?,
+        ))
     }
 
-    pub(super) async fn read_manifest(&self, digest: &Digest) -> Result<Vec<u8>, Error> {
-        self.read(&format!("manifests/{digest}"), DOCUMENT, Some(digest))
-            .await
+    /// A manifest, from the directory `cache` if this server has delivered it before and still
+    /// grants access to it.
+    pub(super) async fn read_manifest(
+        &self,
+        digest: &Digest,
+        cache: &Path,
+    ) -> Result<Vec<u8>, Error> {
+        let file = cache.join(Digest::of(format!("{} {digest}", self.host()).as_bytes()).hex());
+        if let Ok(cached) = tokio::fs::read(&file).await
+            && Digest::of(&cached) == *digest
+        {
+            return self.resolve(&digest.to_string()).await.map(|_| cached);
+        }
+        let manifest = self
+            .body(format!("manifests/{digest}"), DOCUMENT, Some(digest))
+            .collect()
+            .await?;
+        tokio::fs::write(file, &manifest).await?;
+        Ok(manifest)
     }
 
     pub(super) async fn read_blob(&self, digest: &Digest, size: Size) -> Result<Vec<u8>, Error> {
-        self.read(&format!("blobs/{digest}"), size, Some(digest))
-            .await
+        self.blob(digest, size).collect().await
     }
 
-    pub(crate) async fn open_blob(&self, digest: &Digest, size: u64) -> Result<Body, Error> {
-        let response = self
-            .request(Method::GET, &format!("blobs/{digest}"))
-            .await?;
-        Ok(Body::new(response, Size::Exactly(size), Some(digest)))
+    pub(crate) fn blob<'a>(&'a self, digest: &'a Digest, size: Size) -> Body<'a> {
+        self.body(format!("blobs/{digest}"), size, Some(digest))
     }
 
     /// Whether the server confirms that these credentials can read a blob.
     pub(crate) async fn can_read(&self, digest: &Digest) -> bool {
         let path = format!("blobs/{digest}");
+        let is_granted = |it: Response| it.status() == StatusCode::OK;
         // Some registries reject HEAD for blobs. The body of the GET is not read.
-        self.request(Method::HEAD, &path).await.is_ok()
-            || self.request(Method::GET, &path).await.is_ok()
+        self.send(Method::HEAD, &path, 0)
+            .await
+            .is_ok_and(is_granted)
+            || self.send(Method::GET, &path, 0).await.is_ok_and(is_granted)
     }
 
-    async fn read(
-        &self,
-        path: &str,
-        size: Size,
-        digest: Option<&Digest>,
-    ) -> Result<Vec<u8>, Error> {
-        http::retrying(|| async {
-            let response = self.request(Method::GET, path).await?;
-            Body::new(response, size, digest).collect().await
+    fn body<'a>(&'a self, path: String, size: Size, digest: Option<&'a Digest>) -> Body<'a> {
+        Body::new(size, digest, move |offset| {
+            let path = path.clone();
+            async move {
+                self.successful(self.send(Method::GET, &path, offset).await?)
+                    .await
+            }
         })
-        .await
     }
 
-    async fn request(&self, method: Method, path: &str) -> Result<Response, Error> {
+    async fn send(&self, method: Method, path: &str, offset: u64) -> Result<Response, Error> {
         let mut url = self.server.clone();
         url.set_path(&format!("/v2/{}/{path}", self.repository));
-        let build = |url: &Url, authorization: &RegistryAuth| {
-            let request = self.client.request(method.clone(), url.clone());
+        let build = |url: &Url, authorization: &Login| {
+            let request =
+                http::from_offset(self.client.request(method.clone(), url.clone()), offset);
             authorized(
                 request.header(header::ACCEPT, ACCEPTED.join(", ")),
                 authorization,
@@ -157,7 +169,7 @@ impl Session {
             let login = if is_own {
                 &self.login
             } else {
-                &RegistryAuth::Anonymous
+                &Login::Anonymous
             };
             let renewed = self.authenticate(&response, login).await?;
             let challenger = response.url().clone();
@@ -166,35 +178,60 @@ impl Session {
                 *self.authorization.lock().await = renewed;
             }
         }
-        self.successful(response)
+        Ok(response)
     }
 
-    fn successful(&self, response: Response) -> Result<Response, Error> {
-        http::successful(response).map_err(|error| {
-            if error.kind() == ErrorKind::Denied && self.login == RegistryAuth::Anonymous {
-                let hint = "no pullSecret has credentials for this registry";
-                return Error::new(ErrorKind::Denied, format!("{error} ({hint})"));
-            }
-            error
-        })
+    /// Turns an unsuccessful status into an error, with the registry's error code. Its message is
+    /// left out, since it may quote the request.
+    async fn successful(&self, mut response: Response) -> Result<Response, Error> {
+        let Err(mut error) = http::check(&response) else {
+            return Ok(response);
+        };
+        let start = response.chunk().await.ok().flatten().unwrap_or_default();
+        let answer: Value = serde_json::from_slice(&start).unwrap_or_default();
+        if let Some(code) = answer.pointer("/errors/0/code").and_then(Value::as_str) {
+            error = error.with_message(format!("{error} ({code:.40})"));
+        }
+        if error.kind() == ErrorKind::Denied && self.login == Login::Anonymous {
+            let hint = "no pullSecret has credentials for this registry";
+            error = error.with_message(format!("{error} ({hint})"));
+        }
+        Err(error)
     }
 
-    async fn authenticate(
-        &self,
-        challenge: &Response,
-        login: &RegistryAuth,
-    ) -> Result<RegistryAuth, Error> {
-        let Some(url) = self.token_url(challenge)? else {
+    fn token_request(&self, mut url: Url, login: &Login) -> RequestBuilder {
+        let Login::IdentityToken(token) = login else {
+            return authorized(self.client.get(url), login);
+        };
+        url.query_pairs_mut().extend_pairs([
+            ("grant_type", "refresh_token"),
+            ("client_id", "kelson"),
+            ("refresh_token", token),
+        ]);
+        let form = url.query().unwrap_or_default().to_owned();
+        url.set_query(None);
+        self.client
+            .post(url)
+            .header(header::CONTENT_TYPE, "application/x-www-form-urlencoded")
+            .body(form)
+    }
+
+    async fn authenticate(&self, challenge: &Response, login: &Login) -> Result<Login, Error> {
+        let Some(url) = self
+            .token_url(challenge)?
+            .filter(|_| !matches!(login, Login::Bearer(_)))
+        else {
             return Ok(login.clone());
         };
-        let response = http::send(|| authorized(self.client.get(url.clone()), login)).await?;
-        let body = Body::new(self.successful(response)?, DOCUMENT, None)
-            .collect()
-            .await?;
+        let request = |_| async {
+            self.successful(http::send(|| self.token_request(url.clone(), login)).await?)
+                .await
+        };
+        let body = Body::new(DOCUMENT, None, request).collect().await?;
         let answer: Value = serde_json::from_slice(&body).unwrap_or_default();
         let field = |name: &str| answer.get(name)?.as_str().filter(|it| !it.is_empty());
         match field("token").or_else(|| field("access_token")) {
-            Some(token) => Ok(RegistryAuth::Bearer(token.to_owned())),
+            Some(token) => Ok(Login::Bearer(token.to_owned())),
             None => Err(Error::invalid(format!(
                 "{} returned no token",
                 http::host(&url)
@@ -226,7 +263,7 @@ impl Session {
         }
         let scope = parameter("scope").unwrap_or(format!("repository:{}:pull", self.repository));
         url.query_pairs_mut()
-            .append_pair("scope", &scope)
+            .extend_pairs(scope.split_whitespace().map(|it| ("scope", it)))
             .extend_pairs(parameter("service").map(|it| ("service", it)));
         Ok(Some(url))
     }

@@ -12,8 +12,9 @@ use tokio::io::AsyncWriteExt as _;
 use super::cache::{Claim, Store, name_of};
 use crate::archive::tree::{Metadata, Tree};
 use crate::archive::{tar_archive, zip_archive};
+use crate::body::Size;
 use crate::error::Error;
-use crate::http::{self, Body, Size};
+use crate::http;
 use crate::registry::manifest::parse_digest;
 
 const LIMIT: Size = Size::AtMost(16 << 30);
@@ -73,8 +74,7 @@ impl Store {
                 .await;
             if !(self.is_from(&name, &origin) && self.touch(&name)) {
                 self.with_space(|| async {
-                    let (staged, bytes) =
-                        http::retrying(|| self.download_file(&url, &digest)).await?;
+                    let (staged, bytes) = self.download_file(&url, &digest).await?;
                     self.commit(staged, bytes, &name, &origin)
                 })
                 .await?;
@@ -88,11 +88,7 @@ impl Store {
     }
 
     async fn download_file(&self, url: &Url, digest: &Digest) -> Result<(TempDir, u64), Error> {
-        let mut body = Body::new(
-            self.settings().registries.get(url).await?,
-            LIMIT,
-            Some(digest),
-        );
+        let mut body = self.settings().registries.get(url, LIMIT, digest);
         let staged = self.stage()?;
         let mut file = tokio::fs::File::from_std(File::create(staged.path().join("fs"))?);
         while let Some(chunk) = body.next().await? {

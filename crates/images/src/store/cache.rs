@@ -22,6 +22,7 @@ use serde::{Deserialize, Serialize};
 use tempfile::{NamedTempFile, TempDir};
 use tokio::sync::{OnceCell, Semaphore};
 
+use super::jobs::Jobs;
 use crate::error::Error;
 use crate::registry::endpoints::Registries;
 
@@ -47,6 +48,7 @@ struct Shared {
     settings: StoreSettings,
     opened: OnceCell<()>,
     claims: Mutex<BTreeMap<String, Weak<Semaphore>>>,
+    jobs: Jobs,
 }
 
 /// Protects an entry from garbage collection. Its one permit serializes downloads.
@@ -82,11 +84,16 @@ impl Store {
             settings,
             opened: OnceCell::new(),
             claims: Mutex::default(),
+            jobs: Jobs::default(),
         }))
     }
 
     pub(super) fn settings(&self) -> &StoreSettings {
         &self.0.settings
+    }
+
+    pub(super) fn jobs(&self) -> &Jobs {
+        &self.0.jobs
     }
 
     pub(super) fn path(&self, part: &str) -> PathBuf {
@@ -126,7 +133,7 @@ impl Store {
         if self.path("tmp").exists() {
             fs::remove_dir_all(self.path("tmp"))?;
         }
-        for part in ["content", "images", "leases", "tmp"] {
+        for part in ["content", "images", "leases", "manifests", "partial", "tmp"] {
             fs::create_dir_all(self.path(part))?;
         }
         // Layers hold private data and setuid programs.

@@ -15,6 +15,8 @@ use crate::error::{Error, ErrorKind};
 
 /// Covers the time between a pull and the start of its container.
 const GRACE: Duration = Duration::from_secs(600);
+/// How long manifests and interrupted downloads are kept.
+const RETENTION: Duration = Duration::from_secs(24 * 3600);
 
 /// Keeps layers for as long as the path `holder` exists.
 #[derive(Serialize, Deserialize)]
@@ -86,7 +88,10 @@ impl Store {
         self.blocking(move |store| {
             let _turn = turn;
             let disk = rustix::fs::statvfs(store.path("content"))?;
-            let has_freed = store.evict(size.unwrap_or(disk.f_blocks / 5 * disk.f_frsize))?;
+            let age = if size == Some(0) { GRACE } else { RETENTION };
+            store.expire("manifests", age)?;
+            let has_freed = store.expire("partial", age)?
+                | store.evict(size.unwrap_or(disk.f_blocks / 5 * disk.f_frsize))?;
             if has_freed {
                 store.forget_incomplete_images()?;
             }
@@ -94,6 +99,20 @@ impl Store {
             Ok(has_freed)
         })
         .await
+    }
+
+    /// Deletes the old, unclaimed files of a directory, and returns whether there were any.
+    fn expire(&self, part: &str, age: Duration) -> io::Result<bool> {
+        let mut has_freed = false;
+        for child in fs::read_dir(self.path(part))? {
+            let (child, claims) = (child?, self.claims());
+            let idle = modified(&child.path()).and_then(|it| it.elapsed().ok());
+            if idle > Some(age) && !claims.contains_key(&*child.file_name().to_string_lossy()) {
+                fs::remove_file(child.path())?;
+                has_freed = true;
+            }
+        }
+        Ok(has_freed)
     }
 
     fn evict(&self, size: u64) -> io::Result<bool> {

@@ -16,7 +16,7 @@ const MAX_FILE: u64 = 4 << 20;
 const MAX_LINKS: usize = 40;
 
 /// What the cache keeps of an image.
-#[derive(Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Record {
     pub(super) digest: Digest,
     pub(super) config: ImageConfig,

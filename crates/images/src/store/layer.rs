@@ -1,4 +1,4 @@
-//! Downloads and unpacks a layer in one pass; the compressed blob is never stored.
+//! Downloads and unpacks a layer in one pass.
 
 use std::fs;
 use std::io::{self, Read};
@@ -9,11 +9,12 @@ use tempfile::TempDir;
 use tokio::sync::mpsc;
 
 use super::cache::{Store, name_of};
+use super::partial::Partial;
 use super::progress::Meter;
 use crate::archive::tar_archive;
 use crate::archive::tree::{Tree, is_rootless};
+use crate::body::Size;
 use crate::error::{Error, ErrorKind};
-use crate::http;
 use crate::registry::manifest::Layer;
 use crate::registry::session::Session;
 
@@ -41,10 +42,8 @@ impl Store {
     ) -> Result<(), Error> {
         let (name, origin) = (entry_name(&layer), name_of(&[session.host()]));
         // Per server, so that a stalled one does not delay pulls from others.
-        let _turn = self
-            .claim(&name_of(&[&name, &origin]))
-            .acquire_owned()
-            .await;
+        let download = name_of(&[&name, &origin]);
+        let _turn = self.claim(&download).acquire_owned().await;
         if self.is_from(&name, &origin)
             && session.can_read(&layer.digest).await
             && self.touch(&name)
@@ -52,7 +51,24 @@ impl Store {
             meter.set(&layer.digest, layer.size);
             return Ok(());
         }
-        let unpacked = http::retrying(|| self.download_layer(session, &layer, meter)).await;
+        let path = self.path("partial").join(download);
+        let unpacked = loop {
+            let body = session.blob(&layer.digest, Size::Exactly(layer.size));
+            let body = Partial::open(body, layer.size, &path).await?;
+            let is_resumed = body.is_resumed();
+            let unpacked = self.download_layer(body, &layer, meter).await;
+            let is_interrupted = |it: &Error| it.is_transient() || it.kind() == ErrorKind::Denied;
+            if !unpacked.as_ref().is_err_and(is_interrupted) && path.exists() {
+                tokio::fs::remove_file(&path).await?;
+            }
+            match unpacked {
+                // A power failure can damage the stored part.
+                Err(error) if is_resumed && error.kind() == ErrorKind::Digest => {
+                    tracing::warn!(%error, "restarting a resumed download");
+                }
+                result => break result,
+            }
+        };
         let (staged, bytes) =
             unpacked.map_err(|error| error.context(format!("layer {:.12}", layer.digest.hex())))?;
         self.blocking(move |store| store.commit(staged, bytes, &name, &origin))
@@ -61,11 +77,10 @@ impl Store {
 
     async fn download_layer(
         &self,
-        session: &Session,
+        mut body: Partial<'_>,
         layer: &Layer,
         meter: &Meter<'_>,
     ) -> Result<(TempDir, u64), Error> {
-        let mut body = session.open_blob(&layer.digest, layer.size).await?;
         let (sender, chunks) = mpsc::channel(16);
         let unpacking = self.blocking(|store| {
             let staged = store.stage()?;

@@ -5,7 +5,9 @@
 //! | `content/NAME/fs` | An unpacked layer, or an artifact's file |
 //! | `content/NAME/entry.json`, `synced` | Its size and boot ID; the proof that it is on disk |
 //! | `content/NAME/from-*` | The origins that have delivered this content |
-//! | `images/*` | Configuration and layers, per image and credentials |
+//! | `images/*` | Configuration and layers, per image and, if it is private, per namespace |
+//! | `manifests/*` | Manifests, per server |
+//! | `partial/*` | The start of interrupted layers, per server |
 //! | `leases/*` | The layers that a container uses |
 //! | `tmp/` | Unfinished downloads and deletions; emptied at the first use |
 
@@ -13,6 +15,8 @@ pub(crate) mod artifact;
 pub(crate) mod cache;
 mod garbage;
 pub(crate) mod image;
+mod jobs;
 mod layer;
+mod partial;
 pub(crate) mod progress;
 pub(crate) mod pull;

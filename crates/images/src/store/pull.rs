@@ -1,10 +1,11 @@
 //! Pulls an image into the store.
 //!
 //! *Guarantees*: a cached image is used without its registry only if it was pulled without a
-//! secret, or by the same namespace with the same secret.
+//! secret, or by the same namespace.
 
 use std::path::{Path, PathBuf};
 
+use futures_util::FutureExt as _;
 use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
 use kelson_model::id::Digest;
 use oci_client::Reference;
@@ -12,6 +13,7 @@ use oci_client::Reference;
 use super::cache::{Store, name_of, read_record};
 use super::garbage::Lease;
 use super::image::{Image, Record};
+use super::jobs::Reporter;
 use super::layer;
 use super::progress::{Meter, Progress, Report};
 use crate::error::{Error, ErrorKind};
@@ -32,8 +34,16 @@ pub struct Pull<'a> {
     pub namespace: &'a str,
     /// The value of its pull secret.
     pub secret: Option<&'a [u8]>,
-    /// The layers are kept for as long as this path exists.
+    /// The layers are kept for as long as this path exists. Without one, the pull prepares a
+    /// rollout, and fails on rejected credentials even if the image is cached.
     pub holder: Option<&'a Path>,
+}
+
+impl Pull<'_> {
+    /// Who may use the pulled image from the cache: a namespace, or everybody.
+    fn access(&self) -> &str {
+        self.secret.map_or("", |_| self.namespace)
+    }
 }
 
 impl Store {
@@ -87,7 +97,8 @@ impl Store {
         pull: Pull<'_>,
         progress: Report<'_>,
     ) -> Result<Record, Error> {
-        let path = self.record_path(reference, reference.tag().unwrap_or_default(), pull);
+        let tag = reference.tag().unwrap_or_default();
+        let path = self.record_path(reference, tag, pull.access());
         match self
             .settings()
             .registries
@@ -101,7 +112,7 @@ impl Store {
             }
             Err(error)
                 if error.is_transient()
-                    && let Some(record) = self.cached(&path) =>
+                    && let Some(record) = self.cached_for(reference, tag, pull) =>
             {
                 tracing::warn!(%error, %reference, "using the last digest of the tag");
                 Ok(record)
@@ -118,26 +129,48 @@ impl Store {
         progress: Report<'_>,
     ) -> Result<Record, Error> {
         let version = digest.to_string();
-        let own = self.record_path(reference, &version, pull);
-        let public = self.record_path(
-            reference,
-            &version,
-            Pull {
-                secret: None,
-                ..pull
-            },
-        );
-        let _turn = self.claim(&own.to_string_lossy()).acquire_owned().await;
-        if let Some(record) = self.cached(&own).or_else(|| self.cached(&public)) {
+        if let Some(record) = self.cached_for(reference, &version, pull) {
+            if pull.holder.is_none() && pull.secret.is_some() {
+                let pinned = reference.clone_with_digest(version);
+                let checked = self
+                    .settings()
+                    .registries
+                    .digest_of(&pinned, pull.secret)
+                    .await;
+                if let Some(error) = checked.err().filter(|it| it.kind() == ErrorKind::Denied) {
+                    return Err(error);
+                }
+            }
             return Ok(record);
         }
-        let registries = &self.settings().registries;
-        let download = |session| self.download(session, digest, progress);
-        let record = self
-            .with_space(|| registries.with_session(reference, pull.secret, download))
-            .await?;
-        self.write_record(&own, &record)?;
-        Ok(record)
+        let path = self.record_path(reference, &version, pull.access());
+        let job = |report: Reporter| {
+            let (store, reference, digest) = (self.clone(), reference.clone(), digest.clone());
+            let (path, secret) = (path.clone(), pull.secret.map(<[u8]>::to_vec));
+            async move {
+                let registries = &store.settings().registries;
+                let download = |session| store.download(session, &digest, &report);
+                let record = store
+                    .with_space(|| registries.with_session(&reference, secret.as_deref(), download))
+                    .await?;
+                store.write_record(&path, &record)?;
+                Ok(record)
+            }
+            .boxed()
+        };
+        self.jobs()
+            .run(&path, pull.secret.map(Digest::of), progress, &job)
+            .await
+    }
+
+    fn cached_for(&self, reference: &Reference, version: &str, pull: Pull<'_>) -> Option<Record> {
+        let path = |access: &str| self.record_path(reference, version, access);
+        let own = path(pull.access());
+        self.cached(&own).or_else(|| {
+            // Earlier releases stored a record for each value of the secret.
+            let old = path(&format!("{} {}", pull.namespace, Digest::of(pull.secret?)));
+            self.cached(&old).or_else(|| self.cached(&path("")))
+        })
     }
 
     async fn download(
@@ -146,7 +179,7 @@ impl Store {
         digest: &Digest,
         progress: Report<'_>,
     ) -> Result<Record, Error> {
-        let (config, layers) = describe(&session, digest).await?;
+        let (config, layers) = describe(&session, digest, &self.path("manifests")).await?;
         let names: Vec<String> = layers.iter().map(layer::entry_name).collect();
         let _claims: Vec<_> = names.iter().map(|it| self.claim(it)).collect();
         let meter = Meter::start(
@@ -173,17 +206,13 @@ impl Store {
         })
     }
 
-    fn record_path(&self, reference: &Reference, version: &str, pull: Pull<'_>) -> PathBuf {
-        let access = pull
-            .secret
-            .map(|it| format!("{} {}", pull.namespace, Digest::of(it)));
-        let access = access.unwrap_or_default();
+    fn record_path(&self, reference: &Reference, version: &str, access: &str) -> PathBuf {
         let parts = [
             layer::format(),
             reference.registry(),
             reference.repository(),
             version,
-            &access,
+            access,
         ];
         self.path("images").join(name_of(&parts))
     }

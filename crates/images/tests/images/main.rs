@@ -3,7 +3,9 @@
 
 mod artifacts;
 mod cache;
+mod credentials;
 mod fixtures;
+mod jobs;
 mod layers;
 mod protocol;
 mod real_registry;

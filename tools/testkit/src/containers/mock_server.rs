@@ -13,6 +13,8 @@ pub struct Request {
     pub method: String,
     /// With the query.
     pub path: String,
+    /// As text.
+    pub body: String,
     headers: Vec<String>,
 }
 
@@ -53,6 +55,22 @@ impl Response {
             status,
             ..Self::ok("")
         }
+    }
+
+    /// The part of a body that a request asks for, cut off after `limit` bytes.
+    pub fn range(request: &Request, body: &[u8], limit: usize) -> Self {
+        let range = request
+            .header("range")
+            .and_then(|it| it.strip_prefix("bytes="));
+        let start = range.and_then(|it| it.strip_suffix('-')?.parse::<usize>().ok());
+        let mut response = Self::ok(body.get(start.unwrap_or(0)..).unwrap_or_default());
+        response.body.truncate(limit);
+        let Some(start) = start else { return response };
+        response.status = 206;
+        response.header(
+            "Content-Range",
+            &format!("bytes {start}-{}/{}", body.len() - 1, body.len()),
+        )
     }
 
     /// Adds a header.
@@ -127,17 +145,22 @@ fn serve(mut stream: &TcpStream, respond: &dyn Fn(&Request) -> Response) -> io::
     {
         return stream.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n");
     }
-    let mut lines = reader
+    let mut lines = (&mut reader)
         .lines()
         .map_while(Result::ok)
         .take_while(|it| !it.is_empty());
     let first = lines.next().unwrap_or_default();
     let mut words = first.split(' ').map(str::to_owned);
-    let request = Request {
+    let mut request = Request {
         method: words.next().unwrap_or_default(),
         path: words.next().unwrap_or_default(),
+        body: String::new(),
         headers: lines.collect(),
     };
+    let length = request
+        .header("content-length")
+        .and_then(|it| it.parse().ok());
+    request.body = io::read_to_string(io::Read::take(reader, length.unwrap_or(0)))?;
     let Response {
         status,
         headers,
