@@ -137,23 +137,10 @@ fn processes_reach_a_service_without_nftables() {
 }
 
 fn start_rootless(repo: &TestRepo, has_nft: bool) -> Result<Dev> {
-    containers::share_checkout()?;
+    let wrapper = containers::unprivileged_dev(false)?;
     if !has_nft {
         containers::hide_nft()?;
     }
-    sh("mount -t tmpfs none /dev/net; mknod -m 666 /dev/net/tun c 10 200")?;
-    // The shared compile cache belongs to root.
-    let (wrapper, kelson) = ("/run/rootless", programs::kelson()?);
-    let script = format!(
-        r#"#!/bin/sh -e
-        [ "$1" = dev ] || exec {kelson:?} "$@"
-        rm "$KELSON_TESTKIT/kernel/components"; export XDG_CACHE_HOME="$HOME/cache"
-        printf '[safe]\ndirectory = *\n' > "$HOME/.gitconfig"
-        chmod -R a+rX "$2"; chown -R 4321:4321 "$HOME"
-        exec setpriv --reuid 4321 --regid 4321 --clear-groups {kelson:?} "$@""#
-    );
-    fs::write(wrapper, script)?;
-    fs::set_permissions(wrapper, Permissions::from_mode(0o755))?;
     Dev::builder().program(wrapper).repo(repo.path()).start()
 }
 

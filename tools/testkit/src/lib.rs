@@ -17,6 +17,7 @@ mod cli;
 pub mod compiled;
 pub mod containers;
 mod deadline;
+pub mod debian;
 mod dev;
 mod guardian;
 pub mod http;

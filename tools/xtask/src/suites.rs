@@ -83,6 +83,12 @@ pub(crate) const SUITES: &[Suite] = &[
         prepare: |_, _| Ok(()),
     },
     Suite {
+        name: "applications",
+        about: "imports and runs WordPress, Airflow and RabbitMQ",
+        tests: &["::slow_application_"],
+        prepare: |_, _| Ok(()),
+    },
+    Suite {
         name: "release",
         about: "upgrades clusters from builds of the last two releases",
         tests: &["slow_upgrade_from_release"],

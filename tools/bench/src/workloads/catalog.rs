@@ -11,6 +11,7 @@ const ALL: &[(&str, Benchmark)] = &[
     ("c1m", super::c1m::main),
     ("churn", super::churn::main),
     ("commit-running", super::commit_running::main),
+    ("compose", super::compose::main),
     ("crowd", super::crowd::main),
     ("density", super::density::main),
     ("fail-over", super::fail_over::main),

@@ -7,6 +7,7 @@ mod c1m;
 mod catalog;
 mod churn;
 mod commit_running;
+mod compose;
 mod crowd;
 mod density;
 mod fail_over;

@@ -11,8 +11,8 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use tempfile::TempDir;
 
-use super::debian::Tree;
 use super::image::VmBuilder;
+use crate::debian::Tree;
 use crate::guardian::Guardian;
 
 /// The variable that is set for every command in a guest.

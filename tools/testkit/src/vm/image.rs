@@ -7,9 +7,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 
-use super::debian::{Tree, run};
 use super::guest::{IN_GUEST, Vm};
-use crate::programs;
+use crate::debian::{Tree, cache, run};
 
 const HOST_PACKAGES: [&str; 2] = ["qemu-system-x86", "e2fsprogs"];
 const GUEST_PACKAGES: &str = "linux-image-cloud-amd64 systemd kmod base-files base-passwd bash \
@@ -49,13 +48,11 @@ impl VmBuilder {
     /// # Errors
     /// A package or file is unavailable, or the guest does not boot.
     pub fn boot(self) -> Result<Vm> {
-        let cache = programs::folder()?.with_file_name("vm");
-        fs::create_dir_all(&cache)?;
-        let tools = Tree::of(&cache, &HOST_PACKAGES.into())?;
+        let tools = Tree::of(&HOST_PACKAGES.into())?;
         let extra = self.packages.iter().map(String::as_str);
-        let system = Tree::of(&cache, &GUEST_PACKAGES.split(' ').chain(extra).collect())?;
+        let system = Tree::of(&GUEST_PACKAGES.split(' ').chain(extra).collect())?;
 
-        let directory = tempfile::tempdir_in(cache.canonicalize()?)?;
+        let directory = tempfile::tempdir_in(cache()?)?;
         let root = directory.path().join("root");
         run(Command::new("cp").arg("-al").arg(&system.root).arg(&root))?;
         self.add_files(&root)?;

@@ -7,7 +7,6 @@
 //! Emulation is slow: share one boot between scenarios, and do not compile WebAssembly in the
 //! guest. Start at [`Vm::builder`].
 
-mod debian;
 mod guest;
 mod image;
 

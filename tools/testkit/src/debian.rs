@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
@@ -12,13 +12,15 @@ const UNPACK: &str = include_str!("unpack.sh");
 
 /// Packages with all their dependencies. Their maintainer scripts have not run.
 #[derive(Debug)]
-pub(super) struct Tree {
-    pub(super) root: PathBuf,
+pub struct Tree {
+    /// Its root directory.
+    pub root: PathBuf,
 }
 
 impl Tree {
-    /// Downloads and unpacks the packages, unless `cache` has this selection.
-    pub(super) fn of(cache: &Path, packages: &BTreeSet<&str>) -> Result<Self> {
+    /// Downloads and unpacks the packages, unless the cache has this selection.
+    pub fn of(packages: &BTreeSet<&str>) -> Result<Self> {
+        let cache = &cache()?;
         let mut key = DefaultHasher::new();
         (UNPACK, packages).hash(&mut key);
         let root = cache.join(format!("{:016x}", key.finish()));
@@ -37,7 +39,7 @@ impl Tree {
     }
 
     /// A command that runs one of the tree's programs on the host, with the tree's libraries.
-    pub(super) fn command(&self, program: &str) -> Command {
+    pub fn command(&self, program: &str) -> Command {
         let libraries = self.root.join("usr/lib/x86_64-linux-gnu");
         let mut command = Command::new(libraries.join("ld-linux-x86-64.so.2"));
         command.arg("--library-path").arg(libraries);
@@ -46,8 +48,14 @@ impl Tree {
     }
 }
 
+pub(crate) fn cache() -> Result<PathBuf> {
+    let cache = crate::programs::folder()?.with_file_name("vm");
+    fs::create_dir_all(&cache)?;
+    Ok(cache.canonicalize()?)
+}
+
 /// Runs a command on the host; a failure carries its stderr.
-pub(super) fn run(command: &mut Command) -> Result<()> {
+pub fn run(command: &mut Command) -> Result<()> {
     let program = command.get_program().display().to_string();
     let output = command.output();
     let output = output.with_context(|| format!("cannot start {program}"))?;
