@@ -300,6 +300,14 @@ impl Catalog {
         }
     }
 
+    /// The service that has this dotted alias in the namespace of the container at an address.
+    pub fn alias_for(&self, client: IpAddr, alias: &str) -> Option<ScopedName> {
+        let state = self.read();
+        let namespace = state.contents.policy.namespace_at(client)?;
+        let service = &state.contents.find(namespace.as_str(), alias)?.service;
+        Some(service.name.sibling(service.names.alias_of.as_ref()?))
+    }
+
     /// Looks up a service for a client, and subscribes to it.
     ///
     /// A complete catalog subscribes too: the service must stay when the cluster outgrows that.

@@ -1,8 +1,10 @@
 //! The records of network policy: tasks, and the allow lists of this node's tasks.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 
 use kelson_model::id::TaskId;
+use kelson_model::object::Namespace;
 use kelson_model::policy_check::{Owner, PolicyChange};
 
 /// Identifies a record.
@@ -16,7 +18,10 @@ pub enum PolicyKey {
 
 /// Each record, as the change that creates it.
 #[derive(Debug, Default)]
-pub(crate) struct PolicyRecords(BTreeMap<PolicyKey, PolicyChange>);
+pub(crate) struct PolicyRecords {
+    records: BTreeMap<PolicyKey, PolicyChange>,
+    namespaces: BTreeMap<(IpAddr, TaskId), Namespace>,
+}
 
 impl PolicyRecords {
     pub(crate) fn apply(&mut self, change: PolicyChange, changed: &mut BTreeSet<PolicyKey>) {
@@ -26,28 +31,43 @@ impl PolicyRecords {
             PolicyChange::PutTask(it) => (PolicyKey::Task(it.task), true),
             PolicyChange::RemoveTask(task) => (PolicyKey::Task(*task), false),
         };
-        self.0.remove(&key);
-        self.0.extend(exists.then(|| (key.clone(), change)));
+        if let Some(PolicyChange::PutTask(old)) = self.records.remove(&key)
+            && let Some(address) = old.address
+        {
+            self.namespaces.remove(&(address, old.task));
+        }
+        if let PolicyChange::PutTask(new) = &change
+            && let Some(address) = new.address
+        {
+            self.namespaces
+                .insert((address, new.task), new.workload.namespace.clone());
+        }
+        self.records.extend(exists.then(|| (key.clone(), change)));
         changed.insert(key);
     }
 
     /// Returns the change that gives a record its current value.
     pub(crate) fn current(&self, key: PolicyKey) -> PolicyChange {
-        self.0.get(&key).cloned().unwrap_or(match key {
+        self.records.get(&key).cloned().unwrap_or(match key {
             PolicyKey::Policy(owner) => PolicyChange::RemovePolicy(*owner),
             PolicyKey::Task(task) => PolicyChange::RemoveTask(task),
         })
     }
 
+    pub(crate) fn namespace_at(&self, address: IpAddr) -> Option<&Namespace> {
+        let holders = (address, TaskId(0))..=(address, TaskId(u64::MAX));
+        self.namespaces.range(holders).next_back().map(|it| it.1)
+    }
+
     pub(crate) fn all(&self) -> impl Iterator<Item = &PolicyChange> {
-        self.0.values()
+        self.records.values()
     }
 
     pub(crate) fn missing_from(&self, other: &Self, changed: &mut BTreeSet<PolicyKey>) {
         let missing = self
-            .0
+            .records
             .iter()
-            .filter(|(key, it)| other.0.get(*key) != Some(*it));
+            .filter(|(key, it)| other.records.get(*key) != Some(*it));
         changed.extend(missing.map(|it| it.0.clone()));
     }
 }

@@ -142,6 +142,7 @@ impl Server {
     pub(crate) fn try_answer(
         &self,
         request: &Message,
+        client: IpAddr,
         transport: Transport,
         is_routed: bool,
     ) -> Result<Option<Vec<u8>>, Wait> {
@@ -164,6 +165,7 @@ impl Server {
         let Some((zone_labels, node)) = self
             .resolve(&labels)
             .or_else(|| local_node(&self.shared.catalog, &labels))
+            .or_else(|| self.dotted_alias(&name, query.query_type, client))
         else {
             return Err(Wait::Upstream);
         };
@@ -192,7 +194,7 @@ impl Server {
         let fail = |code| self.fail(request, transport, code);
         let mut is_routed = false;
         for _ in 0..MAX_WAITS {
-            match self.try_answer(request, transport, is_routed) {
+            match self.try_answer(request, client, transport, is_routed) {
                 Ok(response) => return response,
                 Err(Wait::Catalog(name)) => self.shared.catalog.answered(&name).await,
                 Err(Wait::Router) => match self.shared.router.as_ref()?.route().await {
@@ -208,6 +210,23 @@ impl Server {
             }
         }
         fail(ResponseCode::ServFail)
+    }
+
+    /// An alias replaces only the addresses of an outside name, and not its MX or TXT records.
+    fn dotted_alias(
+        &self,
+        name: &str,
+        kind: RecordType,
+        client: IpAddr,
+    ) -> Option<(usize, Result<Node, Miss>)> {
+        let (catalog, name) = (&self.shared.catalog, name.trim_end_matches('.'));
+        if !kind.is_ip_addr() || !name.contains('.') {
+            return None;
+        }
+        let target = catalog.alias_for(client.to_canonical(), name)?;
+        let mut labels = vec![target.name.as_str()];
+        labels.extend(target.namespace.as_str().rsplit('/'));
+        Some((0, service_node(catalog, &labels)))
     }
 
     /// Returns the number of labels of the name's zone and the name's node.

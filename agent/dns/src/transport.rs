@@ -95,7 +95,7 @@ impl Server {
             };
             let response = match self.decode(&packet) {
                 Ok(request) => self
-                    .try_answer(&request, Transport::Udp, false)
+                    .try_answer(&request, client.ip(), Transport::Udp, false)
                     .unwrap_or_else(|_| defer(request, waiting)),
                 Err(response) => response,
             };

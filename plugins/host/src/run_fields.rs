@@ -72,7 +72,7 @@ pub(crate) fn check_names(template: &Value, problems: &mut Vec<Problem>) {
     for (index, alias) in list(template, "/network/aliases") {
         if !alias.as_str().is_some_and(is_valid_alias) {
             let message =
-                "must be one DNS label: 1 to 63 characters of [a-z0-9_-], not starting with _";
+                "must be a DNS name of 1 to 63 characters of [a-z0-9_.-], not starting with _";
             problems.push(problem(format!("/network/aliases/{index}"), message));
         }
     }

@@ -7,6 +7,8 @@ use crate::fixture::{Running, sample, settings, udp_socket};
 
 const CASES: &str = "\
 web_app.shop.kelson.internal A 10.214.0.1
+chat.example.test A 10.214.0.1
+chat.example.test AAAA NODATA
 web_app.data.kelson.internal A NXDOMAIN
 _http._tcp.web_app.shop.kelson.internal SRV 0 1 20001 tsk-1.web.shop.kelson-task.internal.
 db.shop.kelson.internal A 10.216.1.2, 10.216.2.2
@@ -43,8 +45,13 @@ fn the_names_of_task_addresses_resolve_without_an_upstream_server() {
             "isReady": slot != 1, "taskAddress": address,
         }]})
     };
+    let client = json!({
+        "task": 9, "workload": {"kind": "Service", "namespace": "shop", "name": "db"}, "agent": 1,
+        "address": "127.0.0.1", "ports": [], "owners": [], "isProtected": false,
+    });
     let changes = json!([
         {"network": {"settings": {}, "id": 1, "agent": 1}}, node(1), node(2),
+        {"policy": {"putTask": client}}, service("chat.example.test", json!({"aliasOf": "web"})),
         service("web_app", json!({"aliasOf": "web"})),
         service("db", json!({"isHeadless": true, "hasHostNames": true})),
         endpoint("db", 0, "10.216.1.2"), endpoint("db", 1, "10.216.1.3"),
@@ -53,6 +60,10 @@ fn the_names_of_task_addresses_resolve_without_an_upstream_server() {
     ]);
     let (catalog, silent) = (sample(), udp_socket());
     catalog.apply(serde_json::from_value::<Vec<Change>>(changes).unwrap());
+    assert_eq!(
+        catalog.alias_for([10, 216, 9, 9].into(), "chat.example.test"),
+        None
+    );
     let server = Running::at(
         "127.0.0.1:0",
         catalog,

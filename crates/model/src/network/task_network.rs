@@ -68,9 +68,10 @@ impl NetworkSpec {
     }
 }
 
-/// Whether a label can be an alias. A leading underscore would start an SRV name.
-pub fn is_valid_alias(label: &str) -> bool {
-    !label.starts_with('_') && is_valid_name(&label.replace('_', "-"))
+/// Whether a name can be an alias. A leading underscore would start an SRV name.
+pub fn is_valid_alias(name: &str) -> bool {
+    let is_label = |it: &str| !it.starts_with('_') && is_valid_name(&it.replace('_', "-"));
+    name.len() <= 63 && name.split('.').all(is_label)
 }
 
 /// How traffic between nodes is protected.

@@ -124,6 +124,13 @@ fn add(lines: &mut Vec<Explanation>, reason: &str, message: String) {
 
 /// Resolves a name as the search path of a task does.
 fn resolve<'a>(state: &'a State, home: &Namespace, host: &str) -> Option<&'a Object> {
+    let whole = ScopedName {
+        namespace: home.clone(),
+        name: host.to_owned(),
+    };
+    if let Some(target) = state.alias_target(&whole) {
+        return state.service(&target).map(AsRef::as_ref);
+    }
     let absolute = host
         .strip_suffix(DOMAIN)
         .and_then(|it| it.strip_suffix('.'));

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
+use imbl::{OrdMap, OrdSet};
 use kelson_model::address_range::AddressRange;
 use kelson_model::discovery::{Change, Endpoint, ScopedName, Service, Subset};
 use kelson_model::id::{Index, TaskId, WorkloadId};
@@ -23,6 +23,9 @@ pub(super) struct Catalog {
     /// Whether the cluster is small enough for every agent to get every service.
     pub(super) is_broadcast: bool,
     pub(super) services: OrdMap<ScopedName, Arc<Entry>>,
+    /// The aliases with a dot. Every agent gets them, or it would have to subscribe to each outside
+    /// name that a container looks up.
+    pub(super) dotted: OrdSet<ScopedName>,
     pub(super) routes: OrdMap<ScopedName, Arc<RouteSpec>>,
     /// How many routes use each service.
     pub(super) backends: OrdMap<ScopedName, usize>,

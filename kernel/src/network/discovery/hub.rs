@@ -98,7 +98,7 @@ impl Registry {
                 inbox.dirty.services.insert(name.clone());
                 inbox.wake.notify_one();
             };
-            if catalog.is_broadcast {
+            if catalog.is_broadcast || name.name.contains('.') {
                 self.inboxes.values_mut().for_each(mark);
                 continue;
             }

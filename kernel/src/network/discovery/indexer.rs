@@ -197,6 +197,7 @@ impl Indexer {
         self.dirty.services.insert(name.clone());
         let old = self.catalog.services.remove(name);
         self.records -= old.as_ref().map_or(0, |it| it.size());
+        self.catalog.dotted.remove(name);
         let target = state.alias_target(name);
         let Some((workload, object)) = state
             .service(target.as_ref().unwrap_or(name))
@@ -204,6 +205,9 @@ impl Indexer {
         else {
             return;
         };
+        if name.name.contains('.') {
+            self.catalog.dotted.insert(name.clone());
+        }
         let is_alias = target.is_some();
         let record = state.services.get(name).filter(|_| !is_alias);
         let service = Service {

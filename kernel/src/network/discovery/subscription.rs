@@ -156,6 +156,7 @@ impl Subscription {
 
     fn wants(&self, catalog: &Catalog, name: &ScopedName) -> bool {
         catalog.is_broadcast
+            || catalog.dotted.contains(name)
             || self.registration.names().contains(name)
             || self.registration.is_ingress && catalog.backends.contains_key(name)
     }
@@ -170,6 +171,7 @@ impl Subscription {
             true => catalog.services.keys().cloned().collect(),
             false => self.registration.names().clone(),
         };
+        dirty.services.extend(catalog.dotted.iter().cloned());
         if self.registration.is_ingress {
             dirty.routes = catalog.routes.keys().cloned().collect();
         }
