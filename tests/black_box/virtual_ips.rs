@@ -1,13 +1,12 @@
 //! Tasks reach services by name with nftables, without it, and under a rootless `kelson dev`.
 
-use std::fs::{self, File, Permissions};
-use std::os::unix::fs::PermissionsExt as _;
+use std::fs::{self, File};
 use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
 use kelson_testkit::containers::{self, Registry};
 use kelson_testkit::processes::{self, Signal};
-use kelson_testkit::{Dev, Look, TestRepo, programs, traffic, two_tier, wait_for};
+use kelson_testkit::{Dev, Look, TestRepo, traffic, two_tier, wait_for};
 
 use crate::cluster::DEADLINE;
 
