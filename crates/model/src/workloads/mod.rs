@@ -9,6 +9,7 @@ pub mod lifecycle;
 pub mod object;
 pub mod restart;
 mod run;
+mod storage;
 pub mod task;
 pub mod template;
 pub mod template_fields;

@@ -7,6 +7,7 @@ use std::str::FromStr;
 use serde::de::value::MapAccessDeserializer;
 use serde::{Deserialize, Serialize};
 
+use super::storage::Mount;
 use crate::id::Digest;
 use crate::secret::SecretRef;
 
@@ -53,7 +54,7 @@ pub struct Run {
     /// Soft and hard resource limits, by the lowercase name without `RLIMIT_`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub rlimits: BTreeMap<String, u64>,
-    /// Bind mounts.
+    /// Volumes, host paths and temporary file systems.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub mounts: Vec<Mount>,
     /// The resolver. Defaults to the cluster's in a container, and to the host's in a process.
@@ -62,6 +63,9 @@ pub struct Run {
     /// Packages that the agent installs from lockfiles.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub dependencies: Vec<Dependency>,
+    /// A supplementary group that gets the program's writable volumes and its files.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fs_group: Option<u32>,
 }
 
 impl Run {
@@ -161,6 +165,15 @@ pub struct File {
     /// Whether `${NAME}` is replaced from the task's environment.
     #[serde(default)]
     pub template: bool,
+    /// Its octal mode in a container.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mode: Option<String>,
+    /// `USER` or `USER:GROUP` in a container.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owner: Option<String>,
+    /// Whether it is copied into the volume at its path, instead of being mounted.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub seed: bool,
 }
 
 /// A program that must succeed before the main one starts.
@@ -253,23 +266,6 @@ impl FromStr for DependencyClient {
         let found = Self::ALL.into_iter().find(|it| it.name() == text);
         found.ok_or("expected maven, pip, conda or debian")
     }
-}
-
-/// A bind mount of either `host_path` or `volume`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct Mount {
-    /// An absolute path on the node.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub host_path: Option<String>,
-    /// A volume of the group's main task.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub volume: Option<String>,
-    /// The mount point.
-    pub path: String,
-    /// Whether writes are rejected.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub read_only: bool,
 }
 
 /// The network of a container.

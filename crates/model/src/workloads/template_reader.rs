@@ -15,6 +15,7 @@ use crate::spec::find;
 use crate::task_network::{ROUTED, TASK_NETWORK_SINCE};
 use crate::template::{MAX_TEMPLATES, TaskTemplate, template_pointers};
 use crate::template_fields::{FIELDS, Field};
+use crate::volume::SHARED_VOLUMES_SINCE;
 
 /// The `$ref` by which a kind's schema includes the template.
 const TEMPLATE: &str = "urn:kelson:template";
@@ -75,7 +76,10 @@ impl<'a> TemplateReader<'a> {
     /// The versioned fields that the template at `place` sets, whatever the cluster version.
     pub fn used(&self, spec: &Value, place: &str) -> Vec<Field> {
         let template = find(spec, place).unwrap_or(&Value::Null);
-        let present = self.fields.iter().filter(|it| it.is_in(template));
+        let present = self
+            .fields
+            .iter()
+            .filter(|it| self.sets(it, template, place));
         present
             .filter(|it| !self.is_shadowed(it, place))
             .copied()
@@ -101,10 +105,16 @@ impl<'a> TemplateReader<'a> {
             let driver = template.as_ref().ok().and_then(Capability::for_driver);
             let resolver = template.as_ref().ok().and_then(Capability::for_resolver);
             let network = template.as_ref().ok().and_then(Capability::for_network);
+            let storage = (self.version >= SHARED_VOLUMES_SINCE
+                && template
+                    .iter()
+                    .any(TaskTemplate::has_nested_or_unmounted_volume))
+            .then_some(Capability::TEMPLATE_V4);
             let own: BTreeSet<Capability> = known
                 .map(|it| it.needs)
                 .chain(driver)
                 .chain(resolver)
+                .chain(storage)
                 .chain(network.filter(|_| self.version >= TASK_NETWORK_SINCE))
                 .chain(template.iter().flat_map(Capability::for_dependencies))
                 .collect();
@@ -135,7 +145,11 @@ impl<'a> TemplateReader<'a> {
             return TaskTemplate::from_spec(spec, place);
         };
         let mut template = Cow::Borrowed(written);
-        for field in self.fields.iter().filter(|it| it.is_in(written)) {
+        for field in self
+            .fields
+            .iter()
+            .filter(|it| self.sets(it, written, place))
+        {
             let (is_too_new, is_shadowed) =
                 (field.since > self.version, self.is_shadowed(field, place));
             // An older binary skips unknown fields at the top level and rejects them below it.
@@ -152,7 +166,34 @@ impl<'a> TemplateReader<'a> {
                 fields.remove(field.path);
             }
         }
-        TaskTemplate::from_spec(&template, "")
+        let mut volumes = written
+            .get("volumes")
+            .and_then(Value::as_array)
+            .into_iter()
+            .flatten();
+        let template = TaskTemplate::from_spec(&template, "")?;
+        if self.version < SHARED_VOLUMES_SINCE && volumes.any(|it| it.get("path").is_none()) {
+            return Err("missing field `path`".to_owned());
+        }
+        Ok(template)
+    }
+
+    /// Whether a template sets a field, itself or in an init step. `init` covers the fields of its
+    /// own cluster version.
+    fn sets(&self, field: &Field, template: &Value, place: &str) -> bool {
+        let mut steps = template
+            .get("init")
+            .and_then(Value::as_array)
+            .into_iter()
+            .flatten();
+        let is_newer_than = |init: &Field| {
+            init.path == "init"
+                && init.since < field.since
+                && init.since <= self.version
+                && !self.is_shadowed(init, place)
+        };
+        field.is_in(template)
+            || steps.any(|it| field.is_in(it)) && self.fields.iter().any(is_newer_than)
     }
 
     /// Whether the kind declares the name itself, or does not include the template's schema.

@@ -1,0 +1,120 @@
+//! The volumes and mounts of a task template.
+
+use serde::{Deserialize, Serialize};
+
+use crate::quantity::Bytes;
+use crate::template::TaskTemplate;
+
+/// A persistent directory. Each slot has its own, on the agent where it first ran.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct VolumeSpec {
+    /// `[a-z0-9-]`; unique within the template.
+    pub name: String,
+    /// The reserved disk space. The volume can grow but never shrinks.
+    pub size: Bytes,
+    /// Where every program of the task has it. Empty: only where a mount names it.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub path: String,
+    /// Whether it starts as the main image's directory at `path`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub copy_image: bool,
+    /// Whether it stores each VOLUME of the main image that has no mount.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub image_volumes: bool,
+}
+
+impl VolumeSpec {
+    pub(super) fn without_size(&self) -> Self {
+        Self {
+            size: Bytes(0),
+            ..self.clone()
+        }
+    }
+}
+
+/// A mount of exactly one of `host_path`, `volume`, `shared_volume`, `scratch` and `tmpfs`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct Mount {
+    /// An absolute path on the node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host_path: Option<String>,
+    /// A volume of the group's main task.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub volume: Option<String>,
+    /// The mount point.
+    pub path: String,
+    /// Whether writes are rejected.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub read_only: bool,
+    /// A Volume of the task's namespace.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shared_volume: Option<String>,
+    /// A temporary directory that the programs of an instance share by name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scratch: Option<String>,
+    /// A file system in memory, for this program alone.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tmpfs: Option<Tmpfs>,
+    /// The file or directory of the source to mount; `${NAME}` is expanded.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sub_path: Option<String>,
+    /// Whether an empty source starts as the image's directory at `path`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub copy_image: bool,
+    /// Whether a missing `host_path` is created as a directory.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub create: bool,
+}
+
+/// The options of a tmpfs.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct Tmpfs {
+    /// Its capacity. Its content also counts against the task's memory.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub size: Option<Bytes>,
+    /// The octal mode of its root; 1777 by default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mode: Option<String>,
+}
+
+/// Parses a file mode of three or four octal digits.
+pub fn parse_mode(text: &str) -> Option<u32> {
+    let is_valid = matches!(text.len(), 3 | 4) && !text.starts_with('+');
+    u32::from_str_radix(text, 8).ok().filter(|_| is_valid)
+}
+
+impl TaskTemplate {
+    /// The names of the Volumes that its programs mount, with repetitions.
+    pub fn shared_volumes(&self) -> impl Iterator<Item = &str> {
+        let mounts = self.runs().flat_map(|run| &run.mounts);
+        mounts.filter_map(|it| it.shared_volume.as_deref())
+    }
+
+    /// Whether a volume of its slot or a shared Volume binds its tasks to one agent.
+    pub fn has_local_data(&self) -> bool {
+        !self.volumes.is_empty() || self.shared_volumes().next().is_some()
+    }
+
+    /// Whether a volume of a container has no path, or contains a file or another volume. Older
+    /// agents reject both, and no new field reveals either.
+    pub fn has_nested_or_unmounted_volume(&self) -> bool {
+        fn parts(path: &str) -> Vec<&str> {
+            path.split('/')
+                .filter(|it| !matches!(*it, "" | "."))
+                .collect()
+        }
+        self.run.image.is_some()
+            && self.volumes.iter().any(|volume| {
+                let others = self.volumes.iter().filter(|it| it.name != volume.name);
+                let mut paths = others
+                    .map(|it| &it.path)
+                    .chain(self.files().map(|it| &it.path));
+                let own = parts(&volume.path);
+                volume.path.is_empty()
+                    || paths.any(|it| it.starts_with('/') && parts(it).starts_with(&own))
+            })
+    }
+}
