@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use kelson_model::discovery::{GROUP_SLOT, ScopedName};
-use kelson_model::task_network::GROUP;
+use kelson_model::task_network::{GROUP, KUBERNETES_DOMAIN};
 
 use crate::environment::{Environment, port_variable};
 use crate::launch::TaskOrder;
@@ -44,8 +44,19 @@ impl TaskOrder {
             namespace: self.namespace.parse().ok()?,
             name: format!("{}-{slot}", self.workload),
         };
-        (self.template.network.resolvable_hostname && name.name.len() <= 63)
-            .then(|| (name.name.clone(), name.host_name()))
+        let network = &self.template.network;
+        let full = match network
+            .kubernetes
+            .as_ref()
+            .and_then(|it| it.subdomain.as_ref())
+        {
+            Some(subdomain) => {
+                let parent = name.sibling(subdomain).in_zone(KUBERNETES_DOMAIN);
+                format!("{}.{parent}", name.name)
+            }
+            None => name.host_name(),
+        };
+        (network.resolvable_hostname && name.name.len() <= 63).then_some((name.name, full))
     }
 
     /// The ports that the program binds, by name.

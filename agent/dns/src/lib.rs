@@ -8,6 +8,7 @@
 
 mod client_limit;
 mod forward;
+mod kubernetes;
 mod mesos;
 mod resolv_conf;
 mod response;

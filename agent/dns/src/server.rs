@@ -16,6 +16,7 @@ use kelson_agent_catalog::Catalog;
 use kelson_model::discovery::{DOMAIN, ScopedName, TASK_DOMAIN};
 
 use crate::forward::{Forwarder, Upstreams, is_local};
+use crate::kubernetes::{cluster_local_node, searched_node};
 use crate::mesos::mesos_node;
 use crate::response::{Response, asks_for};
 use crate::task_names::local_node;
@@ -77,7 +78,7 @@ impl Server {
         let zone = |domain: &str, resolve: Resolve| {
             (domain.split('.').map(str::to_owned).collect(), resolve)
         };
-        let mut zones = vec![zone(DOMAIN, service_node), zone(TASK_DOMAIN, task_node)];
+        let mut zones = vec![zone(DOMAIN, searched_node), zone(TASK_DOMAIN, task_node)];
         zones.extend(settings.mesos_domain.map(|it| zone(&it, mesos_node)));
         let shared = Shared {
             catalog,
@@ -164,6 +165,7 @@ impl Server {
         let labels: Vec<&str> = name.split_terminator('.').collect();
         let Some((zone_labels, node)) = self
             .resolve(&labels)
+            .or_else(|| cluster_local_node(&self.shared.catalog, &labels))
             .or_else(|| local_node(&self.shared.catalog, &labels))
             .or_else(|| self.dotted_alias(&name, query.query_type, client))
         else {

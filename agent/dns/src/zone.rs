@@ -51,10 +51,13 @@ pub(crate) const TASK_PREFIX: &str = "tsk-";
 /// Resolves `[_PORT._PROTOCOL.]SERVICE.NAMESPACE…`.
 pub(crate) fn service_node(catalog: &Catalog, labels: &[&str]) -> Result<Node, Miss> {
     let (prefix, host) = split_prefix(labels);
+    let is_headless = |entry: &Entry| {
+        let names = &entry.service.names;
+        let mut listed = names.kubernetes.iter().flat_map(|it| &it.headless);
+        names.is_headless || listed.any(|it| host.first() == Some(&it.as_str()))
+    };
     match find(catalog, host) {
-        Ok(entry) if prefix.is_empty() && entry.service.names.is_headless => {
-            Ok(headless_node(catalog, &entry))
-        }
+        Ok(entry) if prefix.is_empty() && is_headless(&entry) => Ok(headless_node(catalog, &entry)),
         Ok(entry) => select(
             &entry,
             &catalog.ejections(),

@@ -23,7 +23,7 @@ pub fn resolv_conf() -> String {
 /// Returns a `resolv.conf` for the agent's DNS server, with the search domains and options of the
 /// host's file after `domains`.
 #[must_use]
-pub fn cluster_resolv_conf(server: Ipv4Addr, domains: &[&str], of_host: &str) -> String {
+pub fn cluster_resolv_conf(server: Ipv4Addr, domains: &[&str], ndots: u8, of_host: &str) -> String {
     let (config, _invalid_lines) = Config::parse_with_errors(of_host.as_bytes());
     let mut search = Vec::from_iter(domains.iter().map(|it| (*it).to_owned()));
     for domain in config.get_last_search_or_domain().filter(|it| *it != ".") {
@@ -38,7 +38,8 @@ pub fn cluster_resolv_conf(server: Ipv4Addr, domains: &[&str], of_host: &str) ->
             .split(['#', ';'])
             .next()
     });
-    let mut options = vec!["ndots:2"];
+    let ndots = format!("ndots:{ndots}");
+    let mut options = vec![ndots.as_str()];
     options.extend(
         lines
             .flat_map(str::split_whitespace)

@@ -227,7 +227,7 @@ fn cluster_dns_keeps_the_search_domains_and_options_of_the_host() {
         "domain old\nnameserver ::1\nsearch\t. {long} lan # a\r\noptions ndots:5 edns0 retry:2"
     );
     assert_eq!(
-        cluster_resolv_conf(HOST, &["a.b", "b"], &host),
+        cluster_resolv_conf(HOST, &["a.b", "b"], 2, &host),
         "nameserver 192.0.2.1\nsearch a.b b lan\noptions ndots:2 edns0 retry:2\n"
     );
 }

@@ -103,6 +103,12 @@ impl ClusterDns {
         Ok(Some(cluster_resolv_conf(
             server,
             &[&labels.join("."), DOMAIN],
+            // POD.SERVICE.NAMESPACE.svc must be searched for, and a full name must not.
+            if order.template.network.kubernetes.is_some() {
+                4
+            } else {
+                2
+            },
             &of_host,
         )))
     }

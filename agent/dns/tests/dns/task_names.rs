@@ -14,6 +14,16 @@ _http._tcp.web_app.shop.kelson.internal SRV 0 1 20001 tsk-1.web.shop.kelson-task
 db.shop.kelson.internal A 10.216.1.2, 10.216.2.2
 far.shop.kelson.internal A 10.214.0.9
 db-1.shop.kelson.internal A 10.216.1.3
+mq.shop.svc.cluster.local A 10.214.0.9
+mq.shop.svc.kelson.internal A 10.214.0.9
+peers.shop.svc.cluster.local A 10.216.1.7
+peers.shop.kelson.internal A 10.216.1.7
+mq-1.peers.shop.svc.cluster.local A 10.216.1.8
+mq-1.peers.shop.kelson.internal A 10.216.1.8
+mq-1.peers.shop.svc.kelson.internal A 10.216.1.8
+mq-2.peers.shop.svc.cluster.local A NXDOMAIN
+mq-1.other.shop.kelson.internal A NXDOMAIN
+web.shop.svc.kelson.internal A NXDOMAIN
 db-7.shop.kelson.internal A NXDOMAIN
 far-0.shop.kelson.internal A NXDOMAIN
 3.1.216.10.in-addr.arpa PTR db-1.shop.kelson.internal.
@@ -53,6 +63,9 @@ fn the_names_of_task_addresses_resolve_without_an_upstream_server() {
         {"network": {"settings": {}, "id": 1, "agent": 1}}, node(1), node(2),
         {"policy": {"putTask": client}}, service("chat.example.test", json!({"aliasOf": "web"})),
         service("web_app", json!({"aliasOf": "web"})),
+        service("mq", json!({"hasHostNames": true, "kubernetes": {"subdomain": "peers", "headless": ["peers"]}})),
+        service("peers", json!({"aliasOf": "mq"})),
+        endpoint("mq", 0, "10.216.1.7"), endpoint("mq", 1, "10.216.1.8"),
         service("db", json!({"isHeadless": true, "hasHostNames": true})),
         endpoint("db", 0, "10.216.1.2"), endpoint("db", 1, "10.216.1.3"),
         endpoint("db", 2, "10.216.2.2"),

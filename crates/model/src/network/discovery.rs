@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::id::{AgentId, TaskId};
 use crate::object::{Namespace, ObjectKey};
-use crate::task_network::{NetworkView, Node};
+use crate::task_network::{KubernetesNames, NetworkView, Node};
 use crate::template::Protocol;
 
 /// The DNS zone of a cluster.
@@ -62,7 +62,8 @@ impl ScopedName {
         format!("{label}.{}", self.in_zone(TASK_DOMAIN))
     }
 
-    fn in_zone(&self, zone: &str) -> String {
+    /// Its DNS name in any zone.
+    pub fn in_zone(&self, zone: &str) -> String {
         let labels: Vec<&str> = self.namespace.as_str().rsplit('/').collect();
         format!("{}.{}.{zone}", self.name, labels.join("."))
     }
@@ -99,6 +100,9 @@ pub struct ServiceNames {
     pub is_headless: bool,
     /// Whether `NAME-SLOT` resolves to a task address.
     pub has_host_names: bool,
+    /// Set if it also has the names of a Kubernetes Service.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub kubernetes: Option<Box<KubernetesNames>>,
 }
 
 impl ServiceNames {

@@ -39,6 +39,9 @@ pub struct NetworkSpec {
     /// Whether a container's host name resolves to its task address.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub resolvable_hostname: bool,
+    /// The names that the workload had in Kubernetes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub kubernetes: Option<Box<KubernetesNames>>,
     /// The only sources that may connect.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub allow_from: Option<AllowList>,
@@ -47,7 +50,28 @@ pub struct NetworkSpec {
     pub allow_to: Option<AllowList>,
 }
 
+/// The DNS zone of the workloads that set `network.kubernetes`.
+pub const KUBERNETES_DOMAIN: &str = "svc.cluster.local";
+
+/// The `network.kubernetes` field of a task template.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct KubernetesNames {
+    /// The label between a container's host name and its namespace.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub subdomain: Option<String>,
+    /// Which of the workload's name and aliases resolve to task addresses.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub headless: Vec<String>,
+}
+
 impl NetworkSpec {
+    /// Whether this name or alias of the workload resolves to task addresses.
+    pub fn is_headless(&self, name: &str) -> bool {
+        let mut listed = self.kubernetes.iter().flat_map(|it| &it.headless);
+        self.headless || listed.any(|it| it == name)
+    }
+
     /// Whether nothing is set.
     pub fn is_default(&self) -> bool {
         *self == Self::default()

@@ -510,6 +510,7 @@ impl TaskTemplate {
             priority: Priority::default(),
             network: NetworkSpec {
                 resolvable_hostname: self.network.resolvable_hostname,
+                kubernetes: self.network.kubernetes.clone(),
                 ..NetworkSpec::default()
             },
             ..self.clone()

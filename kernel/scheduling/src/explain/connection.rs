@@ -131,6 +131,14 @@ fn resolve<'a>(state: &'a State, home: &Namespace, host: &str) -> Option<&'a Obj
     if let Some(target) = state.alias_target(&whole) {
         return state.service(&target).map(AsRef::as_ref);
     }
+    if let Some(name) = host.trim_end_matches(".cluster.local").strip_suffix(".svc")
+        && let Some(found) = resolve(state, home, &format!("{name}.{DOMAIN}"))
+        && found
+            .newest_templates()
+            .any(|it| it.network.kubernetes.is_some())
+    {
+        return Some(found);
+    }
     let absolute = host
         .strip_suffix(DOMAIN)
         .and_then(|it| it.strip_suffix('.'));
@@ -182,7 +190,16 @@ fn resolve_part<'a>(
     }
     let (label, rest) = host.split_at(host.find('.').unwrap_or(host.len()));
     let (name, slot) = label.rsplit_once('-')?;
-    let service = resolve(state, home, &format!("{name}{rest}"))?;
+    let below_subdomain = || {
+        let rest = rest.strip_prefix('.')?;
+        let (subdomain, rest) = rest.split_at(rest.find('.').unwrap_or(rest.len()));
+        let found = resolve(state, home, &format!("{name}{rest}"))?;
+        let names = found
+            .newest_templates()
+            .find_map(|it| it.network.kubernetes.clone())?;
+        (names.subdomain? == subdomain).then_some(found)
+    };
+    let service = resolve(state, home, &format!("{name}{rest}")).or_else(below_subdomain)?;
     service
         .newest_templates()
         .find(|it| it.network.resolvable_hostname)?;
@@ -269,7 +286,8 @@ impl Trace<'_> {
             }
         };
         let whole = service.map(|it| {
-            match it.newest_templates().any(|it| it.network.headless)
+            let name = to.host.split('.').next().unwrap_or_default();
+            match it.newest_templates().any(|it| it.network.is_headless(name))
                 && to.host.parse::<Ipv4Addr>().is_err()
             {
                 true => (it, None, Record::TaskAddress),

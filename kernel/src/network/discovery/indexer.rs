@@ -217,6 +217,10 @@ impl Indexer {
             names: ServiceNames {
                 alias_of: target.map(|it| it.name),
                 is_headless: !is_alias && object.newest_templates().any(|it| it.network.headless),
+                kubernetes: object
+                    .newest_templates()
+                    .find_map(|it| it.network.kubernetes.clone())
+                    .filter(|_| !is_alias),
                 has_host_names: !is_alias
                     && object
                         .newest_templates()
