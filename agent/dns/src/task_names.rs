@@ -16,7 +16,11 @@ pub(crate) fn headless_node(catalog: &Catalog, entry: &Entry) -> Node {
         None => endpoint.ports.iter().any(|it| it.container_port.is_some()),
     };
     let mut ready = Vec::from_iter(entry.ready());
-    retain_best(&mut ready, |it| ejections.of_endpoint(it));
+    if entry.service.names.includes_unready {
+        ready = entry.endpoints.iter().collect();
+    } else {
+        retain_best(&mut ready, |it| ejections.of_endpoint(it));
+    }
     match entry
         .service
         .virtual_ip

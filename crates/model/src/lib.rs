@@ -28,9 +28,11 @@ pub use network::{
 };
 pub use nodes::{agent, backup, cluster, doctor, member, node_health, pool, session};
 pub use scheduling::{guarantee_check, moves, namespace, placement, priority};
-pub use security::{access, audit, ca, enrol, grant, principal, secret, task_security, token};
+pub use security::{
+    access, audit, ca, enrol, grant, grants, principal, secret, task_security, token,
+};
 pub use values::{id, quantity, resources, spec, text, time};
 pub use workloads::{
-    capability, certification, framework, image_pins, interpolation, lifecycle, object, restart,
-    task, template, template_fields, template_reader, volume,
+    capability, certification, framework, image_pins, interpolation, lifecycle, limits, object,
+    restart, task, template, template_fields, template_reader, volume,
 };

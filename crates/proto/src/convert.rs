@@ -342,6 +342,7 @@ impl From<RestartPolicy> for v1::RestartPolicy {
             upstream: from.upstream,
             answered: from.answered,
             declined: from.is_declined,
+            success_is_final: from.is_success_final,
         }
     }
 }
@@ -359,6 +360,7 @@ impl From<v1::RestartPolicy> for RestartPolicy {
             upstream: from.upstream,
             answered: from.answered,
             is_declined: from.declined,
+            is_success_final: from.success_is_final,
         }
     }
 }

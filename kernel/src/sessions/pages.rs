@@ -235,6 +235,8 @@ fn shared_spec(task: TaskRef<'_>, template_json: &str) -> v1::TaskSpec {
 fn spec(task: TaskRef<'_>, run: RunOrder, mut spec: v1::TaskSpec) -> v1::TaskSpec {
     (spec.name, spec.slot) = (task.name(), task.slot());
     (spec.enforce_drift, spec.forbids_root) = (run.is_drift_enforced, run.forbids_root);
+    spec.max_memory_bytes = run.max_limits.memory.map(|it| it.0);
+    spec.max_milli_cpus = run.max_limits.cpus.map(|it| it.0);
     if let Some(address) = run.task_address {
         spec.task_address = address.to_string();
     }

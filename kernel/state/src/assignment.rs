@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use kelson_model::agent::Devices;
 use kelson_model::id::{AgentId, Digest, TaskId};
+use kelson_model::limits::MaxLimits;
 use kelson_model::object::DriftPolicy;
 use kelson_model::secret::SecretName;
 use kelson_model::task::StopReason;
@@ -53,6 +54,8 @@ pub struct RunOrder {
     pub is_drift_enforced: bool,
     /// Whether its namespace forbids running as root.
     pub forbids_root: bool,
+    /// The highest limits that its namespace allows.
+    pub max_limits: MaxLimits,
     /// Its address on the task network.
     pub task_address: Option<core::net::IpAddr>,
 }
@@ -107,6 +110,7 @@ fn run_order(state: &State, task: TaskRef<'_>, object: &Object) -> Option<RunOrd
         devices: devices.unwrap_or_default(),
         is_drift_enforced: object.lifecycle.drift == DriftPolicy::Enforce,
         forbids_root: state.forbids_root(&object.key.namespace),
+        max_limits: state.max_limits(&object.key.namespace),
         task_address: state.task_address(task.id()),
     })
 }

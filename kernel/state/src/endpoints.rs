@@ -52,17 +52,18 @@ impl Readiness {
 
     fn ignoring_group(state: &State, task: TaskRef<'_>) -> Option<Self> {
         let agent = state.agents.get(&task.agent())?;
+        let is_ready = task.is_ready() || serves_while_unready(state, task);
         Some(
             if task.stop().is_some() || task.state() >= TaskState::Stopping {
                 Self::Stopping
             } else if agent.state != AgentState::Ready {
-                match task.is_ready() && !state.is_fenced(task) {
+                match is_ready && !state.is_fenced(task) {
                     true => Self::Presumed,
                     false => Self::Unreachable,
                 }
             } else if task.state() != TaskState::Running {
                 Self::Starting
-            } else if task.is_ready() {
+            } else if is_ready {
                 Self::Ready
             } else {
                 Self::Unready
@@ -85,6 +86,18 @@ impl Readiness {
             Self::Presumed | Self::Unreachable => "unreachable",
         }
     }
+}
+
+/// For a headless name, `publishNotReady` changes only the DNS answer.
+fn serves_while_unready(state: &State, task: TaskRef<'_>) -> bool {
+    let template = || find_template(state.object_of(task.workload())?, task);
+    task.state() == TaskState::Running
+        && template().is_some_and(|it| {
+            let network = &it.network;
+            let has_headless_name =
+                network.headless || network.kubernetes.iter().any(|it| !it.headless.is_empty());
+            network.publish_not_ready && !has_headless_name
+        })
 }
 
 /// The generations of a workload that get no traffic, as its scheduler has stored them in JSON.

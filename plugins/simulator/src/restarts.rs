@@ -34,6 +34,7 @@ impl Cluster {
             .is_some_and(|it| self.now.since(it) >= RestartBackoff::RESET_AFTER);
         let restarts = RestartPolicies::default()
             .of(&self.state, task)
+            .filter(|it| !it.is_success_final || exit.code != Some(0))
             .map(|_| Restarts {
                 count: before.count + 1,
                 streak: if was_steady { 0 } else { before.streak + 1 },

@@ -383,6 +383,14 @@ impl SourcePermissions {
                 "{missing}, which the reservations of {key} would affect"
             ));
         }
+        // A top-level grant gives access to nodes, which all namespaces share.
+        if key.kind == NAMESPACE
+            && key.namespace == Namespace::default_namespace()
+            && spec.pointer("/security/grants").is_some()
+        {
+            let missing = self.missing_for_namespaces(None)?;
+            return Some(format!("{missing}, which the grants of {key} would affect"));
+        }
         let served = (key.kind == "Framework").then(|| spec.pointer("/namespaces"))??;
         let served: Vec<Namespace> = serde_json::from_value(served).ok()?;
         let missing = self.missing_for_namespaces(Some(&served))?;

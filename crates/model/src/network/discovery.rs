@@ -100,6 +100,9 @@ pub struct ServiceNames {
     pub is_headless: bool,
     /// Whether `NAME-SLOT` resolves to a task address.
     pub has_host_names: bool,
+    /// Whether a headless name also lists the endpoints that are not ready.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub includes_unready: bool,
     /// Set if it also has the names of a Kubernetes Service.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kubernetes: Option<Box<KubernetesNames>>,

@@ -39,6 +39,9 @@ pub struct NetworkSpec {
     /// Whether a container's host name resolves to its task address.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub resolvable_hostname: bool,
+    /// Whether the workload's name also leads to tasks that are not ready.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub publish_not_ready: bool,
     /// The names that the workload had in Kubernetes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kubernetes: Option<Box<KubernetesNames>>,

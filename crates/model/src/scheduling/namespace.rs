@@ -9,6 +9,7 @@ use serde::de::{Deserializer, Error as _};
 use serde::ser::Serializer;
 use serde::{Deserialize, Serialize};
 
+use crate::limits::MaxLimits;
 use crate::object::{Namespace, ObjectKey, is_valid_name};
 use crate::placement::{Constraint, Rule};
 use crate::policy::Policy;
@@ -53,6 +54,9 @@ pub struct NamespaceSpec {
     /// The allow lists that its tasks and those of its descendants must pass.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub network: Option<Policy>,
+    /// The highest limits of each task in it and in its descendants.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_limits: Option<MaxLimits>,
 }
 
 /// Reserves resources on a number of agents for a namespace and its descendants.

@@ -5,6 +5,7 @@ pub mod audit;
 pub mod ca;
 pub mod enrol;
 pub mod grant;
+pub mod grants;
 pub mod principal;
 pub mod secret;
 pub mod task_security;

@@ -7,13 +7,16 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::template::{NetworkMode, SandboxLevel, TaskTemplate};
+use crate::grants::Grants;
+use crate::template::{NetworkMode, Run, SandboxLevel, TaskTemplate};
 
 /// The cluster version that adds the rules.
 pub const SECURITY_SINCE: u32 = 3;
+/// Among the unenforced limits of a task, marks one that started as root before that was forbidden.
+pub const RUNS_AS_ROOT: &str = "allowRoot: none";
 
-/// The rules of one namespace. The default allows everything.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+/// The rules of one namespace. The default restricts nothing and grants nothing.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct TaskSecurity {
     /// The minimum sandbox level.
@@ -25,6 +28,9 @@ pub struct TaskSecurity {
     /// Whether tasks may access paths of the node. A required sandbox turns the default off,
     /// because a mount of the agent's directory would defeat it.
     pub allow_host_paths: Option<bool>,
+    /// The privileges that containers may ask for.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub grants: Option<Grants>,
 }
 
 /// A rule that a template breaks.
@@ -35,7 +41,7 @@ pub struct Violation {
     /// The JSON pointer, within the template, of the field to change.
     pub pointer: String,
     /// Completes "the namespace …".
-    pub rule: &'static str,
+    pub rule: String,
     /// How to comply.
     pub fix: &'static str,
 }
@@ -61,11 +67,11 @@ impl TaskSecurity {
         const CLIENTS: &str = "restricts its tasks (security), and pip and conda run package code as the agent's user";
 
         let mut found = Vec::new();
-        let mut report = |pointer: &str, rule, fix| {
+        let mut report = |pointer: &str, rule: &str, fix| {
             found.push(Violation {
                 namespace: namespace.to_owned(),
                 pointer: pointer.to_owned(),
-                rule,
+                rule: rule.to_owned(),
                 fix,
             });
         };
@@ -95,9 +101,7 @@ impl TaskSecurity {
                 report("/run/network", NETWORK, "remove `run.network`");
             }
         }
-        let steps = template.init.iter().enumerate();
-        let steps = steps.map(|(index, step)| (format!("/init/{index}/run"), &step.run));
-        for (at, run) in std::iter::once(("/run".to_owned(), &template.run)).chain(steps) {
+        for (at, run) in programs(template) {
             // Without a user, an unconfined process has the agent's, which may be root.
             if self.forbids_root() && template.user_of(run).map_or(is_unconfined, is_root) {
                 report(
@@ -127,6 +131,13 @@ impl TaskSecurity {
         }
         found
     }
+}
+
+/// Each program of a template, with its JSON pointer.
+pub(super) fn programs(template: &TaskTemplate) -> impl Iterator<Item = (String, &Run)> {
+    let steps = template.init.iter().enumerate();
+    let steps = steps.map(|(index, step)| (format!("/init/{index}/run"), &step.run));
+    std::iter::once(("/run".to_owned(), &template.run)).chain(steps)
 }
 
 fn is_root(user: &str) -> bool {

@@ -3,8 +3,9 @@
 //! An agent advertises each as an attribute, and a template that needs one carries an implicit
 //! constraint on that attribute. Offers, preemption and `apply` need no rule of their own.
 
+use crate::interpolation::references;
 use crate::placement::Constraint;
-use crate::template::{DependencyClient, DnsMode, TaskTemplate};
+use crate::template::{DependencyClient, DnsMode, Run, TaskTemplate, Variable};
 
 /// A feature that not every agent has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -144,6 +145,27 @@ impl Capability {
             .ports
             .iter()
             .any(|it| template.shares_number(it))
+            .then_some(Self::TEMPLATE_V4)
+    }
+
+    /// What `${NAME:url}` and variables that are composed with a secret need.
+    pub fn for_interpolation(template: &TaskTemplate) -> Option<Self> {
+        let has_filter = |text: &String| references(text).any(|it| it.1);
+        let is_used = |run: &Run| {
+            let files = run
+                .files
+                .iter()
+                .filter(|it| it.template)
+                .flat_map(|it| &it.content);
+            files.chain(&run.args).any(has_filter)
+                || run.env.values().any(|it| match it {
+                    Variable::Template { template } => {
+                        has_filter(template) || run.expands_secret(template)
+                    }
+                    Variable::Text(_) | Variable::Secret(_) => false,
+                })
+        };
+        (template.runs().any(is_used) || template.exec_arguments().any(has_filter))
             .then_some(Self::TEMPLATE_V4)
     }
 

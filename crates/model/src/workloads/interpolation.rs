@@ -1,5 +1,5 @@
-//! Parses variable interpolation in a task's arguments and files. `${NAME}` is a variable, `$$` is
-//! a literal dollar sign, and any other `$` is an error.
+//! Parses variable interpolation in a task's arguments and files. `${NAME}` is a variable,
+//! `${NAME:url}` its percent-encoded value, `$$` a dollar sign, and any other `$` is an error.
 
 /// A token of an interpolated string.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -8,7 +8,7 @@ pub enum InterpolationToken<'a> {
     Text(&'a str),
     /// `$$`.
     Dollar,
-    /// The name in `${NAME}`.
+    /// The text between the braces; see [`split_filter`].
     Name(&'a str),
 }
 
@@ -48,6 +48,26 @@ pub fn tokenize(text: &str) -> impl Iterator<Item = Result<InterpolationToken<'_
             Some(Err(StrayDollar::Alone))
         }
     })
+}
+
+/// Splits a reference into the variable's name and whether the value is percent-encoded.
+pub fn split_filter(reference: &str) -> (&str, bool) {
+    reference
+        .strip_suffix(":url")
+        .map_or((reference, false), |name| (name, true))
+}
+
+/// The references in a string, as [`split_filter`] returns them.
+pub fn references(text: &str) -> impl Iterator<Item = (&str, bool)> {
+    tokenize(text).filter_map(|token| match token.ok()? {
+        InterpolationToken::Name(reference) => Some(split_filter(reference)),
+        InterpolationToken::Text(_) | InterpolationToken::Dollar => None,
+    })
+}
+
+/// The variables that a string expands.
+pub fn names(text: &str) -> impl Iterator<Item = &str> {
+    references(text).map(|it| it.0)
 }
 
 /// Escapes a string so that it expands to itself.

@@ -154,6 +154,9 @@ pub struct RestartPolicy {
     pub answered: u32,
     /// Whether the kernel declined that restart.
     pub is_declined: bool,
+    /// Whether an exit with status 0 ends the task.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_success_final: bool,
 }
 
 /// The status of a task's latest restart.

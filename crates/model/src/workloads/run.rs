@@ -7,8 +7,11 @@ use std::str::FromStr;
 use serde::de::value::MapAccessDeserializer;
 use serde::{Deserialize, Serialize};
 
+use super::run_options::{HostDevice, HostEntry, LinuxCapabilities, TaskHook};
 use super::storage::Mount;
 use crate::id::Digest;
+use crate::interpolation::names;
+use crate::quantity::Bytes;
 use crate::secret::SecretRef;
 
 /// A program, executed without a shell.
@@ -63,12 +66,67 @@ pub struct Run {
     /// Packages that the agent installs from lockfiles.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub dependencies: Vec<Dependency>,
+    /// Changes to the default Linux capabilities.
+    #[serde(default, skip_serializing_if = "LinuxCapabilities::is_empty")]
+    pub capabilities: LinuxCapabilities,
+    /// Namespaced kernel parameters.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub sysctls: BTreeMap<String, String>,
+    /// Devices of the node.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub devices: Vec<HostDevice>,
+    /// Whether the root file system is read-only.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub read_only_root: bool,
+    /// Whether setuid programs and file capabilities are ineffective.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub no_new_privileges: bool,
+    /// The size of `/dev/shm`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shm_size: Option<Bytes>,
+    /// The host name, in the syntax of `args`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hostname: Option<String>,
+    /// Further lines of `/etc/hosts`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub extra_hosts: Vec<HostEntry>,
+    /// Supplementary groups, as names or numbers.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub groups: Vec<String>,
+    /// Whether PID 1 is an init that reaps orphans and forwards signals.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub init: bool,
+    /// Whether the standard input stays open.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stdin: bool,
+    /// Whether the standard input is a terminal.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub tty: bool,
+    /// Whether the agent sets `HOST`, `PORT` and `PORT_<NAME>`. Defaults to true.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub port_variables: Option<bool>,
+    /// Whether arguments may expand secret variables.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub secret_args: bool,
+    /// Runs after each start, before the task is ready.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub post_start: Option<TaskHook>,
     /// A supplementary group that gets the program's writable volumes and its files.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fs_group: Option<u32>,
 }
 
 impl Run {
+    /// Whether a string expands a variable that is a secret or is composed with one.
+    pub fn expands_secret(&self, text: &str) -> bool {
+        let is_secret = |name: &str| matches!(self.env.get(name), Some(Variable::Secret(_)));
+        names(text).any(|name| match self.env.get(name) {
+            Some(Variable::Template { template }) => names(template).any(is_secret),
+            Some(Variable::Secret(_)) => true,
+            Some(Variable::Text(_)) | None => false,
+        })
+    }
+
     /// The referenced secrets, each with the digest of its file if pinned.
     pub fn secrets(&self) -> impl Iterator<Item = (&str, Option<&Digest>)> {
         let variables = self.env.values().filter_map(|variable| match variable {

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::capability::Capability;
 use crate::id::Digest;
+use crate::limits::Limits;
 use crate::placement::Rules;
 use crate::priority::Priority;
 use crate::quantity::{Bytes, MilliCpus, Millis, ParseQuantityError};
@@ -20,6 +21,7 @@ pub use super::run::{
     Artifact, Dependency, DependencyClient, DnsMode, File, InitStep, Mount, NetworkMode, Run,
     SandboxLevel, Variable,
 };
+pub use super::run_options::{HostDevice, HostEntry, LinuxCapabilities, TaskHook};
 
 /// Everything that an agent needs to run one task.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -64,6 +66,13 @@ pub struct TaskTemplate {
     /// DNS names and network policy.
     #[serde(default, skip_serializing_if = "NetworkSpec::is_default")]
     pub network: NetworkSpec,
+    /// What the task may use beyond its request.
+    #[serde(
+        default,
+        deserialize_with = "Limits::read",
+        skip_serializing_if = "Limits::is_default"
+    )]
+    pub limits: Limits,
 }
 
 /// The resources of a task whose manifest specifies none.
@@ -155,7 +164,7 @@ impl VolumeSpec {
     }
 }
 
-/// A health or readiness check: exactly one of `http`, `tcp`, `command` and `grpc`, plus timing.
+/// A health or readiness check: one of `http`, `tcp`, `command`, `grpc` and `image`, plus timing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Check {
@@ -183,6 +192,25 @@ pub struct Check {
     /// The status `SERVING` is healthy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub grpc: Option<GrpcCheck>,
+    /// Whether it is the image's HEALTHCHECK.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub image: bool,
+}
+
+impl Default for Check {
+    fn default() -> Self {
+        Self {
+            http: None,
+            tcp: None,
+            command: None,
+            grpc: None,
+            image: false,
+            interval: ten_seconds(),
+            timeout: two_seconds(),
+            grace: thirty_seconds(),
+            failures: three(),
+        }
+    }
 }
 
 fn ten_seconds() -> Millis {
@@ -273,6 +301,9 @@ pub struct Stop {
     /// The longest wait for open connections before the signal; see [`TaskTemplate::drain`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drain: Option<Millis>,
+    /// Runs before the signal, within the grace period.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pre_stop: Option<TaskHook>,
 }
 
 fn sigterm() -> String {
@@ -285,6 +316,7 @@ impl Default for Stop {
             signal: sigterm(),
             grace: ten_seconds(),
             drain: None,
+            pre_stop: None,
         }
     }
 }
@@ -390,6 +422,21 @@ impl TaskTemplate {
     /// The programs in the order in which they run: the init steps, then the main one.
     pub fn runs(&self) -> impl Iterator<Item = &Run> {
         self.init.iter().map(|step| &step.run).chain([&self.run])
+    }
+
+    /// Its health and readiness checks.
+    pub fn checks(&self) -> impl Iterator<Item = &Check> {
+        self.health.iter().chain(&self.readiness)
+    }
+
+    /// The arguments of its checks and hooks, which run beside the main program.
+    pub fn exec_arguments(&self) -> impl Iterator<Item = &String> {
+        let checks = self
+            .checks()
+            .flat_map(|it| &it.command)
+            .flat_map(|it| &it.args);
+        let hooks = self.run.post_start.iter().chain(&self.stop.pre_stop);
+        checks.chain(hooks.flat_map(|it| &it.args))
     }
 
     /// The files of all programs.
@@ -510,6 +557,7 @@ impl TaskTemplate {
             priority: Priority::default(),
             network: NetworkSpec {
                 resolvable_hostname: self.network.resolvable_hostname,
+                publish_not_ready: self.network.publish_not_ready,
                 kubernetes: self.network.kubernetes.clone(),
                 ..NetworkSpec::default()
             },

@@ -110,10 +110,15 @@ impl<'a> TemplateReader<'a> {
                     .iter()
                     .any(TaskTemplate::has_nested_or_unmounted_volume))
             .then_some(Capability::TEMPLATE_V4);
+            let interpolation = template
+                .as_ref()
+                .ok()
+                .and_then(Capability::for_interpolation);
             let own: BTreeSet<Capability> = known
                 .map(|it| it.needs)
                 .chain(driver)
                 .chain(resolver)
+                .chain(interpolation.filter(|_| self.version >= 4))
                 .chain(storage)
                 .chain(network.filter(|_| self.version >= TASK_NETWORK_SINCE))
                 .chain(template.iter().flat_map(Capability::for_dependencies))

@@ -221,6 +221,10 @@ impl Indexer {
                     .newest_templates()
                     .find_map(|it| it.network.kubernetes.clone())
                     .filter(|_| !is_alias),
+                includes_unready: !is_alias
+                    && object
+                        .newest_templates()
+                        .any(|it| it.network.publish_not_ready),
                 has_host_names: !is_alias
                     && object
                         .newest_templates()

@@ -3,9 +3,12 @@
 //! A specification is stored as JSON, so codec versions do not cover it. An older member would
 //! ignore such a field or fail to parse the template, and its state would diverge.
 
+use kelson_model::capability::Capability;
 use kelson_model::cluster::CLUSTER;
 use kelson_model::code::Code;
 use kelson_model::declared::declares_source;
+use kelson_model::grants::GRANTS_SINCE;
+use kelson_model::limits::LIMITS_SINCE;
 use kelson_model::namespace::NAMESPACE;
 use kelson_model::object::ObjectKey;
 use kelson_model::request::{Refusal, SetField};
@@ -84,6 +87,26 @@ fn check(state: &State, key: &ObjectKey, spec: &Value) -> Result<(), Refusal> {
     }
     if key.kind == NAMESPACE && spec.get("security").is_some() {
         require(state, SECURITY_SINCE, &format!("'security' of {key}"))?;
+    }
+    for (kind, field, since) in [
+        (NAMESPACE, "/security/grants", GRANTS_SINCE),
+        (NAMESPACE, "/maxLimits", LIMITS_SINCE),
+        ("Service", "/restart/policy", 4),
+        ("Service", "/startOrder", 4),
+    ] {
+        if key.kind == kind && spec.pointer(field).is_some() {
+            require(state, since, &format!("'{field}' of {key}"))?;
+        }
+    }
+    if state.cluster_version < 4 {
+        let mut templates = state.template_reader(key).read(spec).into_iter().flatten();
+        if templates.any(|it| Capability::for_interpolation(&it).is_some()) {
+            require(
+                state,
+                4,
+                &format!("expanding a secret or ${{NAME:url}} in {key}"),
+            )?;
+        }
     }
     for field in ["/component/url", "/component/pullSecret"] {
         if key.kind == "Framework" && spec.pointer(field).is_some() {

@@ -9,7 +9,9 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 use kelson_model::code::Code;
+use kelson_model::grants::GRANTS_SINCE;
 use kelson_model::guarantee_check::{Excess, excesses};
+use kelson_model::limits::LIMITS_SINCE;
 use kelson_model::namespace::{
     Amounts, NAMESPACE, NamespaceSpec, declared_namespace, describe_amount,
 };
@@ -98,6 +100,14 @@ fn read_spec(spec: &Spec, version: u32) -> Result<NamespaceSpec, String> {
     }
     if version < POLICY_SINCE && spec.pointer("/network").is_some() {
         return Err(format!("network needs cluster version {POLICY_SINCE}"));
+    }
+    for (field, since) in [
+        ("/security/grants", GRANTS_SINCE),
+        ("/maxLimits", LIMITS_SINCE),
+    ] {
+        if version < since && spec.pointer(field).is_some() {
+            return Err(format!("{field} needs cluster version {since}"));
+        }
     }
     NamespaceSpec::from_spec(spec)
 }

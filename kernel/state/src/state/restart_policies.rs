@@ -78,6 +78,11 @@ fn template_policy(state: &State, task: TaskRef<'_>) -> Option<TemplatePolicy> {
         backoff: RestartBackoff::read(&object.spec.pointer("/restart/backoff").unwrap_or_default()),
         is_replica: is_replicated && !must_wait,
         forbids_root: state.forbids_root(namespace),
+        is_success_final: index == 0
+            && object
+                .spec
+                .pointer("/restart/policy")
+                .is_some_and(|it| it == "onFailure"),
         upstream: match template.volumes.is_empty() {
             true => String::new(),
             false => rule.upstream,
@@ -88,7 +93,7 @@ fn template_policy(state: &State, task: TaskRef<'_>) -> Option<TemplatePolicy> {
 }
 
 impl State {
-    /// Assigns the tasks again whose restart policy or priority differs from that in `before`.
+    /// Assigns the tasks again whose restart policy, priority or namespace rules differ from `before`.
     pub(crate) fn reassign_changed_policies(&mut self, before: &Self) {
         if self.cluster_version < RESTARTS_SINCE {
             return;
@@ -97,9 +102,23 @@ impl State {
             let (mut old, mut new) = (RestartPolicies::default(), RestartPolicies::default());
             let changed = self.live_tasks_of(workload).filter(|task| {
                 let priority = |state: &Self| state.priority_of(workload, task.template());
+                let rules = |state: &Self| {
+                    let namespace = &task.object().namespace;
+                    let limits = state
+                        .object_of(workload)
+                        .and_then(|it| find_template(it, *task))
+                        .map(|it| it.limits);
+                    (
+                        state.forbids_root(namespace),
+                        limits
+                            .unwrap_or_default()
+                            .capped_at(state.max_limits(namespace)),
+                    )
+                };
                 task.stop().is_none()
                     && (old.of(before, *task) != new.of(self, *task)
-                        || priority(before) != priority(self))
+                        || priority(before) != priority(self)
+                        || rules(before) != rules(self))
             });
             let changed: Vec<Draft> = changed.map(TaskRef::draft).collect();
             for mut task in changed {

@@ -4,9 +4,12 @@
 //! *Caveats*: a task that was launched before the rule keeps running.
 
 use kelson_model::code::Code;
+use kelson_model::grants::missing_grants;
+use kelson_model::limits::MaxLimits;
 use kelson_model::object::Namespace;
+use kelson_model::quantity::Bytes;
 use kelson_model::request::Refusal;
-use kelson_model::task_security::{TaskSecurity, Violation};
+use kelson_model::task_security::{RUNS_AS_ROOT, TaskSecurity, Violation};
 use kelson_model::template::TaskTemplate;
 use kelson_model::view::Explanation;
 
@@ -14,14 +17,17 @@ use super::State;
 use crate::object::Object;
 use crate::reply::refusal;
 
+/// How many tasks of a workload are checked for running as root. Those of one template agree.
+const ROOT_SAMPLE: usize = 256;
+
 impl State {
     fn security_rules<'a>(
         &'a self,
         namespace: &'a Namespace,
-    ) -> impl Iterator<Item = (&'a str, TaskSecurity)> {
+    ) -> impl Iterator<Item = (&'a str, &'a TaskSecurity)> {
         namespace
             .ancestors()
-            .filter_map(|path| Some((path, self.declared(path)?.security?)))
+            .filter_map(|path| Some((path, self.declared(path)?.security.as_ref()?)))
     }
 
     /// Whether the namespace or an ancestor forbids running as root.
@@ -30,11 +36,49 @@ impl State {
             .any(|(_, rules)| rules.forbids_root())
     }
 
+    /// The highest limits of a task in this namespace. No task may exceed a memory quota.
+    pub(crate) fn max_limits(&self, namespace: &Namespace) -> MaxLimits {
+        let declared = namespace.ancestors().filter_map(|path| self.declared(path));
+        declared.fold(MaxLimits::default(), |max, it| {
+            let quota = MaxLimits {
+                memory: it.limit.get("memory").map(Bytes),
+                cpus: None,
+            };
+            max.intersect(quota)
+                .intersect(it.max_limits.unwrap_or_default())
+        })
+    }
+
+    /// The violation that agents report, since only they know the user of an image.
+    fn reported_violation(&self, object: &Object, generation: u64) -> Option<Violation> {
+        let mut rules = self.security_rules(&object.key.namespace);
+        let (namespace, _) = rules.find(|it| it.1.forbids_root() && self.cluster_version >= 4)?;
+        let templates = &object.generation_of(generation)?.template_ids;
+        let mut tasks = self.live_tasks_of(object.workload?).take(ROOT_SAMPLE);
+        let task = tasks.find(|it| {
+            it.isolation().contains(RUNS_AS_ROOT) && templates.contains(&it.template_id())
+        })?;
+        Some(Violation {
+            namespace: namespace.to_owned(),
+            pointer: "/run/user".to_owned(),
+            rule: format!(
+                "forbids running as root (security.allowRoot), as {} does",
+                task.name()
+            ),
+            fix: "set `run.user` to a user other than root",
+        })
+    }
+
     /// The rules that a template breaks in a namespace.
     pub fn violations(&self, namespace: &Namespace, template: &TaskTemplate) -> Vec<Violation> {
         let rules = self.security_rules(namespace);
         rules
             .flat_map(|(path, rules)| rules.violations(path, template))
+            .chain(missing_grants(
+                namespace,
+                |path| self.declared(path)?.security.as_ref(),
+                template,
+            ))
             .collect()
     }
 
@@ -46,7 +90,7 @@ impl State {
                 .into_iter()
                 .next()
         });
-        let Some(found) = found else {
+        let Some(found) = found.or_else(|| self.reported_violation(object, generation)) else {
             let mut templates = (0..).zip(&object.generation_of(generation)?.templates);
             return templates.find_map(|it| self.explain_unenforceable(object, generation, it.0));
         };
