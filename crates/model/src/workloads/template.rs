@@ -18,10 +18,11 @@ use crate::spec::find;
 pub use crate::task_network::NetworkSpec;
 
 pub use super::run::{
-    Artifact, Dependency, DependencyClient, DnsMode, File, InitStep, Mount, NetworkMode, Run,
+    Artifact, Dependency, DependencyClient, DnsMode, File, InitStep, NetworkMode, Run,
     SandboxLevel, Variable,
 };
 pub use super::run_options::{HostDevice, HostEntry, LinuxCapabilities, TaskHook};
+pub use super::storage::{Mount, Tmpfs, VolumeSpec, parse_mode};
 
 /// Everything that an agent needs to run one task.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -141,27 +142,6 @@ pub enum Protocol {
     Tcp,
     /// UDP.
     Udp,
-}
-
-/// A persistent directory. Each slot has its own, on the agent where it first ran.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct VolumeSpec {
-    /// `[a-z0-9-]`; unique within the template.
-    pub name: String,
-    /// The reserved disk space. The volume can grow but never shrinks.
-    pub size: Bytes,
-    /// The mount path: inside the task's directory, or anywhere in a container.
-    pub path: String,
-}
-
-impl VolumeSpec {
-    fn without_size(&self) -> Self {
-        Self {
-            size: Bytes(0),
-            ..self.clone()
-        }
-    }
 }
 
 /// A health or readiness check: one of `http`, `tcp`, `command`, `grpc` and `image`, plus timing.
