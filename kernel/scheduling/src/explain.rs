@@ -176,7 +176,11 @@ pub fn explain_from_snapshot(
         lines.push(line("Drift", message));
     }
     match state.seat_of(key) {
-        None if key.kind == NAMESPACE || is_for_reconciler(&key.kind) || state.is_route(key) => {
+        None if key.kind == NAMESPACE
+            || is_for_reconciler(&key.kind)
+            || state.is_route(key)
+            || state.is_shared_volume(key) =>
+        {
             let status = object_status(state, object);
             let detail = status.reason.zip(status.message);
             lines.extend(detail.map(|(reason, message)| line(&reason, message)));

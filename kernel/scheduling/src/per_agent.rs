@@ -8,7 +8,7 @@ use kelson_model::id::AgentId;
 use kelson_model::object::ObjectKey;
 use kelson_model::template::TaskTemplate;
 use kelson_state::State;
-use kelson_state::placement::{Matchers, attribute, missing_capability};
+use kelson_state::placement::{Matchers, missing_capability};
 use kelson_state::record::Agent;
 
 /// The objects of all per-agent kinds.
@@ -37,10 +37,10 @@ pub(crate) fn suitable_agents<'a>(
         .range((Bound::Excluded(after), Bound::Unbounded));
     agents
         .filter(move |(_, agent)| {
-            let suits = matchers.constraints().iter().all(|it| {
-                it.matches(|name| attribute(agent, name))
-                    || Capability::required_by(it.constraint).is_some()
-            });
+            let suits = matchers
+                .constraints()
+                .iter()
+                .all(|it| it.matches(agent) || Capability::required_by(it.constraint).is_some());
             agent.state != AgentState::Gone
                 && !agent.is_idle_simulation()
                 && suits

@@ -504,6 +504,7 @@ impl Fork {
                     (SCHEDULER_PAUSED, message)
                 }
                 None if object.is_removed || self.state.is_route(key) => return None,
+                None if self.state.is_shared_volume(key) => return None,
                 None if RESERVED_KINDS.contains(&key.kind.as_str()) => return None,
                 None => {
                     let kind = &key.kind;

@@ -185,7 +185,7 @@ impl<'a> Plan<'a> {
             let mut alone = matchers.constraints().iter();
             let alone = alone.find(|one| {
                 let is_own = one.constraint.without.as_ref() == Some(&own);
-                !is_own && !one.matches(|name| attribute(agent, name))
+                !is_own && !one.matches(agent)
             });
             let together = || about_all.join(", ");
             let is_beyond = domains.are_exceeded_at(agent);
@@ -532,7 +532,7 @@ fn move_budget(state: &State, workload: WorkloadId) -> Option<u64> {
         let agent = state.agents.get(&task.agent());
         template_of(state, task).is_some_and(|(_, template)| {
             is_apart |= topology_constraints(template).next().is_some();
-            template.volumes.is_empty()
+            !template.has_local_data()
         }) && task.is_ready()
             && task.stop().is_none()
             && state.eviction_deadline(task).is_none()

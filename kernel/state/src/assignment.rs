@@ -46,7 +46,7 @@ pub struct RunOrder {
     pub template: Arc<TaskTemplate>,
     /// The resources of which the task gets less than the template requests.
     pub resources: BTreeMap<String, u64>,
-    /// The volumes of its slot that the template requests.
+    /// The volumes of its slot that the template requests, and the Volumes that it mounts.
     pub volumes: Vec<VolumeOrder>,
     /// The allocated devices, by resource name.
     pub devices: Devices,
@@ -121,10 +121,16 @@ fn volumes_of(state: &State, task: TaskRef<'_>, template: &TaskTemplate) -> Vec<
     let known =
         requests.filter_map(|request| state.volume_of(task.object(), task.slot(), &request.name));
     let local = known.filter(|volume| volume.agent == task.agent());
-    let orders = local.map(|volume| VolumeOrder {
-        label: volume.label(),
-        is_new: volume.state == VolumeState::Creating,
-    });
+    let shared = template
+        .shared_volumes()
+        .next()
+        .map(|_| state.shared_volumes_of(task));
+    let orders = local
+        .chain(shared.into_iter().flatten())
+        .map(|volume| VolumeOrder {
+            label: volume.label(),
+            is_new: volume.state == VolumeState::Creating,
+        });
     orders.collect()
 }
 

@@ -4,6 +4,7 @@ mod agent_pools;
 mod conditions;
 mod node_conditions;
 mod promotion;
+mod shared_volumes;
 mod wording;
 
 use std::collections::BTreeSet;
@@ -225,6 +226,8 @@ pub fn object_status(state: &State, object: &Object) -> ObjectStatus {
         state.cluster_health(object)
     } else if is_for_reconciler(&object.key.kind) {
         declared_health(state, object)
+    } else if state.serves_shared_volume(&object.key) {
+        shared_volumes::volume_health(state, object)
     } else if state.is_route(&object.key) {
         route_health(state, object)
     } else if object.is_removed {
@@ -254,6 +257,7 @@ pub fn object_status(state: &State, object: &Object) -> ObjectStatus {
         (Health::Suspended, reported.0, reported.1, None)
     } else if let Some(it) = state
         .explain_violation(object, object.generation)
+        .or_else(|| shared_volumes::explain_unmountable(state, object))
         .or_else(|| explain_unprotected(state, object))
         .or_else(|| explain_denied_client(state, object))
     {
@@ -371,6 +375,7 @@ fn is_unhandled(state: &State, object: &Object) -> bool {
     let (kind, namespace) = (&object.key.kind, &object.key.namespace);
     kind != NAMESPACE
         && !is_for_reconciler(kind)
+        && !state.serves_shared_volume(&object.key)
         && !state.is_route(&object.key)
         && (object.workload.is_none() || state.framework_for(kind, namespace).is_none())
 }

@@ -37,6 +37,7 @@ mod routes;
 mod scheduler_notes;
 mod seat_budgets;
 mod shared;
+mod shared_volumes;
 mod snapshot_builder;
 mod sources;
 mod start_holds;

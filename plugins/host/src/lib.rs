@@ -48,6 +48,7 @@ mod run_fields;
 mod sandbox;
 mod seats;
 mod state;
+mod storage_fields;
 mod tables;
 mod template;
 mod text;

@@ -15,7 +15,7 @@ use serde_json::Value;
 use crate::image_reference::syntax_error;
 use crate::template::{is_top, list, parts, path_error, problem, text};
 
-const NEEDS_IMAGE: &str = "applies only to containers: set `run.image`, or remove it";
+pub(crate) const NEEDS_IMAGE: &str = "applies only to containers: set `run.image`, or remove it";
 
 /// Whether a template or an init step runs in a container.
 pub(crate) fn has_image(program: &Value) -> bool {
@@ -185,7 +185,7 @@ pub(crate) fn check_step(step: &Value, template: &Value, problems: &mut Vec<Prob
         let path = parts(text(file, "/path").unwrap_or_default());
         let message = if volumes
             .iter()
-            .any(|it| path.starts_with(it) || it.starts_with(&path))
+            .any(|it| path.starts_with(it) && !has_image(step) || it.starts_with(&path))
         {
             "overlaps a volume: choose another path"
         } else if shared.get(&path).is_some_and(|other| *other != file) {
@@ -223,10 +223,10 @@ pub(crate) fn check_run(program: &Value, template: &Value, problems: &mut Vec<Pr
     }
     check_artifacts(program, template, problems);
     check_dependencies(program, template, problems);
-    check_mounts(program, template, problems);
+    crate::storage_fields::check_program(program, template, problems);
 }
 
-fn is_account(name: &str) -> bool {
+pub(crate) fn is_account(name: &str) -> bool {
     if name.chars().all(|c| c.is_ascii_digit()) {
         return name.parse::<i32>().is_ok();
     }
@@ -236,7 +236,7 @@ fn is_account(name: &str) -> bool {
             .all(|c| c.is_ascii_alphanumeric() || "_.-@".contains(c))
 }
 
-fn paths<'a>(value: &'a Value, pointer: &str) -> Vec<Vec<&'a str>> {
+pub(crate) fn paths<'a>(value: &'a Value, pointer: &str) -> Vec<Vec<&'a str>> {
     list(value, pointer)
         .filter_map(|(_, it)| text(it, "/path"))
         .map(parts)
@@ -378,65 +378,4 @@ fn url_error(url: &str) -> Option<&'static str> {
     authority
         .contains('@')
         .then_some("must not contain credentials, which every reader of the object would see")
-}
-
-fn check_mounts(program: &Value, template: &Value, problems: &mut Vec<Problem>) {
-    let is_isolated = has_image(program) || text(template, "/run/sandbox") == Some("isolated");
-    let mut taken = [paths(template, "/volumes"), paths(program, "/run/files")].concat();
-    for (index, mount) in list(program, "/run/mounts") {
-        let mut report = |field: &str, message: &str| {
-            problems.push(problem(format!("/run/mounts/{index}{field}"), message));
-        };
-        if mount.get("volume").is_some() && !has_image(program) {
-            report("/volume", NEEDS_IMAGE);
-        } else if !is_isolated {
-            report(
-                "",
-                "needs `run.image` or `run.sandbox: isolated`; other processes already see the node's files",
-            );
-        }
-        let is_invalid = |path: &str| !path.starts_with('/') || path_error(path, true).is_some();
-        if text(mount, "/hostPath").is_some_and(is_invalid) {
-            report("/hostPath", "must be an absolute path without '..'");
-        }
-        let path = text(mount, "/path").unwrap_or_default();
-        if let Some(message) = path_error(path, true) {
-            report("/path", message);
-        } else if is_top(path) {
-            report(
-                "/path",
-                "must be below the root or the task's directory, such as /data",
-            );
-        } else if taken.contains(&parts(path)) {
-            report(
-                "/path",
-                "is also the path of a file, a volume or another mount: choose another",
-            );
-        }
-        taken.push(parts(path));
-    }
-}
-
-/// Checks that each mounted volume is one that the workload declares.
-pub(crate) fn check_mounted_volumes(
-    spec: &Value,
-    reader: TemplateReader<'_>,
-    problems: &mut Vec<Problem>,
-) {
-    let mut declared = BTreeSet::new();
-    for place in reader.pointers(spec) {
-        declared.extend(
-            list(spec, &format!("{place}/volumes")).filter_map(|(_, it)| text(it, "/name")),
-        );
-    }
-    for program in reader.programs(spec) {
-        let mounts = format!("{program}/run/mounts");
-        for (index, mount) in list(spec, &mounts) {
-            if let Some(name) = text(mount, "/volume").filter(|it| !declared.contains(it)) {
-                let message =
-                    format!("no volume is named '{name}': declare it in the main task's `volumes`");
-                problems.push(problem(format!("{mounts}/{index}/volume"), message));
-            }
-        }
-    }
 }

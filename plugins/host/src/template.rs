@@ -11,7 +11,7 @@ use kelson_model::template_reader::TemplateReader;
 use kelson_scheduler_api::Problem;
 use serde_json::{Map, Value, json};
 
-use crate::{limits, run_fields};
+use crate::{limits, run_fields, storage_fields};
 
 /// Reports whether a scheduler provides a variable to a template's tasks.
 type IsProvided<'a> = dyn FnMut(&str) -> bool + 'a;
@@ -51,7 +51,7 @@ pub(crate) fn problems(
                 .map(|it| problem(format!("{place}{}", it.pointer), it.message)),
         );
     }
-    run_fields::check_mounted_volumes(spec, reader, &mut all);
+    storage_fields::check_mounted_volumes(spec, reader, &mut all);
     all
 }
 
@@ -86,7 +86,7 @@ fn template_problems(spec: &Value, is_provided: &mut IsProvided<'_>) -> Vec<Prob
     }
     check_memory(spec, &mut problems);
     check_paths(spec, &mut problems);
-    check_volumes(spec, &mut problems);
+    storage_fields::check_volumes(spec, &mut problems);
     run_fields::check_task(spec, &mut problems);
     run_fields::check_run(spec, spec, &mut problems);
     check_variables(spec, &names, is_provided, &mut problems);
@@ -272,47 +272,6 @@ fn check_paths(spec: &Value, problems: &mut Vec<Problem>) {
     }
 }
 
-/// Checks that each volume has a size, a unique name and a non-overlapping path.
-fn check_volumes(spec: &Value, problems: &mut Vec<Problem>) {
-    let files = list(spec, "/run/files").filter_map(|(_, file)| text(file, "/path"));
-    let mut taken: Vec<(Vec<&str>, &str)> = files.map(|path| (parts(path), path)).collect();
-    let mut names = BTreeSet::new();
-    for (place, volume) in list(spec, "/volumes") {
-        let (Some(name), Some(path)) = (text(volume, "/name"), text(volume, "/path")) else {
-            continue;
-        };
-        if !names.insert(name) {
-            problems.push(problem(
-                format!("/volumes/{place}/name"),
-                format!("two volumes are named '{name}': rename one"),
-            ));
-        }
-        if text(volume, "/size") == Some("0") {
-            problems.push(problem(
-                format!("/volumes/{place}/size"),
-                "must be greater than zero, such as 1Gi",
-            ));
-        }
-        let own = parts(path);
-        let overlaps = |other: &Vec<&str>| own.starts_with(other) || other.starts_with(&own);
-        let error = if let Some(error) = path_error(path, run_fields::has_image(spec)) {
-            Some(error.to_owned())
-        } else if run_fields::has_image(spec) && !path.starts_with('/') {
-            Some("must be absolute in a container: use the directory where the image stores its data, such as /data".to_owned())
-        } else if is_top(path) {
-            Some("must name a subdirectory of the task's directory, such as data".to_owned())
-        } else {
-            let other = taken.iter().find(|(other, _)| overlaps(other));
-            other.map(|(_, other)| format!("overlaps '{other}': choose another path"))
-        };
-        if let Some(error) = error {
-            problems.push(problem(format!("/volumes/{place}/path"), error));
-        } else {
-            taken.push((own, path));
-        }
-    }
-}
-
 /// The variables that the agent sets for every task, besides its ports.
 const AGENT_VARIABLES: [&str; 9] = [
     "PATH",
@@ -377,6 +336,13 @@ fn check_variables(
             if let Some(error) = error {
                 problems.push(problem(format!("{pointer}/{place}"), error));
             }
+        }
+    }
+    for (place, mount) in list(spec, "/run/mounts") {
+        if let Some(error) =
+            text(mount, "/subPath").and_then(|it| variable_error(it, &mut is_defined))
+        {
+            problems.push(problem(format!("/run/mounts/{place}/subPath"), error));
         }
     }
     for (place, file) in list(spec, "/run/files") {

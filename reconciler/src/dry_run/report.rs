@@ -11,7 +11,7 @@ use kelson_model::report::API_VERSION;
 use kelson_model::secret::SecretStorage;
 use kelson_model::source::Fault;
 use kelson_model::view::NamespaceView;
-use kelson_reconciler_core::manifest::missing_backends;
+use kelson_reconciler_core::manifest::{missing_backends, missing_volumes};
 use kelson_reconciler_core::plan::{Plan, StepKind, lowered_limits, orphaned_volumes};
 use kelson_reconciler_core::render::{FileContents, summary};
 use kelson_reconciler_core::review::Review;
@@ -99,6 +99,12 @@ impl Planner<'_> {
         });
         let removed = deleted.chain(renamed).collect();
         checked.warnings.extend(missing_backends(
+            &desired.loaded,
+            &draft.kinds,
+            mirror.objects(),
+            &removed,
+        ));
+        checked.warnings.extend(missing_volumes(
             &desired.loaded,
             &draft.kinds,
             mirror.objects(),

@@ -16,7 +16,8 @@ use kelson_reconciler_core::manifest::{
     Checker, FileCache, FileOutcome, Kinds, Layout, LiveRoutes, LoadedCommit, ManifestFile,
     OverlaySelector, Policies, UnreadableFile, check_clusters, check_declarations,
     check_frameworks, check_namespaces, check_permissions, check_priorities, check_release,
-    check_routes, check_security, decode_lossy, diagnostic_at, resolve, sort_and_truncate,
+    check_routes, check_security, check_volumes, decode_lossy, diagnostic_at, resolve,
+    sort_and_truncate,
 };
 
 use super::bases::Bases;
@@ -324,6 +325,7 @@ impl Loader {
         check_permissions(&mut loaded, &self.tenancy);
         self.validation.validate(&mut loaded, kinds);
         let warnings = self.policies.enforce(&mut loaded);
+        check_volumes(&mut loaded, kinds);
         check_routes(&mut loaded, kinds, &self.tenancy, &self.routes);
         let global_inputs = GlobalInputs {
             tenancy: self.tenancy.clone(),

@@ -247,8 +247,10 @@ pub(crate) fn table(report: &StatusReport, is_wide: bool, palette: Palette) -> S
 
 fn tasks_cell(object: &ObjectStatus) -> Cell {
     // A framework's kind of that name has a rollout.
-    let is_route = object.kind == kelson_model::route::ROUTE && object.rollout.is_none();
-    if is_route || RESERVED_KINDS.contains(&object.kind.as_str()) {
+    let is_built_in = [kelson_model::route::ROUTE, kelson_model::volume::VOLUME]
+        .contains(&&*object.kind)
+        && object.rollout.is_none();
+    if is_built_in || RESERVED_KINDS.contains(&object.kind.as_str()) {
         return Cell::plain("");
     }
     if object.is_done() {

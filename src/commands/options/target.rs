@@ -11,6 +11,7 @@ use kelson_model::id::TaskId;
 use kelson_model::object::{Namespace, ObjectKey, is_valid_name};
 use kelson_model::report::{StatusReport, TaskList, TaskRow};
 use kelson_model::route::ROUTE;
+use kelson_model::volume::VOLUME;
 use kelson_reconciler_core::manifest::nearest;
 
 use crate::context::Context;
@@ -155,9 +156,9 @@ impl Target {
         let limit = context.namespace_filter()?;
         let report = status(client, limit.as_ref()).await?;
         let keys = keys(&report)?;
-        let workloads = keys
-            .iter()
-            .filter(|it| !RESERVED_KINDS.contains(&&*it.kind) && it.kind != ROUTE);
+        let workloads = keys.iter().filter(|it| {
+            !RESERVED_KINDS.contains(&&*it.kind) && it.kind != ROUTE && it.kind != VOLUME
+        });
         if prefers_workload && let Some(key) = self.select(workloads.cloned())? {
             return Ok(key);
         }

@@ -260,7 +260,9 @@ impl Search {
         let is_declined =
             |declined: &dyn Declines| declined.has(context.demand.key, &capacity.agent);
         if count == 0
-            || capacity.agent.pressure().is_some()
+            || !context
+                .state
+                .conditions_allow(&capacity.agent, context.demand)
             || context.declined.is_some_and(is_declined)
             || !self.domains.allow(&capacity.agent)
         {

@@ -76,6 +76,7 @@ fn volume_of<'a>(state: &'a State, tasks: &[TaskRef<'_>]) -> Option<&'a Volume> 
     let all = tasks.iter().flat_map(|task| {
         let own = state.volumes_of_slot(task.object(), task.slot());
         own.filter(move |volume| volume.agent == task.agent())
+            .chain(state.shared_volumes_of(*task))
     });
     all.map(AsRef::as_ref).next()
 }

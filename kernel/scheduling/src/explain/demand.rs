@@ -13,7 +13,8 @@ use kelson_model::text::pluralize;
 use kelson_model::view::Explanation;
 use kelson_scheduler_api::{Demand, SeatId};
 use kelson_state::placement::{
-    FreeDevices, Matchers, TopologyConstraints, attribute, demanded_template, has_free_ports,
+    FreeDevices, Matchers, TopologyConstraints, attribute, demanded_template,
+    explain_shared_volumes, has_free_ports,
 };
 use kelson_state::record::Agent;
 use kelson_state::report::{condition_row, explain_quota, line, short_list};
@@ -134,6 +135,9 @@ pub(super) fn explain_with(
     let wanted = &template.resources;
     let tasks = pluralize(demand.count, "task");
     let wait = if demand.count == 1 { "waits" } else { "wait" };
+    if let Some(why) = explain_shared_volumes(state, demand, &template) {
+        return line(&why.reason, format!("{tasks} {wait}: {}", why.message));
+    }
     let awaited = explain_pinned(state, demand);
     let awaited = awaited.or_else(|| explain_awaited(state, demand, &template));
     let namespace = state.workloads.get(&demand.workload);
@@ -181,7 +185,7 @@ pub(super) fn explain_with(
                 Some(it) => format!("{agents} without support for {}", it.feature),
                 None => format!("{constraint} rules out {agents}"),
             },
-            |agent| matcher.matches(|name| attribute(agent, name)),
+            |agent| matcher.matches(agent),
         );
         if is_missing {
             let others = filter.others();

@@ -15,6 +15,7 @@ use kelson_model::request::{Refusal, SetField};
 use kelson_model::route::{EXTENDED_SINCE, ROUTES_SINCE, RouteSpec};
 use kelson_model::task_network::TASK_NETWORK_SINCE;
 use kelson_model::task_security::SECURITY_SINCE;
+use kelson_model::volume::SHARED_VOLUMES_SINCE;
 use serde_json::Value;
 
 use super::template_fields::newer_field;
@@ -76,6 +77,9 @@ fn check(state: &State, key: &ObjectKey, spec: &Value) -> Result<(), Refusal> {
                 require(state, EXTENDED_SINCE, &format!("'{field}' of {key}"))?;
             }
         }
+    }
+    if state.is_shared_volume(key) && spec.get("size").is_some() {
+        require(state, SHARED_VOLUMES_SINCE, &format!("'kind' of {key}"))?;
     }
     if state.is_route(key)
         && let Ok(route) = RouteSpec::from_spec(&spec.clone().into())

@@ -27,6 +27,10 @@ pub(super) fn newer_field<'a>(
             .iter()
             .any(|it| it.ports.iter().any(|port| it.shares_number(port)));
         let later = later.chain(shared.then_some(("one port for TCP and UDP", 4)));
+        let is_nested = TaskTemplate::from_spec(spec, &place)
+            .is_ok_and(|it| it.has_nested_or_unmounted_volume());
+        let later =
+            later.chain(is_nested.then_some(("a volume without a path, or with a nested path", 4)));
         let second = template
             .ok()
             .and_then(|it| of_version_2(&it, spec.pointer(&place)?));

@@ -11,10 +11,11 @@ use kelson_scheduler_api::{MAX_SLOT, MAX_VARIABLE_BYTES, MAX_VARIABLES, NOT_OFFE
 
 use super::eviction::fill_claim;
 use super::volumes::{
-    SlotPlacement, attach_volumes, check_volumes, remember_ports, remembered_ports,
+    SlotPlacement, attach_shared_volume, attach_volumes, check_volumes, grow_volumes,
+    remember_ports, remembered_ports,
 };
 use crate::context::Context;
-use crate::placement::{FreeDevices, Matcher, attribute};
+use crate::placement::{FreeDevices, Matcher, SharedVolumes};
 use crate::port_allocation::allocate_ports;
 use crate::state::{State, next_attempt};
 use crate::tasks::{Draft, Shape};
@@ -125,7 +126,7 @@ pub(crate) fn launch(
     // A task that this one must avoid may have been placed since the offer.
     for constraint in &spec.placement.constraints {
         let matcher = Matcher::new(state, Some(&object.key.namespace), constraint);
-        if matcher.is_some_and(|matcher| !matcher.matches(|name| attribute(host, name))) {
+        if matcher.is_some_and(|matcher| !matcher.matches(host)) {
             return Err(no_place(format!("{constraint} rules out {agent}")));
         }
     }
@@ -135,7 +136,12 @@ pub(crate) fn launch(
         agent,
     };
     let disk = check_volumes(state, place, &spec.volumes).map_err(no_place)?;
-    let needed = taken.plus(&disk);
+    let (mut needed, mut shared) = (taken.plus(&disk), Vec::new());
+    if let Some(volumes) = SharedVolumes::of(state, object, generation, template) {
+        let placed = volumes.place(state, &spec, Some(agent));
+        needed = needed.plus(&placed.map_err(|it| no_place(it.message))?.1);
+        shared.extend(volumes.keys());
+    }
     if !host.free_for(&object.key.namespace).fits(&needed) {
         return Err(no_place("not enough free capacity on the agent".to_owned()));
     }
@@ -185,7 +191,13 @@ pub(crate) fn launch(
         slot,
         agent,
     };
+    for key in &shared {
+        attach_shared_volume(state, context, key, agent);
+    }
     attach_volumes(state, context, place, &spec.volumes);
+    for key in &shared {
+        grow_volumes(state, context, key);
+    }
     remember_ports(state, task, &spec.volumes);
     if let Some(address) = address {
         state.hold_address(agent, id, address);

@@ -102,6 +102,7 @@ pub(crate) fn set_object(
         adopt_volumes(state, context, &desired.key);
     }
     if is_changed {
+        state.touch_shared_volume(&desired.key);
         grow_volumes(state, context, &desired.key);
         reconcile_reservations(state, context, &desired.key);
     }

@@ -18,7 +18,7 @@ use kelson_model::resources::Resources;
 use kelson_model::text::pluralize;
 
 use crate::context::Context;
-use crate::placement::{Matcher, attribute};
+use crate::placement::Matcher;
 use crate::record::Agent;
 use crate::state::State;
 
@@ -170,7 +170,7 @@ fn is_eligible(state: &State, agent: &Agent, request: &ReservationSpec) -> bool 
     let mut constraints = request.constraints.iter();
     let suits = constraints.all(|constraint| {
         let matcher = Matcher::new(state, None, constraint);
-        matcher.is_none_or(|matcher| matcher.matches(|name| attribute(agent, name)))
+        matcher.is_none_or(|matcher| matcher.matches(agent))
     });
     suits && agent.can_reserve(&request.resources.to_resources())
 }

@@ -149,7 +149,7 @@ fn is_upstream_ready(state: &State, task: TaskRef<'_>, prefix: &str) -> bool {
 fn can_move(state: &State, object: &Object, task: TaskRef<'_>) -> bool {
     let kind = state.template_reader(&object.key).kind;
     !kind.is_some_and(|it| it.is_per_agent())
-        && find_template(object, task).is_some_and(|it| it.volumes.is_empty())
+        && find_template(object, task).is_some_and(|it| !it.has_local_data())
 }
 
 /// Whether its scheduler could launch the same version again, at least on the same agent.

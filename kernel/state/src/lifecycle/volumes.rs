@@ -1,6 +1,7 @@
 //! Creates, grows, orphans and adopts the persistent volumes of slots. A volume is created with its
 //! first task, survives replacements, and is deleted only on a user's request.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use kelson_model::id::{AgentId, VolumeId, WorkloadId};
@@ -120,6 +121,27 @@ pub(super) fn attach_volumes(
     }
 }
 
+/// Creates the data of a Volume for its first task, or adopts what an agent has reported.
+pub(super) fn attach_shared_volume(
+    state: &mut State,
+    context: &Context,
+    key: &ObjectKey,
+    agent: AgentId,
+) {
+    if let Some(volume) = state.volume_of(key, 0, &key.name).cloned() {
+        return adopt(state, context, &volume);
+    }
+    let (place, requests) = (
+        SlotPlacement {
+            object: key,
+            slot: 0,
+            agent,
+        },
+        state.volume_requests(key),
+    );
+    attach_volumes(state, context, place, &requests);
+}
+
 /// Stores the host ports of a new task with its volumes.
 pub(super) fn remember_ports(state: &mut State, task: TaskRef<'_>, requests: &[VolumeSpec]) {
     if state.cluster_version < TASK_NETWORK_SINCE || task.port_numbers().is_empty() {
@@ -179,9 +201,7 @@ pub(crate) fn grow_volumes(state: &mut State, context: &Context, key: &ObjectKey
     let Some(object) = state.objects.get(key).cloned() else {
         return;
     };
-    let newest = object.generation_of(object.generation);
-    let templates = newest.into_iter().flat_map(|newest| &newest.templates);
-    let requests: Vec<&VolumeSpec> = templates.flat_map(|template| &template.volumes).collect();
+    let requests = state.volume_requests(key);
     if requests.is_empty() {
         return;
     }
@@ -192,7 +212,16 @@ pub(crate) fn grow_volumes(state: &mut State, context: &Context, key: &ObjectKey
             has_grown |= grow(state, context, volume.id, request.size);
         }
     }
-    if let Some(workload) = object.workload.filter(|_| has_grown) {
+    if !has_grown {
+        return;
+    }
+    let shared = state
+        .volumes_of(key)
+        .filter(|_| state.serves_shared_volume(key));
+    let users = shared
+        .flat_map(|it| state.users_of(it))
+        .map(TaskRef::workload);
+    for workload in BTreeSet::from_iter(users.chain(object.workload)) {
         state.bump_assignments(workload);
     }
 }
@@ -233,8 +262,23 @@ pub fn free_disk_on(state: &State, agent: AgentId, namespace: &Namespace) -> Byt
 }
 
 /// Resolves the volumes being created for a task. If its process has run, they exist. If it never
-/// ran, they are empty and are deleted, so the slot may move.
+/// ran, they are empty and are deleted, so the slot may move. A Volume is never deleted that way,
+/// because another task may have written to it.
 pub(crate) fn finish_volume_creation(state: &mut State, task: TaskRef<'_>, has_run: bool) {
+    // A stopped task may have mounted the deleted predecessor of a Volume.
+    if has_run && task.stop().is_none() {
+        let shared = state.shared_volumes_of(task).into_iter();
+        for volume in Vec::from_iter(
+            shared
+                .filter(|it| it.state == VolumeState::Creating)
+                .cloned(),
+        ) {
+            state.put_volume(Volume {
+                state: VolumeState::Ready,
+                ..Arc::unwrap_or_clone(volume)
+            });
+        }
+    }
     let own = state.volumes_of_slot(task.object(), task.slot());
     let made =
         own.filter(|volume| volume.agent == task.agent() && volume.state == VolumeState::Creating);
@@ -278,12 +322,7 @@ pub(super) fn adopt_volumes(state: &mut State, context: &Context, key: &ObjectKe
     if state.cluster_version < ADOPTION_SINCE {
         return;
     }
-    let newest = state
-        .objects
-        .get(key)
-        .and_then(|it| it.generation_of(it.generation));
-    let templates = newest.into_iter().flat_map(|it| &it.templates);
-    let requests: Vec<&VolumeSpec> = templates.flat_map(|it| &it.volumes).collect();
+    let requests = state.volume_requests(key);
     let wanted = state.volumes_of(key).filter(|volume| {
         let current = state.volume_of(key, volume.slot, &volume.name);
         current.is_some_and(|it| it.id == volume.id)
@@ -292,7 +331,7 @@ pub(super) fn adopt_volumes(state: &mut State, context: &Context, key: &ObjectKe
     let wanted: Vec<Arc<Volume>> = wanted.cloned().collect();
     return_notes(state, key, &wanted);
     for volume in wanted {
-        if state.users_of(&volume).next().is_none() {
+        if state.serves_shared_volume(key) || state.users_of(&volume).next().is_none() {
             adopt(state, context, &volume);
         }
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use kelson_model::template::TaskTemplate;
 use kelson_scheduler_api::{Demand, SeatId};
 
+use super::shared_volumes::with_shared_volumes;
 use super::volumes::with_volumes;
 use crate::state::State;
 
@@ -36,9 +37,10 @@ pub fn demanded_template(state: &State, demand: &Demand) -> Option<Arc<TaskTempl
         demand.template,
         *generation.template_ids.get(place)?,
     );
-    Some(state.with_policy_placement(
+    let template = state.with_policy_placement(
         object,
         with_volumes(state, object, demand, template),
         &owners,
-    ))
+    );
+    Some(with_shared_volumes(state, object, demand, template))
 }

@@ -10,6 +10,9 @@ use kelson_model::template::TaskTemplate;
 use crate::record::Agent;
 use crate::state::State;
 
+/// The attribute of the implicit constraint to the agent of a task's Volumes, by its ID.
+pub(super) const VOLUME_AGENT: &str = "the agent of its Volumes";
+
 /// The per-agent constraints and preferences of a template, with workload references resolved.
 pub struct Matchers<'a> {
     constraints: Vec<Matcher<'a>>,
@@ -35,13 +38,13 @@ impl<'a> Matchers<'a> {
     #[inline]
     pub fn matches(&self, agent: &Agent) -> bool {
         let mut matchers = self.constraints.iter();
-        matchers.all(|one| one.matches(|name| attribute(agent, name)))
+        matchers.all(|one| one.matches(agent))
     }
 
     /// Scores an agent by the preferences that it meets. Each outweighs all later ones.
     pub fn score(&self, agent: &Agent) -> u32 {
         let matchers = self.preferences.iter();
-        let bits = matchers.map(|one| one.matches(|name| attribute(agent, name)));
+        let bits = matchers.map(|one| one.matches(agent));
         bits.fold(0, |score, is_met| score << 1 | u32::from(is_met))
     }
 }
@@ -71,11 +74,14 @@ impl<'a> Matcher<'a> {
         Some(Self { constraint, values })
     }
 
-    /// Whether an agent with these attributes matches.
+    /// Whether an agent matches.
     #[inline]
-    pub fn matches<'v>(&self, attribute: impl Fn(&str) -> Option<&'v str>) -> bool {
-        let value = attribute(&self.constraint.attribute);
+    pub fn matches(&self, agent: &Agent) -> bool {
+        let value = attribute(agent, &self.constraint.attribute);
         match self.constraint.rule() {
+            Some(Rule::Is(id)) if self.constraint.attribute == VOLUME_AGENT => {
+                id.parse().ok() == Some(agent.id)
+            }
             Some(Rule::Is(wanted)) => value == Some(wanted),
             Some(Rule::Like(pattern)) => value.is_some_and(|value| matches_pattern(value, pattern)),
             Some(Rule::Unlike(pattern)) => {

@@ -9,8 +9,10 @@ mod demand;
 mod devices;
 mod matchers;
 mod quota_victims;
+mod shared_volumes;
 mod topology;
 mod victims;
+mod volume_node;
 mod volumes;
 
 pub use self::capacity::{AgentCapacity, AgentRank, has_free_ports, scalar_size};
@@ -20,6 +22,8 @@ pub(crate) use self::devices::{devices_of, oversubscribed_devices};
 pub use self::matchers::{Matcher, Matchers, attribute, missing_capability};
 pub(crate) use self::quota_victims::RequiredEvictions;
 pub use self::quota_victims::{QuotaEviction, quota_victims};
+pub(crate) use self::shared_volumes::SharedVolumes;
+pub use self::shared_volumes::explain_shared_volumes;
 pub use self::topology::{
     TopologyConstraint, TopologyConstraints, has_topology_constraints, is_still_eligible,
     max_tasks_under,

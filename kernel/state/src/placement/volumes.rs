@@ -13,6 +13,7 @@ use kelson_model::volume::{VOLUMES_ATTRIBUTE, VolumeState};
 use kelson_scheduler_api::Demand;
 
 use super::matchers::{Matchers, attribute};
+use super::shared_volumes::SharedVolumes;
 use crate::object::Object;
 use crate::record::Volume;
 use crate::state::State;
@@ -107,7 +108,7 @@ impl<'a> SlotPlacer<'a> {
         let own = Rule::Without(&own_name);
         let suits = rules.all(|matcher| {
             // Anti-affinity to the slot's own task does not block its replacement.
-            matcher.constraint.rule() == Some(own) || matcher.matches(|name| attribute(host, name))
+            matcher.constraint.rule() == Some(own) || matcher.matches(host)
         });
         let known = requested_volumes(self.state, &self.object.key, slot, &self.template.volumes);
         let requests = self.template.volumes.iter();
@@ -119,7 +120,13 @@ impl<'a> SlotPlacer<'a> {
             Some(held) => free.plus(held),
             None => free,
         };
-        host.is_schedulable() && suits && left.fits(&wanted)
+        let shared = SharedVolumes {
+            namespace: &self.object.key.namespace,
+            names: self.template.shared_volumes().collect(),
+        };
+        let has_shared =
+            shared.names.is_empty() || shared.place(self.state, self.template, Some(agent)).is_ok();
+        host.is_schedulable() && suits && has_shared && left.fits(&wanted)
     }
 
     /// The resources of a slot's newest task, if it is live on this agent.

@@ -13,7 +13,7 @@ use kelson_model::view::Explanation;
 
 use super::wording::{describe_volume, line};
 use crate::object::Object;
-use crate::placement::{Matcher, attribute};
+use crate::placement::Matcher;
 use crate::record::Agent;
 use crate::state::{State, reserved_from};
 
@@ -128,7 +128,7 @@ fn unmet_requirement(state: &State, namespace: &Namespace, request: &Reservation
     let mut asked: Vec<String> = Vec::new();
     for constraint in &request.constraints {
         if let Some(matcher) = Matcher::new(state, None, constraint) {
-            left.retain(|agent| matcher.matches(|name| attribute(agent, name)));
+            left.retain(|agent| matcher.matches(agent));
         }
         asked.push(format!("`{constraint}`"));
         if left.is_empty() {
@@ -153,9 +153,10 @@ pub fn explain_overrides(record: &SourceRecord) -> impl Iterator<Item = Explanat
 
 /// Explains in one line that volumes have not grown to their requested size.
 pub(crate) fn explain_undersized_volumes(state: &State, object: &Object) -> Option<Explanation> {
-    let newest = object.generation_of(object.generation)?;
+    state.volumes_of(&object.key).next()?;
+    let requests = state.volume_requests(&object.key);
     let mut small = state.volumes_of(&object.key).filter_map(|volume| {
-        let mut requests = newest.templates.iter().flat_map(|it| &it.volumes);
+        let mut requests = requests.iter();
         let wanted = requests.find(|request| request.name == volume.name)?.size;
         (volume.size < wanted && volume.orphaned.is_none()).then_some((volume, wanted))
     });

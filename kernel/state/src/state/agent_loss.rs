@@ -208,7 +208,7 @@ impl State {
 /// How long after its agent becomes unreachable a task counts as lost. One with volumes never does,
 /// because it cannot be replaced elsewhere.
 fn lost_after(template: &TaskTemplate) -> Option<Millis> {
-    if !template.volumes.is_empty() {
+    if template.has_local_data() {
         return None;
     }
     let min = match template.unreachable.tasks {

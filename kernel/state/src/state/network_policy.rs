@@ -203,7 +203,8 @@ impl State {
             let is_pinned =
                 rules.constraints.iter().any(|it| {
                     it.attribute == NODE_ATTRIBUTE && (it.is.is_some() || it.with.is_some())
-                }) || self.volumes_of(&object.key).next().is_some();
+                }) || self.volumes_of(&object.key).next().is_some()
+                    || object.shared_volumes().next().is_some();
             if names_clients && self.block_leases.len() > 1 && !is_pinned {
                 rules.constraints.push(routed);
             } else if self.restricts_inbound(owners) {

@@ -16,6 +16,7 @@ impl State {
     /// Whether an agent's conditions allow offers for a demand.
     pub fn conditions_allow(&self, agent: &Agent, demand: &Demand) -> bool {
         agent.pressure().is_none()
+            || self.has_shared_volume_on(demand.workload, agent)
             || demand.agent == Some(agent.id) && self.is_bound_to(demand.workload, agent)
     }
 
@@ -26,6 +27,16 @@ impl State {
             let kind = framework.and_then(|it| it.kind(&key.kind));
             kind.is_some_and(|(_, it)| it.is_per_agent())
                 || self.volumes_on(agent.id).any(|it| it.object == *key)
+                || self.has_shared_volume_on(workload, agent)
+        })
+    }
+
+    fn has_shared_volume_on(&self, workload: WorkloadId, agent: &Agent) -> bool {
+        self.object_of(workload).is_some_and(|object| {
+            let mut volumes = object
+                .shared_volumes()
+                .filter_map(|it| self.shared_volume(&object.key.namespace, it));
+            volumes.any(|it| it.agent == agent.id)
         })
     }
 }

@@ -70,7 +70,7 @@ fn template_policy(state: &State, task: TaskRef<'_>) -> Option<TemplatePolicy> {
     // The tasks of a group wait for the kernel together.
     let mut templates = generation.templates.iter().enumerate();
     let must_wait = templates.any(|(index, it)| {
-        let has_state = !it.volumes.is_empty() || it.secrets().next().is_some();
+        let has_state = it.has_local_data() || it.secrets().next().is_some();
         (has_state || it.unreachable.tasks == LeaseExpiryPolicy::Fence)
             && rule.selects(kind, &spec, index)
     });

@@ -113,16 +113,20 @@ impl State {
     }
 
     /// The live tasks that use a volume. One whose template is no longer retained is assumed to use
-    /// all volumes of its slot.
+    /// all volumes of its slot, and all Volumes of its namespace.
     pub fn users_of<'a>(&'a self, volume: &'a Volume) -> impl Iterator<Item = TaskRef<'a>> {
-        let is_named = move |template: Arc<TaskTemplate>| {
-            let mut requests = template.volumes.iter();
-            requests.any(|request| request.name == volume.name)
+        let is_shared = self.serves_shared_volume(&volume.object);
+        let is_named = move |template: Arc<TaskTemplate>| match is_shared {
+            true => template.shared_volumes().any(|it| it == volume.name),
+            false => template.volumes.iter().any(|it| it.name == volume.name),
         };
         let is_user = move |task: &TaskRef<'_>| {
-            !task.state().is_terminal()
-                && task.slot() == volume.slot
-                && *task.object() == volume.object
+            let has_access = match is_shared {
+                true => task.object().namespace == volume.object.namespace,
+                false => task.slot() == volume.slot && *task.object() == volume.object,
+            };
+            has_access
+                && !task.state().is_terminal()
                 && template_of(self, *task).is_none_or(is_named)
         };
         self.tasks_on(volume.agent).filter(is_user)
@@ -199,6 +203,7 @@ impl State {
     /// Writes a volume and accounts for its disk.
     pub(crate) fn put_volume(&mut self, volume: Volume) {
         self.remove_volume(volume.id);
+        self.touch_shared_volume(&volume.object);
         self.volume_index.add(&volume);
         self.account(&volume.object.namespace, volume.agent, |used| {
             used.plus(&volume.resources())
@@ -221,6 +226,7 @@ impl State {
     /// Removes a volume and its usage, and returns its agent.
     fn remove_volume(&mut self, id: VolumeId) -> Option<AgentId> {
         let volume = self.records.volumes.remove(&id)?;
+        self.touch_shared_volume(&volume.object);
         self.volume_index.remove(&volume);
         let takes = volume.resources();
         self.account(&volume.object.namespace, volume.agent, |used| {

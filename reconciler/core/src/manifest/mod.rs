@@ -32,6 +32,7 @@ pub use builtin::source::{
 };
 pub use builtin::task_security::{check_security, security_rules};
 pub use builtin::version_range::VersionRange;
+pub use builtin::volume::{check_volumes, missing_volumes};
 pub use diagnostics::error::{MAX_DIAGNOSTICS, sort_and_truncate};
 pub use diagnostics::fix::{Fixed, fix};
 pub use diagnostics::rejected::rejected;

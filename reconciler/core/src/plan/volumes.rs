@@ -53,6 +53,11 @@ fn all_orphaned_warning(
     observed: &Observed,
     kinds: &Kinds,
 ) -> Option<Fault> {
+    if kinds.is_volume(&key.kind) {
+        let message = format!("{key} {what} and leaves its data behind");
+        let hint = "the data stays on its agent until `kelson volumes delete`; declaring the Volume again reattaches it";
+        return Some(Fault::for_file(Code::VolumeLeft, "", message, hint));
+    }
     let pointers = &kinds.get(&key.kind)?.templates;
     let had = volumes(pointers, &observed.get(key)?.spec.value());
     let orphaned = listed(had.values().flatten())?;

@@ -199,6 +199,7 @@ impl Outcome<'_> {
             )
         } else if state
             .volumes_of_slot(task.object(), task.slot())
+            .chain(state.shared_volumes_of(task))
             .next()
             .is_some()
         {

@@ -13,6 +13,7 @@ use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::request::Refusal;
 use kelson_model::route::{ROUTE, ROUTES_SINCE};
 use kelson_model::text;
+use kelson_model::volume::{SHARED_VOLUMES_SINCE, VOLUME};
 use serde::Deserialize;
 
 use super::commit_turn::pair_size;
@@ -137,7 +138,21 @@ pub fn activation_error(
     let named = others().filter(keeps_its_name).map(claim);
     let taken = name_conflict(&command.key, named)
         .or_else(|| command.description.kinds.iter().find_map(kind_taken))
-        .or_else(|| displaces_routes(state, command));
+        .or_else(|| {
+            displaces_built_in(
+                state,
+                command,
+                ROUTE,
+                ROUTES_SINCE,
+                state.routes().next().is_some(),
+            )
+        })
+        .or_else(|| {
+            let is_used = state
+                .objects_of_kind(VOLUME)
+                .any(|(key, _)| state.shared_volume_request(key).is_some());
+            displaces_built_in(state, command, VOLUME, SHARED_VOLUMES_SINCE, is_used)
+        });
     if let Some(reason) = taken {
         return Some(not_allowed(reason));
     }
@@ -161,18 +176,27 @@ pub fn activation_error(
     held.map(|reason| (FrameworkFailureCause::Held, reason))
 }
 
-/// A framework's kind Route replaces the built-in one in all namespaces. So that must be unused,
-/// and a tenant cannot make this choice for the others.
-fn displaces_routes(state: &State, command: &InstallFramework) -> Option<String> {
-    let has_kind = command.description.kinds.iter().any(|it| it.kind == ROUTE);
-    if !has_kind || state.cluster_version < ROUTES_SINCE || state.has_framework_route() {
+/// A framework's kind Route or Volume replaces the built-in one in all namespaces. So that must be
+/// unused, and a tenant cannot make this choice for the others.
+fn displaces_built_in(
+    state: &State,
+    command: &InstallFramework,
+    kind: &str,
+    since: u32,
+    is_used: bool,
+) -> Option<String> {
+    let has_kind = command.description.kinds.iter().any(|it| it.kind == kind);
+    if !has_kind
+        || state.cluster_version < since
+        || state.frameworks.values().any(|it| it.kind(kind).is_some())
+    {
         return None;
     }
     let source = state
         .objects
         .get(&command.key)
         .and_then(|it| it.source.as_deref());
-    let why = if state.routes().next().is_some() {
+    let why = if is_used {
         "is in use"
     } else if source.is_some_and(|it| state.tenancy(it).is_none_or(|it| !it.has_every_namespace()))
     {
@@ -181,7 +205,7 @@ fn displaces_routes(state: &State, command: &InstallFramework) -> Option<String>
         return None;
     };
     Some(format!(
-        "its kind Route has the name of a built-in kind that {why}"
+        "its kind {kind} has the name of a built-in kind that {why}"
     ))
 }
 

@@ -156,6 +156,7 @@ pub(crate) fn apply(
     let generation = object.generation;
     state.put_object(object);
     state.check_edited_route(&command.object)?;
+    state.touch_shared_volume(&command.object);
     grow_volumes(state, context, &command.object);
     reconcile_reservations(state, context, &command.object);
     Ok(context.done(Some(generation)))
@@ -209,6 +210,7 @@ fn revert(state: &mut State, context: &Context, mut object: Object) -> Result<Re
     }
     state.push_event(context.event("ObjectChanged", Some(&key), message));
     state.put_object(object);
+    state.touch_shared_volume(&key);
     grow_volumes(state, context, &key);
     reconcile_reservations(state, context, &key);
     Ok(context.done(Some(generation)))

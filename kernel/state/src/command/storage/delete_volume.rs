@@ -43,6 +43,16 @@ pub(crate) fn apply(
         ));
     }
     let users: Vec<TaskId> = state.users_of(&volume).map(|task| task.id()).collect();
+    if let Some(task) = users
+        .first()
+        .filter(|_| !command.owned && state.serves_shared_volume(&volume.object))
+    {
+        return Err(refusal(
+            Code::VolumeOwned,
+            format!("{task} still uses {id} ({})", volume.name),
+            format!("`kelson volumes delete {id} --yes` stops its users and deletes its data"),
+        ));
+    }
     for task in users {
         // A task that cannot be stopped is marked lost instead of awaited.
         if agent == Some(AgentState::Ready) {

@@ -43,5 +43,5 @@ fn may_move(state: &State, task: TaskRef<'_>) -> bool {
     !task.state().is_terminal()
         && task.stop().is_none()
         && agent.is_some_and(|agent| agent.is_schedulable() && agent.claim.is_none())
-        && template.is_some_and(|template| template.volumes.is_empty())
+        && template.is_some_and(|template| !template.has_local_data())
 }

@@ -15,3 +15,4 @@ pub(crate) mod signatures;
 pub(crate) mod source;
 pub(crate) mod task_security;
 pub(crate) mod version_range;
+pub(crate) mod volume;

@@ -11,6 +11,7 @@ use super::references::misspelt_references;
 use super::route_backends::{missing_backends, shadowed_rules};
 use super::suggestions::nearest;
 use super::unexpanded::unexpanded;
+use crate::manifest::builtin::volume::missing_volumes;
 use crate::manifest::loading::commit::{LoadedCommit, LoadedObject, diagnostic_at};
 use crate::manifest::pointer;
 use crate::manifest::policy::policy_warnings;
@@ -67,6 +68,12 @@ pub fn commit_warnings(loaded: &LoadedCommit, kinds: &Kinds) -> Vec<Fault> {
     found.extend(loaded.warnings.iter().cloned());
     found.extend(misspelt_references(loaded, kinds));
     found.extend(missing_backends(
+        loaded,
+        kinds,
+        &Default::default(),
+        &Default::default(),
+    ));
+    found.extend(missing_volumes(
         loaded,
         kinds,
         &Default::default(),

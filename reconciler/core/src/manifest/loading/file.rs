@@ -287,7 +287,10 @@ impl FileContext<'_> {
         );
         collected.corrections.extend(checked.corrections);
         if !checked.span_errors.is_empty() {
-            if known.framework.is_none() && !self.kinds.is_route(&kind) {
+            if known.framework.is_none()
+                && !self.kinds.is_route(&kind)
+                && !self.kinds.is_volume(&kind)
+            {
                 // No framework of this commit can redefine the other built-in kinds.
                 collected.errors.extend(checked.span_errors);
                 return;

@@ -12,6 +12,7 @@ use kelson_model::object::Namespace;
 use kelson_model::pool::AGENT_POOL;
 use kelson_model::route::ROUTE;
 use kelson_model::template_reader::TemplateReader;
+use kelson_model::volume::VOLUME;
 use serde_json::Value;
 
 use super::validate::{ChangeValidation, Schema, SpecViolation};
@@ -21,6 +22,7 @@ use crate::manifest::builtin::framework::{FRAMEWORK, framework_schema};
 use crate::manifest::builtin::namespace::namespace_schema;
 use crate::manifest::builtin::route_schema::route_schema;
 use crate::manifest::builtin::source::{environment_schema, source_schema};
+use crate::manifest::builtin::volume::volume_schema;
 use crate::manifest::diagnostics::foreign_fields::kind_equivalent;
 use crate::manifest::diagnostics::suggestions::{Suggestion, nearest};
 use crate::manifest::overlay::{OVERLAY, overlay_schema};
@@ -148,6 +150,7 @@ impl Kinds {
             (NAMESPACE, namespace_schema()),
             (CLUSTER, cluster_schema()),
             (ROUTE, route_schema()),
+            (VOLUME, volume_schema()),
         ];
         for (name, schema) in own {
             // The schemas are built in, and a test checks that they compile.
@@ -234,6 +237,11 @@ impl Kinds {
     /// The JSON pointer to the number of tasks in a kind's specification, if it has one.
     pub fn count_pointer(&self, kind: &str) -> Option<&str> {
         self.get(kind)?.described.as_ref()?.count.as_deref()
+    }
+
+    /// Whether a kind is the built-in Volume.
+    pub(crate) fn is_volume(&self, kind: &str) -> bool {
+        kind == VOLUME && self.framework_of(kind).is_none()
     }
 
     /// Whether a kind is the built-in Route.
@@ -388,10 +396,10 @@ fn compile(
             kind: kind.chars().take(63).collect(),
         });
     }
-    // Released frameworks may define a kind Route, which replaces the built-in one.
+    // Released frameworks may define a kind Route or Volume, which replaces the built-in one.
     if let Some(owner) = known
         .get(kind)
-        .filter(|it| kind != ROUTE || it.framework.is_some())
+        .filter(|it| ![ROUTE, VOLUME].contains(&kind) || it.framework.is_some())
     {
         return Err(KindsError::Taken {
             framework: framework.to_owned(),

@@ -83,7 +83,7 @@ impl ObjectState<'_> {
 pub(super) struct GraphNode<'a> {
     pub(super) key: Cow<'a, ObjectKey>,
     pub(super) state: ObjectState<'a>,
-    /// `None` if the source does not declare it.
+    /// `None` if the source does not declare it, and for a Volume.
     pub(super) rank: Option<Rank>,
     pub(super) live: Option<&'a ObservedObject>,
     /// The nodes that its manifest depends on.
@@ -175,6 +175,12 @@ impl<'a> ReleaseGraph<'a> {
             );
         }
         graph.apply_plan(steps, report);
+        // A Volume is in no wave, because even the first hook may mount it.
+        for node in &mut graph.all {
+            if context.kinds.is_some_and(|it| it.is_volume(&node.key.kind)) {
+                node.rank = None;
+            }
+        }
         for (key, delay) in &loaded.delayed {
             if let Some(node) = graph.get_mut(key).filter(|it| it.state.is_pending()) {
                 node.delay = Some(&delay.message);
