@@ -167,6 +167,7 @@ fn the_rust_template_keeps_every_registered_field_of_the_schema() {
     example["network"]["allowTo"] = json!(rules);
     rules.push(json!({"ingress": true}));
     example["network"]["allowFrom"] = json!(rules);
+    example["limits"] = json!({"memory": "7Mi", "cpus": "7"});
     let template: TaskTemplate = serde_json::from_value(example.clone()).unwrap();
     assert_eq!(losses("", &example, &json!(template)), [""; 0]);
 }

@@ -45,6 +45,7 @@ mod precompiled;
 mod question;
 mod recordings;
 mod run_fields;
+mod runtime_fields;
 mod sandbox;
 mod seats;
 mod state;

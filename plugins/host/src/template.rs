@@ -4,14 +4,14 @@
 use std::collections::BTreeSet;
 
 use kelson_model::framework::KindDescription;
-use kelson_model::interpolation::{InterpolationToken, StrayDollar, tokenize};
+use kelson_model::interpolation::{InterpolationToken, StrayDollar, names, split_filter, tokenize};
 use kelson_model::quantity::Millis;
 use kelson_model::spec::find;
 use kelson_model::template_reader::TemplateReader;
 use kelson_scheduler_api::Problem;
 use serde_json::{Map, Value, json};
 
-use crate::{limits, run_fields, storage_fields};
+use crate::{limits, run_fields, runtime_fields, storage_fields};
 
 /// Reports whether a scheduler provides a variable to a template's tasks.
 type IsProvided<'a> = dyn FnMut(&str) -> bool + 'a;
@@ -41,6 +41,13 @@ pub(crate) fn problems(
         {
             run_fields::check_policy(template, spec, reader, &mut found);
             run_fields::check_names(template, &mut found);
+        }
+        if reader
+            .used(spec, &place)
+            .iter()
+            .any(|it| it.path == "limits")
+        {
+            runtime_fields::check_limits(template, &mut found);
         }
         if !reader.init_steps(spec, &place).is_empty() {
             check_init(template, &mut is_provided, &mut found);
@@ -80,7 +87,10 @@ fn duration_ms(text: &str) -> Option<u64> {
 fn template_problems(spec: &Value, is_provided: &mut IsProvided<'_>) -> Vec<Problem> {
     let mut problems = Vec::new();
     let names = check_ports(spec, &mut problems);
-    for check in ["health", "readiness"] {
+    for check in ["health", "readiness"]
+        .into_iter()
+        .chain(runtime_fields::HOOKS)
+    {
         check_probe(spec, check, &names, &mut problems);
         check_headers(spec, check, &mut problems);
     }
@@ -89,6 +99,8 @@ fn template_problems(spec: &Value, is_provided: &mut IsProvided<'_>) -> Vec<Prob
     storage_fields::check_volumes(spec, &mut problems);
     run_fields::check_task(spec, &mut problems);
     run_fields::check_run(spec, spec, &mut problems);
+    runtime_fields::check_task(spec, &mut problems);
+    runtime_fields::check_run(spec, spec, &mut problems);
     check_variables(spec, &names, is_provided, &mut problems);
     for at in ["/stop/drain", "/stop/grace"] {
         if text(spec, at)
@@ -121,6 +133,7 @@ fn check_init(template: &Value, is_provided: &mut IsProvided<'_>, problems: &mut
         let task = json!({"run": step.get("run"), "resources": template.get("resources")});
         run_fields::check_step(step, template, &mut found);
         run_fields::check_run(step, template, &mut found);
+        runtime_fields::check_run(step, template, &mut found);
         check_paths(&task, &mut found);
         check_variables(&task, &ports, is_provided, &mut found);
         let within = |it: Problem| problem(format!("/init/{index}{}", it.pointer), it.message);
@@ -300,6 +313,9 @@ fn check_variables(
         let name = port.to_uppercase().replace('-', "_");
         known.extend([format!("PORT_{name}"), format!("KELSON_HOST_PORT_{name}")]);
     }
+    if find(spec, "/run/portVariables") == Some(&Value::Bool(false)) {
+        known.retain(|it| it != "HOST" && !it.starts_with("PORT"));
+    }
     if find(spec, "/resources/gpus").is_some() {
         known.extend(["KELSON_GPUS", "CUDA_VISIBLE_DEVICES"].map(str::to_owned));
     }
@@ -322,10 +338,14 @@ fn check_variables(
         }
     }
     let mut is_defined = |name: &str| known.contains(name) || is_provided(name);
+    let hostname = text(spec, "/run/hostname").and_then(|it| variable_error(it, &mut is_defined));
+    problems.extend(hostname.map(|it| problem("/run/hostname", it)));
     for pointer in [
         "/run/args",
         "/health/command/args",
         "/readiness/command/args",
+        "/run/postStart/args",
+        "/stop/preStop/args",
     ] {
         for (place, argument) in list(spec, pointer) {
             let error = argument.as_str().and_then(|text| {
@@ -354,7 +374,7 @@ fn check_variables(
     }
 }
 
-/// A template sees literal and given variables. Its own name is the given value, as in `${PATH}`.
+/// A template sees all but other templates. Its own name is the given value, as in `${PATH}`.
 fn check_env_templates(
     env: &Map<String, Value>,
     is_provided: &mut IsProvided<'_>,
@@ -364,12 +384,9 @@ fn check_env_templates(
         let Some(template) = text(value, "/template") else {
             continue;
         };
-        let unusable = tokenize(template).find_map(|piece| {
-            let Ok(InterpolationToken::Name(used)) = piece else {
-                return None;
-            };
+        let unusable = names(template).find_map(|used| {
             let why = match env.get(used)?.as_object()?.contains_key("template") {
-                false => "a secret; put the whole value in a secret, or use a file template",
+                false => return None,
                 true if used != name => "another template; repeat its text here",
                 true if is_provided(used) => return None,
                 true => "the variable itself; remove the reference",
@@ -387,7 +404,7 @@ fn check_env_templates(
 /// whatever an agent would fail to start.
 fn variable_error(text: &str, is_defined: &mut IsProvided<'_>) -> Option<String> {
     tokenize(text).find_map(|piece| match piece {
-        Ok(InterpolationToken::Name(name)) if !is_defined(name) => {
+        Ok(InterpolationToken::Name(name)) if !is_defined(split_filter(name).0) => {
             let hint = match name {
                 "PORT" => "PORT is set only if a task has exactly one port; use ${PORT_<NAME>}",
                 _ => "write $$ for a literal dollar sign",

@@ -216,7 +216,7 @@ fn a_resource_may_have_any_name_that_is_no_slip_in_a_known_one() {
         ("gpu", json!(1), "did you mean `gpus`?"),
         ("nvidia.com/gpu", json!(1), "did you mean `gpus`?"),
         ("memroy", json!("256Mi"), "did you mean `memory`?"),
-        ("limits", json!({"cpu": 1}), "one value is both"),
+        ("requests", json!({"cpu": 1}), "which are the requests"),
         ("ports", json!([{"name": "http"}]), "belongs at spec.ports"),
         (
             "Tapes",
@@ -475,6 +475,7 @@ fn the_kernel_reads_all_that_the_published_template_has() {
         "placement": {"strategy": "pack"},
         "volumes": [{"name": "data", "size": "1Gi", "path": "data"}],
         "priority": 5,
+        "limits": {"memory": "none", "cpus": 2},
         "network": {"headless": true},
         "init": [{"name": "first", "run": {"command": "migrate"}}],
     });

@@ -61,8 +61,8 @@ pub struct LoadOptions {
     pub policies: Vec<(ObjectKey, Spec)>,
     /// The source's own active policies.
     pub own_policies: Vec<(ObjectKey, Spec)>,
-    /// The security rules of the namespaces that other sources have declared.
-    pub security: Vec<(Namespace, TaskSecurity)>,
+    /// The security rules of the namespaces of other sources; `None` without a cluster.
+    pub security: Option<Vec<(Namespace, TaskSecurity)>>,
     /// The Routes in the cluster, whose hosts are taken.
     pub routes: LiveRoutes,
 }
@@ -74,7 +74,7 @@ struct GlobalInputs {
     /// The objects of Kelson's own kinds, before and after pinning.
     own: [Vec<(ObjectKey, Spec)>; 2],
     policies: u64,
-    security: Vec<(Namespace, TaskSecurity)>,
+    security: Option<Vec<(Namespace, TaskSecurity)>>,
     validator_version: u64,
     keys: Vec<KeyView>,
     /// Without a layout, nothing is cached.
@@ -114,7 +114,7 @@ pub struct Loader {
     overlays: OverlaySelector,
     validation: FrameworkValidation,
     policies: Policies,
-    security: Vec<(Namespace, TaskSecurity)>,
+    security: Option<Vec<(Namespace, TaskSecurity)>>,
     routes: LiveRoutes,
     digests: BTreeMap<BlobId, Digest>,
     checked: u64,
@@ -134,7 +134,7 @@ impl Loader {
             overlays: OverlaySelector::default(),
             validation: FrameworkValidation::new(validator),
             policies: Policies::default(),
-            security: Vec::new(),
+            security: None,
             routes: LiveRoutes::default(),
             digests: BTreeMap::new(),
             checked: 0,
@@ -317,7 +317,7 @@ impl Loader {
             pinned.get(it).cloned()
         });
         let own = [as_read, built_in_objects(&loaded, kinds)];
-        let loaded = check_security(loaded, kinds, &self.security);
+        let loaded = check_security(loaded, kinds, self.security.as_deref());
         let loaded = check_namespaces(check_frameworks(loaded, kinds));
         let loaded = check_declarations(check_priorities(loaded, kinds));
         let mut loaded = check_release(loaded);

@@ -475,7 +475,7 @@ impl Mirror {
             overlay: self.declaration(source).overlay,
             policies: select(false),
             own_policies: select(true),
-            security: security.collect(),
+            security: Some(security.collect()),
             routes: LiveRoutes::from_observed(&self.objects, |it| is_owned_by(it, source)),
         })
     }

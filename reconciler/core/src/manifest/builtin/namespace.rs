@@ -35,6 +35,14 @@ pub(crate) fn namespace_schema() -> Value {
                 "description": "Evicts tasks that exceed the quota, lowest priority first, after a notice and within disruption budgets. Default: false.",
                 "type": "boolean",
             },
+            "maxLimits": {
+                "description": "The highest limits of each task in the namespace and its descendants. A task always gets its request.",
+                "type": "object", "additionalProperties": false,
+                "properties": {
+                    "memory": {"description": "Default: the memory quota, if any.", "type": "string", "format": "bytes"},
+                    "cpus": {"description": "Also throttles tasks without `limits`.", "type": ["number", "string"], "format": "cpus", "minimum": 0},
+                },
+            },
             "maxPriority": {
                 "description": "Maximum priority of its objects, capped by the parent's. Default: inherited, or 0 at the top level.",
                 "type": "integer", "minimum": 0, "maximum": Priority::MAX,

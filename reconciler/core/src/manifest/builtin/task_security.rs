@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use kelson_model::code::Code;
+use kelson_model::grants::missing_grants;
 use kelson_model::namespace::{NamespaceSpec, declared_namespace};
 use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::spec::Spec;
@@ -14,6 +15,10 @@ use crate::manifest::schema::kinds::Kinds;
 
 pub(super) fn schema() -> Value {
     let flag = |description: &str| json!({"description": description, "type": "boolean"});
+    let names = |description: &str, pattern: &str| {
+        let items = json!({"type": "string", "maxLength": 1024, "pattern": pattern});
+        json!({"description": description, "type": "array", "maxItems": 256, "items": items})
+    };
     json!({
         "description": "Restrictions on tasks in the namespace and its descendants, which cannot relax them.",
         "type": "object",
@@ -22,6 +27,16 @@ pub(super) fn schema() -> Value {
             "sandbox": {
                 "description": "With isolated, each task must be a container or set `run.sandbox: isolated`. Default: none.",
                 "type": "string", "enum": ["none", "isolated"],
+            },
+            "grants": {
+                "description": "Privileges that containers may ask for. A top-level namespace has none by default; a descendant inherits them and can only narrow them. A trailing * is a wildcard.",
+                "type": "object",
+                "additionalProperties": false,
+                "properties": {
+                    "capabilities": names("Linux capabilities without CAP_, such as NET_ADMIN.", "^[A-Z_]*\\*?$"),
+                    "sysctls": names("Unsafe sysctls, such as net.core.somaxconn.", "^[a-z0-9_.-]*\\*?$"),
+                    "devices": names("Devices or their directories, such as /dev/dri.", "^/dev"),
+                },
             },
             "allowRoot": flag("If false, no program runs as user 0, and processes without a sandbox must set `run.user`. Default: true."),
             "allowHostNetwork": flag("If false, only containers with a private network can run. Default: true."),
@@ -38,17 +53,20 @@ pub fn security_rules(key: &ObjectKey, spec: &Spec) -> Option<(Namespace, TaskSe
     ))
 }
 
-/// Rejects the workloads that break a rule of the commit or of another source.
+/// Rejects the workloads that break a rule of the commit or of another source. Without a cluster,
+/// `of_others` is `None`, and grants are checked only if the commit has the top-level rules.
 pub fn check_security(
     mut loaded: LoadedCommit,
     kinds: &Kinds,
-    of_others: &[(Namespace, TaskSecurity)],
+    of_others: Option<&[(Namespace, TaskSecurity)]>,
 ) -> LoadedCommit {
     let own = loaded
         .objects
         .iter()
         .filter_map(|it| security_rules(&it.desired.key, &it.desired.spec));
-    let all: BTreeMap<_, _> = own.chain(of_others.iter().cloned()).collect();
+    let all: BTreeMap<_, _> = own
+        .chain(of_others.into_iter().flatten().cloned())
+        .collect();
     let mut faults = Vec::new();
     for object in loaded.objects.iter() {
         let key = &object.desired.key;
@@ -57,16 +75,28 @@ pub fn check_security(
             .ancestors()
             .filter_map(|path| Some((path, all.get(path)?)))
             .collect();
-        let Some(kind) = kinds.get(&key.kind).filter(|_| !rules.is_empty()) else {
+        // Most workloads need no grant, and are not parsed here.
+        let fields = ["\"capabilities\"", "\"sysctls\"", "\"devices\""];
+        let checks_grants = (of_others.is_some() || rules.iter().any(|it| !it.0.contains('/')))
+            && fields
+                .iter()
+                .any(|it| object.desired.spec.text().contains(it));
+        let Some(kind) = kinds
+            .get(&key.kind)
+            .filter(|_| checks_grants || !rules.is_empty())
+        else {
             continue;
         };
         let (reader, spec) = (kind.reader(), object.desired.spec.value());
         for (place, template) in reader.pointers(&spec).iter().zip(reader.read(&spec)) {
             // Its framework's validation reports an unreadable template.
             let Ok(template) = template else { continue };
+            let missing =
+                checks_grants.then(|| missing_grants(&key.namespace, |it| all.get(it), &template));
             for found in rules
                 .iter()
                 .flat_map(|(path, it)| it.violations(path, &template))
+                .chain(missing.unwrap_or_default())
             {
                 let at = format!("/spec{place}{}", found.pointer);
                 faults.push(diagnostic_at(

@@ -44,7 +44,7 @@ pub(crate) fn field_equivalent(word: &str) -> Option<Equivalent> {
         "readinessprobe" | "ready" => Renamed("readiness"),
         "startupprobe" | "startperiod" | "initialdelayseconds" => Renamed("health.grace"),
         "cpu" => Renamed("resources.cpus"),
-        "mem" | "ram" | "memlimit" => Renamed("resources.memory"),
+        "mem" | "ram" => Renamed("resources.memory"),
         "gpu" | "nvidia.com/gpu" | "amd.com/gpu" => Renamed("resources.gpus"),
         "strategy" | "updateconfig" | "rollingupdate" | "deploy" => Renamed("update"),
         "terminationgraceperiodseconds" | "stopgraceperiod" | "killtimeout" => {
@@ -66,10 +66,9 @@ pub(crate) fn field_equivalent(word: &str) -> Option<Equivalent> {
         "jobtemplate" => {
             Unsupported("put the Job's fields, such as spec.run, next to spec.schedule")
         }
-        "limits" | "requests" | "reservations" => Unsupported(
-            "one value is both the request and the limit: set spec.resources.cpus, memory and \
-             disk",
-        ),
+        "requests" | "reservations" => {
+            Unsupported("set spec.resources.cpus, memory and disk, which are the requests")
+        }
         "imagepullpolicy" | "pullpolicy" => {
             Unsupported("remove it: a tag is resolved to a digest once per generation")
         }
@@ -116,6 +115,7 @@ pub(crate) fn field_equivalent(word: &str) -> Option<Equivalent> {
         "serviceaccount" | "serviceaccountname" | "privileged" => {
             Unsupported("remove it: it is not supported")
         }
+        "lifecycle" => Unsupported("set spec.run.postStart and spec.stop.preStop instead"),
         "secrets" | "secret" => Restructured("run.env", "{TOKEN: {secretRef: NAME}}"),
         "logging" | "logs" => Unsupported(
             "remove it: task output is retained up to a size limit, and `kelson logs` shows it",

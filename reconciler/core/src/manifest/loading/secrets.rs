@@ -2,7 +2,7 @@
 
 use kelson_model::code::Code;
 use kelson_model::declared::SOURCE;
-use kelson_model::interpolation::{InterpolationToken, tokenize};
+use kelson_model::interpolation::names;
 use kelson_model::object::ObjectKey;
 use kelson_model::route::RouteSpec;
 use kelson_model::secret::{
@@ -19,10 +19,12 @@ use crate::manifest::schema::kinds::Kinds;
 use crate::manifest::yaml::tree::Node;
 
 /// The argument lists of a template.
-const ARGUMENTS: [&str; 3] = [
+const ARGUMENTS: [&str; 5] = [
     "/run/args",
     "/health/command/args",
     "/readiness/command/args",
+    "/run/postStart/args",
+    "/stop/preStop/args",
 ];
 
 /// The file references for an object's secrets. Each resolves to the nearest secrets directory that
@@ -102,18 +104,39 @@ fn invalid_uses(spec: &Value, template: &str, own: &[String]) -> Vec<(String, St
         }
     }
     let is_secret = |name: &str| own.contains(&format!("{template}/run/env/{name}"));
+    let text = |at: &str| find(spec, at).and_then(Value::as_str).unwrap_or_default();
+    let secret_in = |at: &str| {
+        names(text(at)).find(|name| {
+            is_secret(name)
+                || names(text(&format!("{template}/run/env/{name}/template"))).any(is_secret)
+        })
+    };
+    let hostname = format!("{template}/run/hostname");
+    if let Some(name) = secret_in(&hostname) {
+        found.push((
+            hostname,
+            format!("uses the secret ${{{name}}}"),
+            "use a literal name".to_owned(),
+        ));
+    }
+    if find(spec, &format!("{template}/run/secretArgs")) == Some(&Value::Bool(true)) {
+        return found;
+    }
     for list in ARGUMENTS.map(|list| format!("{template}{list}")) {
-        let arguments = find(spec, &list).and_then(Value::as_array);
-        for (index, argument) in arguments.into_iter().flatten().enumerate() {
-            let mut all = tokenize(argument.as_str().unwrap_or_default());
-            let taken =
-                all.find(|it| matches!(it, Ok(InterpolationToken::Name(name)) if is_secret(name)));
-            if let Some(Ok(InterpolationToken::Name(name))) = taken {
+        let count = find(spec, &list)
+            .and_then(Value::as_array)
+            .map_or(0, Vec::len);
+        for at in (0..count).map(|index| format!("{list}/{index}")) {
+            if let Some(name) = secret_in(&at) {
                 let what = format!(
                     "uses the secret ${{{name}}}, but arguments are visible to other users"
                 );
-                let hint = format!("let the program read its environment; for a shell, $${name}");
-                found.push((format!("{list}/{index}"), what, hint));
+                let mut hint =
+                    format!("let the program read its environment; for a shell, $${name}");
+                if find(spec, &format!("{template}/run/image")).is_some() {
+                    hint += "; or accept that with `run.secretArgs: true`";
+                }
+                found.push((at, what, hint));
             }
         }
     }
