@@ -21,7 +21,7 @@ pub(crate) struct Manifest {
     #[serde(default = "one")]
     #[schemars(range(max = 20_000))]
     pub(crate) instances: u32,
-    /// Restart backoff for tasks that exit.
+    /// When and how quickly a task that exits is restarted.
     #[serde(default)]
     #[schemars(extend("default" = {}))]
     pub(crate) restart: Restart,
@@ -32,6 +32,9 @@ pub(crate) struct Manifest {
     /// Which instances to stop first when scaling down, after unhealthy ones. Defaults to the
     /// highest slots.
     pub(crate) kill_selection: Option<Selection>,
+    /// With ordered, a new instance starts once those in lower slots are ready. Defaults to
+    /// parallel.
+    pub(crate) start_order: Option<StartOrder>,
     /// Tasks that run on the same agent as each instance, and start and stop together with it.
     /// Changes trigger a rollout.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -59,6 +62,23 @@ pub(crate) struct Restart {
     #[serde(default)]
     #[schemars(extend("default" = {}))]
     pub(crate) backoff: Backoff,
+    /// With onFailure, an instance that exits with status 0 is complete and counts as healthy.
+    /// Defaults to always.
+    pub(crate) policy: Option<RestartPolicy>,
+}
+
+#[derive(PartialEq, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum RestartPolicy {
+    Always,
+    OnFailure,
+}
+
+#[derive(PartialEq, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum StartOrder {
+    Parallel,
+    Ordered,
 }
 
 #[derive(Deserialize, JsonSchema)]

@@ -198,13 +198,20 @@ fn prune_slot<'a>(view: &View<'_>, mut slot: Slot<'a>, plan: &mut Plan) -> SlotS
     let is_beside = |tried: &&Task| stale.is_none_or(|stale| may_surge && tried.id > stale.id);
     slot.last_try = slot.last_try.filter(is_beside);
     let is_fresh_working = fresh.is_some_and(works);
+    let is_complete = view.spec.is_success_final
+        && fresh.is_none()
+        && slot.tasks.last().is_some_and(|it| {
+            it.state == TaskState::Finished && it.template_id == view.template_of(it.slot)
+        });
     SlotState {
         slot,
         fresh,
         stale,
         is_fresh_working,
-        is_fresh_proved: is_fresh_working
-            && fresh.is_some_and(|task| task.has_proved(view.spec.update.min_healthy, view.now)),
+        is_fresh_proved: is_complete
+            || is_fresh_working
+                && fresh
+                    .is_some_and(|task| task.has_proved(view.spec.update.min_healthy, view.now)),
         is_stale_working: stale.is_some_and(works),
     }
 }
@@ -243,7 +250,7 @@ fn retire(view: &View<'_>, seats: &mut [SlotState<'_>], plan: &mut Plan) {
     let vacant = || {
         seats
             .iter()
-            .filter(|it| it.fresh.is_none() && it.stale.is_none())
+            .filter(|it| it.fresh.is_none() && it.stale.is_none() && !it.is_fresh_proved)
     };
     let has_vacancy = away > 0 && vacant().next().is_some();
     let mut is_stopping = has_vacancy
@@ -305,9 +312,19 @@ fn fill(view: &View<'_>, clock: &RolloutClock, seats: &[SlotState<'_>], plan: &m
         let mut tasks = seat.slot.tasks.iter();
         view.spec.update.leeway.surge > 0 || tasks.all(|task| task.state.is_terminal())
     };
+    // A slot that has run before never waits: the lower ones may need it for their quorum.
+    let is_unready = |it: &&SlotState<'_>| !it.is_served() && !it.is_fresh_working;
+    let first_unready = view
+        .spec
+        .is_start_ordered
+        .then(|| seats.iter().find(is_unready));
+    let last_due = first_unready
+        .flatten()
+        .map_or(u32::MAX, |it| it.slot.number);
     for seat in seats
         .iter()
         .filter(|seat| seat.is_open() && seat.stale.is_none() && is_clear(seat))
+        .filter(|seat| seat.slot.number <= last_due || !seat.slot.tasks.is_empty())
     {
         start(view, clock, seat, plan);
     }

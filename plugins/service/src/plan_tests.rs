@@ -31,6 +31,8 @@ fn spec(instances: u32) -> Spec {
         sidecars: Default::default(),
         needs: Default::default(),
         is_container_group: false,
+        is_success_final: false,
+        is_start_ordered: false,
         has_topology_constraints: false,
         group_by: None,
         actions: Vec::new(),

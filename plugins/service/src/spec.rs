@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::actions::Action;
 use crate::desired_slots::Selection;
 use crate::group_placement::GroupResources;
-use crate::manifest::{self, Manifest};
+use crate::manifest::{self, Manifest, RestartPolicy, StartOrder};
 use crate::sidecars::Sidecars;
 use crate::steps::Step;
 
@@ -23,6 +23,10 @@ pub struct Spec {
     pub instances: u32,
     /// The restart backoff.
     pub backoff: Backoff,
+    /// Whether an instance that exits with status 0 is complete.
+    pub is_success_final: bool,
+    /// Whether a new instance waits for those in lower slots.
+    pub is_start_ordered: bool,
     /// How a new version is rolled out.
     pub update: Update,
     /// The steps of a rollout.
@@ -136,6 +140,8 @@ impl Spec {
         Ok(Self {
             instances: manifest.instances,
             backoff: manifest.restart.backoff,
+            is_success_final: manifest.restart.policy == Some(RestartPolicy::OnFailure),
+            is_start_ordered: manifest.start_order == Some(StartOrder::Ordered),
             update: Update::from_manifest(&manifest.update, manifest.instances),
             ports: Ports::from_manifest(&manifest),
             sidecars: manifest.lineup,

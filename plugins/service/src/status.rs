@@ -244,6 +244,8 @@ pub(crate) fn status_of(
     let instances = view.spec.instances;
     let count = if instances == 0 {
         "scaled to 0 instances".to_owned()
+    } else if is_done && seats.iter().all(|seat| seat.fresh.is_none()) {
+        format!("{proved} of {instances} completed")
     } else {
         format!("{proved} of {instances} healthy")
     };
@@ -448,6 +450,7 @@ fn wait_of(view: &View<'_>, seat: &SlotState<'_>, starting: &[u32]) -> Waiting {
     match seat.slot.last_try {
         Some(ended) if !seat.slot.is_fresh_ending => Waiting::after(ended, view),
         _ if seat.slot.is_fresh_ending => Waiting::ToStop(seat.slot.number),
+        _ if seat.slot.tasks.is_empty() => Waiting::ForItsTurn(seat.slot.number),
         _ if seat.stale.is_none() => Waiting::ToStop(seat.slot.number),
         _ if seat.stale.is_some_and(|task| view.is_stuck(task)) => {
             Waiting::ForVolumeAgent(seat.slot.number)

@@ -172,6 +172,7 @@ pub(crate) struct SlotState<'a> {
     pub(crate) fresh: Option<&'a Task>,
     pub(crate) stale: Option<&'a Task>,
     pub(crate) is_fresh_working: bool,
+    /// Whether a task of the target version is available, or has completed.
     pub(crate) is_fresh_proved: bool,
     pub(crate) is_stale_working: bool,
 }
@@ -188,9 +189,9 @@ impl SlotState<'_> {
         self.is_fresh_proved && self.stale.is_none_or(|task| view.is_kept(task))
     }
 
-    /// Whether no task of the target version is live or stopping in it.
+    /// Whether no task of the target version is live, stopping or complete in it.
     #[inline]
     pub(crate) fn is_open(&self) -> bool {
-        self.fresh.is_none() && !self.slot.is_fresh_ending
+        self.fresh.is_none() && !self.slot.is_fresh_ending && !self.is_fresh_proved
     }
 }

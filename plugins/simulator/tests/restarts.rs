@@ -115,6 +115,40 @@ fn database() -> Value {
 }
 
 #[test]
+fn a_one_shot_service_retries_failures_and_runs_once_per_version() {
+    let mut world = upgraded(WEB, &json!({}));
+    let spec =
+        |command: &str| json!({"run": {"command": command}, "restart": {"policy": "onFailure"}});
+    for command in ["v1", "v2"] {
+        world.commit(&[(WEB, &spec(command))]);
+        (0..3).for_each(|_| world.wait(10));
+        let id = world.task(WEB, 0);
+        assert!(survives(&mut world, id, crash()));
+        world.cluster.crash(id, 0);
+        (0..3).for_each(|_| world.wait(600));
+        assert_eq!(world.tasks(WEB), []);
+        world.says(WEB, "Healthy");
+        assert!(world.status(WEB).contains("1 of 1 completed"));
+    }
+    world.commit(&[(WEB, &json!({"run": {"command": "v2"}}))]);
+    world.wait(10);
+    assert_eq!(world.slots(WEB), [0]);
+}
+
+#[test]
+fn an_ordered_start_waits_for_the_lower_slots() {
+    for (order, first) in [("ordered", 2), ("parallel", 4)] {
+        let mut world = upgraded(WEB, &json!({"instances": 2}));
+        let id = world.task(WEB, 1);
+        world.cluster.crash(id, 1);
+        world.commit(&[(WEB, &json!({"instances": 4, "startOrder": order}))]);
+        assert_eq!(world.slots(WEB).len(), first);
+        (0..3).for_each(|_| world.wait(10));
+        assert_eq!(world.slots(WEB), [0, 1, 2, 3]);
+    }
+}
+
+#[test]
 fn instances_sidecars_and_followers_restart_alone_and_report_a_crash_loop() {
     let group = json!({"sidecars": [{"name": "side", "run": {"command": "side"}}]});
     for (name, spec, slot) in [
