@@ -148,6 +148,111 @@ fn a_manual_edit_may_remove_a_violation_but_not_add_one() {
 }
 
 #[test]
+fn privileges_need_a_top_level_grant_that_descendants_can_only_narrow() {
+    let all = json!({"grants": {"capabilities": ["NET_ADMIN"], "sysctls": ["net.core.*"], "devices": ["/dev/dri"]}});
+    let (unset, none) = (json!({}), json!({"grants": {}}));
+    let device = |path: &str| json!([{"hostPath": path}]);
+    for (field, value, by_default, if_granted) in [
+        (
+            "capabilities",
+            json!({"add": ["CHOWN"], "drop": ["ALL"]}),
+            true,
+            true,
+        ),
+        ("capabilities", json!({"add": ["NET_ADMIN"]}), false, true),
+        ("capabilities", json!({"add": ["ALL"]}), false, false),
+        (
+            "sysctls",
+            json!({"net.ipv4.tcp_syncookies": "1"}),
+            true,
+            true,
+        ),
+        ("sysctls", json!({"net.core.somaxconn": "9"}), false, true),
+        ("sysctls", json!({"kernel.msgmax": "9"}), false, false),
+        ("devices", device("/dev/dri/card0"), false, true),
+        ("devices", device("/dev/dri/../sda"), false, false),
+        ("devices", device("/dev/drive"), false, false),
+    ] {
+        let step = json!({"name": "a", "run": {"image": "a", field: value}});
+        let ((mut world, agent), key) = (world(4), service_in("shop/eu", "web"));
+        let workload = world.serve(&key, json!({"run": {"image": "a"}, "init": [step]}));
+        let rules = [
+            (&all, &unset, if_granted),
+            (&unset, &all, by_default),
+            (&all, &none, by_default),
+        ];
+        for (slot, (top, own, is_allowed)) in (0..).zip(rules) {
+            declare(&mut world, "default", "shop", top);
+            declare(&mut world, "shop", "eu", own);
+            let refused = world.operate("shop/eu", vec![launch(workload, 1, slot, agent)]);
+            let explained = world.state.explain_violation(world.object(&key), 1);
+            assert_eq!(
+                [refused.is_empty(), explained.is_none()],
+                [is_allowed; 2],
+                "{value} {top} {own}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_namespace_caps_limits_but_not_requests_and_resends_its_tasks() {
+    let ((mut world, agent), web) = (world(4), service_in("shop/eu", "web"));
+    world.serve(&web, json!({"run": {"command": "a"}, "limits": "none"}));
+    let (task, shop) = (
+        world.launch(&web, 0, agent),
+        ObjectKey::new("Namespace", ns("default"), "shop"),
+    );
+    for (rules, memory, cpus) in [
+        (
+            json!({"limit": {"memory": "1Gi", "cpus": "2"}}),
+            Some(1 << 30),
+            None,
+        ),
+        (
+            json!({"maxLimits": {"memory": "0", "cpus": "1"}}),
+            Some(128 << 20),
+            Some(1000),
+        ),
+        (json!({}), None, None),
+    ] {
+        let before = world.seen(task).assignment();
+        world.commit(vec![desired(&shop, rules)], Vec::new());
+        let sent = assignment(&world.state, world.seen(task));
+        let AssignedAction::Run(run) = sent.order else {
+            unreachable!()
+        };
+        let mut template = (*run.template).clone();
+        template.limits = template.limits.capped_at(run.max_limits);
+        assert_eq!(
+            (
+                template.memory_limit().map(|it| it.0),
+                template.cpu_limit().map(|it| it.0)
+            ),
+            (memory, cpus)
+        );
+        assert!(sent.generation > before);
+    }
+}
+
+#[test]
+fn version_3_accepts_no_grants_and_no_composed_secrets() {
+    let ((mut world, _), web) = (world(3), service("web"));
+    let shop = declare(&mut world, "default", "shop", &json!({}));
+    world.serve(&web, json!({"run": {"command": "a"}}));
+    let env = json!({"A": {"secretRef": "a"}, "B": {"template": "${A}"}});
+    for edit in [
+        set(&shop, "/spec/security/grants", json!({})),
+        set(&web, "/spec/run/env", env),
+    ] {
+        assert!(
+            check_cluster_version(&edit, &world.state).unwrap_err().code
+                == Code::ClusterVersionTooLow
+        );
+    }
+}
+
+#[test]
 fn version_2_neither_accepts_nor_reads_the_rules() {
     let (mut world, _) = world(2);
     let shop = declare(&mut world, "default", "shop", &json!({"allowRoot": false}));
