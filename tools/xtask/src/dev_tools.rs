@@ -1,4 +1,4 @@
-//! The test runner and the linters: from `PATH`, or else installed from conda-forge into `target/`.
+//! Test tools and linters: from `PATH`, or else installed from conda-forge into `target/`.
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -8,10 +8,12 @@ use anyhow::{Context as _, Result};
 
 use crate::shell;
 
-/// Each tool, which is also the name of its package, and the version to install.
+/// Each tool and the version to install.
 const VERSIONS: &[(&str, &str)] = &[
     ("cargo-deny", "0.19"),
     ("cargo-nextest", "0.9"),
+    ("docker-compose", "5.5"),
+    ("helm", "4.2"),
     ("mdbook", "0.5"),
     ("ruff", "0.16"),
     ("shellcheck", "0.11"),
@@ -33,6 +35,11 @@ pub(crate) fn find(root: &Path, tool: &str) -> Result<OsString> {
             .find(|it| shell::has(it));
         let installer = installer
             .with_context(|| format!("{tool} is missing: install it, or install micromamba"))?;
+        let package = if tool == "helm" {
+            "kubernetes-helm"
+        } else {
+            tool
+        };
         let mut install = Command::new(installer);
         install.args([
             "create",
@@ -43,7 +50,7 @@ pub(crate) fn find(root: &Path, tool: &str) -> Result<OsString> {
         install
             .arg("--prefix")
             .arg(&prefix)
-            .arg(format!("{tool}={version}"));
+            .arg(format!("{package}={version}"));
         shell::output(root, &mut install).with_context(|| format!("cannot install {tool}"))?;
     }
     // First, because what `PATH` has under this name does not start.

@@ -6,7 +6,7 @@ use std::process::Command;
 use anyhow::{Context as _, Result};
 use kelson_testkit::programs;
 
-use crate::shell;
+use crate::{dev_tools, shell};
 
 /// The commit of a release, and the variable that names its binary.
 type Release = (&'static str, &'static str);
@@ -87,6 +87,12 @@ pub(crate) const SUITES: &[Suite] = &[
         about: "imports and runs WordPress, Airflow and RabbitMQ",
         tests: &["::slow_application_"],
         prepare: |_, _| Ok(()),
+    },
+    Suite {
+        name: "import",
+        about: "compares imports with docker-compose, and runs helm and buildah",
+        tests: &["::slow_import_"],
+        prepare: |root, runner| add_tools(&["docker-compose", "helm"], root, runner),
     },
     Suite {
         name: "release",
@@ -195,6 +201,23 @@ pub(crate) fn named(name: &str) -> Result<&'static Suite> {
             names.join(", ")
         )
     })
+}
+
+/// Puts tools on the runner's `PATH`, and keeps what it has there.
+fn add_tools(tools: &[&str], root: &Path, runner: &mut Command) -> Result<()> {
+    let mut folders = Vec::new();
+    let own = runner
+        .get_envs()
+        .find(|it| it.0 == "PATH")
+        .and_then(|it| it.1);
+    folders.extend(own.into_iter().flat_map(std::env::split_paths));
+    for tool in tools {
+        let mut found = Vec::from_iter(std::env::split_paths(&dev_tools::find(root, tool)?));
+        found.retain(|it| !folders.contains(it));
+        folders.splice(..0, found);
+    }
+    runner.env("PATH", std::env::join_paths(folders)?);
+    Ok(())
 }
 
 fn provide(releases: &[Release], root: &Path, runner: &mut Command) -> Result<()> {
