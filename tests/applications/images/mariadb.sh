@@ -1,5 +1,5 @@
 #!/bin/sh -e
-useradd -u 999 mysql
+useradd -rU -u 999 mysql
 install -d -o mysql -g mysql /var/lib/mysql /run/mysqld
 cat >/entrypoint <<'END'
 #!/bin/sh -e

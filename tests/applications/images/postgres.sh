@@ -1,5 +1,5 @@
 #!/bin/sh -e
-useradd -u 999 postgres
+useradd -rU -u 999 postgres
 install -d -m 700 -o postgres -g postgres /var/lib/postgresql/data /run/postgresql
 ln -sf /usr/lib/postgresql/*/bin/* /usr/bin/
 cat >/entrypoint <<'END'

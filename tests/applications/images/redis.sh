@@ -1,5 +1,5 @@
 #!/bin/sh -e
-useradd -u 999 redis
+useradd -rU -u 999 redis
 install -d -o redis -g redis /data
 cat >/entrypoint <<'END'
 #!/bin/sh
