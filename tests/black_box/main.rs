@@ -27,6 +27,7 @@ mod git;
 mod git_api;
 mod images;
 mod import;
+mod import_project;
 mod ingress;
 mod jobs;
 mod languages;

@@ -1,0 +1,187 @@
+//! `init --from`, repeated imports, charts and builds.
+
+use std::fs;
+
+use anyhow::{Result, ensure};
+use kelson_testkit::containers::{self, ImageBuilder, Registry};
+use kelson_testkit::{Cli, Dev, Look, TestRepo, programs, wait_for};
+
+use crate::cluster::DEADLINE;
+
+/// Runs a command in the project, checks its exit code, and returns its output.
+fn run(repo: &TestRepo, line: &str, code: i32) -> Result<String> {
+    let cli = Cli::new(programs::kelson()?, None, repo.path());
+    let mut command = cli.command(&Vec::from_iter(line.split(' ')));
+    let private = repo.path().join(".git");
+    command
+        .env("XDG_STATE_HOME", &private)
+        .env("BUILDAH_ISOLATION", "chroot");
+    command.env(
+        "CONTAINERS_REGISTRIES_CONF",
+        private.join("registries.conf"),
+    );
+    let output = command
+        .env("CONTAINERS_STORAGE_CONF", private.join("storage.conf"))
+        .output()?;
+    let text = String::from_utf8([output.stdout, output.stderr].concat())?;
+    ensure!(output.status.code() == Some(code), "{line}: {text}");
+    Ok(text)
+}
+
+fn await_log(dev: &Dev, expected: &str) -> Result<()> {
+    wait_for(expected, DEADLINE, || {
+        Ok(if dev.run(&["logs", "web"])?.stdout.contains(expected) {
+            Look::Found(())
+        } else {
+            Look::NotYet(dev.run(&["status"])?.stdout)
+        })
+    })
+}
+
+#[test]
+fn a_newer_source_replaces_the_base_and_keeps_the_overlay_and_the_secrets() -> Result<()> {
+    let repo = TestRepo::init()?;
+    repo.write(".gitignore", "secrets\n")?;
+    repo.write(
+        "shop/compose.yaml",
+        "services: {db: {image: 'db:1', environment: [PASSWORD=hunter2]}, old: {image: x}}",
+    )?;
+    repo.git(&["add", "shop"])?;
+    run(&repo, "init --from shop/compose.yaml", 0)?;
+    ensure!(!repo.git(&["show"])?.contains("hunter2"));
+    let secret = "secrets/default/db-password.age";
+    let stored = repo.git(&["show", &format!("HEAD:{secret}")])?;
+    let overlay = "kelson/shop/overlay.yaml";
+    repo.write(
+        overlay,
+        repo.read(overlay)? + "  patches: [{target: {name: db}, merge: {spec: {instances: 7}}}]\n",
+    )?;
+
+    repo.write(
+        "shop/compose.yaml",
+        "services: {db: {image: 'db:2', environment: [PASSWORD=hunter3]}}",
+    )?;
+    let again = "import --out kelson/shop";
+    ensure!(run(&repo, again, 0)?.contains("differs"));
+    let all = run(&repo, "render", 0)?;
+    ensure!(
+        all.contains("db:2") && all.contains("instances: 7") && !all.contains("name: old"),
+        "{all}"
+    );
+    assert_eq!(repo.read(secret)?.trim(), stored.trim());
+
+    repo.edit("kelson/shop/base/db.yaml", "db:2", "db:3")?;
+    ensure!(run(&repo, again, 2)?.contains("was edited"));
+    run(
+        &repo,
+        &format!("{again} --force --replace-secret db-password"),
+        0,
+    )?;
+    assert_ne!(repo.read(secret)?.trim(), stored.trim());
+
+    repo.write("shop/compose.yaml", "services: {renamed: {image: x}}")?;
+    ensure!(run(&repo, again, 1)?.contains("correct the overlay"));
+    Ok(())
+}
+
+#[test]
+fn dev_decrypts_what_init_encrypted_without_a_cluster() -> Result<()> {
+    let repo = TestRepo::init()?;
+    repo.write(
+        "web.json",
+        "{id: web, cpus: 0.1, cmd: 'printenv PASSWORD; exec sleep 999', env: {PASSWORD: hunter2}}",
+    )?;
+    run(&repo, "init first --from web.json", 0)?;
+    fs::rename(repo.path().join("first"), repo.path().join("moved"))?;
+    await_log(
+        &Dev::builder().repo(repo.path().join("moved")).start()?,
+        "hunter2",
+    )
+}
+
+#[test]
+#[ignore = "slow: cargo xtask test --suite import"]
+fn slow_import_renders_a_chart_again_and_keeps_its_generated_password() -> Result<()> {
+    let repo = TestRepo::init()?;
+    repo.write(
+        "shop/Chart.yaml",
+        "{apiVersion: v2, name: shop, version: 1.0.0}",
+    )?;
+    repo.write(
+        "shop/templates/db.yaml",
+        "apiVersion: v1
+kind: Pod
+metadata: {name: '{{ .Release.Name }}-db'}
+spec:
+  containers:
+    - image: db:{{ required \"set a tag\" .Values.tag }}
+      env: [{name: PASSWORD, value: '{{ randAlphaNum 16 }}'}]
+",
+    )?;
+    ensure!(run(&repo, "import shop --out out", 1)?.contains("set a tag"));
+    repo.write("values.yaml", "tag: 1")?;
+    run(&repo, "init --from shop --values values.yaml", 0)?;
+    repo.write("values.yaml", "tag: 2")?;
+    run(&repo, "import --out kelson/shop", 0)?;
+    ensure!(repo.read("kelson/shop/base/shop-db.yaml")?.contains("db:2"));
+    assert_eq!(
+        repo.git(&["diff", "--name-only"])?.trim(),
+        "kelson/shop/base/shop-db.yaml\nkelson/shop/import.lock"
+    );
+    Ok(())
+}
+
+#[test]
+#[ignore = "slow: cargo xtask test --suite import"]
+fn slow_import_builds_for_dev_and_for_a_registry() -> Result<()> {
+    if !containers::enter() {
+        return Ok(());
+    }
+    let (registry, repo) = (Registry::start()?, TestRepo::init()?);
+    let base = ImageBuilder::busybox()?.push(&registry, "busybox:1")?;
+    let store = repo.path().join(".git/store").display().to_string();
+    repo.write(
+        ".git/storage.conf",
+        format!("[storage]\ndriver = 'vfs'\ngraphroot = '{store}'\nrunroot = '{store}/run'\n"),
+    )?;
+    repo.write(
+        ".git/registries.conf",
+        format!(
+            "[[registry]]\nlocation = '{}'\ninsecure = true\n",
+            registry.address()
+        ),
+    )?;
+    repo.write(
+        "shop/compose.yaml",
+        "services: {web: {build: ., stop_signal: SIGKILL}}",
+    )?;
+    repo.write(
+        "shop/Dockerfile",
+        format!(
+            "FROM {}\nCOPY page /\nCMD cat /page; sleep 999\n",
+            base.reference
+        ),
+    )?;
+    repo.write("shop/page", "first\n")?;
+    run(&repo, "init --from shop --builder buildah", 0)?;
+    let dev = Dev::builder().repo(repo.path()).start()?;
+    await_log(&dev, "first")?;
+    for (page, flags) in [
+        ("rebuilt\n", String::new()),
+        ("pushed\n", format!(" --registry {}", registry.address())),
+    ] {
+        repo.write("shop/page", page)?;
+        run(
+            &repo,
+            &format!("import --out kelson/shop --builder buildah{flags}"),
+            0,
+        )?;
+        repo.commit(page)?;
+        await_log(&dev, page)?;
+    }
+    ensure!(
+        repo.read("kelson/shop/base/web.yaml")?
+            .contains(registry.address())
+    );
+    Ok(())
+}
