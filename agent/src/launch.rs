@@ -97,7 +97,11 @@ impl Launcher {
             volumes: Volumes::new(layout.volumes()),
             blobs: BlobCache::new(layout.blobs(), kernel.clone()),
             secrets: Secrets::new(kernel),
-            images: Store::new(layout.images(), config.images.clone()),
+            images: Store::with_owners(
+                layout.images(),
+                config.images.clone(),
+                crate::driver::subordinate_ids(),
+            ),
             drivers: Drivers::detect(config, &isolation),
             retained_logs: RetainedLogs::open(layout.retained_logs(), config.log_retention),
             layout,
@@ -421,6 +425,7 @@ impl Launcher {
         self.release(task);
         let spec = read_record::<SpecRecord>(&directory, SPEC).ok().flatten();
         let order = spec.map(|spec| spec.order);
+        crate::scratch::release(&self.layout, task);
         self.retained_logs.retain(&directory, task, order.as_ref());
         if let Err(error) = remove_tree(&directory)
             && error.kind() != std::io::ErrorKind::NotFound

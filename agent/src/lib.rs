@@ -16,7 +16,8 @@
 //! proxy/                the socket, catalog and log of the network proxy
 //! words/tsk_7.json      a task's messages to its scheduler, next to their socket
 //! ended/tsk_3/          the logs of a terminated task
-//! volumes/vol_4/        volume.json, data/: a slot's data, which outlives its tasks
+//! scratch/INSTANCE/     the scratch mounts of a task or group
+//! volumes/vol_4/        volume.json, contents.json, data/: data that outlives its tasks
 //! ```
 //!
 //! Read `supervisor.rs` first (one loop owns all tasks), then `driver/` (how a task is prepared),
@@ -54,6 +55,7 @@ mod record;
 mod recovery;
 mod reset;
 mod restart;
+mod scratch;
 mod secrets;
 mod shim_binary;
 mod supervisor;

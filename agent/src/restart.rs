@@ -128,7 +128,15 @@ pub(crate) fn clear_run(directory: &Path) -> io::Result<()> {
         fs::rename(directory.join(RUNNING), directory.join(PREVIOUS))?;
     }
     delete_scratch(directory)?;
-    let kept = [LOGS, SPEC, RESTART, IMAGES, PREVIOUS, CHECKPOINT];
+    let kept = [
+        LOGS,
+        SPEC,
+        RESTART,
+        IMAGES,
+        PREVIOUS,
+        CHECKPOINT,
+        kelson_shim::record::SCRATCH,
+    ];
     for entry in fs::read_dir(directory)? {
         let entry = entry?;
         let name = entry.file_name();

@@ -48,6 +48,8 @@ pub(crate) struct Volumes {
     root: PathBuf,
     /// The number of creations and deletions since the agent started.
     changes: AtomicU64,
+    /// Held while a label is written, since the users of a Volume start concurrently.
+    labelling: Mutex<()>,
     /// Volumes that were filling the disk, with the sizes that they exceeded.
     suspended: Mutex<BTreeMap<VolumeId, Bytes>>,
 }
@@ -64,6 +66,7 @@ impl Volumes {
         Self {
             root,
             changes: AtomicU64::new(0),
+            labelling: Mutex::default(),
             suspended: Mutex::default(),
         }
     }
@@ -129,6 +132,10 @@ impl Volumes {
             Some(known) if known == label => return Ok(directory),
             Some(_) | None => {}
         }
+        let _turn = self
+            .labelling
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         make_directory(&directory).map_err(|error| describe(&error))?;
         let record = LabelRecord {
             version: RECORD_VERSION,

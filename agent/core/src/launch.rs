@@ -8,7 +8,7 @@ use kelson_model::priority::Priority;
 use kelson_model::quantity::{Bytes, MilliCpus};
 use kelson_model::restart::RestartPolicy;
 use kelson_model::template::{Check, CommandCheck, Scheme, TaskTemplate};
-use kelson_model::volume::VolumeLabel;
+use kelson_model::volume::{VOLUME, VolumeLabel};
 use serde::{Deserialize, Serialize};
 
 use crate::environment::{Environment, EnvironmentInputs, InterpolateError};
@@ -273,29 +273,61 @@ impl TaskOrder {
         self.name.rsplit_once('.')?.1.parse().ok()
     }
 
+    /// The volumes of its slot, which no other task may use meanwhile.
+    pub fn slot_volumes(&self) -> impl Iterator<Item = &VolumeOrder> {
+        self.volumes.iter().filter(|it| !self.is_shared(it))
+    }
+
+    /// The Volume of this name, if it is assigned.
+    pub fn shared_volume(&self, name: &str) -> Option<&VolumeOrder> {
+        self.volumes
+            .iter()
+            .find(|it| self.is_shared(it) && it.label.name == name)
+    }
+
+    /// A framework may have a kind Volume of its own, with ordinary slots.
+    fn is_shared(&self, volume: &VolumeOrder) -> bool {
+        volume.label.object.kind == VOLUME && self.kind != VOLUME
+    }
+
     fn plan_volumes<'a>(
         &self,
         files: impl Iterator<Item = &'a PlannedFile> + Clone,
     ) -> Result<Vec<PlannedVolume>, LaunchError> {
         let mut out: Vec<PlannedVolume> = Vec::new();
-        for requested in &self.template.volumes {
-            let name = &requested.name;
+        let own = self.template.volumes.iter().map(|it| {
+            (
+                &it.name,
+                &it.path,
+                self.slot_volumes()
+                    .find(|order| order.label.name == it.name),
+            )
+        });
+        // A process has a Volume in its directory, like a volume of its slot.
+        let mounts = self.template.runs().flat_map(|it| &it.mounts);
+        let shared = mounts.filter(|_| !self.is_container()).filter_map(|it| {
+            let name = it.shared_volume.as_ref()?;
+            Some((name, &it.path, self.shared_volume(name)))
+        });
+        for (name, path, order) in own.chain(shared).filter(|it| !it.1.is_empty()) {
             let wrong = |why| LaunchError::Volume {
                 name: name.clone(),
                 why,
             };
-            let path = self.plan_path(&requested.path)?;
+            let path = self.plan_path(path)?;
+            if out
+                .iter()
+                .any(|it| it.path == path && Some(&it.order) == order)
+            {
+                continue;
+            }
             let files = files.clone().map(|file| &file.path);
             let mut taken = files.chain(out.iter().map(|volume| &volume.path));
-            if (path == "." && !self.is_container())
-                || taken.any(|taken| paths_overlap(taken, &path))
-            {
+            if !self.is_container() && (path == "." || taken.any(|it| paths_overlap(it, &path))) {
                 return Err(wrong(
                     "its path overlaps the task's directory, a file or another volume",
                 ));
             }
-            let mut given = self.volumes.iter();
-            let order = given.find(|order| order.label.name == *name);
             out.push(PlannedVolume {
                 order: order
                     .ok_or_else(|| wrong("it was not assigned to the task"))?

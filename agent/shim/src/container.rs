@@ -31,6 +31,7 @@ use crate::proc::descriptor_path;
 use crate::sandbox::own_directory;
 use crate::secrets::{SecretBundle, sealed_file};
 use crate::spec::Environment;
+use crate::storage::Storage;
 
 /// The runtime configuration in a bundle.
 pub const CONFIG: &str = "config.json";
@@ -66,11 +67,19 @@ pub struct Container {
     pub owners: Vec<(PathBuf, u32, u32)>,
     /// What the task's status shows while it runs.
     pub warning: Option<String>,
+    /// What its mounts need.
+    #[serde(default, skip_serializing_if = "Storage::is_empty")]
+    pub storage: Storage,
 }
 
 /// Where the shim writes a secret file, by its position in the [`SecretBundle`].
 pub fn secret_path(bundle: &Path, index: usize) -> PathBuf {
     bundle.join(RUN).join(format!("secret-{index}"))
+}
+
+/// Where the shim stages a mount, by its position.
+pub fn staged_path(bundle: &Path, index: usize) -> PathBuf {
+    bundle.join(RUN).join(format!("mount-{index}"))
 }
 
 impl Container {
@@ -86,6 +95,7 @@ impl Container {
         })?;
         self.write_bundle(secrets)
             .map_err(|error| format!("cannot write the container's bundle: {error}"))?;
+        self.storage.prepare(&self.bundle.join(ROOTFS))?;
         let (mut call, pid_file) = (self.call("create")?, self.run_directory().join("pid"));
         call.command.arg("--bundle").arg(self.run_directory());
         call.command.arg("--pid-file").arg(&pid_file).arg(&self.id);
@@ -96,6 +106,7 @@ impl Container {
         }
         call.command.stdout(stdout).stderr(stderr);
         call.finish()?;
+        self.storage.release()?;
         let pid = take_pid(&pid_file)?;
         if self.is_placed_by_shim {
             let placed = groups.place(pid.as_raw_pid().unsigned_abs());

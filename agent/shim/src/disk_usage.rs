@@ -144,7 +144,12 @@ pub(crate) fn run() -> io::Result<()> {
     if let Ok(user) = File::open(Handle::User.path(&request.task)) {
         rustix::thread::move_into_link_name_space(user.as_fd(), None)?;
     }
-    let mut all = vec![measure(&request.task, request.limit)];
+    let mut own = measure(&request.task, request.limit);
+    let scratch = measure(&request.task.join(crate::record::SCRATCH), request.limit);
+    own.bytes += scratch.bytes;
+    own.inodes += scratch.inodes;
+    own.is_partial |= scratch.is_partial;
+    let mut all = vec![own];
     all.extend(request.volumes.iter().map(|it| measure(it, request.limit)));
     add_deleted(&mut all, &request);
     println!("{}", serde_json::to_string(&all)?);

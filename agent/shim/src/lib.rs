@@ -58,6 +58,7 @@ mod run;
 pub mod sandbox;
 mod secrets;
 pub mod spec;
+pub mod storage;
 pub mod time_index;
 mod watch;
 

@@ -21,6 +21,10 @@ pub fn run_mode(arguments: &[OsString]) -> Option<ExitCode> {
         ("ns-create", []) => report(namespaces::create()),
         ("ns-socket", [task]) => report(namespaces::send_socket(Path::new(task))),
         ("ns-resolver", [task]) => report(crate::resolver::restore(Path::new(task))),
+        ("ns-chown", [tree, list]) => report(crate::storage::set_layer_owners(
+            Path::new(tree),
+            Path::new(list),
+        )),
         ("ns-remove", [tree]) => report(namespaces::remove(Path::new(tree))),
         ("sandbox-probe", []) => report(crate::sandbox::probe()),
         _ => return None,

@@ -39,6 +39,8 @@ pub const SECRETS: &str = "secrets";
 pub const NAMESPACES: &str = "ns";
 /// The task's own directory.
 pub const WORK: &str = "work";
+/// The link to the scratch directories of the task's instance.
+pub const SCRATCH: &str = "scratch";
 /// The directory of the task's logs.
 pub const LOGS: &str = "logs";
 

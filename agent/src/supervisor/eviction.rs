@@ -40,9 +40,10 @@ impl Supervisor {
 
     /// Frees the disk space of an evicted task. Its logs and records stay for the kernel.
     pub(super) fn purge_evicted(&mut self, task: TaskId) {
-        let directory = self.launcher.layout.task(task);
+        let layout = self.launcher.layout.clone();
         self.work.spawn_blocking(move || {
-            if let Err(error) = delete_scratch(&directory)
+            crate::scratch::release(&layout, task);
+            if let Err(error) = delete_scratch(&layout.task(task))
                 && error.kind() != std::io::ErrorKind::NotFound
             {
                 tracing::warn!(%task, %error, "cannot delete the files of an evicted task");

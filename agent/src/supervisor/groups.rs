@@ -26,7 +26,9 @@ impl Supervisor {
             .peers(order)
             .into_iter()
             .filter(|(_, has_started)| *has_started);
-        started.flat_map(|(peer, _)| peer.volumes.clone()).collect()
+        started
+            .flat_map(|(peer, _)| peer.slot_volumes().cloned())
+            .collect()
     }
 
     /// What a task waits for: the init steps of an earlier task of its group, or a shared volume.
@@ -42,7 +44,11 @@ impl Supervisor {
                 return Some(format!("waiting for the init steps of {}", peer.name));
             }
         }
-        let available = [order.volumes.clone(), self.group_volumes(order)].concat();
+        let available = [
+            order.slot_volumes().cloned().collect(),
+            self.group_volumes(order),
+        ]
+        .concat();
         let mut wanted = order
             .template
             .runs()

@@ -130,12 +130,12 @@ impl Supervisor {
         orders.find(has_it).map(|order| order.task)
     }
 
-    /// Checks that no other task uses the volumes of an order.
+    /// Checks that no other task uses the volumes of an order's slot.
     ///
     /// # Errors
     /// A human-readable message.
     pub(super) fn check_volumes(&self, order: &TaskOrder) -> Result<(), String> {
-        let mut volumes = order.volumes.iter().map(|volume| volume.label.id);
+        let mut volumes = order.slot_volumes().map(|volume| volume.label.id);
         match volumes.find_map(|id| Some((id, self.task_using(id)?))) {
             Some((id, task)) => Err(format!(
                 "{task} still uses its volume {id}; stop it with `kelson stop {task}`"

@@ -1,7 +1,4 @@
 //! Writes the bundles of a task: its template merged with its images.
-//!
-//! Files, artifacts, secrets and volumes are bind mounts from paths that the agent names. So the
-//! agent never follows a path of the image, whose links could lead anywhere on the host.
 
 use std::fs::{self, Permissions};
 use std::io::{self, Read};
@@ -13,9 +10,8 @@ use kelson_agent_core::{
     CONTAINER_SOCKETS, Environment, LaunchPlan, StepPlan, TaskOrder, VolumeOrder,
     parse_image_signal,
 };
-use kelson_images::{Image, Install};
-use kelson_model::template::DependencyClient;
-use kelson_shim::container::{CONFIG, Container, ROOTFS, secret_path};
+use kelson_images::Image;
+use kelson_shim::container::{CONFIG, Container, ROOTFS};
 use kelson_shim::files::create_file;
 use kelson_shim::namespaces::Handle;
 use kelson_shim::spec::Program;
@@ -23,6 +19,7 @@ use oci_spec::runtime::Mount;
 
 use super::cdi::Edits;
 use super::config::{Config, bind};
+use super::mounts::MountPlanner;
 use super::runtime::Runtime;
 use super::slirp;
 use crate::driver::user::{self, User};
@@ -48,38 +45,21 @@ pub(super) struct Bundles<'a> {
     pub(super) cluster_resolver: Option<String>,
 }
 
-/// Bind mounts, and the owners that the shim gives to their sources.
-#[derive(Default)]
-struct Binds {
-    mounts: Vec<Mount>,
-    owners: Vec<(PathBuf, u32, u32)>,
-}
-
-impl Binds {
-    fn add_owned(&mut self, source: PathBuf, destination: &Path, user: &User) {
-        self.mounts.push(bind(&source, destination, false));
-        if user.uid != 0 {
-            self.owners.push((source, user.uid, user.gid));
-        }
-    }
-}
-
 impl Bundles<'_> {
     /// Writes one bundle for each step.
     pub(super) fn write(&self, fetched: &mut [Fetched]) -> Result<Vec<Program>, String> {
+        // The kernel expects every volume to exist once the task runs, even if nothing mounts it.
+        for volume in &self.order.volumes {
+            self.launcher.volumes.directory(volume)?;
+        }
         let main = fetched.last().and_then(|it| it.image.as_ref());
-        let mut shared = self.volumes(main.ok_or("the task has no image")?)?;
+        let main_user = self.user(&self.plan.main, main.ok_or("the task has no image")?)?;
         let system = self
             .system_files()
             .map_err(|error| format!("the container's /etc: {error}"))?;
-        shared.mounts.extend(system);
         let mut programs = Vec::new();
         for (index, (step, fetched)) in self.plan.steps().zip(fetched).enumerate() {
-            let binds = Binds {
-                mounts: shared.mounts.clone(),
-                owners: std::mem::take(&mut shared.owners),
-            };
-            let container = self.write_one(index, step, fetched, binds);
+            let container = self.write_one(index, step, fetched, &system, &main_user);
             programs.push(Program {
                 program: step.program.clone(),
                 arguments: step.arguments.clone(),
@@ -100,7 +80,8 @@ impl Bundles<'_> {
         index: usize,
         step: &StepPlan,
         fetched: &mut Fetched,
-        mut binds: Binds,
+        system: &[Mount],
+        main_user: &User,
     ) -> Result<Container, String> {
         let failed = |error: io::Error| format!("the container's bundle: {error}");
         let image = fetched
@@ -110,19 +91,16 @@ impl Bundles<'_> {
         let bundle = self.directory().join(format!("container-{index}"));
         fs::create_dir(&bundle).map_err(failed)?;
         let (user, workdir) = (self.user(step, &image)?, workdir(step, &image));
-        self.add_mounts(step, &workdir, &mut binds)?;
-        self.add_files(fetched, &bundle, &workdir, &user, &mut binds)?;
-        if binds
-            .mounts
-            .iter()
-            .any(|it| it.destination().parent().is_none())
-        {
-            return Err(
-                "a volume, mount or artifact cannot replace \"/\"; choose a directory such as /app"
-                    .to_owned(),
-            );
-        }
-        let warning = unmounted_volume(&image, &binds.mounts);
+        let planner = MountPlanner {
+            task: self,
+            step,
+            image: &image,
+            bundle: &bundle,
+            workdir: &workdir,
+            user: &user,
+            main_user,
+        };
+        let binds = planner.plan(fetched, system)?;
         let (cgroup_root, cgroup) = self.cgroup();
         let config = Config {
             runtime: self.runtime,
@@ -132,6 +110,7 @@ impl Bundles<'_> {
             environment: self.environment(step, &image, &user),
             workdir,
             user: &user,
+            lacks_owners: image.user_xattr && !image.has_mapped_owners,
             forbids_root: self.order.forbids_root,
             run: &step.run,
             mounts: binds.mounts,
@@ -163,7 +142,8 @@ impl Bundles<'_> {
             is_placed_by_shim,
             stop_signal: signal.map_err(|error| format!("the image's STOPSIGNAL: {error}"))?,
             owners: binds.owners,
-            warning,
+            warning: binds.warning,
+            storage: binds.storage,
         })
     }
 
@@ -194,17 +174,10 @@ impl Bundles<'_> {
     }
 
     fn user(&self, step: &StepPlan, image: &Image) -> Result<User, String> {
-        let read = |path| match image.read_file(path) {
-            Ok(content) => Ok(String::from_utf8_lossy(&content.unwrap_or_default()).into_owned()),
-            Err(error) => Err(format!("the image's {path}: {error}")),
-        };
         let wanted = step.run.user.as_deref().or(image.config.user.as_deref());
-        let mut user = user::resolve(
-            user::Origin::Image,
-            wanted.unwrap_or_default(),
-            &read("/etc/passwd")?,
-            &read("/etc/group")?,
-        )?;
+        let mut user = account(image, wanted.unwrap_or_default())?;
+        user.groups
+            .extend(step.run.fs_group.filter(|it| !user.groups.contains(it)));
         let forbids_root = self.order.forbids_root;
         if user.uid == 0 && forbids_root {
             let namespace = &self.order.namespace;
@@ -235,26 +208,6 @@ impl Bundles<'_> {
             .chain(entries)
             .map(|(name, value)| (name.to_owned(), value.to_owned()));
         all.chain(step.environment.clone()).collect()
-    }
-
-    /// The task's volumes, at the same paths and with the same owner in every step.
-    fn volumes(&self, image: &Image) -> Result<Binds, String> {
-        let (main, mut binds) = (&self.plan.main, Binds::default());
-        for volume in &self.plan.volumes {
-            let source = self.launcher.volumes.directory(&volume.order)?;
-            // For images that switch users without taking ownership of the mount point.
-            if volume.order.is_new && fs::read_dir(&source).is_ok_and(|mut it| it.next().is_none())
-            {
-                // It fails only if an earlier rootless container owns it.
-                let _ = fs::set_permissions(&source, Permissions::from_mode(0o755));
-            }
-            binds.add_owned(
-                source,
-                &workdir(main, image).join(&volume.path),
-                &self.user(main, image)?,
-            );
-        }
-        Ok(binds)
     }
 
     /// Name resolution and the scheduler socket.
@@ -294,93 +247,25 @@ impl Bundles<'_> {
         }
         Ok(mounts)
     }
+}
 
-    fn add_mounts(&self, step: &StepPlan, workdir: &Path, binds: &mut Binds) -> Result<(), String> {
-        for mount in &step.run.mounts {
-            let source = match (&mount.host_path, &mount.volume) {
-                (Some(path), None) => fs::canonicalize(path)
-                    .map_err(|error| format!("hostPath \"{path}\": {error}"))?,
-                (None, Some(name)) => {
-                    let mut volumes = self.order.volumes.iter().chain(self.group_volumes);
-                    let volume = volumes.find(|it| it.label.name == *name);
-                    let volume = volume
-                        .ok_or_else(|| format!("no task of its group has the volume \"{name}\""))?;
-                    self.launcher.volumes.directory(volume)?
-                }
-                _ => return Err("a mount needs either hostPath or volume".to_owned()),
-            };
-            binds
-                .mounts
-                .push(bind(&source, &workdir.join(&mount.path), mount.read_only));
-        }
-        Ok(())
-    }
-
-    fn add_files(
-        &self,
-        fetched: &mut Fetched,
-        bundle: &Path,
-        workdir: &Path,
-        user: &User,
-        binds: &mut Binds,
-    ) -> Result<(), String> {
-        for (index, (artifact, cached)) in fetched.artifacts.iter().enumerate() {
-            let name = format!("artifact-{index}");
-            let install = Install {
-                path: &name,
-                extract: artifact.extract,
-                executable: artifact.executable,
-                owner: self
-                    .runtime
-                    .rootless
-                    .is_none()
-                    .then_some((user.uid, user.gid)),
-            };
-            cached
-                .install(bundle, install)
-                .map_err(|error| error.to_string())?;
-            binds.add_owned(bundle.join(name), &workdir.join(&artifact.path), user);
-        }
-        for (dependency, directory) in &fetched.dependencies {
-            binds
-                .mounts
-                .push(bind(directory, &workdir.join(&dependency.path), true));
-            // A conda environment refers to itself by its path on the node.
-            if dependency.client == DependencyClient::Conda {
-                binds.mounts.push(bind(directory, directory, true));
-            }
-        }
-        for (index, (path, content)) in fetched.files.iter_mut().enumerate() {
-            let source = write_readable(bundle, &format!("file-{index}"), content);
-            let source = source.map_err(|error| format!("the file '{path}': {error}"))?;
-            binds.add_owned(source, &workdir.join(path), user);
-        }
-        for (index, path) in fetched.secrets.files.keys().enumerate() {
-            binds
-                .mounts
-                .push(bind(&secret_path(bundle, index), &workdir.join(path), true));
-        }
-        Ok(())
-    }
+/// Resolves `USER[:GROUP]` against the account files of an image.
+pub(super) fn account(image: &Image, wanted: &str) -> Result<User, String> {
+    let read = |path| match image.read_file(path) {
+        Ok(content) => Ok(String::from_utf8_lossy(&content.unwrap_or_default()).into_owned()),
+        Err(error) => Err(format!("the image's {path}: {error}")),
+    };
+    user::resolve(
+        user::Origin::Image,
+        wanted,
+        &read("/etc/passwd")?,
+        &read("/etc/group")?,
+    )
 }
 
 fn workdir(step: &StepPlan, image: &Image) -> PathBuf {
     let of_image = Path::new("/").join(image.config.workdir.as_deref().unwrap_or_default());
     of_image.join(&step.directory).components().collect()
-}
-
-/// Warns of a directory that the image declares as data and that is deleted with the task.
-fn unmounted_volume(image: &Image, mounts: &[Mount]) -> Option<String> {
-    let is_mounted = |path: &str| {
-        mounts
-            .iter()
-            .any(|it| Path::new("/").join(path).starts_with(it.destination()))
-    };
-    let path = image.config.volumes.iter().find(|it| !is_mounted(it))?;
-    let path = kelson_model::text::message(path);
-    Some(format!(
-        "the image's VOLUME {path} is not persistent; add it to `volumes`"
-    ))
 }
 
 /// `command` replaces ENTRYPOINT and discards CMD; `args` replace CMD.
@@ -404,7 +289,11 @@ fn arguments(step: &StepPlan, image: &Image) -> Result<Vec<String>, String> {
 }
 
 /// Writes a file that every user of the container can read.
-fn write_readable(directory: &Path, name: &str, content: &mut impl Read) -> io::Result<PathBuf> {
+pub(super) fn write_readable(
+    directory: &Path,
+    name: &str,
+    content: &mut impl Read,
+) -> io::Result<PathBuf> {
     create_file(directory, name, content)?;
     let path = directory.join(name);
     let is_program = fs::metadata(&path)?.permissions().mode() & 0o100 != 0;

@@ -7,6 +7,7 @@ use kelson_agent_core::Environment;
 use kelson_model::template::Run;
 use kelson_shim::sandbox::rlimit_named;
 use oci_spec::runtime::{Mount, Spec, get_default_maskedpaths, get_default_readonly_paths};
+use rustix::fs::{StatVfsMountFlags, statvfs};
 use rustix::process::getrlimit;
 use serde_json::{Value, json};
 
@@ -30,6 +31,8 @@ pub(super) struct Config<'a> {
     pub(super) environment: Environment,
     pub(super) workdir: PathBuf,
     pub(super) user: &'a User,
+    /// Whether root owns the whole image, as in a restart of a task from an older rootless agent.
+    pub(super) lacks_owners: bool,
     /// Whether setuid programs are ineffective.
     pub(super) forbids_root: bool,
     /// For the fields that need no preparation.
@@ -44,12 +47,22 @@ pub(super) struct Config<'a> {
 
 /// A bind mount.
 pub(super) fn bind(source: &Path, destination: &Path, is_read_only: bool) -> Mount {
-    let options = if is_read_only {
-        "rbind,rprivate,ro"
-    } else {
-        "rbind,rprivate"
-    };
-    mount("bind", source, destination, options)
+    let mut options = vec!["rbind", "rprivate"];
+    if is_read_only {
+        options.push("ro");
+        // A remount in a user namespace must keep these flags, which runc 1.1 does not look up.
+        let flags = statvfs(source).map_or(StatVfsMountFlags::empty(), |it| it.f_flag);
+        let locked = [
+            (StatVfsMountFlags::NODEV, "nodev"),
+            (StatVfsMountFlags::NOSUID, "nosuid"),
+            (StatVfsMountFlags::NOEXEC, "noexec"),
+        ];
+        let kept = locked
+            .into_iter()
+            .filter(|it| flags.contains(it.0) && !rustix::process::geteuid().is_root());
+        options.extend(kept.map(|it| it.1));
+    }
+    mount("bind", source, destination, &options.join(","))
 }
 
 fn mount(kind: &str, source: &Path, destination: &Path, options: &str) -> Mount {
@@ -96,8 +109,7 @@ impl Config<'_> {
             .split_whitespace()
             .map(|it| format!("CAP_{it}"))
             .collect();
-        // Rootless layers belong to root, including the files that the image gives to its user.
-        let ambient: &[&str] = match self.runtime.rootless.is_some() && *uid != 0 {
+        let ambient: &[&str] = match self.lacks_owners && *uid != 0 {
             true => &["CAP_DAC_OVERRIDE", "CAP_FOWNER"],
             false => &[],
         };

@@ -9,6 +9,7 @@ use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
+use kelson_images::SubordinateIds;
 use rustix::process::{getegid, geteuid};
 
 use super::runtime::find_program;
@@ -85,6 +86,29 @@ impl IdMap {
         }
         Ok(holder)
     }
+}
+
+impl SubordinateIds for IdMap {
+    fn ranges(&self) -> [[u32; 2]; 2] {
+        self.subordinate.unwrap_or_default()
+    }
+
+    fn set_owners(&self, tree: &Path, list: &Path) -> io::Result<()> {
+        let namespace = self.create()?.open("user")?;
+        run(shim_binary::command("ns-chown")
+            .args([tree, list])
+            .stdin(namespace))
+    }
+
+    fn remove_tree(&self, tree: &Path) -> io::Result<()> {
+        remove_tree(tree)
+    }
+}
+
+/// The IDs that own the files of images, if the agent is not root and has any.
+pub(crate) fn subordinate_ids() -> Option<Box<dyn SubordinateIds>> {
+    range("/etc/subuid").filter(|_| !geteuid().is_root())?;
+    Some(Box::new(IdMap::detect().ok().filter(|it| !it.is_single())?))
 }
 
 impl Holder {

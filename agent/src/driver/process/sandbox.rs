@@ -115,7 +115,12 @@ fn plan_step(launcher: &Launcher, order: &TaskOrder, step: &StepPlan) -> Result<
         ));
     }
     let (layout, mut mounts) = (&launcher.layout, Vec::new());
-    for mount in &step.run.mounts {
+    for mount in step
+        .run
+        .mounts
+        .iter()
+        .filter(|it| it.shared_volume.is_none())
+    {
         let source = mount.host_path.as_ref().filter(|_| is_isolated);
         mounts.push(HostMount {
             source: source

@@ -3,6 +3,7 @@
 //! *Guarantees*: nothing outside that directory is created or changed. The Linux kernel resolves
 //! each parent with `openat2`, and the last component is replaced instead of followed.
 
+use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::io::{self, BufWriter, Read, Write as _};
@@ -46,6 +47,8 @@ pub(crate) struct Tree {
     /// For entries without an owner of their own.
     owner: Option<Owner>,
     pub(super) is_rootless: bool,
+    /// By inode, the owners other than root that a rootless agent could not set.
+    pub(crate) unset_owners: BTreeMap<u64, Owner>,
     bytes: u64,
     entries: u64,
 }
@@ -66,6 +69,7 @@ impl Tree {
             scope: Scope::Root,
             owner,
             is_rootless: is_rootless(),
+            unset_owners: BTreeMap::new(),
             bytes: 0,
             entries: 0,
         })
@@ -245,10 +249,13 @@ impl Tree {
             self.relative(&path.with_file_name(target))?;
         }
         let (user, group) = self.ids(metadata);
-        self.create(path, |parent, name| {
+        let link = self.create(path, |parent, name| {
             fs::symlinkat(target, parent, name)?;
-            fs::chownat(parent, name, user, group, AtFlags::SYMLINK_NOFOLLOW)
-        })
+            fs::chownat(parent, name, user, group, AtFlags::SYMLINK_NOFOLLOW)?;
+            fs::statat(parent, name, AtFlags::SYMLINK_NOFOLLOW)
+        })?;
+        self.defer_owner(link.st_ino, metadata);
+        Ok(())
     }
 
     pub(super) fn hard_link(&mut self, path: &Path, target: &Path) -> Result<(), Error> {
@@ -278,10 +285,23 @@ impl Tree {
             .unzip()
     }
 
+    fn defer_owner(&mut self, inode: u64, metadata: &Metadata) {
+        match metadata
+            .owner
+            .filter(|it| self.is_rootless && *it != (0, 0))
+        {
+            Some(owner) => self.unset_owners.insert(inode, owner),
+            // It may have belonged to an entry that was replaced.
+            None => self.unset_owners.remove(&inode),
+        };
+    }
+
     /// The owner comes first, because `chown` clears the setuid bit and file capabilities.
-    fn apply(&self, file: BorrowedFd<'_>, metadata: &Metadata) -> Result<(), Error> {
+    fn apply(&mut self, file: BorrowedFd<'_>, metadata: &Metadata) -> Result<(), Error> {
         if let (user @ Some(_), group) = self.ids(metadata) {
             fs::fchown(file, user, group)?;
+        } else if self.is_rootless {
+            self.defer_owner(fs::fstat(file)?.st_ino, metadata);
         }
         for (name, value) in &metadata.xattrs {
             match fs::fsetxattr(file, name.as_os_str(), value, fs::XattrFlags::empty()) {

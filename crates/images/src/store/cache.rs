@@ -23,6 +23,7 @@ use tempfile::{NamedTempFile, TempDir};
 use tokio::sync::{OnceCell, Semaphore};
 
 use super::jobs::Jobs;
+use super::owners::SubordinateIds;
 use crate::error::Error;
 use crate::registry::endpoints::Registries;
 
@@ -49,6 +50,7 @@ struct Shared {
     opened: OnceCell<()>,
     claims: Mutex<BTreeMap<String, Weak<Semaphore>>>,
     jobs: Jobs,
+    ids: Option<Box<dyn SubordinateIds>>,
 }
 
 /// Protects an entry from garbage collection. Its one permit serializes downloads.
@@ -79,7 +81,17 @@ pub(super) fn read_record<T: DeserializeOwned>(path: &Path) -> Option<T> {
 impl Store {
     /// Creates a store. The directory is not touched before the first use.
     pub fn new(directory: PathBuf, settings: StoreSettings) -> Self {
+        Self::with_owners(directory, settings, None)
+    }
+
+    /// Creates a store whose layers keep their owners although the agent is not root.
+    pub fn with_owners(
+        directory: PathBuf,
+        settings: StoreSettings,
+        ids: Option<Box<dyn SubordinateIds>>,
+    ) -> Self {
         Self(Arc::new(Shared {
+            ids,
             directory: std::path::absolute(&directory).unwrap_or(directory),
             settings,
             opened: OnceCell::new(),
@@ -90,6 +102,10 @@ impl Store {
 
     pub(super) fn settings(&self) -> &StoreSettings {
         &self.0.settings
+    }
+
+    pub(super) fn subordinate_ids(&self) -> Option<&dyn SubordinateIds> {
+        self.0.ids.as_deref()
     }
 
     pub(super) fn jobs(&self) -> &Jobs {
@@ -130,9 +146,7 @@ impl Store {
     }
 
     fn recover(&self) -> Result<(), Error> {
-        if self.path("tmp").exists() {
-            fs::remove_dir_all(self.path("tmp"))?;
-        }
+        self.remove_tree(&self.path("tmp"));
         for part in ["content", "images", "leases", "manifests", "partial", "tmp"] {
             fs::create_dir_all(self.path(part))?;
         }
@@ -145,7 +159,9 @@ impl Store {
                 Some(entry) if entry.boot == *BOOT => sync_later(path)?,
                 Some(_) | None => {
                     tracing::warn!(path = %path.display(), "discarding an incomplete cache entry");
-                    fs::remove_dir_all(path)?;
+                    let trash = self.path("tmp").join(path.file_name().unwrap_or_default());
+                    fs::rename(path, &trash)?;
+                    self.remove_tree(&trash);
                 }
             }
         }

@@ -139,7 +139,7 @@ impl Store {
             let trash = self.path("tmp").join(&name);
             fs::rename(self.content(&name), &trash)?;
             drop(claims);
-            fs::remove_dir_all(trash)?;
+            self.remove_tree(&trash);
             tracing::info!(bytes, "deleted an unused layer or artifact");
             (total, has_freed) = (total - bytes, true);
         }

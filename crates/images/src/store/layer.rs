@@ -12,26 +12,17 @@ use super::cache::{Store, name_of};
 use super::partial::Partial;
 use super::progress::Meter;
 use crate::archive::tar_archive;
-use crate::archive::tree::{Tree, is_rootless};
+use crate::archive::tree::Tree;
 use crate::body::Size;
 use crate::error::{Error, ErrorKind};
 use crate::registry::manifest::Layer;
 use crate::registry::session::Session;
 
-/// A rootless agent unpacks owners and whiteouts differently.
-pub(super) fn format() -> &'static str {
-    if is_rootless() {
-        "rootless layer"
-    } else {
-        "layer"
-    }
-}
-
-pub(super) fn entry_name(layer: &Layer) -> String {
-    name_of(&[format(), layer.digest.hex()])
-}
-
 impl Store {
+    pub(super) fn entry_name(&self, layer: &Layer) -> String {
+        name_of(&[&self.layer_format(), layer.digest.hex()])
+    }
+
     /// Any manifest can list the digest of a private layer. A cached layer is therefore reused
     /// only if a server that once delivered it confirms that this session can read it.
     pub(super) async fn ensure_layer(
@@ -40,7 +31,7 @@ impl Store {
         layer: Layer,
         meter: &Meter<'_>,
     ) -> Result<(), Error> {
-        let (name, origin) = (entry_name(&layer), name_of(&[session.host()]));
+        let (name, origin) = (self.entry_name(&layer), name_of(&[session.host()]));
         // Per server, so that a stalled one does not delay pulls from others.
         let download = name_of(&[&name, &origin]);
         let _turn = self.claim(&download).acquire_owned().await;
@@ -71,8 +62,14 @@ impl Store {
         };
         let (staged, bytes) =
             unpacked.map_err(|error| error.context(format!("layer {:.12}", layer.digest.hex())))?;
-        self.blocking(move |store| store.commit(staged, bytes, &name, &origin))
-            .await
+        self.blocking(move |store| {
+            let path = staged.path().to_owned();
+            let owned = store.apply_owners(&path).map_err(Error::from);
+            let committed = owned.and_then(|()| store.commit(staged, bytes, &name, &origin));
+            store.remove_tree(&path);
+            committed
+        })
+        .await
     }
 
     async fn download_layer(
@@ -95,6 +92,7 @@ impl Store {
                 },
                 &mut tree,
             )?;
+            store.record_owners(staged.path(), &tree)?;
             Ok((staged, tree.bytes()))
         });
         let feeding = async {

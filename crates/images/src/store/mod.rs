@@ -17,6 +17,7 @@ mod garbage;
 pub(crate) mod image;
 mod jobs;
 mod layer;
+pub(crate) mod owners;
 mod partial;
 pub(crate) mod progress;
 pub(crate) mod pull;

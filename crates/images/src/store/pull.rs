@@ -14,7 +14,6 @@ use super::cache::{Store, name_of, read_record};
 use super::garbage::Lease;
 use super::image::{Image, Record};
 use super::jobs::Reporter;
-use super::layer;
 use super::progress::{Meter, Progress, Report};
 use crate::error::{Error, ErrorKind};
 use crate::registry::endpoints::parse_reference;
@@ -88,7 +87,11 @@ impl Store {
             self.write_record(&self.path("leases").join(name), &lease)?;
         }
         self.collect_if_due().await;
-        Ok(Image::new(record, self.path("content")))
+        Ok(Image::new(
+            record,
+            self.path("content"),
+            self.subordinate_ids().is_some(),
+        ))
     }
 
     async fn by_tag(
@@ -180,7 +183,7 @@ impl Store {
         progress: Report<'_>,
     ) -> Result<Record, Error> {
         let (config, layers) = describe(&session, digest, &self.path("manifests")).await?;
-        let names: Vec<String> = layers.iter().map(layer::entry_name).collect();
+        let names: Vec<String> = layers.iter().map(|it| self.entry_name(it)).collect();
         let _claims: Vec<_> = names.iter().map(|it| self.claim(it)).collect();
         let meter = Meter::start(
             layers.iter().map(|it| it.size).fold(0, u64::saturating_add),
@@ -207,8 +210,9 @@ impl Store {
     }
 
     fn record_path(&self, reference: &Reference, version: &str, access: &str) -> PathBuf {
+        let format = self.layer_format();
         let parts = [
-            layer::format(),
+            format.as_str(),
             reference.registry(),
             reference.repository(),
             version,

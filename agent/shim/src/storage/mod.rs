@@ -1,0 +1,16 @@
+//! Prepares what a container mounts, between the mount of its image and its creation.
+//!
+//! This runs in the shim, because only its user namespace can give files to the users of a rootless
+//! container. Other containers may change a volume meanwhile, so all access goes through `node.rs`.
+
+mod image_copy;
+mod layer_owners;
+mod mount;
+mod node;
+mod seed;
+mod volume;
+
+pub(crate) use layer_owners::set_layer_owners;
+pub use mount::{Mount, Source, Storage};
+pub use seed::Seed;
+pub use volume::VolumeSetup;

@@ -1,0 +1,389 @@
+//! Gives a volume or scratch directory its first content and its owner.
+//!
+//! *Flow*: lock the directory above the data, finish an interrupted copy, copy the image, set the
+//! owner, write the seeds, apply `fsGroup`. A copy is staged and synced beside the data, recorded
+//! as pending, and only then moved in.
+//!
+//! *Guarantees*: no container starts on a partial copy, even after a power failure. Nothing that an
+//! application wrote is replaced. Mount points, and the copy of a container that only reads, are
+//! placeholders: they do not stop the first writer's image from being copied.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{FlockOperation, flock, syncfs};
+use serde::{Deserialize, Serialize};
+
+use super::image_copy::{copy, merge};
+use super::node::{Node, ignoring};
+use super::seed::{Seed, checksum};
+
+/// The names beside the data.
+const RECORD: &str = "contents.json";
+const STAGED_COPY: &str = "copy";
+const STAGED_SEED: &str = "seed";
+
+/// What one mount asks of its volume.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct VolumeSetup {
+    /// Whether the container can write to it.
+    pub is_writable: bool,
+    /// Whether it starts as the image's directory.
+    pub copies_image: bool,
+    /// Who gets it if it still belongs to root, and no image has decided that.
+    pub owner: Option<(u32, u32)>,
+    /// The group that gets write access to all of it.
+    pub group: Option<u32>,
+    /// The files to copy into it.
+    pub seeds: Vec<Seed>,
+}
+
+/// What has been done to a volume. Paths are relative to its data.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+struct Record {
+    /// The directory into which a complete staged copy is being moved.
+    pending: Option<PathBuf>,
+    /// Directories that have received a copy.
+    copied: BTreeSet<PathBuf>,
+    /// Directories whose owner is decided.
+    owned: BTreeSet<PathBuf>,
+    /// The modification times of placeholders, by inode.
+    placeholders: BTreeMap<u64, (i64, i64)>,
+    /// The checksum of each seed's last version.
+    seeds: BTreeMap<PathBuf, u64>,
+    group: Option<u32>,
+}
+
+fn stamp(node: &Node) -> (i64, i64) {
+    match node.stat.is_dir() {
+        true => (0, -1),
+        false => (node.stat.mtime(), node.stat.mtime_nsec()),
+    }
+}
+
+impl Record {
+    fn add_placeholder(&mut self, node: &Node) {
+        self.placeholders.insert(node.stat.ino(), stamp(node));
+    }
+
+    /// Whether a directory contains only unchanged placeholders.
+    fn is_vacant(&self, directory: &Node) -> io::Result<bool> {
+        for child in directory.children()? {
+            let (_, node) = child?;
+            if self.placeholders.get(&node.stat.ino()) != Some(&stamp(&node))
+                || !self.is_vacant(&node)?
+            {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+}
+
+/// A volume that no other shim sets up meanwhile.
+pub(super) struct LockedVolume<'a> {
+    data: &'a Path,
+    root: Node,
+    record: Record,
+    saved: Record,
+    lock: File,
+}
+
+impl<'a> LockedVolume<'a> {
+    pub(super) fn open(data: &'a Path) -> io::Result<Self> {
+        let lock = File::open(data.parent().ok_or(ErrorKind::NotFound)?)?;
+        rustix::io::retry_on_intr(|| flock(&lock, FlockOperation::LockExclusive))?;
+        let path = data.with_file_name(RECORD);
+        let record: Record = match fs::read(&path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Record::default(),
+            read => serde_json::from_slice(&read?).map_err(|error| {
+                io::Error::other(format!(
+                    "{} is damaged ({error}); delete it, which keeps the data",
+                    path.display()
+                ))
+            })?,
+        };
+        let mut volume = Self {
+            data,
+            root: Node::open(data)?,
+            saved: record.clone(),
+            record,
+            lock,
+        };
+        volume.finish_copy()?;
+        Ok(volume)
+    }
+
+    /// Writes nothing if nothing changed, so that a task restarts on a full disk.
+    pub(super) fn save(&mut self) -> io::Result<()> {
+        if self.record != self.saved {
+            let (path, json) = (
+                self.data.with_file_name(RECORD),
+                serde_json::to_vec(&self.record)?,
+            );
+            kelson_atomic_file::replace(&path, &json, kelson_atomic_file::Mode::Private)?;
+            self.saved.clone_from(&self.record);
+        }
+        Ok(())
+    }
+
+    /// Opens a path, and creates what is missing as placeholders.
+    pub(super) fn ensure(&mut self, path: &Path, is_directory: bool) -> io::Result<Node> {
+        self.root.ensure(path, is_directory, &mut |it| {
+            self.record.add_placeholder(it)
+        })
+    }
+
+    /// Sets up the part at `path`, and opens it. `image` is the directory to start from.
+    pub(super) fn set_up(
+        &mut self,
+        path: &Path,
+        setup: &VolumeSetup,
+        image: Option<&Node>,
+    ) -> io::Result<Node> {
+        if setup.seeds.iter().all(|it| it.path != path) {
+            let directory = self.ensure(path, true)?;
+            if let Some(image) = image.filter(|_| directory.stat.is_dir()) {
+                self.stage_copy(path, &directory, image, setup.is_writable)?;
+                self.finish_copy()?;
+            }
+            self.claim(path, setup)?;
+        }
+        for seed in &setup.seeds {
+            let new = checksum(&seed.source)?;
+            let previous = self.record.seeds.insert(seed.path.clone(), new);
+            if previous != Some(new) {
+                let written =
+                    seed.write(&self.root, &self.data.with_file_name(STAGED_SEED), previous);
+                // The application has put something else in place of its directory.
+                ignoring(ErrorKind::NotADirectory, written)?;
+            }
+        }
+        let node = self.ensure(path, setup.seeds.iter().all(|it| it.path != path))?;
+        self.claim(path, setup)?;
+        if let Some(group) = setup.group.filter(|it| self.record.group != Some(*it)) {
+            self.root.reopen()?.walk(&mut |it| {
+                it.set_owner(None, Some(group))?;
+                it.set_mode(if it.stat.is_dir() {
+                    it.stat.mode() | 0o2770
+                } else {
+                    it.stat.mode() & !0o6000 | 0o660
+                })
+            })?;
+            self.record.group = Some(group);
+        }
+        self.save()?;
+        Ok(node)
+    }
+
+    fn stage_copy(
+        &mut self,
+        path: &Path,
+        directory: &Node,
+        image: &Node,
+        is_writer: bool,
+    ) -> io::Result<()> {
+        let is_done = !is_writer && self.record.copied.contains(path) && !directory.is_empty()?;
+        if is_done || !self.record.is_vacant(directory)? {
+            return Ok(());
+        }
+        let has_content = !image.is_empty()?;
+        if is_writer && has_content || !self.record.owned.contains(path) {
+            directory.set_access_like(image)?;
+            self.record.group = None;
+            // An empty directory of root is no reason to lock another writer out.
+            if is_writer && (has_content || image.stat.uid() != 0) {
+                self.record.owned.insert(path.to_owned());
+            }
+        }
+        if !has_content {
+            return Ok(());
+        }
+        let staged = self.data.with_file_name(STAGED_COPY);
+        fs::create_dir(&staged)?;
+        // On a full disk, the space matters more than a second error.
+        copy(image, &staged, &mut BTreeMap::new())
+            .inspect_err(|_| drop(fs::remove_dir_all(&staged)))?;
+        syncfs(&self.lock)?;
+        for child in Node::open(&staged)?.children()?.take_while(|_| !is_writer) {
+            child?.1.walk(&mut |it| {
+                self.record.add_placeholder(it);
+                Ok(())
+            })?;
+        }
+        self.record.pending = Some(path.to_owned());
+        self.record.copied.insert(path.to_owned());
+        self.save()
+    }
+
+    /// Moves a complete copy in, or discards an incomplete one.
+    fn finish_copy(&mut self) -> io::Result<()> {
+        let staged = self.data.with_file_name(STAGED_COPY);
+        if let Some(path) = self.record.pending.take() {
+            let target = self.ensure(&path, true)?;
+            merge(&Node::open(&staged)?, &target, &|it| {
+                self.record.placeholders.contains_key(&it.stat.ino())
+            })?;
+            self.save()?;
+        }
+        ignoring(ErrorKind::NotFound, fs::remove_dir_all(staged))
+    }
+
+    /// Gives a path that belongs to root to its first other writer, with the seeds below it.
+    fn claim(&mut self, path: &Path, setup: &VolumeSetup) -> io::Result<()> {
+        let Some((user, group)) = setup.owner.filter(|_| !self.record.owned.contains(path)) else {
+            return Ok(());
+        };
+        let node = self.ensure(path, true)?;
+        let group = Some(self.record.group.unwrap_or(group));
+        let mut give = |it: &Node| match it.stat.uid() {
+            0 => it.set_owner(Some(user), group),
+            _ => Ok(()),
+        };
+        let is_seeded = self.record.seeds.keys().any(|it| it.starts_with(path));
+        if node.stat.is_dir() && (is_seeded || self.record.is_vacant(&node)?) {
+            node.walk(&mut give)?;
+        } else if node.stat.is_dir() || is_seeded {
+            give(&node)?;
+        }
+        self.record.owned.insert(path.to_owned());
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![expect(clippy::unwrap_used, reason = "tests")]
+    use super::*;
+
+    struct Disk(tempfile::TempDir);
+
+    impl Disk {
+        fn new() -> Self {
+            let disk = Self(tempfile::tempdir().unwrap());
+            fs::create_dir(disk.path("data")).unwrap();
+            for file in ["app/index", "app/lib/a", "app/lib/b", "proxy/index"] {
+                disk.write(file, file);
+            }
+            disk
+        }
+
+        fn path(&self, name: &str) -> PathBuf {
+            self.0.path().join(name)
+        }
+
+        fn write(&self, name: &str, content: &str) {
+            fs::create_dir_all(self.path(name).parent().unwrap()).unwrap();
+            fs::write(self.path(name), content).unwrap();
+        }
+
+        fn content(&self) -> [String; 3] {
+            ["data/index", "data/lib/a", "data/lib/b"]
+                .map(|it| fs::read_to_string(self.path(it)).unwrap_or_default())
+        }
+
+        fn mount(&self, image: &str, is_writable: bool, seeds: Vec<Seed>) {
+            let setup = VolumeSetup {
+                is_writable,
+                seeds,
+                ..VolumeSetup::default()
+            };
+            let (data, image) = (self.path("data"), Node::open(&self.path(image)).ok());
+            LockedVolume::open(&data)
+                .unwrap()
+                .set_up(Path::new(""), &setup, image.as_ref())
+                .unwrap();
+        }
+    }
+
+    const APP: [&str; 3] = ["app/index", "app/lib/a", "app/lib/b"];
+
+    #[test]
+    fn concurrent_first_users_end_with_the_image_of_the_writer() {
+        let disk = &Disk::new();
+        std::thread::scope(|scope| {
+            for image in ["proxy", "app"].repeat(4) {
+                scope.spawn(move || disk.mount(image, image == "app", Vec::new()));
+            }
+        });
+        assert_eq!(disk.content(), APP);
+    }
+
+    #[test]
+    fn an_edited_placeholder_is_data_and_prevents_a_copy() {
+        let disk = Disk::new();
+        File::open(disk.path("proxy/index"))
+            .unwrap()
+            .set_modified(std::time::UNIX_EPOCH)
+            .unwrap();
+        disk.mount("proxy", false, Vec::new());
+        disk.write("data/index", "edited");
+        disk.mount("app", true, Vec::new());
+        assert_eq!(disk.content(), ["edited", "", ""]);
+    }
+
+    #[test]
+    fn a_copy_that_crashed_while_staging_starts_again() {
+        let disk = Disk::new();
+        disk.write("copy/index", "torn");
+        disk.mount("app", true, Vec::new());
+        assert_eq!(disk.content(), APP);
+    }
+
+    #[test]
+    fn a_copy_that_crashed_while_moving_is_finished_by_any_user() {
+        let disk = Disk::new();
+        let [root, image] = ["data", "app"].map(|it| Node::open(&disk.path(it)).unwrap());
+        LockedVolume::open(&disk.path("data"))
+            .unwrap()
+            .stage_copy(Path::new(""), &root, &image, true)
+            .unwrap();
+        fs::rename(disk.path("copy/index"), disk.path("data/index")).unwrap();
+        disk.mount("absent", false, Vec::new());
+        assert_eq!(disk.content(), APP);
+        assert!(!disk.path("copy").exists());
+    }
+
+    #[test]
+    fn a_new_seed_replaces_only_an_unchanged_copy() {
+        let disk = Disk::new();
+        let seed = |content| {
+            disk.write("source", content);
+            let seeds = ["index", "lib/a", "lib/b"].map(|it| Seed {
+                source: disk.path("source"),
+                path: it.into(),
+                owner: None,
+            });
+            disk.mount("absent", true, seeds.into());
+        };
+        seed("one");
+        disk.write("data/lib/a", "edited");
+        fs::remove_file(disk.path("data/lib/b")).unwrap();
+        for version in ["one", "two"] {
+            seed(version);
+            assert_eq!(disk.content(), [version, "edited", ""]);
+        }
+    }
+
+    #[test]
+    fn no_path_leaves_the_volume() {
+        let disk = Disk::new();
+        let data = disk.path("data");
+        std::os::unix::fs::symlink(disk.path("app"), data.join("link")).unwrap();
+        let mut volume = LockedVolume::open(&data).unwrap();
+        for path in [
+            "link".into(),
+            "link/new".into(),
+            "../app/new".into(),
+            disk.path("app/new"),
+        ] {
+            assert!(volume.ensure(&path, true).is_err(), "{path:?}");
+        }
+        assert!(!disk.path("app/new").exists());
+    }
+}
