@@ -20,10 +20,12 @@ mod store;
 
 pub use error::{Error, ErrorKind};
 pub use registry::endpoints::Registries;
+pub use registry::layout::{LOCAL_REGISTRY, add_archive};
 pub use registry::manifest::ImageConfig;
 pub use registry::settings::{Mirror, RegistrySettings};
 pub use store::artifact::{CachedArtifact, Install};
 pub use store::cache::{Store, StoreSettings};
 pub use store::image::Image;
+pub use store::owners::SubordinateIds;
 pub use store::progress::Progress;
 pub use store::pull::Pull;

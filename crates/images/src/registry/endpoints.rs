@@ -8,6 +8,7 @@ use reqwest::{Client, Url};
 use tokio::sync::OnceCell;
 
 use super::credentials::{Login, login};
+use super::layout::LOCAL_REGISTRY;
 use super::session::Session;
 use super::settings::{RegistrySettings, canonical};
 use crate::body::{Body, Size};
@@ -165,6 +166,13 @@ impl Registries {
                 }
                 result => return result,
             }
+        }
+        if registry == LOCAL_REGISTRY {
+            let error = of_mirror.unwrap_or_else(|| {
+                Error::new(ErrorKind::NotFound, "it was built for `kelson dev`")
+            });
+            let hint = "run `kelson import --build` again, with --registry for any other cluster";
+            return Err(error.with_message(format!("{error}; {hint}")));
         }
         let host = reference.resolve_registry();
         let secure = http::parse_url(&format!("https://{host}"))?;

@@ -2,6 +2,7 @@
 
 mod credentials;
 pub(crate) mod endpoints;
+pub(crate) mod layout;
 pub(crate) mod manifest;
 pub(crate) mod session;
 pub(crate) mod settings;

@@ -6,7 +6,7 @@
 //! *Guarantees*: credentials go only to the server and to the token service that it names, never
 //! to the target of a redirect, and never from HTTPS to HTTP.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use http_auth::ChallengeRef;
 use kelson_model::id::Digest;
@@ -37,6 +37,8 @@ const ACCEPTED: [&str; 5] = [
 pub(crate) struct Session {
     client: Client,
     server: Url,
+    /// The directory that a `file://` mirror names.
+    layout: Option<PathBuf>,
     repository: String,
     login: Login,
     authorization: Mutex<Login>,
@@ -58,9 +60,14 @@ impl Session {
         is_mirror: bool,
         login: Login,
     ) -> Self {
+        let layout = server
+            .to_file_path()
+            .ok()
+            .filter(|_| server.scheme() == "file");
+        let prefix = if layout.is_some() { "" } else { server.path() };
         let path = format!(
             "{}/{}",
-            server.path().trim_end_matches('/'),
+            prefix.trim_end_matches('/'),
             reference.repository()
         );
         if is_mirror {
@@ -71,6 +78,7 @@ impl Session {
         Self {
             client,
             server,
+            layout,
             repository: path.trim_start_matches('/').to_owned(),
             login,
             authorization: Mutex::new(Login::Anonymous),
@@ -151,6 +159,9 @@ impl Session {
     }
 
     async fn send(&self, method: Method, path: &str, offset: u64) -> Result<Response, Error> {
+        if let Some(layout) = &self.layout {
+            return super::layout::get(layout.clone(), &self.repository, path).await;
+        }
         let mut url = self.server.clone();
         url.set_path(&format!("/v2/{}/{path}", self.repository));
         let build = |url: &Url, authorization: &Login| {

@@ -1,11 +1,12 @@
 //! The operator's registry settings.
 
 use std::fmt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use reqwest::Url;
 
+use super::layout::LOCAL_REGISTRY;
 use crate::error::Error;
 use crate::http;
 
@@ -34,10 +35,21 @@ impl RegistrySettings {
 }
 
 /// A mirror of a registry, written `REGISTRY=URL`. The URL's path prefixes repository names.
+/// A `file://` URL names an OCI image layout.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Mirror {
     pub(super) registry: String,
     pub(super) url: Url,
+}
+
+impl Mirror {
+    /// The layout with the images of [`LOCAL_REGISTRY`]; `None` for a relative path.
+    pub fn of_local_builds(layout: &Path) -> Option<Self> {
+        Some(Self {
+            registry: LOCAL_REGISTRY.to_owned(),
+            url: Url::from_file_path(layout).ok()?,
+        })
+    }
 }
 
 impl FromStr for Mirror {
@@ -49,7 +61,10 @@ impl FromStr for Mirror {
         let (registry, url) = parts.ok_or_else(|| Error::invalid(usage))?;
         Ok(Self {
             registry: canonical(registry).to_owned(),
-            url: http::parse_url(url)?,
+            url: match Url::parse(url) {
+                Ok(url) if url.scheme() == "file" && url.to_file_path().is_ok() => url,
+                _ => http::parse_url(url)?,
+            },
         })
     }
 }
