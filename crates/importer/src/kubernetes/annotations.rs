@@ -5,8 +5,7 @@ use kelson_model::quantity::Bytes;
 use kelson_model::route_access::AuthUrl;
 use kelson_model::route_validation::{REDIRECT_STATUSES, is_exact_host, is_path, parse_range};
 
-use super::container::data;
-use super::objects::{Object, Objects};
+use super::objects::{Object, Objects, data};
 use super::services::Backend;
 use crate::tree::Node;
 use crate::workload::Application;
@@ -19,6 +18,11 @@ const PROTECTIVE: &str = "auth allowlist allow-list whitelist denylist deny-list
 /// Parts of names that match the above, although dropping them admits no one.
 const HARMLESS: &str = "auth-cache auth-keepalive auth-realm auth-signin auth-always-set-cookie \
     auth-request-redirect auth-secret-type cert-manager.io helm.sh external-dns";
+
+/// Parts of the names of annotations that only tune nginx.
+const TUNING: &str = "buffer proxy-connect-timeout proxy-http-version proxy-max-temp proxy-next-upstream \
+    service-upstream load-balance auth-cache auth-keepalive -log";
+const PREFIX: &str = "nginx.ingress.kubernetes.io/";
 
 /// The `access` of a rule that no client may use.
 pub(super) fn deny_all() -> Yaml {
@@ -57,7 +61,53 @@ impl<'a> Annotations<'a> {
     }
 
     pub(super) fn get(&self, name: &str) -> Node {
-        self.all.key(&format!("nginx.ingress.kubernetes.io/{name}"))
+        self.all.key(&format!("{PREFIX}{name}"))
+    }
+
+    pub(super) fn aliases(&self) -> Vec<String> {
+        let parse = |text: &str| {
+            Some(list(&text.replace(' ', ","))).filter(|all| all.iter().all(|it| is_exact_host(it)))
+        };
+        self.get("server-alias").read(parse).unwrap_or_default()
+    }
+
+    /// The response headers for one allowed origin. Several would need a rule each.
+    fn cors(&self) -> Option<Yaml> {
+        let value =
+            |name, default: &str| self.get(name).text().unwrap_or_else(|| default.to_owned());
+        let origin = self.get("cors-allow-origin").peek().unwrap_or_default();
+        if origin.contains(',') || origin.contains("*.") || !self.get("enable-cors").is_true() {
+            return None;
+        }
+        let headers = "DNT,Keep-Alive,User-Agent,X-Requested-With,If-Modified-Since,Cache-Control,Content-Type,Range,Authorization";
+        Some(map! {
+            "Access-Control-Allow-Origin" => value("cors-allow-origin", "*"),
+            "Access-Control-Allow-Methods" => value("cors-allow-methods", "GET, PUT, POST, DELETE, PATCH, OPTIONS"),
+            "Access-Control-Allow-Headers" => value("cors-allow-headers", headers),
+            "Access-Control-Allow-Credentials" => Some(value("cors-allow-credentials", "true")).filter(|it| it == "true"),
+            "Access-Control-Expose-Headers" => self.get("cors-expose-headers").text(),
+            "Access-Control-Max-Age" => value("cors-max-age", "1728000"),
+        })
+    }
+
+    /// Reports the remaining annotations that change what a client sees.
+    pub(super) fn report_rest(&self, app: &mut Application) {
+        if self.cors().is_some() {
+            app.action(&self.get("enable-cors"), "the Route adds CORS headers, but forwards preflights; check that the backend answers OPTIONS with 2xx");
+        }
+        // Without a certificate, it has no effect.
+        self.get("ssl-redirect").accept();
+        for (key, node) in self
+            .all
+            .entries()
+            .iter()
+            .filter(|it| !it.1.is_read() && it.0.starts_with(PREFIX))
+        {
+            let has = |parts: &str| parts.split(' ').any(|it| key.contains(it));
+            if !node.is(&["", "false"]) && !has(TUNING) && !has(PROTECTIVE) {
+                app.action(node, &format!("{key} is not converted; check the Route"));
+            }
+        }
     }
 
     fn positive(&self, name: &str) -> Option<u64> {
@@ -233,6 +283,7 @@ impl<'a> Annotations<'a> {
         map! {
             "rewrite" => rewrite,
             "requestHeaders" => map! {"set" => prefix},
+            "responseHeaders" => map! {"set" => self.cors()},
             "protocol" => protocol.is(&["GRPC", "GRPCS"]).then_some("http2"),
             "backendTls" => protocol.is(&["HTTPS", "GRPCS"]).then(|| self.backend_tls(objects)),
             "timeout" => timeout.map(|it| format!("{it}s")),

@@ -6,8 +6,7 @@
 use kelson_model::route_validation::is_path;
 
 use super::annotations::{Annotations, deny_all};
-use super::container::data;
-use super::objects::{Object, Objects};
+use super::objects::{Object, Objects, data};
 use super::services::Backend;
 use crate::text;
 use crate::tree::Node;
@@ -84,6 +83,9 @@ pub(super) fn routes(objects: &Objects, backends: &[Backend<'_>], app: &mut Appl
     for rule in all {
         add(rule, objects, app);
     }
+    objects
+        .of_kind("Ingress")
+        .for_each(|it| Annotations::of(it).report_rest(app));
 }
 
 /// A canary has the annotations of its main rule. Returns its own rule, if it matches a header.
@@ -143,14 +145,25 @@ fn rules<'a>(
     let (spec, annotations) = (ingress.node.get("spec"), Annotations::of(ingress));
     let mut entries = Vec::new();
     for entry in spec.get("rules").items() {
-        let host = entry.get("host").text().unwrap_or_else(|| "*".to_owned());
-        entries.extend(
-            entry
-                .get("http.paths")
-                .items()
-                .iter()
-                .map(|it| (host.clone(), it.clone(), it.get("backend"))),
-        );
+        let host = entry.get("host").text().filter(|it| !it.is_empty());
+        // An alias belongs to the first host.
+        let aliases = if entries.is_empty() {
+            annotations.aliases()
+        } else {
+            Vec::new()
+        };
+        for host in [host.unwrap_or_else(|| "*".to_owned())]
+            .into_iter()
+            .chain(aliases)
+        {
+            entries.extend(
+                entry
+                    .get("http.paths")
+                    .items()
+                    .iter()
+                    .map(|it| (host.clone(), it.clone(), it.get("backend"))),
+            );
+        }
     }
     let default = spec.first(&["defaultBackend", "backend"]);
     entries.extend(
@@ -214,6 +227,13 @@ fn rules<'a>(
         };
         if rule.action == Yaml::Absent {
             if !is_protected && pool.is_none() {
+                app.action(
+                    &entry,
+                    &format!(
+                        "{}{written} is not routed; add a rule for it",
+                        rule.matched.host
+                    ),
+                );
                 continue;
             }
             close(&mut rule, &entry, app);
@@ -232,6 +252,33 @@ fn rules<'a>(
             rules.push(redirect);
         }
         rules.push(rule);
+    }
+    if annotations.get("from-to-www-redirect").is_true() {
+        for rule in rules
+            .clone()
+            .into_iter()
+            .filter(|it| !it.matched.host.contains('*'))
+        {
+            let own = &rule.matched.host;
+            let host = own
+                .strip_prefix("www.")
+                .map_or_else(|| format!("www.{own}"), str::to_owned);
+            if rules.iter().all(|it| it.matched.host != host) {
+                let action = map! {"redirect" => map! {"host" => own, "status" => 308_u16}};
+                let matched = Match {
+                    host,
+                    path: "/".to_owned(),
+                    is_exact: false,
+                    ..rule.matched.clone()
+                };
+                rules.push(Rule {
+                    matched,
+                    action,
+                    filters: Yaml::Absent,
+                    ..rule
+                });
+            }
+        }
     }
     rules
 }
@@ -270,11 +317,27 @@ fn target(node: &Node, namespace: &str, backends: &[Backend<'_>]) -> Option<Yaml
 
 fn tls(ingress: &Object, host: &str, objects: &Objects, app: &mut Application) -> Option<Yaml> {
     let all = ingress.node.get("spec.tls");
-    let entry = all
-        .items()
+    let wildcard = format!("*.{}", host.split_once('.').unwrap_or_default().1);
+    let listing = |name: &str| {
+        all.items()
+            .iter()
+            .find(|it| it.get("hosts").items().iter().any(|it| it.is(&[name])))
+    };
+    let is_alias = Annotations::of(ingress)
+        .aliases()
         .iter()
-        .find(|it| it.get("hosts").items().iter().any(|it| it.is(&[host])))?;
-    let name = entry.get("secretName").text()?;
+        .any(|it| it == host);
+    let for_any = || {
+        all.items()
+            .iter()
+            .find(|it| is_alias || it.get("hosts").items().is_empty())
+    };
+    let entry = listing(host)
+        .or_else(|| listing(&wildcard))
+        .or_else(for_any)?;
+    // Without a name, the controller's default certificate applies.
+    let name = entry.get("secretName").text().filter(|it| !it.is_empty());
+    let name = name.unwrap_or_else(|| format!("{}-tls", ingress.name));
     let entries = objects
         .take("Secret", &ingress.namespace, &name)
         .map(|it| data(&it))
@@ -290,6 +353,26 @@ fn tls(ingress: &Object, host: &str, objects: &Objects, app: &mut Application) -
     let annotations = Annotations::of(ingress);
     let is_forced = annotations.get("force-ssl-redirect").is_true();
     let allows_http = annotations.get("ssl-redirect").boolean() == Some(false) && !is_forced;
+    let issuers = [
+        "cert-manager.io/cluster-issuer",
+        "cert-manager.io/issuer",
+        "kubernetes.io/tls-acme",
+    ];
+    let is_issued = || {
+        issuers.iter().any(|it| {
+            ingress
+                .annotation(it)
+                .text()
+                .is_some_and(|it| it != "false")
+        })
+    };
+    if pem.is_none() && !host.contains('*') && is_issued() {
+        app.action(
+            entry,
+            "ACME replaces cert-manager; set ingress.acme in an AgentPool",
+        );
+        return Some(map! {"acme" => true, "allowHttp" => allows_http.then_some(true)});
+    }
     let name = app.secret(&ingress.namespace, &name, pem, entry);
     Some(map! {"secretRef" => name, "allowHttp" => allows_http.then_some(true)})
 }
@@ -331,5 +414,6 @@ fn add(rule: Rule<'_>, objects: &Objects, app: &mut Application) {
         rules: vec![fields],
         tls,
         pool,
+        fields: Yaml::Absent,
     });
 }

@@ -2,9 +2,18 @@
 
 mod annotations;
 mod container;
+mod exposure;
 mod ingress;
 mod objects;
+mod placement;
+mod policy;
+mod probes;
+mod security;
+mod selector;
 mod services;
 mod storage;
+mod unsupported;
+mod variables;
+mod workloads;
 
-pub(crate) use objects::convert;
+pub(crate) use workloads::convert;

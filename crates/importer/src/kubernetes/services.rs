@@ -1,224 +1,224 @@
 //! Services, which name workloads and their ports.
 
-use kelson_model::template::Publish;
-
-use super::ingress;
 use super::objects::{Object, Objects};
+use super::probes::{declare, is_udp, listener, number, owner};
+use super::selector::{has_text, selects};
+use super::workloads::Converted;
+use super::{exposure, ingress};
 use crate::text;
 use crate::tree::Node;
-use crate::workload::{Alias, Application, Port, Workload};
-
-const SUFFIXES: [&str; 3] = ["", ".svc", ".svc.cluster.local"];
+use crate::workload::{Application, Port, Workload};
+use crate::yaml::{Yaml, map};
 
 /// One port of a Service, and where it leads.
 pub(super) struct Backend<'a> {
     pub(super) service: &'a Object,
+    pub(super) entry: Node,
     pub(super) keys: [Option<String>; 2],
     pub(super) workload: String,
     pub(super) port: String,
 }
 
-pub(super) fn selects(selector: &Node, labels: &Node) -> bool {
-    let entries = selector.entries();
-    !entries.is_empty()
-        && entries
-            .iter()
-            .all(|(key, value)| labels.key(key).peek() == value.peek())
+fn is_headless(service: &Object) -> bool {
+    service.node.get("spec.clusterIP").is(&["None"])
 }
 
-fn add_aliases(workload: &mut Workload, host: &str, member: Option<&str>) {
-    let qualified = SUFFIXES.map(|it| (format!("{host}.{}{it}", workload.namespace), false));
-    for (old, is_local) in qualified.into_iter().chain([(host.to_owned(), true)]) {
-        workload.aliases.push(Alias {
-            old,
-            member: member.map(str::to_owned),
-            is_local,
-        });
-    }
+fn target(entry: &Node, object: &Object) -> Option<u16> {
+    number(&entry.first(&["targetPort", "port"]), object)
 }
 
-/// Serves one port of a Service, and returns the port's name.
-fn serve(entry: &Node, scope: Publish, workload: &mut Workload) -> Option<String> {
-    let number = entry.get("port").port()?;
-    let is_udp = entry.get("protocol").is(&["UDP"]);
-    entry.get("protocol").is(&["TCP"]);
-    let target = entry.get("targetPort");
-    let listens = match target.port() {
-        None if target.exists() => {
-            let name = text::name(&target.text()?);
-            workload
-                .ports()
-                .find(|it| it.name == name)
-                .and_then(|it| it.container.or(it.host))?
+/// Serves one port of a Service, and returns the port's name. The clients of a headless one dial
+/// the container's own number.
+fn serve(
+    entry: &Node,
+    is_headless: bool,
+    (workload, object): &mut Converted<'_>,
+    app: &mut Application,
+) -> Option<String> {
+    let (served, wanted) = (
+        entry.get("port").port()?,
+        target(entry, object).zip(is_udp(entry))?,
+    );
+    let name = entry.get("name").text();
+    entry.get("appProtocol").accept();
+    let has_number = |it: &&Port| it.service == Some(served) && it.is_udp == wanted.1;
+    let mut service = Some(served).filter(|_| !is_headless);
+    if let Some(port) = workload.ports().find(has_number).filter(|_| !is_headless) {
+        if listener(port) == wanted {
+            return Some(port.name.clone());
         }
-        other => other.unwrap_or(number),
-    };
-    let matches = |it: &Port| it.container.or(it.host) == Some(listens) && it.is_udp == is_udp;
-    if workload
-        .ports()
-        .any(|it| it.service == Some(number) && it.is_udp == is_udp && !matches(it))
+        app.action(entry, &format!("the Services of {} share one address, where port {served} is taken; make these clients dial {}", workload.name, wanted.0));
+        service = None;
+    }
+    let (task, is_private) = (
+        owner(workload, wanted).unwrap_or(0),
+        workload.main.has_private_network(),
+    );
+    let mut ports = workload.tasks().nth(task)?.ports.iter_mut();
+    if let Some(port) = ports
+        .find(|it| listener(it) == wanted && (it.service.and(service).is_none() || !is_private))
     {
-        return None;
+        if port.service.and(service).is_some() {
+            entry.reject("a port on the node's network has only one service port");
+        }
+        port.service = port.service.or(service);
+        return Some(port.name.clone());
     }
-    let name = entry
-        .get("name")
-        .text()
-        .filter(|name| workload.ports().all(|it| it.name != *name));
-    let sidecar = workload
-        .sidecars
-        .iter_mut()
-        .find(|it| it.ports.iter().any(matches));
-    let port =
-        sidecar
-            .unwrap_or(&mut workload.main)
-            .listen(listens, is_udp, &name.unwrap_or_default())?;
-    port.publish = port.publish.max(Some(scope));
-    if *port.service.get_or_insert(number) != number {
-        entry.reject(&format!(
-            "a container port has one service port; clients must dial {}",
-            port.served().unwrap_or(number)
-        ));
-    }
+    let port = declare(workload, task, wanted, name)?;
+    port.service = service;
     Some(port.name.clone())
 }
 
-/// Images have the Service's name built in, so a workload takes the name of its Service.
-fn rename(
-    services: &[&Object],
-    workloads: &mut [(Workload, Node)],
-    index: usize,
-    app: &mut Application,
-) {
-    let Some((workload, _)) = workloads.get(index) else {
-        return;
-    };
-    if services.iter().any(|it| it.name == workload.name) {
-        return;
-    }
-    let is_free = |it: &&&Object| {
-        workloads
-            .iter()
-            .all(|(other, _)| other.name != it.name || other.namespace != it.namespace)
-    };
-    let is_headless =
-        |it: &&&Object| it.node.get("spec.clusterIP").peek().as_deref() == Some("None");
-    let Some(service) = services.iter().filter(is_free).min_by_key(is_headless) else {
-        return;
-    };
-    if let Some((workload, _)) = workloads.get_mut(index) {
-        app.note(
-            &service.node,
-            &format!(
-                "{} takes the name of its Service, {}",
-                workload.name, service.name
-            ),
-        );
-        workload.name = text::name(&service.name);
-    }
+fn subdomain(object: &Object) -> Option<String> {
+    object
+        .node
+        .get("spec.serviceName")
+        .text()
+        .filter(|it| !it.is_empty())
+        .map(|it| text::name(&it))
 }
 
-fn members(object: &Object, workload: &mut Workload) {
-    let Some(service) = object.node.get("spec.serviceName").text() else {
-        return;
+/// Whether a headless Service may be dialed by its own name, and not only through its pods' names.
+fn is_dialed(service: &Object, objects: &Objects) -> bool {
+    let dials = |text: &str| {
+        text.match_indices(&service.name)
+            .any(|it| !text.split_at(it.0).0.ends_with('.'))
     };
-    for index in 0..workload.instances.unwrap_or(1).min(100) {
-        let member = format!("{}-{index}", workload.group());
-        add_aliases(
-            workload,
-            &format!("{}-{index}.{service}", object.name),
-            Some(&member),
-        );
-    }
+    objects.0.iter().any(|it| {
+        has_text(&it.template().get("spec"), &dials) || has_text(&it.node.get("data"), &dials)
+    })
 }
 
-pub(super) fn connect(
+/// The workload that a Service leads to.
+fn backend_of<'a, 'b>(
+    service: &Object,
     objects: &Objects,
-    workloads: &mut [(Workload, Node)],
+    all: &'a mut [Converted<'b>],
     app: &mut Application,
-) {
-    let is_for = |service: &Object, (workload, labels): &(Workload, Node)| {
-        service.namespace == workload.namespace
-            && selects(&service.node.get("spec.selector"), labels)
-    };
-    for index in 0..workloads.len() {
-        let services = objects.of_kind("Service").filter(|it| {
-            workloads
-                .get(index)
-                .is_some_and(|workload| is_for(it, workload))
-        });
-        rename(&Vec::from_iter(services), workloads, index, app);
+) -> Option<&'a mut Converted<'b>> {
+    let (spec, name) = (service.node.get("spec"), &service.name);
+    let (selector, ports) = (spec.get("selector"), spec.get("ports"));
+    if selector.entries().is_empty() {
+        app.action(&service.node, &format!("Service {name} has no selector, so its name does not resolve; give its clients the external address"));
+    } else if selector
+        .entries()
+        .iter()
+        .any(|it| it.0.contains("kubernetes.io/pod-"))
+    {
+        app.action(&service.node, &format!("Service {name} selects one pod, and does not resolve; give its clients that pod's name"));
     }
-    for object in objects.of_kind("StatefulSet") {
-        let is_it = |it: &&mut (Workload, Node)| {
-            it.0.kind == "Stateful"
-                && it.0.main.name == text::name(&object.name)
-                && it.0.namespace == object.namespace
+    let mut selected = Vec::from_iter(all.iter_mut().filter(|it| {
+        service.namespace == it.0.namespace && selects(&selector, &it.1.pod_labels())
+    }));
+    // Jobs and workers often share the labels, but do not listen.
+    let rank = |(workload, object): &Converted<'_>| {
+        let listens = |entry| {
+            workload
+                .ports()
+                .any(|it| Some(listener(it).0) == target(entry, object))
         };
-        workloads
-            .iter_mut()
-            .filter(is_it)
-            .for_each(|it| members(object, &mut it.0));
+        (
+            workload.kind.ends_with("Job"),
+            !ports.items().iter().any(listens),
+        )
+    };
+    let best = selected.iter().map(|it| rank(it)).min()?;
+    selected.retain(|it| rank(it) == best);
+    let is_split = selected.len() > 1 && (!is_headless(service) || is_dialed(service, objects));
+    let chosen = selected.into_iter().min_by_key(|it| it.0.name != *name)?;
+    if is_split {
+        app.action(&service.node, &format!("Service {name} selects several workloads, but leads only to {}; give its clients the others' names too", chosen.0.name));
     }
-    let mut backends = Vec::new();
+    Some(chosen)
+}
+
+/// Gives a workload its names. Sidecars have their own resolver settings and host names.
+fn name(workload: &mut Workload, object: &Object, headless: Vec<&String>) {
+    let has_host_name = object.kind == "StatefulSet" && workload.main.has_private_network();
+    let mut names = Yaml::Map(Vec::new());
+    names.set(
+        "subdomain",
+        has_host_name.then(|| subdomain(object)).flatten(),
+    );
+    names.set("headless", headless);
+    workload.network.extend(
+        &map! {"kubernetes" => names, "resolvableHostname" => has_host_name.then_some(true)},
+    );
+    for sidecar in &mut workload.sidecars {
+        sidecar.fields.set("network", workload.network.clone());
+    }
+}
+
+pub(super) fn connect(objects: &Objects, all: &mut [Converted<'_>], app: &mut Application) {
+    let (mut backends, mut served) = (Vec::new(), Vec::new());
     for service in objects.of_kind("Service") {
-        let (node, name) = (&service.node, &service.name);
-        let mut selected = Vec::from_iter(
-            workloads
-                .iter_mut()
-                .filter(|it| is_for(service, it))
-                .map(|it| &mut it.0),
-        );
-        selected.sort_by_key(|it| it.name != *name);
-        let count = selected.len();
-        let Some(workload) = selected.into_iter().next() else {
+        let Some(converted) = backend_of(service, objects, all, app) else {
             continue;
         };
-        node.reject("");
-        node.get("spec.selector").accept();
-        node.accept_defaults(&[("spec.sessionAffinity", "None")]);
-        if !node.get("spec.type").is(&["ClusterIP"]) {
-            node.get("spec.type")
-                .reject("add a Route or a static port to reach it from outside");
-        }
-        node.get("spec.clusterIP")
-            .reject("the name resolves to a virtual IP that Kelson allocates");
-        if count > 1 {
-            app.action(
-                node,
-                &format!(
-                    "Service {name} selects {count} workloads, but now leads only to {}",
-                    workload.name
-                ),
-            );
-        }
-        if workload.name != *name {
-            app.action(
-                node,
-                &format!(
-                    "Service {name} is now {}; change the name where an image has it built in",
-                    workload.name
-                ),
-            );
-        }
-        add_aliases(workload, name, None);
-        let scope = match node.get("spec.type").peek().as_deref() {
-            Some("NodePort" | "LoadBalancer") => Publish::Node,
-            _ => Publish::Cluster,
-        };
-        for entry in node.get("spec.ports").items() {
-            let Some(port) = serve(entry, scope, workload) else {
-                entry
-                    .reject("the target port is unknown, or another Service uses this port number");
+        let spec = service.node.get("spec");
+        service.node.reject("");
+        spec.get("selector").accept();
+        spec.accept_defaults(&[
+            ("sessionAffinity", "None"),
+            ("type", "ClusterIP"),
+            ("internalTrafficPolicy", "Cluster"),
+            ("ipFamilyPolicy", "SingleStack"),
+        ]);
+        converted.0.alias(&service.name);
+        served.push((converted.0.name.clone(), service));
+        for entry in spec.get("ports").items() {
+            let Some(port) = serve(entry, is_headless(service), converted, app) else {
+                entry.reject("the pod has no such TCP or UDP port");
                 continue;
             };
             let keys = ["port", "name"].map(|it| entry.get(it).peek());
             backends.push(Backend {
                 service,
+                entry: entry.clone(),
                 keys,
-                workload: workload.name.clone(),
+                workload: converted.0.name.clone(),
                 port,
             });
         }
     }
     ingress::routes(objects, &backends, app);
+    for (workload, object) in all {
+        let own_name = workload.name.clone();
+        let is_own = |name: &String, service: &Object| {
+            *name == own_name && service.namespace == object.namespace
+        };
+        let own = || {
+            served
+                .iter()
+                .filter(|it| is_own(&it.0, it.1))
+                .map(|it| it.1)
+        };
+        let headless = Vec::from_iter(own().filter(|it| is_headless(it)).map(|it| &it.name));
+        for service in own() {
+            let field = service.node.get("spec.publishNotReadyAddresses");
+            let annotation =
+                service.annotation("service.alpha.kubernetes.io/tolerate-unready-endpoints");
+            if ![field.is_true(), annotation.is_true()].contains(&true) {
+                continue;
+            }
+            if is_headless(service) || headless.is_empty() {
+                workload.network.set("publishNotReady", true);
+            } else {
+                app.action(
+                    &field,
+                    &format!(
+                        "Service {} leads only to ready tasks; reach the others by a headless name",
+                        service.name
+                    ),
+                );
+            }
+        }
+        name(workload, object, headless);
+        for backend in backends
+            .iter()
+            .filter(|it| is_own(&it.workload, it.service))
+        {
+            exposure::publish(backend, workload, app);
+        }
+    }
 }

@@ -1,154 +1,265 @@
 //! A pod's volumes: claims become volumes, and ConfigMaps and Secrets become files.
 
-use super::container::{Pod, data};
+use kelson_model::interpolation::escape;
+
+use super::container::Pod;
+use super::objects::{accept_metadata, data};
+use super::variables::references;
 use crate::text::{self, quantity};
 use crate::tree::Node;
-use crate::workload::{Application, Content, Origin, Task, Workload};
-use crate::yaml::map;
+use crate::workload::{Application, Content, Task, Workload};
+use crate::yaml::{Yaml, map};
+
+/// A file of a volume, with its path in the volume and its further fields.
+struct Entry {
+    path: String,
+    content: Content,
+    fields: Yaml,
+    at: Node,
+}
 
 fn claim_size(claim: &Node) -> Option<u64> {
-    claim.get("spec.accessModes").items().iter().for_each(|it| {
-        it.is(&["ReadWriteOnce", "ReadWriteOncePod"]);
-    });
+    accept_metadata(&claim.get("metadata"));
+    for key in ["apiVersion", "kind", "spec.accessModes"] {
+        claim.get(key).accept();
+    }
+    claim.accept_defaults(&[("spec.volumeMode", "Filesystem")]);
+    claim
+        .get("spec.storageClassName")
+        .reject("a volume is a directory on one node");
     claim
         .get("spec.resources.requests.storage")
         .read(quantity)
         .map(|it| it as u64)
 }
 
-/// Adds the keys of a ConfigMap or Secret as files.
-fn project(pod: &Pod<'_>, holder: &Node, mount: &Node, task: &mut Task, app: &mut Application) {
-    let is_secret = holder.get("secret").exists();
-    let (kind, source) = if is_secret {
-        ("Secret", holder.get("secret"))
-    } else {
-        ("ConfigMap", holder.get("configMap"))
-    };
-    let Some(name) = source.first(&["secretName", "name"]).text() else {
-        return;
-    };
-    let (directory, only) = (
-        mount.get("mountPath").text().unwrap_or_default(),
-        mount.get("subPath").text(),
-    );
-    let directory = directory.trim_end_matches('/');
-    mount.get("readOnly").accept();
-    source.get("optional").accept();
-    let entries = pod
+fn claim(pod: &Pod<'_>, volume: &Node) -> Option<(String, Node)> {
+    let name = volume.get("persistentVolumeClaim.claimName").text()?;
+    let object = pod
         .objects
-        .take(kind, &pod.object.namespace, &name)
-        .map(|it| data(&it))
-        .unwrap_or_default();
-    let items = source.get("items");
-    let mut keys = Vec::from_iter(
-        items
-            .items()
-            .iter()
-            .filter_map(|it| it.get("key").text().zip(it.get("path").text())),
-    );
-    if keys.is_empty() {
-        keys = entries
-            .iter()
-            .map(|it| (it.0.clone(), it.0.clone()))
-            .collect();
-    }
-    if keys.is_empty() {
-        mount.reject(&format!("{kind} {name} is empty or not in the input"));
-    }
-    let mode = source
-        .get("defaultMode")
-        .read(|it| match it.strip_prefix('0') {
+        .take("PersistentVolumeClaim", &pod.object.namespace, &name);
+    Some((name, object.unwrap_or_default()))
+}
+
+/// Whether the pod writes to a claim that is not meant for several writers.
+pub(super) fn has_exclusive_claim(pod: &Pod<'_>) -> bool {
+    pod.spec.get("volumes").items().iter().any(|volume| {
+        let modes = claim(pod, volume).map(|it| it.1.get("spec.accessModes").texts());
+        modes.is_some_and(|all| !all.iter().any(|it| it.ends_with("Many")))
+            && !volume.get("persistentVolumeClaim.readOnly").is_true()
+    })
+}
+
+fn absolute(path: &str) -> String {
+    let parts = path.split('/').filter(|it| !["", "."].contains(it));
+    format!("/{}", Vec::from_iter(parts).join("/"))
+}
+
+/// Such files belong to root, and `fsGroup` can always read them.
+fn permissions(pod: &Pod<'_>, item: &Node, volume: &Node) -> Yaml {
+    let mode = |node: Node| {
+        node.read(|it| match it.strip_prefix('0') {
             Some(octal) => u32::from_str_radix(octal.trim_start_matches('o'), 8).ok(),
             None => it.parse().ok(),
-        });
-    if is_secret && mode.is_some_and(|it| ![0o644, 0o444].contains(&it)) {
-        source
-            .get("defaultMode")
-            .reject("a secret file is readable by every user of the container, and not executable");
+        })
+    };
+    let default = volume.children().find_map(|it| mode(it.get("defaultMode")));
+    let for_group = if pod.spec.get("securityContext.fsGroup").exists() {
+        0o440
+    } else {
+        0
+    };
+    let mode = mode(item.get("mode")).or(default).filter(|it| *it != 0o644);
+    mode.map(|it| map! {"mode" => format!("{:04o}", (it | for_group) & 0o777), "owner" => "0"})
+        .into()
+}
+
+fn bytes(bytes: Vec<u8>) -> Content {
+    Content::Bytes {
+        bytes,
+        is_executable: false,
     }
-    for (key, relative) in keys {
-        let path = match &only {
-            Some(only) if *only == relative => directory.to_owned(),
-            Some(_) => continue,
-            None => format!("{directory}/{relative}"),
+}
+
+/// The files of one ConfigMap or Secret that are at or below the absolute path `part`.
+fn keys(
+    pod: &Pod<'_>,
+    holder: &Node,
+    volume: &Node,
+    part: &str,
+    app: &mut Application,
+) -> Vec<Entry> {
+    let (is_secret, source) = (
+        holder.get("secret").exists(),
+        holder.first(&["secret", "configMap"]),
+    );
+    let Some(name) = source.first(&["secretName", "name"]).text() else {
+        return Vec::new();
+    };
+    let (kind, is_optional) = (
+        if is_secret { "Secret" } else { "ConfigMap" },
+        source.get("optional").is_true(),
+    );
+    let object = pod.objects.take(kind, &pod.object.namespace, &name);
+    let (values, items) = (
+        Vec::from_iter(object.iter().flat_map(data)),
+        source.get("items"),
+    );
+    let item = |it: &Node| Some((it.get("key").text()?, it.get("path").text()?, it.clone()));
+    let mut wanted = Vec::from_iter(items.items().iter().filter_map(item));
+    if wanted.is_empty() {
+        let mut all = Vec::from_iter(values.iter().map(|it| it.0.as_str()));
+        all.extend(part.strip_prefix('/').filter(|_| object.is_none()));
+        wanted.extend(
+            all.into_iter()
+                .map(|it| (it.to_owned(), it.to_owned(), Node::default())),
+        );
+    }
+    if wanted.is_empty() && object.is_none() {
+        pod.lacks(&format!("{kind} {name}"), &source, app);
+    }
+    let mut entries = Vec::new();
+    for (key, path, item) in wanted.into_iter().filter(|it| below(&it.1, part).is_some()) {
+        let found = values.iter().find(|it| it.0 == key);
+        let content = match found {
+            Some((_, at, Some(value))) if !is_secret || value.is_empty() => {
+                at.accept();
+                bytes(value.clone())
+            }
+            _ if is_secret && (found.is_some() || !is_optional) => {
+                Content::Secret(pod.secret(&name, &key, &source, app))
+            }
+            _ => {
+                pod.lacks(&format!("the key {key} of {kind} {name}"), &source, app);
+                continue;
+            }
         };
-        if is_secret {
-            task.add_file(
-                &path,
-                Content::Secret(pod.secret(&name, &key, mount, app)),
-                mount,
-            );
-        } else if let Some((_, at, Some(bytes))) = entries.iter().find(|it| it.0 == key) {
-            at.accept();
-            let is_executable = mode.is_some_and(|it| it & 0o100 != 0);
-            task.add_file(
-                &path,
-                Content::Bytes {
-                    bytes: bytes.clone(),
-                    is_executable,
-                },
-                at,
-            );
-        } else {
-            mount.reject(&format!("{name} or its key {key} is not in the input"));
+        let (fields, at) = (
+            permissions(pod, &item, volume),
+            found.map_or(&source, |it| &it.1).clone(),
+        );
+        entries.push(Entry {
+            path,
+            content,
+            fields,
+            at,
+        });
+    }
+    entries
+}
+
+/// The rest of a path after `part`: empty, or with a leading slash.
+fn below(path: &str, part: &str) -> Option<String> {
+    let rest = absolute(path).strip_prefix(part)?.to_owned();
+    (rest.is_empty() || rest.starts_with('/')).then_some(rest)
+}
+
+fn add_files(pod: &Pod<'_>, volume: &Node, mount: &Node, task: &mut Task, app: &mut Application) {
+    let [path, part] =
+        ["mountPath", "subPath"].map(|it| absolute(&mount.get(it).text().unwrap_or_default()));
+    let (part, mut entries) = (part.trim_end_matches('/'), Vec::new());
+    mount.get("readOnly").accept();
+    if mount.get("subPathExpr").exists() {
+        pod.hold(
+            mount,
+            "a variable cannot select a file of a ConfigMap or Secret; use subPath",
+            app,
+        );
+    }
+    for holder in volume
+        .get("projected.sources")
+        .items()
+        .iter()
+        .chain([volume])
+    {
+        holder
+            .get("serviceAccountToken")
+            .reject("Kelson issues no service account tokens");
+        // The API server publishes this ConfigMap in every namespace.
+        if holder.get("configMap.name").peek().as_deref() != Some("kube-root-ca.crt") {
+            entries.extend(keys(pod, holder, volume, part, app));
+        }
+        for item in holder.get("downwardAPI.items").items() {
+            if let Some((text, path)) = pod.downward(item, task).zip(item.get("path").text()) {
+                let mut fields = permissions(pod, item, volume);
+                fields.set("template", true);
+                entries.push(Entry {
+                    path,
+                    content: bytes(text.into_bytes()),
+                    fields,
+                    at: item.clone(),
+                });
+            }
+        }
+    }
+    if part.is_empty() {
+        // The directory hides the image's files, such as a default site.
+        task.mounts
+            .push(map! {"tmpfs" => map! {"mode" => "0755"}, "path" => &path});
+    }
+    for entry in entries {
+        if let Some(rest) = below(&entry.path, part) {
+            task.add_file(&format!("{path}{rest}"), entry.content, &entry.at);
+            if let Some(file) = task.files.last_mut() {
+                file.fields = entry.fields;
+            }
         }
     }
 }
 
-/// Whether the object runs several pods, which all mount the same claims.
-fn is_replicated(pod: &Pod<'_>) -> bool {
-    let spec = pod.object.node.first(&["spec.jobTemplate.spec", "spec"]);
-    let counts = ["replicas", "parallelism", "completions"].map(|it| spec.get(it).peek());
-    pod.kind == "Daemon" || counts.iter().flatten().any(|it| it != "0" && it != "1")
-}
-
-/// The size of the volume that replaces this one, or the reason why there is none.
-fn persistent(
+/// The fields that name a mount's source. `is_whole` says that it has one mount, without a subpath.
+fn source(
     pod: &Pod<'_>,
     volume: &Node,
-    users: usize,
+    name: &str,
+    is_whole: bool,
     app: &mut Application,
-) -> Result<Option<u64>, &'static str> {
-    if volume.get("metadata").exists() {
-        return Ok(claim_size(volume));
-    }
-    if let Some(name) = volume.get("persistentVolumeClaim.claimName").text() {
-        let claim = pod
-            .objects
-            .take("PersistentVolumeClaim", &pod.object.namespace, &name);
-        // Its other users may be outside the input.
-        let is_shared = claim.iter().any(|it| {
-            it.get("spec.accessModes")
-                .items()
-                .iter()
-                .any(|it| it.peek().is_some_and(|it| it.ends_with("Many")))
-        });
-        if is_shared {
-            app.action(
-                volume,
-                &format!("claim {name} allows shared access, but each task gets its own volume"),
-            );
+) -> Option<Yaml> {
+    if let Some((name, object)) = claim(pod, volume) {
+        let has_data = object
+            .first(&[
+                "spec.volumeName",
+                "spec.selector",
+                "spec.dataSource",
+                "spec.dataSourceRef",
+            ])
+            .exists();
+        if has_data || !object.exists() {
+            app.action(volume, &format!("claim {name} names existing data, but its Volume starts empty; copy the data in"));
         }
-        return Ok(claim.and_then(|it| claim_size(&it)));
+        let name = app.share(&pod.object.namespace, &name, claim_size(&object), volume);
+        let read_only = volume
+            .get("persistentVolumeClaim.readOnly")
+            .is_true()
+            .then_some(true);
+        return Some(map! {"sharedVolume" => name, "readOnly" => read_only});
     }
-    if volume
+    if let Some(path) = volume.get("hostPath.path").text() {
+        let kind = volume.get("hostPath.type");
+        kind.is(&["Directory", "File", "Socket"]);
+        let creates = !kind.exists() || kind.is(&["", "DirectoryOrCreate"]);
+        return Some(map! {"hostPath" => absolute(&path), "create" => creates.then_some(true)});
+    }
+    let is_temporary = |key: &str| ["name", "emptyDir", "ephemeral"].contains(&key);
+    if let Some((kind, _)) = volume
         .entries()
         .iter()
-        .any(|it| it.0 != "name" && it.0 != "emptyDir")
+        .find(|it| it.1.exists() && !is_temporary(&it.0))
     {
-        return Err("this type of volume is not converted; use spec.volumes or a hostPath mount");
+        pod.hold(volume, &format!("the {kind} volume {name} is not mounted, so its data would be missing or lost; mount it on the nodes, and use hostPath"), app);
+        return None;
     }
-    if users < 2 {
-        return Err("an emptyDir of one container; the container's file system is writable");
+    if is_whole && volume.get("emptyDir.medium").is(&["Memory"]) {
+        let size = volume
+            .get("emptyDir.sizeLimit")
+            .read(quantity)
+            .map(|it| text::size(it as u64));
+        return Some(map! {"tmpfs" => map! {"size" => size, "mode" => "1777"}});
     }
-    app.note(
-        volume,
-        "a shared emptyDir became a volume, so its content outlives the task",
-    );
-    Ok(volume
-        .get("emptyDir.sizeLimit")
-        .read(quantity)
-        .map(|it| it as u64))
+    volume
+        .get("emptyDir.medium")
+        .reject("a directory with several mounts is on disk");
+    Some(map! {"scratch" => text::name(name)})
 }
 
 /// Mounts the volumes. `nodes` are the containers in the order of [`Workload::tasks`].
@@ -157,101 +268,81 @@ pub(super) fn mount(pod: &Pod<'_>, nodes: &[Node], workload: &mut Workload, app:
         pod.spec.get("volumes"),
         pod.object.node.get("spec.volumeClaimTemplates"),
     );
-    let sidecars = workload.sidecars.len();
-    for volume in volumes.items().iter().chain(claims.items()) {
-        let Some(name) = volume.first(&["name", "metadata.name"]).text() else {
-            continue;
-        };
-        let is_claimed = claims
-            .items()
-            .iter()
-            .any(|it| it.get("metadata.name").is(&[&name]));
-        if is_claimed && !volume.get("metadata").exists() {
-            volume.reject("the claim template of the same name replaces it");
-            continue;
+    let mut rest = Vec::new();
+    for (index, node) in nodes.iter().enumerate() {
+        rest.extend(
+            node.get("volumeMounts")
+                .items()
+                .iter()
+                .map(|it| (index, it.clone())),
+        );
+        for device in node.get("volumeDevices").items() {
+            pod.hold(
+                device,
+                "a volume cannot be a block device; use run.devices",
+                app,
+            );
         }
-        let mut mounts = Vec::new();
-        for (index, node) in nodes.iter().enumerate() {
-            let all = node.get("volumeMounts");
-            let named = all.items().iter().filter(|it| it.get("name").is(&[&name]));
-            mounts.extend(named.map(|it| (index, it.clone())));
-        }
-        let sources = volume.get("projected.sources");
-        let holders = if sources.exists() {
-            sources.items()
-        } else {
-            std::slice::from_ref(volume)
-        };
-        let is_files = holders
-            .iter()
-            .any(|it| it.first(&["configMap", "secret"]).exists());
-        let host = volume.get("hostPath.path").text();
-        if is_files || host.is_some() {
-            for (index, mount) in &mounts {
-                let Some(task) = workload.tasks().nth(*index) else {
-                    continue;
-                };
-                holders
-                    .iter()
-                    .for_each(|it| project(pod, it, mount, task, app));
-                if let Some(host) = &host {
-                    let host = mount
-                        .get("subPath")
-                        .text()
-                        .map_or(host.clone(), |it| format!("{host}/{it}"));
-                    let read_only = mount.get("readOnly").is_true().then_some(true);
-                    let trimmed = |it: String| {
-                        if it.len() > 1 {
-                            it.trim_end_matches('/').to_owned()
-                        } else {
-                            it
-                        }
-                    };
-                    task.mounts.push(map! {"hostPath" => trimmed(host), "path" => mount.get("mountPath").text().map(trimmed), "readOnly" => read_only});
-                }
-            }
-            continue;
-        }
-        let size = match persistent(pod, volume, mounts.len(), app) {
-            Ok(size) => size,
-            Err(reason) => {
-                volume.reject(reason);
-                mounts
-                    .iter()
-                    .for_each(|it| it.1.reject("its volume is not converted"));
+    }
+    // A claim template replaces the volume of the same name.
+    for volume in claims.items().iter().chain(volumes.items()) {
+        let name = volume
+            .first(&["name", "metadata.name"])
+            .text()
+            .unwrap_or_default();
+        let mounts = Vec::from_iter(rest.extract_if(.., |it| it.1.get("name").is(&[&name])));
+        let is_files = volume
+            .first(&["configMap", "secret", "projected", "downwardAPI"])
+            .exists();
+        let source = match mounts.as_slice() {
+            [] => {
+                volume.accept();
                 continue;
             }
+            _ if is_files => None,
+            _ if volume.get("metadata").exists() => {
+                workload
+                    .main
+                    .add_volume(&name, "", claim_size(volume), volume);
+                Some(map! {"volume" => text::name(&name)})
+            }
+            [(_, only)] => source(
+                pod,
+                volume,
+                &name,
+                !only.first(&["subPath", "subPathExpr"]).exists(),
+                app,
+            ),
+            _ => source(pod, volume, &name, false, app),
         };
-        // The main task owns every volume; init steps see it at the same path.
-        let is_sidecar = |index: usize| (1..=sidecars).contains(&index);
-        let owner = mounts
-            .iter()
-            .find(|it| !is_sidecar(it.0))
-            .and_then(|it| it.1.get("mountPath").peek());
-        let home = owner.unwrap_or_else(|| format!("/mnt/{name}"));
-        let absolute = |path: &str| format!("/{}", path.trim_matches('/'));
-        if !mounts.is_empty() {
-            workload
-                .main
-                .add_volume(&name, &absolute(&home), size, volume);
-            if let Some(claim) = volume.get("persistentVolumeClaim.claimName").peek() {
-                workload.main.origins.push(Origin {
-                    name: format!("claim {}/{claim}", pod.object.namespace),
-                    path: absolute(&home),
-                    is_copy: false,
-                    is_replicated: is_replicated(pod),
-                    at: volume.clone(),
+        for (index, mount) in mounts {
+            let Some(task) = workload.tasks().nth(index) else {
+                continue;
+            };
+            mount.accept_defaults(&[("mountPropagation", "None")]);
+            if is_files {
+                add_files(pod, volume, &mount, task, app);
+            } else if let Some(mut fields) = source.clone() {
+                let part = mount
+                    .get("subPathExpr")
+                    .text()
+                    .map(|it| references(&it, task));
+                let part = part
+                    .or(mount.get("subPath").text().map(|it| escape(&it)))
+                    .map(|it| absolute(&it));
+                fields.extend(&map! {
+                    "subPath" => part.as_deref().and_then(|it| it.strip_prefix('/')).filter(|it| !it.is_empty()),
+                    "path" => mount.get("mountPath").text().map(|it| absolute(&it)),
+                    "readOnly" => mount.get("readOnly").is_true().then_some(true),
                 });
+                task.mounts.push(fields);
             }
         }
-        for (index, mount) in &mounts {
-            let path = mount.get("mountPath").text().unwrap_or_default();
-            if let Some(task) = workload.tasks().nth(*index).filter(|_| is_sidecar(*index)) {
-                let read_only = mount.get("readOnly").is_true().then_some(true);
-                task.mounts.push(map! {"volume" => text::name(&name), "path" => absolute(&path), "readOnly" => read_only});
-            } else if path != home {
-                app.action(mount, &format!("volume {name} is at {home} here too, not at {path}; change the program's path"));
-            }
-        }
+    }
+    for (_, mount) in rest {
+        app.error(
+            &mount,
+            "the mount names no volume of the pod; add the volume, or correct the name",
+        );
     }
 }

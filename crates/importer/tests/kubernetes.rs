@@ -1,0 +1,300 @@
+//! Kubernetes objects keep their meaning, or are not deployed.
+
+use kelson_importer::Conversion;
+
+use super::{assert_shows, from_stdin};
+
+fn object(kind: &str, name: &str, fields: &str) -> String {
+    format!("---\n{{apiVersion: v1, kind: {kind}, metadata: {{name: {name}}}, {fields}}}\n")
+}
+
+/// A workload with the label `app: NAME`, and further fields of its spec, pod and container.
+fn workload(kind: &str, name: &str, [spec, pod, container]: [&str; 3]) -> String {
+    let pod = format!("{{containers: [{{name: a, image: x, {container}}}], {pod}}}");
+    object(
+        kind,
+        name,
+        &format!(
+            "spec: {{template: {{metadata: {{labels: {{app: {name}}}}}, spec: {pod}}}, {spec}}}"
+        ),
+    )
+}
+
+fn service(name: &str, spec: &str) -> String {
+    object(
+        "Service",
+        name,
+        &format!("spec: {{selector: {{app: db}}, {spec}}}"),
+    )
+}
+
+fn with_db(objects: &[String]) -> Conversion {
+    let ports = "ports: [{name: sql, containerPort: 5432}]";
+    from_stdin(workload("StatefulSet", "db", ["serviceName: peers", "", ports]) + &objects.concat())
+}
+
+#[test]
+fn each_service_keeps_its_name_and_its_ports() {
+    let conversion = with_db(&[
+        service(
+            "peers",
+            "clusterIP: None, publishNotReadyAddresses: true, ports: [{port: 1, targetPort: sql}]",
+        ),
+        service(
+            "sql",
+            "ports: [{port: 80, targetPort: sql}, {port: 81, targetPort: 5432}]",
+        ),
+        workload(
+            "Job",
+            "sql",
+            ["", "", "args: ['$(SQL_SERVICE_HOST):$(SQL_SERVICE_PORT)']"],
+        ),
+    ]);
+    let expected = [
+        "aliases: [peers, sql]",
+        "{subdomain: peers, headless: [peers]}",
+        "publishNotReady: true",
+        "startOrder: ordered",
+        "5432, servicePort: 80, publish: cluster",
+        "5432, servicePort: 81, publish: cluster",
+        "== sql-job.yaml",
+        "sql:80",
+    ];
+    assert_shows(
+        &conversion,
+        &expected,
+        &["servicePort: 1", "Action", "Unconverted"],
+    );
+}
+
+#[test]
+fn a_port_is_no_more_open_than_its_service() {
+    let balancer = "type: LoadBalancer, ports: [{port: 5432}]";
+    let ranged = service(
+        "db",
+        &format!("{balancer}, loadBalancerSourceRanges: [192.0.2.0/24]"),
+    );
+    assert_shows(
+        &with_db(&[ranged]),
+        &["listen: 5432", "sourceRanges", "publish: cluster"],
+        &[],
+    );
+    let internal = service(
+        "db, annotations: {example.test/load-balancer-type: Internal}",
+        balancer,
+    );
+    assert_shows(
+        &with_db(&[internal]),
+        &["publish: cluster", "stays inside"],
+        &["kind: Route"],
+    );
+    let node = service(
+        "db",
+        "type: NodePort, ports: [{port: 5432, nodePort: 30432}]",
+    );
+    assert_shows(&with_db(&[node]), &["port: 30432}"], &["publish"]);
+    let probed = workload(
+        "Deployment",
+        "a",
+        ["", "", "livenessProbe: {tcpSocket: {port: 9}}"],
+    );
+    assert_shows(
+        &from_stdin(probed),
+        &["containerPort: 9, publish: cluster"],
+        &[],
+    );
+}
+
+#[test]
+fn network_policies_become_allow_lists() {
+    for (spec, present, absent) in [
+        ("", "allowFrom: []", "allowTo"),
+        ("policyTypes: [Egress]", "allowTo: []", "allowFrom"),
+        ("ingress: [{}], egress: [{}]", "kind: Service", "allow"),
+        (
+            "ingress: [{from: [{podSelector: {}}]}]",
+            "[{namespace: default}]",
+            "cidr",
+        ),
+        (
+            "ingress: [{from: [{podSelector: {matchExpressions: [{key: app, operator: NotIn, values: [db]}]}}], ports: [{port: sql}]}]",
+            "[{workload: Service/web, ports: [5432]}]",
+            "cidr",
+        ),
+        (
+            "ingress: [{from: [{podSelector: {matchLabels: {app: other}}}]}]",
+            "which are denied",
+            "workload:",
+        ),
+        (
+            "ingress: [{from: [{podSelector: {matchLabels: {app: web}}, namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: b}}}]}]",
+            "allowFrom: []",
+            "workload:",
+        ),
+        (
+            "ingress: [{from: [{namespaceSelector: {matchLabels: {name: ingress-nginx}}}]}]",
+            "[{ingress: true}]",
+            "cidr",
+        ),
+        // The first is only the Service's port.
+        (
+            "ingress: [{ports: [{port: 80}, {port: unknown}, {port: 1, protocol: SCTP}]}]",
+            "allowFrom: []",
+            "cidr",
+        ),
+        (
+            "egress: [{to: [{ipBlock: {cidr: 10.0.0.0/8, except: [10.1.0.0/16]}}], ports: [{port: 7, endPort: 8, protocol: UDP}]}]",
+            r#"except: ["10.1.0.0/16"], ports: ["7/udp", "8/udp"]"#,
+            "Action",
+        ),
+        (
+            "ingress: [{form: [{podSelector: {}}]}]",
+            "Error",
+            "kind: Service",
+        ),
+    ] {
+        let conversion = with_db(&[
+            workload("Deployment", "web", [""; 3]),
+            service("db", "ports: [{port: 80, targetPort: sql}]"),
+            object(
+                "NetworkPolicy",
+                "p",
+                &format!("spec: {{podSelector: {{matchLabels: {{app: db}}}}, {spec}}}"),
+            ),
+        ]);
+        assert_shows(&conversion, &[present], &[absent]);
+    }
+}
+
+#[test]
+fn volumes_keep_their_sharing_and_their_permissions() {
+    let pod = "securityContext: {fsGroup: 7}, volumes: [{name: v, persistentVolumeClaim: {claimName: store}}, {name: s, secret: {secretName: s, defaultMode: 0400}}, {name: t, emptyDir: {}}]";
+    let mounts = "volumeMounts: [{name: v, mountPath: /a, subPath: a}, {name: v, mountPath: /b/, subPath: b/}, {name: s, mountPath: /s}, {name: t, mountPath: /t}]";
+    let conversion = from_stdin(
+        [
+            workload("Deployment", "web", ["", pod, mounts]),
+            object(
+                "PersistentVolumeClaim",
+                "store",
+                "spec: {resources: {requests: {storage: 3Gi}}}",
+            ),
+            object("Secret", "s", "stringData: {key: hunter2}"),
+        ]
+        .concat(),
+    );
+    let expected = [
+        "{sharedVolume: store, subPath: a, path: /a}",
+        "{sharedVolume: store, subPath: b, path: /b}",
+        "{scratch: t, path: /t}",
+        "size: 3Gi",
+        "maxSurge: 0",
+        "fsGroup: 7",
+        r#"{path: /s/key, secretRef: s-key, mode: "0440", owner: "0"}"#,
+    ];
+    assert_shows(
+        &conversion,
+        &expected,
+        &["hunter2", "Action", "Unconverted"],
+    );
+}
+
+#[test]
+fn a_workload_that_would_lose_data_or_protection_is_pending() {
+    let mount = "volumeMounts: [{name: v, mountPath: /v}]";
+    let foreign = object("NetworkPolicy", "p", "spec: {}").replace("v1", "projectcalico.org/v3");
+    for input in [
+        workload(
+            "Deployment",
+            "a",
+            ["", "volumes: [{name: v, nfs: {path: /}}]", mount],
+        ),
+        workload(
+            "Deployment",
+            "a",
+            ["", "volumes: [{name: v, configMap: {name: users}}]", mount],
+        ),
+        workload(
+            "Deployment",
+            "a",
+            ["", "", "envFrom: [{secretRef: {name: login}}]"],
+        ),
+        workload("Deployment", "a", ["", "runtimeClassName: gvisor", ""]),
+        workload("Deployment", "a", [""; 3]) + &foreign,
+        workload("DaemonSet", "a", ["", "", "}, {name: proxy, image: x"]),
+    ] {
+        assert_eq!(from_stdin(input.clone()).pending, ["a"], "{input}");
+    }
+    let optional = workload(
+        "Deployment",
+        "a",
+        [
+            "",
+            "",
+            "envFrom: [{secretRef: {name: login, optional: true}}]",
+        ],
+    );
+    assert_shows(&from_stdin(optional), &["== a.yaml\n"], &["Action"]);
+}
+
+#[test]
+fn helm_hooks_run_when_an_installation_would_run_them() {
+    let hook = |phase: &str| {
+        let name = format!("{phase}, annotations: {{helm.sh/hook: {phase}}}");
+        with_db(&[object(
+            "Pod",
+            &name,
+            "spec: {restartPolicy: Never, containers: [{image: x}]}",
+        )])
+    };
+    assert_shows(
+        &hook("pre-install"),
+        &["dependsOn: [{kind: Job, name: pre-install}]"],
+        &[],
+    );
+    assert_shows(&hook("post-install"), &["kind: Job"], &["dependsOn"]);
+    assert_shows(&hook("pre-upgrade"), &["suspend: true"], &["dependsOn"]);
+    assert_shows(&hook("pre-delete"), &["pre-delete hook"], &["kind: Job"]);
+}
+
+#[test]
+fn an_ingress_with_tls_never_becomes_plain_http() {
+    let rules = "rules: [{host: a.example.test, http: {paths: [{backend: {serviceName: db, servicePort: 80}}]}}]";
+    for (annotations, tls, expected) in [
+        (
+            "",
+            "hosts: ['*.example.test'], secretName: s",
+            "tls: {secretRef: s}",
+        ),
+        ("", "secretName: s", "tls: {secretRef: s}"),
+        ("", "hosts: [a.example.test]", "tls: {secretRef: web-tls}"),
+        (
+            "cert-manager.io/issuer: a",
+            "secretName: s",
+            "tls: {acme: true}",
+        ),
+        ("~server-alias: b.test", "secretName: s", "hosts: [b.test]"),
+        (
+            "~from-to-www-redirect: 'true'",
+            "secretName: s",
+            "hosts: [www.a.example.test]",
+        ),
+        (
+            "~enable-cors: 'true'",
+            "secretName: s",
+            "Access-Control-Allow-Origin",
+        ),
+    ] {
+        let name = format!("web, annotations: {{{annotations}}}")
+            .replace('~', "nginx.ingress.kubernetes.io/");
+        let ingress = object(
+            "Ingress",
+            &name,
+            &format!("spec: {{{rules}, tls: [{{{tls}}}]}}"),
+        );
+        assert_shows(
+            &with_db(&[service("db", "ports: [{port: 80}]"), ingress]),
+            &[expected, "tls:"],
+            &[],
+        );
+    }
+}
