@@ -12,6 +12,7 @@ mod arguments;
 mod commands;
 mod connect;
 mod context;
+mod dev_assets;
 mod dev_directory;
 mod exit;
 mod help;

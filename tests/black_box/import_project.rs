@@ -1,27 +1,32 @@
 //! `init --from`, repeated imports, charts and builds.
 
-use std::fs;
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt as _;
 
 use anyhow::{Result, ensure};
 use kelson_testkit::containers::{self, ImageBuilder, Registry};
+use kelson_testkit::debian::Tree;
 use kelson_testkit::{Cli, Dev, Look, TestRepo, programs, wait_for};
 
 use crate::cluster::DEADLINE;
+
+/// Runs the unpacked buildah without the host's storage or configuration.
+const BUILDAH: &str = r#"verb=$1; shift
+export BUILDAH_ISOLATION=chroot LD_LIBRARY_PATH="$root/usr/lib/x86_64-linux-gnu"
+exec "$root/usr/bin/buildah" --storage-driver vfs --root "$own/store" --runroot "$own/run" \
+    "$verb" --registries-conf "$own/registries.conf" \
+    --signature-policy "$root/etc/containers/policy.json" "$@"
+"#;
 
 /// Runs a command in the project, checks its exit code, and returns its output.
 fn run(repo: &TestRepo, line: &str, code: i32) -> Result<String> {
     let cli = Cli::new(programs::kelson()?, None, repo.path());
     let mut command = cli.command(&Vec::from_iter(line.split(' ')));
     let private = repo.path().join(".git");
-    command
-        .env("XDG_STATE_HOME", &private)
-        .env("BUILDAH_ISOLATION", "chroot");
-    command.env(
-        "CONTAINERS_REGISTRIES_CONF",
-        private.join("registries.conf"),
-    );
+    let path = format!("{}:{}", private.display(), std::env::var("PATH")?);
     let output = command
-        .env("CONTAINERS_STORAGE_CONF", private.join("storage.conf"))
+        .env("XDG_STATE_HOME", &private)
+        .env("PATH", path)
         .output()?;
     let text = String::from_utf8([output.stdout, output.stderr].concat())?;
     ensure!(output.status.code() == Some(code), "{line}: {text}");
@@ -134,16 +139,18 @@ spec:
 #[test]
 #[ignore = "slow: cargo xtask test --suite import"]
 fn slow_import_builds_for_dev_and_for_a_registry() -> Result<()> {
+    let buildah = Tree::of(&["buildah"].into())?;
     if !containers::enter() {
         return Ok(());
     }
     let (registry, repo) = (Registry::start()?, TestRepo::init()?);
     let base = ImageBuilder::busybox()?.push(&registry, "busybox:1")?;
-    let store = repo.path().join(".git/store").display().to_string();
+    let (root, private) = (buildah.root, repo.path().join(".git"));
     repo.write(
-        ".git/storage.conf",
-        format!("[storage]\ndriver = 'vfs'\ngraphroot = '{store}'\nrunroot = '{store}/run'\n"),
+        ".git/buildah",
+        format!("#!/bin/sh\nroot={root:?} own={private:?}\n{BUILDAH}"),
     )?;
+    fs::set_permissions(private.join("buildah"), Permissions::from_mode(0o755))?;
     repo.write(
         ".git/registries.conf",
         format!(

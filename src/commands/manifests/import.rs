@@ -1,31 +1,36 @@
 //! `kelson import`: converts other systems' definitions, validates the result, and writes it.
 
-use std::fmt::Write as _;
-use std::fs::{self, Permissions};
+mod build;
+mod changes;
+mod helm;
+mod report;
+mod secrets;
+mod vendor;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read as _;
-use std::os::unix::fs::PermissionsExt as _;
+use std::ops::Not;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Result, bail};
 use clap::{Args, ValueEnum};
-use kelson_importer::{
-    Conversion, Finding, Format, Level, MAX_FILE_BYTES, Options, OutputFile, Secret, convert,
-};
-use kelson_model::object::Namespace;
-use kelson_model::secret::{MAX_FILE, SecretName};
-use kelson_model::source::Fault;
-use kelson_model::text::pluralize;
-use kelson_node_lifecycle::files;
-use kelson_reconciler::source::WorkTree;
-use kelson_trust::{Plaintext, encrypt, on_members};
-use serde::Serialize;
+use kelson_images::LOCAL_REGISTRY;
+use kelson_importer::{Conversion, Format, Level, MAX_FILE_BYTES, Options, OutputFile, convert};
+use serde::{Deserialize, Serialize};
 
-use super::local::open_checker;
+use self::build::Builder;
+pub(super) use self::changes::Layout;
+use self::changes::{Changes, PENDING, text_file};
+pub(super) use self::report::{Report, render};
+use self::secrets::Secrets;
+use self::vendor::Lock;
 use crate::context::Context;
+use crate::dev_assets::DevAssets;
 use crate::exit::{Exit, Failure};
-use crate::output::{Palette, print, render_diagnostic, sanitize};
+use crate::output::print;
 
-#[derive(Debug, Clone, Copy, ValueEnum)]
+#[derive(Debug, Clone, Copy, ValueEnum, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 enum Source {
     Compose,
     Kubernetes,
@@ -36,8 +41,9 @@ enum Source {
 /// The arguments of `import`.
 #[derive(Debug, Args)]
 pub(crate) struct Import {
-    /// Files or directories; - reads standard input
-    #[arg(value_name = "PATH", required = true)]
+    /// Files, directories or Helm charts; - reads standard input [default: those of the vendored
+    /// import in DIR]
+    #[arg(value_name = "PATH")]
     paths: Vec<PathBuf>,
     /// Directory for the manifests
     #[arg(long, value_name = "DIR")]
@@ -45,324 +51,394 @@ pub(crate) struct Import {
     /// Input format [default: detected]
     #[arg(long, value_name = "FORMAT")]
     from: Option<Source>,
-    /// Registry for the images that Compose builds [default: localhost:5000]
-    #[arg(long, value_name = "HOST[/PATH]")]
-    registry: Option<String>,
-    /// Also import the Compose services of this profile; repeatable
+    /// Write a base that later imports replace, and an overlay for your changes
+    #[arg(long)]
+    vendor: bool,
+    /// Build Compose's images, and push them to --registry or keep them for `kelson dev`
+    #[arg(long)]
+    build: bool,
+    #[command(flatten)]
+    flags: Flags,
+}
+
+// The flags that `init --from` shares.
+#[derive(Debug, Clone, Args)]
+pub(super) struct Flags {
+    #[command(flatten)]
+    input: Input,
+    /// Program that builds images [default: the first that is installed]
+    #[arg(long, value_name = "PROGRAM")]
+    builder: Option<Builder>,
+    /// Write a Namespace that grants the capabilities, sysctls and devices that the input uses
+    #[arg(long)]
+    grant: bool,
+    /// Replace this stored secret with the input's value; repeatable
     #[arg(long, value_name = "NAME")]
-    profile: Vec<String>,
-    /// Overwrite existing files
+    replace_secret: Vec<String>,
+    /// Overwrite existing files, except secrets
     #[arg(long)]
     force: bool,
 }
 
-#[derive(Default, Serialize)]
-#[serde(rename_all = "camelCase")]
-struct Report {
-    api_version: &'static str,
-    kind: &'static str,
-    valid: bool,
-    files: Vec<String>,
-    findings: Vec<Finding>,
-    /// What the validator found in the converted manifests.
-    errors: Vec<Fault>,
-    warnings: Vec<Fault>,
-    missing_secrets: Vec<MissingSecret>,
-    /// Whether a value in the input was not encrypted for lack of a key.
+// What decides the output. A vendored import records it.
+#[derive(Debug, Clone, Default, Args, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
+struct Input {
+    #[arg(skip)]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    paths: Vec<PathBuf>,
+    #[arg(skip)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    format: Option<Source>,
+    #[arg(skip)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    namespace: Option<String>,
+    #[arg(skip)]
+    #[serde(skip_serializing_if = "Not::not")]
+    build: bool,
+    /// Registry for the images that Compose builds [default: none if Kelson builds them, otherwise
+    /// localhost:5000]
+    #[arg(long, value_name = "HOST[/PATH]")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    registry: Option<String>,
+    /// Also import the Compose services of this profile; repeatable
+    #[arg(long, value_name = "NAME")]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    profile: Vec<String>,
+    /// Read Compose variables from this file instead of .env; repeatable
+    #[arg(long, value_name = "FILE")]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    env_file: Vec<PathBuf>,
+    /// Values for the chart; repeatable
+    #[arg(long, value_name = "FILE")]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    values: Vec<PathBuf>,
+    /// Release name of the chart [default: the name of the output directory]
+    #[arg(long, value_name = "NAME")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    release: Option<String>,
+    /// Version of a chart from a repository [default: the newest]
+    #[arg(long, value_name = "VERSION")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    chart_version: Option<String>,
+    /// Deploy this pending object as it was converted; repeatable
+    #[arg(long, value_name = "NAME")]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    accept: Vec<String>,
+    /// One value for the chart, unless the import is vendored; repeatable
+    #[arg(long, value_name = "KEY=VALUE")]
     #[serde(skip)]
-    needs_recipients: bool,
+    set: Vec<String>,
 }
 
-#[derive(Serialize)]
-struct MissingSecret {
-    command: String,
-    origin: String,
-}
-
-/// Where the output goes. All but `top` are relative to `top`.
-struct Layout {
-    /// The repository root, or the output directory outside a repository.
-    top: PathBuf,
-    out: PathBuf,
-    secrets: PathBuf,
-}
-
-impl Layout {
-    fn for_output(out: &Path) -> Result<Self> {
-        let absolute = std::path::absolute(out)?;
-        let existing = absolute
-            .ancestors()
-            .find(|it| it.exists())
-            .unwrap_or(&absolute);
-        let new = absolute.strip_prefix(existing)?;
-        if !existing.is_dir() || new.iter().any(|it| it == "..") {
-            bail!(Failure::usage(format!(
-                "cannot create the directory {}",
-                out.display()
-            )));
-        }
-        let out: PathBuf = existing.canonicalize()?.join(new).components().collect();
-        let top = out
-            .ancestors()
-            .find(|it| it.join(".git").exists())
-            .unwrap_or(&out)
-            .to_owned();
-        let out = out.strip_prefix(&top)?.to_owned();
-        let mut candidates = out.ancestors().map(|it| it.join("secrets"));
-        let secrets = candidates
-            .find(|it| top.join(it).is_dir())
-            .unwrap_or_else(|| "secrets".into());
-        Ok(Self { top, out, secrets })
+impl Input {
+    fn files(&mut self) -> impl Iterator<Item = &mut PathBuf> {
+        self.paths
+            .iter_mut()
+            .chain(&mut self.env_file)
+            .chain(&mut self.values)
     }
 
-    fn recipients(&self, namespace: &str) -> Result<Vec<String>> {
-        let directory = self.top.join(&self.secrets);
-        let mut lists = Path::new(namespace)
-            .ancestors()
-            .map(|it| directory.join(it).join("recipients"));
-        let Some(list) = lists.find(|it| it.exists()) else {
-            return Ok(Vec::new());
-        };
-        let bytes = files::read_bounded(&list, MAX_FILE as u64)?;
-        let text = String::from_utf8_lossy(&bytes);
-        let keys = text
-            .lines()
-            .map(str::trim)
-            .filter(|it| !it.is_empty() && !it.starts_with('#'));
-        Ok(keys.map(str::to_owned).collect())
+    /// Takes what was not given from the last import.
+    fn or(self, last: Self) -> Self {
+        fn either<T>(given: Vec<T>, last: Vec<T>) -> Vec<T> {
+            if given.is_empty() { last } else { given }
+        }
+        let accept = BTreeSet::from_iter(self.accept.into_iter().chain(last.accept));
+        Self {
+            paths: either(self.paths, last.paths),
+            format: self.format.or(last.format),
+            namespace: self.namespace.or(last.namespace),
+            build: self.build || last.build,
+            registry: self.registry.or(last.registry),
+            profile: either(self.profile, last.profile),
+            env_file: either(self.env_file, last.env_file),
+            values: either(self.values, last.values),
+            release: self.release.or(last.release),
+            chart_version: self.chart_version.or(last.chart_version),
+            accept: accept.into_iter().collect(),
+            set: self.set,
+        }
     }
 }
 
-/// The changes to the repository, with paths relative to its root.
-#[derive(Default)]
-struct Changes {
-    writes: Vec<OutputFile>,
-    /// Existing secrets that the manifests refer to.
-    kept: Vec<String>,
-    /// Markers that an encrypted value replaces.
-    removals: Vec<String>,
-    /// Whether a manifest exists already, so that existing secrets are this application's.
-    is_repeated: bool,
+/// An object name from the last part of a path, without a version or an extension.
+fn name_for(path: &Path) -> String {
+    let name = path
+        .file_name()
+        .unwrap_or_default()
+        .to_string_lossy()
+        .to_ascii_lowercase();
+    let words = name
+        .trim_end_matches(".tgz")
+        .split(|it: char| !it.is_ascii_alphanumeric());
+    let words = words.filter(|it| it.starts_with(char::is_alphabetic));
+    match format!("{:.40}", Vec::from_iter(words).join("-")).trim_end_matches('-') {
+        "" => "app".to_owned(),
+        name => name.to_owned(),
+    }
 }
 
-impl Changes {
-    /// Encrypts a secret. Without a key or a value, a marker keeps the manifests valid.
-    fn add_secret(
-        &mut self,
-        secret: Secret,
-        layout: &Layout,
-        force: bool,
-        report: &mut Report,
-    ) -> Result<()> {
-        let Secret {
-            namespace,
-            name,
-            value,
-            origin,
-        } = secret;
-        let path = |extension| {
-            format!(
-                "{}/{namespace}/{name}.{extension}",
-                layout.secrets.display()
-            )
-        };
-        let (encrypted, marker) = (path("age"), path("members"));
-        let keys = layout.recipients(&namespace)?;
-        let exists = |path: &str| layout.top.join(path).exists();
-        if exists(&encrypted) && value.is_some() && !force && !self.is_repeated {
-            bail!(exists_already(&layout.top.join(encrypted)));
-        }
-        let placeholder = on_members("import");
-        let is_external = files::read_bounded(&layout.top.join(&marker), MAX_FILE as u64)
-            .is_ok_and(|it| it != placeholder.as_bytes());
-        let existing = if exists(&encrypted) {
-            Some(encrypted.clone())
+/// The Namespaces that grant what the workloads need.
+fn grants(conversion: &Conversion, directory: &Path) -> Result<Vec<OutputFile>> {
+    let mut all: BTreeMap<&str, BTreeMap<&str, BTreeSet<&str>>> = BTreeMap::new();
+    for (namespace, list, value) in &conversion.grants {
+        let top = namespace.split('/').next().unwrap_or(namespace);
+        all.entry(top)
+            .or_default()
+            .entry(list)
+            .or_default()
+            .insert(value);
+    }
+    let manifest = |(name, grants): (&&str, _)| {
+        let grants = serde_json::to_string(grants)?;
+        let text = format!(
+            "apiVersion: kelson/v1\nkind: Namespace\nmetadata: {{name: {name}}}\nspec:\n  security:\n    grants: {grants}\n"
+        );
+        Ok(text_file(
+            &directory.join(format!("{name}.namespace.yaml")),
+            text,
+        ))
+    };
+    all.iter().map(manifest).collect()
+}
+
+/// One run of the importer.
+struct Importer<'a> {
+    flags: &'a Flags,
+    layout: &'a Layout,
+    input: Input,
+    /// Set if the import is vendored.
+    lock: Option<Lock>,
+    creates_key: bool,
+}
+
+impl Importer<'_> {
+    /// The directory of the converted manifests, relative to the repository root.
+    fn directory(&self) -> PathBuf {
+        let out = &self.layout.out;
+        if self.lock.is_some() {
+            out.join(vendor::BASE)
         } else {
-            is_external.then(|| marker.clone())
-        };
-        let replaces = force && value.is_some() && !keys.is_empty();
-        if let Some(file) = existing.filter(|_| !replaces) {
-            if value.is_some() {
-                report.findings.push(Finding {
-                    level: Level::Action,
-                    file: file.clone(),
-                    line: 0,
-                    field: String::new(),
-                    message: format!("kept, although the value at {origin} may differ; to replace it, pass --force with a list of recipients"),
-                });
+            out.clone()
+        }
+    }
+
+    fn options(&self, report: &mut Report) -> Result<Options> {
+        let (input, output) = (&self.input, self.layout.top.join(&self.layout.out));
+        let (charts, paths): (Vec<_>, Vec<_>) = input
+            .paths
+            .iter()
+            .cloned()
+            .partition(|it| helm::is_chart(it));
+        if charts.is_empty() && !(input.values.is_empty() && input.set.is_empty()) {
+            bail!(Failure::usage("--values and --set need a Helm chart"));
+        }
+        let (mut stdin, mut rendered) = (Vec::new(), Vec::new());
+        for chart in charts {
+            match helm::render(&chart, &name_for(&output), input) {
+                Ok(documents) => rendered.extend(documents),
+                Err(message) => report.add(Level::Error, &chart.to_string_lossy(), message),
             }
-            self.kept.push(file);
+        }
+        if paths.iter().any(|it| it.as_os_str() == "-") {
+            std::io::stdin()
+                .take(MAX_FILE_BYTES + 1)
+                .read_to_end(&mut stdin)?;
+        }
+        let environment = std::env::vars_os()
+            .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
+        Ok(Options {
+            paths,
+            stdin,
+            rendered,
+            format: input.format.map(|it| match it {
+                Source::Compose => Format::Compose,
+                Source::Kubernetes => Format::Kubernetes,
+                Source::Marathon => Format::Marathon,
+                Source::Chronos => Format::Chronos,
+            }),
+            namespace: input.namespace.clone(),
+            registry: input
+                .registry
+                .clone()
+                .or_else(|| input.build.then(|| LOCAL_REGISTRY.to_owned())),
+            builds_images: input.build,
+            profiles: input.profile.clone(),
+            env_files: input.env_file.clone(),
+            accepted: input.accept.clone(),
+            environment: environment.collect(),
+            directory: self.directory().display().to_string(),
+            output,
+            ..Options::default()
+        })
+    }
+
+    /// The manifests name built images by digest, so that a new build is a change in git.
+    fn convert(&self, mut options: Options) -> Result<Conversion> {
+        let (conversion, top) = (convert(&options), &self.layout.top);
+        if !self.input.build || conversion.builds.is_empty() {
+            return Ok(conversion);
+        }
+        let builder = self.flags.builder.map_or_else(Builder::find, Ok)?;
+        for build in &conversion.builds {
+            let image = match &self.input.registry {
+                _ if options.images.contains_key(&build.image) => continue,
+                Some(_) => builder.push(build)?,
+                None if top.join(".git").exists() => builder.store(build, &DevAssets::of(top))?,
+                None => bail!(Failure::usage(
+                    "--build needs --registry, or an --out inside a git repository"
+                )),
+            };
+            options.images.insert(build.image.clone(), image);
+        }
+        Ok(convert(&options))
+    }
+
+    fn write(&self, conversion: Conversion, report: &mut Report) -> Result<()> {
+        let (layout, flags, directory) = (self.layout, self.flags, self.directory());
+        let (assumed, granted) = (
+            grants(&conversion, &directory)?,
+            grants(&conversion, &layout.out)?,
+        );
+        let (top, mut changes) = (&layout.top, Changes::default());
+        for file in conversion.files {
+            let path = directory.join(&file.path).display().to_string();
+            if !file.path.starts_with("files/") {
+                let deployed = file.path.trim_end_matches(PENDING);
+                let plain = layout.out.join(deployed);
+                if self.lock.is_some() && deployed != vendor::OVERLAY && top.join(&plain).exists() {
+                    bail!(changes::exists_already(&plain).with_hint(
+                        "delete the earlier manifests, and pass --force to keep their secrets"
+                    ));
+                }
+                let pending = Some(format!("{path}{PENDING}")).filter(|it| top.join(it).exists());
+                changes.is_repeated |= pending.is_some()
+                    || top.join(&path).exists()
+                    || top.join(&directory).join(deployed).exists();
+                changes.removals.extend(pending);
+            }
+            changes.writes.push(OutputFile { path, ..file });
+        }
+        let assets = DevAssets::of(top);
+        let needs_key = self.creates_key && !conversion.secrets.is_empty();
+        let keys = if needs_key {
+            assets.ensure_key()?
+        } else {
+            assets.keys()?
+        };
+        Secrets {
+            layout,
+            flags,
+            keys,
+        }
+        .add_all(conversion.secrets, &mut changes, report)?;
+        changes.validate(top, &directory, &assumed, report)?;
+        if !report.valid {
+            report.missing_secrets.clear();
             return Ok(());
         }
-        report.needs_recipients |= value.is_some() && keys.is_empty();
-        let (path, text) = match value.filter(|_| !keys.is_empty()) {
-            Some(value) => {
-                let failed = |error| {
-                    Failure::usage(format!("cannot encrypt the secret at {origin}: {error}"))
-                };
-                let value = Plaintext::new(value).map_err(failed)?;
-                let name = SecretName {
-                    namespace: namespace_of(&namespace)?,
-                    name,
-                };
-                self.removals.extend(Some(marker).filter(|it| exists(it)));
-                (encrypted, encrypt(&name, &value, &keys).map_err(failed)?)
-            }
-            None => {
-                let command = format!("kelson secret encrypt {name} -n {namespace}");
-                report
-                    .missing_secrets
-                    .push(MissingSecret { command, origin });
-                if exists(&marker) {
-                    self.kept.push(marker);
-                    return Ok(());
-                }
-                (marker, placeholder)
-            }
-        };
-        self.writes.push(OutputFile {
-            path,
-            bytes: text.into_bytes(),
-            is_executable: false,
-        });
-        Ok(())
-    }
-
-    fn refuse_conflicts(&self, top: &Path, inputs: &[PathBuf], force: bool) -> Result<()> {
-        for file in &self.writes {
-            let path = top.join(&file.path);
-            if inputs.contains(&path) {
-                bail!(
-                    Failure::usage(format!(
-                        "{} is an input file; nothing was written",
-                        path.display()
-                    ))
-                    .with_hint("choose another --out")
+        for file in granted {
+            if flags.grant {
+                changes.writes.push(file);
+            } else if !top.join(&file.path).exists() {
+                report.add(
+                    Level::Action,
+                    &file.path,
+                    "to write these grants, import again with --grant".to_owned(),
                 );
             }
-            if let Some(link) = path.ancestors().find(|it| it.is_symlink()) {
-                bail!(Failure::usage(format!(
-                    "{} is a symbolic link",
-                    link.display()
-                )));
+        }
+        let has_overlay = top.join(&layout.out).join(vendor::OVERLAY).exists();
+        if let Some(lock) = &self.lock {
+            lock.update(self.input.clone(), layout, flags.force, &mut changes)?;
+        }
+        changes.refuse_conflicts(top, &conversion.inputs, flags.force)?;
+        changes.write(top)?;
+        report.files = changes.writes.into_iter().map(|it| it.path).collect();
+        (report.removed, report.kept, report.pending) =
+            (changes.removals, changes.kept, conversion.pending);
+        // The user's patches may name files anywhere in the repository, so a copy would not do.
+        if has_overlay && self.lock.is_some() {
+            changes::validate(top, &layout.out, report)?;
+        }
+        Ok(())
+    }
+}
+
+impl Import {
+    /// The import of `init --from` into the repository at `top`.
+    pub(super) fn for_init(paths: &[PathBuf], top: &Path, flags: &Flags) -> Self {
+        let first = paths.first().cloned().unwrap_or_default();
+        let mut project = first.canonicalize().unwrap_or(first);
+        if project.is_file() && !helm::is_chart(&project) {
+            project.pop();
+        }
+        let out = top.join("kelson").join(name_for(&project));
+        Self {
+            paths: paths.to_vec(),
+            out,
+            from: None,
+            vendor: true,
+            build: true,
+            flags: flags.clone(),
+        }
+    }
+
+    /// Imports. With `creates_key`, the repository gets a development key if it needs one.
+    pub(super) fn execute(&self, creates_key: bool, context: &Context) -> Result<(Report, Layout)> {
+        let layout = Layout::for_output(&self.out)?;
+        let lock = Lock::read(&layout)?.or_else(|| self.vendor.then(Lock::default));
+        let given = Input {
+            paths: self.paths.clone(),
+            format: self.from,
+            namespace: context.common.namespace.as_ref().map(ToString::to_string),
+            build: self.build,
+            ..self.flags.input.clone()
+        };
+        let input = given.or(lock.as_ref().map(|it| it.input.clone()).unwrap_or_default());
+        if input.paths.is_empty() {
+            bail!(
+                Failure::usage(format!(
+                    "{} has no vendored import to repeat",
+                    self.out.display()
+                ))
+                .with_hint("name the files, directory or chart to import")
+            );
+        }
+        if lock.is_some() && !input.set.is_empty() {
+            bail!(
+                Failure::usage("a vendored import cannot record --set, which may hold a password")
+                    .with_hint("put the values in a file, and pass it with --values")
+            );
+        }
+        let importer = Importer {
+            flags: &self.flags,
+            layout: &layout,
+            input,
+            lock,
+            creates_key,
+        };
+        let mut report = Report {
+            api_version: "kelson/v1",
+            kind: "Import",
+            ..Report::default()
+        };
+        let options = importer.options(&mut report)?;
+        if report.findings.is_empty() {
+            let mut conversion = importer.convert(options)?;
+            report.findings.append(&mut conversion.findings);
+            if !conversion.files.is_empty() {
+                importer.write(conversion, &mut report)?;
+                report.findings.sort();
             }
-            let is_same = || {
-                files::read_bounded(&path, file.bytes.len() as u64).is_ok_and(|it| it == file.bytes)
-            };
-            if path.is_dir() || (!force && path.exists() && !is_same()) {
-                bail!(exists_already(&path));
-            }
         }
-        Ok(())
+        Ok((report, layout))
     }
-
-    fn write(&self, top: &Path) -> Result<()> {
-        for file in &self.writes {
-            let path = top.join(&file.path);
-            let mode = Permissions::from_mode(if file.is_executable { 0o755 } else { 0o644 });
-            fs::create_dir_all(path.parent().unwrap_or(top))
-                .and_then(|()| fs::write(&path, &file.bytes))
-                .and_then(|()| fs::set_permissions(&path, mode))
-                .with_context(|| format!("cannot write {}", path.display()))?;
-        }
-        Ok(())
-    }
-
-    /// Validates a copy, so that invalid manifests never reach the repository.
-    fn validate(&self, layout: &Layout, report: &mut Report) -> Result<()> {
-        let copy = tempfile::tempdir()?;
-        self.write(copy.path())?;
-        for kept in &self.kept {
-            let path = copy.path().join(kept);
-            fs::create_dir_all(path.parent().unwrap_or(copy.path()))?;
-            fs::copy(layout.top.join(kept), path)?;
-        }
-        let directory = layout.out.to_str().filter(|it| !it.is_empty());
-        let (found, _) = open_checker()?.check_all(&WorkTree::open(copy.path(), directory)?)?;
-        (report.valid, report.errors, report.warnings) =
-            (found.valid, found.errors, found.warnings);
-        Ok(())
-    }
-}
-
-fn exists_already(path: &Path) -> Failure {
-    Failure::usage(format!(
-        "{} already exists; nothing was written",
-        path.display()
-    ))
-    .with_hint("choose another --out or namespace, or pass --force to overwrite files")
-}
-
-fn namespace_of(text: &str) -> Result<Namespace, Failure> {
-    text.parse()
-        .map_err(|_| Failure::usage(format!("{text} is not a valid namespace")))
-}
-
-fn options(arguments: &Import, layout: &Layout, context: &Context) -> Result<Options> {
-    let mut stdin = Vec::new();
-    if arguments.paths.iter().any(|it| it.as_os_str() == "-") {
-        std::io::stdin()
-            .take(MAX_FILE_BYTES + 1)
-            .read_to_end(&mut stdin)?;
-    }
-    let environment = std::env::vars_os()
-        .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
-    Ok(Options {
-        paths: arguments.paths.clone(),
-        stdin,
-        format: arguments.from.map(|it| match it {
-            Source::Compose => Format::Compose,
-            Source::Kubernetes => Format::Kubernetes,
-            Source::Marathon => Format::Marathon,
-            Source::Chronos => Format::Chronos,
-        }),
-        namespace: context.common.namespace.as_ref().map(ToString::to_string),
-        registry: arguments.registry.clone(),
-        profiles: arguments.profile.clone(),
-        environment: environment.collect(),
-        directory: layout.out.display().to_string(),
-        output: layout.top.join(&layout.out),
-    })
 }
 
 pub(crate) fn run(arguments: &Import, context: &Context) -> Result<Exit> {
-    let layout = Layout::for_output(&arguments.out)?;
-    let Conversion {
-        files,
-        secrets,
-        findings,
-        inputs,
-    } = convert(&options(arguments, &layout, context)?);
-    let mut report = Report {
-        api_version: "kelson/v1",
-        kind: "Import",
-        findings,
-        ..Report::default()
-    };
-    if !files.is_empty() {
-        let mut changes = Changes::default();
-        for file in files {
-            let path = layout.out.join(&file.path).display().to_string();
-            changes.is_repeated |=
-                !file.path.starts_with("files/") && layout.top.join(&path).exists();
-            changes.writes.push(OutputFile { path, ..file });
-        }
-        for secret in secrets {
-            changes.add_secret(secret, &layout, arguments.force, &mut report)?;
-        }
-        report.findings.sort();
-        changes.refuse_conflicts(&layout.top, &inputs, arguments.force)?;
-        changes.validate(&layout, &mut report)?;
-        if report.valid {
-            changes.write(&layout.top)?;
-            for marker in &changes.removals {
-                fs::remove_file(layout.top.join(marker))?;
-            }
-            report.files = changes.writes.into_iter().map(|it| it.path).collect();
-        } else {
-            report.missing_secrets.clear();
-        }
-    }
+    let (report, layout) = arguments.execute(false, context)?;
     print(context.format(), &report, |_| {
         render(&report, &layout, context.palette())
     })?;
@@ -371,60 +447,4 @@ pub(crate) fn run(arguments: &Import, context: &Context) -> Result<Exit> {
     } else {
         Exit::CheckFailed
     })
-}
-
-fn render(report: &Report, layout: &Layout, palette: Palette) -> String {
-    let mut text = String::new();
-    let headings = [
-        (Level::Note, "Inferred or changed"),
-        (Level::Unconverted, "Not converted"),
-        (Level::Action, "Before you deploy"),
-        (Level::Error, "Errors"),
-    ];
-    for (level, heading) in headings {
-        let lines = report
-            .findings
-            .iter()
-            .filter(|it| it.level == level)
-            .map(|it| {
-                let place = if it.line == 0 {
-                    it.file.clone()
-                } else {
-                    format!("{}:{}", it.file, it.line)
-                };
-                let parts = [&place, &it.field, &it.message].map(String::as_str);
-                sanitize(&Vec::from_iter(parts.into_iter().filter(|it| !it.is_empty())).join(": "))
-            });
-        let lines = Vec::from_iter(lines);
-        if !lines.is_empty() {
-            let _ = writeln!(text, "{heading}:\n  {}\n", lines.join("\n  "));
-        }
-    }
-    if !report.missing_secrets.is_empty() {
-        let home = layout
-            .top
-            .join(layout.secrets.parent().unwrap_or(Path::new("")));
-        let _ = writeln!(
-            text,
-            "Secrets without a value; their tasks cannot start until you run, in {}:",
-            home.display()
-        );
-        for it in &report.missing_secrets {
-            let _ = writeln!(text, "  {}  # see {}", it.command, sanitize(&it.origin));
-        }
-        if report.needs_recipients {
-            text.push_str("Or, for the values that the input contains, run `kelson secret keys --public >> secrets/recipients` there and import again.\n");
-        }
-        text.push('\n');
-    }
-    for it in report.errors.iter().chain(&report.warnings) {
-        let _ = writeln!(text, "{}", render_diagnostic(it, palette));
-    }
-    if report.valid {
-        let files = pluralize(report.files.len() as u64, "file");
-        let _ = writeln!(text, "valid: wrote {files} in {}", layout.top.display());
-    } else {
-        text.push_str("nothing was written; correct the input and import again\n");
-    }
-    text
 }

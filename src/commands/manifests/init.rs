@@ -1,4 +1,4 @@
-//! `kelson init`: creates a repository with an example Service.
+//! `kelson init`: creates a repository with an example Service or an imported application.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
@@ -7,7 +7,9 @@ use anyhow::{Context as _, Result, bail};
 use clap::Args;
 use kelson_model::view::InitResult;
 use kelson_reconciler_core::manifest::editor_schema;
+use serde::Serialize;
 
+use super::import::{Flags, Import, Report, render};
 use super::local::open_checker;
 use super::schema::pretty;
 use crate::context::Context;
@@ -20,6 +22,18 @@ pub(crate) struct Init {
     /// Target directory, created if missing
     #[arg(value_name = "FOLDER", default_value = ".")]
     folder: PathBuf,
+    /// Import and commit this Compose project, chart or other input of `kelson import`; repeatable
+    #[arg(long, value_name = "PATH")]
+    from: Vec<PathBuf>,
+    #[command(flatten, next_help_heading = "With --from")]
+    flags: Flags,
+}
+
+#[derive(Serialize)]
+struct Imported<'a> {
+    #[serde(flatten)]
+    result: InitResult,
+    import: &'a Report,
 }
 
 /// The first line of a manifest that tells an editor where its schema is.
@@ -78,6 +92,9 @@ pub(crate) fn run(arguments: &Init, context: &Context) -> Result<Exit> {
     let directory = &arguments.folder;
     std::fs::create_dir_all(directory)
         .with_context(|| format!("cannot create {}", directory.display()))?;
+    if !arguments.from.is_empty() {
+        return import(arguments, context);
+    }
     let is_new = !git(directory, &["rev-parse", "--git-dir"])?
         .status
         .success();
@@ -93,7 +110,7 @@ pub(crate) fn run(arguments: &Init, context: &Context) -> Result<Exit> {
         if is_written { &mut written } else { &mut left }.push(path);
     }
     if is_new {
-        commit(&top, &written)?;
+        commit(&top, &written, "A first service")?;
     }
     let owned = |paths: &[&str]| paths.iter().map(|&path| path.to_owned()).collect();
     let answer = InitResult {
@@ -119,6 +136,80 @@ pub(crate) fn run(arguments: &Init, context: &Context) -> Result<Exit> {
         "review and commit the new files, then run `kelson dev`"
     });
     Ok(Exit::Success)
+}
+
+/// Imports into the repository that tracks the directory, or else into a new one.
+fn import(arguments: &Init, context: &Context) -> Result<Exit> {
+    let directory = arguments.folder.canonicalize()?;
+    let is_new =
+        !directory.join(".git").exists() && git(&directory, &["ls-files"])?.stdout.is_empty();
+    let top = if is_new {
+        init_repository(&directory)?;
+        exclude_existing(&directory)?;
+        directory
+    } else {
+        git_checked(&directory, &["rev-parse", "--show-toplevel"])?
+            .trim_end()
+            .into()
+    };
+    let imported = Import::for_init(&arguments.from, &top, &arguments.flags).execute(true, context);
+    if is_new && imported.as_ref().is_ok_and(|it| it.0.files.is_empty()) {
+        std::fs::remove_dir_all(top.join(".git"))?;
+    }
+    let (report, layout) = imported?;
+    if report.valid {
+        let paths = report
+            .files
+            .iter()
+            .chain(&report.kept)
+            .chain(&report.removed);
+        let mut paths = Vec::from_iter(paths.map(String::as_str));
+        let is_tracked =
+            |path| git(&top, &["ls-files", "--", path]).is_ok_and(|it| !it.stdout.is_empty());
+        paths.retain(|&it| top.join(it).exists() || is_tracked(it));
+        commit(&top, &paths, &format!("Import {}", layout.out.display()))?;
+    }
+    let result = InitResult {
+        repository: top.clone(),
+        created: is_new && !report.files.is_empty(),
+        written: report.files.clone(),
+        left: report.kept.clone(),
+        committed: report.valid,
+    };
+    let answer = Imported {
+        result,
+        import: &report,
+    };
+    print(context.format(), &answer, |_| {
+        render(&report, &layout, context.palette())
+    })?;
+    if !report.valid {
+        return Ok(Exit::CheckFailed);
+    }
+    eprint_line(&format!(
+        "committed; run `kelson dev` in {} to start it",
+        top.display()
+    ));
+    Ok(Exit::Success)
+}
+
+/// Keeps a later `git add .` from committing the project's plain passwords and data.
+fn exclude_existing(top: &Path) -> Result<()> {
+    let mut patterns = String::new();
+    for directory in ["", "secrets/"] {
+        for entry in std::fs::read_dir(top.join(directory)).into_iter().flatten() {
+            let name = format!("{directory}{}", entry?.file_name().display());
+            if ![".git", "kelson", "secrets"].contains(&name.as_str()) {
+                patterns += &format!("/{}\n", name.replace(['[', '*', '\\', '\n'], "?"));
+            }
+        }
+    }
+    if !patterns.is_empty() {
+        std::fs::create_dir_all(top.join(".git/info"))?;
+        std::fs::write(top.join(".git/info/exclude"), patterns)?;
+        eprint_line("the project's own files may hold passwords, so .git/info/exclude lists them");
+    }
+    Ok(())
 }
 
 /// Initializes a git repository in a directory.
@@ -167,10 +258,18 @@ fn write_new(top: &Path, path: &str, content: &str) -> Result<bool> {
     Ok(true)
 }
 
-fn commit(top: &Path, paths: &[&str]) -> Result<()> {
-    let mut add = vec!["add", "--"];
-    add.extend(paths);
-    git_checked(top, &add)?;
+/// Commits these files, even if the project ignores them, and nothing else that is staged.
+fn commit(top: &Path, paths: &[&str], message: &str) -> Result<()> {
+    let with_paths = |command: &[&str]| {
+        git_checked(
+            top,
+            &[&["--literal-pathspecs"], command, &["--"], paths].concat(),
+        )
+    };
+    with_paths(&["add", "--force"])?;
+    if with_paths(&["diff", "--cached", "--name-only"])?.is_empty() {
+        return Ok(());
+    }
     let mut command = Vec::new();
     // The first commit must work even without a configured git identity.
     let has_name = git(top, &["config", "user.email"])?.status.success();
@@ -182,9 +281,8 @@ fn commit(top: &Path, paths: &[&str]) -> Result<()> {
             "user.email=kelson@localhost",
         ]);
     }
-    command.extend(["commit", "-q", "-m", "A first service"]);
-    git_checked(top, &command)?;
-    Ok(())
+    command.extend(["commit", "-q", "-m", message]);
+    with_paths(&command).map(drop)
 }
 
 fn git(directory: &Path, arguments: &[&str]) -> Result<Output> {

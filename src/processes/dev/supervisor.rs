@@ -10,6 +10,7 @@ use anyhow::{Context as _, Result};
 use clap::Args;
 use kelson_agent_proxy::Settings;
 use kelson_api_client::{Address, Client};
+use kelson_images::Mirror;
 use kelson_model::agent::{AgentState, PortRange, ProxyReport};
 use kelson_model::framework::Ceiling;
 use kelson_model::quantity::{Bytes, MilliCpus, Millis};
@@ -27,6 +28,7 @@ use super::event_printer::{forward_kernel_messages, run_event_printer};
 use super::port::ensure_free;
 use super::reporter::Reporter;
 use crate::context::Context;
+use crate::dev_assets::DevAssets;
 use crate::dev_directory::Ready;
 use crate::exit::{Exit, Failure};
 use crate::output::{Tint, now, sanitize_lines};
@@ -123,7 +125,7 @@ pub(crate) struct Dev {
     pub(crate) yes: bool,
 }
 
-pub(crate) async fn run(arguments: Dev, context: &Context) -> Result<Exit> {
+pub(crate) async fn run(mut arguments: Dev, context: &Context) -> Result<Exit> {
     let reporter = Arc::new(Reporter::new(context.format())?);
     let mut signals = ShutdownSignals::watch(false)?;
     let since = now();
@@ -141,6 +143,13 @@ pub(crate) async fn run(arguments: Dev, context: &Context) -> Result<Exit> {
     };
     let directory = DataDirectory::acquire(arguments.data_dir.as_deref(), &repository, reset)?;
     ensure_free(&arguments.listen, directory.path())?;
+    let assets = DevAssets::of(&repository);
+    assets.install_key(&directory.path().join("kernel"))?;
+    let builds = Mirror::of_local_builds(&assets.images());
+    arguments
+        .registries
+        .mirrors
+        .extend(builds.map(|it| it.to_string()));
     report_source(&reporter, &source, &repository);
     let mut cluster = DevCluster::new(&arguments, &directory, &source, Arc::clone(&reporter))?;
     let mut reporting: JoinSet<()> = JoinSet::new();

@@ -35,6 +35,8 @@ pub fn unprivileged_dev(has_subordinate_ids: bool) -> Result<PathBuf> {
         if [ -O "$HOME" ]; then
             rm "$KELSON_TESTKIT/kernel/components"
             printf '[safe]\ndirectory = *\n' > "$HOME/.gitconfig"
+            key="$2/.git/kelson"
+            if [ -L "$key" ]; then mv "$(readlink "$key")" "$HOME/assets"; ln -sfn "$HOME/assets" "$key"; fi
             chmod -R a+rX "$2"; chmod a+x "$2/.."; chown -R 4321:4321 "$HOME"
         fi
         exec setpriv --reuid 4321 --regid 4321 --clear-groups {kelson:?} "$@""#
