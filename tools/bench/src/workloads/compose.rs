@@ -31,6 +31,11 @@ const PRIVATE_STATE: &str = "mount -t tmpfs none /run; mount -t tmpfs none /dev/
     mkdir -p storage /var/lib/containers; mount --bind storage /var/lib/containers
     cp -a /etc/containers settings; mount --bind settings /etc/containers";
 
+/// podman's default limits exceed what some hosts allow.
+const SETTINGS: &str = "[containers]
+http_proxy = false
+default_ulimits = ['nofile=1024:1024', 'nproc=1024:1024']";
+
 pub(super) fn main() -> Result<()> {
     let (options, [runs]) = Options::with_sizes([("runs", 7, 2)])?;
     containers::tool("podman-compose")
@@ -52,6 +57,7 @@ pub(super) fn main() -> Result<()> {
     run(command("sh")
         .args(["-ec", PRIVATE_STATE])
         .current_dir(folder))?;
+    fs::write(folder.join("settings/containers.conf"), SETTINGS)?;
     run(command("podman").args(["pull", "--tls-verify=false", &image]))?;
     fs::create_dir(folder.join("images"))?;
 
