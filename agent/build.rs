@@ -1,8 +1,8 @@
-//! Builds the shim binary, optimized in every profile, for `src/shim_binary.rs` to embed.
+//! Builds the shim and the init of containers, optimized in every profile, for the agent to embed.
 
 use std::env;
 use std::error::Error;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// What the shim is built from, relative to this package.
@@ -53,5 +53,39 @@ fn main() -> Result<(), Box<dyn Error>> {
         inner.join(triple).join("guest/kelson-shim"),
         out.join("kelson-shim"),
     )?;
-    Ok(())
+    build_init(&out.join("kelson-init"), &triple)
+}
+
+/// It is not a Cargo package, because it links only with these options. The file is empty on an
+/// architecture that it does not support.
+fn build_init(file: &Path, triple: &str) -> Result<(), Box<dyn Error>> {
+    println!("cargo::rerun-if-changed=init");
+    if !["x86_64", "aarch64"].contains(&&*env::var("CARGO_CFG_TARGET_ARCH")?) {
+        return Ok(std::fs::write(file, [])?);
+    }
+    let mut rustc = Command::new(env::var("RUSTC")?);
+    rustc.args([
+        "init/main.rs",
+        "--edition=2024",
+        "-Dwarnings",
+        "--target",
+        triple,
+    ]);
+    rustc.args([
+        "-Copt-level=2",
+        "-Cpanic=abort",
+        "-Cstrip=symbols",
+        "-Crelocation-model=static",
+    ]);
+    rustc.arg("-Clink-args=-nostdlib -static");
+    rustc.args(
+        triple
+            .ends_with("musl")
+            .then_some("-Clink-self-contained=no"),
+    );
+    rustc.args(env::var("RUSTC_LINKER").map(|it| format!("-Clinker={it}")));
+    match rustc.arg("-o").arg(file).status()?.success() {
+        true => Ok(()),
+        false => Err("cannot build the init of containers".into()),
+    }
 }

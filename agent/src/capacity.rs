@@ -68,7 +68,7 @@ fn without_reserve(total: u64, max_reserve: u64) -> Bytes {
 }
 
 /// The node's memory, capped by the limits of the agent's cgroup and its ancestors.
-fn usable_memory() -> u64 {
+pub(crate) fn usable_memory() -> u64 {
     let text = fs::read_to_string("/proc/meminfo").unwrap_or_default();
     let total = parse_total(&text).unwrap_or(1 << 30);
     memory_limits().into_iter().fold(total, u64::min)

@@ -27,8 +27,8 @@ pub(crate) fn migrate(
     if !isolation.is_outside_task_unit(&spec.launch.groups) {
         return Ok(());
     }
-    let (task, resources) = (spec.order.task, &spec.order.template.resources);
-    let mut groups = isolation.create(task, resources.cpus, resources.memory)?;
+    let task = spec.order.task;
+    let mut groups = isolation.create(task, &spec.order.template)?;
     groups.bindings.clone_from(&spec.launch.groups.bindings);
     spec.launch.groups.move_into(&groups)?;
     let old = std::mem::replace(&mut spec.launch.groups, groups);

@@ -10,7 +10,6 @@ use kelson_agent_core::{
 };
 use kelson_dependencies::{Lockfile, MAX_LOCKFILE_BYTES};
 use kelson_images::{CachedArtifact, Image, Pull};
-use kelson_model::interpolation::{InterpolationToken, tokenize};
 use kelson_model::template::Artifact;
 use kelson_shim::SecretBundle;
 
@@ -211,6 +210,7 @@ impl Launcher {
                 .as_ref()
                 .map(|it| it.as_ref().map(|it| it.expose()).unwrap_or_default()),
             holder: Some(&holder),
+            needs_healthcheck: step.name.is_none() && order.template.checks().any(|it| it.image),
         };
         let progress = |progress| report(format!("pulling {image}: {progress}"));
         let pulled = self.images.pull(pull, &progress).await;
@@ -242,8 +242,20 @@ impl Launcher {
             let text = value.as_text().ok_or_else(no_text)?.to_owned();
             secrets.environment.insert(variable.clone(), text);
         }
+        plan.compose(&mut secrets.environment)
+            .map_err(|error| error.to_string())?;
         let mut environment = plan.environment.clone();
         environment.extend(secrets.environment.clone());
+        let of_checks = order
+            .template
+            .exec_arguments()
+            .filter(|_| plan.name.is_none());
+        for text in plan.run.args.iter().chain(of_checks) {
+            if let Some(placeholder) = StepPlan::placeholder(&plan.run, text) {
+                let value = interpolate(text, &environment).map_err(|error| error.to_string())?;
+                secrets.arguments.insert(placeholder, value);
+            }
+        }
         for file in &plan.files {
             if secrets.files.contains_key(&file.path) {
                 continue;
@@ -266,8 +278,7 @@ impl Launcher {
             if file.is_template {
                 let text = content.text().map_err(|error| describe(&error))?;
                 let done = interpolate(&text, &environment).map_err(|error| describe(&error))?;
-                let is_secret = |it| matches!(it, Ok(InterpolationToken::Name(it)) if plan.secrets.contains_key(it));
-                if tokenize(&text).any(is_secret) {
+                if plan.run.expands_secret(&text) {
                     secrets.add_file(path, done.into_bytes())?;
                     continue;
                 }

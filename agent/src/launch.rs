@@ -31,7 +31,7 @@ use crate::dependencies::Dependencies;
 use crate::driver::{Drivers, Preparation, remove_tree};
 use crate::fetch::Fetched;
 use crate::identity::DirectoryLock;
-use crate::isolation::{Isolation, TaskCgroups};
+use crate::isolation::{Isolation, TaskCgroups, burst_oom_score};
 use crate::kill::TaskProcesses;
 use crate::layout::Layout;
 use crate::log_retention::RetainedLogs;
@@ -175,7 +175,7 @@ impl Launcher {
         self.cooldowns.check(&order)?;
         let _permit = self.start_permits.acquire().await;
         self.blocking(move |this| {
-            let groups = this.isolation.create(order.task, plan.cpus, plan.memory);
+            let groups = this.isolation.create(order.task, &order.template);
             let mut groups = groups.map_err(|error| format!("its cgroups: {error}"))?;
             let written = this.write_spec(
                 &order,
@@ -242,6 +242,7 @@ impl Launcher {
                 supervision: shim_binary::supervision(order),
                 kelson: Some(shim_binary::agent_binary()),
                 resolver: prepared.resolver,
+                oom_score: burst_oom_score(&order.template),
                 namespaces: prepared.namespaces,
                 awaits_publishing: prepared.network.is_some() && !order.ports.is_empty(),
             },

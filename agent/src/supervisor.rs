@@ -14,6 +14,7 @@ mod duplicates;
 mod effects;
 mod eviction;
 mod groups;
+mod hooks;
 mod restarts;
 mod volumes;
 
@@ -27,6 +28,7 @@ use kelson_agent_core::{
 };
 use kelson_model::id::TaskId;
 use kelson_model::task::TaskState;
+use kelson_model::task_security::RUNS_AS_ROOT;
 use kelson_model::template::SandboxLevel;
 use kelson_model::volume::VolumeLabel;
 use kelson_proto::v1::{self, AgentMessage, agent_message};
@@ -38,6 +40,7 @@ pub(crate) use self::eviction::LiveTask;
 use crate::clock;
 use crate::config::ShutdownMode;
 use crate::drift::{DriftObservation, DriftTracker};
+use crate::driver::TaskAccess;
 use crate::health::Prober;
 use crate::isolation::TaskCgroups;
 use crate::launch::{Launcher, prepare_failure};
@@ -127,6 +130,7 @@ pub(crate) struct Supervisor {
     /// Operations in flight for a task, aborted when it terminates.
     probes: BTreeMap<(TaskId, CheckKind), AbortHandle>,
     kills: BTreeMap<TaskId, AbortHandle>,
+    hooks: BTreeMap<TaskId, AbortHandle>,
     drains: BTreeMap<TaskId, AbortHandle>,
     links: tokio::sync::watch::Receiver<Option<crate::proxy::Link>>,
     session: Option<mpsc::Sender<AgentMessage>>,
@@ -170,6 +174,7 @@ impl Supervisor {
             prober: Arc::new(prober),
             probes: BTreeMap::new(),
             kills: BTreeMap::new(),
+            hooks: BTreeMap::new(),
             drains: BTreeMap::new(),
             links,
             session: None,
@@ -194,7 +199,9 @@ impl Supervisor {
             &self.path,
             socket.as_ref().and_then(|socket| socket.to_str()),
         );
-        planned.map(Arc::new).map_err(|error| error.to_string())
+        planned
+            .map(|it| self.with_image_checks(order, it))
+            .map_err(|error| error.to_string())
     }
 
     fn program_baseline(
@@ -220,6 +227,8 @@ impl Supervisor {
             readiness: plan
                 .and_then(|plan| plan.readiness.as_ref())
                 .map(|probe| probe.timing),
+            has_post_start: order.template.run.post_start.is_some(),
+            has_pre_stop: order.template.stop.pre_stop.is_some(),
             isolation: self.unenforced_limits(order),
         }
     }
@@ -227,10 +236,14 @@ impl Supervisor {
     /// Describes the limits of this order that the agent does not enforce.
     fn unenforced_limits(&self, order: &TaskOrder) -> String {
         let disk = (order.template.resources.disk.0 > 0).then_some("disk: none");
+        let is_root = || {
+            TaskAccess::open(&self.launcher.layout, order.task).is_ok_and(|it| it.starts_as_root())
+        };
         let parts = [
             Some(self.isolation.as_str()).filter(|line| !line.is_empty()),
             disk,
             self.launcher.drivers.for_order(order).unenforced(),
+            (order.forbids_root && is_root()).then_some(RUNS_AS_ROOT),
         ];
         parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
     }
@@ -513,6 +526,11 @@ impl Supervisor {
     }
 
     fn handle_input(&mut self, task: TaskId, input: Input) {
+        if input == Input::Prepared {
+            self.apply_image_checks(task);
+        } else if matches!(input, Input::Started { .. }) {
+            self.refresh_isolation(task);
+        }
         let now = clock::now();
         let Some(entry) = self.tasks.get_mut(&task) else {
             return;

@@ -7,6 +7,7 @@ mod adoption;
 mod blobs;
 mod broken_shim;
 mod conformance;
+mod container_options;
 mod containers;
 mod crashes;
 mod dependencies;

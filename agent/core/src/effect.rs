@@ -1,5 +1,6 @@
 //! The inputs and effects of the task state machine.
 
+use kelson_model::quantity::Millis;
 use kelson_model::restart::RestartPolicy;
 use kelson_model::task::ExitCause;
 use kelson_model::time::WallTime;
@@ -16,6 +17,15 @@ pub enum CheckKind {
     Health,
     /// Whether it may take traffic.
     Readiness,
+}
+
+/// Selects one of a task's hooks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum HookKind {
+    /// After the start.
+    PostStart,
+    /// Before the stop signal.
+    PreStop,
 }
 
 /// How a program exited, as recorded by its shim.
@@ -89,6 +99,10 @@ pub enum Input {
         /// The probe's result.
         result: Result<(), String>,
     },
+    /// A hook ended, with this result.
+    HookEnded(HookKind, Result<(), String>),
+    /// The note on what is not enforced for it has changed.
+    Isolation(String),
     /// A status message for a waiting or running task, shown unless a check reports a failure.
     StatusMessage(String),
     /// A lasting message for while it runs, shown when there is no other.
@@ -136,6 +150,8 @@ pub enum Effect {
     Signal(i32),
     /// Kill all of the task's processes, both through the shim and directly.
     KillAll,
+    /// Run a hook for at most this long; answer `HookEnded`. Another hook or the exit cancels it.
+    RunHook(HookKind, Millis),
     /// Probe; answer Probed.
     Probe(CheckKind),
     /// Report the status to the kernel.
@@ -157,6 +173,12 @@ pub struct TaskCheckpoint {
     /// The stop in progress, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stop: Option<StopCheckpoint>,
+    /// Whether its post-start hook has succeeded.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_post_start_done: bool,
+    /// Whether the stop signal is waiting for its pre-stop hook.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_in_pre_stop: bool,
 }
 
 /// A stop in progress, saved so that the task is signalled once even if the agent restarts.

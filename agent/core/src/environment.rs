@@ -4,8 +4,16 @@ use std::collections::BTreeMap;
 
 use kelson_model::agent::Devices;
 use kelson_model::id::TaskId;
-use kelson_model::interpolation::{InterpolationToken, StrayDollar, tokenize};
+use kelson_model::interpolation::{InterpolationToken, StrayDollar, split_filter, tokenize};
 use kelson_model::resources::GPUS;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+
+/// All but the unreserved characters of RFC 3986, so that a value fits any part of a URL.
+pub(crate) const URL_ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'-')
+    .remove(b'.')
+    .remove(b'_')
+    .remove(b'~');
 
 /// Maximum length of an interpolated string, in bytes.
 pub(crate) const MAX_INTERPOLATED: usize = 4 << 20;
@@ -127,9 +135,15 @@ pub fn interpolate(text: &str, environment: &Environment) -> Result<String, Inte
         match piece {
             Ok(InterpolationToken::Text(text)) => out.push_str(text),
             Ok(InterpolationToken::Dollar) => out.push('$'),
-            Ok(InterpolationToken::Name(name)) => {
-                let value = environment.get(name);
-                out.push_str(value.ok_or_else(|| unknown(name, environment))?);
+            Ok(InterpolationToken::Name(reference)) => {
+                let (name, is_encoded) = split_filter(reference);
+                let value = environment
+                    .get(name)
+                    .ok_or_else(|| unknown(name, environment))?;
+                match is_encoded {
+                    true => out.extend(utf8_percent_encode(value, URL_ESCAPED)),
+                    false => out.push_str(value),
+                }
             }
             Err(StrayDollar::Unclosed) => return Err(InterpolateError::Unclosed(excerpt())),
             Err(StrayDollar::Alone) => return Err(InterpolateError::Dollar(excerpt())),

@@ -165,7 +165,7 @@ impl ProbeSchedule {
                 }
             }
             Err(reason) => {
-                self.last_failure = reason.chars().take(200).collect();
+                self.last_failure = reason.chars().take(300).collect();
                 let in_grace = !self.succeeded && now < self.started.after(self.timing.grace);
                 if !in_grace {
                     self.failures = self.failures.saturating_add(1);

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use kelson_model::agent::Devices;
 use kelson_model::id::{Digest, TaskId};
 use kelson_model::priority::Priority;
-use kelson_model::quantity::{Bytes, MilliCpus};
+use kelson_model::quantity::Millis;
 use kelson_model::restart::RestartPolicy;
-use kelson_model::template::{Check, CommandCheck, Scheme, TaskTemplate};
+use kelson_model::template::{Check, CommandCheck, Scheme, TaskHook, TaskTemplate};
 use kelson_model::volume::{VOLUME, VolumeLabel};
 use serde::{Deserialize, Serialize};
 
@@ -122,10 +122,10 @@ pub struct LaunchPlan {
     pub volumes: Vec<PlannedVolume>,
     /// The signal that asks it to stop.
     pub stop_signal: i32,
-    /// Its CPU share.
-    pub cpus: MilliCpus,
-    /// The hard limit of its memory.
-    pub memory: Bytes,
+    /// The post-start hook.
+    pub post_start: Option<HookAction>,
+    /// The pre-stop hook.
+    pub pre_stop: Option<HookAction>,
     /// The health check.
     pub health: Option<Probe>,
     /// The readiness check. Without one, readiness follows health.
@@ -177,6 +177,15 @@ pub struct Probe {
     pub kind: ProbeKind,
     /// Its interval, timeout and thresholds.
     pub timing: ProbeTiming,
+}
+
+/// What a hook does.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum HookAction {
+    /// Runs a command or sends a request, once.
+    Probe(ProbeKind),
+    /// Waits.
+    Sleep(Millis),
 }
 
 /// What a probe does.
@@ -259,8 +268,12 @@ impl TaskOrder {
         Ok(LaunchPlan {
             volumes: self.plan_volumes(init.iter().chain([&main]).flat_map(|it| &it.files))?,
             stop_signal: parse_signal(&self.template.stop.signal)?,
-            cpus: self.template.resources.cpus,
-            memory: self.template.resources.memory,
+            post_start: self.hook(
+                "postStart",
+                self.template.run.post_start.as_ref(),
+                environment,
+            )?,
+            pre_stop: self.hook("preStop", self.template.stop.pre_stop.as_ref(), environment)?,
             health: self.probe("health", self.template.health.as_ref(), environment)?,
             readiness: self.probe("readiness", self.template.readiness.as_ref(), environment)?,
             main,
@@ -338,13 +351,36 @@ impl TaskOrder {
         Ok(out)
     }
 
+    fn hook(
+        &self,
+        field: &str,
+        hook: Option<&TaskHook>,
+        environment: &Environment,
+    ) -> Result<Option<HookAction>, LaunchError> {
+        if let Some(delay) = hook.and_then(|it| it.sleep) {
+            return Ok(Some(HookAction::Sleep(delay)));
+        }
+        let check = hook.cloned().map(|it| Check {
+            command: it.command.map(|command| CommandCheck {
+                command,
+                args: it.args,
+            }),
+            http: it.http,
+            ..Check::default()
+        });
+        Ok(self
+            .probe(field, check.as_ref(), environment)?
+            .map(|it| HookAction::Probe(it.kind)))
+    }
+
+    /// The image's HEALTHCHECK is unknown here. The agent adds it after the pull.
     fn probe(
         &self,
         field: &str,
         check: Option<&Check>,
         environment: &Environment,
     ) -> Result<Option<Probe>, LaunchError> {
-        let Some(check) = check else {
+        let Some(check) = check.filter(|it| !it.image) else {
             return Ok(None);
         };
         let port = |name: &str| {
@@ -377,7 +413,12 @@ impl TaskOrder {
             },
             (None, None, Some(CommandCheck { command, args }), None) => ProbeKind::Command {
                 program: command.clone(),
-                arguments: arguments(&format!("{field}.command.args"), args, environment)?,
+                arguments: arguments(
+                    &format!("{field}.command.args"),
+                    args,
+                    &self.template.run,
+                    environment,
+                )?,
             },
             _ => {
                 return Err(LaunchError::Check(format!(
@@ -408,6 +449,7 @@ mod tests {
     #![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "tests")]
     use kelson_model::id::VolumeId;
     use kelson_model::object::{Namespace, ObjectKey};
+    use kelson_model::quantity::Bytes;
 
     use super::*;
 

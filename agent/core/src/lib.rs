@@ -16,6 +16,7 @@ mod health_state;
 mod launch;
 mod mailbox;
 pub mod pressure;
+mod redaction;
 mod signal;
 mod step;
 mod task;
@@ -24,16 +25,17 @@ mod update_queue;
 pub use assignment::{Assignments, Batch, Decision, Order};
 pub use boot_time::BootTime;
 pub use container::{CONTAINER_SOCKETS, SOCKET_NAME};
-pub use effect::{CheckKind, Effect, Input, ProcessExit, StopCheckpoint, TaskCheckpoint};
+pub use effect::{CheckKind, Effect, HookKind, Input, ProcessExit, StopCheckpoint, TaskCheckpoint};
 pub use environment::{
     Environment, EnvironmentInputs, InterpolateError, interpolate, port_variable,
 };
 pub use health_state::{ProbeCheckpoint, ProbeSchedule, ProbeTiming};
 pub use launch::{
-    FileContent, LaunchError, LaunchPlan, PlannedFile, PlannedVolume, Probe, ProbeKind, TaskOrder,
-    VolumeOrder,
+    FileContent, HookAction, LaunchError, LaunchPlan, PlannedFile, PlannedVolume, Probe, ProbeKind,
+    TaskOrder, VolumeOrder,
 };
 pub use mailbox::{Mailbox, MessageError, OutgoingMessages};
+pub use redaction::redact;
 pub use signal::{SignalError, parse_image_signal, parse_signal, signal_name};
 pub use step::{PlannedDependency, StepPlan};
 pub use task::{AdoptedTask, RestartState, Task, TaskSettings};

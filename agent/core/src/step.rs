@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use kelson_model::interpolation::names;
 use kelson_model::secret::MAX_SECRETS_PER_TASK;
 use kelson_model::template::{DependencyClient, Run, Variable};
 
@@ -29,6 +30,10 @@ pub struct StepPlan {
     pub environment: Environment,
     /// Secret names by environment variable.
     pub secrets: BTreeMap<String, String>,
+    /// The templates of the variables that are composed with a secret.
+    pub composed: Environment,
+    /// `run.hostname`, expanded.
+    pub hostname: Option<String>,
     /// Its directory, relative to the task's work directory, `.` or names with `/` between them.
     pub directory: String,
     /// The files to write before it starts.
@@ -49,6 +54,28 @@ pub struct PlannedDependency {
 }
 
 impl StepPlan {
+    /// Adds the composed variables to the values of its secret variables.
+    ///
+    /// # Errors
+    /// Names the variable, and never contains a value.
+    pub fn compose(&self, secrets: &mut Environment) -> Result<(), LaunchError> {
+        let mut all = self.environment.clone();
+        secrets.retain(|name, _| !self.composed.contains_key(name));
+        all.extend(secrets.clone());
+        expand_variables(self.composed.clone(), &mut all)?;
+        secrets.extend(
+            all.into_iter()
+                .filter(|it| self.composed.contains_key(&it.0)),
+        );
+        Ok(())
+    }
+
+    /// What stands for an argument that expands a secret, until the shim replaces it. No other
+    /// argument contains a NUL.
+    pub fn placeholder(run: &Run, argument: &str) -> Option<String> {
+        (run.secret_args && run.expands_secret(argument)).then(|| format!("\0{argument}"))
+    }
+
     /// Names the init step in an error message.
     pub fn annotate_error(&self, message: String) -> String {
         in_step(self.name.as_deref(), message)
@@ -114,8 +141,14 @@ impl TaskOrder {
             };
         }
         let mut environment = base.clone();
+        if run.port_variables == Some(false) {
+            environment.retain(|name, _| name != "HOST" && !name.starts_with("PORT"));
+        }
         environment.extend(own);
         environment.retain(|name, _| !secrets.contains_key(name));
+        let (composed, templates) = templates
+            .into_iter()
+            .partition(|(_, text)| names(text).any(|it| secrets.contains_key(it)));
         expand_variables(templates, &mut environment)?;
         if environment.iter().chain(&secrets).any(|(name, value)| {
             name.is_empty() || name.contains(['=', '\0']) || value.contains('\0')
@@ -140,7 +173,13 @@ impl TaskOrder {
             dependencies: self.plan_dependencies(run, &files)?,
             files,
             program: run.command.clone(),
-            arguments: arguments("args", &run.args, &environment)?,
+            arguments: arguments("args", &run.args, run, &environment)?,
+            hostname: run
+                .hostname
+                .as_ref()
+                .map(|it| hostname(it, &environment))
+                .transpose()?,
+            composed,
             directory: self.plan_path(&run.workdir)?,
             environment,
             secrets,
@@ -230,13 +269,31 @@ fn expand_variables(
     Ok(())
 }
 
+fn hostname(text: &str, environment: &Environment) -> Result<String, LaunchError> {
+    let place = "hostname".to_owned();
+    let name = interpolate(text, environment)
+        .map_err(|source| LaunchError::Interpolate { place, source })?;
+    let is_valid = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
+    if !(1..=64).contains(&name.len()) || !name.chars().all(is_valid) {
+        let message =
+            "run.hostname must expand to 1 to 64 letters, digits, hyphens, underscores and dots";
+        return Err(LaunchError::Arguments(message.to_owned()));
+    }
+    Ok(name)
+}
+
 pub(crate) fn arguments(
     place: &str,
     texts: &[String],
+    run: &Run,
     environment: &Environment,
 ) -> Result<Vec<String>, LaunchError> {
     let mut out = Vec::with_capacity(texts.len());
     for (position, text) in texts.iter().enumerate() {
+        if let Some(placeholder) = StepPlan::placeholder(run, text) {
+            out.push(placeholder);
+            continue;
+        }
         let done = interpolate(text, environment).map_err(|source| LaunchError::Interpolate {
             place: format!("{place}[{position}]"),
             source,

@@ -1,6 +1,7 @@
 //! The task state machine, from staging to exit: it takes events and returns effects.
 
 mod exit;
+mod hooks;
 mod report;
 mod restart;
 mod shutdown;
@@ -36,6 +37,10 @@ pub struct TaskSettings {
     pub health: Option<ProbeTiming>,
     /// Without a readiness check, readiness follows health.
     pub readiness: Option<ProbeTiming>,
+    /// Whether it has a post-start hook.
+    pub has_post_start: bool,
+    /// Whether it has a pre-stop hook.
+    pub has_pre_stop: bool,
     /// A human-readable note on what this agent does not enforce.
     pub isolation: String,
 }
@@ -103,6 +108,7 @@ pub struct Task {
     running_since: Option<BootTime>,
     health: Option<ProbeSchedule>,
     readiness: Option<ProbeSchedule>,
+    hooks: hooks::Hooks,
     /// The agent's current status message for the task.
     status_message: String,
     warning: String,
@@ -187,6 +193,9 @@ impl Task {
                 task.stop = Some(stop.reason);
             }
         }
+        task.hooks.is_post_start_done = checkpoint.is_post_start_done;
+        task.hooks.is_in_pre_stop = checkpoint.is_in_pre_stop && task.stop.is_some();
+        task.run_hook(now, &mut effects);
         task.last_checkpoint = task.checkpoint();
         task.emit_status(&mut effects);
         (task, effects)
@@ -286,12 +295,18 @@ impl Task {
             running_since: None,
             health: None,
             readiness: None,
+            hooks: hooks::Hooks::default(),
             status_message: String::new(),
             warning: String::new(),
             last_reported: None,
             last_checkpoint: TaskCheckpoint::default(),
             pending_first_probes: 0,
         }
+    }
+
+    /// Replaces the settings before a start, once its image has supplied the checks.
+    pub fn set_settings(&mut self, settings: TaskSettings) {
+        self.settings = settings;
     }
 
     /// The task's ID.
@@ -393,6 +408,8 @@ impl Task {
             }
             Input::Forget => self.forget(now, &mut effects),
             Input::Probed { which, result } => self.probed(now, which, result),
+            Input::HookEnded(which, result) => self.hook_ended(which, result.err(), &mut effects),
+            Input::Isolation(note) => self.settings.isolation = note,
             Input::StatusMessage(status_message) => self.status_message = status_message,
             Input::Warning(warning) => self.warning = warning,
             Input::Tick => self.tick(now, &mut effects),
@@ -458,6 +475,7 @@ impl Task {
         if let Some(reason) = self.stop.clone() {
             self.stop(now, reason, effects);
         } else {
+            self.run_hook(now, effects);
             self.probe(now, effects);
         }
     }
@@ -562,6 +580,8 @@ impl Task {
         TaskCheckpoint {
             health: self.health.as_ref().map(ProbeSchedule::checkpoint),
             readiness: self.readiness.as_ref().map(ProbeSchedule::checkpoint),
+            is_post_start_done: self.hooks.is_post_start_done,
+            is_in_pre_stop: self.hooks.is_in_pre_stop,
             stop,
         }
     }

@@ -1,6 +1,8 @@
 //! The task machine, from outside.
 #![expect(clippy::unwrap_used, reason = "tests")]
 
+#[path = "task/hooks.rs"]
+mod hooks;
 #[path = "task/restarts.rs"]
 mod restarts;
 

@@ -51,7 +51,7 @@ pub use network::{Network, PortMapping, PortScope, Published, ROOTLESS_MTU};
 pub use node_filter::NodeFilter;
 pub use origin::Origin;
 pub use resolver::{cluster_nsswitch_conf, cluster_resolv_conf, resolv_conf};
-pub use routes::{HostRoute, is_local, uplink_mtu};
+pub use routes::{HostRoute, is_local, local_addresses, uplink_mtu};
 pub use ruleset::{Integrity, Ruleset};
 pub use slirp::{SHARED_SLIRP_OPTION, SLIRP_INTERFACE, kill_slirp, probe_slirp};
 pub use socket_abort::abort_socket;

@@ -65,7 +65,7 @@ pub fn is_local(address: Ipv4Addr) -> bool {
 }
 
 /// Lists the addresses of this host's interfaces.
-pub(crate) fn local_addresses() -> BTreeSet<Ipv4Addr> {
+pub fn local_addresses() -> BTreeSet<Ipv4Addr> {
     let trie = fs::read_to_string("/proc/thread-self/net/fib_trie").unwrap_or_default();
     let leaves = trie
         .split("|-- ")

@@ -38,7 +38,7 @@ pub const CONFIG: &str = "config.json";
 /// The mount point of the root file system in a bundle.
 pub const ROOTFS: &str = "rootfs";
 /// The mount point of the tmpfs in a bundle.
-const RUN: &str = "run";
+pub(crate) const RUN: &str = "run";
 
 /// How to run one container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -228,7 +228,16 @@ impl Container {
                 false => std::os::unix::fs::lchown(path, Some(*user), Some(*group))?,
             }
         }
-        let config = self.config(&secrets.environment)?;
+        crate::container_init::install(&self.bundle)?;
+        let mut config = self.config(&secrets.environment)?;
+        let arguments = config
+            .pointer_mut("/process/args")
+            .and_then(Value::as_array_mut);
+        for argument in arguments.into_iter().flatten() {
+            if let Value::String(argument) = argument {
+                secrets.reveal(argument);
+            }
+        }
         fs::write(self.run_directory().join(CONFIG), config.to_string())
     }
 

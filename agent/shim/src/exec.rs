@@ -1,4 +1,4 @@
-//! Runs a command inside a running task, for a health check or `kelson exec`.
+//! Runs a command inside a running task, for a check, a hook or `kelson exec`.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -7,16 +7,17 @@ use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Command, ExitCode};
 
-use rustix::event::{PollFd, PollFlags, poll};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{
-    Pid, PidfdFlags, Signal, WaitOptions, WaitStatus, getpid, ioctl_tiocsctty, kill_process_group,
-    pidfd_open, set_child_subreaper, setsid, waitpid,
+    Pid, PidfdFlags, Signal, WaitOptions, WaitStatus, getpid, ioctl_tiocsctty, kill_process,
+    kill_process_group, pidfd_open, set_child_subreaper, setsid, waitpid,
 };
 use serde::{Deserialize, Serialize};
 
 use crate::cgroup::TaskCgroups;
 use crate::channel::receive_descriptors;
 use crate::container::Container;
+use crate::container_init::{INIT, written_path};
 use crate::gate::{find_program, raise_oom_score};
 use crate::inheritance::{set_descriptors_cloexec, stop_ignoring};
 use crate::reaper::kill_orphans;
@@ -26,6 +27,24 @@ use crate::spec::{Environment, Program, Spec};
 
 /// Maximum size of an order. The environment may be large.
 const MAX_ORDER_BYTES: u64 = 16 << 20;
+
+/// How long the init of a cancelled check may take to reap its processes.
+const REAP_TIMEOUT: Timespec = Timespec {
+    tv_sec: 5,
+    tv_nsec: 0,
+};
+
+/// Why a command runs, which decides what happens to the processes that it leaves.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ExecPurpose {
+    /// They are killed.
+    #[default]
+    Interactive,
+    /// They are also reaped, which the PID 1 of a container may never do.
+    Check,
+    /// In a container, they keep running if it exits by itself.
+    Hook,
+}
 
 /// What to run, one line of JSON on the standard input.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -55,6 +74,8 @@ pub struct ExecOrder {
     pub has_stdio: bool,
     /// Whether they are a terminal.
     pub is_terminal: bool,
+    /// Why it runs.
+    pub purpose: ExecPurpose,
 }
 
 /// The command's result, one line of JSON on the standard output.
@@ -109,9 +130,18 @@ fn execute() -> Result<Option<WaitStatus>, String> {
     let mut order: ExecOrder = serde_json::from_slice(&line)
         .map_err(|error| format!("cannot read the command to run: {error}"))?;
     if let Some(task) = &order.secrets_of {
-        order
-            .environment
-            .extend(SecretBundle::read(task)?.for_step(order.step).environment);
+        let secrets = SecretBundle::read(task)?.for_step(order.step);
+        order.arguments.iter_mut().for_each(|it| secrets.reveal(it));
+        order.environment.extend(secrets.environment);
+    }
+    let has_init = order.purpose == ExecPurpose::Check
+        && order
+            .container
+            .as_ref()
+            .is_some_and(|it| written_path(&it.bundle).exists());
+    if has_init {
+        let program = std::mem::replace(&mut order.program, INIT.to_owned());
+        order.arguments.splice(..0, ["check".to_owned(), program]);
     }
     let stdio = stdio(order.has_stdio)
         .map_err(|error| format!("cannot set up its standard streams: {error}"))?;
@@ -127,8 +157,20 @@ fn execute() -> Result<Option<WaitStatus>, String> {
         _ => start_process(&order, running, stdio)?,
     };
     let has_exited = wait(child)?;
-    // It is not reaped yet, so its PID and process group ID cannot have been reused.
-    let _ = kill_process_group(child, Signal::KILL);
+    if has_init
+        && !has_exited
+        && let Ok(init) = pidfd_open(child, PidfdFlags::empty())
+    {
+        let _ = kill_process(child, Signal::TERM);
+        let _ = poll(
+            &mut [PollFd::new(&init, PollFlags::IN)],
+            Some(&REAP_TIMEOUT),
+        );
+    }
+    if !has_exited || order.purpose != ExecPurpose::Hook || order.container.is_none() {
+        // It is not reaped yet, so its PID and process group ID cannot have been reused.
+        let _ = kill_process_group(child, Signal::KILL);
+    }
     let status = waitpid(Some(child), WaitOptions::empty()).map_err(|error| error.to_string())?;
     // Processes that left the group are reparented to this one, unless a sandbox's PID 1 inherits
     // them.
@@ -149,7 +191,7 @@ fn stdio(is_given: bool) -> std::io::Result<[OwnedFd; 3]> {
 
 fn start_process(order: &ExecOrder, running: &Program, stdio: [OwnedFd; 3]) -> Result<Pid, String> {
     order.groups.enter()?;
-    raise_oom_score();
+    raise_oom_score(None);
     if let Some(sandbox) = &running.sandbox {
         sandbox
             .join(&stdio)

@@ -74,7 +74,7 @@ fn prepare(step: Option<usize>, shim: &UnixStream) -> Result<(Spec, Program), St
     let secrets = spec.secrets(Path::new("."), step)?;
     program.environment.extend(secrets.environment);
     spec.groups.enter()?;
-    raise_oom_score();
+    raise_oom_score(spec.oom_score);
     if let Some(sandbox) = &program.sandbox {
         let files = spec.secrets(Path::new("."), None)?.into_all_files();
         let created = sandbox.create(&files, spec.kelson.as_deref(), shim);
@@ -124,8 +124,8 @@ fn exec_program(spec: &Program, kelson: Option<&Path>) -> String {
 }
 
 /// Makes the OOM killer choose the task before the agent.
-pub(super) fn raise_oom_score() {
-    let _ = std::fs::write("/proc/self/oom_score_adj", "300");
+pub(super) fn raise_oom_score(score: Option<u64>) {
+    let _ = std::fs::write("/proc/self/oom_score_adj", score.unwrap_or(300).to_string());
 }
 
 /// Sets the default resource limits, within the agent's own hard limits.

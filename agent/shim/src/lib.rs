@@ -36,6 +36,7 @@
 pub mod cgroup;
 pub mod channel;
 pub mod container;
+pub mod container_init;
 mod control;
 pub mod disk_usage;
 mod exec;
@@ -63,7 +64,7 @@ pub mod time_index;
 mod watch;
 
 pub use control::{Command, send_command};
-pub use exec::{ExecOrder, ExecOutcome};
+pub use exec::{ExecOrder, ExecOutcome, ExecPurpose};
 pub use inheritance::set_descriptors_cloexec;
 pub use log_rotation::{loss_marker, rotated_path};
 pub use modes::run_mode;

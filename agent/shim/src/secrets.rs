@@ -29,6 +29,9 @@ pub struct SecretBundle {
     pub environment: Environment,
     /// Files by their paths in the work directory or container.
     pub files: BTreeMap<String, Vec<u8>>,
+    /// Arguments, by the placeholders that stand for them.
+    #[serde(default)]
+    pub arguments: BTreeMap<String, String>,
     /// The secrets of each init step.
     #[serde(default)]
     pub init: Vec<SecretBundle>,
@@ -53,6 +56,13 @@ impl SecretBundle {
             &serde_json::to_vec(&self)?,
             Mode::RUSR | Mode::WUSR,
         )
+    }
+
+    /// Replaces an argument with its value if it is a placeholder.
+    pub(crate) fn reveal(&self, argument: &mut String) {
+        if let Some(value) = self.arguments.get(argument.as_str()) {
+            argument.clone_from(value);
+        }
     }
 
     /// Adds a file.

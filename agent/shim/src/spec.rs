@@ -57,6 +57,9 @@ pub struct Spec {
     /// The mounts that give a process cluster DNS.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub resolver: Vec<BindMount>,
+    /// The OOM score adjustment of a process that may exceed its memory request.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub oom_score: Option<u64>,
 }
 
 /// The main program or an init step.

@@ -107,6 +107,7 @@ pub(super) async fn serve(
     })?;
     stream.accept().await?;
     let exec = Exec {
+        purpose: kelson_shim::ExecPurpose::Interactive,
         command: request.command,
         environment: request
             .terminal

@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kelson_agent_core::{Batch, Order, TaskOrder, VolumeOrder};
 use kelson_model::id::TaskId;
+use kelson_model::limits::MaxLimits;
+use kelson_model::quantity::{Bytes, MilliCpus};
 use kelson_model::template::TaskTemplate;
 use kelson_model::volume::VolumeLabel;
 use kelson_proto::ConvertError;
@@ -92,6 +94,10 @@ fn read_run(task: TaskId, generation: u64, spec: v1::TaskSpec) -> Order {
     };
     let granted = spec.resources.into_iter().collect();
     template.resources = template.resources.capped_at(&granted);
+    template.limits = template.limits.capped_at(MaxLimits {
+        memory: spec.max_memory_bytes.map(Bytes),
+        cpus: spec.max_milli_cpus.map(MilliCpus),
+    });
     let mut ports = BTreeMap::new();
     for (name, number) in spec.ports {
         let Ok(number) = u16::try_from(number) else {
@@ -143,8 +149,6 @@ fn read_volume(volume: v1::TaskVolume) -> Result<VolumeOrder, ConvertError> {
 #[cfg(test)]
 mod tests {
     #![expect(clippy::unwrap_used, reason = "tests")]
-    use kelson_model::quantity::{Bytes, MilliCpus};
-
     use super::*;
 
     #[test]
@@ -242,8 +246,10 @@ mod tests {
             resources: [("memory".to_owned(), 64 << 20)].into(),
             ..v1::TaskSpec::default()
         });
-        let plan = order.plan_launch("127.0.0.1", "/d", "/bin", None).unwrap();
-        assert_eq!((plan.cpus, plan.memory), (MilliCpus(2000), Bytes(64 << 20)));
+        assert_eq!(
+            (order.template.resources.cpus, order.template.memory_limit()),
+            (MilliCpus(2000), Some(Bytes(64 << 20)))
+        );
     }
 
     #[test]

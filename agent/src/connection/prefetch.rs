@@ -50,6 +50,7 @@ async fn download(
         namespace,
         secret: pull_secret.as_deref(),
         holder: None,
+        needs_healthcheck: false,
     };
     let report = |it: Progress| drop(report.send_replace(format!("pulling {image}: {it}")));
     store.pull(pull, &report).await.map(drop)

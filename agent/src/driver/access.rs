@@ -6,10 +6,11 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::path::PathBuf;
 use std::process::Stdio;
 
-use kelson_agent_core::{Environment, TaskOrder};
+use kelson_agent_core::{Environment, TaskOrder, redact};
 use kelson_model::id::TaskId;
+use kelson_model::template::Variable;
 use kelson_shim::channel::receive_descriptors;
-use kelson_shim::{ExecOrder, ExecOutcome, proc};
+use kelson_shim::{ExecOrder, ExecOutcome, ExecPurpose, SecretBundle, proc};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpSocket, TcpStream};
 
@@ -29,6 +30,7 @@ pub(crate) struct Exec {
     pub(crate) stdio: Option<[OwnedFd; 3]>,
     /// Whether `stdio` is a pseudoterminal, which becomes the controlling terminal.
     pub(crate) is_terminal: bool,
+    pub(crate) purpose: ExecPurpose,
 }
 
 /// How such a command exited.
@@ -74,6 +76,53 @@ impl TaskAccess {
 
     pub(crate) fn pid(&self) -> u32 {
         self.running.task.pid
+    }
+
+    /// Removes the task's secrets from output. Blocks.
+    pub(crate) fn redact(&self, output: &[u8]) -> Result<String, String> {
+        let main = match self.spec.launch.has_secrets {
+            true => SecretBundle::read(&self.directory)?,
+            false => SecretBundle::default(),
+        };
+        let mut values: Vec<&[u8]> = Vec::new();
+        for (bundle, run) in main
+            .init
+            .iter()
+            .chain([&main])
+            .zip(self.order().template.runs())
+        {
+            // The rest of a composed variable is public, and tells what has failed.
+            let is_composed =
+                |name: &str| matches!(run.env.get(name), Some(Variable::Template { .. }));
+            values.extend(
+                bundle
+                    .environment
+                    .iter()
+                    .filter(|it| !is_composed(it.0))
+                    .map(|it| it.1.as_bytes()),
+            );
+            values.extend(bundle.files.values().map(Vec::as_slice));
+        }
+        Ok(redact(output, values.into_iter()))
+    }
+
+    /// Whether one of its programs was started as user 0, by an image's USER or by a user's name.
+    pub(crate) fn starts_as_root(&self) -> bool {
+        let launch = &self.spec.launch;
+        let mut programs = launch.init.iter().map(|it| &it.run).chain([&launch.main]);
+        programs.any(|program| {
+            let of_container = || {
+                let file = program
+                    .container
+                    .as_ref()?
+                    .bundle
+                    .join(kelson_shim::container::CONFIG);
+                let config: serde_json::Value =
+                    serde_json::from_slice(&std::fs::read(file).ok()?).ok()?;
+                config.pointer("/process/user/uid")?.as_u64()
+            };
+            of_container() == Some(0) || program.sandbox.as_ref().is_some_and(|it| it.uid == 0)
+        })
     }
 
     /// The number that the program binds for a named port.
@@ -128,6 +177,7 @@ impl TaskAccess {
             kelson: Some(shim_binary::agent_binary()),
             has_stdio: exec.stdio.is_some(),
             is_terminal: exec.is_terminal,
+            purpose: exec.purpose,
         })
     }
 

@@ -1,21 +1,105 @@
-//! The command health check.
+//! Runs the command of a check or hook, and explains a failure with its output.
 
+use std::fs::File;
+use std::io;
+use std::os::fd::OwnedFd;
+
+use kelson_model::quantity::Millis;
+use kelson_shim::ExecPurpose;
+use rustix::fs::{Mode, fchmod};
+use tokio::io::AsyncReadExt;
+use tokio::net::unix::pipe::Receiver;
+
+use super::once::with_timeout;
 use crate::driver::{Exec, TaskAccess};
 
-/// Runs a program inside the task, and passes on exit status 0. Dropping the future, as the timeout
-/// does, kills the program and its descendants.
+/// How much of the end of the output is searched for secrets, and how much of that is shown.
+const KEPT_BYTES: usize = 1024;
+const SHOWN_BYTES: usize = 150;
+/// The capacity of a pipe.
+const CHUNK_BYTES: usize = 64 << 10;
+/// The error of a command that a signal has ended.
+pub(super) const KILLED: &str = "the command was killed";
+
+/// Runs a program inside the task, and passes on exit status 0. The timeout, or dropping the
+/// future, kills the program and its descendants.
 pub(super) async fn run(
-    task: &TaskAccess,
+    task: TaskAccess,
     program: &str,
     arguments: &[String],
+    purpose: ExecPurpose,
+    timeout: Millis,
 ) -> Result<(), String> {
+    let (mut reader, stdio) =
+        streams().map_err(|error| format!("'{program}' could not be started: {error}"))?;
     let exec = Exec {
         command: [&[program.to_owned()], arguments].concat(),
+        stdio: Some(stdio),
+        purpose,
         ..Exec::default()
     };
-    match task.exec(exec).await?.code {
-        Some(0) => Ok(()),
-        Some(code) => Err(format!("'{program}' exited with status {code}")),
-        None => Err(format!("'{program}' was killed")),
+    let (mut output, mut chunk) = (Vec::new(), vec![0; CHUNK_BYTES]);
+    let attempt = async {
+        let mut running = std::pin::pin!(task.exec(exec));
+        let exit = loop {
+            tokio::select! {
+                exit = &mut running => break exit?,
+                Ok(count @ 1..) = reader.read(&mut chunk) => append(&mut output, &chunk, count),
+            }
+        };
+        match exit.code {
+            Some(0) => Ok(()),
+            Some(code) => Err(format!("'{program}' exited with status {code}")),
+            None => Err(KILLED.to_owned()),
+        }
+    };
+    let Err(error) = with_timeout(timeout, attempt).await else {
+        if purpose == ExecPurpose::Hook {
+            // Its background processes would get SIGPIPE. This ends with the last of them.
+            tokio::spawn(async move { tokio::io::copy(&mut reader, &mut tokio::io::sink()).await });
+        }
+        return Ok(());
+    };
+    let count = rustix::io::read(&reader, chunk.as_mut_slice()).unwrap_or(0);
+    append(&mut output, &chunk, count);
+    if output.trim_ascii().is_empty() {
+        return Err(error);
     }
+    Err(
+        match tokio::task::spawn_blocking(move || task.redact(&output)).await {
+            Ok(Ok(text)) => format!("{error}: {}", summary(&text)),
+            // Output that cannot be checked for secrets is withheld.
+            _ => error,
+        },
+    )
+}
+
+fn streams() -> io::Result<(Receiver, [OwnedFd; 3])> {
+    let (reader, writer) = io::pipe()?;
+    // So that any user can open /dev/stdout.
+    fchmod(&writer, Mode::from_raw_mode(0o666))?;
+    let stdio = [
+        File::open("/dev/null")?.into(),
+        writer.try_clone()?.into(),
+        writer.into(),
+    ];
+    Ok((Receiver::from_owned_fd(reader.into())?, stdio))
+}
+
+fn append(output: &mut Vec<u8>, chunk: &[u8], count: usize) {
+    output.extend_from_slice(chunk.get(..count).unwrap_or_default());
+    output.drain(..output.len().saturating_sub(KEPT_BYTES));
+}
+
+/// The end of the output, on one line.
+fn summary(text: &str) -> String {
+    let words = text.split(|c: char| c.is_whitespace() || c.is_control());
+    let mut line = words
+        .filter(|it| !it.is_empty())
+        .collect::<Vec<_>>()
+        .join(" ");
+    if line.len() > SHOWN_BYTES {
+        line.replace_range(..line.ceil_char_boundary(line.len() - SHOWN_BYTES), "…");
+    }
+    line
 }

@@ -1,10 +1,13 @@
 //! Runs probes with bounded concurrency, each within its check's timeout.
 
 use std::sync::OnceLock;
+use std::time::Duration;
 
-use kelson_agent_core::{Probe, ProbeKind};
+use kelson_agent_core::{HookAction, HookKind, Probe, ProbeKind};
 use kelson_agent_network::Netns;
 use kelson_model::id::TaskId;
+use kelson_model::quantity::Millis;
+use kelson_shim::ExecPurpose;
 use tokio::sync::Semaphore;
 
 use super::dialer::Dialer;
@@ -64,10 +67,56 @@ impl Prober {
         is_mapped: bool,
     ) -> Result<(), String> {
         let _permit = self.permits.acquire().await;
-        let (address, timeout) = (self.address.as_str(), probe.timing.timeout);
+        self.attempt(
+            task,
+            &probe.kind,
+            ExecPurpose::Check,
+            probe.timing.timeout,
+            is_mapped,
+        )
+        .await
+    }
+
+    /// Runs a hook. It takes no permit, so hanging hooks and checks do not hold each other up.
+    pub(crate) async fn hook(
+        &self,
+        task: TaskId,
+        which: HookKind,
+        action: &HookAction,
+        timeout: Millis,
+        is_mapped: bool,
+    ) -> Result<(), String> {
+        let result = match action {
+            HookAction::Probe(kind) => {
+                self.attempt(task, kind, ExecPurpose::Hook, timeout, is_mapped)
+                    .await
+            }
+            HookAction::Sleep(delay) => {
+                tokio::time::sleep(Duration::from_millis(delay.0.min(timeout.0))).await;
+                Ok(())
+            }
+        };
+        match result {
+            // A command that shuts the program down dies with it.
+            Err(error) if which == HookKind::PreStop && error.starts_with(command::KILLED) => {
+                Ok(())
+            }
+            other => other,
+        }
+    }
+
+    async fn attempt(
+        &self,
+        task: TaskId,
+        kind: &ProbeKind,
+        purpose: ExecPurpose,
+        timeout: Millis,
+        is_mapped: bool,
+    ) -> Result<(), String> {
+        let address = self.address.as_str();
         let is_relayed = is_mapped && !rustix::process::geteuid().is_root();
         let dialer = |port: &u16| self.dialer(task, *port, is_relayed);
-        match &probe.kind {
+        match kind {
             ProbeKind::Http {
                 port,
                 path,
@@ -106,7 +155,7 @@ impl Prober {
             }
             ProbeKind::Command { program, arguments } => {
                 let task = TaskAccess::open(&self.layout, task)?;
-                with_timeout(timeout, command::run(&task, program, arguments)).await
+                command::run(task, program, arguments, purpose, timeout).await
             }
         }
     }
@@ -119,7 +168,6 @@ mod tests {
     use std::sync::Arc;
 
     use kelson_agent_core::ProbeTiming;
-    use kelson_model::quantity::Millis;
     use tokio::io::AsyncWriteExt;
     use tokio::net::TcpListener;
 

@@ -8,12 +8,13 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use kelson_model::id::TaskId;
 use kelson_model::quantity::{Bytes, MilliCpus};
+use kelson_model::template::TaskTemplate;
 use kelson_model::volume::VOLUMES_ATTRIBUTE;
 
 use super::bind_mount::can_bind;
 use super::cgroup_record::{read_parents, save_parents};
 use super::hierarchy::{Hierarchy, parse_hierarchies};
-use super::limits::plan_limits;
+use super::limits::{Allowance, plan_limits};
 use super::systemd::Service;
 use kelson_shim::cgroup::{Cgroup, CgroupVersion, Limit, TaskCgroups};
 
@@ -155,11 +156,10 @@ impl Isolation {
     pub(crate) fn create(
         &self,
         task: TaskId,
-        cpus: MilliCpus,
-        memory: Bytes,
+        template: &TaskTemplate,
     ) -> std::io::Result<TaskCgroups> {
         let mut groups = TaskCgroups::default();
-        let made = self.try_create(&mut groups, task, cpus, memory);
+        let made = self.try_create(&mut groups, task, Allowance::of(template));
         if made.is_err() {
             groups.remove();
         }
@@ -170,8 +170,7 @@ impl Isolation {
         &self,
         groups: &mut TaskCgroups,
         task: TaskId,
-        cpus: MilliCpus,
-        memory: Bytes,
+        allowance: Allowance,
     ) -> std::io::Result<()> {
         for parent in &self.parents {
             self.restore_task_unit(parent)?;
@@ -186,7 +185,7 @@ impl Isolation {
                 ..parent.clone()
             });
         }
-        groups.limits = plan_limits(&groups.groups, cpus, memory);
+        groups.limits = plan_limits(&groups.groups, allowance);
         groups.limits.retain(Limit::is_supported);
         for limit in &groups.limits {
             limit.set()?;
@@ -462,8 +461,11 @@ fn probe_cgroup(parent: &Cgroup, shim: &Path) -> std::io::Result<()> {
     }
     let mut limits = plan_limits(
         std::slice::from_ref(&group),
-        MilliCpus(100),
-        Bytes(64 << 20),
+        Allowance {
+            cpu_share: MilliCpus(100),
+            cpu_limit: None,
+            memory_limit: Some(Bytes(64 << 20)),
+        },
     );
     limits.retain(Limit::is_supported);
     let groups = TaskCgroups {

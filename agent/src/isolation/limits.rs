@@ -1,6 +1,9 @@
 //! Converts a task's resources to cgroup limits.
 
+use std::sync::LazyLock;
+
 use kelson_model::quantity::{Bytes, MilliCpus};
+use kelson_model::template::TaskTemplate;
 use kelson_shim::cgroup::{Cgroup, CgroupVersion, Limit};
 
 /// Maximum number of processes and threads per task.
@@ -8,8 +11,45 @@ const MAX_PIDS: u64 = 16_384;
 /// Linux rounds memory limits to whole pages.
 const PAGE: u64 = 4096;
 
+/// What a task may use.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Allowance {
+    pub(super) cpu_share: MilliCpus,
+    pub(super) cpu_limit: Option<MilliCpus>,
+    pub(super) memory_limit: Option<Bytes>,
+}
+
+impl Allowance {
+    pub(super) fn of(template: &TaskTemplate) -> Self {
+        // cgroup v1 rejects a quota above its parent's, which would have no effect anyway.
+        let is_reachable = |limit: &MilliCpus| {
+            std::thread::available_parallelism()
+                .map_or(true, |it| limit.0 <= it.get() as u64 * 1000)
+        };
+        Self {
+            cpu_share: template.resources.cpus,
+            cpu_limit: template.cpu_limit().filter(is_reachable),
+            memory_limit: template.memory_limit(),
+        }
+    }
+}
+
+/// The OOM score adjustment of a task that may exceed its memory request. Linux adds the usage in
+/// thousandths of all memory, so if eviction comes too late, the largest excess is killed first.
+pub(crate) fn burst_oom_score(template: &TaskTemplate) -> Option<u64> {
+    static TOTAL: LazyLock<u64> = LazyLock::new(crate::capacity::usable_memory);
+    let request = template.resources.memory;
+    (template.memory_limit() != Some(request))
+        .then(|| 1000 - (request.0.saturating_mul(1000) / (*TOTAL).max(1)).min(700))
+}
+
 /// The limits to set in a task's cgroups.
-pub(super) fn plan_limits(groups: &[Cgroup], cpus: MilliCpus, memory: Bytes) -> Vec<Limit> {
+pub(super) fn plan_limits(groups: &[Cgroup], allowance: Allowance) -> Vec<Limit> {
+    let memory = allowance.memory_limit.map(|it| it.0 / PAGE * PAGE);
+    // Microseconds in each period of 100 ms. Linux accepts no less than 1 ms.
+    let quota = allowance
+        .cpu_limit
+        .map(|it| it.0.saturating_mul(100).max(1000));
     let mut out = Vec::new();
     for group in groups {
         let mut add = |file: &str, value: u64| {
@@ -19,19 +59,26 @@ pub(super) fn plan_limits(groups: &[Cgroup], cpus: MilliCpus, memory: Bytes) -> 
                 value,
             });
         };
-        let shares = (cpus.0.saturating_mul(1024) / 1000).clamp(2, 262_144);
+        let shares = (allowance.cpu_share.0.saturating_mul(1024) / 1000).clamp(2, 262_144);
         match group.version {
             CgroupVersion::V1 => {
-                if group.has("memory") {
-                    add("memory.limit_in_bytes", memory.0 / PAGE * PAGE);
+                if group.has("memory")
+                    && let Some(memory) = memory
+                {
+                    add("memory.limit_in_bytes", memory);
                 }
                 if group.has("cpu") {
                     add("cpu.shares", shares);
+                    if let Some(quota) = quota {
+                        add("cpu.cfs_quota_us", quota);
+                    }
                 }
             }
             CgroupVersion::V2 => {
                 if group.has("memory") {
-                    add("memory.max", memory.0 / PAGE * PAGE);
+                    if let Some(memory) = memory {
+                        add("memory.max", memory);
+                    }
                     // A task over its limit is killed instead of swapped, and as a whole, since a
                     // partly killed task is broken.
                     add("memory.swap.max", 0);
@@ -39,6 +86,9 @@ pub(super) fn plan_limits(groups: &[Cgroup], cpus: MilliCpus, memory: Bytes) -> 
                 }
                 if group.has("cpu") {
                     add("cpu.weight", 1 + (shares - 2) * 9999 / 262_142);
+                    if let Some(quota) = quota {
+                        add("cpu.max", quota);
+                    }
                 }
             }
         }
@@ -70,10 +120,17 @@ mod tests {
     #[test]
     fn resources_map_to_v1_and_v2_files() {
         let limits = |group: Cgroup| {
-            plan_limits(&[group], MilliCpus(500), Bytes(64 << 20))
-                .into_iter()
-                .map(|limit| (limit.file, limit.value))
-                .collect::<Vec<_>>()
+            plan_limits(
+                &[group],
+                Allowance {
+                    cpu_share: MilliCpus(500),
+                    cpu_limit: Some(MilliCpus(1500)),
+                    memory_limit: Some(Bytes(64 << 20)),
+                },
+            )
+            .into_iter()
+            .map(|limit| (limit.file, limit.value))
+            .collect::<Vec<_>>()
         };
         let all = ["memory", "cpu", "pids"];
         assert_eq!(
@@ -81,6 +138,7 @@ mod tests {
             [
                 ("memory.limit_in_bytes".to_owned(), 64 << 20),
                 ("cpu.shares".to_owned(), 512),
+                ("cpu.cfs_quota_us".to_owned(), 150_000),
                 ("pids.max".to_owned(), MAX_PIDS)
             ]
         );
@@ -91,6 +149,7 @@ mod tests {
                 ("memory.swap.max".to_owned(), 0),
                 ("memory.oom.group".to_owned(), 1),
                 ("cpu.weight".to_owned(), 20),
+                ("cpu.max".to_owned(), 150_000),
                 ("pids.max".to_owned(), MAX_PIDS)
             ]
         );

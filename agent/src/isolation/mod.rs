@@ -15,4 +15,5 @@ mod systemd;
 
 pub(crate) use cgroups::Isolation;
 pub(crate) use kelson_shim::cgroup::{BindMount, Difference, Limit, TaskCgroups};
+pub(crate) use limits::burst_oom_score;
 pub(crate) use memory_limit::{memory_cgroups, memory_limits};

@@ -36,6 +36,7 @@ impl Supervisor {
                 }
                 Effect::SaveRestarts => self.save_restarts(task),
                 Effect::CheckUpstream => self.probe_upstream(task),
+                Effect::RunHook(which, timeout) => self.run_hook(task, which, timeout),
                 Effect::KillAll => self.kill(task),
                 Effect::Probe(which) => self.probe(task, which),
                 Effect::EmitStatus(report) => {
@@ -44,6 +45,7 @@ impl Supervisor {
                     if status.state.is_terminal() {
                         self.drift.forget(task);
                         self.release_terminated(task);
+                        self.cancel_hook(task);
                         self.cancel_drain(task);
                         self.unreported.remove(&task);
                         for which in [CheckKind::Health, CheckKind::Readiness] {

@@ -14,6 +14,15 @@ impl Supervisor {
             entry.order = Some(order);
         }
         self.handle_input(task, Input::RestartPolicy(policy));
+        self.refresh_isolation(task);
+    }
+
+    /// Reports whether a task runs as root although its namespace has since forbidden that.
+    pub(super) fn refresh_isolation(&mut self, task: TaskId) {
+        if let Some(order) = self.tasks.get(&task).and_then(|it| it.order.as_ref()) {
+            let note = self.unenforced_limits(order);
+            self.handle_input(task, Input::Isolation(note));
+        }
     }
 
     pub(super) fn save_restarts(&mut self, task: TaskId) {

@@ -63,6 +63,9 @@ impl Task {
         } else if is_stopped {
             description.push_str(" after it was asked to stop");
         }
+        if let Some(failure) = &self.hooks.pre_stop_failure {
+            description = format!("preStop failed ({failure}); {description}");
+        }
         let state = if self.start_timed_out && self.stop.is_none() {
             TaskState::Failed
         } else if is_stopped {

@@ -11,6 +11,7 @@ use crate::update_queue::Report;
 impl Task {
     pub(super) fn health_now(&self) -> (CheckState, Option<BootTime>) {
         match (&self.phase, &self.health) {
+            _ if self.hooks.post_start_failure.is_some() => (CheckState::Unhealthy, None),
             (Phase::Running, Some(check)) => (check.state(), check.healthy_since()),
             (Phase::Running, None) => (CheckState::Healthy, self.running_since),
             (
@@ -46,6 +47,10 @@ impl Task {
             Phase::Queued => "queued to start".to_owned(),
             Phase::Launching { .. } => "starting".to_owned(),
             Phase::Initializing(step) => format!("running init step \"{step}\""),
+            Phase::Running if self.awaits_post_start() => {
+                let failure = self.hooks.post_start_failure.clone();
+                failure.unwrap_or_else(|| "running postStart".to_owned())
+            }
             Phase::Running => failing("health", &self.health)
                 .or_else(|| failing("readiness", &self.readiness))
                 .or_else(|| Some(self.status_message.clone()).filter(|it| !it.is_empty()))
@@ -56,7 +61,12 @@ impl Task {
             }
             Phase::Stopping { .. } => {
                 let reason = self.stop.as_deref().unwrap_or("asked to");
-                format!("stopping ({reason}), killed after {}", self.grace())
+                let hook = if self.hooks.is_in_pre_stop {
+                    "running preStop, "
+                } else {
+                    ""
+                };
+                format!("stopping ({reason}), {hook}killed after {}", self.grace())
             }
             Phase::Terminated { exit, .. } => exit.reason.clone(),
         }
@@ -66,6 +76,7 @@ impl Task {
     pub fn report(&self) -> Report {
         let (health, healthy_since) = self.health_now();
         let is_ready = matches!(self.phase, Phase::Running)
+            && !self.awaits_post_start()
             && match &self.readiness {
                 Some(check) => check.state() == CheckState::Healthy,
                 None => health == CheckState::Healthy,
@@ -120,6 +131,7 @@ impl Task {
                 && previous.health == report.status.health
                 && previous.ready == report.status.ready
                 && previous.pid == report.status.pid
+                && (previous.isolation == report.status.isolation || self.phase != Phase::Running)
                 && previous.restarts == report.status.restarts
                 && (previous.message == report.status.message
                     || !matches!(

@@ -5,7 +5,7 @@
 
 use kelson_model::quantity::Millis;
 use kelson_model::restart::{RestartBackoff, RestartPolicy, RestartStage, Restarts};
-use kelson_model::task::{CheckState, ExitCause, StopReason};
+use kelson_model::task::{CheckState, ExitCause, StopReason, TaskState};
 use serde::{Deserialize, Serialize};
 
 use super::{Phase, Task};
@@ -193,8 +193,14 @@ impl Task {
     }
 
     fn detect_failure(&mut self, now: BootTime, was_steady: bool, effects: &mut Vec<Effect>) {
-        let reason = if let Phase::Terminated { exit, .. } = &self.phase {
+        let reason = if let Phase::Terminated { exit, state } = &self.phase {
+            let is_complete = *state == TaskState::Finished
+                && self
+                    .restart
+                    .as_ref()
+                    .is_some_and(|it| it.policy.is_success_final);
             if !self.has_run
+                || is_complete
                 || self.stop.is_some()
                 || matches!(
                     exit.cause,

@@ -1,4 +1,4 @@
-//! The order of a stop: report the task as not ready, drain its connections, signal, then kill.
+//! The order of a stop: report the task as not ready, drain, run the hook, signal, then kill.
 
 use kelson_model::priority::MAX_PREEMPTION_GRACE;
 use kelson_model::quantity::Millis;
@@ -82,12 +82,18 @@ impl Task {
     }
 
     pub(super) fn signal(&mut self, now: BootTime, effects: &mut Vec<Effect>) {
+        self.hooks.is_in_pre_stop = self.settings.has_pre_stop
+            && self.grace() > Millis(0)
+            && matches!(self.phase, Phase::Running | Phase::Draining { .. });
         self.phase = Phase::Stopping {
             kill_at: now.after(self.grace()),
         };
         // Checkpoint first, so that a restarted agent does not signal again.
         self.save_checkpoint(effects);
-        effects.push(Effect::Signal(self.settings.stop_signal));
+        match self.hooks.is_in_pre_stop {
+            true => self.run_hook(now, effects),
+            false => effects.push(Effect::Signal(self.settings.stop_signal)),
+        }
     }
 
     /// How long the signal may wait. Only the voluntary stop of a ready task does.
@@ -125,6 +131,7 @@ impl Task {
     /// Appends the last probe failure to the reason, if the task is stopped for being unhealthy.
     fn with_probe_failure(&self, reason: String) -> String {
         let failure = self.health.as_ref().map(ProbeSchedule::last_failure);
+        let failure = self.hooks.post_start_failure.as_deref().or(failure);
         match failure.filter(|failure| !failure.is_empty()) {
             Some(failure) if reason == StopReason::Unhealthy.as_str() => {
                 format!("{reason}: {failure}")

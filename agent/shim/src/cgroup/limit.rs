@@ -45,7 +45,8 @@ impl Limit {
     /// Reads the limit back; `None` if it is unchanged or the cgroup is gone.
     pub fn difference(&self) -> Option<Difference> {
         let text = fs::read_to_string(self.path.join(&self.file)).ok()?;
-        let live = text.trim();
+        // `cpu.max` also shows its period.
+        let live = text.split_whitespace().next().unwrap_or_default();
         if live.parse() == Ok(self.value) {
             return None;
         }

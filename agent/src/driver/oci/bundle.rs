@@ -19,12 +19,13 @@ use oci_spec::runtime::Mount;
 
 use super::cdi::Edits;
 use super::config::{Config, bind};
+use super::devices::with_host_devices;
 use super::mounts::MountPlanner;
 use super::runtime::Runtime;
-use super::slirp;
+use super::{init, slirp};
 use crate::driver::user::{self, User};
 use crate::fetch::Fetched;
-use crate::isolation::TaskCgroups;
+use crate::isolation::{TaskCgroups, burst_oom_score};
 use crate::launch::Launcher;
 
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
@@ -55,7 +56,7 @@ impl Bundles<'_> {
         let main = fetched.last().and_then(|it| it.image.as_ref());
         let main_user = self.user(&self.plan.main, main.ok_or("the task has no image")?)?;
         let system = self
-            .system_files()
+            .system_files(&self.plan.main, &self.directory())
             .map_err(|error| format!("the container's /etc: {error}"))?;
         let mut programs = Vec::new();
         for (index, (step, fetched)) in self.plan.steps().zip(fetched).enumerate() {
@@ -100,12 +101,21 @@ impl Bundles<'_> {
             user: &user,
             main_user,
         };
-        let binds = planner.plan(fetched, system)?;
+        let has_own_names = step.hostname.is_some() || !step.run.extra_hosts.is_empty();
+        let binds = match step.name.is_some() && has_own_names {
+            true => planner.plan(fetched, &self.system_files(step, &bundle).map_err(failed)?)?,
+            false => planner.plan(fetched, system)?,
+        };
+        let devices = with_host_devices(
+            self.devices,
+            &step.run.devices,
+            self.runtime.rootless.is_some(),
+        )?;
         let (cgroup_root, cgroup) = self.cgroup();
-        let config = Config {
+        let mut config = Config {
             runtime: self.runtime,
             root: bundle.join(ROOTFS),
-            hostname: self.hostname(),
+            hostname: self.hostname(step),
             arguments: arguments(step, &image)?,
             environment: self.environment(step, &image, &user),
             workdir,
@@ -114,12 +124,14 @@ impl Bundles<'_> {
             forbids_root: self.order.forbids_root,
             run: &step.run,
             mounts: binds.mounts,
-            devices: self.devices,
+            devices: &devices,
+            oom_score: burst_oom_score(&self.order.template),
             network: self
                 .address
                 .map(|_| Handle::Network.path(&self.directory())),
             cgroup,
         };
+        init::add(&mut config, &self.order.template, &bundle)?;
         fs::write(bundle.join(CONFIG), config.render()?).map_err(failed)?;
         let signal = image
             .config
@@ -165,19 +177,14 @@ impl Bundles<'_> {
         }
     }
 
-    fn hostname(&self) -> String {
-        let name = self
-            .order
-            .peer_host_name()
-            .map_or_else(|| self.order.name.replace('.', "-"), |it| it.0);
-        name.chars().take(63).collect()
-    }
-
     fn user(&self, step: &StepPlan, image: &Image) -> Result<User, String> {
         let wanted = step.run.user.as_deref().or(image.config.user.as_deref());
         let mut user = account(image, wanted.unwrap_or_default())?;
         user.groups
             .extend(step.run.fs_group.filter(|it| !user.groups.contains(it)));
+        for group in &step.run.groups {
+            user.groups.push(account(image, &format!("0:{group}"))?.gid);
+        }
         let forbids_root = self.order.forbids_root;
         if user.uid == 0 && forbids_root {
             let namespace = &self.order.namespace;
@@ -195,7 +202,7 @@ impl Bundles<'_> {
     }
 
     fn environment(&self, step: &StepPlan, image: &Image, user: &User) -> Environment {
-        let hostname = self.hostname();
+        let hostname = self.hostname(step);
         let defaults = [
             ("PATH", DEFAULT_PATH),
             ("HOME", &user.home),
@@ -210,35 +217,21 @@ impl Bundles<'_> {
         all.chain(step.environment.clone()).collect()
     }
 
-    /// Name resolution and the scheduler socket.
-    fn system_files(&self) -> io::Result<Vec<Mount>> {
-        let (name, of_host) = (self.hostname(), |path| {
-            fs::read_to_string(path).unwrap_or_default()
-        });
-        let hosts = match self.address {
-            Some(address) => {
-                // The first name is the one that `hostname --fqdn` prints.
-                let name = self
-                    .order
-                    .peer_host_name()
-                    .map_or_else(|| name.clone(), |(short, full)| format!("{full} {short}"));
-                format!("127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost\n{address}\t{name}\n")
-            }
-            None => format!("{}\n127.0.0.1\t{name}\n", of_host("/etc/hosts")),
-        };
+    /// Name resolution and the scheduler socket, with their files in `directory`.
+    fn system_files(&self, step: &StepPlan, directory: &Path) -> io::Result<Vec<Mount>> {
         let host_resolver = || match (self.address, &self.runtime.rootless) {
-            (None, _) => of_host("/etc/resolv.conf"),
+            (None, _) => fs::read_to_string("/etc/resolv.conf").unwrap_or_default(),
             (Some(_), None) => kelson_agent_network::resolv_conf(),
             (Some(address), Some(_)) => slirp::resolv_conf(address).to_owned(),
         };
         let resolver = self.cluster_resolver.clone().unwrap_or_else(host_resolver);
         let mut mounts = Vec::new();
         for (file, content) in [
-            ("hosts", hosts),
+            ("hosts", self.hosts(step)),
             ("resolv.conf", resolver),
-            ("hostname", name + "\n"),
+            ("hostname", self.hostname(step) + "\n"),
         ] {
-            let source = write_readable(&self.directory(), file, &mut content.as_bytes())?;
+            let source = write_readable(directory, file, &mut content.as_bytes())?;
             mounts.push(bind(&source, &Path::new("/etc").join(file), false));
         }
         let sockets = self.launcher.layout.socket_directory(self.order.task);

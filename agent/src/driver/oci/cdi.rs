@@ -87,6 +87,17 @@ impl Edits {
 }
 
 impl Node {
+    pub(super) fn new(host_path: PathBuf, path: PathBuf, permissions: Option<String>) -> Self {
+        Self {
+            path,
+            host_path: Some(host_path),
+            permissions,
+            file_mode: None,
+            uid: None,
+            gid: None,
+        }
+    }
+
     /// The OCI device, owned by the container's user by default, and its cgroup rule.
     pub(super) fn to_oci(&self, uid: u32, gid: u32) -> Result<(Value, Value), String> {
         let host = self.host_path.as_ref().unwrap_or(&self.path);

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use kelson_agent_core::Environment;
+use kelson_model::grants::is_default_capability;
 use kelson_model::template::Run;
 use kelson_shim::sandbox::rlimit_named;
 use oci_spec::runtime::{Mount, Spec, get_default_maskedpaths, get_default_readonly_paths};
@@ -16,8 +17,8 @@ use super::runtime::Runtime;
 use super::seccomp;
 use crate::driver::user::User;
 
-const CAPABILITIES: &str = "AUDIT_WRITE CHOWN DAC_OVERRIDE FOWNER FSETID KILL MKNOD \
-    NET_BIND_SERVICE NET_RAW SETFCAP SETGID SETPCAP SETUID SYS_CHROOT";
+/// The highest value of `run.rlimits`.
+const UNLIMITED: u64 = (1 << 53) - 1;
 /// The same as for processes.
 const DEFAULT_RLIMITS: [(&str, u64); 2] = [("core", 0), ("nofile", 65_536)];
 
@@ -35,6 +36,8 @@ pub(super) struct Config<'a> {
     pub(super) lacks_owners: bool,
     /// Whether setuid programs are ineffective.
     pub(super) forbids_root: bool,
+    /// Replaces the default OOM score adjustment.
+    pub(super) oom_score: Option<u64>,
     /// For the fields that need no preparation.
     pub(super) run: &'a Run,
     pub(super) mounts: Vec<Mount>,
@@ -86,7 +89,7 @@ impl Config<'_> {
         let invalid = |error| format!("invalid container configuration: {error}");
         let spec = json!({
             "ociVersion": "1.0.2",
-            "root": {"path": self.root.to_str()},
+            "root": {"path": self.root.to_str(), "readonly": self.run.read_only_root},
             "hostname": self.hostname,
             "process": self.process()?,
             "hooks": hooks,
@@ -105,8 +108,10 @@ impl Config<'_> {
             true => Vec::new(),
             false => [groups.as_slice(), &self.devices.additional_gids].concat(),
         };
-        let all: Vec<_> = CAPABILITIES
-            .split_whitespace()
+        let all: Vec<_> = self
+            .run
+            .capabilities
+            .effective()
             .map(|it| format!("CAP_{it}"))
             .collect();
         let ambient: &[&str] = match self.lacks_owners && *uid != 0 {
@@ -114,10 +119,14 @@ impl Config<'_> {
             false => &[],
         };
         // File capabilities can keep whatever is permitted, even with `no_new_privs`.
-        let permitted: Vec<&str> = match self.forbids_root {
-            true => [ambient, &["CAP_NET_BIND_SERVICE"]].concat(),
-            false => all.iter().map(String::as_str).collect(),
+        let is_permitted = |name: &str| {
+            !self.forbids_root || name == "NET_BIND_SERVICE" || !is_default_capability(name)
         };
+        let permitted: Vec<&str> = all
+            .iter()
+            .map(String::as_str)
+            .filter(|it| ambient.contains(it) || is_permitted(it.trim_start_matches("CAP_")))
+            .collect();
         let variables = self
             .environment
             .iter()
@@ -132,19 +141,22 @@ impl Config<'_> {
                 "bounding": all, "effective": permitted, "permitted": permitted,
                 "inheritable": ambient, "ambient": ambient,
             },
-            "noNewPrivileges": self.forbids_root,
+            "noNewPrivileges": self.forbids_root || self.run.no_new_privileges,
             "rlimits": self.clamped_rlimits()?,
-            "oomScoreAdj": oom_score(),
+            "oomScoreAdj": oom_score(self.oom_score),
         }))
     }
 
     fn clamped_rlimits(&self) -> Result<Vec<Value>, String> {
         let defaults = DEFAULT_RLIMITS.map(|(name, soft)| (name, (soft, u64::MAX)));
-        let given = self
-            .run
-            .rlimits
-            .iter()
-            .map(|(name, limit)| (name.as_str(), (*limit, *limit)));
+        let given = self.run.rlimits.iter().map(|(name, limit)| {
+            let limit = if *limit == UNLIMITED {
+                u64::MAX
+            } else {
+                *limit
+            };
+            (name.as_str(), (limit, limit))
+        });
         let limits: BTreeMap<_, _> = defaults.into_iter().chain(given).collect();
         let clamped = limits.into_iter().map(|(name, (soft, hard))| {
             let resource =
@@ -167,6 +179,12 @@ impl Config<'_> {
             namespaces.push(json!({"type": "network", "path": path.to_str()}));
             sysctl.insert("net.ipv4.ip_unprivileged_port_start", "0");
         }
+        sysctl.extend(
+            self.run
+                .sysctls
+                .iter()
+                .map(|(name, value)| (name.as_str(), value.as_str())),
+        );
         // The runtime adds the standard devices, such as /dev/null.
         let (mut devices, mut rules) = (Vec::new(), vec![json!({"allow": false, "access": "rwm"})]);
         for node in &self.devices.device_nodes {
@@ -182,13 +200,16 @@ impl Config<'_> {
             "devices": devices,
             "resources": self.runtime.rootless.is_none().then(|| json!({"devices": rules})),
             "cgroupsPath": self.cgroup.as_deref().and_then(Path::to_str),
-            "seccomp": seccomp::profile(),
+            "seccomp": seccomp::profile(&Vec::from_iter(self.run.capabilities.effective())),
             "maskedPaths": masked,
             "readonlyPaths": get_default_readonly_paths(),
         }))
     }
 
     fn all_mounts(&self) -> Vec<Mount> {
+        // It needs no size of its own, since it counts as the task's memory.
+        let mut shm = "nosuid,noexec,nodev,mode=1777".to_owned();
+        shm.extend(self.run.shm_size.map(|it| format!(",size={}", it.0)));
         let special =
             |kind, at: &str, options| mount(kind, Path::new(kind), Path::new(at), options);
         let terminals = match self.runtime.has_one_user() {
@@ -199,8 +220,7 @@ impl Config<'_> {
             special("proc", "/proc", "nosuid,noexec,nodev"),
             special("tmpfs", "/dev", "nosuid,mode=755,size=64m"),
             special("devpts", "/dev/pts", terminals),
-            // Without a size of its own: it counts against the task's memory limit.
-            special("tmpfs", "/dev/shm", "nosuid,noexec,nodev,mode=1777"),
+            special("tmpfs", "/dev/shm", shm.as_str()),
             special("mqueue", "/dev/mqueue", "nosuid,noexec,nodev"),
         ];
         // Only the owner of a network namespace may mount its sysfs.
@@ -239,7 +259,7 @@ impl Config<'_> {
 }
 
 /// Tasks are killed before the agent, as with processes. Lowering the score needs a privilege.
-fn oom_score() -> i32 {
+fn oom_score(wanted: Option<u64>) -> u64 {
     let own = std::fs::read_to_string("/proc/self/oom_score_adj").unwrap_or_default();
-    own.trim().parse().unwrap_or(0).max(300)
+    own.trim().parse().unwrap_or(0).max(wanted.unwrap_or(300))
 }

@@ -6,7 +6,10 @@
 mod bundle;
 mod cdi;
 mod config;
+mod devices;
 mod driver;
+mod hosts;
+mod init;
 mod mounts;
 mod network;
 mod rootless;

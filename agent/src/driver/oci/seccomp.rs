@@ -1,8 +1,10 @@
 //! The seccomp profile of containers: an allowlist of the system calls that applications use.
 //!
 //! Everything else fails with `EPERM`: mounts, namespaces, modules, keyrings, BPF, perf events,
-//! io_uring, userfaultfd and setting the clock. The runtime ignores names that its architecture
-//! lacks.
+//! io_uring, userfaultfd and setting the clock, unless an added capability needs the call. The
+//! runtime ignores names that its architecture lacks.
+
+use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
@@ -45,6 +47,28 @@ const COMMUNICATION: &str = "socketpair bind listen accept accept4 connect shutd
     pipe2 splice tee vmsplice shmget shmat shmdt shmctl semget semop semtimedop semctl msgget \
     msgsnd msgrcv msgctl mq_open mq_unlink mq_timedsend mq_timedreceive mq_notify mq_getsetattr";
 
+/// The calls without which a capability would be useless.
+const BY_CAPABILITY: [(&str, &str); 13] = [
+    ("BPF", "bpf"),
+    ("DAC_READ_SEARCH", "open_by_handle_at"),
+    ("PERFMON", "perf_event_open"),
+    ("SYSLOG", "syslog"),
+    (
+        "SYS_ADMIN",
+        "clone clone3 unshare setns mount umount2 pivot_root open_tree move_mount mount_setattr \
+         fsopen fspick fsconfig fsmount quotactl sethostname setdomainname fanotify_init \
+         fanotify_mark bpf perf_event_open syslog",
+    ),
+    ("SYS_BOOT", "reboot"),
+    ("SYS_MODULE", "init_module finit_module delete_module"),
+    ("SYS_NICE", "migrate_pages move_pages"),
+    ("SYS_PACCT", "acct"),
+    ("SYS_PTRACE", "kcmp pidfd_getfd process_madvise"),
+    ("SYS_RAWIO", "iopl ioperm"),
+    ("SYS_TIME", "settimeofday clock_settime"),
+    ("SYS_TTY_CONFIG", "vhangup"),
+];
+
 /// The `CLONE_NEW*` flags.
 const NEW_NAMESPACES: u64 = 0x7E02_0000;
 /// Unix, IPv4, IPv6, netlink and packet sockets.
@@ -53,7 +77,7 @@ const SOCKET_FAMILIES: [u64; 5] = [1, 2, 10, 16, 17];
 const PERSONALITIES: [u64; 2] = [0, 0xFFFF_FFFF];
 
 /// The `linux.seccomp` object.
-pub(super) fn profile() -> Value {
+pub(super) fn profile(capabilities: &[&str]) -> Value {
     let groups = [
         FILES,
         ATTRIBUTES,
@@ -66,7 +90,14 @@ pub(super) fn profile() -> Value {
         TIME,
         COMMUNICATION,
     ];
-    let names: Vec<&str> = groups.iter().flat_map(|it| it.split_whitespace()).collect();
+    let added = BY_CAPABILITY
+        .iter()
+        .filter(|it| capabilities.contains(&it.0));
+    let names: BTreeSet<&str> = groups
+        .iter()
+        .chain(added.map(|it| &it.1))
+        .flat_map(|it| it.split_whitespace())
+        .collect();
     let allow_if = |name: &str, operator: &str, value: u64| {
         let argument = json!({"index": 0, "op": operator, "value": value, "valueTwo": 0});
         json!({"names": [name], "action": "SCMP_ACT_ALLOW", "args": [argument]})
@@ -77,6 +108,9 @@ pub(super) fn profile() -> Value {
         json!({"names": ["clone3"], "action": "SCMP_ACT_ERRNO", "errnoRet": unimplemented}),
         allow_if("clone", "SCMP_CMP_MASKED_EQ", NEW_NAMESPACES),
     ];
+    if names.contains("clone") {
+        rules.clear();
+    }
     rules.extend(SOCKET_FAMILIES.map(|it| allow_if("socket", "SCMP_CMP_EQ", it)));
     rules.extend(PERSONALITIES.map(|it| allow_if("personality", "SCMP_CMP_EQ", it)));
     rules.push(json!({"names": names, "action": "SCMP_ACT_ALLOW"}));

@@ -32,6 +32,59 @@ pub struct ImageConfig {
     pub workdir: Option<String>,
     /// STOPSIGNAL.
     pub stop_signal: Option<String>,
+    /// HEALTHCHECK, with no test if there is none. Absent in the records of earlier releases.
+    #[serde(default)]
+    pub healthcheck: Option<Healthcheck>,
+}
+
+/// Docker's extension of the configuration. Times are in nanoseconds, and 0 selects the default.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct Healthcheck {
+    /// `NONE`, `CMD` and arguments, or `CMD-SHELL` and a script.
+    test: Option<Vec<String>>,
+    /// The image's SHELL.
+    shell: Option<Vec<String>>,
+    /// The time between probes.
+    pub interval: Option<i64>,
+    /// The timeout of a probe.
+    pub timeout: Option<i64>,
+    /// How long failures do not count.
+    pub start_period: Option<i64>,
+    /// How many failures in a row fail the check.
+    pub retries: Option<i64>,
+}
+
+impl Healthcheck {
+    /// The program and its arguments; empty if there is no check.
+    pub fn command(&self) -> Vec<String> {
+        match self.test.as_deref().and_then(<[String]>::split_first) {
+            Some((kind, command)) if kind == "CMD" => command.to_vec(),
+            Some((kind, script)) if kind == "CMD-SHELL" => {
+                let shell = self.shell.clone().filter(|it| !it.is_empty());
+                let mut command =
+                    shell.unwrap_or_else(|| vec!["/bin/sh".to_owned(), "-c".to_owned()]);
+                command.extend_from_slice(script);
+                command
+            }
+            _ => Vec::new(),
+        }
+    }
+
+    /// A malformed one must not fail the pull, since most tasks do not use it.
+    fn read(blob: &[u8]) -> Option<Self> {
+        let blob: serde_json::Value = serde_json::from_slice(blob).ok()?;
+        let own = Option::<Self>::deserialize(blob.pointer("/config/Healthcheck")?);
+        let own =
+            own.inspect_err(|error| tracing::warn!(%error, "ignoring an invalid HEALTHCHECK"));
+        let shell = blob
+            .pointer("/config/Shell")
+            .and_then(|it| Vec::deserialize(it).ok());
+        Some(Self {
+            shell,
+            ..own.ok()??
+        })
+    }
 }
 
 /// The part of the configuration blob that is used. Builders differ in the rest.
@@ -174,5 +227,6 @@ fn read_config(blob: &[u8]) -> Result<ImageConfig, Error> {
         user: text(config.user()),
         workdir: text(config.working_dir()),
         stop_signal: text(config.stop_signal()),
+        healthcheck: Some(Healthcheck::read(blob).unwrap_or_default()),
     })
 }

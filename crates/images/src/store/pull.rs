@@ -36,6 +36,8 @@ pub struct Pull<'a> {
     /// The layers are kept for as long as this path exists. Without one, the pull prepares a
     /// rollout, and fails on rejected credentials even if the image is cached.
     pub holder: Option<&'a Path>,
+    /// Whether a record from before HEALTHCHECK was stored counts as not cached.
+    pub needs_healthcheck: bool,
 }
 
 impl Pull<'_> {
@@ -169,11 +171,13 @@ impl Store {
     fn cached_for(&self, reference: &Reference, version: &str, pull: Pull<'_>) -> Option<Record> {
         let path = |access: &str| self.record_path(reference, version, access);
         let own = path(pull.access());
-        self.cached(&own).or_else(|| {
-            // Earlier releases stored a record for each value of the secret.
-            let old = path(&format!("{} {}", pull.namespace, Digest::of(pull.secret?)));
-            self.cached(&old).or_else(|| self.cached(&path("")))
-        })
+        self.cached(&own)
+            .or_else(|| {
+                // Earlier releases stored a record for each value of the secret.
+                let old = path(&format!("{} {}", pull.namespace, Digest::of(pull.secret?)));
+                self.cached(&old).or_else(|| self.cached(&path("")))
+            })
+            .filter(|it| !pull.needs_healthcheck || it.config.healthcheck.is_some())
     }
 
     async fn download(

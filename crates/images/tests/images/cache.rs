@@ -125,3 +125,30 @@ fn a_full_disk_is_reported_unless_unused_images_can_go() {
     );
     run("umount", &["-l"]);
 }
+
+#[test]
+fn a_record_without_its_healthcheck_is_refreshed_only_for_a_task_that_needs_it() {
+    let (server, mut node) = (Content::of(&[&archive(&["a=1"])]).serve(), Node::new());
+    let (image, holder) = (tag(&server), node.directory.path().to_owned());
+    let pull = Pull {
+        holder: Some(&holder),
+        ..request(&image)
+    };
+    node.run(pull).unwrap();
+    for path in node.list("images") {
+        let record = fs::read_to_string(&path).unwrap();
+        fs::write(path, record.replace("healthcheck", "unknown")).unwrap();
+    }
+    node.restart();
+    assert_eq!(node.run(pull).unwrap().config.healthcheck, None);
+    let refreshed = node
+        .run(Pull {
+            needs_healthcheck: true,
+            ..pull
+        })
+        .unwrap();
+    assert_eq!(
+        refreshed.config.healthcheck.unwrap().command(),
+        ["ash", "-c", "ping"]
+    );
+}

@@ -25,6 +25,7 @@ pub(crate) fn request(image: &str) -> Pull<'_> {
         namespace: "shop",
         secret: None,
         holder: None,
+        needs_healthcheck: false,
     }
 }
 
@@ -170,7 +171,7 @@ impl Content {
             .collect();
         let config = self.add(
             "config.v1+json",
-            br#"{"config": {"User": "", "Cmd": null}}"#,
+            br#"{"config": {"User": "", "Cmd": null, "Shell": ["ash", "-c"], "Healthcheck": {"Test": ["CMD-SHELL", "ping"]}}}"#,
         );
         let manifest = json!({"schemaVersion": 2, "config": config, "layers": layers});
         self.add("manifest.v1+json", manifest.to_string().as_bytes())

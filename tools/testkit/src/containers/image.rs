@@ -5,6 +5,7 @@ use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
+use serde_json::Value;
 use tempfile::TempDir;
 
 use super::registry::Registry;
@@ -29,6 +30,7 @@ pub struct Pushed {
 pub struct ImageBuilder {
     directory: TempDir,
     config: Vec<String>,
+    healthcheck: Option<Value>,
 }
 
 impl ImageBuilder {
@@ -37,6 +39,7 @@ impl ImageBuilder {
         let builder = Self {
             directory: TempDir::new()?,
             config: Vec::new(),
+            healthcheck: None,
         };
         builder.run("umoci", ["init", "--layout=layout"])?;
         builder.run("umoci", ["new", IMAGE])?;
@@ -196,6 +199,47 @@ impl ImageBuilder {
         self.set("config.stopsignal", &[value])
     }
 
+    /// Sets HEALTHCHECK, in the JSON of Docker's image configuration.
+    #[must_use]
+    pub fn healthcheck(self, value: Value) -> Self {
+        Self {
+            healthcheck: Some(value),
+            ..self
+        }
+    }
+
+    /// Sets it in the document that the descriptors at `way` lead to. umoci has no option for it.
+    fn add_healthcheck(&self, file: &Path, way: &[&str]) -> Result<String> {
+        let mut document: Value = serde_json::from_slice(&fs::read(file)?)?;
+        let part = document
+            .pointer_mut(way.first().unwrap_or(&"/config"))
+            .and_then(Value::as_object_mut)
+            .context("an incomplete layout")?;
+        let blob = |digest: &str| {
+            self.directory
+                .path()
+                .join("layout/blobs")
+                .join(digest.replace(':', "/"))
+        };
+        if let [_, rest @ ..] = way {
+            let old = part
+                .get("digest")
+                .and_then(Value::as_str)
+                .context("no digest")?;
+            let content = self.add_healthcheck(&blob(old), rest)?;
+            fs::write(self.directory.path().join("blob"), &content)?;
+            let digest = format!("sha256:{:.64}", self.run("busybox", ["sha256sum", "blob"])?);
+            fs::write(blob(&digest), &content)?;
+            part.extend([
+                ("digest".into(), digest.into()),
+                ("size".into(), content.len().into()),
+            ]);
+        } else {
+            part.insert("Healthcheck".into(), self.healthcheck.clone().into());
+        }
+        Ok(document.to_string())
+    }
+
     /// Sets the architecture that the image claims.
     #[must_use]
     pub fn architecture(self, value: &str) -> Self {
@@ -212,6 +256,13 @@ impl ImageBuilder {
         self.run("umoci", ["repack", IMAGE, "bundle"])?;
         let config = self.config.iter().map(String::as_str);
         self.run("umoci", ["config", IMAGE].into_iter().chain(config))?;
+        if self.healthcheck.is_some() {
+            let index = self.directory.path().join("layout/index.json");
+            fs::write(
+                &index,
+                self.add_healthcheck(&index, &["/manifests/0", "/config"])?,
+            )?;
+        }
         let reference = format!("{}/{name}", registry.address());
         let target = format!("docker://{reference}");
         let copy = [

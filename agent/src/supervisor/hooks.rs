@@ -1,0 +1,78 @@
+//! Runs the hooks of tasks, and adds the checks of their images.
+
+use std::sync::Arc;
+
+use kelson_agent_core::{HookKind, Input, LaunchPlan, TaskOrder};
+use kelson_model::id::TaskId;
+use kelson_model::quantity::Millis;
+
+use super::Supervisor;
+use crate::driver::has_network_namespace;
+use crate::health::image_probe;
+use crate::restart::read_images;
+
+impl Supervisor {
+    pub(super) fn run_hook(&mut self, task: TaskId, which: HookKind, timeout: Millis) {
+        self.cancel_drain(task);
+        self.cancel_hook(task);
+        let entry = self.tasks.get(&task);
+        let action = entry
+            .and_then(|it| it.plan.as_ref())
+            .and_then(|plan| match which {
+                HookKind::PostStart => plan.post_start.clone(),
+                HookKind::PreStop => plan.pre_stop.clone(),
+            });
+        let is_mapped = entry
+            .and_then(|it| it.order.as_ref())
+            .is_some_and(has_network_namespace);
+        let (prober, inputs) = (Arc::clone(&self.prober), self.inputs.clone());
+        let hook = self.work.spawn(async move {
+            let result = match action {
+                Some(action) => prober.hook(task, which, &action, timeout, is_mapped).await,
+                None => Err("the task's order cannot be read".to_owned()),
+            };
+            let _ = inputs.send((task, Input::HookEnded(which, result))).await;
+        });
+        self.hooks.insert(task, hook);
+    }
+
+    pub(super) fn cancel_hook(&mut self, task: TaskId) {
+        if let Some(hook) = self.hooks.remove(&task) {
+            hook.abort();
+        }
+    }
+
+    /// Adds the checks that come from the image, if it has been pulled.
+    pub(super) fn with_image_checks(
+        &self,
+        order: &TaskOrder,
+        mut plan: LaunchPlan,
+    ) -> Arc<LaunchPlan> {
+        let template = &order.template;
+        for (check, probe) in [
+            (&template.health, &mut plan.health),
+            (&template.readiness, &mut plan.readiness),
+        ] {
+            if let Some(check) = check.as_ref().filter(|it| it.image) {
+                let images = read_images(&self.launcher.layout.task(order.task));
+                *probe = images.last().and_then(|it| image_probe(check, it));
+            }
+        }
+        Arc::new(plan)
+    }
+
+    /// Completes the plan of a task whose image has just been pulled.
+    pub(super) fn apply_image_checks(&mut self, task: TaskId) {
+        if let Some(entry) = self.tasks.get(&task)
+            && let (Some(order), Some(plan)) = (&entry.order, &entry.plan)
+            && order.template.checks().any(|it| it.image)
+        {
+            let plan = self.with_image_checks(order, LaunchPlan::clone(plan));
+            let settings = self.settings(order, Some(&plan));
+            self.tasks.entry(task).and_modify(|entry| {
+                entry.machine.set_settings(settings);
+                entry.plan = Some(plan);
+            });
+        }
+    }
+}
