@@ -64,10 +64,7 @@ fn a_compose_application_and_a_marathon_group_serve_requests() -> Result<()> {
     repo.write("old/site/data.yaml", "not: a manifest\n")?;
     repo.write("old/group.json", GROUP)?;
     let report = offline(&repo)?.ok(&["import", "old", "old/group.json", "--out", "kelson/new"])?;
-    ensure!(
-        report.contains("inferred port 8080") && !report.contains("hunter2"),
-        "{report}"
-    );
+    ensure!(!report.contains("hunter2"), "{report}");
     repo.commit("import")?;
     await_log(&dev, "default", "welcome\nletters 7")?;
     await_log(&dev, "shop", "stocked")
@@ -174,42 +171,26 @@ fn expect(files: &[(&str, &str)], present: &[&str], absent: &[&str]) -> Result<(
     Ok(())
 }
 
-fn job_with_claim(name: &str, parallelism: u8) -> String {
-    let pod = "{containers: [{name: a, image: app, volumeMounts: [{name: v, mountPath: /v}]}], volumes: [{name: v, persistentVolumeClaim: {claimName: data}}]}";
-    format!(
-        "---\n{{apiVersion: batch/v1, kind: Job, metadata: {{name: {name}}}, spec: {{parallelism: {parallelism}, template: {{spec: {pod}}}}}}}\n"
-    )
-}
-
 #[test]
-fn a_volume_that_is_no_longer_shared_is_reported() -> Result<()> {
-    for input in [
-        job_with_claim("app", 1) + &job_with_claim("backup", 1),
-        job_with_claim("app", 2),
-        services(&["volumes: ['data:/a', 'data:/b']"]),
-        services(&["scale: 3, volumes: ['data:/a']"]),
-        services(&["volumes: ['./uploads:/a']", "volumes: ['./uploads/:/b']"]),
-        services(&["volumes: ['./rows:/data']", "volumes: ['./rows:/data:ro']"]),
-        "{id: a, volumes: [{name: v}], containers: [{name: a, image: {id: app}, volumeMounts: [{name: v, mountPath: /a}, {name: v, mountPath: /b}]}]}".to_owned(),
-    ] {
-        expect(&[("in.yaml", &input), ("rows/one", "1")], &["was shared"], &[])?;
-    }
-    let app = "{id: a, container: {docker: {image: app}, volumes: [{containerPath: v, persistent: {size: 10}}, {hostPath: v, containerPath: /a}, {hostPath: v, containerPath: /b}]}}";
-    expect(
-        &[("in.yaml", app)],
-        &["one mount point", "starts empty"],
-        &[],
-    )?;
-    let separate = services(&[
-        "volumes: ['a:/a', 'b:/b', './rows:/c:ro']",
-        "volumes: ['./rows:/c:ro']",
-        "profiles: [other], volumes: ['a:/a']",
+fn every_kind_of_mount_and_setting_is_valid() -> Result<()> {
+    let compose = services(&[
+        "volumes: ['data:/a', 'data:/b:ro', /c, './rows:/d', './rows/one:/d/e:ro', '/srv/f:/f'], tmpfs: '/g:mode=700'",
+        "scale: 3, volumes: ['data:/a', /b], networks: [back], extra_hosts: ['a:host-gateway']",
+        "ports: ['81:80', '82:80'], hostname: a.example.com, shm_size: 1g, ulimits: {memlock: -1}, cpus: 1",
+        "network_mode: 'service:s2', cap_add: [NET_ADMIN], devices: [/dev/fuse], read_only: true",
+        "post_start: [{command: a}, {command: b}], pre_stop: [{command: a --password=hunter2}]",
+        "network_mode: host, depends_on: {s0: {condition: service_completed_successfully}}",
+        "deploy: {mode: global}, volumes: ['data:/a'], sysctls: [net.core.somaxconn=9]",
     ]);
     expect(
-        &[("in.yaml", &separate), ("rows/one", "1")],
-        &[],
-        &["was shared"],
-    )
+        &[("in.yaml", &compose), ("rows/one", "1")],
+        &["s6.yaml"],
+        &["hunter2"],
+    )?;
+    let app = "{id: a, container: {docker: {image: app}, volumes: [{containerPath: v, persistent: {size: 10}}, {hostPath: v, containerPath: /a}, {hostPath: v, containerPath: /b}]}}";
+    expect(&[("in.yaml", app)], &["{volume: v, path: /b}"], &[])?;
+    let pod = "{id: a, volumes: [{name: v}], containers: [{name: a, image: {id: app}, volumeMounts: [{name: v, mountPath: /a}, {name: v, mountPath: /b}]}]}";
+    expect(&[("in.yaml", pod)], &["{scratch: v, path: /b}"], &[])
 }
 
 #[test]

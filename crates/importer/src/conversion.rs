@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use serde::Serialize;
 
 use crate::workload::Application;
-use crate::{compose, input, kubernetes, mesos, network, render, secrets, sharing};
+use crate::{compose, input, kubernetes, mesos, network, pending, render, secrets};
 
 /// A source format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,11 +43,29 @@ pub struct Options {
     pub directory: String,
     /// The canonical path of the output directory, which is neither searched nor copied.
     pub output: PathBuf,
+    /// Files of variables for Compose interpolation, in place of `.env`.
+    pub env_files: Vec<PathBuf>,
+    /// Further input, such as a rendered chart, with its name for the report.
+    pub rendered: Vec<(String, Vec<u8>)>,
+    /// The objects to deploy although they would be pending.
+    pub accepted: Vec<String>,
+    /// Whether the caller runs [`Conversion::builds`].
+    pub builds_images: bool,
+    /// The reference to write for each [`Build::image`].
+    pub images: BTreeMap<String, String>,
 }
 
 impl Options {
+    /// Whether a directory below the input is the output, its repository or its secrets.
     pub(crate) fn is_output(&self, path: &Path) -> bool {
-        path.is_dir() && path.canonicalize().is_ok_and(|it| it == self.output)
+        let depth = Path::new(&self.directory).iter().count();
+        let top = self.output.ancestors().nth(depth).unwrap_or(&self.output);
+        let is_generated = |it: PathBuf| {
+            it == self.output
+                || it == top
+                || (it == top.join("secrets") && it.join("recipients").exists())
+        };
+        path.is_dir() && path.canonicalize().is_ok_and(is_generated)
     }
 }
 
@@ -109,6 +127,29 @@ impl fmt::Debug for Secret {
     }
 }
 
+/// An image that a Compose service builds.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct Build {
+    /// The reference that the manifests use.
+    pub image: String,
+    /// A directory or a URL.
+    pub context: String,
+    /// The path of the Dockerfile, unless it is the default.
+    pub dockerfile: Option<String>,
+    /// The text of the Dockerfile, if the Compose file contains it.
+    pub inline: Option<String>,
+    /// Options that docker and buildah both accept. They hold no secret.
+    pub options: Vec<String>,
+    /// Variables for the builder, which may be secret.
+    pub environment: Vec<(String, String)>,
+}
+
+impl fmt::Debug for Build {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "Build({})", self.image)
+    }
+}
+
 /// The result of [`convert`]. With an error among the findings, it has no files or secrets.
 #[derive(Debug, Default)]
 pub struct Conversion {
@@ -120,6 +161,12 @@ pub struct Conversion {
     pub findings: Vec<Finding>,
     /// The canonical paths of the definitions, which the caller must not overwrite.
     pub inputs: Vec<PathBuf>,
+    /// The objects whose files end in `.pending`, which the reconciler ignores.
+    pub pending: Vec<String>,
+    /// The images to build.
+    pub builds: Vec<Build>,
+    /// What a namespace must grant: its name, a list of `security.grants`, and an item.
+    pub grants: Vec<(String, &'static str, String)>,
 }
 
 /// Converts the input.
@@ -133,8 +180,10 @@ pub fn convert(options: &Options) -> Conversion {
     };
     let mut roots = Vec::from_iter(compose::convert(&of(Format::Compose), options, &mut app));
     kubernetes::convert(&of(Format::Kubernetes), &mut app);
-    mesos::marathon::convert(&of(Format::Marathon), &mut app);
+    let (first, mut names) = (app.workloads.len(), BTreeMap::new());
+    mesos::marathon::convert(&of(Format::Marathon), &mut names, &mut app);
     mesos::chronos::convert(&of(Format::Chronos), &mut app);
+    mesos::names::translate_all(&names, first, &mut app);
     for format in [Format::Kubernetes, Format::Marathon, Format::Chronos] {
         roots.extend(of(format));
     }
@@ -145,8 +194,8 @@ pub fn convert(options: &Options) -> Conversion {
     }
     network::connect(&mut app);
     secrets::extract(&mut app);
-    sharing::report(&mut app);
-    let files = render::all(&mut app, &options.directory);
+    let pending = pending::decide(&mut app, &options.accepted);
+    let files = render::all(&mut app, &options.directory, &pending);
     if app.has_failed() {
         app.findings.retain(|it| it.level == Level::Error);
         app.findings.dedup();
@@ -163,6 +212,9 @@ pub fn convert(options: &Options) -> Conversion {
     Conversion {
         files,
         secrets: app.secrets,
+        pending: pending.into_keys().map(|it| it.1).collect(),
+        builds: app.builds,
+        grants: Vec::from_iter(app.grants),
         inputs: documents
             .iter()
             .filter_map(|it| Path::new(it.1.file()).canonicalize().ok())

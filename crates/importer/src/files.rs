@@ -1,4 +1,4 @@
-//! Copies the files of bind mounts into a task.
+//! Reads the files of bind mounts.
 
 use std::cell::Cell;
 use std::os::unix::fs::PermissionsExt as _;
@@ -7,73 +7,92 @@ use std::path::Path;
 use crate::Options;
 use crate::input::{bytes_of, walk};
 use crate::tree::Node;
-use crate::workload::{Content, File, Task};
+use crate::workload::{Content, File};
+use crate::yaml::map;
 
 const MAX_FILES: usize = 500;
 const MAX_BYTES: u64 = 8 << 20;
 
-fn content(path: &Path) -> Result<Content, String> {
-    let is_executable = path
+fn file(source: &Path, path: String, at: &Node) -> Result<File, String> {
+    let bytes = bytes_of(source)?;
+    let bits = source
         .metadata()
-        .is_ok_and(|it| it.permissions().mode() & 0o100 != 0);
-    Ok(Content::Bytes {
-        bytes: bytes_of(path)?,
-        is_executable,
+        .map_or(0o644, |it| it.permissions().mode());
+    let is_executable = bits & 0o100 != 0;
+    // Group write access comes from the umask of a checkout.
+    let bits = bits & if bits & 0o002 == 0 { 0o755 } else { 0o777 };
+    let default = if bytes.starts_with(b"#!") {
+        0o755
+    } else {
+        0o644
+    };
+    Ok(File {
+        path,
+        content: Content::Bytes {
+            bytes,
+            is_executable,
+        },
+        directory: None,
+        fields: map! {"mode" => (bits != default).then(|| format!("{bits:04o}"))},
+        at: at.clone(),
     })
 }
 
-/// Copies a file or directory to `target`. Returns false if it is missing or has no files.
-pub(crate) fn copy(
+/// Reads a file or directory that is mounted at `target`. The error says why git cannot hold it.
+pub(crate) fn read(
     source: &Path,
     target: &str,
-    task: &mut Task,
     at: &Node,
     options: &Options,
-) -> Result<bool, String> {
-    if source.is_file() {
-        task.add_file(target, content(source)?, at);
-        return Ok(true);
+) -> Result<Vec<File>, String> {
+    if source.exists() && !source.is_dir() {
+        return Ok(vec![file(source, target.to_owned(), at)?]);
     }
     let is_unreadable = |it: &Path| it.is_dir() && it.read_dir().is_err();
-    let is_incomplete = Cell::new(is_unreadable(source));
-    let is_wanted = |it: &Path| {
-        let is_git = [".git", ".gitignore", ".gitkeep"]
-            .iter()
-            .any(|name| it.ends_with(name));
-        if is_git || options.is_output(it) {
-            return false;
-        }
-        is_incomplete.set(is_incomplete.get() || it.is_symlink() || is_unreadable(it));
-        true
+    let leads_away = |it: &Path| {
+        it.is_symlink()
+            && !it
+                .canonicalize()
+                .is_ok_and(|it| it.is_file() && it.starts_with(source))
     };
-    let paths = walk(source, MAX_FILES, &is_wanted);
+    let is_incomplete = Cell::new(is_unreadable(source));
+    let paths = walk(source, MAX_FILES, &|it| {
+        let is_wanted =
+            !it.ends_with(".git") && !it.ends_with(".gitattributes") && !options.is_output(it);
+        is_incomplete
+            .set(is_incomplete.get() || (is_wanted && (leads_away(it) || is_unreadable(it))));
+        is_wanted
+    });
     let size: u64 = paths
         .iter()
         .filter_map(|it| it.metadata().ok())
         .map(|it| it.len())
         .sum();
     if paths.len() > MAX_FILES || size > MAX_BYTES {
-        return Err("over 500 files or 8 MiB; build it into the image or use a volume".to_owned());
+        return Err("it has over 500 files or 8 MiB".to_owned());
     }
     if is_incomplete.get() {
-        return Err(
-            "the directory has a symbolic link or an unreadable directory; mount a plain copy"
-                .to_owned(),
-        );
+        return Err("it has a symbolic link or an unreadable directory".to_owned());
     }
-    let (target, mut files) = (target.trim_end_matches('/'), Vec::new());
+    let mut files = Vec::new();
     for path in &paths {
+        let mut relative = path.strip_prefix(source).unwrap_or(path).to_owned();
+        if [".gitignore", ".gitkeep", ".keep"]
+            .iter()
+            .any(|it| path.ends_with(it))
+        {
+            // Such a file matters only if it keeps a subdirectory from being empty.
+            let parent = path.parent().unwrap_or(source);
+            if parent == source || paths.iter().any(|it| it != path && it.starts_with(parent)) {
+                continue;
+            }
+            relative.set_file_name(".gitkeep");
+        }
+        let read = file(path, format!("{target}/{}", relative.display()), at)?;
         files.push(File {
-            path: format!(
-                "{target}/{}",
-                path.strip_prefix(source).unwrap_or(path).display()
-            ),
-            content: content(path)?,
             directory: Some(target.to_owned()),
-            at: at.clone(),
+            ..read
         });
     }
-    files.retain(|new| task.files.iter().all(|it| it.path != new.path));
-    task.files.extend(files);
-    Ok(!paths.is_empty())
+    Ok(files)
 }

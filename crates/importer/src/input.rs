@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use crate::tree::{Node, Value};
 use crate::workload::Application;
-use crate::{Format, Level, Options, parse};
+use crate::{Format, Level, Options, compose, parse};
 
 /// The size limit of one input file.
 pub const MAX_FILE_BYTES: u64 = 8 << 20;
@@ -87,16 +87,13 @@ pub(crate) fn is_visible(path: &Path) -> bool {
     !name.starts_with('.') && name != "node_modules"
 }
 
-/// A Compose project is its default file and override file. Any other directory is searched.
+/// The files of a Compose project. Any other directory is searched.
 fn files_in(directory: &Path, options: &Options) -> Vec<PathBuf> {
-    let format = options.format;
-    let named = |infix: &str| {
-        let stems = ["compose", "docker-compose"].into_iter();
-        let names = stems.flat_map(|it| ["yaml", "yml"].map(|end| format!("{it}{infix}.{end}")));
-        names.map(|it| directory.join(it)).find(|it| it.is_file())
-    };
-    if let Some(main) = named("").filter(|_| format.is_none_or(|it| it == Format::Compose)) {
-        return [main].into_iter().chain(named(".override")).collect();
+    if options.format.is_none_or(|it| it == Format::Compose) {
+        let files = compose::files_of(directory, options);
+        if !files.is_empty() {
+            return files;
+        }
     }
     walk(directory, MAX_FILES, &|path| {
         let extension = path.extension().unwrap_or_default().to_ascii_lowercase();
@@ -147,7 +144,7 @@ pub(crate) fn read(options: &Options, app: &mut Application) -> Vec<(Format, Nod
         }
     }
     let (mut found, mut total, count) = (Vec::new(), 0, files.len());
-    for (path, is_explicit) in files {
+    let files = files.into_iter().map(|(path, is_explicit)| {
         let (name, bytes) = match path.to_str() {
             Some("-") if options.stdin.len() as u64 > MAX_FILE_BYTES => {
                 ("<stdin>".to_owned(), Err(TOO_LARGE.to_owned()))
@@ -158,6 +155,13 @@ pub(crate) fn read(options: &Options, app: &mut Application) -> Vec<(Format, Nod
                 (short.display().to_string(), bytes_of(&path))
             }
         };
+        (name, bytes, is_explicit)
+    });
+    let rendered = options
+        .rendered
+        .iter()
+        .map(|it| (it.0.clone(), Ok(it.1.clone()), true));
+    for (name, bytes, is_explicit) in files.chain(rendered) {
         total += bytes.as_ref().map_or(0, Vec::len);
         if count > MAX_FILES || total > MAX_TOTAL_BYTES {
             let message = "the input exceeds 2,000 files or 32 MiB; import it in parts";
@@ -171,7 +175,13 @@ pub(crate) fn read(options: &Options, app: &mut Application) -> Vec<(Format, Nod
                 } else {
                     detect(node).filter(|it| options.format.is_none_or(|only| only == *it))
                 };
-                match format {
+                // An override file need not have services.
+                let follows_compose = found
+                    .last()
+                    .is_some_and(|it: &(Format, Node)| it.0 == Format::Compose);
+                let is_override =
+                    follows_compose && node.entries().iter().all(|it| compose::is_section(&it.0));
+                match format.or(is_override.then_some(Format::Compose)) {
                     Some(format) => found.push((format, node.clone())),
                     None if is_explicit => app.error(
                         node,

@@ -4,13 +4,16 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use saphyr_parser::{Event, Parser, ScalarStyle, StrInput};
+use saphyr_parser::{Event, Parser, ScalarStyle, ScanError, StrInput};
 
 use crate::tree::{Node, Value};
 
 const MAX_DEPTH: usize = 64;
 /// Of one file after alias expansion. Each 64 bytes of a string count as another value.
 const MAX_VALUES: usize = 500_000;
+const MAX_REPARSED_BYTES: usize = 32 << 20;
+/// The tag of a scalar without quotes or a tag, whose type follows from its text.
+pub(crate) const PLAIN: &str = "?";
 
 /// A line and a message.
 pub(crate) type Error = (usize, String);
@@ -47,12 +50,59 @@ fn join_surrogates(json: &str) -> String {
     out + rest
 }
 
+/// Indents the lines that an error is about, if they continue a flow collection or a quoted string.
+/// Go's parser, which Compose and Kubernetes use, ignores their indentation.
+fn indented(text: &str, error: &ScanError) -> Option<String> {
+    let first = error.marker().line().checked_sub(1)?;
+    let lines = match error.info() {
+        "invalid indentation" | "invalid indentation in flow construct" => first..first + 1,
+        "invalid indentation in quoted scalar" => {
+            let rest = text.split_inclusive('\n').skip(first).flat_map(str::chars);
+            let mut letters = rest.skip(error.marker().col()).peekable();
+            let (quote, mut breaks) = (letters.next()?, 0);
+            loop {
+                match letters.next()? {
+                    '\\' if quote == '"' => breaks += usize::from(letters.next()? == '\n'),
+                    '\'' if quote == '\'' && letters.next_if_eq(&quote).is_some() => {}
+                    letter if letter == quote => break first + 1..first + 1 + breaks,
+                    letter => breaks += usize::from(letter == '\n'),
+                }
+            }
+        }
+        _ => return None,
+    };
+    let indent = |index| {
+        if lines.contains(&index) {
+            "        "
+        } else {
+            ""
+        }
+    };
+    let all = text.split_inclusive('\n').enumerate();
+    (!lines.is_empty()).then(|| {
+        all.flat_map(|(index, line)| [indent(index), line])
+            .collect()
+    })
+}
+
 pub(crate) fn documents(file: &str, text: &str) -> Result<Vec<Node>, Error> {
     // JSON may be indented with tabs, and has none inside its strings.
     let is_json = text.trim_start().starts_with(['{', '[']);
-    let spaced = is_json.then(|| join_surrogates(text).replace('\t', " "));
+    let mut text = if is_json {
+        join_surrogates(text).replace('\t', " ")
+    } else {
+        text.to_owned()
+    };
+    let mut reparsed = 0;
+    while reparsed < MAX_REPARSED_BYTES
+        && let Some(error) = Parser::new_from_str(&text).find_map(Result::err)
+        && let Some(repaired) = indented(&text, &error)
+    {
+        reparsed += repaired.len();
+        text = repaired;
+    }
     let mut reader = Reader {
-        parser: Parser::new_from_str(spaced.as_deref().unwrap_or(text)),
+        parser: Parser::new_from_str(&text),
         file: file.into(),
         anchors: BTreeMap::new(),
         values: 0,
@@ -103,6 +153,7 @@ impl<'a> Reader<'a> {
     fn node(&mut self, event: Event<'a>, line: usize, depth: usize) -> Result<Node, Error> {
         let before = self.values;
         self.count(1, depth, line)?;
+        let is_plain = matches!(event, Event::Scalar(_, ScalarStyle::Plain, ..));
         let (value, anchor, tag) = match event {
             Event::Alias(anchor) => {
                 let found = self.anchors.get(&anchor).cloned();
@@ -131,8 +182,9 @@ impl<'a> Reader<'a> {
             Event::MappingStart(anchor, tag) => (self.mapping(depth + 1)?, anchor, tag),
             _ => return Err((line, "the document ends early".to_owned())),
         };
-        let tag = tag.map(|it| it.suffix.clone()).unwrap_or_default();
-        let node = Node::new(&self.file, line, &tag, value);
+        let implicit = if is_plain { PLAIN } else { "" };
+        let tag = tag.as_ref().map_or(implicit, |it| &it.suffix);
+        let node = Node::new(&self.file, line, tag, value);
         if anchor != 0 {
             let size = self.values - before;
             self.anchors.insert(anchor, (node.clone(), size));

@@ -4,16 +4,21 @@ use std::collections::BTreeSet;
 
 use kelson_model::template::Publish;
 
+use crate::OutputFile;
+use crate::pending::Pending;
 use crate::text::{self, MI};
 use crate::workload::{Application, Check, Content, Env, Task, Workload};
 use crate::yaml::{Yaml, map};
-use crate::{OutputFile, images};
 
 const DEFAULT_VOLUME: u64 = 1024 * MI;
+/// The reservation of a task whose source has none.
+const DEFAULT_CPUS: f64 = 0.05;
+const DEFAULT_MEMORY: u64 = 64 * MI;
 
 struct Renderer<'a> {
     app: &'a mut Application,
     directory: &'a str,
+    pending: &'a Pending,
     files: Vec<OutputFile>,
 }
 
@@ -35,6 +40,36 @@ fn check(check: Option<&Check>) -> Yaml {
     let mut fields = map! {"command" => command(&check.command)};
     fields.extend(&check.fields);
     fields
+}
+
+/// The fields `resources` and `limits`.
+fn resources(task: &Task) -> Yaml {
+    let cores = |it: Option<f64>| {
+        it.filter(|it| *it > 0.0)
+            .map(|it| (it * 1000.0).round().max(1.0) / 1000.0)
+    };
+    let (mut cpus, mut memory) = (cores(task.cpus), task.memory.filter(|it| *it > 0));
+    let limits = task.limits.map(|limits| {
+        let (most_cpus, most_memory) = (cores(limits.cpus), limits.memory.filter(|it| *it > 0));
+        cpus = Some(
+            cpus.unwrap_or(DEFAULT_CPUS)
+                .min(most_cpus.unwrap_or(f64::MAX)),
+        );
+        memory = Some(
+            memory
+                .unwrap_or(DEFAULT_MEMORY)
+                .min(most_memory.unwrap_or(u64::MAX)),
+        );
+        match (most_cpus, most_memory.map(text::size)) {
+            (None, None) => "none".into(),
+            (cpus, memory) => {
+                map! {"cpus" => cpus, "memory" => memory.as_deref().unwrap_or("none")}
+            }
+        }
+    });
+    let mut resources = map! {"cpus" => cpus, "memory" => memory.map(text::size)};
+    resources.extend(&task.resources);
+    map! {"resources" => resources, "limits" => limits}
 }
 
 fn is_within(path: &str, directory: &str) -> bool {
@@ -67,6 +102,18 @@ impl Renderer<'_> {
         });
     }
 
+    /// Writes a manifest, under a name that the reconciler ignores if the object is pending.
+    fn object(&mut self, path: String, namespace: &str, name: &str, bytes: Vec<u8>) {
+        let Some(reasons) = self.pending.get(&(namespace.to_owned(), name.to_owned())) else {
+            return self.write(path, bytes, false);
+        };
+        let lines = reasons
+            .iter()
+            .map(|it| format!("# {}\n", it.replace(char::is_control, " ")));
+        let header = String::from_iter(lines).into_bytes();
+        self.write(path + ".pending", [header, bytes].concat(), false);
+    }
+
     fn files(&mut self, task: &Task, stem: &str) -> Vec<Yaml> {
         let mut entries = Vec::new();
         for file in &task.files {
@@ -78,20 +125,24 @@ impl Renderer<'_> {
                 continue;
             }
             let local = |path: &str| format!("files/{stem}/{}", path.trim_start_matches('/'));
-            let entry = match &file.content {
+            let mut entry = match &file.content {
                 Content::Secret(name) => map! {"path" => &file.path, "secretRef" => name},
                 Content::Bytes {
                     bytes,
                     is_executable,
                 } => {
                     self.write(local(&file.path), bytes.clone(), *is_executable);
-                    // A directory is one entry, unless another entry lies inside it.
+                    // A directory is one entry, unless a file in it needs its own.
                     let is_whole = |directory: &&String| {
                         let mut inside = task
                             .files
                             .iter()
                             .filter(|it| is_within(&it.path, directory));
-                        inside.all(|it| it.directory == file.directory)
+                        inside.all(|it| {
+                            it.directory == file.directory
+                                && it.fields == file.fields
+                                && matches!(it.content, Content::Bytes { .. })
+                        })
                     };
                     let path = file
                         .directory
@@ -102,6 +153,7 @@ impl Renderer<'_> {
                     map! {"path" => path, "source" => source.trim_start_matches('/')}
                 }
             };
+            entry.extend(&file.fields);
             if !entries.contains(&entry) {
                 entries.push(entry);
             }
@@ -121,11 +173,9 @@ impl Renderer<'_> {
         let mut env = Yaml::Absent;
         for variable in &task.env {
             let name = &variable.name;
-            if !name.starts_with(|it: char| it.is_ascii_alphabetic() || it == '_')
-                || !name.chars().all(text::is_identifier)
-            {
+            if name.is_empty() || !name.chars().all(|it| it.is_ascii_graphic() && it != '=') {
                 let message = format!(
-                    "the variable {name} is not set: a name has only letters, digits and _; pass the setting as an argument or a file"
+                    "the variable {name} is not set: a name has only printable ASCII characters, without = or spaces; pass the setting as an argument or a file"
                 );
                 self.app.action(&variable.at, &message);
                 continue;
@@ -141,10 +191,9 @@ impl Renderer<'_> {
         run.set("files", self.files(task, stem));
         run.set("mounts", task.mounts.clone());
         run.extend(&task.run);
+        run.set("portVariables", task.limits.map(|_| false));
         if is_step {
-            if let Yaml::Map(entries) = &mut run {
-                entries.retain(|it| it.0 != "dns");
-            }
+            run.remove("dns");
         } else if task.has_host_network && task.image.is_some() {
             run.set("network", "host");
         }
@@ -152,22 +201,6 @@ impl Renderer<'_> {
     }
 
     fn task(&mut self, task: &Task, stem: &str) -> Yaml {
-        let memory = task.memory.filter(|it| *it > 0).unwrap_or_else(|| {
-            let usual = images::memory(task.image.as_deref().unwrap_or_default());
-            let limit = usual.max(task.memory_request.unwrap_or(0).saturating_mul(2));
-            let message = format!(
-                "{stem} has no memory limit; set a hard limit of {}",
-                text::size(limit)
-            );
-            self.app.note(&task.at, &message);
-            limit
-        });
-        let cpus = task
-            .cpus
-            .filter(|it| *it > 0.0)
-            .map(|it| (it * 1000.0).round().max(1.0) / 1000.0);
-        let mut resources = map! {"cpus" => cpus, "memory" => text::size(memory)};
-        resources.extend(&task.resources);
         let ports = task.ports.iter().map(|it| {
             map! {
                 "name" => &it.name,
@@ -184,39 +217,41 @@ impl Renderer<'_> {
         });
         let mut volumes = Vec::new();
         for volume in &task.volumes {
-            if task
-                .files
-                .iter()
-                .any(|it| is_within(&volume.path, it.directory.as_ref().unwrap_or(&it.path)))
-            {
-                let message = format!(
-                    "{stem}: data in {} is not kept, because a volume cannot be inside a copied directory; build the directory into the image",
-                    volume.path
-                );
-                self.app.action(&volume.at, &message);
-                continue;
-            }
             let detail = if volume.size.is_none() {
                 "has no size; reserved 1Gi. It starts empty"
             } else {
                 "starts empty"
             };
-            self.app.note(
-                &volume.at,
-                &format!("{stem}: volume {} {detail}", volume.name),
-            );
+            if volume.fields.field("imageVolumes") == Yaml::Absent {
+                self.app.note(
+                    &volume.at,
+                    &format!("{stem}: volume {} {detail}", volume.name),
+                );
+            }
             let size = text::size(volume.size.unwrap_or(DEFAULT_VOLUME));
-            volumes.push(map! {"name" => &volume.name, "size" => size, "path" => &volume.path});
+            let path = Some(&volume.path).filter(|it| !it.is_empty());
+            let mut entry = map! {"name" => &volume.name, "size" => size, "path" => path};
+            entry.extend(&volume.fields);
+            volumes.push(entry);
         }
-        let mut fields = map! {
-            "run" => self.run(task, stem, false),
-            "resources" => resources,
+        let mut fields = map! {"run" => self.run(task, stem, false)};
+        fields.extend(&resources(task));
+        fields.extend(&map! {
             "ports" => Vec::from_iter(ports),
             "volumes" => volumes,
             "health" => check(task.health.as_ref()),
             "readiness" => check(task.readiness.as_ref()),
-        };
+        });
         fields.extend(&task.fields);
+        for (name, hook) in &task.hooks {
+            let mut action = command(&hook.command);
+            action.extend(&hook.fields);
+            fields.set_in(
+                if *name == "preStop" { "stop" } else { "run" },
+                name,
+                action,
+            );
+        }
         fields
     }
 
@@ -228,32 +263,19 @@ impl Renderer<'_> {
         }
         let mut template = map! {"init" => init};
         template.extend(&self.task(&workload.main, stem));
-        template.set(
-            "placement",
-            map! {"constraints" => workload.constraints.clone()},
-        );
-        let count = workload.instances.filter(|it| *it != 1);
-        let mut spec = Yaml::Absent;
-        if workload.kind == "Stateful" {
-            let mut task = map! {"name" => "main", "group" => workload.group()};
-            task.extend(&template);
-            spec.set(
-                "groups",
-                vec![map! {"name" => workload.group(), "count" => count}],
-            );
-            spec.set("tasks", vec![task]);
+        let mut network = map! {"aliases" => workload.aliases.clone()};
+        network.extend(&template.field("network"));
+        network.extend(&workload.network);
+        template.set("network", network);
+        template.set_in("placement", "constraints", workload.constraints.clone());
+        let count = if workload.kind == "Job" {
+            "completions"
         } else {
-            spec.set(
-                if workload.kind == "Job" {
-                    "completions"
-                } else {
-                    "instances"
-                },
-                count,
-            );
-            spec.extend(&workload.fields);
-            spec.extend(&template);
-        }
+            "instances"
+        };
+        let mut spec = map! {count => workload.instances.filter(|it| *it != 1)};
+        spec.extend(&workload.fields);
+        spec.extend(&template);
         let mut sidecars = Vec::new();
         for sidecar in &workload.sidecars {
             let mut fields = map! {"name" => &sidecar.name};
@@ -286,7 +308,7 @@ fn lifecycle(workload: &Workload, all: &[Workload]) -> Yaml {
     map! {"dependsOn" => entries}
 }
 
-pub(crate) fn all(app: &mut Application, directory: &str) -> Vec<OutputFile> {
+pub(crate) fn all(app: &mut Application, directory: &str, pending: &Pending) -> Vec<OutputFile> {
     let (workloads, routes) = (
         std::mem::take(&mut app.workloads),
         std::mem::take(&mut app.routes),
@@ -300,6 +322,7 @@ pub(crate) fn all(app: &mut Application, directory: &str) -> Vec<OutputFile> {
     let mut renderer = Renderer {
         app,
         directory,
+        pending,
         files: Vec::new(),
     };
     for it in &workloads {
@@ -312,14 +335,33 @@ pub(crate) fn all(app: &mut Application, directory: &str) -> Vec<OutputFile> {
             lifecycle(it, &workloads),
             spec,
         );
-        renderer.write(format!("{stem}.yaml"), bytes, false);
+        renderer.object(format!("{stem}.yaml"), &it.namespace, &it.name, bytes);
     }
     for it in routes {
         let path = format!("{}.route.yaml", stem(&it.namespace, &it.name, default));
-        let spec = map! {"hosts" => vec![it.host], "rules" => it.rules, "tls" => it.tls, "ingressPool" => it.pool};
+        let hosts = (!it.host.is_empty()).then(|| vec![&it.host]);
+        let mut spec =
+            map! {"hosts" => hosts, "rules" => it.rules, "tls" => it.tls, "ingressPool" => it.pool};
+        spec.extend(&it.fields);
+        let bytes = document("Route", &it.name, &it.namespace, Yaml::Absent, spec);
+        renderer.object(path, &it.namespace, &it.name, bytes);
+    }
+    for it in std::mem::take(&mut renderer.app.volumes) {
+        let users = workloads
+            .iter()
+            .filter(|workload| workload.namespace == it.namespace);
+        let tasks = users.flat_map(|it| it.sidecars.iter().chain(&it.init).chain([&it.main]));
+        if !tasks
+            .flat_map(|it| &it.mounts)
+            .any(|mount| mount.mentions("sharedVolume", &it.name))
+        {
+            continue;
+        }
+        let path = format!("{}.volume.yaml", stem(&it.namespace, &it.name, default));
+        let spec = map! {"size" => text::size(it.size.unwrap_or(DEFAULT_VOLUME))};
         renderer.write(
             path,
-            document("Route", &it.name, &it.namespace, Yaml::Absent, spec),
+            document("Volume", &it.name, &it.namespace, Yaml::Absent, spec),
             false,
         );
     }

@@ -99,11 +99,13 @@ pub(crate) fn seconds(text: &str) -> Option<f64> {
         let (number, after) = leading_number(rest)?;
         let (unit, after) = span(after, char::is_alphabetic);
         let units = [
+            ("ns", 1e-9),
             ("us", 1e-6),
             ("ms", 1e-3),
             ("s", 1.0),
             ("m", 60.0),
             ("h", 3600.0),
+            ("d", 86400.0),
         ];
         total += number * units.iter().find(|it| it.0 == unit)?.1;
         rest = after;
@@ -111,25 +113,34 @@ pub(crate) fn seconds(text: &str) -> Option<f64> {
     Some(total)
 }
 
-/// Splits a command as a shell does, without expansion. `None` if a quote is not closed.
+/// Splits a command as Compose does: a backslash escapes any character outside single quotes, and
+/// an unquoted operator of the shell ends the command. `None` if a quote is not closed.
 pub(crate) fn words(text: &str) -> Option<Vec<String>> {
     let (mut words, mut word, mut quote) = (Vec::new(), None::<String>, None);
     let mut letters = text.chars();
     while let Some(letter) = letters.next() {
         match (quote, letter) {
+            (Some(')'), ')') | (Some('`'), '`') | (None, '(' | '`') => {
+                quote = quote.xor(Some(if letter == '`' { '`' } else { ')' }));
+                word.get_or_insert_default().push(letter);
+            }
             (Some(open), _) if open == letter => quote = None,
             (None, '\'' | '"') => {
                 quote = Some(letter);
                 word.get_or_insert_default();
             }
-            (None | Some('"'), '\\') => match letters.next()? {
-                '\n' => {}
-                next if quote.is_some() && !"\"\\$`".contains(next) => {
-                    word.get_or_insert_default().extend(['\\', next]);
-                }
-                next => word.get_or_insert_default().push(next),
-            },
-            (None, _) if letter.is_whitespace() => words.extend(word.take()),
+            (_, '\\') if quote != Some('\'') => {
+                word.get_or_insert_default().push(match letters.next()? {
+                    'n' => '\n',
+                    't' => '\t',
+                    other => other,
+                })
+            }
+            (None, ';' | '&' | '|' | '<' | '>') => {
+                word.take_if(|it| letter == '>' && it.starts_with(|it: char| it.is_ascii_digit()));
+                break;
+            }
+            (None, _) if letter.is_ascii_whitespace() => words.extend(word.take()),
             _ => word.get_or_insert_default().push(letter),
         }
     }

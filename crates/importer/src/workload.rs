@@ -2,11 +2,14 @@
 //!
 //! Commands and variables are Kelson templates: `${NAME}` is a variable and `$$` is a dollar sign.
 
+use std::collections::BTreeSet;
+
 use kelson_model::interpolation::escape;
 
+use crate::pending::Hold;
 use crate::tree::Node;
 use crate::yaml::Yaml;
-use crate::{Finding, Level, Options, Secret, text};
+use crate::{Build, Finding, Level, Options, Secret, text};
 
 const MAX_WORKLOADS: usize = 2000;
 
@@ -43,6 +46,7 @@ impl Port {
     }
 }
 
+#[derive(Clone)]
 pub(crate) enum Content {
     Bytes { bytes: Vec<u8>, is_executable: bool },
     Secret(String),
@@ -53,6 +57,8 @@ pub(crate) struct File {
     pub(crate) content: Content,
     /// The mount point of the copied directory that holds the file.
     pub(crate) directory: Option<String>,
+    /// Further fields, such as `mode`.
+    pub(crate) fields: Yaml,
     pub(crate) at: Node,
 }
 
@@ -61,19 +67,14 @@ pub(crate) struct Volume {
     pub(crate) name: String,
     pub(crate) path: String,
     pub(crate) size: Option<u64>,
+    pub(crate) fields: Yaml,
     pub(crate) at: Node,
 }
 
-/// A mount of storage that other mounts can name too in the source system.
-pub(crate) struct Origin {
-    /// Identifies the storage across the input, such as `volume data`.
-    pub(crate) name: String,
-    pub(crate) path: String,
-    /// It became copied files, and no volume.
-    pub(crate) is_copy: bool,
-    /// Several instances of the workload mounted the same storage.
-    pub(crate) is_replicated: bool,
-    pub(crate) at: Node,
+#[derive(Default, Clone, Copy)]
+pub(crate) struct Limits {
+    pub(crate) cpus: Option<f64>,
+    pub(crate) memory: Option<u64>,
 }
 
 #[derive(Default, Clone)]
@@ -99,13 +100,15 @@ pub(crate) struct Task {
     pub(crate) files: Vec<File>,
     pub(crate) mounts: Vec<Yaml>,
     pub(crate) volumes: Vec<Volume>,
-    pub(crate) origins: Vec<Origin>,
     pub(crate) ports: Vec<Port>,
     pub(crate) has_host_network: bool,
+    /// The reservation, as `memory` is.
     pub(crate) cpus: Option<f64>,
     pub(crate) memory: Option<u64>,
-    /// What the source reserves, where it sets no limit.
-    pub(crate) memory_request: Option<u64>,
+    /// Absent under Mesos, which enforces the reservation and sets `PORT` as Kelson does.
+    pub(crate) limits: Option<Limits>,
+    /// `preStop` and `postStart`.
+    pub(crate) hooks: Vec<(&'static str, Check)>,
     pub(crate) health: Option<Check>,
     pub(crate) readiness: Option<Check>,
     /// Further fields of `resources`, of `run`, and of the task template.
@@ -186,6 +189,7 @@ impl Task {
             name,
             path,
             size,
+            fields: Yaml::Absent,
             at,
         });
     }
@@ -197,6 +201,7 @@ impl Task {
             path,
             content,
             directory: None,
+            fields: Yaml::Absent,
             at,
         });
     }
@@ -215,16 +220,6 @@ pub(crate) fn literals(words: &[String]) -> Vec<String> {
     words.iter().map(|it| escape(it)).collect()
 }
 
-/// A host name that reaches a workload in the source system.
-#[derive(Clone)]
-pub(crate) struct Alias {
-    pub(crate) old: String,
-    /// The label of one member of a Stateful.
-    pub(crate) member: Option<String>,
-    /// Whether it resolves only in the workload's namespace.
-    pub(crate) is_local: bool,
-}
-
 pub(crate) struct Dependency {
     pub(crate) namespace: String,
     pub(crate) name: String,
@@ -238,7 +233,9 @@ pub(crate) struct Workload {
     pub(crate) name: String,
     pub(crate) namespace: String,
     pub(crate) instances: Option<u64>,
-    pub(crate) aliases: Vec<Alias>,
+    pub(crate) aliases: Vec<String>,
+    /// Further fields of `network`.
+    pub(crate) network: Yaml,
     pub(crate) dependencies: Vec<Dependency>,
     pub(crate) main: Task,
     pub(crate) sidecars: Vec<Task>,
@@ -246,12 +243,6 @@ pub(crate) struct Workload {
     pub(crate) constraints: Vec<Yaml>,
     /// Further fields of `spec`.
     pub(crate) fields: Yaml,
-    /// The source lets peers dial undeclared ports.
-    pub(crate) infers_ports: bool,
-    /// The source never restarts it, so it is a Job unless it serves a port.
-    pub(crate) may_be_job: bool,
-    /// Files that are built into its image, by name.
-    pub(crate) built_in: Vec<(String, String)>,
 }
 
 impl Workload {
@@ -266,13 +257,8 @@ impl Workload {
         }
     }
 
-    pub(crate) fn alias(&mut self, old: &str, is_local: bool) {
-        let old = old.to_ascii_lowercase();
-        self.aliases.push(Alias {
-            old,
-            member: None,
-            is_local,
-        });
+    pub(crate) fn alias(&mut self, name: &str) {
+        self.aliases.push(name.to_ascii_lowercase());
     }
 
     pub(crate) fn tasks(&mut self) -> impl Iterator<Item = &mut Task> {
@@ -286,15 +272,15 @@ impl Workload {
             .iter()
             .chain(self.sidecars.iter().flat_map(|it| &it.ports))
     }
+}
 
-    /// The name of a Stateful's group, which must start with a letter.
-    pub(crate) fn group(&self) -> String {
-        let name = self
-            .main
-            .name
-            .trim_start_matches(|it: char| !it.is_ascii_alphabetic());
-        text::shorten(&text::name(name), 24)
-    }
+/// An object of the kind Volume.
+pub(crate) struct SharedVolume {
+    pub(crate) namespace: String,
+    pub(crate) name: String,
+    /// Its name in the source.
+    key: String,
+    pub(crate) size: Option<u64>,
 }
 
 pub(crate) struct Route {
@@ -304,6 +290,8 @@ pub(crate) struct Route {
     pub(crate) rules: Vec<Yaml>,
     pub(crate) tls: Option<Yaml>,
     pub(crate) pool: Option<String>,
+    /// Further fields of `spec`.
+    pub(crate) fields: Yaml,
 }
 
 #[derive(Default)]
@@ -311,6 +299,10 @@ pub(crate) struct Application {
     pub(crate) namespace: String,
     pub(crate) workloads: Vec<Workload>,
     pub(crate) routes: Vec<Route>,
+    pub(crate) volumes: Vec<SharedVolume>,
+    pub(crate) holds: Vec<Hold>,
+    pub(crate) grants: BTreeSet<(String, &'static str, String)>,
+    pub(crate) builds: Vec<Build>,
     pub(crate) secrets: Vec<Secret>,
     /// Secret values that are no secret of their own, but may be copied anywhere in the input.
     pub(crate) passwords: Vec<String>,
@@ -349,10 +341,51 @@ impl Application {
         self.add(Level::Action, at, message);
     }
 
-    /// Reports that a read-only mount became one of the task's own volumes.
-    pub(crate) fn writable(&mut self, at: &Node, path: &str) {
-        let message = format!("{path} is writable: a task cannot mount its own volume read-only");
-        self.note(at, &message);
+    /// Keeps a workload or Route from being deployed until the user accepts the difference.
+    pub(crate) fn hold(&mut self, namespace: &str, name: &str, at: &Node, reason: &str) {
+        self.holds.push(Hold {
+            object: (namespace.to_owned(), name.to_owned()),
+            at: at.clone(),
+            reason: reason.to_owned(),
+        });
+    }
+
+    /// Declares a Volume once for each `key`, and returns its name.
+    pub(crate) fn share(
+        &mut self,
+        namespace: &str,
+        key: &str,
+        size: Option<u64>,
+        at: &Node,
+    ) -> String {
+        let known = || self.volumes.iter().filter(|it| it.namespace == namespace);
+        if let Some(volume) = known().find(|it| it.key == key) {
+            return volume.name.clone();
+        }
+        let name = text::unique(&text::name(key), |name| known().any(|it| it.name == name));
+        if size.is_none() {
+            self.note(at, &format!("Volume {name} is new, and reserves 1Gi"));
+        }
+        self.volumes.push(SharedVolume {
+            namespace: namespace.to_owned(),
+            name: name.clone(),
+            key: key.to_owned(),
+            size,
+        });
+        name
+    }
+
+    /// Records a privilege that the Namespace must grant.
+    pub(crate) fn grant(&mut self, namespace: &str, list: &'static str, value: &str, at: &Node) {
+        if self
+            .grants
+            .insert((namespace.to_owned(), list, value.to_owned()))
+        {
+            self.action(
+                at,
+                &format!("the Namespace {namespace} must list {value} in security.grants.{list}"),
+            );
+        }
     }
 
     pub(crate) fn error(&mut self, at: &Node, message: &str) {

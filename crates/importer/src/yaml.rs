@@ -111,6 +111,42 @@ impl Yaml {
         }
     }
 
+    /// A field of a mapping.
+    pub(crate) fn field(&self, key: &str) -> Self {
+        let Self::Map(entries) = self else {
+            return Self::Absent;
+        };
+        entries
+            .iter()
+            .find(|it| it.0 == key)
+            .map(|it| it.1.clone())
+            .unwrap_or_default()
+    }
+
+    pub(crate) fn remove(&mut self, key: &str) {
+        if let Self::Map(entries) = self {
+            entries.retain(|it| it.0 != key);
+        }
+    }
+
+    /// Sets a field of the mapping at `parent`, and keeps its other fields.
+    pub(crate) fn set_in(&mut self, parent: &str, key: &str, value: impl Into<Self>) {
+        let mut inner = self.field(parent);
+        inner.set(key, value);
+        self.set(parent, inner);
+    }
+
+    /// Whether a field at any depth has this key and string.
+    pub(crate) fn mentions(&self, key: &str, text: &str) -> bool {
+        match self {
+            Self::Map(entries) => {
+                self.field(key) == text.into() || entries.iter().any(|it| it.1.mentions(key, text))
+            }
+            Self::List(items) => items.iter().any(|it| it.mentions(key, text)),
+            Self::Absent | Self::Bare(_) | Self::Text(_) => false,
+        }
+    }
+
     pub(crate) fn extend(&mut self, other: &Self) {
         if let Self::Map(entries) = other {
             entries

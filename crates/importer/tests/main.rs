@@ -2,6 +2,10 @@
 #![cfg(test)]
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod compose;
+mod compose_config;
+mod kubernetes;
+
 use std::fmt::Write as _;
 use std::fs;
 
@@ -69,37 +73,6 @@ fn assert_shows(conversion: &Conversion, present: &[&str], absent: &[&str]) {
 }
 
 #[test]
-fn data_directories_become_volumes_and_other_mounts_are_copied_or_reported() {
-    let compose = "services: {db: {image: x, volumes: ['./pg:/var/lib/postgresql/data', /data, './conf:/etc/db:ro', '../shared:/etc/shared:ro']}}";
-    let files = [
-        ("project/compose.yaml", compose),
-        ("project/pg/table", "customer rows"),
-        ("project/conf/db.conf", "a"),
-        ("shared/more.conf", "b"),
-    ];
-    assert_shows(
-        &from_files(&files, &[("project/conf/more", "../../shared")]),
-        &[
-            "size: 1Gi, path: /var/lib/postgresql/data}",
-            "size: 1Gi, path: /data}",
-            "symbolic link",
-            "outside the project",
-        ],
-        &["customer rows"],
-    );
-}
-
-#[test]
-fn a_read_only_volume_is_reported_as_writable() {
-    let compose = "services: {a: {image: x, volumes: ['cache:/cache:ro', 'logs:/logs']}}";
-    assert_shows(
-        &from_stdin(compose),
-        &["/cache is writable"],
-        &["/logs is writable"],
-    );
-}
-
-#[test]
 fn a_job_that_starts_no_pod_is_suspended() {
     let pod = "template: {spec: {containers: [{name: a, image: x}]}}";
     let job = |field: &str| {
@@ -137,7 +110,7 @@ fn an_interpolated_password_is_a_secret_wherever_it_lands() {
     ];
     assert_shows(
         &from_files(&files, &[]),
-        &["exec a '' root/", "MODE is not set"],
+        &["root/${SECRET_1}", "secretArgs: true", "MODE is not set"],
         &["hunter2"],
     );
 }
@@ -151,30 +124,6 @@ fn compose_ports_keep_their_scope_and_share_a_number() {
         "port: 81, publish: loopback}",
     ];
     assert_shows(&from_stdin(compose), &expected, &["Unconverted"]);
-}
-
-#[test]
-fn a_password_that_equals_a_host_name_is_not_reported() {
-    let compose =
-        "services: {db: {image: x, container_name: hunter2, environment: {DB_PASSWORD: hunter2}}}";
-    assert_shows(&from_stdin(compose), &["secretRef"], &["hunter2"]);
-}
-
-#[test]
-fn host_names_in_secrets_are_rewritten_and_deletion_hooks_are_skipped() {
-    let conversion = from_stdin(
-        "- {apiVersion: v1, kind: Secret, metadata: {name: s}, stringData: {URL: 'pg://u:hunter2@db.default.svc.cluster.local/x'}}
-- {apiVersion: v1, kind: Service, metadata: {name: db}, spec: {selector: {app: db}, ports: [{port: 5432}]}}
-- {apiVersion: v1, kind: Pod, metadata: {name: db, labels: {app: db}}, spec: {containers: [{image: x, args: [--tls-key=/etc/tls/key], envFrom: [{secretRef: {name: s}}]}]}}
-- {apiVersion: v1, kind: Pod, metadata: {name: wipe, annotations: {helm.sh/hook: pre-delete}}, spec: {containers: [{image: x}]}}",
-    );
-    assert_shows(
-        &conversion,
-        &["pre-delete hook", "--tls-key=/etc/tls/key"],
-        &["hunter2", "wipe.yaml"],
-    );
-    let value = conversion.secrets.first().unwrap().value.clone().unwrap();
-    assert_eq!(String::from_utf8(value).unwrap(), "pg://u:hunter2@db/x");
 }
 
 #[test]

@@ -1,21 +1,25 @@
-//! Combines Compose files: override files, `include` and `extends`.
+//! Compose's rules for merging a file or service into another.
 
-use std::path::{Path, PathBuf};
-
-use super::variables::{Variables, interpolate};
-use crate::input;
 use crate::tree::{Node, Value};
-use crate::workload::Application;
 
-const MAX_CHAIN: usize = 16;
-const MAX_LOADS: usize = 500;
-
-pub(super) fn directory_of(node: &Node) -> PathBuf {
-    let parent = Path::new(node.file())
-        .parent()
-        .filter(|it| !it.as_os_str().is_empty());
-    parent.unwrap_or(Path::new(".")).to_owned()
-}
+/// The fields that are a mapping, or a list of `KEY=VALUE`.
+const KEYED: [&str; 6] = [
+    "environment",
+    "labels",
+    "annotations",
+    "args",
+    "sysctls",
+    "additional_contexts",
+];
+/// The fields that are a list, or one string.
+const LISTED: [&str; 6] = [
+    "env_file",
+    "label_file",
+    "dns",
+    "dns_opt",
+    "dns_search",
+    "tmpfs",
+];
 
 /// The entries of a field that may also be a list of `KEY=VALUE` or `KEY`.
 pub(super) fn pairs(node: &Node) -> Vec<(String, Node)> {
@@ -31,171 +35,116 @@ pub(super) fn pairs(node: &Node) -> Vec<(String, Node)> {
 
 /// What makes an item of a list replace an earlier one.
 fn identity(key: &str, item: &Node) -> Option<String> {
-    match (key, item.peek()) {
-        ("volumes", Some(short)) => Some(short.split(':').nth(1).unwrap_or(&short).to_owned()),
-        ("volumes" | "secrets" | "configs", None) => item.first(&["target", "source"]).peek(),
-        (_, text) => text,
+    let text = item
+        .peek()
+        .or_else(|| item.first(&["target", "source", "path"]).peek())?;
+    Some(match key {
+        "volumes" | "devices" => text
+            .split(':')
+            .nth(1)
+            .unwrap_or(&text)
+            .trim_end_matches('/')
+            .to_owned(),
+        "secrets" | "configs" | "env_file" => text,
+        _ => item.peek()?,
+    })
+}
+
+/// Spells out the short forms that would merge differently.
+fn expanded(key: &str, node: &Node) -> Node {
+    let entry =
+        |key: &str, value: Node| value.with(Value::Map(vec![(key.to_owned(), value.clone())]));
+    match (key, node.value()) {
+        ("build", Value::Scalar(_)) => entry("context", node.clone()),
+        ("networks", Value::List(_)) => node.with(Value::Map(pairs(node))),
+        ("depends_on", Value::List(_)) => {
+            let started = |(name, at): (String, Node)| {
+                (name, entry("condition", at.with_text("service_started")))
+            };
+            node.with(Value::Map(pairs(node).into_iter().map(started).collect()))
+        }
+        ("extra_hosts", Value::Map(entries)) => {
+            let lines = entries.iter().flat_map(|(name, it)| {
+                it.texts()
+                    .into_iter()
+                    .map(move |address| it.with_text(&format!("{name}={address}")))
+            });
+            node.with(Value::List(lines.collect()))
+        }
+        (_, Value::Scalar(_)) if LISTED.contains(&key) => {
+            node.with(Value::List(vec![node.clone()]))
+        }
+        _ => node.clone(),
     }
 }
 
+/// Merges the values of the field `key`, which is empty for a name that the user chose.
 pub(super) fn merge(key: &str, base: &Node, over: &Node) -> Node {
-    if over.tag() == "reset" {
-        return over.with(Value::Null);
-    }
-    if over.tag() == "override" || !base.exists() {
+    if over.tag() == "override"
+        || !base.exists()
+        || ["command", "entrypoint", "test"].contains(&key)
+    {
         return over.clone();
     }
-    let is_keyed = [
-        "environment",
-        "labels",
-        "depends_on",
-        "networks",
-        "args",
-        "sysctls",
-    ]
-    .contains(&key);
+    let (base, over) = (expanded(key, base), expanded(key, over));
     match (base.value(), over.value()) {
-        (_, Value::Null) => base.clone(),
-        (Value::List(_), Value::List(_)) if ["command", "entrypoint", "test"].contains(&key) => {
-            over.clone()
+        (_, Value::Null) => base,
+        (Value::Map(_), Value::Map(_)) => merge_entries(key, &base, &over),
+        (_, Value::List(_) | Value::Map(_)) if KEYED.contains(&key) => {
+            merge_entries(key, &base, &over)
         }
-        (Value::Map(_), Value::Map(_)) => merge_entries(base, over),
-        _ if is_keyed => merge_entries(base, over),
-        _ if key == "env_file" => base.with(Value::List(
-            [base.one_or_many(), over.one_or_many()].concat(),
-        )),
-        (Value::Scalar(_), Value::Map(_)) if key == "build" => merge_entries(
-            &base.with(Value::Map(vec![("context".to_owned(), base.clone())])),
-            over,
-        ),
         (Value::List(old), Value::List(new)) => {
-            let is_replaced = |it: &Node| {
-                identity(key, it)
-                    .is_some_and(|id| new.iter().any(|it| identity(key, it).as_ref() == Some(&id)))
-            };
-            base.with(Value::List(
-                old.iter()
-                    .filter(|it| !is_replaced(it))
-                    .chain(new)
-                    .cloned()
-                    .collect(),
-            ))
+            let mut items = old.clone();
+            for item in new {
+                let wanted = identity(key, item);
+                match items
+                    .iter_mut()
+                    .find(|it| wanted.is_some() && identity(key, it) == wanted)
+                {
+                    Some(earlier) => *earlier = item.clone(),
+                    None => items.push(item.clone()),
+                }
+            }
+            base.with(Value::List(items))
         }
-        _ => over.clone(),
+        _ => over,
     }
 }
 
-fn merge_entries(base: &Node, over: &Node) -> Node {
+fn merge_entries(parent: &str, base: &Node, over: &Node) -> Node {
+    let has_names = [
+        "services",
+        "volumes",
+        "networks",
+        "secrets",
+        "configs",
+        "depends_on",
+    ]
+    .contains(&parent);
     let mut entries = pairs(base);
     for (key, value) in pairs(over) {
-        match entries.iter().position(|it| it.0 == key) {
-            Some(index) if value.tag() == "reset" => drop(entries.remove(index)),
-            Some(index) => entries
-                .iter_mut()
-                .skip(index)
-                .take(1)
-                .for_each(|it| it.1 = merge(&key, &it.1, &value)),
-            None if value.tag() == "reset" => {}
+        match entries.iter_mut().rfind(|it| it.0 == key) {
+            // The tag stays, since it also applies to the files before this one.
+            Some(entry)
+                if KEYED.contains(&parent) || [entry.1.tag(), value.tag()].contains(&"reset") =>
+            {
+                entry.1 = value
+            }
+            Some(entry) => entry.1 = merge(if has_names { "" } else { &key }, &entry.1, &value),
             None => entries.push((key, value)),
         }
     }
     base.with(Value::Map(entries))
 }
 
-pub(super) struct Loader<'a> {
-    pub(super) variables: &'a Variables,
-    pub(super) app: &'a mut Application,
-    pub(super) loads: usize,
-}
-
-impl Loader<'_> {
-    fn load(&mut self, reference: &Node) -> Option<Node> {
-        let path = directory_of(reference).join(reference.text()?);
-        self.loads += 1;
-        if self.loads > MAX_LOADS {
-            self.app
-                .error(reference, "include and extends load more than 500 files");
-            return None;
-        }
-        let name = path
-            .strip_prefix(".")
-            .unwrap_or(&path)
-            .display()
-            .to_string();
-        let root = input::load(&name, input::bytes_of(&path), self.app)
-            .into_iter()
-            .next()?;
-        Some(self.normalize(&root))
-    }
-
-    fn normalize(&mut self, root: &Node) -> Node {
-        interpolate(root, self.variables, self.app);
-        if root
-            .first(&["services", "include", "version", "volumes"])
-            .exists()
-        {
-            return root.clone();
-        }
-        root.with(Value::Map(vec![("services".to_owned(), root.clone())]))
-    }
-
-    fn extended(&mut self, root: &Node, service: &Node, depth: usize) -> Node {
-        let extends = service.get("extends");
-        let Some(name) = extends.text().or_else(|| extends.get("service").text()) else {
-            return service.clone();
-        };
-        let root = self
-            .load(&extends.get("file"))
-            .unwrap_or_else(|| root.clone());
-        let base = root.get("services").key(&name);
-        if !base.exists() || depth > MAX_CHAIN {
-            self.app.error(
-                &extends,
-                &format!("cannot extend {name}: it is missing, or extends itself"),
-            );
-            return service.clone();
-        }
-        let base = self.extended(&root, &base.duplicate(), depth + 1);
-        let merged = merge("", &base, service);
-        merged.get("extends").accept();
-        service.with(merged.value().clone())
-    }
-
-    fn resolved(&mut self, root: &Node, depth: usize) -> Node {
-        let services = root.get("services");
-        let all = services
-            .entries()
-            .iter()
-            .map(|(name, it)| (name.clone(), self.extended(root, it, 0)));
-        let services = services.with(Value::Map(all.collect()));
-        let others = root
-            .entries()
-            .iter()
-            .filter(|it| it.0 != "services")
-            .cloned();
-        let mut project = root.with(Value::Map(
-            others.chain([("services".to_owned(), services)]).collect(),
-        ));
-        for entry in root.get("include").items() {
-            let paths = if entry.peek().is_some() {
-                entry.clone()
-            } else {
-                entry.get("path")
-            };
-            for path in paths.one_or_many().iter().rev() {
-                if depth > MAX_CHAIN {
-                    self.app.error(path, "the file includes itself");
-                } else if let Some(included) = self.load(path) {
-                    project = merge("", &self.resolved(&included, depth + 1), &project);
-                }
-            }
-        }
-        project
-    }
-
-    /// One file with its `include` and `extends` resolved.
-    pub(super) fn project(&mut self, root: &Node) -> Node {
-        let root = self.normalize(root);
-        self.resolved(&root, 0)
-    }
+/// Removes the values with the tag `!reset`.
+pub(super) fn without_resets(node: &Node) -> Node {
+    let Value::Map(entries) = node.value() else {
+        return node.clone();
+    };
+    let kept = entries.iter().filter(|it| it.1.tag() != "reset");
+    node.with(Value::Map(
+        kept.map(|it| (it.0.clone(), without_resets(&it.1)))
+            .collect(),
+    ))
 }

@@ -1,50 +1,78 @@
 //! A Compose project, and which services become which workloads.
 
-use std::path::{Path, PathBuf};
+use std::collections::BTreeMap;
+use std::path::{Component, Path, PathBuf};
 
-use super::merge::{Loader, directory_of, pairs};
-use super::variables::Variables;
-use super::{merge, service, variables};
+use super::load::{Loader, Scope, directory_of, files_of, variables_in};
+use super::variables::{Variables, interpolate};
+use super::{lifecycle, networks, service, storage};
 use crate::tree::Node;
 use crate::workload::Application;
-use crate::{Level, Options, secrets, text};
+use crate::{Options, text};
 
 pub(super) struct Project<'a> {
     pub(super) root: Node,
     pub(super) name: String,
-    /// The files given by the user. Their relative paths start at the first one's directory.
-    pub(super) files: Vec<String>,
+    /// The services of the enabled profiles.
+    pub(super) services: Vec<(String, Node)>,
+    /// Absolute.
     pub(super) directory: PathBuf,
+    directories: BTreeMap<String, PathBuf>,
     pub(super) variables: Variables,
     pub(super) options: &'a Options,
 }
 
-impl Project<'_> {
-    pub(super) fn path(&self, at: &Node, relative: &str) -> PathBuf {
-        let is_given = self.files.iter().any(|it| it == at.file());
-        let base = if is_given {
-            self.directory.clone()
+/// Resolves `..` and the symbolic links in the part of a path that exists.
+pub(super) fn absolute(path: &Path) -> PathBuf {
+    let mut result = PathBuf::new();
+    for part in std::path::absolute(path).unwrap_or_default().components() {
+        if part == Component::ParentDir {
+            result.pop();
         } else {
-            directory_of(at)
-        };
-        base.join(relative).components().collect()
+            result.push(part);
+            result = result.canonicalize().unwrap_or(result);
+        }
+    }
+    result
+}
+
+impl Project<'_> {
+    /// Resolves a path that is written at `at`.
+    pub(super) fn path(&self, at: &Node, written: &str) -> PathBuf {
+        if let Some((rest, home)) = written
+            .strip_prefix('~')
+            .zip(self.options.environment.get("HOME"))
+        {
+            return Path::new(home)
+                .join(rest.trim_start_matches('/'))
+                .components()
+                .collect();
+        }
+        let base = self.directories.get(at.file()).unwrap_or(&self.directory);
+        base.join(written).components().collect()
     }
 
-    pub(super) fn contains(&self, path: &Path) -> bool {
-        let both = path
-            .canonicalize()
-            .ok()
-            .zip(self.directory.canonicalize().ok());
-        both.is_some_and(|(path, directory)| path.starts_with(directory))
+    pub(super) fn service(&self, name: &str) -> Option<&Node> {
+        self.services.iter().find(|it| it.0 == name).map(|it| &it.1)
     }
 
-    /// Whether another service waits for this one to complete.
-    pub(super) fn is_awaited(&self, name: &str) -> bool {
-        let condition = |it: &Node| it.get("depends_on").key(name).get("condition").peek();
-        let services = self.root.get("services");
-        services
-            .children()
-            .any(|it| condition(it).as_deref() == Some("service_completed_successfully"))
+    /// The service that `NAME`, `service:NAME` or `container:NAME` refers to.
+    pub(super) fn referenced(&self, reference: &str) -> Option<&(String, Node)> {
+        self.services
+            .iter()
+            .find(|(name, node)| match reference.strip_prefix("container:") {
+                Some(container) => node.get("container_name").peek().as_deref() == Some(container),
+                None => name == reference.trim_start_matches("service:"),
+            })
+    }
+
+    /// The value of an entry of `environment` or `args`, which defaults to the variable `name`.
+    pub(super) fn value(&self, name: &str, node: &Node) -> Option<String> {
+        node.text().or_else(|| {
+            let variable = self.variables.get(name)?;
+            node.add_secrets(variable.secrets());
+            variable.peek()
+        })
     }
 }
 
@@ -55,6 +83,88 @@ fn accept_extensions(node: &Node) {
         .for_each(|it| it.1.accept());
 }
 
+fn project_name(documents: &[Node], directory: &Path, variables: &Variables) -> String {
+    let declared = documents.iter().rev().filter_map(|it| {
+        let name = it.get("name").duplicate();
+        interpolate(&name, variables, &mut Application::default());
+        name.peek()
+    });
+    let exported = variables.get("COMPOSE_PROJECT_NAME").and_then(Node::peek);
+    let name = exported
+        .into_iter()
+        .chain(declared)
+        .find(|it| !it.is_empty());
+    let mut name = name.unwrap_or_else(|| text::base_name(&directory.to_string_lossy()).to_owned());
+    name.retain(|it| text::is_identifier(it) || it == '-');
+    name.trim_start_matches(['_', '-']).to_ascii_lowercase()
+}
+
+fn enabled(root: &Node, variables: &Variables, options: &Options) -> Vec<(String, Node)> {
+    let mut wanted = options.profiles.clone();
+    if let Some(list) = variables
+        .get("COMPOSE_PROFILES")
+        .and_then(Node::peek)
+        .filter(|_| wanted.is_empty())
+    {
+        wanted.extend(list.split(',').map(|it| it.trim().to_owned()));
+    }
+    let mut services = root.get("services").entries().to_vec();
+    services.retain(|(_, node)| {
+        let profiles = node.get("profiles").texts();
+        let is_wanted = wanted.iter().any(|it| it == "*" || profiles.contains(it));
+        let missing = profiles.first().filter(|_| !is_wanted);
+        missing
+            .inspect(|it| node.reject(&format!("pass --profile {it} to import it")))
+            .is_none()
+    });
+    services
+}
+
+/// Returns the directory in which Compose would run, and reports files that do not belong together.
+fn working_directory(
+    documents: &[Node],
+    first: &Node,
+    options: &Options,
+    app: &mut Application,
+) -> PathBuf {
+    let is_read = |path: &PathBuf| {
+        documents
+            .iter()
+            .any(|it| absolute(it.file().as_ref()) == absolute(path))
+    };
+    let mut given = options.paths.iter().filter(|it| it.is_dir());
+    let given = given.find(|it| files_of(it, options).first().is_some_and(is_read));
+    let directory = given.cloned().unwrap_or_else(|| directory_of(first));
+    let usual = files_of(&directory, options);
+    if let Some(missed) = usual
+        .iter()
+        .find(|it| !is_read(it))
+        .filter(|_| usual.first().is_some_and(is_read))
+    {
+        let message = format!(
+            "{} was not read; name the directory to import what `docker compose up` runs there",
+            missed.display()
+        );
+        app.action(first, &message);
+    }
+    let is_other = |it: &&Node| {
+        let (path, name) = (absolute(it.file().as_ref()), text::base_name(it.file()));
+        name.trim_start_matches("docker-").starts_with("compose.y")
+            && directory_of(it) != directory_of(first)
+            && usual
+                .iter()
+                .chain(&options.paths)
+                .all(|it| absolute(it) != path)
+    };
+    if let Some(other) = documents.iter().find(is_other) {
+        app.error(
+            other,
+            "this is a second Compose project; import each project separately",
+        );
+    }
+    directory
+}
+
 /// Converts the files as one project, and returns their merged tree.
 pub(crate) fn convert(
     documents: &[Node],
@@ -63,127 +173,52 @@ pub(crate) fn convert(
 ) -> Option<Node> {
     let first = documents.first()?;
     let directory = directory_of(first);
-    let scalar = |text: &str| Node::default().with_text(text);
-    let exported = options.environment.iter();
-    let mut variables: Variables = exported.map(|it| (it.0.clone(), scalar(it.1))).collect();
-    let dotenv = directory.join(".env");
-    if dotenv.is_file() {
-        match variables::read_file(&dotenv, &variables, app) {
-            Ok(found) => {
-                let new = found
-                    .into_iter()
-                    .filter(|it| !options.environment.contains_key(&it.0));
-                variables.extend(new);
-            }
-            Err(message) => {
-                app.about_file(Level::Error, &dotenv.display().to_string(), 0, &message)
-            }
-        }
+    let mut variables = variables_in(&directory, options, app);
+    let working = working_directory(documents, first, options, app);
+    if absolute(&working) != absolute(&directory) {
+        variables.extend(variables_in(&working, options, app));
     }
-    let sensitive = variables
-        .iter()
-        .filter_map(|(name, it)| it.peek().filter(|it| secrets::is_secret_variable(name, it)));
-    app.passwords.extend(sensitive);
-    let absolute = directory.canonicalize().unwrap_or_default();
-    let fallback = text::name(&absolute.file_name().unwrap_or_default().to_string_lossy());
-    variables
-        .entry("COMPOSE_PROJECT_NAME".to_owned())
-        .or_insert_with(|| scalar(&fallback));
-    variables.insert("PWD".to_owned(), scalar("."));
+    let name = project_name(documents, &absolute(&directory), &variables);
+    variables.insert("COMPOSE_PROJECT_NAME".to_owned(), first.with_text(&name));
     let mut loader = Loader {
-        variables: &variables,
         app,
+        directories: BTreeMap::new(),
         loads: 0,
     };
-    let projects = Vec::from_iter(documents.iter().map(|it| loader.project(it)));
-    let root = projects
-        .into_iter()
-        .reduce(|base, over| merge::merge("", &base, &over))?;
-    let is_default = |it: &&Node| {
-        text::base_name(it.file())
-            .trim_start_matches("docker-")
-            .starts_with("compose.y")
-    };
-    if let Some(other) = documents
-        .iter()
-        .filter(is_default)
-        .find(|it| directory_of(it) != directory)
-    {
-        app.error(
-            other,
-            "this is a second Compose project; import each project separately",
-        );
-    }
-    let name = root
-        .get("name")
-        .text()
-        .map_or(fallback, |it| text::name(&it));
-    let files = documents.iter().map(|it| it.file().to_owned()).collect();
+    let root = loader.project(
+        documents,
+        &Scope {
+            directory: &directory,
+            variables: &variables,
+            depth: 0,
+        },
+    )?;
     let project = Project {
-        root: root.clone(),
+        services: enabled(&root, &variables, options),
+        root,
         name,
-        files,
-        directory,
+        directory: absolute(&directory),
+        directories: loader.directories,
         variables,
         options,
     };
-    root.get("version").accept();
-    accept_extensions(&root);
-    root.get("networks")
-        .reject("workloads share one network, without isolation");
-    let services = root.get("services");
-    if !app.has_capacity(services.entries().len(), first) {
+    if !app.has_capacity(project.services.len(), first) {
         return None;
     }
-    let listed = project
-        .variables
-        .get("COMPOSE_PROFILES")
-        .and_then(Node::peek)
-        .unwrap_or_default();
-    let is_enabled = |profile: &str| {
-        let mut enabled = options
-            .profiles
-            .iter()
-            .map(String::as_str)
-            .chain(listed.split(','));
-        enabled.any(|it| it == profile || it == "*")
-    };
-    for (name, node) in services.entries() {
-        let profiles = node.get("profiles").texts();
-        if let Some(profile) = profiles
-            .first()
-            .filter(|_| !profiles.iter().any(|it| is_enabled(it)))
-        {
-            node.reject(&format!("pass --profile {profile} to import it"));
-            continue;
-        }
+    project.root.get("version").accept();
+    project.root.get("name").accept();
+    accept_extensions(&project.root);
+    // In the order of `project.services`, until sidecars are merged.
+    let mut workloads = Vec::new();
+    for (name, node) in &project.services {
         accept_extensions(node);
-        let mut workload = service::convert(name, node, &project, app);
-        for other in services.children() {
-            for link in other.get("links").items() {
-                let text = link.peek().unwrap_or_default();
-                let (target, alias) = text.split_once(':').unwrap_or((&text, &text));
-                if target == name {
-                    link.accept();
-                    workload.alias(alias, true);
-                }
-            }
-        }
-        for (_, network) in pairs(&node.get("networks")) {
-            network
-                .get("aliases")
-                .texts()
-                .iter()
-                .for_each(|it| workload.alias(it, true));
-        }
-        if workload.name != name.to_ascii_lowercase() {
-            let message = format!(
-                "{name} is now {}; change the name where an image has it built in",
-                workload.name
-            );
-            app.action(node, &message);
-        }
-        app.push(workload);
+        workloads.push(service::convert(name, node, &project, app));
     }
-    Some(root)
+    super::build::convert(&project, &mut workloads, app);
+    lifecycle::convert(&project, &mut workloads, app);
+    storage::convert(&project, &mut workloads, app);
+    networks::convert(&project, &mut workloads, app);
+    storage::colocate(&project, &mut workloads, app);
+    workloads.into_iter().for_each(|it| app.push(it));
+    Some(project.root)
 }

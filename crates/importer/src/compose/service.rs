@@ -1,16 +1,23 @@
-//! One Compose service.
-
-use kelson_model::template::Publish;
+//! The program of one Compose service: its command, variables, check and hooks.
 
 use super::merge::pairs;
 use super::project::Project;
-use super::{build, storage, variables};
-use crate::text::{self, docker_size, duration, seconds};
+use super::{container, unsupported, variables};
+use crate::text::{self, duration, seconds};
 use crate::tree::Node;
-use crate::workload::{Application, Check, Dependency, Task, Workload, literals, shell};
-use crate::yaml::{Yaml, map};
+use crate::workload::{Application, Check, Task, Workload, literals, shell};
+use crate::yaml::map;
 
-const MAX_PORTS: usize = 32;
+const SIGNALS: [(&str, &str); 8] = [
+    ("HUP", "1"),
+    ("INT", "2"),
+    ("QUIT", "3"),
+    ("KILL", "9"),
+    ("USR1", "10"),
+    ("USR2", "12"),
+    ("TERM", "15"),
+    ("WINCH", "28"),
+];
 
 fn command(node: &Node, app: &mut Application) -> Vec<String> {
     let Some(line) = node.text() else {
@@ -22,84 +29,11 @@ fn command(node: &Node, app: &mut Application) -> Vec<String> {
     }))
 }
 
-fn range(text: &str) -> Option<Vec<u16>> {
-    let (first, last) = text.split_once('-').unwrap_or((text, text));
-    let ports = Vec::from_iter(first.parse::<u16>().ok()?..=last.parse().ok()?);
-    (!ports.is_empty() && !ports.contains(&0)).then_some(ports)
-}
-
-/// Adds `[[ADDRESS:]PUBLISHED:]TARGET[/PROTOCOL]`. Returns the reason if it is not converted.
-fn port(
-    short: &str,
-    name: &str,
-    is_published: bool,
-    workload: &mut Workload,
-) -> Result<(), &'static str> {
-    let (short, protocol) = short.split_once('/').unwrap_or((short, "tcp"));
-    let mut parts = short.rsplitn(3, ':');
-    let targets = parts
-        .next()
-        .and_then(range)
-        .ok_or("not a port or a range of ports")?;
-    if workload.main.ports.len() + targets.len() > MAX_PORTS || !["tcp", "udp"].contains(&protocol)
-    {
-        return Err("a task has at most 32 ports, each TCP or UDP");
-    }
-    let published = parts.next().and_then(range).unwrap_or_default();
-    let scope = match parts.next().unwrap_or_default() {
-        _ if !is_published => Some(Publish::Cluster),
-        "" | "0.0.0.0" | "[::]" => Some(Publish::Node),
-        "127.0.0.1" | "[::1]" => Some(Publish::Loopback),
-        _ => None,
-    };
-    let mut result = Ok(());
-    for (index, target) in targets.iter().enumerate() {
-        let is_udp = protocol == "udp";
-        let Some(port) = workload.main.listen(*target, is_udp, name) else {
-            continue;
-        };
-        port.publish = port.publish.max(scope.or(Some(Publish::Node)));
-        let Some(host) = published.get(index).copied() else {
-            continue;
-        };
-        if scope.is_none() {
-            result = Err("the address and host port; the port is published on the node's address");
-        } else if workload.instances.is_some_and(|it| it > 1) || published.len() != targets.len() {
-            result = Err("the host port; each instance gets its own, so add a Route");
-        } else if port.host.is_some_and(|it| it != host) {
-            result = Err("a container port has one host port");
-        } else {
-            port.host = Some(host);
-        }
-    }
-    result
-}
-
-fn ports(service: &Node, workload: &mut Workload) {
-    let (published, exposed) = (service.get("ports"), service.get("expose"));
-    let published = published.items().iter().map(|it| (it, true));
-    for (node, is_published) in published.chain(exposed.items().iter().map(|it| (it, false))) {
-        let field = |key| node.get(key).text().unwrap_or_default();
-        let short = node.text().unwrap_or_else(|| {
-            node.get("mode").is(&["host", "ingress"]);
-            let protocol = node
-                .get("protocol")
-                .text()
-                .unwrap_or_else(|| "tcp".to_owned());
-            format!(
-                "{}:{}:{}/{protocol}",
-                field("host_ip"),
-                field("published"),
-                field("target")
-            )
-        });
-        if let Err(reason) = port(&short, &field("name"), is_published, workload) {
-            node.reject(reason);
-        }
-    }
-}
-
 fn environment(service: &Node, project: &Project<'_>, task: &mut Task, app: &mut Application) {
+    let own = pairs(&service.get("environment"));
+    let mut scope = variables::Variables::from_iter(own.iter().filter(|it| it.1.exists()).cloned());
+    scope.extend(project.variables.clone());
+    let mut earlier = variables::Variables::new();
     for entry in service.get("env_file").one_or_many() {
         let Some(path) = entry.text().or_else(|| entry.get("path").text()) else {
             continue;
@@ -108,53 +42,65 @@ fn environment(service: &Node, project: &Project<'_>, task: &mut Task, app: &mut
             project.path(entry, &path),
             entry.get("required").boolean() == Some(false),
         );
-        match variables::read_file(&path, &project.variables, app) {
-            Ok(found) => found
-                .iter()
-                .for_each(|(name, it)| task.set_literal(name, &it.peek().unwrap_or_default(), it)),
+        match variables::read_file(
+            &path,
+            &scope,
+            &earlier,
+            entry.get("format").is(&["raw"]),
+            app,
+        ) {
+            Ok(found) => {
+                for (name, it) in found {
+                    task.set_literal(&name, &it.peek().unwrap_or_default(), &it);
+                    earlier.insert(name, it);
+                }
+            }
             Err(_) if is_optional && !path.exists() => {}
             Err(reason) => app.error(entry, &format!("{}: {reason}", path.display())),
         }
     }
-    for (name, node) in pairs(&service.get("environment")) {
-        let inherited = || {
-            let variable = project.variables.get(&name)?;
-            node.add_secrets(variable.secrets());
-            variable.peek()
-        };
-        match node.text().or_else(inherited) {
+    for (name, node) in own {
+        match project.value(&name, &node) {
             Some(value) => task.set_literal(&name, &value, &node),
-            None => app.note(
-                &node,
-                &format!("{name} has no value here or in the environment, so it is not set"),
-            ),
+            None => task.env.retain(|it| it.name != name),
         }
+        node.accept();
     }
 }
 
 /// Docker does not restart an unhealthy container, so its check gates readiness only.
-fn healthcheck(node: &Node) -> Option<Check> {
+fn healthcheck(node: &Node, app: &mut Application) -> Option<Check> {
     let test = node.get("test");
     let words = test.texts();
     if node.get("disable").is_true() || words.first().is_some_and(|it| it == "NONE") {
         node.accept();
         return None;
     }
-    let command = match words.split_first()? {
-        (script, []) if test.peek().is_some() => shell(script),
-        (form, rest @ [_, ..]) if form == "CMD-SHELL" => shell(&rest.join(" ")),
-        (form, rest @ [_, ..]) if form == "CMD" => literals(rest),
-        _ => {
-            node.reject("test must start with CMD, CMD-SHELL or NONE");
+    let command = match words.split_first() {
+        None => Vec::new(),
+        Some((script, [])) if test.peek().is_some() => shell(script),
+        Some((form, [script, rest @ ..])) if form == "CMD-SHELL" => {
+            [shell(script), literals(rest)].concat()
+        }
+        Some((form, rest @ [_, ..])) if form == "CMD" => literals(rest),
+        Some(_) => {
+            app.error(
+                &test,
+                "test must be NONE, or CMD or CMD-SHELL and a command",
+            );
             return None;
         }
     };
+    // Kelson probes more often than this until the first success.
+    node.get("start_interval").accept();
     let time = |key| node.get(key).read(seconds).filter(|it| *it > 0.0);
+    let default = (!command.is_empty()).then_some(30.0);
     let fields = map! {
-        "interval" => time("interval").map(duration),
-        "timeout" => duration(time("timeout").unwrap_or(30.0)),
+        "image" => command.is_empty().then_some(true),
+        "interval" => time("interval").or(default).map(duration),
+        "timeout" => time("timeout").or(default).map(duration),
         "grace" => time("start_period").map(duration),
-        "failures" => node.get("retries").integer().filter(|it| ![0, 3].contains(it)),
+        "failures" => node.get("retries").integer().filter(|it| ![0, 3].contains(it)).map(|it| it.min(1000)),
     };
     Some(Check {
         command,
@@ -163,116 +109,57 @@ fn healthcheck(node: &Node) -> Option<Check> {
     })
 }
 
-fn resources(service: &Node, task: &mut Task) {
-    task.cpus = service
-        .first(&[
-            "deploy.resources.limits.cpus",
-            "cpus",
-            "deploy.resources.reservations.cpus",
-        ])
-        .number();
-    task.memory = service
-        .first(&["deploy.resources.limits.memory", "mem_limit"])
-        .read(docker_size);
-    if task.memory.is_none() {
-        task.memory_request = service
-            .first(&["deploy.resources.reservations.memory", "mem_reservation"])
-            .read(docker_size);
-    }
-    for device in service.get("deploy.resources.reservations.devices").items() {
-        if device
-            .get("capabilities")
-            .items()
-            .iter()
-            .any(|it| it.is(&["gpu"]))
+/// A task has one hook of each kind, so a shell runs several.
+fn hook(
+    list: &Node,
+    service: &Node,
+    project: &Project<'_>,
+    app: &mut Application,
+) -> Option<Check> {
+    let mut steps = Vec::new();
+    for node in list.items() {
+        let user = node.get("user").text();
+        if node.get("privileged").is_true()
+            || (user.is_some() && user != service.get("user").peek())
         {
-            task.resources
-                .set("gpus", device.get("count").integer().unwrap_or(1));
+            app.action(node, "the hook runs with the user and privileges of its service; use an init step for others");
         }
-    }
-    let mut limits = Yaml::Absent;
-    for (name, limit) in service.get("ulimits").entries() {
-        let value = limit.integer().or_else(|| limit.get("hard").integer());
-        limit
-            .get("soft")
-            .read(|it| (it.parse().ok() == value).then_some(()));
-        limits.set(name, value);
-    }
-    task.run.set("rlimits", limits);
-}
-
-fn placement(service: &Node, workload: &mut Workload) {
-    for node in service.get("deploy.placement.constraints").items() {
-        workload.constraints.extend(node.read(|text| {
-            let equal = text.split_once("==").map(|it| ("is", it));
-            let (operator, (field, value)) =
-                equal.or(text.split_once("!=").map(|it| ("unlike", it)))?;
-            let attribute = match field.trim() {
-                "node.hostname" => "machine",
-                other => other.strip_prefix("node.labels.")?,
-            };
-            Some(map! {"attribute" => attribute, operator => value.trim()})
-        }));
-    }
-    let most = service
-        .get("deploy.placement.max_replicas_per_node")
-        .integer()
-        .filter(|it| *it > 0);
-    workload
-        .constraints
-        .extend(most.map(|it| map! {"attribute" => "machine", "maxPer" => it}));
-}
-
-fn lifecycle(name: &str, service: &Node, project: &Project<'_>, workload: &mut Workload) {
-    let restart = service.first(&["deploy.restart_policy.condition", "restart"]);
-    let never = restart.is(&["no", "none", "false"]);
-    if project.is_awaited(name) {
-        workload.kind = "Job";
-        let on_failure = restart.read(|it| {
-            Some(
-                it.strip_prefix("on-failure")?
-                    .trim_start_matches(':')
-                    .parse::<u64>()
-                    .ok(),
-            )
-        });
-        workload
-            .fields
-            .set("retries", on_failure.unwrap_or(Some(0)));
-    } else if service.get("deploy.mode").is(&["global"]) {
-        workload.kind = "Daemon";
-    } else {
-        restart.is(&["always", "unless-stopped", "any", "on-failure"]);
-        workload.may_be_job = never && workload.main.readiness.is_none();
-    }
-    if workload.kind != "Daemon" {
-        service.get("deploy.mode").is(&["replicated"]);
-        workload.instances = service.first(&["deploy.replicas", "scale"]).integer();
-    }
-    for (other, node) in pairs(&service.get("depends_on")) {
-        node.accept_defaults(&[
-            ("condition", "service_started"),
-            ("required", "true"),
-            ("restart", "false"),
-        ]);
-        let needs_health = node
-            .get("condition")
-            .is(&["service_healthy", "service_completed_successfully"]);
-        let at = if node.exists() {
-            node.clone()
-        } else {
-            service.get("depends_on")
-        };
-        if !node.exists() {
-            node.accept();
+        let variables = pairs(&node.get("environment")).into_iter();
+        let mut words =
+            literals(&Vec::from_iter(variables.filter_map(|(name, it)| {
+                Some(format!("{name}={}", project.value(&name, &it)?))
+            })));
+        if !words.is_empty() {
+            words.insert(0, "env".to_owned());
         }
-        workload.dependencies.push(Dependency {
-            namespace: workload.namespace.clone(),
-            name: text::name(&other),
-            needs_health,
-            at,
-        });
+        words.extend(command(&node.get("command"), app));
+        steps.push((node.get("working_dir").text(), words));
     }
+    let command = match steps.as_slice() {
+        [] => return None,
+        [(None, words)] => words.clone(),
+        _ => {
+            let lines = steps.iter().map(|(directory, words)| {
+                let words = Vec::from_iter(
+                    words
+                        .iter()
+                        .filter_map(|it| text::constant(it))
+                        .map(|it| text::quote(&it)),
+                );
+                format!(
+                    "(cd {} && {})",
+                    text::quote(directory.as_deref().unwrap_or(".")),
+                    words.join(" ")
+                )
+            });
+            shell(&Vec::from_iter(lines).join(" && "))
+        }
+    };
+    Some(Check {
+        command,
+        secrets: list.secrets(),
+        ..Check::default()
+    })
 }
 
 pub(super) fn convert(
@@ -296,69 +183,34 @@ pub(super) fn convert(
         task.command = std::mem::take(&mut task.args);
     }
     task.has_host_network = service.get("network_mode").is(&["host"]);
-    service.accept_defaults(&[
-        ("network_mode", "bridge"),
-        ("privileged", "false"),
-        ("read_only", "false"),
-    ]);
-    task.run.set("workdir", service.get("working_dir").text());
-    task.run.set(
-        "user",
-        service.get("user").text().filter(|it| !it.is_empty()),
-    );
-    task.readiness = healthcheck(&service.get("healthcheck"));
-    let signal = service.get("stop_signal").read(|it| {
-        let name = it.trim_start_matches("SIG");
-        [
-            "TERM", "INT", "QUIT", "HUP", "USR1", "USR2", "WINCH", "KILL",
-        ]
-        .contains(&name)
-        .then(|| format!("SIG{name}"))
-    });
-    task.fields.set("stop", map! {"signal" => signal, "grace" => service.get("stop_grace_period").read(seconds).map(duration)});
-    environment(service, project, &mut task, app);
-    resources(service, &mut task);
-    storage::volumes(service, project, &mut task, app);
-    storage::granted("configs", service, project, &mut task, app);
-    storage::granted("secrets", service, project, &mut task, app);
-
-    let mut workload = Workload::new("Service", &app.namespace, task);
-    workload.infers_ports = true;
-    workload.alias(name, true);
-    for key in ["container_name", "hostname"] {
-        let Some(alias) = service.get(key).peek() else {
-            continue;
-        };
-        workload.alias(&alias, true);
-        if !service.get(key).is(&[&workload.name]) {
-            service
-                .get(key)
-                .reject(&format!("peers use the name {}", workload.name));
-        }
+    task.readiness = healthcheck(&service.get("healthcheck"), app);
+    let written = service
+        .get("stop_signal")
+        .text()
+        .map(|it| it.to_ascii_uppercase().replace("SIG", ""));
+    let signal = SIGNALS
+        .iter()
+        .find(|it| [Some(it.0), Some(it.1)].contains(&written.as_deref()));
+    if written.is_some() && signal.is_none() {
+        app.action(
+            &service.get("stop_signal"),
+            &format!("{name} gets its image's stop signal; send this one from pre_stop"),
+        );
     }
-    service
-        .get("networks")
-        .reject("workloads share one network, without isolation");
-    lifecycle(name, service, project, &mut workload);
-    placement(service, &mut workload);
-    let mut exposed = Vec::new();
-    if service.get("build").exists() {
-        exposed = build::convert(&service.get("build"), project, &mut workload, app);
-    } else if workload.main.image.is_none() {
+    let grace = service.get("stop_grace_period").read(seconds).map(duration);
+    task.fields.set(
+        "stop",
+        map! {"signal" => signal.map(|it| format!("SIG{}", it.0)), "grace" => grace},
+    );
+    for (key, field) in [("post_start", "postStart"), ("pre_stop", "preStop")] {
+        task.hooks
+            .extend(hook(&service.get(key), service, project, app).map(|it| (field, it)));
+    }
+    environment(service, project, &mut task, app);
+    container::convert(service, &mut task, app);
+    unsupported::report(&task.name, service, app);
+    if task.image.is_none() && !service.get("build").exists() {
         app.error(service, &format!("{name} has neither image nor build"));
     }
-    ports(service, &mut workload);
-    for short in exposed {
-        let before = workload.main.ports.len();
-        if port(&short, "", false, &mut workload).is_ok() && workload.main.ports.len() > before {
-            app.note(
-                service,
-                &format!(
-                    "{}: inferred port {short} from its Dockerfile",
-                    workload.name
-                ),
-            );
-        }
-    }
-    workload
+    Workload::new("Service", &app.namespace, task)
 }

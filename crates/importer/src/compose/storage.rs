@@ -1,218 +1,333 @@
-//! The volumes, bind mounts, configs and secrets of a Compose service.
+//! Decides what backs each mount, so that writable paths stay persistent and shared.
 
+use std::path::Path;
+
+use kelson_model::interpolation::escape;
+
+use super::mounts::{self, Mount, Source};
 use super::project::Project;
-use crate::text::base_name;
-use crate::tree::Node;
-use crate::workload::{Application, Content, Origin, Task};
-use crate::yaml::map;
-use crate::{files, input, secrets, sharing};
+use crate::files;
+use crate::text::{MI, base_name};
+use crate::workload::{Application, File, Workload};
+use crate::yaml::{Yaml, map};
 
-/// The source, the target and whether it is read-only.
-fn parse(node: &Node) -> Option<(Option<String>, String, bool)> {
-    let Some(short) = node.peek() else {
-        if node.get("type").exists() && !node.get("type").is(&["bind", "volume"]) {
-            return None;
-        }
-        return Some((
-            node.get("source").text(),
-            node.get("target").text()?,
-            node.get("read_only").is_true(),
-        ));
-    };
-    let parsed = match Vec::from_iter(short.split(':')).as_slice() {
-        [target] => (None, (*target).to_owned(), false),
-        [source, target] => (Some((*source).to_owned()), (*target).to_owned(), false),
-        [source, target, mode] => (
-            Some((*source).to_owned()),
-            (*target).to_owned(),
-            mode.split(',').any(|it| it == "ro"),
-        ),
-        _ => return None,
-    };
-    node.accept();
-    Some(parsed)
-}
+/// The reservation of a volume that holds one file, or usually nothing.
+const SMALL: u64 = 64 * MI;
+/// Paths that every node has, and that hold no data of the application.
+const SYSTEM: [&str; 8] = [
+    "/dev", "/etc", "/lib", "/proc", "/run", "/sys", "/usr", "/var/run",
+];
 
 /// Whether a mount point is where servers usually keep their data.
 fn holds_data(target: &str) -> bool {
     let parts = Vec::from_iter(target.split('/').filter(|it| !it.is_empty()));
     matches!(
         parts.as_slice(),
-        ["var", "lib" | "opt", _] | ["data" | "bitnami", ..] | [.., "data" | "pgdata"]
-    )
+        ["var", "lib" | "opt", _]
+            | ["data" | "bitnami", _]
+            | ["var", "mail" | "spool", ..]
+            | [.., "db"]
+    ) || target.ends_with("data")
 }
 
-pub(super) fn volumes(
-    service: &Node,
-    project: &Project<'_>,
-    task: &mut Task,
-    app: &mut Application,
-) {
-    let reason = format!("a volume belongs to one task; {}", sharing::ADVICE);
-    service.get("volumes_from").reject(&reason);
-    let replicas = service.first(&["deploy.replicas", "scale"]).peek();
-    let is_replicated = replicas.is_some_and(|it| it != "0" && it != "1");
-    for node in service.get("volumes").items() {
-        let Some((source, target, is_read_only)) =
-            parse(node).filter(|it| it.1.starts_with('/') && it.1 != "/")
-        else {
-            node.reject("only volumes and bind mounts at an absolute path are converted");
-            continue;
-        };
-        let earlier = task.volumes.len();
-        let origin = |name: String, is_copy: bool| Origin {
-            name,
-            path: target.clone(),
-            is_copy,
-            is_replicated,
-            at: node.clone(),
-        };
-        match source.as_deref() {
-            None if holds_data(&target) => task.add_volume(base_name(&target), &target, None, node),
-            None => node.reject("an anonymous volume; the container's file system is writable"),
-            Some("") => node.reject("the source is empty"),
-            Some(source) if source.ends_with("docker.sock") => {
-                node.reject("nodes have no Docker daemon")
-            }
-            Some(source) if source.starts_with('~') => {
-                node.reject("a home directory; use run.files or run.mounts")
-            }
-            Some(source) if source.starts_with('/') => {
-                task.mounts.push(map! {"hostPath" => source, "path" => &target, "readOnly" => is_read_only.then_some(true)});
-                app.action(
-                    node,
-                    &format!(
-                        "{source} must exist on every node that can run {}",
-                        task.name
-                    ),
-                );
-            }
-            Some(source) if source.starts_with('.') || source.contains('/') => {
-                let path = project.path(node, source);
-                let canonical = path.canonicalize().unwrap_or_else(|_| path.clone());
-                let name = format!("directory {}", canonical.display());
-                if path.is_dir() && !is_read_only && holds_data(&target) {
-                    app.action(node, &format!("{source} became a volume, which starts empty; restore its data there, or mount it with :ro to copy it into the repository"));
-                    task.add_volume(base_name(source), &target, None, node);
-                    task.origins.push(origin(name, false));
-                    continue;
-                }
-                let copied = files::copy(&path, &target, task, node, project.options);
-                if copied == Ok(true) && !project.contains(&path) {
-                    app.action(
-                        node,
-                        &format!(
-                            "copied {source} from outside the project; review it before you commit"
-                        ),
-                    );
-                }
-                match copied {
-                    Ok(true) if is_read_only => {}
-                    Ok(true) => app.note(
-                        node,
-                        &format!("copied {source}; writes to {target} are lost when the task ends"),
-                    ),
-                    Ok(false)
-                        if base_name(&target).trim_start_matches('.').contains('.')
-                            && !target.ends_with(".d") =>
-                    {
-                        node.reject("the file does not exist")
-                    }
-                    Ok(false) => {
-                        app.note(
-                            node,
-                            &format!("{source} is missing or empty, so it became a volume"),
-                        );
-                        task.add_volume(base_name(source), &target, None, node);
-                    }
-                    Err(reason) => node.reject(&reason),
-                }
-                task.origins
-                    .push(origin(name, task.volumes.len() == earlier));
-            }
-            Some(name) => {
-                let definition = project.root.get("volumes").key(name);
-                definition.accept_defaults(&[("driver", "local")]);
-                if definition.children().count() == 0 {
-                    definition.accept();
-                }
-                task.origins.push(origin(format!("volume {name}"), false));
-                task.add_volume(name, &target, None, node);
-            }
+fn looks_like_a_file(path: &str) -> bool {
+    let extension = base_name(path).trim_start_matches('.').rsplit_once('.');
+    path.ends_with("file")
+        || path.ends_with(".env")
+        || extension.is_some_and(|it| it.1 != "d" && it.1.starts_with(char::is_alphabetic))
+}
+
+struct Planner<'a> {
+    project: &'a Project<'a>,
+    /// The project's paths that any service mounts.
+    paths: Vec<(&'a Path, &'a Mount)>,
+    workload: &'a mut Workload,
+    app: &'a mut Application,
+}
+
+impl Planner<'_> {
+    fn hold(&mut self, mount: &Mount, reason: &str) {
+        self.app.hold(
+            &self.workload.namespace,
+            &self.workload.name,
+            &mount.at,
+            reason,
+        );
+    }
+
+    /// Names a volume in a mount. Each node of a global service has its own.
+    fn volume(&mut self, key: &str, size: Option<u64>, is_per_task: bool, mount: &Mount) -> Yaml {
+        if !is_per_task && self.workload.kind != "Daemon" {
+            return map! {"sharedVolume" => self.app.share(&self.workload.namespace, key, size, &mount.at)};
         }
-        if is_read_only && task.volumes.len() > earlier {
-            app.writable(node, &target);
+        let (task, name) = (&mut self.workload.main, crate::text::name(key));
+        if task.volumes.iter().all(|it| it.name != name) {
+            task.add_volume(key, "", size, &mount.at);
         }
+        map! {"volume" => name}
+    }
+
+    fn named(&mut self, name: &str, mount: &Mount) -> Yaml {
+        let all = self.project.root.get("volumes");
+        let definition = all.key(name);
+        let (driver, external) = (definition.get("driver"), definition.get("external"));
+        if (driver.exists() && !driver.is(&["local"]))
+            || definition.get("driver_opts").children().count() > 0
+        {
+            self.hold(mount, &format!("the volume {name} has a driver or options, but becomes an empty directory on one node; mount that storage on the nodes and bind its path"));
+        } else if external.exists() && external.boolean() != Some(false) {
+            self.hold(
+                mount,
+                &format!("the volume {name} is external, but starts empty here"),
+            );
+        }
+        definition.accept();
+        // Entries with the same `name` are one volume.
+        let global = definition.get("name").peek();
+        let first = all
+            .entries()
+            .iter()
+            .find(|it| global.is_some() && it.1.get("name").peek() == global);
+        let mut fields = self.volume(first.map_or(name, |it| &it.0), None, false, mount);
+        fields.set(
+            "subPath",
+            mount.at.get("volume.subpath").text().map(|it| escape(&it)),
+        );
+        fields
+    }
+
+    fn host(&mut self, path: &str, mount: &Mount) -> Option<Yaml> {
+        let name = &self.workload.name;
+        if path.ends_with("docker.sock") || path.ends_with("podman.sock") {
+            self.app.action(
+                &mount.at,
+                &format!("{name} gets no Docker socket, so it cannot list or start containers"),
+            );
+            return None;
+        }
+        let is_system = path == "/" || SYSTEM.iter().any(|it| Path::new(path).starts_with(it));
+        let creates = !is_system
+            && !looks_like_a_file(path)
+            && mount.at.get("bind.create_host_path").boolean() != Some(false);
+        let message = format!(
+            "{name} mounts {path} of its node; in a cluster, place it on the node that has this path"
+        );
+        if is_system {
+            self.app.note(&mount.at, &message);
+        } else {
+            self.app.action(&mount.at, &message);
+        }
+        Some(map! {"hostPath" => path, "create" => creates.then_some(true)})
+    }
+
+    /// The files to copy. Logs and the data of a server that has run stay out of git.
+    fn content(&mut self, path: &Path, written: &str, mount: &Mount) -> Result<Vec<File>, String> {
+        let is_state = |it: &Mount| {
+            holds_data(&it.target)
+                || it.target.starts_with("/var/log/")
+                || ["log", "logs"].contains(&base_name(&it.target))
+        };
+        let mut state = self.paths.clone();
+        state.retain(|it| it.0.is_dir() && !it.1.is_read_only && is_state(it.1));
+        let read = files::read(path, &mount.target, &mount.at, self.project.options);
+        if let Some((_, writer)) = state.iter().find(|it| it.0 == path) {
+            if holds_data(&writer.target)
+                && !read.is_ok_and(|it| it.iter().all(|it| it.path.ends_with("/.gitkeep")))
+            {
+                self.hold(mount, &format!("{written} has data, which is not copied into git, so its volume starts empty; restore the data there"));
+            }
+            return Ok(Vec::new());
+        }
+        let mut files = read?;
+        for inner in state.iter().filter_map(|it| it.0.strip_prefix(path).ok()) {
+            files.retain(|it| {
+                !Path::new(&it.path).starts_with(Path::new(&mount.target).join(inner))
+            });
+        }
+        Ok(files)
+    }
+
+    fn project_path(&mut self, path: &Path, written: &str, mount: &Mount) -> Option<Yaml> {
+        // Overlapping paths share the volume of the outermost, if any of them is writable.
+        let outer = self
+            .paths
+            .iter()
+            .map(|it| it.0)
+            .filter(|it| path.starts_with(it));
+        let root = outer.min().unwrap_or(path);
+        let is_written = self
+            .paths
+            .iter()
+            .any(|it| !it.1.is_read_only && (it.0.starts_with(path) || path.starts_with(it.0)));
+        if !path.exists() && looks_like_a_file(written) && looks_like_a_file(&mount.target) {
+            self.hold(
+                mount,
+                &format!(
+                    "{written} does not exist, so nothing is mounted; create it and import again"
+                ),
+            );
+            return None;
+        }
+        let mut files = match self.content(path, written, mount) {
+            Ok(files) => files,
+            Err(reason) => {
+                self.hold(mount, &format!("{written} cannot be copied ({reason}), so it is mounted from this machine's disk; build it into the image to run elsewhere"));
+                return Some(map! {"hostPath" => path.display().to_string()});
+            }
+        };
+        if !files.is_empty() && !path.starts_with(&self.project.directory) {
+            self.app.action(
+                &mount.at,
+                &format!("copied {written} from outside the project; review it before you commit"),
+            );
+        } else if !files.is_empty() && is_written && path.is_dir() {
+            self.app.note(
+                &mount.at,
+                &format!(
+                    "copied {written} into the repository, as the initial content of a volume"
+                ),
+            );
+        } else if files.is_empty() && !is_written {
+            self.app
+                .note(&mount.at, &format!("{written} is missing or empty"));
+        }
+        files
+            .iter_mut()
+            .for_each(|it| it.fields.set("seed", is_written.then_some(true)));
+        self.workload.main.files.extend(files);
+        if !is_written {
+            // The directory hides what the image has there.
+            return (!path.is_file()).then(|| map! {"tmpfs" => map! {"mode" => "0755"}});
+        }
+        let base = self
+            .project
+            .directory
+            .ancestors()
+            .enumerate()
+            .find_map(|(ups, it)| Some((ups, root.strip_prefix(it).ok()?)));
+        let key = base.map(|(ups, it)| format!("files/{}{}", "../".repeat(ups), it.display()))?;
+        let mut fields = self.volume(&key, root.is_file().then_some(SMALL), false, mount);
+        let inside = path
+            .strip_prefix(if root.is_file() { root.parent()? } else { root })
+            .ok()?;
+        fields.set(
+            "subPath",
+            Some(escape(&inside.to_string_lossy())).filter(|it| !it.is_empty()),
+        );
+        Some(fields)
+    }
+
+    fn add(&mut self, mount: &Mount) -> Option<()> {
+        self.workload
+            .main
+            .files
+            .retain(|it| !Path::new(&it.path).starts_with(&mount.target));
+        let mut fields = match &mount.source {
+            Source::Named(name) => self.named(name, mount),
+            Source::Anonymous(owner) => {
+                let is_replicated = self.workload.instances.is_some_and(|it| it > 1);
+                self.volume(
+                    &format!("{owner}:{}", mount.target),
+                    None,
+                    is_replicated,
+                    mount,
+                )
+            }
+            Source::Project(path, written) => self.project_path(path, written, mount)?,
+            Source::Host(path) => self.host(path, mount)?,
+            Source::Tmpfs(fields) => map! {"tmpfs" => fields.clone()},
+        };
+        let is_volume = matches!(mount.source, Source::Named(_) | Source::Anonymous(_));
+        fields.extend(&map! {
+            "path" => &mount.target,
+            "readOnly" => mount.is_read_only.then_some(true),
+            "copyImage" => (is_volume && mount.copies_image).then_some(true),
+        });
+        self.workload.main.mounts.push(fields);
+        Some(())
     }
 }
 
-/// The service's `configs` or `secrets`.
-pub(super) fn granted(
-    section: &str,
-    service: &Node,
-    project: &Project<'_>,
-    task: &mut Task,
-    app: &mut Application,
-) {
-    for node in service.get(section).items() {
-        let Some(name) = node.text().or_else(|| node.get("source").text()) else {
-            continue;
+pub(super) fn convert(project: &Project<'_>, workloads: &mut [Workload], app: &mut Application) {
+    let mut all = Vec::from_iter(
+        project
+            .services
+            .iter()
+            .map(|it| mounts::of(&it.0, project, &mut Vec::new(), app)),
+    );
+    // An inner mount hides the files of an outer one.
+    all.iter_mut()
+        .for_each(|it| it.sort_by(|a, b| a.target.cmp(&b.target)));
+    let paths = Vec::from_iter(all.iter().flatten().filter_map(|it| {
+        let Source::Project(path, _) = &it.source else {
+            return None;
         };
-        let definition = project.root.get(section).key(&name);
-        let file = definition.get("file");
-        // A file that a secret was substituted into becomes a secret file.
-        let at = node.with_text(&name);
-        at.add_secrets(definition.get("content").secrets());
-        let variable = || {
-            let name = definition.get("environment").text()?;
-            let variable = project.variables.get(&name)?;
-            let value = variable.peek()?;
-            at.add_secrets(variable.secrets());
-            if secrets::is_secret_variable(&name, &value) {
-                at.add_secrets(vec![value.clone()]);
-            }
-            Some(value)
+        Some((path.as_path(), it))
+    }));
+    for (workload, mounts) in workloads.iter_mut().zip(&all) {
+        let mut planner = Planner {
+            project,
+            paths: paths.clone(),
+            workload,
+            app,
         };
-        let value = match file.text() {
-            Some(path) => input::bytes_of(&project.path(&file, &path)).ok(),
-            None => definition
-                .get("content")
-                .text()
-                .or_else(variable)
-                .map(String::into_bytes),
-        };
-        let target = node.get("target").text().unwrap_or_else(|| name.clone());
-        let directory = if section == "secrets" {
-            "/run/secrets"
-        } else {
-            ""
-        };
-        let path = if target.starts_with('/') {
-            target
-        } else {
-            format!("{directory}/{target}")
-        };
-        if section == "secrets" {
-            definition.get("external").accept();
-            let namespace = app.namespace.clone();
-            let secret = app.secret(
-                &namespace,
-                &name,
-                value,
-                if file.exists() { &file } else { &definition },
-            );
-            task.add_file(&path, Content::Secret(secret), node);
-        } else if let Some(bytes) = value {
-            task.add_file(
-                &path,
-                Content::Bytes {
-                    bytes,
-                    is_executable: false,
-                },
-                &at,
-            );
-        } else {
-            node.reject("its content is external or unreadable; add it to run.files");
+        for mount in mounts {
+            planner.add(mount);
         }
+        let (service, task) = (workload.main.at.clone(), &mut workload.main);
+        for section in ["configs", "secrets"] {
+            mounts::granted(section, &service, project, task, app);
+        }
+        if workload.kind != "Job"
+            && workload.fields.field("update").field("maxSurge") == 0u64.into()
+        {
+            task.add_volume("image-volumes", "", Some(SMALL), &service);
+            task.volumes
+                .last_mut()
+                .into_iter()
+                .for_each(|it| it.fields.set("imageVolumes", true));
+        }
+    }
+    // Compose creates none that no service uses.
+    for section in ["volumes", "networks"] {
+        project
+            .root
+            .get(section)
+            .children()
+            .for_each(|it| it.accept());
+    }
+}
+
+/// Keeps the project on one node, unless it is a Swarm stack that places its services itself.
+///
+/// Undeclared ports do not work between rootless nodes, and host paths differ between any. The
+/// users of a Volume are placed together even while none runs, which no affinity rule achieves.
+pub(super) fn colocate(project: &Project<'_>, workloads: &mut [Workload], app: &mut Application) {
+    if workloads.len() < 2 {
+        return;
+    }
+    if workloads
+        .iter()
+        .any(|it| it.kind == "Daemon" || !it.constraints.is_empty())
+    {
+        let message = "the services can run on several nodes; for rootless agents, list the ports that they dial in `expose`";
+        return app.action(&project.root, message);
+    }
+    let namespace = app.namespace.clone();
+    let name = app.share(
+        &namespace,
+        &format!("{} node", project.name),
+        Some(MI),
+        &project.root,
+    );
+    app.note(
+        &project.root,
+        &format!("all services mount the empty Volume {name}, which keeps them on one node"),
+    );
+    for workload in workloads {
+        workload
+            .main
+            .mounts
+            .push(map! {"sharedVolume" => &name, "path" => "/.kelson-node", "readOnly" => true});
     }
 }

@@ -53,6 +53,9 @@ fn substitute(
             }
         };
         let (name, modifier) = span(expression, is_identifier);
+        if name.is_empty() {
+            return Err("`${…}` names no variable; write `$$` for a dollar sign".to_owned());
+        }
         let value = variables
             .get(name)
             .and_then(|it| it.peek().zip(Some(it)))
@@ -117,6 +120,10 @@ fn quoted(text: &str, quote: char) -> Option<(String, &str)> {
                 (_, next) if next == quote => value.push(quote),
                 ('"', 'n') => value.push('\n'),
                 ('"', 'r') => value.push('\r'),
+                ('"', 'a') => value.push('\x07'),
+                ('"', 'b') => value.push('\x08'),
+                ('"', 'f') => value.push('\x0c'),
+                ('"', 'v') => value.push('\x0b'),
                 ('"', 't') => value.push('\t'),
                 ('"', '\\') => value.push('\\'),
                 ('"', '$') => value.push_str("$$"),
@@ -127,10 +134,13 @@ fn quoted(text: &str, quote: char) -> Option<(String, &str)> {
     }
 }
 
-/// The variables of an environment file, each with its position.
+/// The variables of an environment file, each with its position. In their values, `outer` takes
+/// precedence over earlier lines and files. A raw file has no quoting or interpolation.
 pub(super) fn read_file(
     path: &Path,
     outer: &Variables,
+    earlier: &Variables,
+    is_raw: bool,
     app: &mut Application,
 ) -> Result<Vec<(String, Node)>, String> {
     let text = decode(&bytes_of(path)?)?;
@@ -141,7 +151,8 @@ pub(super) fn read_file(
         .to_string()
         .into();
     let (mut found, mut scope, mut rest, mut number) =
-        (Vec::new(), outer.clone(), text.as_str(), 1);
+        (Vec::new(), earlier.clone(), text.as_str(), 1);
+    scope.extend(outer.clone());
     while !rest.is_empty() {
         let at = Node::new(&file, number, "", Value::Null);
         let (line, mut next) = rest.split_once('\n').unwrap_or((rest, ""));
@@ -152,7 +163,10 @@ pub(super) fn read_file(
             .filter(|_| !start.starts_with('#'))
         {
             let (name, trimmed) = (name.trim(), value.trim_start());
-            let quote = trimmed.chars().next().filter(|it| "'\"".contains(*it));
+            let quote = trimmed
+                .chars()
+                .next()
+                .filter(|it| !is_raw && "'\"".contains(*it));
             let value = match quote {
                 Some(quote) => {
                     let body = rest
@@ -163,7 +177,8 @@ pub(super) fn read_file(
                     next = after.split_once('\n').map_or("", |it| it.1);
                     value
                 }
-                None => value
+                None if is_raw => value.to_owned(),
+                None => trimmed
                     .split(" #")
                     .next()
                     .unwrap_or_default()
@@ -171,7 +186,7 @@ pub(super) fn read_file(
                     .to_owned(),
             };
             let node = at.with_text(&value);
-            if quote != Some('\'') {
+            if !is_raw && quote != Some('\'') {
                 interpolate(&node, &scope, app);
             }
             if !outer.contains_key(name) {

@@ -1,5 +1,6 @@
 //! Marathon apps and groups. A group's path becomes the namespace.
 
+use super::names::Names;
 use super::{pod, ports};
 use crate::text::{self, duration};
 use crate::tree::Node;
@@ -281,7 +282,7 @@ fn application(
     super::task::fetch(downloads.items(), workload, app);
 }
 
-pub(crate) fn convert(documents: &[Node], app: &mut Application) {
+pub(crate) fn convert(documents: &[Node], names: &mut Names, app: &mut Application) {
     let mut entries = Vec::new();
     documents
         .iter()
@@ -304,7 +305,12 @@ pub(crate) fn convert(documents: &[Node], app: &mut Application) {
         } else {
             application(node, &id, &mut workload, &mut aliases, app);
         }
-        aliases.iter().for_each(|it| workload.alias(it, false));
+        let target = (namespace.clone(), name.clone());
+        names.extend(
+            aliases
+                .iter()
+                .map(|it| (it.to_ascii_lowercase(), target.clone())),
+        );
         for (path, at) in &entry.dependencies {
             let below = entries
                 .iter()

@@ -4,7 +4,7 @@ use super::marathon::{environment, policies, secret};
 use super::ports;
 use crate::text::{self, duration};
 use crate::tree::Node;
-use crate::workload::{Application, Check, Content, Origin, Task, Workload, literals, shell};
+use crate::workload::{Application, Check, Content, Task, Workload, literals, shell};
 use crate::yaml::map;
 
 fn command(node: &Node) -> Vec<String> {
@@ -42,7 +42,6 @@ fn health(node: &Node, task: &Task) -> Option<Check> {
 
 fn mounts(
     pod: &Node,
-    id: &str,
     container: &Node,
     index: usize,
     workload: &mut Workload,
@@ -73,24 +72,21 @@ fn mounts(
             super::task::host_mount(&host, &path, is_read_only, mount, task);
         } else if let Some(name) = secret(&volume.get("secret"), pod, &namespace, app) {
             task.add_file(&path, Content::Secret(name), mount);
-        } else if index == 0 {
-            task.add_volume(&name, &path, size, volume);
-            task.origins.push(Origin {
-                name: format!("volume {name} of {id}"),
-                path: path.clone(),
-                is_copy: false,
-                is_replicated: false,
-                at: mount.clone(),
-            });
-            if is_read_only {
-                app.writable(mount, &path);
-            }
         } else if task.image.is_some() && main_is_container {
-            task.mounts.push(map! {"volume" => &name, "path" => path, "readOnly" => is_read_only.then_some(true)});
-            if is_new {
-                workload
-                    .main
-                    .add_volume(&name, &format!("/mnt/{name}"), size, volume);
+            let is_persistent = volume.get("persistent").exists();
+            let source = if is_persistent { "volume" } else { "scratch" };
+            task.mounts.push(
+                map! {source => &name, "path" => path, "readOnly" => is_read_only.then_some(true)},
+            );
+            if is_new && is_persistent {
+                workload.main.add_volume(&name, "", size, volume);
+            }
+        } else if index == 0 && is_new {
+            task.add_volume(&name, &path, size, volume);
+            if is_read_only {
+                mount
+                    .get("readOnly")
+                    .reject("a process cannot mount its volume read-only");
             }
         } else {
             mount.reject("only containers with images can share a volume");
@@ -168,7 +164,7 @@ pub(super) fn convert(
         } else {
             workload.sidecars.push(task);
         }
-        mounts(pod, id, node, index, workload, app);
+        mounts(pod, node, index, workload, app);
     }
     pod.get("scaling.kind").is(&["fixed"]);
     workload.instances = pod.get("scaling.instances").integer();

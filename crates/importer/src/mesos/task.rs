@@ -67,8 +67,11 @@ pub(super) fn volumes(container: &Node, task: &mut Task) {
         } else if let Some(host) = node.get("hostPath").text() {
             if !is_persistent(&host) {
                 host_mount(&host, &path, node.get("mode").is(&["RO"]), node, task);
+            } else if mapped.contains(&host) && task.image.is_none() {
+                node.reject("a process has one mount point for a volume");
             } else if mapped.contains(&host) {
-                node.reject("a volume has one mount point, so writes to this path are not kept");
+                let is_read_only = node.get("mode").is(&["RO"]);
+                task.mounts.push(map! {"volume" => text::name(&host), "path" => task_path(&path, task), "readOnly" => is_read_only.then_some(true)});
             } else {
                 mapped.push(host);
             }

@@ -3,18 +3,20 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use kelson_model::interpolation::{InterpolationToken, escape, tokenize};
+use kelson_model::interpolation::{InterpolationToken, escape, names, tokenize};
 
-use super::names::{is_secret_file, is_secret_variable, is_sensitive, is_value};
+use super::names::{is_among, is_secret_file, is_secret_variable, is_sensitive, is_value};
 use super::patterns::embedded;
-use crate::images;
 use crate::text::{self, base_name};
 use crate::tree::Node;
-use crate::workload::{Application, Content, Env, Task};
+use crate::workload::{Application, Content, Env, Task, Variable};
+use crate::yaml::Yaml;
 
 const MAX_SECRET_BYTES: usize = 64 << 10;
 /// Shorter values are too likely to be ordinary words to be searched for elsewhere.
 const MIN_SEARCHED: usize = 8;
+/// Keys of a Kubernetes Secret that accompany a password, and are none.
+const SETTINGS: &str = "user username host hostname port database dbname name";
 
 /// The text of a template, with `$` in place of each variable.
 fn plain(template: &str) -> String {
@@ -27,8 +29,26 @@ fn replace(template: &str, value: &str, mut variable: impl FnMut() -> String) ->
         if value.is_empty() || !run.contains(value) {
             return escape(run);
         }
-        let parts: Vec<String> = run.split(value).map(escape).collect();
-        parts.join(&format!("${{{}}}", variable()))
+        let (mut out, mut rest) = (String::new(), run);
+        while let Some((before, after)) = rest.split_once(value) {
+            out.push_str(&escape(before));
+            // The password `admin` is no part of the name `--admin-password`.
+            let is_letter = |it: char| it.is_ascii_alphabetic() || it == '-';
+            let is_option = out
+                .rsplit(' ')
+                .next()
+                .is_some_and(|it| it.starts_with("--") && it.chars().all(is_letter));
+            if is_option
+                && text::span(after, is_letter).1.starts_with('=')
+                && value.chars().all(is_letter)
+            {
+                out.push_str(value);
+            } else {
+                out.extend(["${", &variable(), "}"]);
+            }
+            rest = after;
+        }
+        out + &escape(rest)
     };
     let (mut out, mut run) = (String::new(), String::new());
     for piece in tokenize(template) {
@@ -53,6 +73,30 @@ fn holds_secret(text: &str, known: &[String]) -> bool {
         || known.iter().any(|it| text.contains(it))
 }
 
+/// A URL whose only secret is its password.
+struct Url {
+    before: String,
+    password: String,
+    after: String,
+}
+
+impl Url {
+    fn of(template: &str, at: &Node, known: &[String]) -> Option<Self> {
+        let text = text::constant(template).filter(|it| !it.contains(char::is_whitespace))?;
+        let (offset, password) = *embedded(&text).first()?;
+        let (before, after) = (text.get(..offset)?, text.get(offset + password.len()..)?);
+        let is_login = before.contains("://") && before.ends_with(':') && after.starts_with('@');
+        let has_more = after.matches('@').count() > 1
+            || at.secrets().iter().any(|it| it != password)
+            || holds_secret(&format!("{before}{after}"), known);
+        (is_login && !has_more).then(|| Self {
+            before: before.to_owned(),
+            password: password.to_owned(),
+            after: after.to_owned(),
+        })
+    }
+}
+
 struct Extractor<'a> {
     app: &'a mut Application,
     namespace: String,
@@ -74,18 +118,46 @@ impl Extractor<'_> {
         String::from_utf8(secret.value.clone()?).ok()
     }
 
-    fn variables(&mut self, task: &mut Task) {
+    /// Takes only the password out of a URL, so that the rest stays reviewable and a server and its
+    /// clients share one secret.
+    fn compose_url(&mut self, variable: &Variable, url: &Url, task: &mut Task) {
+        let value = Some(url.password.clone().into_bytes());
+        let same = self
+            .app
+            .secrets
+            .iter()
+            .find(|it| it.namespace == self.namespace && it.value == value);
+        let name = same.map_or_else(
+            || format!("{}-{}-password", self.owner, variable.name),
+            |it| it.name.clone(),
+        );
+        let holder = self.variable_for(&url.password, Some(name), task);
+        // Any other password is already encoded as its program expects.
+        let is_unreserved = url
+            .password
+            .chars()
+            .all(|it| text::is_identifier(it) || "-.~".contains(it));
+        let filter = if is_unreserved { ":url" } else { "" };
+        let template = format!(
+            "{}${{{holder}{filter}}}{}",
+            escape(&url.before),
+            escape(&url.after)
+        );
+        task.set_variable(&variable.name, Env::Template(template), &variable.at);
+    }
+
+    fn variables(&mut self, task: &mut Task, is_first: bool) {
         for variable in task.env.clone() {
             let Env::Template(template) = &variable.value else {
                 continue;
             };
             let plain = plain(template);
             let is_named = is_secret_variable(&variable.name, &plain) && plain != "$";
-            if is_named
-                || variable.at.has_secrets()
-                || holds_secret(&plain, self.known)
-                || uses_secret(template, task)
-            {
+            if let Some(url) = Url::of(template, &variable.at, self.known).filter(|_| !is_named) {
+                if !is_first {
+                    self.compose_url(&variable, &url, task);
+                }
+            } else if is_named || variable.at.has_secrets() || holds_secret(&plain, self.known) {
                 let value =
                     text::expand(template, |it| self.value_of(task, it)).map(String::into_bytes);
                 let name = format!("{}-{}", self.owner, variable.name);
@@ -150,14 +222,14 @@ impl Extractor<'_> {
             // One value may contain another.
             values.sort_by_key(|it| Reverse(it.len()));
             for value in values {
-                *word = replace(word, value, || self.variable_for(value, task));
+                *word = replace(word, value, || self.variable_for(value, None, task));
             }
             (start, previous) = (range.end + 1, plain);
         }
         words.iter().any(|it| uses_secret(it, task))
     }
 
-    fn variable_for(&mut self, value: &str, task: &mut Task) -> String {
+    fn variable_for(&mut self, value: &str, name: Option<String>, task: &mut Task) -> String {
         let same = task
             .env
             .iter()
@@ -169,7 +241,10 @@ impl Extractor<'_> {
         let variable = free
             .find(|it| task.variable(it).is_none())
             .unwrap_or_default();
-        let (name, at) = (format!("{}-{variable}", self.owner), task.at.clone());
+        let (name, at) = (
+            name.unwrap_or_else(|| format!("{}-{variable}", self.owner)),
+            task.at.clone(),
+        );
         let secret = self
             .app
             .secret(&self.namespace, &name, Some(value.into()), &at);
@@ -180,38 +255,38 @@ impl Extractor<'_> {
     fn commands(&mut self, task: &mut Task) {
         let mut words = [task.command.clone(), task.args.clone()].concat();
         let substituted = std::mem::take(&mut task.secrets);
-        if self.command(&mut words, &substituted, task) {
-            let owner = &self.owner;
-            let entrypoint = task.image.as_deref().and_then(images::entrypoint);
-            if let Some(entrypoint) = entrypoint.filter(|_| task.command.is_empty()) {
-                words.insert(0, entrypoint.to_owned());
-            } else if task.command.is_empty() && words.first().is_some_and(|it| it.starts_with('-'))
-            {
-                let message = format!(
-                    "{owner} has a secret in its arguments, which needs a shell to pass; set its entrypoint in the source"
-                );
-                self.app.error(&task.at, &message);
-            } else if task.command.is_empty() {
-                self.app.action(
-                    &task.at,
-                    &format!(
-                        "{owner}: if the image has an ENTRYPOINT, add it after `exec` in run.args"
-                    ),
-                );
-            }
-            self.app.note(
-                &task.at,
-                &format!("{owner} starts through /bin/sh, which passes a secret in its arguments"),
-            );
-            (task.command, task.args) = (through_shell(&words), Vec::new());
+        if self.command_line(&mut words, &substituted, task) {
+            task.args = words.split_off(task.command.len().min(words.len()));
+            task.command = words;
         }
-        let mut checks = [task.health.take(), task.readiness.take()];
-        for check in checks.iter_mut().flatten() {
-            if self.command(&mut check.command, &check.secrets, task) {
-                check.command = through_shell(&check.command);
-            }
+        let (mut checks, mut hooks) = (
+            [task.health.take(), task.readiness.take()],
+            std::mem::take(&mut task.hooks),
+        );
+        for check in checks
+            .iter_mut()
+            .flatten()
+            .chain(hooks.iter_mut().map(|it| &mut it.1))
+        {
+            self.command_line(&mut check.command, &check.secrets, task);
         }
-        [task.health, task.readiness] = checks;
+        ([task.health, task.readiness], task.hooks) = (checks, hooks);
+    }
+
+    /// Acts as [`Self::command`], and lets the secrets reach the program.
+    fn command_line(
+        &mut self,
+        words: &mut Vec<String>,
+        substituted: &[String],
+        task: &mut Task,
+    ) -> bool {
+        let has_secrets = self.command(words, substituted, task);
+        if has_secrets && task.image.is_some() {
+            task.run.set("secretArgs", true);
+        } else if has_secrets {
+            *words = through_shell(words);
+        }
+        has_secrets
     }
 
     fn files(&mut self, task: &mut Task) {
@@ -227,13 +302,12 @@ impl Extractor<'_> {
             let is_named = is_secret_file(name) || file.at.has_secrets();
             let is_found =
                 !bytes.contains(&0) && holds_secret(&String::from_utf8_lossy(bytes), self.known);
-            let is_copy = !bytes.is_empty()
-                && self
-                    .app
-                    .secrets
-                    .iter()
-                    .any(|it| it.value.as_ref() == Some(bytes));
-            if !is_named && !is_found && !is_copy {
+            let is_copy = self
+                .app
+                .secrets
+                .iter()
+                .any(|it| it.value.as_ref() == Some(bytes));
+            if bytes.is_empty() || (!is_named && !is_found && !is_copy) {
                 continue;
             }
             if bytes.len() > MAX_SECRET_BYTES {
@@ -241,7 +315,8 @@ impl Extractor<'_> {
                     "{} seems to contain a secret and is over 64 KiB, so it was not copied; build it into the image",
                     file.path
                 );
-                self.app.action(&file.at, &message);
+                self.app
+                    .hold(&self.namespace, &self.owner, &file.at, &message);
                 file.path.clear();
                 continue;
             }
@@ -249,9 +324,13 @@ impl Extractor<'_> {
                 "{} seems to contain a secret, so it became a secret file",
                 file.path
             );
-            if *is_executable {
-                let message =
-                    format!("{message}, which is not executable; run it with its interpreter");
+            if *is_executable && file.fields.field("mode") == Yaml::Absent {
+                file.fields.set("mode", "0555");
+            }
+            if file.fields.field("seed") != Yaml::Absent {
+                file.fields.remove("seed");
+                task.mounts.retain(|it| !it.mentions("path", &file.path));
+                let message = format!("{message}, which {} cannot change", self.owner);
                 self.app.action(&file.at, &message);
             } else {
                 self.app.note(&file.at, &message);
@@ -269,10 +348,14 @@ impl Extractor<'_> {
 }
 
 fn uses_secret(template: &str, task: &Task) -> bool {
-    tokenize(template).any(|it| matches!(it, Ok(InterpolationToken::Name(name)) if matches!(task.variable(name), Some(Env::Secret(_)))))
+    let is_secret = |name: &str| matches!(task.variable(name), Some(Env::Secret(_)));
+    names(template).any(|name| match task.variable(name) {
+        Some(Env::Template(inner)) => names(inner).any(is_secret),
+        _ => is_secret(name),
+    })
 }
 
-/// Kelson expands no secret in arguments, so a shell does it.
+/// Kelson expands no secret in the arguments of a process, so a shell does it.
 fn through_shell(words: &[String]) -> Vec<String> {
     let quoted = words.iter().map(|word| {
         let parts = tokenize(word).flatten().map(|piece| match piece {
@@ -294,6 +377,12 @@ fn searched(app: &Application) -> Vec<String> {
     let values = app
         .secrets
         .iter()
+        .filter(|it| {
+            !it.name
+                .rsplit('-')
+                .next()
+                .is_some_and(|it| is_among(it, SETTINGS))
+        })
         .filter_map(|it| str::from_utf8(it.value.as_ref()?).ok())
         .chain(app.passwords.iter().map(String::as_str));
     let is_word = |it: &str| {
@@ -364,7 +453,7 @@ pub(crate) fn extract(app: &mut Application) {
                 known: &known,
             };
             for task in workload.tasks() {
-                extractor.variables(task);
+                extractor.variables(task, is_first);
                 if !is_first {
                     extractor.commands(task);
                     extractor.files(task);

@@ -5,4 +5,4 @@ mod names;
 mod patterns;
 
 pub(crate) use extract::{check_path, extract, is_known, is_secret_field};
-pub(crate) use names::{is_secret_variable, is_sensitive};
+pub(crate) use names::is_secret_variable;

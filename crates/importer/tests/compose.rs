@@ -1,0 +1,171 @@
+//! What the keys of a Compose file become.
+
+use kelson_importer::{Conversion, Options, convert};
+
+use super::{assert_shows, from_files, from_stdin, show};
+
+fn service(fields: &str) -> Conversion {
+    from_stdin(format!("services: {{a: {{image: x, {fields}}}}}"))
+}
+
+fn only(mut conversion: Conversion, path: &str) -> Conversion {
+    conversion.files.retain(|it| it.path == path);
+    assert_eq!(conversion.files.len(), 1, "{}", show(&conversion));
+    conversion
+}
+
+#[test]
+fn keys_become_their_fields() {
+    for (fields, expected) in [
+        ("", "limits: none"),
+        ("", "policy: onFailure"),
+        ("", "readiness: {image: true}"),
+        ("cpus: 2", "limits: {cpus: 2, memory: none}"),
+        ("mem_limit: 32m", "resources: {cpus: 0.05, memory: 32Mi}"),
+        ("cap_add: [cap_net_admin]", "NET_ADMIN in security.grants"),
+        (
+            "security_opt: ['no-new-privileges:true']",
+            "noNewPrivileges: true",
+        ),
+        ("environment: {a.b: 1.10}", r#"a.b: "1.1""#),
+        ("hostname: git.example.com", "aliases: [git.example.com]"),
+        ("tmpfs: '/run:size=8m'", "{tmpfs: {size: 8Mi}, path: /run}"),
+        (
+            "pre_stop: [{command: drain now}]",
+            "preStop: {command: drain, args: [now]}",
+        ),
+        ("ports: ['81:80', '82:80']", "containerPort: 80, port: 82"),
+        ("network_mode: none", "allowTo: [], allowFrom: []"),
+        (
+            "command: --admin-password=admin",
+            "--admin-password=${SECRET_1}",
+        ),
+        (
+            "privileged: true",
+            "Action <stdin>:1 [] a runs without `privileged`",
+        ),
+    ] {
+        assert_shows(&service(fields), &[expected], &["Unconverted", ".pending"]);
+    }
+}
+
+#[test]
+fn a_service_that_would_be_less_safe_waits_with_its_dependents_until_it_is_accepted() {
+    for fields in [
+        "ports: ['192.0.2.1:80:80']",
+        "volumes: ['remote:/a']",
+        "volumes: ['./missing.conf:/a.conf']",
+        "network_mode: 'container:vpn'",
+        "runtime: runsc",
+        "security_opt: ['seccomp=strict.json']",
+    ] {
+        let text = format!(
+            "services: {{a: {{image: x, {fields}}}, b: {{image: x, depends_on: [a]}}, c: {{image: x}}}}\nvolumes: {{remote: {{driver_opts: {{type: nfs}}}}}}"
+        );
+        let mut options = Options {
+            paths: vec!["-".into()],
+            stdin: text.into(),
+            ..Options::default()
+        };
+        assert_shows(
+            &convert(&options),
+            &["a.yaml.pending", "b.yaml.pending", "c.yaml\n", "--accept a"],
+            &[],
+        );
+        options.accepted.push("a".to_owned());
+        assert_shows(&convert(&options), &["a.yaml\n"], &[".pending"]);
+    }
+}
+
+#[test]
+fn writable_paths_are_shared_volumes_and_a_database_stays_out_of_git() {
+    let compose = "services:
+  web: {image: x, volumes: ['./media:/srv/media', './conf:/etc/web:ro', '../shared:/etc/shared:ro']}
+  cdn: {image: x, volumes: ['./media/public:/www:ro']}
+  db: {image: x, volumes: ['./pg:/var/lib/postgresql/data']}
+  linked: {image: x, volumes: ['./links:/links:ro']}";
+    let files = [
+        ("project/compose.yaml", compose),
+        ("project/media/public/logo.svg", "a"),
+        ("project/conf/web.conf", "a"),
+        ("project/links/a", "a"),
+        ("project/pg/table", "customer rows"),
+        ("shared/more.conf", "b"),
+    ];
+    let conversion = from_files(&files, &[("project/links/more", "../../shared")]);
+    assert_eq!(conversion.pending, ["db", "linked"]);
+    let expected = [
+        "{sharedVolume: files-media, path: /srv/media}",
+        "source: files/web/srv/media, seed: true}",
+        "{sharedVolume: files-media, subPath: public, path: /www, readOnly: true}",
+        "source: files/web/etc/web}",
+        "outside the project",
+    ];
+    assert_shows(&conversion, &expected, &["customer rows"]);
+}
+
+#[test]
+fn services_reach_only_those_on_their_networks() {
+    let compose = "networks: {back: {internal: true}}
+services:
+  proxy: {image: x, ports: ['8080:80']}
+  api: {image: x, networks: [default, back]}
+  db: {image: x, networks: [back], ports: ['5432:5432']}
+  exporter: {image: x, network_mode: 'service:db'}";
+    let of = |path| only(from_stdin(compose), path);
+    let expected = [
+        "allowTo: [{workload: Service/api}]",
+        "allowFrom: [{workload: Service/api}]",
+        "publish: cluster",
+        "name: exporter",
+    ];
+    assert_shows(&of("db.yaml"), &expected, &[]);
+    assert_shows(
+        &of("proxy.yaml"),
+        &["ports: [http]"],
+        &["allowTo", "Service/db"],
+    );
+    assert_shows(&of("api.yaml"), &[], &["allowTo", "allowFrom"]);
+}
+
+#[test]
+fn a_url_shares_the_secret_of_its_server() {
+    let conversion = from_stdin(
+        "services:
+  app: {image: x, environment: {URL: 'postgres://postgres:postgres@main_db/a'}}
+  main_db: {image: x, environment: {PASSWORD: postgres}}",
+    );
+    assert_shows(
+        &conversion,
+        &["postgres://postgres:${SECRET_1:url}@main_db/a"],
+        &[],
+    );
+    assert_eq!(conversion.secrets.len(), 1);
+}
+
+#[test]
+fn lists_and_quoted_strings_may_continue_at_any_indentation() {
+    let compose =
+        "services:\n  a:\n    image: x\n    command: [\n    serve,\n    'it''s\n  long'\n    ]\n";
+    assert_shows(&from_stdin(compose), &[r#"[serve, "it's long"]"#], &[]);
+}
+
+#[test]
+fn variables_come_from_the_files_that_compose_reads() {
+    let files = [
+        ("project/.env", "COMPOSE_FILE=live.yaml"),
+        ("project/live.yaml", "name: shop\ninclude: [part/a.yaml]"),
+        (
+            "project/part/a.yaml",
+            "services: {a: {image: '${COMPOSE_PROJECT_NAME}/$NAME', env_file: [one, two]}}",
+        ),
+        ("project/part/.env", "NAME=web"),
+        ("project/part/one", "A=first"),
+        ("project/part/two", "B=$A"),
+    ];
+    assert_shows(
+        &from_files(&files, &[]),
+        &["image: shop/web", "B: first"],
+        &[],
+    );
+}
