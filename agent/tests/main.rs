@@ -18,6 +18,7 @@ mod health_protocols;
 mod inheritance;
 mod lifecycle;
 mod limits;
+mod mounts;
 mod ports;
 mod pressure;
 mod requests;

@@ -22,6 +22,7 @@ mod node_pressure;
 mod priorities;
 mod restarts;
 mod scheduler_api;
+mod shared_volumes;
 mod statefuls;
 mod traffic_hold;
 mod turns;

@@ -104,7 +104,8 @@ fn a_kind_that_cannot_be_used_is_told_and_leaves_the_others() {
             "Overlay",
             "Policy",
             "Route",
-            "Source"
+            "Source",
+            "Volume"
         ]
     );
     assert!(

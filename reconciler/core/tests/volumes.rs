@@ -6,7 +6,7 @@ use crate::support::{accepted_all, load_with};
 use kelson_model::code::Code;
 use kelson_model::framework::{Description, KindDescription};
 use kelson_model::source::Fault;
-use kelson_reconciler_core::manifest::{Kinds, ParseCache};
+use kelson_reconciler_core::manifest::{Kinds, ParseCache, check_volumes, commit_warnings};
 use kelson_reconciler_core::plan::orphaned_volumes;
 use serde_json::json;
 
@@ -100,5 +100,53 @@ fn an_object_that_is_replaced_by_another_or_leaves_its_namespace_is_warned_of() 
         let told = warnings(&before, &after);
         assert_eq!(told.len(), 1, "{after}");
         assert!(told[0].message.contains("leaves volume 'data' behind"));
+    }
+}
+
+#[test]
+fn mistakes_with_a_shared_volume_are_reported() {
+    let manifest = |kind, metadata, spec| {
+        format!(
+            "apiVersion: kelson/v1\nkind: {kind}\nmetadata: {{name: {metadata}}}\nspec: {spec}\n"
+        )
+    };
+    let volume = manifest("Volume", "data", "{size: 1Gi}");
+    let deleted = warnings(&volume, &store(&[("a", None)]));
+    assert!(
+        deleted[0]
+            .message
+            .ends_with("is deleted and leaves its data behind")
+    );
+    let kinds = crate::support::kinds();
+    let user = manifest(
+        "Service",
+        "web",
+        "{run: {command: a, mounts: [{sharedVolume: data, path: a}]}}",
+    );
+    let renamed = manifest(
+        "Volume",
+        "new, lifecycle: {movedFrom: {name: data}}",
+        "{size: 1Gi}",
+    );
+    for (text, expected) in [
+        (format!("{user}---\n{volume}"), None),
+        (user, Some("which is not declared")),
+        (renamed, Some("cannot be renamed")),
+    ] {
+        let mut loaded = load_with(
+            &[("a.yaml", text.as_bytes())],
+            &kinds,
+            &mut ParseCache::default(),
+        );
+        check_volumes(&mut loaded, &kinds);
+        let found = [commit_warnings(&loaded, &kinds), loaded.faults].concat();
+        assert_eq!(found.len(), usize::from(expected.is_some()), "{found:?}");
+        assert!(
+            found
+                .iter()
+                .zip(expected)
+                .all(|(it, text)| it.message.contains(text)),
+            "{found:?}"
+        );
     }
 }

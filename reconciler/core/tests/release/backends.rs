@@ -228,3 +228,18 @@ fn a_namespace_list_holds_a_switch_unless_it_denies_the_old_backend_too() {
         assert_eq!(world.finish().is_empty(), waits);
     }
 }
+
+#[test]
+fn a_volume_does_not_wait_for_the_hook_that_may_mount_it() {
+    let mut world = World::default();
+    let hook = file("Job", "migrate", "hook: before", "run: {command: a}");
+    world.commit_loaded(load_texts(&[
+        hook,
+        file("Volume", "data", "", "size: 1Gi"),
+        service("web", 1, ""),
+    ]));
+    assert_eq!(world.loaded.faults, []);
+    let mut first = world.pass();
+    first.sort();
+    assert_eq!(first, ["data", "migrate"]);
+}
