@@ -122,6 +122,12 @@ async fn delete(client: &Client, context: &Context, id: VolumeId, yes: bool) -> 
 fn data_loss_warning(volume: &VolumeView) -> String {
     let (id, slot) = (&volume.id, volume.slot);
     let size = volume.size.humanize();
+    if volume.object.kind == kelson_model::volume::VOLUME {
+        return sanitize(&format!(
+            "{id} ({size}) is the data of {}. All of it will be lost, and every task that mounts it will be stopped.",
+            volume.object
+        ));
+    }
     let ends = volume
         .task
         .as_ref()
@@ -150,7 +156,12 @@ pub(crate) fn table(list: &List<VolumeView>, palette: Palette) -> String {
     ]);
     let now = now();
     for volume in &list.items {
-        let slot = format!("{}.{}", volume.object.name, volume.slot);
+        let slot = match volume.object.kind == kelson_model::volume::VOLUME
+            && volume.name == volume.object.name
+        {
+            true => "shared".to_owned(),
+            false => format!("{}.{}", volume.object.name, volume.slot),
+        };
         let tint = match volume.state {
             VolumeState::Missing => Tint::Bad,
             VolumeState::Creating | VolumeState::Ready | VolumeState::Going => Tint::Plain,
