@@ -50,7 +50,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         return Err("cannot build the shim".into());
     }
     std::fs::copy(
-        inner.join(triple).join("guest/kelson-shim"),
+        inner.join(&triple).join("guest/kelson-shim"),
         out.join("kelson-shim"),
     )?;
     build_init(&out.join("kelson-init"), &triple)

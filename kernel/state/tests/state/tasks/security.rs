@@ -185,7 +185,7 @@ fn privileges_need_a_top_level_grant_that_descendants_can_only_narrow() {
             declare(&mut world, "default", "shop", top);
             declare(&mut world, "shop", "eu", own);
             let refused = world.operate("shop/eu", vec![launch(workload, 1, slot, agent)]);
-            let explained = world.state.explain_violation(world.object(&key), 1);
+            let explained = world.state.explain_violation(&world.object(&key), 1);
             assert_eq!(
                 [refused.is_empty(), explained.is_none()],
                 [is_allowed; 2],
