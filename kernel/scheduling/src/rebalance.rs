@@ -33,7 +33,7 @@ use kelson_model::resources::Resources;
 use kelson_model::template::TaskTemplate;
 use kelson_scheduler_api::{Demand, Offer, Placement, SeatId};
 use kelson_state::object::{Generation, Object};
-use kelson_state::placement::{Matchers, TopologyConstraints, attribute, resolve_count_or_percent};
+use kelson_state::placement::{Matchers, TopologyConstraints, resolve_count_or_percent};
 use kelson_state::record::Agent;
 use kelson_state::{State, TaskRef, desired_count};
 

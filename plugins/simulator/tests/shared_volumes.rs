@@ -15,7 +15,7 @@ use kelson_state::record::Volume;
 use serde_json::{Value, json};
 
 use crate::built_in::{Way, World, key};
-use crate::no_outage::drain;
+use crate::disruption::drain;
 
 const DB: &str = "Service/db";
 

@@ -12,7 +12,7 @@ use kelson_model::template::{TaskTemplate, VolumeSpec};
 use kelson_model::volume::{VOLUMES_ATTRIBUTE, VolumeState};
 use kelson_scheduler_api::Demand;
 
-use super::matchers::{Matchers, attribute};
+use super::matchers::Matchers;
 use super::shared_volumes::SharedVolumes;
 use crate::object::Object;
 use crate::record::Volume;
