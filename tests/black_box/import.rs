@@ -109,7 +109,7 @@ fn a_repeated_import_ignores_its_output_and_never_overwrites_its_input() -> Resu
 }
 
 #[test]
-fn existing_secrets_are_replaced_only_by_force() -> Result<()> {
+fn existing_secrets_are_replaced_only_by_name() -> Result<()> {
     let repo = TestRepo::init()?;
     repo.commit_file("kelson/README.md", "", "begin")?;
     repo.write("db.yaml", POD)?;
@@ -126,10 +126,11 @@ fn existing_secrets_are_replaced_only_by_force() -> Result<()> {
     cli.ok(&import)?;
     assert_eq!(repo.read(marker)?, external);
 
-    cli.ok(&[&import[..], &["--force"]].concat())?;
+    cli.ok(&[&import[..], &["--replace-secret", "db-password"]].concat())?;
     assert!(!repo.path().join(marker).exists());
     let ciphertext = repo.read(encrypted)?;
-    assert!(cli.ok(&import)?.contains("db-password.age: kept"));
+    let forced = cli.ok(&[&import[..], &["--force"]].concat())?;
+    assert!(forced.contains("db-password.age: kept"));
     let elsewhere = cli.run(&["import", "db.yaml", "--out", "other"])?;
     assert_eq!(elsewhere.code, Some(2));
     assert_eq!(repo.read(encrypted)?, ciphertext);

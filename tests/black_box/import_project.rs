@@ -90,6 +90,28 @@ fn a_newer_source_replaces_the_base_and_keeps_the_overlay_and_the_secrets() -> R
 }
 
 #[test]
+fn init_deploys_and_grants_only_what_the_user_accepts() -> Result<()> {
+    let repo = TestRepo::init()?;
+    repo.write("shop/a.yaml", "{apiVersion: v1, kind: Pod, metadata: {name: a}, spec: {runtimeClassName: kata, containers: [{image: x, securityContext: {capabilities: {add: [NET_ADMIN]}}}]}}")?;
+    repo.commit_file(
+        "mine.yaml",
+        "apiVersion: kelson/v1",
+        "a manifest in the root",
+    )?;
+    ensure!(run(&repo, "init --from shop", 2)?.contains("would hide"));
+    repo.remove("mine.yaml")?;
+    for (flags, objects) in [("", 0), (" --accept a", 1), (" --grant", 2)] {
+        run(&repo, &format!("init --from shop{flags}"), 0)?;
+        assert_eq!(
+            run(&repo, "render", 0)?.matches("kind: ").count(),
+            objects,
+            "{flags}"
+        );
+    }
+    Ok(())
+}
+
+#[test]
 fn dev_decrypts_what_init_encrypted_without_a_cluster() -> Result<()> {
     let repo = TestRepo::init()?;
     repo.write(

@@ -29,7 +29,7 @@ use crate::dev_assets::DevAssets;
 use crate::exit::{Exit, Failure};
 use crate::output::print;
 
-#[derive(Debug, Clone, Copy, ValueEnum, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, ValueEnum, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 enum Source {
     Compose,
@@ -62,7 +62,7 @@ pub(crate) struct Import {
 }
 
 // The flags that `init --from` shares.
-#[derive(Debug, Clone, Args)]
+#[derive(Debug, Clone, Default, PartialEq, Args)]
 pub(super) struct Flags {
     #[command(flatten)]
     input: Input,
@@ -81,7 +81,7 @@ pub(super) struct Flags {
 }
 
 // What decides the output. A vendored import records it.
-#[derive(Debug, Clone, Default, Args, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Args, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 struct Input {
     #[arg(skip)]
@@ -374,7 +374,9 @@ impl Import {
         if project.is_file() && !helm::is_chart(&project) {
             project.pop();
         }
-        let out = top.join("kelson").join(name_for(&project));
+        let name = name_for(&helm::name_of(&project).unwrap_or(project));
+        let manifests = top.join("kelson");
+        let out = Lock::find(&manifests, paths).unwrap_or_else(|| manifests.join(name));
         Self {
             paths: paths.to_vec(),
             out,

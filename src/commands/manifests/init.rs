@@ -89,6 +89,9 @@ The manifests in `kelson/` declare your workloads. Commit to this branch to depl
 ";
 
 pub(crate) fn run(arguments: &Init, context: &Context) -> Result<Exit> {
+    if arguments.from.is_empty() && arguments.flags != Flags::default() {
+        bail!(Failure::usage("the flags of an import need --from"));
+    }
     let directory = &arguments.folder;
     std::fs::create_dir_all(directory)
         .with_context(|| format!("cannot create {}", directory.display()))?;
@@ -152,6 +155,20 @@ fn import(arguments: &Init, context: &Context) -> Result<Exit> {
             .trim_end()
             .into()
     };
+    let manifests = [
+        "grep",
+        "-qE",
+        "apiVersion.*kelson/v1",
+        "--",
+        "*.yaml",
+        "*.yml",
+    ];
+    if !is_new && !top.join("kelson").is_dir() && git(&top, &manifests)?.status.success() {
+        bail!(
+            Failure::usage("a new kelson/ directory would hide the repository's manifests")
+                .with_hint("add the application with `kelson import --vendor --out DIR`")
+        );
+    }
     let imported = Import::for_init(&arguments.from, &top, &arguments.flags).execute(true, context);
     if is_new && imported.as_ref().is_ok_and(|it| it.0.files.is_empty()) {
         std::fs::remove_dir_all(top.join(".git"))?;

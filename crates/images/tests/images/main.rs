@@ -7,5 +7,6 @@ mod credentials;
 mod fixtures;
 mod jobs;
 mod layers;
+mod layout;
 mod protocol;
 mod real_registry;

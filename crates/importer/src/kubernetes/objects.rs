@@ -55,9 +55,11 @@ impl Object {
 /// Marks the annotations that are addressed to deployment tools.
 pub(super) fn accept_metadata(metadata: &Node) {
     metadata.get("labels").accept();
+    metadata.get("finalizers").accept();
     for (key, value) in metadata.get("annotations").entries() {
         let tools = [
             "checksum",
+            "-hash",
             "helm.sh/",
             "kubectl.kubernetes.io/",
             "kompose.",

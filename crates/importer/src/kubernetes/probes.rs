@@ -159,6 +159,16 @@ impl Container<'_> {
             "tcp" => map! {"port" => self.port(&node.get("tcpSocket.port"))},
             "grpc" => self.port(&node.get("grpc.port")).map(|it| map! {"port" => it, "service" => service}),
         };
+        // Without its credentials, the request would always fail.
+        let headers = node.get("httpGet.httpHeaders");
+        if headers
+            .items()
+            .iter()
+            .any(|it| it.get("name").is(&["Authorization"]))
+        {
+            headers.reject("headers are public, so this became a TCP check; use a command");
+            fields = map! {"tcp" => map! {"port" => fields.field("http").field("port")}};
+        }
         if command.is_empty() && fields == Yaml::Absent {
             return None;
         }

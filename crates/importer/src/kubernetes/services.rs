@@ -193,7 +193,7 @@ pub(super) fn connect(objects: &Objects, all: &mut [Converted<'_>], app: &mut Ap
                 .filter(|it| is_own(&it.0, it.1))
                 .map(|it| it.1)
         };
-        let headless = Vec::from_iter(own().filter(|it| is_headless(it)).map(|it| &it.name));
+        let mut headless = Vec::from_iter(own().filter(|it| is_headless(it)).map(|it| &it.name));
         for service in own() {
             let field = service.node.get("spec.publishNotReadyAddresses");
             let annotation =
@@ -203,6 +203,16 @@ pub(super) fn connect(objects: &Objects, all: &mut [Converted<'_>], app: &mut Ap
             }
             if is_headless(service) || headless.is_empty() {
                 workload.network.set("publishNotReady", true);
+            } else if service
+                .node
+                .get("spec.ports")
+                .items()
+                .iter()
+                .all(|it| target(it, object) == it.get("port").port())
+            {
+                // Beside a headless name, the virtual IP leads only to ready tasks.
+                workload.network.set("publishNotReady", true);
+                headless.push(&service.name);
             } else {
                 app.action(
                     &field,

@@ -106,6 +106,13 @@ fn stateful_set(spec: &Node, workload: &mut Workload, app: &mut Application) {
         );
         app.note(&spec.get("updateStrategy"), &message);
     }
+    if spec.get("replicas").integer() > Some(1) {
+        let message = format!(
+            "the tasks of {} dial each other by address, which needs root agents across nodes",
+            workload.name
+        );
+        app.note(&spec.get("replicas"), &message);
+    }
     let mut rollout = map! {"maxSurge" => 0u64, "maxUnavailable" => 1u64, "onFailure" => "pause"};
     rollout.extend(&update(spec));
     let is_parallel = spec.get("podManagementPolicy").text().as_deref() == Some("Parallel");

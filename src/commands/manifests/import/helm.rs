@@ -1,7 +1,9 @@
 //! Renders charts with the user's `helm`.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+
+use kelson_node_lifecycle::files;
 
 use super::Input;
 
@@ -15,6 +17,13 @@ pub(super) fn is_chart(path: &Path) -> bool {
         || text.starts_with("oci://")
         || text.ends_with(".tgz")
         || path.join("Chart.yaml").is_file()
+}
+
+/// The name of the chart in a directory.
+pub(super) fn name_of(directory: &Path) -> Option<PathBuf> {
+    let bytes = files::read_bounded(&directory.join("Chart.yaml"), 1 << 20).ok()?;
+    let chart: serde_yaml::Value = serde_yaml::from_slice(&bytes).ok()?;
+    Some(chart.get("name")?.as_str()?.into())
 }
 
 /// The rendered documents, each with the name of its template.

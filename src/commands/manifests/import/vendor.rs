@@ -51,6 +51,17 @@ fn locate(path: &Path) -> Option<PathBuf> {
 }
 
 impl Lock {
+    /// The subdirectory that these paths were imported to, perhaps under an earlier name.
+    pub(super) fn find(directory: &Path, paths: &[PathBuf]) -> Option<PathBuf> {
+        let wanted = locate(paths.first()?)?;
+        let source = |out: &Path| {
+            let lock = Self::read(&Layout::for_output(out).ok()?).ok()??;
+            locate(lock.input.paths.first()?)
+        };
+        let mut all = directory.read_dir().ok()?.flatten().map(|it| it.path());
+        all.find(|it| source(it).as_ref() == Some(&wanted))
+    }
+
     pub(super) fn read(layout: &Layout) -> Result<Option<Self>> {
         let out = layout.top.join(&layout.out);
         let file = out.join(LOCK);
@@ -130,12 +141,15 @@ impl Lock {
         for path in input.files() {
             *path = locate(path).map_or_else(|| path.clone(), |it| relative(&out, &it));
         }
+        // An overlay is invalid while all of its manifests are pending.
+        let is_manifest =
+            |it: &PathBuf| !it.starts_with("files") && it.extension() == Some("yaml".as_ref());
         let ignored = format!("# Only the overlay deploys the base.\n/{BASE}\n");
         for (name, text) in [(OVERLAY, overlay(layout)), (".kelsonignore", ignored)] {
             let file = text_file(&layout.out.join(name), text);
             if out.join(name).exists() {
                 changes.kept.push(file.path);
-            } else {
+            } else if written.keys().any(is_manifest) {
                 changes.writes.push(file);
             }
         }
