@@ -4,12 +4,13 @@
 
 use std::collections::BTreeSet;
 
-use kelson_model::agent::AgentState;
+use kelson_model::agent::{AgentDescription, AgentState};
 use kelson_model::id::{AgentId, VolumeId};
-use kelson_model::request::{DeleteVolume, Request};
-use kelson_model::volume::VolumeLabel;
+use kelson_model::request::{DeleteVolume, Request, Stage};
+use kelson_model::volume::{VOLUMES_ATTRIBUTE, VolumeLabel};
 use kelson_scheduling::explain::explain_object;
 use kelson_simulator::object;
+use kelson_state::codec::check_cluster_version;
 use kelson_state::command::{Command, RecordVolumes, SetClusterVersion};
 use kelson_state::record::Volume;
 use serde_json::{Value, json};
@@ -24,8 +25,18 @@ fn world(way: Way) -> World {
     world
         .cluster
         .apply(Command::SetClusterVersion(SetClusterVersion { version: 4 }));
+    (1..=4).for_each(|it| attach(&mut world, AgentId(it)));
     resize(&mut world, "data", "1Gi");
     world
+}
+
+/// Attaches an agent again, with support for volumes.
+fn attach(world: &mut World, agent: AgentId) {
+    let mut description = AgentDescription::clone(&world.cluster.state.agents[&agent].description);
+    description
+        .attributes
+        .insert(VOLUMES_ATTRIBUTE.to_owned(), "bind".to_owned());
+    world.cluster.attach_as(description).unwrap();
 }
 
 fn declare(world: &mut World, kind: &str, name: &str, spec: Value) {
@@ -278,7 +289,7 @@ fn data_that_a_backup_lacks_or_a_node_has_lost_is_not_replaced() {
     world.cluster.state = backup;
     world.cluster.restart();
     for agent in (1..=4).map(AgentId) {
-        world.cluster.attach(&format!("m{}", agent.0), 4).unwrap();
+        attach(&mut world, agent);
         if agent != old.agent {
             report(&mut world, agent, Vec::new(), Vec::new());
         }
@@ -301,7 +312,7 @@ fn data_that_a_backup_lacks_or_a_node_has_lost_is_not_replaced() {
 
 #[test]
 fn the_new_forms_need_cluster_version_4() {
-    let mut world = World::new(Way::Warm, 1);
+    let world = World::new(Way::Warm, 1);
     let (run, file) = (
         json!({"image": "app"}),
         json!({"path": "/v/a", "content": ""}),
@@ -321,16 +332,14 @@ fn the_new_forms_need_cluster_version_4() {
             json!({"run": {"image": "app", "files": [file]}, "volumes": [{"name": "v", "size": "1Gi", "path": "/v"}]}),
         ),
     ] {
-        let error = world
-            .cluster
-            .accept(
-                vec![object(kind, "default", "a", spec).unwrap()],
-                Vec::new(),
-            )
-            .unwrap_err();
-        assert!(
-            format!("{error:?}").contains("cluster version 4"),
-            "{error:?}"
-        );
+        let stage = Command::Stage(Stage {
+            source: "sim".to_owned(),
+            revision: "a".repeat(40).parse().unwrap(),
+            part: 0,
+            objects: vec![object(kind, "default", "a", spec).unwrap()],
+            prune: Vec::new(),
+        });
+        let error = check_cluster_version(&stage, &world.cluster.state).unwrap_err();
+        assert!(error.message.contains("cluster version 4"), "{error}");
     }
 }
