@@ -33,6 +33,7 @@ fn file(source: &Path, path: String, at: &Node) -> Result<File, String> {
             is_executable,
         },
         directory: None,
+        mount: None,
         fields: map! {"mode" => (bits != default).then(|| format!("{bits:04o}"))},
         at: at.clone(),
     })

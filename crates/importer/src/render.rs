@@ -124,7 +124,10 @@ impl Renderer<'_> {
                 );
                 continue;
             }
-            let local = |path: &str| format!("files/{stem}/{}", path.trim_start_matches('/'));
+            let local = |path: &str| match &file.mount {
+                Some((target, copy)) => path.replacen(target, copy, 1),
+                None => format!("files/{stem}/{}", path.trim_start_matches('/')),
+            };
             let mut entry = match &file.content {
                 Content::Secret(name) => map! {"path" => &file.path, "secretRef" => name},
                 Content::Bytes {
@@ -378,5 +381,6 @@ pub(crate) fn all(app: &mut Application, directory: &str, pending: &Pending) -> 
         );
     }
     renderer.files.sort_by(|a, b| a.path.cmp(&b.path));
+    renderer.files.dedup_by(|a, b| a.path == b.path);
     renderer.files
 }

@@ -57,6 +57,8 @@ pub(crate) struct File {
     pub(crate) content: Content,
     /// The mount point of the copied directory that holds the file.
     pub(crate) directory: Option<String>,
+    /// The target of its bind mount, and the one copy of the source that all services use.
+    pub(crate) mount: Option<(String, String)>,
     /// Further fields, such as `mode`.
     pub(crate) fields: Yaml,
     pub(crate) at: Node,
@@ -201,6 +203,7 @@ impl Task {
             path,
             content,
             directory: None,
+            mount: None,
             fields: Yaml::Absent,
             at,
         });

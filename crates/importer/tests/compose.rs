@@ -96,9 +96,10 @@ fn writable_paths_are_shared_volumes_and_a_database_stays_out_of_git() {
     assert_eq!(conversion.pending, ["db", "linked"]);
     let expected = [
         "{sharedVolume: files-media, path: /srv/media}",
-        "source: files/web/srv/media, seed: true}",
+        "source: files/_project/media, seed: true}",
         "{sharedVolume: files-media, subPath: public, path: /www, readOnly: true}",
-        "source: files/web/etc/web}",
+        "source: files/_project/conf}",
+        "source: files/_project/media/public, seed: true}",
         "outside the project",
     ];
     assert_shows(&conversion, &expected, &["customer rows"]);
@@ -148,6 +149,12 @@ fn lists_and_quoted_strings_may_continue_at_any_indentation() {
     let compose =
         "services:\n  a:\n    image: x\n    command: [\n    serve,\n    'it''s\n  long'\n    ]\n";
     assert_shows(&from_stdin(compose), &[r#"[serve, "it's long"]"#], &[]);
+}
+
+#[test]
+fn an_override_file_can_remove_one_variable() {
+    let compose = "services: {a: {image: x, environment: [KEPT=a, GONE=b]}}\n---\nservices: {a: {environment: {GONE: !reset null}}}";
+    assert_shows(&from_stdin(compose), &["KEPT"], &["GONE"]);
 }
 
 #[test]

@@ -62,7 +62,10 @@ impl Generator<'_> {
         for (key, values) in FIELDS.lines().filter_map(|it| it.split_once(' ')) {
             if self.below(3) == 0 {
                 let tag = self.pick("|||||||||!override|!reset");
-                text += &format!("    {key} {tag} {}\n", self.pick(values));
+                let value = self.pick(values);
+                // Compose reads a tagged null as the string "null".
+                let tag = if value == "null" { "" } else { &tag };
+                text += &format!("    {key} {tag} {value}\n");
             }
         }
         text

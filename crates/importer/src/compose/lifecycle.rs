@@ -135,6 +135,15 @@ fn dependencies(
         && !service.get("restart").is(&["always", "unless-stopped"]);
     for (name, node) in entries {
         node.accept_defaults(&[("condition", "service_started"), ("restart", "false")]);
+        if node.get("restart").is_true() {
+            app.note(
+                &node,
+                &format!(
+                    "{} does not restart with {name}, whose virtual IP stays the same",
+                    workload.name
+                ),
+            );
+        }
         let is_required = node.get("required").boolean() != Some(false);
         let Some(other) = project.service(&name) else {
             if is_required {

@@ -254,14 +254,14 @@ impl Loader<'_> {
                 depth: scope.depth + 1,
             },
         )?;
-        // Its own variables are out of scope later, so those without a value get theirs now.
+        // Compose fills in the list form of `environment` from the included project's variables.
         let services = root.get("services");
         let resolved = services.entries().iter().map(|(name, service)| {
             let environment = service.get("environment");
             let entries = pairs(&environment).into_iter().map(|(name, it)| {
                 let inherited = variables
                     .get(&name)
-                    .filter(|_| !it.exists())
+                    .filter(|_| !it.exists() && environment.entries().is_empty())
                     .map(Node::duplicate);
                 (name, inherited.unwrap_or(it))
             });

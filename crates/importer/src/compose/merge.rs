@@ -37,7 +37,7 @@ pub(super) fn pairs(node: &Node) -> Vec<(String, Node)> {
 fn identity(key: &str, item: &Node) -> Option<String> {
     let text = item
         .peek()
-        .or_else(|| item.first(&["target", "source", "path"]).peek())?;
+        .or_else(|| item.first(&["target", "source"]).peek())?;
     Some(match key {
         "volumes" | "devices" => text
             .split(':')
@@ -45,7 +45,9 @@ fn identity(key: &str, item: &Node) -> Option<String> {
             .unwrap_or(&text)
             .trim_end_matches('/')
             .to_owned(),
-        "secrets" | "configs" | "env_file" => text,
+        "secrets" | "configs" => text,
+        // Equal paths can start in different directories.
+        "env_file" => return None,
         _ => item.peek()?,
     })
 }

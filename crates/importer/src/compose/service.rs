@@ -1,7 +1,9 @@
 //! The program of one Compose service: its command, variables, check and hooks.
 
+use std::collections::BTreeSet;
+
 use super::merge::pairs;
-use super::project::Project;
+use super::project::{Project, absolute};
 use super::{container, unsupported, variables};
 use crate::text::{self, duration, seconds};
 use crate::tree::Node;
@@ -33,7 +35,7 @@ fn environment(service: &Node, project: &Project<'_>, task: &mut Task, app: &mut
     let own = pairs(&service.get("environment"));
     let mut scope = variables::Variables::from_iter(own.iter().filter(|it| it.1.exists()).cloned());
     scope.extend(project.variables.clone());
-    let mut earlier = variables::Variables::new();
+    let (mut earlier, mut seen) = (variables::Variables::new(), BTreeSet::new());
     for entry in service.get("env_file").one_or_many() {
         let Some(path) = entry.text().or_else(|| entry.get("path").text()) else {
             continue;
@@ -42,6 +44,9 @@ fn environment(service: &Node, project: &Project<'_>, task: &mut Task, app: &mut
             project.path(entry, &path),
             entry.get("required").boolean() == Some(false),
         );
+        if !seen.insert(absolute(&path)) {
+            continue;
+        }
         match variables::read_file(
             &path,
             &scope,

@@ -105,6 +105,14 @@ impl Planner<'_> {
             );
             return None;
         }
+        if path == "/etc/timezone" && !Path::new(path).is_file() {
+            // Many distributions have dropped it, and Docker would mount an empty directory.
+            self.app.note(
+                &mount.at,
+                "/etc/timezone does not exist, so it is not mounted",
+            );
+            return None;
+        }
         let is_system = path == "/" || SYSTEM.iter().any(|it| Path::new(path).starts_with(it));
         let creates = !is_system
             && !looks_like_a_file(path)
@@ -113,7 +121,8 @@ impl Planner<'_> {
             "{name} mounts {path} of its node; in a cluster, place it on the node that has this path"
         );
         if is_system {
-            self.app.note(&mount.at, &message);
+            self.app
+                .note(&mount.at, &format!("{name} mounts {path} of its node"));
         } else {
             self.app.action(&mount.at, &message);
         }
@@ -145,6 +154,15 @@ impl Planner<'_> {
             });
         }
         Ok(files)
+    }
+
+    /// A path from the project's directory, with a slash before each part and `_parent` for `..`.
+    fn relative(&self, path: &Path) -> Option<String> {
+        let mut ancestors = self.project.directory.ancestors().enumerate();
+        let (levels, rest) =
+            ancestors.find_map(|(levels, it)| Some((levels, path.strip_prefix(it).ok()?)))?;
+        let parts = rest.iter().map(|it| format!("/{}", it.display()));
+        Some("/_parent".repeat(levels) + &String::from_iter(parts))
     }
 
     fn project_path(&mut self, path: &Path, written: &str, mount: &Mount) -> Option<Yaml> {
@@ -191,21 +209,17 @@ impl Planner<'_> {
             self.app
                 .note(&mount.at, &format!("{written} is missing or empty"));
         }
-        files
-            .iter_mut()
-            .for_each(|it| it.fields.set("seed", is_written.then_some(true)));
+        let copy = format!("files/_project{}", self.relative(path)?);
+        for file in &mut files {
+            file.fields.set("seed", is_written.then_some(true));
+            file.mount = Some((mount.target.clone(), copy.clone()));
+        }
         self.workload.main.files.extend(files);
         if !is_written {
             // The directory hides what the image has there.
             return (!path.is_file()).then(|| map! {"tmpfs" => map! {"mode" => "0755"}});
         }
-        let base = self
-            .project
-            .directory
-            .ancestors()
-            .enumerate()
-            .find_map(|(ups, it)| Some((ups, root.strip_prefix(it).ok()?)));
-        let key = base.map(|(ups, it)| format!("files/{}{}", "../".repeat(ups), it.display()))?;
+        let key = format!("files/{}", self.relative(root)?);
         let mut fields = self.volume(&key, root.is_file().then_some(SMALL), false, mount);
         let inside = path
             .strip_prefix(if root.is_file() { root.parent()? } else { root })
@@ -218,10 +232,17 @@ impl Planner<'_> {
     }
 
     fn add(&mut self, mount: &Mount) -> Option<()> {
-        self.workload
-            .main
-            .files
-            .retain(|it| !Path::new(&it.path).starts_with(&mount.target));
+        let files = &mut self.workload.main.files;
+        let hidden = Vec::from_iter(
+            files.extract_if(.., |it| Path::new(&it.path).starts_with(&mount.target)),
+        );
+        // The copy of their directory can still have them, for another service.
+        for file in files
+            .iter_mut()
+            .filter(|file| hidden.iter().any(|it| it.mount == file.mount))
+        {
+            file.directory = None;
+        }
         let mut fields = match &mount.source {
             Source::Named(name) => self.named(name, mount),
             Source::Anonymous(owner) => {

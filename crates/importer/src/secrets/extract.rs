@@ -330,12 +330,19 @@ impl Extractor<'_> {
             if file.fields.field("seed") != Yaml::Absent {
                 file.fields.remove("seed");
                 task.mounts.retain(|it| !it.mentions("path", &file.path));
-                let message = format!("{message}, which {} cannot change", self.owner);
+                let message = format!("{message}; writing to it or changing its owner fails");
                 self.app.action(&file.at, &message);
             } else {
                 self.app.note(&file.at, &message);
             }
-            let name = format!("{}-{name}", self.owner);
+            let name = match &file.mount {
+                Some((target, copy)) => {
+                    file.path
+                        .replacen(target, copy, 1)
+                        .replacen("/_project", "", 1)
+                }
+                None => format!("{}-{name}", self.owner),
+            };
             file.content = Content::Secret(self.app.secret(
                 &self.namespace,
                 &name,
