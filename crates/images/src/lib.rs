@@ -21,7 +21,7 @@ mod store;
 pub use error::{Error, ErrorKind};
 pub use registry::endpoints::Registries;
 pub use registry::layout::{LOCAL_REGISTRY, add_archive};
-pub use registry::manifest::ImageConfig;
+pub use registry::manifest::{Healthcheck, ImageConfig};
 pub use registry::settings::{Mirror, RegistrySettings};
 pub use store::artifact::{CachedArtifact, Install};
 pub use store::cache::{Store, StoreSettings};
