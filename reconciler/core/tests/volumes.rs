@@ -10,8 +10,8 @@ use kelson_reconciler_core::manifest::{Kinds, ParseCache, check_volumes, commit_
 use kelson_reconciler_core::plan::orphaned_volumes;
 use serde_json::json;
 
-/// The warnings of a commit, for a kind whose templates stand in a list.
-fn warnings(before: &str, after: &str) -> Vec<Fault> {
+/// A kind whose templates are in a list.
+fn kinds() -> Kinds {
     let description = Description {
         name: "store".to_owned(),
         version: "1".to_owned(),
@@ -25,6 +25,12 @@ fn warnings(before: &str, after: &str) -> Vec<Fault> {
     };
     let (kinds, errors) = Kinds::new([("store", &description)]);
     assert!(errors.is_empty(), "{errors:?}");
+    kinds
+}
+
+/// The warnings of a commit.
+fn warnings(before: &str, after: &str) -> Vec<Fault> {
+    let kinds = kinds();
     let load = |text: &str| {
         let commit = [("db.yaml", text.as_bytes())];
         let loaded = load_with(&commit, &kinds, &mut ParseCache::default());
@@ -117,11 +123,11 @@ fn mistakes_with_a_shared_volume_are_reported() {
             .message
             .ends_with("is deleted and leaves its data behind")
     );
-    let kinds = crate::support::kinds();
+    let kinds = kinds();
     let user = manifest(
-        "Service",
+        "Store",
         "web",
-        "{run: {command: a, mounts: [{sharedVolume: data, path: a}]}}",
+        "{parts: [{run: {command: a, mounts: [{sharedVolume: data, path: a}]}}]}",
     );
     let renamed = manifest(
         "Volume",
