@@ -40,7 +40,7 @@ export function WorkloadActions({ object: { kind, namespace, name }, status }: P
       steerRollout("resume", object, status),
     isJob && runJob(object),
     isJob && status.tasks.running > 0 && cancelRuns(object),
-    !isJob && kind !== "Route" && !CLUSTER_KINDS.includes(kind) && restart(object),
+    !isJob && !["Route", "Volume", ...CLUSTER_KINDS].includes(kind) && restart(object),
     owner && toggleSync(owner.status, object),
   ];
   return actions.map((action) => action && <ActionButton key={action.label} action={action} />);

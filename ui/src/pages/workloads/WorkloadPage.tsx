@@ -35,6 +35,7 @@ const TASKLESS = [
   "Policy",
   "Route",
   "Source",
+  "Volume",
 ];
 
 function WorkloadTabs({ view }: { view: Schemas["ObjectView"] }) {
