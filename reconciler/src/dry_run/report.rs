@@ -84,7 +84,15 @@ impl Planner<'_> {
         } = draft;
         let mut checked = validation(&desired);
         // Validation does not see the objects of other sources.
-        checked.warnings.retain(|it| it.code != Code::NoBackend);
+        let offline = missing_volumes(
+            &desired.loaded,
+            &draft.kinds,
+            &Default::default(),
+            &Default::default(),
+        );
+        checked
+            .warnings
+            .retain(|it| it.code != Code::NoBackend && !offline.contains(it));
         let deleted = plan
             .all_steps()
             .filter(|it| it.kind == StepKind::Delete)
