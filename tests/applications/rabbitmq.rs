@@ -49,6 +49,10 @@ fn slow_application_keeps_a_quorum_queue_when_its_leader_is_lost() -> Result<()>
         cluster.repo.path(),
     )
     .with_credentials(members.credentials());
+    cluster.repo.write(
+        "secrets/recipients",
+        cli.ok(&["secret", "keys", "--public"])?,
+    )?;
     eprintln!(
         "{}",
         cli.ok(&["import", file.to_str().unwrap(), "--out", "rabbitmq"])?
