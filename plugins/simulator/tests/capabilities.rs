@@ -66,7 +66,7 @@ fn validation_rejects_what_an_agent_could_not_expand_or_send() {
     };
     let headers =
         |it: Value| json!({"ports": ports, "health": {"http": {"port": "a-b", "headers": it}}});
-    let valid = env("${PATH}${L}$$${KELSON_HOST_ADDRESS}${KELSON_HOST_PORT_A_B}");
+    let valid = env("${PATH}${L}${S:url}$$${KELSON_HOST_ADDRESS}${KELSON_HOST_PORT_A_B}");
     world.judge("Service", &valid).unwrap();
     for (spec, expected) in [
         (
@@ -74,7 +74,6 @@ fn validation_rejects_what_an_agent_could_not_expand_or_send() {
             "/run/env/PATH/template: references ${PORT_HTTP}",
         ),
         (env("$HOST"), "single $"),
-        (env("${S}"), "a secret"),
         (env("${T}"), "another template"),
         (env("\0"), "NUL"),
         (

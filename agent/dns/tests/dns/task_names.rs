@@ -12,6 +12,7 @@ chat.example.test AAAA NODATA
 web_app.data.kelson.internal A NXDOMAIN
 _http._tcp.web_app.shop.kelson.internal SRV 0 1 20001 tsk-1.web.shop.kelson-task.internal.
 db.shop.kelson.internal A 10.216.1.2, 10.216.2.2
+all.shop.kelson.internal A 10.216.1.9
 far.shop.kelson.internal A 10.214.0.9
 db-1.shop.kelson.internal A 10.216.1.3
 mq.shop.svc.cluster.local A 10.214.0.9
@@ -69,6 +70,7 @@ fn the_names_of_task_addresses_resolve_without_an_upstream_server() {
         service("db", json!({"isHeadless": true, "hasHostNames": true})),
         endpoint("db", 0, "10.216.1.2"), endpoint("db", 1, "10.216.1.3"),
         endpoint("db", 2, "10.216.2.2"),
+        service("all", json!({"isHeadless": true, "includesUnready": true})), endpoint("all", 1, "10.216.1.9"),
         service("far", json!({"isHeadless": true})), endpoint("far", 0, "10.216.2.3"), endpoint("far", 2, "10.216.1.4"),
     ]);
     let (catalog, silent) = (sample(), udp_socket());

@@ -5,13 +5,17 @@ use kelson_model::code::Code;
 use kelson_model::id::{AgentId, Digest};
 use kelson_model::object::ObjectKey;
 use kelson_model::request::SetField;
+use kelson_model::task::{TaskState, TaskStatus};
+use kelson_model::task_security::RUNS_AS_ROOT;
 use kelson_state::assignment::{AssignedAction, assignment, needs_file, secret_of};
 use kelson_state::codec::check_cluster_version;
 use kelson_state::command::{Command, RecordBlobs, SetClusterVersion};
+use kelson_state::endpoints::endpoints_of;
 use serde_json::{Value, json};
 
 use crate::support::world::{
-    World, desired, install, launch, machine, ns, service, service_in, spec, through_snapshot,
+    World, desired, install, launch, machine, ns, service, service_in, spec, status,
+    through_snapshot,
 };
 
 fn world(version: u32) -> (World, AgentId) {
@@ -232,6 +236,47 @@ fn a_namespace_caps_limits_but_not_requests_and_resends_its_tasks() {
             (memory, cpus)
         );
         assert!(sent.generation > before);
+    }
+}
+
+#[test]
+fn a_root_user_that_an_agent_reports_is_a_violation_of_its_generation_only() {
+    let ((mut world, agent), web) = (world(4), service_in("shop", "web"));
+    world.serve(&web, json!({"run": {"image": "a"}}));
+    let task = world.launch(&web, 0, agent);
+    declare(&mut world, "default", "shop", &json!({"allowRoot": false}));
+    world.report(TaskStatus {
+        isolation: RUNS_AS_ROOT.to_owned(),
+        ..status(task, 1, TaskState::Running)
+    });
+    world.serve(&web, json!({"run": {"image": "a", "user": "app"}}));
+    let violates = |it| {
+        world
+            .state
+            .explain_violation(&world.object(&web), it)
+            .is_some()
+    };
+    assert_eq!([1, 2].map(violates), [true, false]);
+}
+
+#[test]
+fn an_unready_task_gets_traffic_only_if_it_is_published_without_a_headless_name() {
+    for (is_published, is_headless) in [(false, false), (true, false), (true, true)] {
+        let ((mut world, agent), web) = (world(4), service("web"));
+        let network = json!({"publishNotReady": is_published, "headless": is_headless});
+        world.serve(
+            &web,
+            json!({"run": {"command": "a"}, "ports": [{"name": "a"}], "network": network}),
+        );
+        let task = world.launch(&web, 0, agent);
+        world.report(TaskStatus {
+            ready: false,
+            ..status(task, 1, TaskState::Running)
+        });
+        assert_eq!(
+            endpoints_of(&world.state, &world.object(&web))[0].is_ready,
+            is_published && !is_headless
+        );
     }
 }
 
