@@ -25,7 +25,7 @@ fn run(repo: &TestRepo, line: &str, code: i32) -> Result<String> {
     let private = repo.path().join(".git");
     let path = format!("{}:{}", private.display(), std::env::var("PATH")?);
     let output = command
-        .env("XDG_STATE_HOME", &private)
+        .env("XDG_STATE_HOME", private.join("state"))
         .env("PATH", path)
         .output()?;
     let text = String::from_utf8([output.stdout, output.stderr].concat())?;

@@ -237,6 +237,24 @@ fn a_workload_that_would_lose_data_or_protection_is_pending() {
 }
 
 #[test]
+fn a_large_configuration_file_loses_only_its_comments() {
+    let (pod, mount) = (
+        "volumes: [{name: v, configMap: {name: c}}]",
+        "volumeMounts: [{name: v, mountPath: /v}]",
+    );
+    let data = format!(
+        r#"data: {{a.conf: "{}port 1"}}"#,
+        r"# password=hunter2\n".repeat(4000)
+    );
+    let input = workload("Deployment", "a", ["", pod, mount]) + &object("ConfigMap", "c", &data);
+    assert_shows(
+        &from_stdin(input),
+        &["a.conf\nport 1"],
+        &["hunter2", "pending"],
+    );
+}
+
+#[test]
 fn helm_hooks_run_when_an_installation_would_run_them() {
     let hook = |phase: &str| {
         let name = format!("{phase}, annotations: {{helm.sh/hook: {phase}}}");

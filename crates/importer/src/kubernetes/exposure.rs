@@ -127,6 +127,9 @@ pub(super) fn publish(backend: &Backend<'_>, workload: &mut Workload, app: &mut 
             entry,
             &format!("{subject} is served by the ingress nodes, as Route {name}"),
         );
+        if let Some(number) = fixed.filter(|it| *it < 1024 && *it != 80) {
+            app.action(entry, &format!("check that the ingress nodes can bind port {number}, or change `listen` in Route {name}"));
+        }
     } else if is_open {
         port.publish = Some(Publish::Node);
         let message = format!("{subject} is open at the host port that `kelson endpoints` shows");

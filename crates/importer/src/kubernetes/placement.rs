@@ -160,6 +160,9 @@ fn rules(
             );
         }
     }
+    if !selector::has_text(&pod.get("affinity"), &|_| true) {
+        pod.get("affinity").accept();
+    }
     // Kelson has no taints.
     pod.get("tolerations").accept();
     soft.sort_by_key(|it| std::cmp::Reverse(it.0));

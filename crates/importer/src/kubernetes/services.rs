@@ -73,9 +73,7 @@ fn subdomain(object: &Object) -> Option<String> {
     object
         .node
         .get("spec.serviceName")
-        .text()
-        .filter(|it| !it.is_empty())
-        .map(|it| text::name(&it))
+        .read(|it| Some(text::name(it)).filter(|valid| valid == it))
 }
 
 /// Whether a headless Service may be dialed by its own name, and not only through its pods' names.

@@ -294,11 +294,26 @@ impl Extractor<'_> {
             let Content::Bytes {
                 bytes,
                 is_executable,
-            } = &file.content
+            } = &mut file.content
             else {
                 continue;
             };
             let name = base_name(&file.path);
+            // A stock file such as redis.conf is mostly comments, with example passwords.
+            if bytes.len() > MAX_SECRET_BYTES
+                && name.ends_with(".conf")
+                && let Ok(text) = str::from_utf8(bytes)
+                && holds_secret(text, self.known)
+            {
+                let lines = text.split_inclusive('\n').filter(|it| !it.starts_with('#'));
+                *bytes = String::from_iter(lines).into_bytes();
+                let message = format!(
+                    "left out the comments of {}, which is too large for a secret",
+                    file.path
+                );
+                self.app.note(&file.at, &message);
+            }
+            let bytes = &*bytes;
             let is_named = is_secret_file(name) || file.at.has_secrets();
             let is_found =
                 !bytes.contains(&0) && holds_secret(&String::from_utf8_lossy(bytes), self.known);
