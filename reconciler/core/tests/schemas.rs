@@ -403,6 +403,7 @@ fn words_of_other_programs_for_where_tasks_go_are_answered_with_those_of_here() 
             with("affinity", json!({})),
             "`affinity` is spec.placement here: `{constraints: [{attribute: machine, without: Service/db}], preferences: [{attribute: disk, is: ssd}]}`",
         ),
+        (with("limits", json!({"cpu": 1})), "did you mean `cpus`?"),
         (
             with("placement", json!({"constraint": []})),
             "did you mean `constraints`?",

@@ -145,7 +145,14 @@ impl UnknownField<'_> {
         };
         let has = |field: &str| spec.get("properties")?.get(field);
         has("run")?;
-        let found = field_equivalent(self.field)?;
+        let found = match (
+            field_equivalent(self.field)?,
+            self.parent.ends_with(".limits"),
+        ) {
+            (Equivalent::Renamed("resources.cpus"), true) => Equivalent::Renamed("limits.cpus"),
+            (Equivalent::Renamed("resources.memory"), true) => Equivalent::Renamed("limits.memory"),
+            (found, _) => found,
+        };
         if let Equivalent::Renamed(place) | Equivalent::Restructured(place, _) = found {
             has(place.split(['.', '[']).next()?)?;
         }
