@@ -93,7 +93,7 @@ fn template_policy(state: &State, task: TaskRef<'_>) -> Option<TemplatePolicy> {
 }
 
 impl State {
-    /// Assigns the tasks again whose restart policy, priority or namespace rules differ from `before`.
+    /// Reassigns the tasks whose restart policy, priority or namespace rules differ from `before`.
     pub(crate) fn reassign_changed_policies(&mut self, before: &Self) {
         if self.cluster_version < RESTARTS_SINCE {
             return;
