@@ -70,6 +70,50 @@ fn a_compose_application_and_a_marathon_group_serve_requests() -> Result<()> {
     await_log(&dev, "shop", "stocked")
 }
 
+const SEGMENTED: &str = r#"x-box: &box {image: IMAGE, stop_signal: SIGKILL}
+networks: {back: {internal: true}}
+services:
+  db: {<<: *box, command: "sh -c 'httpd -f -h / -p $$(grep db$$ /etc/hosts | cut -f1):80'", networks: [back]}
+  api:
+    <<: *box
+    command: sh -c 'until wget -qO /seen http://db/etc/hostname; do sleep 0.1; done; httpd -f -h /'
+    networks: {back: , default: {aliases: [api.example.test]}}
+    healthcheck: {test: 'wget -qO- http://localhost/seen && wget -qO- http://localhost:81/etc/hosts'}
+  helper: {<<: *box, command: httpd -f -p 81 -h /, network_mode: 'service:api'}
+  client:
+    <<: *box
+    depends_on: {api: {condition: service_healthy}}
+    command: sh -c 'wget -qO- http://api.example.test./seen; timeout 5 wget -q http://db/etc/hosts 2>/dev/null || echo denied'
+"#;
+
+#[test]
+#[ignore = "slow: cargo xtask test --suite import"]
+fn slow_import_keeps_compose_networks_without_root() -> Result<()> {
+    if !containers::enter() {
+        return Ok(());
+    }
+    let (registry, repo) = (Registry::start()?, TestRepo::init()?);
+    let image = ImageBuilder::busybox()?.push(&registry, "busybox:1")?;
+    repo.write("compose.yaml", SEGMENTED.replace("IMAGE", &image.reference))?;
+    offline(&repo)?.ok(&["import", ".", "--out", "kelson"])?;
+    repo.commit("import")?;
+    let program = containers::unprivileged_dev(true)?;
+    let dev = Dev::builder().program(program).repo(repo.path()).start()?;
+    if dev
+        .run(&["wait", "--revision", "HEAD", "--timeout", "2m"])?
+        .code
+        != Some(0)
+    {
+        anyhow::bail!(
+            "{}{}{}",
+            dev.run(&["status"])?,
+            dev.run(&["tasks"])?,
+            dev.run(&["logs", "api"])?
+        );
+    }
+    await_log(&dev, "default", "db-0\ndenied")
+}
+
 #[test]
 fn without_a_key_the_manifests_are_valid_and_edits_are_not_overwritten() -> Result<()> {
     let repo = TestRepo::init()?;
