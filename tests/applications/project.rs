@@ -57,7 +57,7 @@ pub(crate) fn await_healthy(cli: &Cli) -> Result<()> {
     let waited = cli.run(&["wait", "--revision", "HEAD", "--timeout", "4m"])?;
     if waited.code != Some(0) {
         for task in cli.tasks()? {
-            let log = cli.run(&["logs", task["id"].as_str().unwrap(), "--tail", "30"])?;
+            let log = cli.run(&["logs", task["id"].as_str().unwrap(), "--tail", "4000"])?;
             eprintln!("{} {}\n{log}", task["name"], task["message"]);
         }
         bail!("{waited}\n{}", cli.run(&["status"])?);

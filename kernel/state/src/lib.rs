@@ -46,7 +46,6 @@ pub mod network_faults;
 pub mod object;
 pub mod placement;
 pub mod policy;
-mod policy_history;
 mod port_allocation;
 mod pull_secrets;
 pub mod record;

@@ -1,6 +1,8 @@
 //! The stored record of an object: its desired and active specification, generations and scheduler
 //! status.
 
+pub(crate) mod policy_history;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -392,7 +394,7 @@ impl Object {
             restart,
         }));
         let good = self.good_generation;
-        let pinned = crate::policy_history::pinned_generations(self);
+        let pinned = policy_history::pinned_generations(self);
         let mut surplus = self.history.len().saturating_sub(RETAINED_GENERATIONS);
         self.history.retain(|generation| {
             let is_old = surplus > 0;

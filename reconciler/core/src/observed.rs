@@ -1,7 +1,7 @@
 //! The subset of the kernel's state that planning and drift detection read.
 
+use core::net::IpAddr;
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::sync::Arc;
 
 use kelson_model::drift::ManualChanges;

@@ -15,8 +15,8 @@ use kelson_model::template::TaskTemplate;
 use kelson_model::view::Explanation;
 
 use super::State;
+use crate::object::policy_history::{during_rollout, has_lists, last_with};
 use crate::object::{Generation, Object};
-use crate::policy_history::{during_rollout, has_lists, last_with};
 
 /// The number in an [`Owner::RemovedTemplate`] is its generation times this, plus its index there.
 const GENERATION_STRIDE: u64 = 1000;

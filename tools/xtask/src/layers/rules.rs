@@ -375,20 +375,22 @@ pub(crate) const CONFINED: &[Confined] = &[
         packages: &["kelson-reconciler"],
         folders: &["reconciler/src/source"],
     },
-    // Reading manifests and CDI specifications; the binary prints `-o yaml`; and it is what a bench
-    // holds our reading against.
+    // Reading manifests, CDI specifications and charts; the binary prints `-o yaml`; and it is the
+    // reference of a benchmark and of the importer's tests.
     Confined {
         dependency: "yaml_serde",
         path: "serde_yaml",
         packages: &[
             "kelson-reconciler-core",
             "kelson-agent",
+            "kelson-importer",
             "kelson",
             "kelson-bench",
         ],
         folders: &[
             "reconciler/core/src/manifest",
             "agent/src/driver/oci/cdi.rs",
+            "src/commands/manifests/import/helm.rs",
             "src/output",
             "tools/bench/src/workloads",
         ],

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use kelson_model::policy::{AllowList, AllowRule, Direction, Policy};
 use kelson_model::template::TaskTemplate;
 
-use crate::object::{Generation, Object};
+use super::{Generation, Object};
 
 fn list_of(template: &TaskTemplate, direction: Direction) -> Option<&AllowList> {
     match direction {
