@@ -1,8 +1,7 @@
 //! A migration, a scheduler and a Celery worker share two directories of the project.
 
 use anyhow::{Result, ensure};
-use kelson_testkit::containers::{LanCluster, Registry};
-use kelson_testkit::programs;
+use kelson_testkit::containers::{self, LanCluster, Registry};
 
 use crate::images::Recipe;
 use crate::project::{enter, prepare, up};
@@ -42,7 +41,7 @@ fn slow_application_completes_a_dag() -> Result<()> {
     }
     let registry = Registry::start()?;
     let project = prepare("airflow", "compose.yaml", IMAGES, &registry)?;
-    let dev = up(&project, &programs::kelson()?)?;
+    let dev = up(&project, &containers::unprivileged_dev(true)?)?;
     let shell = |name: &str, script: &str| dev.ok(&["exec", name, "--", "sh", "-c", script]);
     LanCluster::eventually("the DAG has run", || {
         let state = shell("postgres", "psql -U flows -Atc 'SELECT state FROM dag_run'")?;
