@@ -145,6 +145,25 @@ fn a_url_shares_the_secret_of_its_server() {
 }
 
 #[test]
+fn only_a_url_makes_a_lock_file_secret() {
+    let compose = (
+        "project/compose.yaml",
+        "services: {a: {image: x, volumes: ['.:/app']}}",
+    );
+    for (line, count) in [
+        ("jsonwebtoken: 8.5.1", 0),
+        ("resolved https://a:hunter2@npm.example", 1),
+    ] {
+        assert_eq!(
+            from_files(&[compose, ("project/yarn.lock", line)], &[])
+                .secrets
+                .len(),
+            count
+        );
+    }
+}
+
+#[test]
 fn lists_and_quoted_strings_may_continue_at_any_indentation() {
     let compose =
         "services:\n  a:\n    image: x\n    command: [\n    serve,\n    'it''s\n  long'\n    ]\n";

@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 
 use kelson_model::interpolation::{InterpolationToken, escape, names, tokenize};
 
-use super::names::{is_among, is_secret_file, is_secret_variable, is_sensitive, is_value};
+use super::names::{
+    is_among, is_lock_file, is_secret_file, is_secret_variable, is_sensitive, is_value,
+};
 use super::patterns::embedded;
 use crate::text::{self, base_name};
 use crate::tree::Node;
@@ -315,8 +317,13 @@ impl Extractor<'_> {
             }
             let bytes = &*bytes;
             let is_named = is_secret_file(name) || file.at.has_secrets();
-            let is_found =
-                !bytes.contains(&0) && holds_secret(&String::from_utf8_lossy(bytes), self.known);
+            let text = String::from_utf8_lossy(bytes);
+            let is_found = if is_lock_file(name) {
+                text.lines()
+                    .any(|it| it.contains("://") && holds_secret(it, self.known))
+            } else {
+                !bytes.contains(&0) && holds_secret(&text, self.known)
+            };
             let is_copy = self
                 .app
                 .secrets

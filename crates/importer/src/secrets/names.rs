@@ -123,3 +123,10 @@ pub(super) fn is_secret_file(name: &str) -> bool {
         || name.strip_suffix(".txt").is_some_and(is_sensitive)
         || (!name.contains('.') && is_sensitive(name))
 }
+
+/// Whether a file lists packages, such as `jsonwebtoken`, so that only its URLs can hold a secret.
+pub(super) fn is_lock_file(name: &str) -> bool {
+    [".lock", "-lock.json", "-lock.yaml"]
+        .iter()
+        .any(|it| name.ends_with(it))
+}
