@@ -56,7 +56,9 @@ pub fn compile_kinds<'a>(
         scopes.insert(row.name.clone(), scope);
     }
     described.sort_by_key(|(name, _)| *name);
-    let (kinds, errors) = Kinds::new(described);
+    let (kinds, errors) = Kinds::with_built_in(described, &|name| {
+        scopes.get(name).is_some_and(|it| it.is_built_in)
+    });
     let kinds = kinds
         .with_scopes(scopes)
         .with_rejected(rejected)

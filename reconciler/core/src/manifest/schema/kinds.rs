@@ -135,6 +135,14 @@ impl Kinds {
     pub fn new<'a>(
         frameworks: impl IntoIterator<Item = (&'a str, &'a Description)>,
     ) -> (Self, Vec<KindsError>) {
+        Self::with_built_in(frameworks, &|_| false)
+    }
+
+    /// Like [`Kinds::new`], but compiles the schemas of built-in frameworks at their first use.
+    pub fn with_built_in<'a>(
+        frameworks: impl IntoIterator<Item = (&'a str, &'a Description)>,
+        is_built_in: &dyn Fn(&str) -> bool,
+    ) -> (Self, Vec<KindsError>) {
         let mut content = String::new();
         let mut names = BTreeSet::new();
         let mut kinds = BTreeMap::new();
@@ -153,8 +161,7 @@ impl Kinds {
             (VOLUME, volume_schema()),
         ];
         for (name, schema) in own {
-            // The schemas are built in, and a test checks that they compile.
-            if let Ok(schema) = Schema::compile(schema) {
+            if let Ok(schema) = Schema::built_in(schema) {
                 let kind = Kind {
                     schema,
                     templates: Vec::new(),
@@ -182,7 +189,7 @@ impl Kinds {
             }
             for kind in &description.kinds {
                 content.push_str(&fingerprint_input(kind));
-                match compile(name, kind, &kinds) {
+                match compile(name, kind, &kinds, is_built_in(name)) {
                     Ok(compiled) => {
                         kinds.insert(kind.kind.clone(), Arc::new(compiled));
                     }
@@ -388,6 +395,7 @@ fn compile(
     framework: &str,
     described: &KindDescription,
     known: &BTreeMap<String, Arc<Kind>>,
+    is_built_in: bool,
 ) -> Result<Kind, KindsError> {
     let kind = described.kind.as_str();
     if !is_valid_kind_name(kind) {
@@ -410,12 +418,16 @@ fn compile(
                 .unwrap_or_else(|| "Kelson".to_owned()),
         });
     }
-    let schema =
-        Schema::compile(described.schema.clone()).map_err(|reason| KindsError::Schema {
-            framework: framework.to_owned(),
-            kind: kind.to_owned(),
-            reason,
-        })?;
+    let prepare = if is_built_in {
+        Schema::built_in
+    } else {
+        Schema::compile
+    };
+    let schema = prepare(described.schema.clone()).map_err(|reason| KindsError::Schema {
+        framework: framework.to_owned(),
+        kind: kind.to_owned(),
+        reason,
+    })?;
     Ok(Kind {
         schema,
         templates: described.templates.clone(),

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::sync::OnceLock;
 
 use jsonschema::error::ValidationErrorKind as Problem;
 use jsonschema::{Draft, PatternOptions, ValidationError, Validator};
@@ -36,7 +37,7 @@ const MAX_ERRORS: usize = 1000;
 /// A compiled JSON Schema.
 pub(crate) struct Schema {
     pub(crate) json: Value,
-    validator: Validator,
+    validator: OnceLock<Option<Validator>>,
 }
 
 impl fmt::Debug for Schema {
@@ -71,14 +72,45 @@ pub(crate) struct CheckContext<'a> {
 
 impl Schema {
     /// Compiles a schema. Error messages are addressed to the framework's author.
-    pub(crate) fn compile(mut json: Value) -> Result<Self, String> {
+    pub(crate) fn compile(json: Value) -> Result<Self, String> {
+        let mut schema = Self::built_in(json)?;
+        schema.validator = Some(Self::build(&schema.json)?).into();
+        Ok(schema)
+    }
+
+    /// A schema that is known to be valid. It is compiled at its first use, since most repositories
+    /// use few kinds.
+    pub(crate) fn built_in(mut json: Value) -> Result<Self, String> {
         if json.to_string().len() > MAX_SCHEMA_BYTES {
             return Err(format!(
                 "the schema is larger than {MAX_SCHEMA_BYTES} bytes"
             ));
         }
         super::template::inline_template(&mut json)?;
-        let validator = jsonschema::options()
+        Ok(Self {
+            json,
+            validator: OnceLock::new(),
+        })
+    }
+
+    fn errors<'a>(&'a self, value: &'a Value) -> impl Iterator<Item = ValidationError<'a>> {
+        // A built-in schema with a mistake rejects everything, which its tests notice.
+        let build = || {
+            Self::build(&self.json)
+                .or_else(|_| Self::build(&false.into()))
+                .ok()
+        };
+        // `is_valid` is much cheaper than collecting errors.
+        let failed = self
+            .validator
+            .get_or_init(build)
+            .iter()
+            .filter(|it| !it.is_valid(value));
+        failed.flat_map(|it| it.iter_errors(value))
+    }
+
+    fn build(json: &Value) -> Result<Validator, String> {
+        jsonschema::options()
             .with_draft(Draft::Draft202012)
             .with_pattern_options(
                 PatternOptions::regex()
@@ -99,9 +131,8 @@ impl Schema {
             .with_format("namespace", |text: &str| text.parse::<Namespace>().is_ok())
             .with_format("workload", is_workload)
             .with_format("digest", |text: &str| text.parse::<Digest>().is_ok())
-            .build(&json)
-            .map_err(|error| format!("the schema is not a JSON Schema: {error}"))?;
-        Ok(Self { json, validator })
+            .build(json)
+            .map_err(|error| format!("the schema is not a JSON Schema: {error}"))
     }
 
     /// Normalizes a node and collects its errors.
@@ -124,9 +155,7 @@ impl Schema {
             base,
             spec,
         };
-        // `is_valid` is much cheaper than collecting errors.
-        let errors = (!self.validator.is_valid(&value)).then(|| self.validator.iter_errors(&value));
-        for error in errors.into_iter().flatten() {
+        for error in self.errors(&value) {
             if span_errors.len() >= MAX_ERRORS {
                 break;
             }
@@ -149,7 +178,7 @@ impl Schema {
     pub(crate) fn check_value(&self, spec: &Value) -> Result<Value, SpecViolation> {
         let value = normalize::from_value(&self.json, spec);
         if let Ok(value) = &value
-            && self.validator.is_valid(value)
+            && self.errors(value).next().is_none()
         {
             return Ok(value.clone());
         }
@@ -206,7 +235,7 @@ impl Schema {
     /// Validates a value that is used without normalization and is located at `base` in its
     /// document. Each error has a JSON pointer into the value.
     pub(crate) fn problems(&self, value: &Value, base: &str) -> Vec<(String, SpecViolation)> {
-        let errors = || self.validator.iter_errors(value).take(MAX_PROBLEMS);
+        let errors = || self.errors(value).take(MAX_PROBLEMS);
         if errors().next().is_none() {
             return Vec::new();
         }
