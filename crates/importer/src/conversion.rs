@@ -43,6 +43,8 @@ pub struct Options {
     pub directory: String,
     /// The canonical path of the output directory, which is neither searched nor copied.
     pub output: PathBuf,
+    /// The repository's directory of secrets.
+    pub secrets: Option<PathBuf>,
     /// Files of variables for Compose interpolation, in place of `.env`.
     pub env_files: Vec<PathBuf>,
     /// Further input, such as a rendered chart, with its name for the report.
@@ -194,6 +196,9 @@ pub fn convert(options: &Options) -> Conversion {
     }
     network::connect(&mut app);
     secrets::extract(&mut app);
+    if let Some(directory) = &options.secrets {
+        secrets::reuse(&mut app, directory);
+    }
     let pending = pending::decide(&mut app, &options.accepted);
     let files = render::all(&mut app, &options.directory, &pending);
     if app.has_failed() {

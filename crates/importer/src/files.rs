@@ -1,6 +1,7 @@
 //! Reads the files of bind mounts.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
@@ -8,8 +9,9 @@ use crate::Options;
 use crate::input::{bytes_of, walk};
 use crate::tree::Node;
 use crate::workload::{Content, File};
-use crate::yaml::map;
+use crate::yaml::{Yaml, map};
 
+const GIT_FILES: [&str; 5] = [".git", ".gitattributes", ".gitignore", ".gitkeep", ".keep"];
 const MAX_FILES: usize = 500;
 const MAX_BYTES: u64 = 8 << 20;
 
@@ -57,9 +59,12 @@ pub(crate) fn read(
                 .is_ok_and(|it| it.is_file() && it.starts_with(source))
     };
     let is_incomplete = Cell::new(is_unreadable(source));
+    let directories = RefCell::new(Vec::new());
     let paths = walk(source, MAX_FILES, &|it| {
-        let is_wanted =
-            !it.ends_with(".git") && !it.ends_with(".gitattributes") && !options.is_output(it);
+        let is_wanted = !GIT_FILES.iter().any(|name| it.ends_with(name)) && !options.is_output(it);
+        directories
+            .borrow_mut()
+            .extend((is_wanted && it.is_dir()).then(|| it.to_owned()));
         is_incomplete
             .set(is_incomplete.get() || (is_wanted && (leads_away(it) || is_unreadable(it))));
         is_wanted
@@ -69,31 +74,45 @@ pub(crate) fn read(
         .filter_map(|it| it.metadata().ok())
         .map(|it| it.len())
         .sum();
-    if paths.len() > MAX_FILES || size > MAX_BYTES {
+    let mut directories = directories.into_inner();
+    let parents = BTreeSet::from_iter(
+        paths
+            .iter()
+            .chain(&directories)
+            .filter_map(|it| Some(it.parent()?.to_owned())),
+    );
+    directories.retain(|it| !parents.contains(it));
+    directories.sort();
+    if paths.len() + directories.len() > MAX_FILES || size > MAX_BYTES {
         return Err("it has over 500 files or 8 MiB".to_owned());
     }
     if is_incomplete.get() {
         return Err("it has a symbolic link or an unreadable directory".to_owned());
     }
-    let mut files = Vec::new();
-    for path in &paths {
-        let mut relative = path.strip_prefix(source).unwrap_or(path).to_owned();
-        if [".gitignore", ".gitkeep", ".keep"]
-            .iter()
-            .any(|it| path.ends_with(it))
-        {
-            // Such a file matters only if it keeps a subdirectory from being empty.
-            let parent = path.parent().unwrap_or(source);
-            if parent == source || paths.iter().any(|it| it != path && it.starts_with(parent)) {
-                continue;
-            }
-            relative.set_file_name(".gitkeep");
-        }
-        let read = file(path, format!("{target}/{}", relative.display()), at)?;
-        files.push(File {
-            directory: Some(target.to_owned()),
-            ..read
-        });
-    }
+    let inside = |path: &Path| {
+        format!(
+            "{target}/{}",
+            path.strip_prefix(source).unwrap_or(path).display()
+        )
+    };
+    let mut files = paths
+        .iter()
+        .map(|it| file(it, inside(it), at))
+        .collect::<Result<Vec<_>, _>>()?;
+    // Git has no empty directories.
+    files.extend(directories.iter().map(|it| File {
+        path: inside(&it.join(".gitkeep")),
+        content: Content::Bytes {
+            bytes: Vec::new(),
+            is_executable: false,
+        },
+        directory: None,
+        mount: None,
+        fields: Yaml::Absent,
+        at: at.clone(),
+    }));
+    files
+        .iter_mut()
+        .for_each(|it| it.directory = Some(target.to_owned()));
     Ok(files)
 }

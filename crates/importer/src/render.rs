@@ -362,11 +362,13 @@ pub(crate) fn all(app: &mut Application, directory: &str, pending: &Pending) -> 
         }
         let path = format!("{}.volume.yaml", stem(&it.namespace, &it.name, default));
         let spec = map! {"size" => text::size(it.size.unwrap_or(DEFAULT_VOLUME))};
-        renderer.write(
-            path,
-            document("Volume", &it.name, &it.namespace, Yaml::Absent, spec),
-            false,
-        );
+        // An identical file would let a second project mount the first one's data.
+        let header = it
+            .project
+            .map(|it| format!("# Compose project: {it}\n"))
+            .unwrap_or_default();
+        let bytes = document("Volume", &it.name, &it.namespace, Yaml::Absent, spec);
+        renderer.write(path, [header.into_bytes(), bytes].concat(), false);
     }
     let copied = renderer.files.len() > workloads.len()
         && renderer

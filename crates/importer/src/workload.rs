@@ -283,6 +283,8 @@ pub(crate) struct SharedVolume {
     pub(crate) name: String,
     /// Its name in the source.
     key: String,
+    /// The Compose project that it belongs to.
+    pub(crate) project: Option<String>,
     pub(crate) size: Option<u64>,
 }
 
@@ -373,6 +375,7 @@ impl Application {
             namespace: namespace.to_owned(),
             name: name.clone(),
             key: key.to_owned(),
+            project: None,
             size,
         });
         name

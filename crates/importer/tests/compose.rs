@@ -88,6 +88,7 @@ fn writable_paths_are_shared_volumes_and_a_database_stays_out_of_git() {
         ("project/compose.yaml", compose),
         ("project/media/public/logo.svg", "a"),
         ("project/conf/web.conf", "a"),
+        ("project/media/thumbs/.gitignore", "*"),
         ("project/links/a", "a"),
         ("project/pg/table", "customer rows"),
         ("shared/more.conf", "b"),
@@ -100,6 +101,8 @@ fn writable_paths_are_shared_volumes_and_a_database_stays_out_of_git() {
         "{sharedVolume: files-media, subPath: public, path: /www, readOnly: true}",
         "source: files/_project/conf}",
         "source: files/_project/media/public, seed: true}",
+        "media/thumbs/.gitkeep",
+        "# Compose project: project",
         "outside the project",
     ];
     assert_shows(&conversion, &expected, &["customer rows"]);
@@ -161,6 +164,24 @@ fn only_a_url_makes_a_lock_file_secret() {
             count
         );
     }
+}
+
+#[test]
+fn a_new_user_of_a_password_gets_the_stored_secret() {
+    let compose = "services:
+  added: {image: x, environment: {PASSWORD: changed}}
+  db: {image: x, environment: {PASSWORD: changed}}
+  web: {image: x, environment: {URL: 'pg://u:changed@db'}}";
+    let files = [
+        ("project/compose.yaml", compose),
+        ("secrets/default/db-password.age", ""),
+    ];
+    let conversion = from_files(&files, &[]);
+    assert_eq!(
+        show(&conversion).matches("secretRef: db-password").count(),
+        3
+    );
+    assert_eq!(conversion.secrets.len(), 1);
 }
 
 #[test]

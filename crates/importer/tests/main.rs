@@ -56,6 +56,7 @@ fn from_files(files: &[(&str, &str)], links: &[(&str, &str)]) -> Conversion {
     }
     convert(&Options {
         paths: vec![top.path().join("project")],
+        secrets: Some(top.path().join("secrets")),
         output: top.path().canonicalize().unwrap().join("project/out"),
         ..Options::default()
     })

@@ -252,6 +252,7 @@ impl Importer<'_> {
             paths,
             stdin,
             rendered,
+            secrets: Some(self.layout.top.join(&self.layout.secrets)),
             format: input.format.map(|it| match it {
                 Source::Compose => Format::Compose,
                 Source::Kubernetes => Format::Kubernetes,

@@ -219,6 +219,9 @@ pub(crate) fn convert(
     storage::convert(&project, &mut workloads, app);
     networks::convert(&project, &mut workloads, app);
     storage::colocate(&project, &mut workloads, app);
+    app.volumes
+        .iter_mut()
+        .for_each(|it| it.project = Some(project.name.clone()));
     workloads.into_iter().for_each(|it| app.push(it));
     Some(project.root)
 }

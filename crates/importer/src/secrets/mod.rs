@@ -3,6 +3,8 @@
 mod extract;
 mod names;
 mod patterns;
+mod stored;
 
 pub(crate) use extract::{check_path, extract, is_known, is_secret_field};
 pub(crate) use names::is_secret_variable;
+pub(crate) use stored::reuse;
