@@ -32,7 +32,7 @@ pub(super) struct Config<'a> {
     pub(super) environment: Environment,
     pub(super) workdir: PathBuf,
     pub(super) user: &'a User,
-    /// Whether root owns the whole image, as in a restart of a task from an older rootless agent.
+    /// Whether root owns the whole image, as in one that an older rootless agent unpacked.
     pub(super) lacks_owners: bool,
     /// Whether setuid programs are ineffective.
     pub(super) forbids_root: bool,
@@ -114,10 +114,8 @@ impl Config<'_> {
             .effective()
             .map(|it| format!("CAP_{it}"))
             .collect();
-        let ambient: &[&str] = match self.lacks_owners && *uid != 0 {
-            true => &["CAP_DAC_OVERRIDE", "CAP_FOWNER"],
-            false => &[],
-        };
+        let mut ambient = vec!["CAP_DAC_OVERRIDE", "CAP_FOWNER"];
+        ambient.retain(|name| self.lacks_owners && *uid != 0 && all.iter().any(|it| it == name));
         // File capabilities can keep whatever is permitted, even with `no_new_privs`.
         let is_permitted = |name: &str| {
             !self.forbids_root || name == "NET_BIND_SERVICE" || !is_default_capability(name)

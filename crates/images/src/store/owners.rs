@@ -16,6 +16,15 @@ pub trait SubordinateIds: std::fmt::Debug + Send + Sync {
     fn remove_tree(&self, tree: &Path) -> io::Result<()>;
 }
 
+/// The format of layers that are unpacked without subordinate IDs.
+pub(super) fn unmapped_format() -> &'static str {
+    if is_rootless() {
+        "rootless layer"
+    } else {
+        "layer"
+    }
+}
+
 impl Store {
     /// Names how layers are unpacked: owners and whiteouts depend on the agent's user and IDs.
     pub(super) fn layer_format(&self) -> String {
@@ -23,8 +32,7 @@ impl Store {
             Some([[user, users], [group, groups]]) => {
                 format!("layer for {user}+{users}:{group}+{groups}")
             }
-            None if is_rootless() => "rootless layer".to_owned(),
-            None => "layer".to_owned(),
+            None => unmapped_format().to_owned(),
         }
     }
 

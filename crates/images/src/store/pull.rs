@@ -14,6 +14,7 @@ use super::cache::{Store, name_of, read_record};
 use super::garbage::Lease;
 use super::image::{Image, Record};
 use super::jobs::Reporter;
+use super::owners::unmapped_format;
 use super::progress::{Meter, Progress, Report};
 use crate::error::{Error, ErrorKind};
 use crate::registry::endpoints::parse_reference;
@@ -69,19 +70,29 @@ impl Store {
         let reference = parse_reference(pull.image)?;
         self.open().await?;
         let written = reference.digest().map(parse_digest).transpose()?;
-        let record = match (written.as_ref(), pull.digest) {
+        let pulled = match (written.as_ref(), pull.digest) {
             (Some(written), Some(pinned)) if written != pinned => {
                 let message = format!("imageDigest is {pinned}; remove one of the two digests");
                 return Err(Error::new(ErrorKind::Digest, message));
             }
             (Some(digest), _) | (None, Some(digest)) => {
-                self.by_digest(&reference, digest, pull, progress).await?
+                self.by_digest(&reference, digest, pull, progress).await
             }
-            (None, None) => self.by_tag(&reference, pull, progress).await?,
+            (None, None) => self.by_tag(&reference, pull, progress).await,
+        };
+        let (record, has_mapped_owners) = match pulled {
+            Ok(record) => (record, self.subordinate_ids().is_some()),
+            Err(error) => {
+                let digest = written.as_ref().or(pull.digest);
+                (
+                    self.cached_without_owners(&reference, digest, pull, error)?,
+                    false,
+                )
+            }
         };
         if let Some(holder) = pull.holder {
             let holder = std::path::absolute(holder)?.into_os_string();
-            let name = name_of(&[&holder.to_string_lossy(), record.digest.hex()]);
+            let name = name_of(&[&holder.to_string_lossy(), &record.layers.join(" ")]);
             let lease = Lease {
                 holder,
                 layers: record.layers.clone(),
@@ -89,11 +100,34 @@ impl Store {
             self.write_record(&self.path("leases").join(name), &lease)?;
         }
         self.collect_if_due().await;
-        Ok(Image::new(
-            record,
-            self.path("content"),
-            self.subordinate_ids().is_some(),
-        ))
+        Ok(Image::new(record, self.path("content"), has_mapped_owners))
+    }
+
+    /// After a failed pull, the copy that was unpacked before the store had subordinate IDs. An
+    /// upgrade must not make a cached image depend on its registry.
+    fn cached_without_owners(
+        &self,
+        reference: &Reference,
+        digest: Option<&Digest>,
+        pull: Pull<'_>,
+        error: Error,
+    ) -> Result<Record, Error> {
+        let stalls_rollout =
+            pull.holder.is_none() && pull.secret.is_some() && error.kind() == ErrorKind::Denied;
+        let version = match digest {
+            _ if self.subordinate_ids().is_none() || stalls_rollout => None,
+            Some(digest) => Some(digest.to_string()),
+            None => reference
+                .tag()
+                .filter(|_| error.is_transient())
+                .map(str::to_owned),
+        };
+        version
+            .and_then(|it| self.cached_for(unmapped_format(), reference, &it, pull))
+            .inspect(
+                |_| tracing::warn!(%error, %reference, "using a cached image without file owners"),
+            )
+            .ok_or(error)
     }
 
     async fn by_tag(
@@ -103,7 +137,8 @@ impl Store {
         progress: Report<'_>,
     ) -> Result<Record, Error> {
         let tag = reference.tag().unwrap_or_default();
-        let path = self.record_path(reference, tag, pull.access());
+        let format = self.layer_format();
+        let path = self.record_path(&format, reference, tag, pull.access());
         match self
             .settings()
             .registries
@@ -117,7 +152,7 @@ impl Store {
             }
             Err(error)
                 if error.is_transient()
-                    && let Some(record) = self.cached_for(reference, tag, pull) =>
+                    && let Some(record) = self.cached_for(&format, reference, tag, pull) =>
             {
                 tracing::warn!(%error, %reference, "using the last digest of the tag");
                 Ok(record)
@@ -133,8 +168,8 @@ impl Store {
         pull: Pull<'_>,
         progress: Report<'_>,
     ) -> Result<Record, Error> {
-        let version = digest.to_string();
-        if let Some(record) = self.cached_for(reference, &version, pull) {
+        let (format, version) = (self.layer_format(), digest.to_string());
+        if let Some(record) = self.cached_for(&format, reference, &version, pull) {
             if pull.holder.is_none() && pull.secret.is_some() {
                 let pinned = reference.clone_with_digest(version);
                 let checked = self
@@ -148,7 +183,7 @@ impl Store {
             }
             return Ok(record);
         }
-        let path = self.record_path(reference, &version, pull.access());
+        let path = self.record_path(&format, reference, &version, pull.access());
         let job = |report: Reporter| {
             let (store, reference, digest) = (self.clone(), reference.clone(), digest.clone());
             let (path, secret) = (path.clone(), pull.secret.map(<[u8]>::to_vec));
@@ -168,8 +203,14 @@ impl Store {
             .await
     }
 
-    fn cached_for(&self, reference: &Reference, version: &str, pull: Pull<'_>) -> Option<Record> {
-        let path = |access: &str| self.record_path(reference, version, access);
+    fn cached_for(
+        &self,
+        format: &str,
+        reference: &Reference,
+        version: &str,
+        pull: Pull<'_>,
+    ) -> Option<Record> {
+        let path = |access: &str| self.record_path(format, reference, version, access);
         let own = path(pull.access());
         self.cached(&own)
             .or_else(|| {
@@ -213,10 +254,15 @@ impl Store {
         })
     }
 
-    fn record_path(&self, reference: &Reference, version: &str, access: &str) -> PathBuf {
-        let format = self.layer_format();
+    fn record_path(
+        &self,
+        format: &str,
+        reference: &Reference,
+        version: &str,
+        access: &str,
+    ) -> PathBuf {
         let parts = [
-            format.as_str(),
+            format,
             reference.registry(),
             reference.repository(),
             version,

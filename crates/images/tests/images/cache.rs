@@ -152,3 +152,42 @@ fn a_record_without_its_healthcheck_is_refreshed_only_for_a_task_that_needs_it()
         ["ash", "-c", "ping"]
     );
 }
+
+/// The layers of these tests belong to root.
+#[derive(Debug)]
+struct Ids;
+
+impl kelson_images::SubordinateIds for Ids {
+    fn ranges(&self) -> [[u32; 2]; 2] {
+        [[100_000, 65_536]; 2]
+    }
+
+    fn set_owners(&self, _: &std::path::Path, _: &std::path::Path) -> std::io::Result<()> {
+        Err(std::io::ErrorKind::Unsupported.into())
+    }
+
+    fn remove_tree(&self, tree: &std::path::Path) -> std::io::Result<()> {
+        fs::remove_dir_all(tree)
+    }
+}
+
+#[test]
+fn an_image_without_owners_serves_its_namespace_only_while_it_cannot_be_pulled_again() {
+    for is_online in [false, true] {
+        let (server, mut node) = (Content::of(&[&archive(&["a=1"])]).serve(), Node::new());
+        let (image, secret) = (tag(&server), format!("{} u:p", server.address()));
+        let digest = node.pull_as(&image, "shop", &secret).unwrap().digest;
+        let _server = is_online.then_some(server);
+        node.store = kelson_images::Store::with_owners(
+            node.directory.path().into(),
+            kelson_images::StoreSettings::default(),
+            Some(Box::new(Ids)),
+        );
+        for image in [format!("{image}@{digest}"), image] {
+            let pulled = node.pull_as(&image, "shop", &secret).unwrap();
+            assert_eq!(pulled.has_mapped_owners, is_online);
+            assert_eq!(pulled.read_file("a").unwrap().unwrap(), b"1");
+            assert_eq!(node.pull_as(&image, "bank", &secret).is_ok(), is_online);
+        }
+    }
+}
