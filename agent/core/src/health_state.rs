@@ -9,6 +9,9 @@ use crate::boot_time::BootTime;
 
 /// The probe interval until the first success.
 const STARTUP_INTERVAL: Millis = Millis(100);
+/// A check that is unhealthy and has never passed waits this fraction of the task's age. A
+/// readiness check can stay in that state for the life of the task.
+const FAILED_STARTUP_DIVISOR: u64 = 100;
 /// Maximum delay before the first probe of an adopted task with no recorded success.
 const MAX_ADOPTION_DELAY: Millis = Millis(1000);
 /// Failures before the first success are reported only after this delay, because most programs
@@ -179,6 +182,9 @@ impl ProbeSchedule {
         }
         let pause = if self.succeeded || !self.is_eager {
             self.timing.interval.0
+        } else if self.state == CheckState::Unhealthy {
+            let share = Millis(now.since(self.started).0 / FAILED_STARTUP_DIVISOR);
+            self.timing.interval.min(share.max(STARTUP_INTERVAL)).0
         } else {
             self.timing.interval.min(STARTUP_INTERVAL).0
         };
@@ -279,6 +285,24 @@ mod tests {
         assert!((5000..=10_000).contains(&next_after(&schedule, 106)));
         assert!(!schedule.record_result(BootTime(10_106), Ok(())));
         assert!((9000..=10_000).contains(&next_after(&schedule, 10_106)));
+    }
+
+    #[test]
+    fn a_check_that_never_passes_slows_down_to_its_interval() {
+        let mut schedule = ProbeSchedule::new(TIMING, BootTime(0), 7);
+        for (at, pause) in [
+            (1000, 100),
+            (1100, 100),
+            (1200, 100),
+            (60_000, 600),
+            (3_600_000, 10_000),
+        ] {
+            fail(&mut schedule, at);
+            assert!(
+                (pause * 9 / 10..=pause).contains(&next_after(&schedule, at)),
+                "{at}"
+            );
+        }
     }
 
     #[test]
