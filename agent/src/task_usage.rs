@@ -32,6 +32,9 @@ pub(crate) fn sample(task: u64, groups: &TaskCgroups, pid: u32) -> TaskUsage {
         ),
         processes: pids.len() as u64,
         disk_bytes: None,
+        cache_bytes: read("memory.stat", "total_active_file ")
+            .or_else(|| read("memory.stat", "active_file "))
+            .unwrap_or(0),
     }
 }
 

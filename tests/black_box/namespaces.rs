@@ -63,3 +63,35 @@ fn a_service_waits_for_the_limit_of_its_namespace_and_goes_on_once_it_is_raised(
     cluster.dev.settle(&raised).unwrap();
     assert_eq!(cluster.dev.running("Service/web").unwrap().len(), 3);
 }
+
+#[test]
+fn tasks_without_limits_cannot_exceed_the_memory_quota_together() {
+    let cluster = Cluster::empty();
+    let manifests = "\
+apiVersion: kelson/v1
+kind: Namespace
+metadata: {name: shop}
+spec: {limit: {memory: 100Mi}}
+---
+apiVersion: kelson/v1
+kind: Service
+metadata: {name: web, namespace: shop}
+spec:
+  instances: 2
+  run: {command: sh, args: [-c, 'dd if=/dev/zero bs=64M count=1 | sleep 1000']}
+  resources: {cpus: 0.02, memory: 16Mi}
+  limits: none
+";
+    cluster
+        .repo
+        .commit_file("kelson/shop.yaml", manifests, "two tasks that each fit")
+        .unwrap();
+    let evicted = cluster.dev.wait_for("an eviction", DEADLINE, |cli| {
+        let tasks = cli.json(&["tasks", "-n", "shop"])?.to_string();
+        Ok(match tasks.contains("over its quota of 100Mi") {
+            true => Look::Found(()),
+            false => Look::NotYet(tasks),
+        })
+    });
+    evicted.unwrap();
+}

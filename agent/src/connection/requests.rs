@@ -10,11 +10,13 @@ use kelson_model::id::TaskId;
 use kelson_proto::v1::StreamFrame;
 use kelson_proto::v1::stream_request::Request;
 use kelson_proto::{Frames, Stream, StreamError, Streams};
+use tokio::sync::mpsc;
 use tokio::task::{Id, JoinSet};
 
 use super::{exec, flows, port_forward, prefetch, usage};
 use crate::layout::Layout;
 use crate::pressure::DiskUsages;
+use crate::supervisor::SupervisorEvent;
 
 /// Concurrent streams into tasks, in total.
 const MAX_STREAMS: usize = 256;
@@ -27,6 +29,7 @@ pub(super) struct Requests {
     layout: Layout,
     images: Store,
     disk_usages: DiskUsages,
+    supervisor: mpsc::Sender<SupervisorEvent>,
     streams: Streams,
     handlers: JoinSet<()>,
     /// The task that each running handler enters.
@@ -34,12 +37,18 @@ pub(super) struct Requests {
 }
 
 impl Requests {
-    pub(super) fn new(layout: Layout, images: Store, disk_usages: DiskUsages) -> (Self, Frames) {
+    pub(super) fn new(
+        layout: Layout,
+        images: Store,
+        disk_usages: DiskUsages,
+        supervisor: mpsc::Sender<SupervisorEvent>,
+    ) -> (Self, Frames) {
         let (streams, frames) = Streams::new();
         let requests = Self {
             layout,
             images,
             disk_usages,
+            supervisor,
             streams,
             handlers: JoinSet::new(),
             targets: HashMap::new(),
@@ -61,10 +70,10 @@ impl Requests {
             return stream.close(Err(busy));
         }
         let (layout, images) = (self.layout.clone(), self.images.clone());
-        let disk_usages = self.disk_usages.clone();
+        let (disk_usages, supervisor) = (self.disk_usages.clone(), self.supervisor.clone());
         let handler = self.handlers.spawn(async move {
             tokio::select! {
-                outcome = serve(&layout, &images, &disk_usages, request, &stream) => stream.close(outcome),
+                outcome = serve(&layout, &images, &disk_usages, &supervisor, request, &stream) => stream.close(outcome),
                 _ = stream.closed() => {}
             }
         });
@@ -91,7 +100,7 @@ fn target_of(request: &Request) -> Option<TaskId> {
     match request {
         Request::Exec(exec) => Some(TaskId(exec.task)),
         Request::Forward(forward) => Some(TaskId(forward.task)),
-        Request::Usage(_) | Request::Flows(_) | Request::Prefetch(_) => None,
+        Request::Usage(_) | Request::Flows(_) | Request::Prefetch(_) | Request::Evict(_) => None,
     }
 }
 
@@ -99,10 +108,19 @@ async fn serve(
     layout: &Layout,
     images: &Store,
     disk_usages: &DiskUsages,
+    supervisor: &mpsc::Sender<SupervisorEvent>,
     request: Request,
     stream: &Stream,
 ) -> Result<(), StreamError> {
     match request {
+        Request::Evict(request) => {
+            let (task, message) = (TaskId(request.task), request.reason);
+            let sent = supervisor
+                .send(SupervisorEvent::Evict { task, message })
+                .await;
+            sent.map_err(StreamError::unavailable)?;
+            stream.accept().await
+        }
         Request::Exec(request) => exec::serve(layout, request, stream).await,
         Request::Flows(_) => flows::serve(layout, stream).await,
         Request::Forward(request) => port_forward::serve(layout, request, stream).await,

@@ -250,6 +250,7 @@ impl SessionContext {
             self.layout.clone(),
             self.images.clone(),
             self.disk_usages.clone(),
+            self.supervisor.clone(),
         );
         let frames = frames.map(agent_message::Message::Stream).map(message);
         let bulk = ReceiverStream::new(outgoing_output).merge(frames);

@@ -13,8 +13,8 @@ use crate::layout::Layout;
 use crate::pressure::DiskUsages;
 use crate::task_usage::sample;
 
-/// Tasks per report; an encoded row has fewer than 80 bytes.
-const REPORT_ROWS: usize = kelson_proto::STREAM_MESSAGE / 80;
+/// Tasks per report; an encoded row has fewer than 96 bytes.
+const REPORT_ROWS: usize = kelson_proto::STREAM_MESSAGE / 96;
 
 pub(super) async fn serve(
     layout: &Layout,

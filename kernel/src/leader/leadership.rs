@@ -19,6 +19,7 @@ use tokio::time::sleep;
 use tracing::{info, warn};
 
 use super::isolation::run_isolation;
+use super::memory_quotas::run_memory_quotas;
 use super::{
     TransferAttempts, run_clock, run_evictions, run_frameworks, run_leases, run_rounds, run_upgrade,
 };
@@ -60,7 +61,7 @@ impl LeaderLoop {
     }
 
     /// The loops that every leader runs: frameworks, rounds, isolation, leases, evictions, Routes,
-    /// membership, clocks, blobs and upgrades.
+    /// memory quotas, membership, clocks, blobs and upgrades.
     pub fn defaults() -> Vec<Self> {
         let transfer = TransferAttempts::default();
         vec![
@@ -97,6 +98,7 @@ impl LeaderLoop {
                 run_reachability(leader).await;
                 Ok(())
             }),
+            Self::new("memory quotas", run_memory_quotas),
             Self::new("members", run_membership),
             Self::new("clock", run_clock),
             Self::new("blob records", run_blob_records),

@@ -7,6 +7,7 @@ mod frameworks;
 mod isolation;
 mod leadership;
 mod leases;
+mod memory_quotas;
 mod rounds;
 mod self_upgrade;
 
