@@ -125,6 +125,14 @@ struct Input {
     #[arg(long, value_name = "NAME")]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     accept: Vec<String>,
+    /// Keep this path of a Compose project mounted from this machine; repeatable
+    #[arg(long, value_name = "PATH")]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    host_path: Vec<String>,
+    /// Copy this path of a Compose project into git although it may hold data; repeatable
+    #[arg(long, value_name = "PATH")]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    copy: Vec<String>,
     /// One value for the chart, unless the import is vendored; repeatable
     #[arg(long, value_name = "KEY=VALUE")]
     #[serde(skip)]
@@ -157,6 +165,10 @@ impl Input {
             release: self.release.or(last.release),
             chart_version: self.chart_version.or(last.chart_version),
             accept: accept.into_iter().collect(),
+            host_path: Vec::from_iter(BTreeSet::from_iter(
+                [self.host_path, last.host_path].concat(),
+            )),
+            copy: Vec::from_iter(BTreeSet::from_iter([self.copy, last.copy].concat())),
             set: self.set,
         }
     }
@@ -266,6 +278,8 @@ impl Importer<'_> {
                 .or_else(|| input.build.then(|| LOCAL_REGISTRY.to_owned())),
             builds_images: input.build,
             profiles: input.profile.clone(),
+            host_paths: input.host_path.clone(),
+            copied: input.copy.clone(),
             env_files: input.env_file.clone(),
             accepted: input.accept.clone(),
             environment: environment.collect(),
