@@ -49,6 +49,10 @@ pub struct Options {
     pub env_files: Vec<PathBuf>,
     /// Further input, such as a rendered chart, with its name for the report.
     pub rendered: Vec<(String, Vec<u8>)>,
+    /// Paths of a Compose project that stay mounted from this machine.
+    pub host_paths: Vec<String>,
+    /// Paths of a Compose project to copy although they may hold data.
+    pub copied: Vec<String>,
     /// The objects to deploy although they would be pending.
     pub accepted: Vec<String>,
     /// Whether the caller runs [`Conversion::builds`].
@@ -196,9 +200,7 @@ pub fn convert(options: &Options) -> Conversion {
     }
     network::connect(&mut app);
     secrets::extract(&mut app);
-    if let Some(directory) = &options.secrets {
-        secrets::reuse(&mut app, directory);
-    }
+    secrets::reuse(&mut app, options.secrets.as_deref());
     let pending = pending::decide(&mut app, &options.accepted);
     let files = render::all(&mut app, &options.directory, &pending);
     if app.has_failed() {

@@ -11,7 +11,15 @@ use crate::tree::Node;
 use crate::workload::{Content, File};
 use crate::yaml::{Yaml, map};
 
-const GIT_FILES: [&str; 5] = [".git", ".gitattributes", ".gitignore", ".gitkeep", ".keep"];
+const SKIPPED: [&str; 7] = [
+    "__pycache__",
+    ".DS_Store",
+    ".git",
+    ".gitattributes",
+    ".gitignore",
+    ".gitkeep",
+    ".keep",
+];
 const MAX_FILES: usize = 500;
 const MAX_BYTES: u64 = 8 << 20;
 
@@ -61,7 +69,7 @@ pub(crate) fn read(
     let is_incomplete = Cell::new(is_unreadable(source));
     let directories = RefCell::new(Vec::new());
     let paths = walk(source, MAX_FILES, &|it| {
-        let is_wanted = !GIT_FILES.iter().any(|name| it.ends_with(name)) && !options.is_output(it);
+        let is_wanted = !SKIPPED.iter().any(|name| it.ends_with(name)) && !options.is_output(it);
         directories
             .borrow_mut()
             .extend((is_wanted && it.is_dir()).then(|| it.to_owned()));

@@ -24,6 +24,8 @@ struct Inner {
     reason: RefCell<String>,
     /// The parts of a scalar that were substituted from secret variables.
     secrets: RefCell<Vec<String>>,
+    /// The first variable that was substituted into a scalar.
+    variable: RefCell<Option<String>>,
 }
 
 /// A missing field is a null node at its parent's position, so look-ups can be chained.
@@ -48,7 +50,16 @@ impl Node {
     pub(crate) fn with(&self, value: Value) -> Self {
         let node = Self::new(&self.0.file, self.0.line, &self.0.tag, value);
         node.add_secrets(self.0.secrets.borrow().clone());
+        node.set_variable(self.variable());
         node
+    }
+
+    pub(crate) fn variable(&self) -> Option<String> {
+        self.0.variable.borrow().clone()
+    }
+
+    pub(crate) fn set_variable(&self, name: Option<String>) {
+        self.0.variable.replace(name);
     }
 
     pub(crate) fn add_secrets(&self, values: Vec<String>) {

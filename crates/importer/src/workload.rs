@@ -2,7 +2,7 @@
 //!
 //! Commands and variables are Kelson templates: `${NAME}` is a variable and `$$` is a dollar sign.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use kelson_model::interpolation::escape;
 
@@ -305,6 +305,8 @@ pub(crate) struct Application {
     pub(crate) workloads: Vec<Workload>,
     pub(crate) routes: Vec<Route>,
     pub(crate) volumes: Vec<SharedVolume>,
+    /// The variable that a secret came from, by its namespace and name.
+    pub(crate) secret_variables: BTreeMap<(String, String), String>,
     pub(crate) holds: Vec<Hold>,
     pub(crate) grants: BTreeSet<(String, &'static str, String)>,
     pub(crate) builds: Vec<Build>,

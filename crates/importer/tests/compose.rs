@@ -17,6 +17,7 @@ fn only(mut conversion: Conversion, path: &str) -> Conversion {
 #[test]
 fn keys_become_their_fields() {
     for (fields, expected) in [
+        ("restart: no, command: seed", "retries: 0"),
         ("", "limits: none"),
         ("", "policy: onFailure"),
         ("", "readiness: {image: true}"),
@@ -86,7 +87,7 @@ fn writable_paths_are_shared_volumes_and_a_database_stays_out_of_git() {
   linked: {image: x, volumes: ['./links:/links:ro']}";
     let files = [
         ("project/compose.yaml", compose),
-        ("project/media/public/logo.svg", "a"),
+        ("project/media/public/site.css", "a"),
         ("project/conf/web.conf", "a"),
         ("project/media/thumbs/.gitignore", "*"),
         ("project/links/a", "a"),
@@ -151,7 +152,7 @@ fn a_url_shares_the_secret_of_its_server() {
 fn only_a_url_makes_a_lock_file_secret() {
     let compose = (
         "project/compose.yaml",
-        "services: {a: {image: x, volumes: ['.:/app']}}",
+        "services: {a: {image: x, volumes: ['.:/app:ro']}}",
     );
     for (line, count) in [
         ("jsonwebtoken: 8.5.1", 0),
@@ -182,6 +183,45 @@ fn a_new_user_of_a_password_gets_the_stored_secret() {
         3
     );
     assert_eq!(conversion.secrets.len(), 1);
+}
+
+#[test]
+fn data_and_writable_secrets_wait_for_a_decision() {
+    let top = tempfile::tempdir().unwrap();
+    std::fs::create_dir(top.path().join("up")).unwrap();
+    for (name, text) in [
+        (
+            "compose.yaml",
+            "services: {a: {image: x, volumes: ['./up:/up']}, b: {image: x, volumes: ['./b.ini:/b.ini']}}",
+        ),
+        ("up/letter.txt", "private"),
+        ("b.ini", "password=hunter2"),
+    ] {
+        std::fs::write(top.path().join(name), text).unwrap();
+    }
+    let mut options = Options {
+        paths: vec![top.path().into()],
+        ..Options::default()
+    };
+    assert_shows(
+        &convert(&options),
+        &["a.yaml.pending", "b.yaml.pending", "--host-path ./up"],
+        &["private"],
+    );
+    options.copied.push("up".to_owned());
+    assert_shows(&convert(&options), &["a.yaml\n", "private"], &[]);
+    options.host_paths.push(".".to_owned());
+    assert_shows(&convert(&options), &["hostPath"], &["private", ".pending"]);
+}
+
+#[test]
+fn one_variable_is_one_secret() {
+    let conversion = from_stdin(
+        "services:
+  a: {image: x, environment: ['A_PASSWORD=${PG_PASS:-same}', 'ADMIN_PASSWORD=same']}
+  b: {image: x, environment: {B_PASSWORD: '${PG_PASS:-same}'}}",
+    );
+    assert_eq!(conversion.secrets.len(), 2);
 }
 
 #[test]

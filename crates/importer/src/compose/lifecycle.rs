@@ -75,8 +75,17 @@ fn restart(service: &Node, workload: &mut Workload, app: &mut Application) {
     let fields = &mut workload.fields;
     if workload.kind == "Job" {
         let retries = match is_never {
-            true if workload.dependencies.is_empty() => 0,
-            true => STARTUP_RETRIES,
+            true if !service
+                .get("depends_on")
+                .children()
+                .any(|it| it.get("condition").is(&["service_healthy"])) =>
+            {
+                0
+            }
+            true => {
+                app.note(service, &format!("{} is retried up to {STARTUP_RETRIES} times, in case its dependency is still initializing", workload.name));
+                STARTUP_RETRIES
+            }
             false => count.unwrap_or(MAX_RETRIES).min(MAX_RETRIES),
         };
         fields.set("retries", retries);
@@ -89,9 +98,12 @@ fn restart(service: &Node, workload: &mut Workload, app: &mut Application) {
     let can_finish = workload.kind == "Service" && (is_never || policy == "on-failure");
     fields.set("restart", map! {"policy" => can_finish.then_some("onFailure"), "backoff" => map! {"initial" => delay}});
     if count.is_some() || (is_never && node.exists()) {
-        app.note(
+        app.action(
             &node,
-            &format!("{} restarts after every failure", workload.name),
+            &format!(
+                "{} restarts after every failure; make it a Job if it must not repeat",
+                workload.name
+            ),
         );
     }
 }
@@ -182,11 +194,27 @@ fn is_job(name: &str, project: &Project<'_>) -> bool {
     project.services.iter().any(|it| waits(&it.1))
 }
 
+/// Whether it is a command that must not repeat, and shows no sign of being a server.
+fn runs_once(name: &str, service: &Node, project: &Project<'_>) -> bool {
+    let is_needed = |it: &Node| pairs(&it.get("depends_on")).iter().any(|it| it.0 == name);
+    service
+        .first(&["deploy.restart_policy.condition", "restart"])
+        .is(&["no", "none", "false"])
+        && service.first(&["command", "entrypoint"]).exists()
+        && !service
+            .first(&["ports", "expose", "healthcheck", "deploy.mode"])
+            .exists()
+        && !project.services.iter().any(|it| is_needed(&it.1))
+}
+
 pub(super) fn convert(project: &Project<'_>, workloads: &mut [Workload], app: &mut Application) {
     for ((name, service), workload) in project.services.iter().zip(workloads.iter_mut()) {
         let mode = service.get("deploy.mode");
         mode.is(&["replicated"]);
-        if mode.is(&["replicated-job"]) || is_job(name, project) {
+        if mode.is(&["replicated-job"])
+            || is_job(name, project)
+            || runs_once(name, service, project)
+        {
             (workload.kind, workload.main.readiness) = ("Job", None);
         } else if mode.is(&["global"]) {
             workload.kind = "Daemon";

@@ -15,8 +15,8 @@ pub(super) enum Source {
     Named(String),
     /// With the name of the service that has it.
     Anonymous(String),
-    /// A path that belongs to the project, and how it is written.
-    Project(PathBuf, String),
+    /// A path that belongs to the project.
+    Project(PathBuf),
     Host(String),
     Tmpfs(Yaml),
 }
@@ -69,7 +69,7 @@ fn bind(written: &str, at: &Node, project: &Project<'_>) -> Source {
     if written.starts_with(['/', '~']) && !is_inside {
         Source::Host(path.display().to_string())
     } else {
-        Source::Project(absolute(&path), written.to_owned())
+        Source::Project(absolute(&path))
     }
 }
 

@@ -5,10 +5,10 @@ use std::path::Path;
 use kelson_model::interpolation::escape;
 
 use super::mounts::{self, Mount, Source};
-use super::project::Project;
+use super::project::{Project, absolute};
 use crate::files;
 use crate::text::{MI, base_name};
-use crate::workload::{Application, File, Workload};
+use crate::workload::{Application, Content, File, Workload};
 use crate::yaml::{Yaml, map};
 
 /// The reservation of a volume that holds one file, or usually nothing.
@@ -35,6 +35,26 @@ fn looks_like_a_file(path: &str) -> bool {
     path.ends_with("file")
         || path.ends_with(".env")
         || extension.is_some_and(|it| it.1 != "d" && it.1.starts_with(char::is_alphabetic))
+}
+
+/// Whether a file that a service can write is code or configuration, and not its data.
+fn is_configuration(file: &File) -> bool {
+    const ENDINGS: &str = "cfg cnf conf css env go html ini java js jsx lua php properties py rb rs sh \
+        template tmpl toml tpl ts tsx yaml yml";
+    let Content::Bytes { bytes, .. } = &file.content else {
+        return true;
+    };
+    let is_settings = |it: &str| ["etc", "conf", "conf.d"].contains(&it) || it.contains("initdb");
+    let is_known = file
+        .directory
+        .as_ref()
+        .is_none_or(|it| it.split('/').any(is_settings))
+        || ENDINGS
+            .split(' ')
+            .any(|it| file.path.rsplit('.').next() == Some(it))
+        || base_name(&file.path).starts_with("README")
+        || bytes.starts_with(b"#!");
+    bytes.is_empty() || (is_known && !bytes.contains(&0) && str::from_utf8(bytes).is_ok())
 }
 
 struct Planner<'a> {
@@ -129,8 +149,25 @@ impl Planner<'_> {
         Some(map! {"hostPath" => path, "create" => creates.then_some(true)})
     }
 
+    /// Whether the user named this path, or a directory above it.
+    fn is_among(&self, path: &Path, named: &[String]) -> bool {
+        named
+            .iter()
+            .any(|it| path.starts_with(absolute(&self.project.directory.join(it))))
+    }
+
+    fn hold_data(&mut self, mount: &Mount, written: &str) {
+        self.hold(mount, &format!("{written} may hold the application's data, which is not copied, so it starts empty; pass --host-path {written} to use it in place, or --copy {written} to put it in git unencrypted"));
+    }
+
     /// The files to copy. Logs and the data of a server that has run stay out of git.
-    fn content(&mut self, path: &Path, written: &str, mount: &Mount) -> Result<Vec<File>, String> {
+    fn content(
+        &mut self,
+        path: &Path,
+        written: &str,
+        mount: &Mount,
+        is_written: bool,
+    ) -> Result<Vec<File>, String> {
         let is_state = |it: &Mount| {
             holds_data(&it.target)
                 || it.target.starts_with("/var/log/")
@@ -139,11 +176,14 @@ impl Planner<'_> {
         let mut state = self.paths.clone();
         state.retain(|it| it.0.is_dir() && !it.1.is_read_only && is_state(it.1));
         let read = files::read(path, &mount.target, &mount.at, self.project.options);
+        if self.is_among(path, &self.project.options.copied) {
+            return read;
+        }
         if let Some((_, writer)) = state.iter().find(|it| it.0 == path) {
             if holds_data(&writer.target)
                 && !read.is_ok_and(|it| it.iter().all(|it| it.path.ends_with("/.gitkeep")))
             {
-                self.hold(mount, &format!("{written} has data, which is not copied into git, so its volume starts empty; restore the data there"));
+                self.hold_data(mount, written);
             }
             return Ok(Vec::new());
         }
@@ -152,6 +192,17 @@ impl Planner<'_> {
             files.retain(|it| {
                 !Path::new(&it.path).starts_with(Path::new(&mount.target).join(inner))
             });
+        }
+        if is_written && !files.iter().all(is_configuration) {
+            self.hold_data(mount, written);
+            // A mount of one file still needs a file.
+            files.retain(|it| it.directory.is_none());
+            for file in &mut files {
+                file.content = Content::Bytes {
+                    bytes: Vec::new(),
+                    is_executable: false,
+                };
+            }
         }
         Ok(files)
     }
@@ -165,7 +216,10 @@ impl Planner<'_> {
         Some("/_parent".repeat(levels) + &String::from_iter(parts))
     }
 
-    fn project_path(&mut self, path: &Path, written: &str, mount: &Mount) -> Option<Yaml> {
+    fn project_path(&mut self, path: &Path, mount: &Mount) -> Option<Yaml> {
+        // The options take this form, which differs from that in an included file.
+        let shown = format!(".{}", self.relative(path)?.replace("/_parent", "/.."));
+        let written = shown.as_str();
         // Overlapping paths share the volume of the outermost, if any of them is writable.
         let outer = self
             .paths
@@ -177,6 +231,14 @@ impl Planner<'_> {
             .paths
             .iter()
             .any(|it| !it.1.is_read_only && (it.0.starts_with(path) || path.starts_with(it.0)));
+        let options = self.project.options;
+        if self
+            .paths
+            .iter()
+            .any(|it| it.0.starts_with(root) && self.is_among(it.0, &options.host_paths))
+        {
+            return self.host(&path.to_string_lossy(), mount);
+        }
         if !path.exists() && looks_like_a_file(written) && looks_like_a_file(&mount.target) {
             self.hold(
                 mount,
@@ -186,7 +248,7 @@ impl Planner<'_> {
             );
             return None;
         }
-        let mut files = match self.content(path, written, mount) {
+        let mut files = match self.content(path, written, mount, is_written) {
             Ok(files) => files,
             Err(reason) => {
                 self.hold(mount, &format!("{written} cannot be copied ({reason}), so it is mounted from this machine's disk; build it into the image to run elsewhere"));
@@ -198,16 +260,17 @@ impl Planner<'_> {
                 &mount.at,
                 &format!("copied {written} from outside the project; review it before you commit"),
             );
-        } else if !files.is_empty() && is_written && path.is_dir() {
-            self.app.note(
-                &mount.at,
-                &format!(
-                    "copied {written} into the repository, as the initial content of a volume"
-                ),
-            );
         } else if files.is_empty() && !is_written {
             self.app
                 .note(&mount.at, &format!("{written} is missing or empty"));
+        }
+        if is_written {
+            let content = if files.is_empty() {
+                "empty"
+            } else {
+                "as a copy in git"
+            };
+            self.app.action(&mount.at, &format!("{written} becomes a volume that starts {content}: later changes on this machine and in the containers do not reach each other; to keep them connected, pass --host-path {written}"));
         }
         let copy = format!("files/_project{}", self.relative(path)?);
         for file in &mut files {
@@ -254,7 +317,7 @@ impl Planner<'_> {
                     mount,
                 )
             }
-            Source::Project(path, written) => self.project_path(path, written, mount)?,
+            Source::Project(path) => self.project_path(path, mount)?,
             Source::Host(path) => self.host(path, mount)?,
             Source::Tmpfs(fields) => map! {"tmpfs" => fields.clone()},
         };
@@ -280,11 +343,24 @@ pub(super) fn convert(project: &Project<'_>, workloads: &mut [Workload], app: &m
     all.iter_mut()
         .for_each(|it| it.sort_by(|a, b| a.target.cmp(&b.target)));
     let paths = Vec::from_iter(all.iter().flatten().filter_map(|it| {
-        let Source::Project(path, _) = &it.source else {
+        let Source::Project(path) = &it.source else {
             return None;
         };
         Some((path.as_path(), it))
     }));
+    for named in project
+        .options
+        .host_paths
+        .iter()
+        .chain(&project.options.copied)
+    {
+        if !paths
+            .iter()
+            .any(|it| it.0.starts_with(absolute(&project.directory.join(named))))
+        {
+            app.action(&project.root, &format!("no service mounts {named}; --host-path and --copy take a path from the project's directory"));
+        }
+    }
     for (workload, mounts) in workloads.iter_mut().zip(&all) {
         let mut planner = Planner {
             project,

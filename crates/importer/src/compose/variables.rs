@@ -97,6 +97,12 @@ pub(super) fn interpolate(node: &Node, variables: &Variables, app: &mut Applicat
     };
     let (mut unset, mut secrets) = (Vec::new(), Vec::new());
     let result = substitute(&text.borrow(), variables, &mut unset, &mut secrets, 0);
+    let first = text.borrow().split_once('$').map(|it| {
+        span(it.1.trim_start_matches('{'), is_identifier)
+            .0
+            .to_owned()
+    });
+    node.set_variable(first);
     secrets.sort();
     secrets.dedup();
     app.passwords.extend_from_slice(&secrets);

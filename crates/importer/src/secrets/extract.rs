@@ -163,8 +163,12 @@ impl Extractor<'_> {
                 let value =
                     text::expand(template, |it| self.value_of(task, it)).map(String::into_bytes);
                 let name = format!("{}-{}", self.owner, variable.name);
-                let secret =
-                    Env::Secret(self.app.secret(&self.namespace, &name, value, &variable.at));
+                let name = self.app.secret(&self.namespace, &name, value, &variable.at);
+                let source = variable.at.variable().unwrap_or(variable.name.clone());
+                self.app
+                    .secret_variables
+                    .insert((self.namespace.clone(), name.clone()), source);
+                let secret = Env::Secret(name);
                 for it in task.env.iter_mut().filter(|it| it.name == variable.name) {
                     it.value = secret.clone();
                 }
@@ -352,8 +356,11 @@ impl Extractor<'_> {
             if file.fields.field("seed") != Yaml::Absent {
                 file.fields.remove("seed");
                 task.mounts.retain(|it| !it.mentions("path", &file.path));
-                let message = format!("{message}; writing to it or changing its owner fails");
-                self.app.action(&file.at, &message);
+                let message = format!(
+                    "{message}; writing to it or changing its owner fails; mount it with :ro, or pass its mount to --host-path"
+                );
+                self.app
+                    .hold(&self.namespace, &self.owner, &file.at, &message);
             } else {
                 self.app.note(&file.at, &message);
             }

@@ -1,26 +1,37 @@
-//! Keeps a new user of a password in step with the secret that an earlier import stored.
+//! Gives all users of a password one secret, by preference one that an earlier import stored.
 //!
 //! A stored secret is never replaced, so its value can differ from the input's. A new secret with
 //! that input value would give a client a password that its server does not have.
 
 use std::path::Path;
 
+use crate::Secret;
 use crate::workload::{Application, Content, Env};
 
-pub(crate) fn reuse(app: &mut Application, directory: &Path) {
-    let (stored, mut new): (Vec<_>, Vec<_>) = std::mem::take(&mut app.secrets)
-        .into_iter()
-        .partition(|it| {
-            directory
-                .join(format!("{}/{}.age", it.namespace, it.name))
+pub(crate) fn reuse(app: &mut Application, directory: Option<&Path>) {
+    let is_stored = |it: &Secret| {
+        directory.is_some_and(|top| {
+            top.join(format!("{}/{}.age", it.namespace, it.name))
                 .exists()
-        });
-    new.retain(|secret| {
-        let same = stored.iter().find(|it| {
+        })
+    };
+    let (mut kept, new): (Vec<_>, Vec<_>) = std::mem::take(&mut app.secrets)
+        .into_iter()
+        .partition(is_stored);
+    for secret in new {
+        let variable = |it: &Secret| {
+            app.secret_variables
+                .get(&(it.namespace.clone(), it.name.clone()))
+        };
+        let equal = kept.iter().filter(|it| {
             it.namespace == secret.namespace && it.value.is_some() && it.value == secret.value
         });
-        let Some(same) = same else {
-            return true;
+        let related = equal
+            .clone()
+            .find(|it| variable(it).is_some() && variable(it) == variable(&secret));
+        let Some(same) = related.or_else(|| equal.clone().find(|it| is_stored(it))) else {
+            kept.push(secret);
+            continue;
         };
         let workloads = app
             .workloads
@@ -44,7 +55,7 @@ pub(crate) fn reuse(app: &mut Application, directory: &Path) {
                 }
             }
         }
-        is_needed
-    });
-    app.secrets.extend(stored.into_iter().chain(new));
+        kept.extend(is_needed.then_some(secret));
+    }
+    app.secrets = kept;
 }
