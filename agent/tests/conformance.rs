@@ -67,6 +67,23 @@ fn in_a_vm_both_drivers_conform_under_systemd_with_runc_and_crun() {
         sh("rm /usr/sbin/runc; rm -f /usr/bin/runc");
         return oci_conforms(None, 500);
     }
+    run_in_a_vm("conformance::in_a_vm_both");
+}
+
+#[test]
+#[ignore = "slow: cargo xtask test --suite vm"]
+fn in_a_vm_options_and_mounts_work_on_cgroup_v2_with_runc_and_crun() {
+    if !is_guest() {
+        return run_in_a_vm("conformance::in_a_vm_options");
+    }
+    for _ in ["runc", "crun"] {
+        crate::container_options::check_all(None);
+        crate::mounts::check_all(None);
+        sh("rm -f /usr/sbin/runc /usr/bin/runc");
+    }
+}
+
+fn run_in_a_vm(test: &str) {
     let packages = [
         "runc",
         "crun",
@@ -82,8 +99,8 @@ fn in_a_vm_both_drivers_conform_under_systemd_with_runc_and_crun() {
     let vm = vm.file(std::env::current_exe().unwrap(), "/tests");
     let mut vm = vm.file(shim_exe(), shim_exe()).boot().unwrap();
     let command =
-        "CI=true /tests --ignored conformance::in_a_vm || { journalctl --lines=40; exit 1; }";
-    let output = vm.run(command).unwrap();
+        format!("CI=true /tests --ignored {test} || {{ journalctl --lines=40; exit 1; }}");
+    let output = vm.run(&command).unwrap();
     assert!(output.contains(" 1 passed"), "{output}");
 }
 

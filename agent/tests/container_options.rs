@@ -28,6 +28,10 @@ fn run_all(user: Option<u32>) {
     }
     provide_tun();
     containers::share_checkout().unwrap();
+    check_all(user);
+}
+
+pub(crate) fn check_all(user: Option<u32>) {
     let registry = Registry::start().unwrap();
     let check = json!({"Test": ["CMD-SHELL", "echo denied $KEY $URL >&2; test -e $SHARED/up"], "Retries": 1, "Interval": 50_000_000});
     let image = ImageBuilder::busybox()
