@@ -29,7 +29,7 @@ fn slow_containers_keep_file_owners_without_root() {
     }
 }
 
-fn check_all(user: Option<u32>) {
+pub(crate) fn check_all(user: Option<u32>) {
     let registry = Registry::start().unwrap();
     let image = ImageBuilder::busybox().unwrap().edit(|root| {
         sh(&format!(
@@ -54,6 +54,7 @@ fn check_all(user: Option<u32>) {
         images_and_files_have_their_owners(&mut host).await;
         a_volume_starts_as_the_image_of_its_writer_although_a_reader_came_first(&mut host).await;
         a_sub_path_follows_no_link(&mut host).await;
+        only_a_rootless_user_overrides_file_permissions(&mut host, user).await;
         seeds_and_image_volumes_persist(&mut host).await;
         a_group_shares_scratch_until_its_last_task_is_deleted(&mut host).await;
         sh(&format!("umount -l {volumes:?}"));
@@ -95,6 +96,7 @@ async fn images_and_files_have_their_owners(host: &mut Host) {
         json!([{"tmpfs": {}, "path": "/proxy", "readOnly": true}]),
     );
     template["run"]["fsGroup"] = 7.into();
+    template["run"]["capabilities"] = json!({"drop": ["DAC_OVERRIDE", "FOWNER"]});
     template["run"]["files"] = json!([
         {"path": "/proxy/key", "secretRef": "key", "mode": "0400"},
         {"path": "/plain", "content": "", "mode": "0750", "owner": "nobody:5"},
@@ -132,6 +134,22 @@ async fn a_sub_path_follows_no_link(host: &mut Host) {
     assert_eq!(host.output(file).await, "upload\n");
     let reason = host.exit(link).await.reason;
     assert!(reason.contains("\"link\" is a symbolic link"), "{reason}");
+}
+
+async fn only_a_rootless_user_overrides_file_permissions(host: &mut Host, agent: Option<u32>) {
+    let path = host.path("of-agent");
+    sh(&format!(
+        "install -d -o {0} -g {0} {path:?}",
+        agent.unwrap_or(0)
+    ));
+    let mounts =
+        json!([{"hostPath": path, "path": "/node"}, {"sharedVolume": "site", "path": "/volume"}]);
+    let script = "for it in node volume etc site; do if touch /$it/new; then echo $it; fi; done";
+    let task = host.run_with(&program(host, "nobody", script, mounts), site);
+    assert_eq!(
+        host.output(task).await,
+        agent.map_or("", |_| "node\nvolume\netc\nsite\n")
+    );
 }
 
 async fn seeds_and_image_volumes_persist(host: &mut Host) {

@@ -120,7 +120,6 @@ impl Bundles<'_> {
             environment: self.environment(step, &image, &user),
             workdir,
             user: &user,
-            lacks_owners: image.user_xattr && !image.has_mapped_owners,
             forbids_root: self.order.forbids_root,
             run: &step.run,
             mounts: binds.mounts,

@@ -32,8 +32,6 @@ pub(super) struct Config<'a> {
     pub(super) environment: Environment,
     pub(super) workdir: PathBuf,
     pub(super) user: &'a User,
-    /// Whether root owns the whole image, as in one that an older rootless agent unpacked.
-    pub(super) lacks_owners: bool,
     /// Whether setuid programs are ineffective.
     pub(super) forbids_root: bool,
     /// Replaces the default OOM score adjustment.
@@ -114,8 +112,11 @@ impl Config<'_> {
             .effective()
             .map(|it| format!("CAP_{it}"))
             .collect();
+        // The files of a rootless agent's user, such as host paths, belong to the container's root.
+        // Manifests also rely on these to write to images and to the volumes of other users.
+        let is_mapped_user = self.runtime.rootless.is_some() && *uid != 0;
         let mut ambient = vec!["CAP_DAC_OVERRIDE", "CAP_FOWNER"];
-        ambient.retain(|name| self.lacks_owners && *uid != 0 && all.iter().any(|it| it == name));
+        ambient.retain(|name| is_mapped_user && all.iter().any(|it| it == name));
         // File capabilities can keep whatever is permitted, even with `no_new_privs`.
         let is_permitted = |name: &str| {
             !self.forbids_root || name == "NET_BIND_SERVICE" || !is_default_capability(name)
