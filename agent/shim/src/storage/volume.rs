@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 
 use super::image_copy::{copy, merge};
 use super::node::{Node, ignoring};
-use super::seed::{Seed, checksum};
+use super::seed::{Seed, checksum, find_file, overwrite, remove};
 
 /// The names beside the data.
 const RECORD: &str = "contents.json";
@@ -40,6 +40,9 @@ pub struct VolumeSetup {
     pub group: Option<u32>,
     /// The files to copy into it.
     pub seeds: Vec<Seed>,
+    /// Identifies `seeds` across versions of the program.
+    #[serde(default)]
+    pub seed_list: String,
 }
 
 /// What has been done to a volume. Paths are relative to its data.
@@ -56,6 +59,12 @@ struct Record {
     placeholders: BTreeMap<u64, (i64, i64)>,
     /// The checksum of each seed's last version.
     seeds: BTreeMap<PathBuf, u64>,
+    /// The paths in the last version of each list of seeds.
+    seed_lists: BTreeMap<String, BTreeSet<PathBuf>>,
+    /// Files that are the `subPath` of a mount, which pins their inodes.
+    mounted_files: BTreeSet<PathBuf>,
+    /// The mounted file that the staged seed is overwriting, and its checksum before that.
+    overwriting: Option<(PathBuf, u64)>,
     group: Option<u32>,
 }
 
@@ -116,6 +125,7 @@ impl<'a> LockedVolume<'a> {
             lock,
         };
         volume.finish_copy()?;
+        volume.finish_overwrite()?;
         Ok(volume)
     }
 
@@ -154,17 +164,14 @@ impl<'a> LockedVolume<'a> {
             }
             self.claim(path, setup)?;
         }
+        self.remove_unlisted_seeds(path, setup)?;
         for seed in &setup.seeds {
-            let new = checksum(&seed.source)?;
-            let previous = self.record.seeds.insert(seed.path.clone(), new);
-            if previous != Some(new) {
-                let written =
-                    seed.write(&self.root, &self.data.with_file_name(STAGED_SEED), previous);
-                // The application has put something else in place of its directory.
-                ignoring(ErrorKind::NotADirectory, written)?;
-            }
+            self.update_seed(seed)?;
         }
         let node = self.ensure(path, setup.seeds.iter().all(|it| it.path != path))?;
+        if node.stat.is_file() {
+            self.record.mounted_files.insert(path.to_owned());
+        }
         self.claim(path, setup)?;
         if let Some(group) = setup.group.filter(|it| self.record.group != Some(*it)) {
             self.root.reopen()?.walk(&mut |it| {
@@ -179,6 +186,78 @@ impl<'a> LockedVolume<'a> {
         }
         self.save()?;
         Ok(node)
+    }
+
+    /// Deletes the unchanged copies of the seeds that have left the list of the mount at `path`. A
+    /// mount without any seeds leaves the data to the application.
+    fn remove_unlisted_seeds(&mut self, path: &Path, setup: &VolumeSetup) -> io::Result<()> {
+        let key = format!("{}/{}", setup.seed_list, path.display());
+        let before = self.record.seed_lists.remove(&key).unwrap_or_default();
+        let listed: BTreeSet<_> = setup.seeds.iter().map(|it| it.path.clone()).collect();
+        if listed.is_empty() {
+            return Ok(());
+        }
+        for unlisted in before.difference(&listed) {
+            if let Some(&previous) = self.record.seeds.get(unlisted)
+                && !self.record.mounted_files.contains(unlisted)
+                && remove(&self.root, unlisted, previous)?
+            {
+                self.record.seeds.remove(unlisted);
+            }
+        }
+        self.record.seed_lists.insert(key, listed);
+        // Even if a later step fails, a revert must restore what was deleted.
+        self.save()
+    }
+
+    fn update_seed(&mut self, seed: &Seed) -> io::Result<()> {
+        let (new, staged) = (
+            checksum(&seed.source)?,
+            self.data.with_file_name(STAGED_SEED),
+        );
+        let previous = self.record.seeds.insert(seed.path.clone(), new);
+        if previous == Some(new) {
+            return Ok(());
+        }
+        if let Some(previous) = previous.filter(|_| self.record.mounted_files.contains(&seed.path))
+            && let Some((_, file)) = find_file(&self.root, &seed.path)?
+            && checksum(&file.path())? == previous
+        {
+            // After a rename, running containers would write to an unlinked inode.
+            fs::copy(&seed.source, &staged)?;
+            File::open(&staged)?.sync_all()?;
+            self.record.overwriting = Some((seed.path.clone(), previous));
+            self.save()?;
+            return self.finish_overwrite();
+        }
+        // The application has put something else in place of its directory.
+        ignoring(
+            ErrorKind::NotADirectory,
+            seed.write(&self.root, &staged, previous),
+        )
+    }
+
+    fn finish_overwrite(&mut self) -> io::Result<()> {
+        let Some((path, previous)) = self.record.overwriting.take() else {
+            return Ok(());
+        };
+        let staged = self.data.with_file_name(STAGED_SEED);
+        if let Some((_, file)) = find_file(&self.root, &path)? {
+            match overwrite(&file, &fs::read(&staged)?, previous) {
+                // Nobody can write to a running executable, so a rename loses nothing.
+                Err(error) if error.kind() == ErrorKind::ExecutableFileBusy => {
+                    let seed = Seed {
+                        source: staged.clone(),
+                        path,
+                        owner: None,
+                    };
+                    seed.write(&self.root, &staged.with_extension("new"), Some(previous))?;
+                }
+                written => written?,
+            }
+        }
+        self.save()?;
+        fs::remove_file(staged)
     }
 
     fn stage_copy(
@@ -287,6 +366,24 @@ mod tests {
                 .map(|it| fs::read_to_string(self.path(it)).unwrap_or_default())
         }
 
+        fn seed(&self, list: &str, sub_path: &str, paths: &[&str], content: &str) -> Node {
+            self.write("source", content);
+            let seed = |it: &&str| Seed {
+                source: self.path("source"),
+                path: it.into(),
+                owner: None,
+            };
+            let setup = VolumeSetup {
+                seeds: paths.iter().map(seed).collect(),
+                seed_list: list.to_owned(),
+                ..VolumeSetup::default()
+            };
+            LockedVolume::open(&self.path("data"))
+                .unwrap()
+                .set_up(Path::new(sub_path), &setup, None)
+                .unwrap()
+        }
+
         fn mount(&self, image: &str, is_writable: bool, seeds: Vec<Seed>) {
             let setup = VolumeSetup {
                 is_writable,
@@ -367,6 +464,67 @@ mod tests {
         for version in ["one", "two"] {
             seed(version);
             assert_eq!(disk.content(), [version, "edited", ""]);
+        }
+    }
+
+    #[test]
+    fn an_unlisted_seed_is_deleted_unless_it_was_changed_and_a_revert_restores_it() {
+        let disk = Disk::new();
+        disk.seed("web", "", &["index", "lib/a"], "git");
+        disk.write("data/index", "edited");
+        disk.seed("web", "", &["lib/b"], "git");
+        assert_eq!(disk.content(), ["edited", "", "git"]);
+        disk.seed("web", "", &["index", "lib/a"], "git");
+        assert_eq!(disk.content(), ["edited", "git", ""]);
+    }
+
+    #[test]
+    fn another_list_another_sub_path_and_an_empty_list_delete_nothing() {
+        let disk = Disk::new();
+        disk.seed("web", "", &["index"], "git");
+        disk.seed("worker", "", &["lib/a"], "git");
+        disk.seed("web", "lib", &["lib/b"], "git");
+        disk.seed("web", "", &[], "git");
+        assert_eq!(disk.content(), ["git"; 3]);
+    }
+
+    #[test]
+    fn no_seed_is_deleted_through_a_link() {
+        let disk = Disk::new();
+        disk.seed("web", "", &["lib/a"], "git");
+        fs::rename(disk.path("data/lib"), disk.path("outside")).unwrap();
+        std::os::unix::fs::symlink(disk.path("outside"), disk.path("data/lib")).unwrap();
+        disk.seed("web", "", &["index"], "git");
+        assert!(disk.path("outside/a").exists());
+    }
+
+    #[test]
+    fn a_mounted_file_keeps_its_inode() {
+        let disk = Disk::new();
+        let mounted = disk.seed("web", "index", &["index"], "first");
+        disk.seed("worker", "", &["index"], "two");
+        disk.seed("worker", "", &["lib/a"], "two");
+        assert_eq!(fs::read(mounted.path()).unwrap(), b"two");
+        fs::write(mounted.path(), "th").unwrap();
+        disk.seed("web", "index", &["index"], "three");
+        assert_eq!(disk.content(), ["th", "two", ""]);
+    }
+
+    #[test]
+    fn an_interrupted_overwrite_is_finished_unless_the_application_wrote_since() {
+        for (found, expected) in [("one", "two"), ("", "two"), ("tw", "two"), ("x", "x")] {
+            let disk = Disk::new();
+            disk.seed("web", "index", &["index"], "one");
+            let overwriting = Some(("index".into(), checksum(&disk.path("source")).unwrap()));
+            let record = Record {
+                overwriting,
+                ..Record::default()
+            };
+            disk.write(RECORD, &serde_json::to_string(&record).unwrap());
+            disk.write(STAGED_SEED, "two");
+            disk.write("data/index", found);
+            disk.mount("absent", false, Vec::new());
+            assert_eq!(disk.content(), [expected, "", ""]);
         }
     }
 

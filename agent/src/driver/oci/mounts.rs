@@ -11,6 +11,7 @@ use std::path::{Component, Path, PathBuf};
 
 use kelson_agent_core::{StepPlan, VolumeOrder, interpolate};
 use kelson_images::{Image, Install};
+use kelson_model::id::Digest;
 use kelson_model::template::{DependencyClient, File, Mount, parse_mode};
 use kelson_shim::container::{secret_path, staged_path};
 use kelson_shim::storage::{self, Seed, Source, Storage, VolumeSetup};
@@ -150,7 +151,24 @@ impl MountPlanner<'_> {
                 .filter(|it| is_writable && it.0 != 0 && mount.scratch.is_none()),
             group: self.fs_group().filter(|_| is_writable),
             seeds: Vec::new(),
+            seed_list: self.seed_list(mount),
         }
+    }
+
+    /// Identifies a mount of this program across versions. An order names no sidecar or action, so
+    /// the slot in a group and the command line distinguish the programs of a workload.
+    fn seed_list(&self, mount: &Mount) -> String {
+        let (order, step) = (self.task.order, self.step);
+        let name = order.group().map_or(&order.workload, |_| &order.name);
+        let key = serde_json::json!([
+            order.kind,
+            name,
+            step.name,
+            step.run.command,
+            step.run.args,
+            mount.path
+        ]);
+        Digest::of(key.to_string().as_bytes()).hex().to_owned()
     }
 
     /// The directory of a volume, and whether this is the first container to use it.
