@@ -111,6 +111,8 @@ fn slow_import_keeps_compose_networks_without_root() -> Result<()> {
             dev.run(&["logs", "api"])?
         );
     }
+    let warning = "memory and cpu limits are not enforced";
+    assert!(dev.said().contains(warning), "{}", dev.tail());
     await_log(&dev, "default", "db-0\ndenied")
 }
 

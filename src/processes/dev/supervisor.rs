@@ -262,6 +262,29 @@ fn report_source(reporter: &Reporter, source: &GitSource, repository: &Path) {
     );
 }
 
+fn report_unenforced_limits(reporter: &Reporter, agent: &AgentView) {
+    let mut limits = vec!["memory", "cpu"];
+    limits.retain(|it| {
+        agent
+            .attributes
+            .get(&format!("isolation.{it}"))
+            .is_some_and(|it| it == "none")
+    });
+    if !limits.is_empty() {
+        let message = format!(
+            "{} limits are not enforced, so tasks can exceed them; run as root or in a delegated \
+             cgroup to enforce them",
+            limits.join(" and ")
+        );
+        reporter.report(
+            Tint::Warn,
+            "LimitsNotEnforced",
+            &message,
+            json!({"limits": limits}),
+        );
+    }
+}
+
 /// The child processes of a `dev`.
 struct DevCluster {
     kernel: SupervisedProcess,
@@ -387,7 +410,8 @@ impl DevCluster {
             error = self.supervise() => return Err(error),
         };
         self.is_ready = true;
-        Ok((address, agent, proxy))
+        report_unenforced_limits(&self.reporter, &agent);
+        Ok((address, agent.id, proxy))
     }
 
     fn start_kernel(&mut self) -> Result<()> {
@@ -537,7 +561,7 @@ pub(crate) fn parse_announced_address(line: &str) -> Result<SocketAddr> {
 
 /// Waits until an agent is registered and the built-in frameworks are installed, which may be
 /// before they are compiled; returns the agent's id.
-async fn wait_until_ready(client: &Client) -> String {
+async fn wait_until_ready(client: &Client) -> AgentView {
     loop {
         if let (Some(agent), true) = (
             ready_agent(client).await,
@@ -570,10 +594,10 @@ async fn ready_proxy(agent_data: &Path, settings: &Settings) -> ProxyReport {
     }
 }
 
-async fn ready_agent(client: &Client) -> Option<String> {
+async fn ready_agent(client: &Client) -> Option<AgentView> {
     let list: List<AgentView> = client.get_as("/v1/agents", &[]).await.ok()?;
     let mut agents = list.items.into_iter();
-    Some(agents.find(|agent| agent.state == AgentState::Ready)?.id)
+    agents.find(|agent| agent.state == AgentState::Ready)
 }
 
 async fn are_built_ins_installed(client: &Client) -> bool {
