@@ -135,8 +135,49 @@ fn delete_unused(layout: &Path, images: &[Value]) -> Result<(), Error> {
     Ok(())
 }
 
+/// A digest of an uncompressed layer without its modification times.
+fn layer_content(file: &Path) -> io::Result<Digest> {
+    let mut archive = tar::Archive::new(io::BufReader::new(File::open(file)?));
+    let (mut digester, mut chunk) = (Digester::default(), Vec::new());
+    for entry in archive.entries()?.raw(true) {
+        let mut entry = entry?;
+        let mut header = entry.header().clone();
+        header.set_mtime(0);
+        header.set_cksum();
+        digester.update(header.as_bytes());
+        while (&mut entry).take(1 << 20).read_to_end(&mut chunk)? > 0 {
+            digester.update(&chunk);
+            chunk.clear();
+        }
+    }
+    Ok(digester.finish())
+}
+
+/// The manifest of an earlier image, if a new build differs from it only in times and history.
+fn equivalent(layout: &Path, earlier: &Value, new: &Value) -> Option<Value> {
+    let blob = |it: &Value| Some(blobs(layout).join(digest_of(it)?.hex()));
+    let settings = |manifest: &Value| {
+        let mut all = read_json(&blob(manifest.get("config")?)?).ok()?;
+        // These name the build's container and its parent image.
+        all.get_mut("config")?
+            .as_object_mut()?
+            .retain(|key, _| key != "Hostname" && key != "Image");
+        Some(["config", "os", "architecture", "variant"].map(|it| all.get(it).cloned()))
+    };
+    let content = |it: &Value| layer_content(&blob(it)?).ok();
+    let old = read_json(&blob(earlier)?).ok()?;
+    let (before, after) = (list(&old, "/layers"), list(new, "/layers"));
+    let is_same = settings(&old)? == settings(new)?
+        && before.len() == after.len()
+        && before
+            .iter()
+            .zip(&after)
+            .all(|(a, b)| a == b || content(a).is_some_and(|it| Some(it) == content(b)));
+    is_same.then_some(old)
+}
+
 /// Adds the output of `docker save` to a layout as `REPOSITORY:TAG`, deletes old builds of that
-/// name, and returns the image's digest. Blocks.
+/// name, and returns the image's digest. An unchanged image keeps its digest. Blocks.
 ///
 /// # Errors
 /// The archive is incomplete, or the layout cannot be written.
@@ -160,6 +201,12 @@ pub fn add_archive(layout: &Path, archive: &Path, name: &str) -> Result<Digest, 
     let kind = OCI_IMAGE_MEDIA_TYPE;
     let manifest =
         json!({"schemaVersion": 2, "mediaType": kind, "config": config, "layers": layers});
+    let last = images(layout)?
+        .into_iter()
+        .find(|it| name_of(it) == Some(name));
+    let manifest = last
+        .and_then(|it| equivalent(layout, &it, &manifest))
+        .unwrap_or(manifest);
     let manifest = manifest.to_string().into_bytes();
     let digest = Digest::of(&manifest);
     replace(&blobs(layout).join(digest.hex()), &manifest, Mode::Preserve)?;
