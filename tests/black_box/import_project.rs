@@ -112,6 +112,69 @@ fn init_deploys_and_grants_only_what_the_user_accepts() -> Result<()> {
 }
 
 #[test]
+fn a_repeated_import_replaces_a_volume_only_by_name() -> Result<()> {
+    let repo = TestRepo::init()?;
+    let source = |volumes: &str| {
+        repo.write(
+            "shop/compose.yaml",
+            format!("services: {{web: {{image: x, volumes: [{volumes}]}}}}"),
+        )
+    };
+    let import = "import shop --vendor --out kelson/shop";
+    source("'./a/up:/u', './b:/b'")?;
+    ensure!(run(&repo, import, 0)?.contains("is new"));
+    ensure!(!run(&repo, import, 0)?.contains("is new"));
+    let before = repo.read("kelson/shop/base/web.yaml")?;
+    for changed in [
+        "'./a/up:/b', './b:/u'",
+        "'./b:/b'",
+        "'./a/up:/u', './b:/b', './a:/a:ro'",
+    ] {
+        source(changed)?;
+        ensure!(
+            run(&repo, &format!("{import} --force"), 1)?.contains("--replace-volume files-a-up")
+        );
+        assert_eq!(repo.read("kelson/shop/base/web.yaml")?, before);
+    }
+    run(&repo, &format!("{import} --replace-volume files-a-up"), 0)?;
+
+    // The output of an earlier release.
+    repo.write("plain/web.yaml", "{apiVersion: kelson/v1, kind: Stateful, metadata: {name: web}, spec: {tasks: [{volumes: [{name: data, path: /u}]}]}}")?;
+    ensure!(
+        run(&repo, "import shop --out plain --force", 1)?.contains("--replace-volume web/data")
+    );
+    Ok(())
+}
+
+#[test]
+fn a_second_project_keeps_the_objects_and_the_quota_of_the_first() -> Result<()> {
+    let repo = TestRepo::init()?;
+    for (name, capability) in [("a", "NET_ADMIN"), ("b", "SYS_NICE")] {
+        repo.write(&format!("{name}/compose.yaml"), format!("services: {{{name}: {{image: x, cap_add: [{capability}], volumes: ['./data:/d']}}}}"))?;
+    }
+    ensure!(!run(&repo, "init --from a --grant", 0)?.contains("must list"));
+    ensure!(run(&repo, "init --from b", 1)?.contains("Volume default/files-data"));
+    ensure!(!repo.path().join("kelson/b").exists());
+
+    let namespace = "kelson/a/default.namespace.yaml";
+    repo.edit(namespace, "spec:\n", "spec:\n  limit: {memory: 1Gi}\n")?;
+    repo.edit("b/compose.yaml", "./data", "./other")?;
+    run(&repo, "init --from b --grant", 0)?;
+    run(&repo, "init --from a --grant --force", 0)?;
+    let text = repo.read(namespace)?;
+    ensure!(
+        ["1Gi", "NET_ADMIN", "SYS_NICE"]
+            .iter()
+            .all(|it| text.contains(it)),
+        "{text}"
+    );
+
+    repo.edit("b/compose.yaml", "./other:/d'", "./other:/d', './data:/e'")?;
+    ensure!(run(&repo, "init --from b", 1)?.contains("K0120"));
+    Ok(())
+}
+
+#[test]
 fn dev_decrypts_what_init_encrypted_without_a_cluster() -> Result<()> {
     let repo = TestRepo::init()?;
     repo.write(
@@ -193,6 +256,14 @@ fn slow_import_builds_for_dev_and_for_a_registry() -> Result<()> {
     )?;
     repo.write("shop/page", "first\n")?;
     run(&repo, "init --from shop --builder buildah", 0)?;
+    // Without its cache, the builder makes an image with new timestamps.
+    repo.edit(
+        "shop/compose.yaml",
+        "build: .",
+        "build: {context: ., no_cache: true}",
+    )?;
+    run(&repo, "import --out kelson/shop --builder buildah", 0)?;
+    assert_eq!(repo.git(&["diff", "kelson"])?.trim(), "");
     let dev = Dev::builder().repo(repo.path()).start()?;
     await_log(&dev, "first")?;
     for (page, flags) in [

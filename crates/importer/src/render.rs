@@ -220,15 +220,10 @@ impl Renderer<'_> {
         });
         let mut volumes = Vec::new();
         for volume in &task.volumes {
-            let detail = if volume.size.is_none() {
-                "has no size; reserved 1Gi. It starts empty"
-            } else {
-                "starts empty"
-            };
-            if volume.fields.field("imageVolumes") == Yaml::Absent {
+            if volume.size.is_none() {
                 self.app.note(
                     &volume.at,
-                    &format!("{stem}: volume {} {detail}", volume.name),
+                    &format!("{stem}: volume {} has no size; reserved 1Gi", volume.name),
                 );
             }
             let size = text::size(volume.size.unwrap_or(DEFAULT_VOLUME));

@@ -371,7 +371,7 @@ impl Application {
         }
         let name = text::unique(&text::name(key), |name| known().any(|it| it.name == name));
         if size.is_none() {
-            self.note(at, &format!("Volume {name} is new, and reserves 1Gi"));
+            self.note(at, &format!("Volume {name} has no size; reserved 1Gi"));
         }
         self.volumes.push(SharedVolume {
             namespace: namespace.to_owned(),

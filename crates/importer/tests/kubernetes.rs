@@ -136,6 +136,21 @@ fn network_policies_become_allow_lists() {
             "[{ingress: true}]",
             "cidr",
         ),
+        (
+            "egress: [{to: [{namespaceSelector: {matchExpressions: [{key: kubernetes.io/metadata.name, operator: In, values: [kube-system, data]}]}}]}]",
+            "allowTo: [{namespace: data}]",
+            "kube-system",
+        ),
+        (
+            "ingress: [{from: [{podSelector: {matchExpressions: [{key: app, operator: In, values: [traefik, web]}]}}]}]",
+            "{workload: Service/web}\n      - {ingress: true}",
+            "cidr",
+        ),
+        (
+            "egress: [{to: [{namespaceSelector: {}, podSelector: {matchLabels: {k8s-app: kube-dns}}}]}]",
+            "allowTo: []",
+            "Action",
+        ),
         // The first is only the Service's port.
         (
             "ingress: [{ports: [{port: 80}, {port: unknown}, {port: 1, protocol: SCTP}]}]",
@@ -217,6 +232,24 @@ fn a_workload_that_would_lose_data_or_protection_is_pending() {
             "Deployment",
             "a",
             ["", "", "envFrom: [{secretRef: {name: login}}]"],
+        ),
+        workload(
+            "Deployment",
+            "a",
+            [
+                "",
+                "volumes: [{name: v, persistentVolumeClaim: {claimName: old}}]",
+                mount,
+            ],
+        ),
+        workload(
+            "StatefulSet",
+            "a",
+            [
+                "volumeClaimTemplates: [{metadata: {name: v}, spec: {dataSource: {name: snapshot}}}]",
+                "",
+                mount,
+            ],
         ),
         workload("Deployment", "a", ["", "runtimeClassName: gvisor", ""]),
         workload("Deployment", "a", [""; 3]) + &foreign,

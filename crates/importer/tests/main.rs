@@ -344,3 +344,31 @@ fn a_protected_ingress_never_becomes_an_open_route() {
     assert_shows(&conversion, &["X-Beta: always", "weight: 95"], &[]);
     assert_eq!(show(&conversion).matches("sourceRanges").count(), 2);
 }
+
+#[test]
+fn an_open_rule_does_not_serve_what_another_ingress_protects() {
+    let office = "~whitelist-source-range: 10.0.0.0/8";
+    for (other, is_pending) in [
+        (("/", ""), true),
+        (("/", office), false),
+        (("/ad", ""), false),
+    ] {
+        let conversion = from_ingresses(&[other, ("/admin", office)]);
+        assert_eq!(
+            show(&conversion).contains("route.yaml.pending"),
+            is_pending,
+            "{other:?}"
+        );
+    }
+    for (annotation, field, rules) in [
+        ("~auth-tls-secret: ca", "denySourceRanges:", 4),
+        ("~server-snippet: 'deny all;'", "denySourceRanges:", 4),
+        (office, "sourceRanges:", 2),
+    ] {
+        let text = show(&from_ingresses(&[
+            ("/", "~server-alias: b.test"),
+            ("/x/", annotation),
+        ]));
+        assert_eq!(text.matches(field).count(), rules, "{text}");
+    }
+}

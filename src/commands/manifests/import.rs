@@ -2,12 +2,15 @@
 
 mod build;
 mod changes;
+mod declared;
+mod grants;
 mod helm;
 mod report;
 mod secrets;
 mod vendor;
+mod volumes;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io::Read as _;
 use std::ops::Not;
 use std::path::{Path, PathBuf};
@@ -20,7 +23,9 @@ use serde::{Deserialize, Serialize};
 
 use self::build::Builder;
 pub(super) use self::changes::Layout;
-use self::changes::{Changes, PENDING, text_file};
+use self::changes::{Changes, PENDING};
+use self::declared::Declared;
+use self::grants::Grants;
 pub(super) use self::report::{Report, render};
 use self::secrets::Secrets;
 use self::vendor::Lock;
@@ -69,12 +74,15 @@ pub(super) struct Flags {
     /// Program that builds images [default: the first that is installed]
     #[arg(long, value_name = "PROGRAM")]
     builder: Option<Builder>,
-    /// Write a Namespace that grants the capabilities, sysctls and devices that the input uses
+    /// Add the capabilities, sysctls and devices that the input uses to the Namespace's grants
     #[arg(long)]
     grant: bool,
     /// Replace this stored secret with the input's value; repeatable
     #[arg(long, value_name = "NAME")]
     replace_secret: Vec<String>,
+    /// Let the import remove this volume, or mount another in its place; repeatable
+    #[arg(long, value_name = "NAME")]
+    replace_volume: Vec<String>,
     /// Overwrite existing files, except secrets
     #[arg(long)]
     force: bool,
@@ -191,30 +199,6 @@ fn name_for(path: &Path) -> String {
     }
 }
 
-/// The Namespaces that grant what the workloads need.
-fn grants(conversion: &Conversion, directory: &Path) -> Result<Vec<OutputFile>> {
-    let mut all: BTreeMap<&str, BTreeMap<&str, BTreeSet<&str>>> = BTreeMap::new();
-    for (namespace, list, value) in &conversion.grants {
-        let top = namespace.split('/').next().unwrap_or(namespace);
-        all.entry(top)
-            .or_default()
-            .entry(list)
-            .or_default()
-            .insert(value);
-    }
-    let manifest = |(name, grants): (&&str, _)| {
-        let grants = serde_json::to_string(grants)?;
-        let text = format!(
-            "apiVersion: kelson/v1\nkind: Namespace\nmetadata: {{name: {name}}}\nspec:\n  security:\n    grants: {grants}\n"
-        );
-        Ok(text_file(
-            &directory.join(format!("{name}.namespace.yaml")),
-            text,
-        ))
-    };
-    all.iter().map(manifest).collect()
-}
-
 /// One run of the importer.
 struct Importer<'a> {
     flags: &'a Flags,
@@ -312,10 +296,7 @@ impl Importer<'_> {
 
     fn write(&self, conversion: Conversion, report: &mut Report) -> Result<()> {
         let (layout, flags, directory) = (self.layout, self.flags, self.directory());
-        let (assumed, granted) = (
-            grants(&conversion, &directory)?,
-            grants(&conversion, &layout.out)?,
-        );
+        let (grants, mut earlier) = (Grants::of(&conversion), None);
         let (top, mut changes) = (&layout.top, Changes::default());
         for file in conversion.files {
             let path = directory.join(&file.path).display().to_string();
@@ -323,12 +304,11 @@ impl Importer<'_> {
                 let deployed = file.path.trim_end_matches(PENDING);
                 let plain = layout.out.join(deployed);
                 if self.lock.is_some() && deployed != vendor::OVERLAY && top.join(&plain).exists() {
-                    bail!(changes::exists_already(&plain).with_hint(
-                        "delete the earlier manifests, and pass --force to keep their secrets"
-                    ));
+                    earlier = Some(plain);
                 }
                 let pending = Some(format!("{path}{PENDING}")).filter(|it| top.join(it).exists());
                 changes.is_repeated |= pending.is_some()
+                    || earlier.is_some()
                     || top.join(&path).exists()
                     || top.join(&directory).join(deployed).exists();
                 changes.removals.extend(pending);
@@ -348,34 +328,58 @@ impl Importer<'_> {
             keys,
         }
         .add_all(conversion.secrets, &mut changes, report)?;
-        changes.validate(top, &directory, &assumed, report)?;
+        changes.validate(top, &directory, &grants.assumed(&directory)?, report)?;
         if !report.valid {
             report.missing_secrets.clear();
             return Ok(());
         }
-        for file in granted {
-            if flags.grant {
-                changes.writes.push(file);
-            } else if !top.join(&file.path).exists() {
-                report.add(
-                    Level::Action,
-                    &file.path,
-                    "to write these grants, import again with --grant".to_owned(),
-                );
-            }
-        }
+        let declared = Declared::load(layout).unwrap_or_else(|error| {
+            report.add(
+                Level::Action,
+                "",
+                format!("cannot read the other manifests: {error}; run `kelson validate`"),
+            );
+            Declared::default()
+        });
+        grants.apply(layout, &declared, flags.grant, &mut changes, report)?;
         let has_overlay = top.join(&layout.out).join(vendor::OVERLAY).exists();
         if let Some(lock) = &self.lock {
             lock.update(self.input.clone(), layout, flags.force, &mut changes)?;
         }
         changes.refuse_conflicts(top, &conversion.inputs, flags.force)?;
+        volumes::compare(layout, &directory, &changes, &flags.replace_volume, report)?;
+        if let Some(plain) = earlier.as_ref().filter(|_| !report.has_failed()) {
+            bail!(
+                changes::exists_already(plain).with_hint(
+                    "delete the earlier manifests, and pass --force to keep their secrets"
+                )
+            );
+        }
+        // Plain manifests are there to be edited, and an overlay may rename its objects.
+        if self.lock.is_none() {
+            declared.report_duplicates(&directory, &changes, Level::Action, report);
+        } else if !has_overlay && earlier.is_none() {
+            declared.report_duplicates(&directory, &changes, Level::Error, report);
+        }
+        if report.has_failed() {
+            report.valid = false;
+            report.findings.retain(|it| it.level == Level::Error);
+            report.missing_secrets.clear();
+            return Ok(());
+        }
         changes.write(top)?;
         report.files = changes.writes.into_iter().map(|it| it.path).collect();
         (report.removed, report.kept, report.pending) =
             (changes.removals, changes.kept, conversion.pending);
         // The user's patches may name files anywhere in the repository, so a copy would not do.
         if has_overlay && self.lock.is_some() {
-            changes::validate(top, &layout.out, report)?;
+            changes::validate(top, layout.manifests(), report)?;
+            let is_own = |file: &str| Path::new(file).starts_with(&layout.out);
+            for faults in [&mut report.errors, &mut report.warnings] {
+                faults
+                    .retain(|it| is_own(&it.file) || it.related.iter().any(|it| is_own(&it.file)));
+            }
+            report.valid = report.errors.is_empty();
         }
         Ok(())
     }

@@ -71,6 +71,17 @@ impl<'a> Annotations<'a> {
         self.get("server-alias").read(parse).unwrap_or_default()
     }
 
+    /// An unconverted restriction that nginx applies to all Ingresses of a host.
+    pub(super) fn host_restriction(&self) -> Option<&'static str> {
+        ["auth-tls-secret", "server-snippet", "ssl-passthrough"]
+            .into_iter()
+            .find(|it| {
+                self.get(it)
+                    .peek()
+                    .is_some_and(|it| !it.is_empty() && it != "false")
+            })
+    }
+
     /// The response headers for one allowed origin. Several would need a rule each.
     fn cors(&self) -> Option<Yaml> {
         let value =

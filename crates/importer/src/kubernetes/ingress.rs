@@ -1,7 +1,8 @@
 //! Ingresses, which become one Route for each host.
 //!
 //! *Guarantees*: a protected path never becomes an open one. If its protection, its pattern or its
-//! backend cannot be converted, its rule rejects all clients.
+//! backend cannot be converted, its rule rejects all clients. If it would protect fewer paths than
+//! before, the Route is pending.
 
 use kelson_model::route_validation::is_path;
 
@@ -39,11 +40,15 @@ struct Match {
 struct Rule<'a> {
     ingress: &'a Object,
     matched: Match,
+    /// Its host, or the one that its host is an alias of.
+    server: String,
     /// Its backends or its redirect.
     action: Yaml,
     filters: Yaml,
     access: Yaml,
     is_protected: bool,
+    /// Its position, if the Ingress also matches paths that continue its last segment.
+    string_prefix: Option<Node>,
 }
 
 pub(super) fn routes(objects: &Objects, backends: &[Backend<'_>], app: &mut Application) {
@@ -80,12 +85,117 @@ pub(super) fn routes(objects: &Objects, backends: &[Backend<'_>], app: &mut Appl
             }
         }
     }
-    for rule in all {
-        add(rule, objects, app);
+    for ingress in objects.of_kind("Ingress") {
+        share_host(ingress, &mut all, app);
+    }
+    for ingress in objects.of_kind("Ingress") {
+        restrict_hosts(ingress, &mut all, app);
+    }
+    for rule in &all {
+        add(rule.clone(), objects, app);
+    }
+    for rule in all
+        .iter()
+        .filter(|it| it.is_protected || it.matched.pool.is_some())
+    {
+        hold_if_exposed(rule, &all, app);
     }
     objects
         .of_kind("Ingress")
         .for_each(|it| Annotations::of(it).report_rest(app));
+}
+
+fn hosts(ingress: &Object) -> Vec<String> {
+    let host = |it: &Node| {
+        it.get("host")
+            .peek()
+            .filter(|it| !it.is_empty())
+            .unwrap_or_else(|| "*".to_owned())
+    };
+    ingress
+        .node
+        .get("spec.rules")
+        .items()
+        .iter()
+        .map(host)
+        .collect()
+}
+
+/// An alias belongs to the first host of its Ingress, and has the rules of all Ingresses for it.
+fn share_host(ingress: &Object, all: &mut Vec<Rule<'_>>, app: &mut Application) {
+    let (hosts, pool) = (hosts(ingress), pool(ingress, app));
+    for alias in Annotations::of(ingress).aliases() {
+        let own = all
+            .iter()
+            .filter(|it| Some(&it.matched.host) == hosts.first() && it.matched.pool == pool);
+        for mut rule in Vec::from_iter(own.cloned()) {
+            rule.matched.host.clone_from(&alias);
+            if all.iter().all(|it| it.matched != rule.matched) {
+                all.push(rule);
+            }
+        }
+    }
+}
+
+fn restrict_hosts(ingress: &Object, all: &mut [Rule<'_>], app: &mut Application) {
+    let Some(name) = Annotations::of(ingress).host_restriction() else {
+        return;
+    };
+    let (hosts, pool) = (hosts(ingress), pool(ingress, app));
+    for rule in all
+        .iter_mut()
+        .filter(|it| hosts.contains(&it.server) && it.matched.pool == pool)
+    {
+        rule.access.extend(&deny_all());
+        rule.is_protected = true;
+        app.action(
+            &ingress.node,
+            &format!(
+                "{name} applies to all Ingresses of {}, so all of its rules reject all clients",
+                rule.server
+            ),
+        );
+    }
+}
+
+/// A Route protects whole segments, so a shorter rule would serve /admin.php beside /admin.
+fn hold_if_exposed(rule: &Rule<'_>, all: &[Rule<'_>], app: &mut Application) {
+    let (
+        Some(at),
+        Match {
+            host, path, pool, ..
+        },
+    ) = (&rule.string_prefix, &rule.matched)
+    else {
+        return;
+    };
+    let shorter = all.iter().filter(|Rule { matched, .. }| {
+        matched.host == *host
+            && matched.pool == *pool
+            && !matched.is_exact
+            && path.starts_with(&format!("{}/", matched.path.trim_end_matches('/')))
+    });
+    let message = format!(
+        "the Ingress also protects names that only start with {path}, such as {path}.php; add a protected rule for each that exists"
+    );
+    if shorter
+        .max_by_key(|it| it.matched.path.len())
+        .is_none_or(|it| it.access == rule.access)
+    {
+        return app.action(at, &message);
+    }
+    // Without its own Route, a host is served by the wildcards.
+    let serves =
+        |other: &str| other == host || other.strip_prefix('*').is_some_and(|it| host.ends_with(it));
+    let routes = app
+        .routes
+        .iter()
+        .filter(|it| it.pool == *pool && serves(&it.host));
+    for (namespace, name) in
+        Vec::from_iter(routes.map(|it| (it.namespace.clone(), it.name.clone())))
+    {
+        app.hold(&namespace, &name, at, &message);
+    }
 }
 
 /// A canary has the annotations of its main rule. Returns its own rule, if it matches a header.
@@ -144,26 +254,15 @@ fn rules<'a>(
 ) -> Vec<Rule<'a>> {
     let (spec, annotations) = (ingress.node.get("spec"), Annotations::of(ingress));
     let mut entries = Vec::new();
-    for entry in spec.get("rules").items() {
-        let host = entry.get("host").text().filter(|it| !it.is_empty());
-        // An alias belongs to the first host.
-        let aliases = if entries.is_empty() {
-            annotations.aliases()
-        } else {
-            Vec::new()
-        };
-        for host in [host.unwrap_or_else(|| "*".to_owned())]
-            .into_iter()
-            .chain(aliases)
-        {
-            entries.extend(
-                entry
-                    .get("http.paths")
-                    .items()
-                    .iter()
-                    .map(|it| (host.clone(), it.clone(), it.get("backend"))),
-            );
-        }
+    for (entry, host) in spec.get("rules").items().iter().zip(hosts(ingress)) {
+        entry.get("host").accept();
+        entries.extend(
+            entry
+                .get("http.paths")
+                .items()
+                .iter()
+                .map(|it| (host.clone(), it.clone(), it.get("backend"))),
+        );
     }
     let default = spec.first(&["defaultBackend", "backend"]);
     entries.extend(
@@ -195,9 +294,6 @@ fn rules<'a>(
             || tail.is_some_and(|it| !it.0.contains('?'))
             || path == "/"
             || written.ends_with('/');
-        if (is_protected || pool.is_some()) && !is_segment && !is_pattern {
-            app.action(&entry, &format!("the Ingress also protects names that only start with {path}, such as {path}.php; add a protected rule for each that exists"));
-        }
         let (action, filters) = match annotations.redirect() {
             _ if is_pattern => {
                 entry.reject("a Route matches paths and prefixes, not patterns");
@@ -219,6 +315,8 @@ fn rules<'a>(
         };
         let mut rule = Rule {
             ingress,
+            server: matched.host.clone(),
+            string_prefix: (!is_segment && !is_pattern).then(|| entry.clone()),
             matched,
             action: action.unwrap_or_default(),
             filters,

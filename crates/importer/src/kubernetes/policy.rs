@@ -13,6 +13,9 @@ use crate::workload::Application;
 use crate::yaml::{Yaml, map};
 
 const NAME_LABEL: &str = "kubernetes.io/metadata.name";
+/// Names of pods and namespaces whose work Kelson does itself. No list blocks cluster DNS.
+const INGRESS: &[&str] = &["ingress-nginx", "nginx-ingress", "traefik", "ingress"];
+const DNS: &[&str] = &["kube-dns", "coredns", "kube-system"];
 const PORTS_PER_RULE: usize = 64;
 const MAX_RANGE: u16 = 1024;
 
@@ -75,6 +78,10 @@ fn ports(rule: &Node, server: Option<&Converted<'_>>, app: &mut Application) -> 
 }
 
 impl<'a> List<'a> {
+    fn built_in(&self) -> &'static [&'static str] {
+        if self.is_inbound { INGRESS } else { DNS }
+    }
+
     fn namespaces(&self, selector: &Node) -> BTreeSet<String> {
         if !selector.exists() {
             return [self.own.0.namespace.clone()].into();
@@ -91,9 +98,20 @@ impl<'a> List<'a> {
                 _ => object?.node.get("metadata.labels").key(key).peek(),
             })
         });
-        let labels = selector.get("matchLabels");
-        if selector.entries().len() == 1 && labels.entries().len() == 1 {
-            known.extend(labels.key(NAME_LABEL).text());
+        // Only the name of a namespace outside the input is known.
+        let (labels, terms) = (
+            selector.get("matchLabels"),
+            selector.get("matchExpressions"),
+        );
+        if labels.entries().len() + terms.items().len() == 1 {
+            let lists = terms
+                .items()
+                .iter()
+                .filter(|it| it.get("key").is(&[NAME_LABEL]) && it.get("operator").is(&["In"]));
+            let names = lists
+                .flat_map(|it| it.get("values").texts())
+                .chain(labels.key(NAME_LABEL).text());
+            known.extend(names.filter(|it| !self.built_in().contains(&it.as_str())));
         }
         known
     }
@@ -111,14 +129,18 @@ impl<'a> List<'a> {
         }
         peer.accept();
         let is_negated = has_text(peer, &|it| it == "NotIn");
-        let names = |all: &[&str]| !is_negated && has_text(peer, &|it| all.contains(&it));
-        if self.is_inbound && names(&["ingress-nginx", "nginx-ingress", "traefik", "ingress"]) {
-            return vec![(map! {"ingress" => true}, None)];
-        }
-        // No list blocks cluster DNS.
-        if !self.is_inbound && names(&["kube-dns", "coredns", "kube-system"]) {
-            return Vec::new();
-        }
+        let is_built_in = |it: &str| self.built_in().contains(&it);
+        let names_built_in = !is_negated && has_text(peer, &is_built_in);
+        let names_more = [&pods, &spaces].iter().any(|selector| {
+            selector
+                .get("matchExpressions")
+                .items()
+                .iter()
+                .map(|it| it.get("values"))
+                .any(|values| {
+                    has_text(&values, &is_built_in) && has_text(&values, &|it| !is_built_in(it))
+                })
+        });
         let (namespaces, mut found) = (self.namespaces(&spaces), Vec::new());
         if is_empty(&pods) {
             found.extend(namespaces.iter().map(|it| (map! {"namespace" => it}, None)));
@@ -131,10 +153,11 @@ impl<'a> List<'a> {
             }
         }
         let is_unbounded = spaces.exists() && is_empty(&spaces);
-        if is_unbounded && is_empty(&pods) && self.is_inbound {
+        let is_incomplete = (found.is_empty() || is_unbounded) && (!names_built_in || names_more);
+        if self.is_inbound && (names_built_in || (is_unbounded && is_empty(&pods))) {
             found.push((map! {"ingress" => true}, None));
         }
-        if found.is_empty() || is_unbounded {
+        if is_incomplete {
             let list = if self.is_inbound {
                 "allowFrom"
             } else {

@@ -4,6 +4,7 @@ use kelson_model::interpolation::escape;
 
 use super::container::Pod;
 use super::objects::{accept_metadata, data};
+use super::selector::has_text;
 use super::variables::references;
 use crate::text::{self, quantity};
 use crate::tree::Node;
@@ -39,6 +40,21 @@ fn claim(pod: &Pod<'_>, volume: &Node) -> Option<(String, Node)> {
         .objects
         .take("PersistentVolumeClaim", &pod.object.namespace, &name);
     Some((name, object.unwrap_or_default()))
+}
+
+/// A claim has data if it was created elsewhere, or names a volume or a snapshot.
+fn hold_if_populated(pod: &Pod<'_>, name: &str, claim: &Node, at: &Node, app: &mut Application) {
+    let sources = ["volumeName", "selector", "dataSource", "dataSourceRef"];
+    let is_set = |key: &&str| has_text(&claim.get("spec").key(key), &|it| !it.is_empty());
+    if !claim.exists() || sources.iter().any(is_set) {
+        pod.hold(
+            at,
+            &format!(
+                "claim {name} names existing data, but its volume starts empty; copy the data in"
+            ),
+            app,
+        );
+    }
 }
 
 /// Whether the pod writes to a claim that is not meant for several writers.
@@ -216,17 +232,7 @@ fn source(
     app: &mut Application,
 ) -> Option<Yaml> {
     if let Some((name, object)) = claim(pod, volume) {
-        let has_data = object
-            .first(&[
-                "spec.volumeName",
-                "spec.selector",
-                "spec.dataSource",
-                "spec.dataSourceRef",
-            ])
-            .exists();
-        if has_data || !object.exists() {
-            app.action(volume, &format!("claim {name} names existing data, but its Volume starts empty; copy the data in"));
-        }
+        hold_if_populated(pod, &name, &object, volume, app);
         let name = app.share(&pod.object.namespace, &name, claim_size(&object), volume);
         let read_only = volume
             .get("persistentVolumeClaim.readOnly")
@@ -301,6 +307,7 @@ pub(super) fn mount(pod: &Pod<'_>, nodes: &[Node], workload: &mut Workload, app:
             }
             _ if is_files => None,
             _ if volume.get("metadata").exists() => {
+                hold_if_populated(pod, &name, volume, volume, app);
                 workload
                     .main
                     .add_volume(&name, "", claim_size(volume), volume);

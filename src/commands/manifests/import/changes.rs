@@ -9,7 +9,9 @@ use kelson_importer::OutputFile;
 use kelson_model::secret::MAX_FILE;
 use kelson_node_lifecycle::files;
 use kelson_reconciler::source::WorkTree;
+use serde_json::Value;
 
+use super::declared::documents;
 use super::report::Report;
 use crate::commands::manifests::local::open_checker;
 use crate::exit::Failure;
@@ -51,6 +53,17 @@ impl Layout {
             .find(|it| top.join(it).is_dir())
             .unwrap_or_else(|| "secrets".into());
         Ok(Self { top, out, secrets })
+    }
+
+    /// The directory whose manifests are deployed together with the output.
+    pub(super) fn manifests(&self) -> &Path {
+        if self.out.starts_with("kelson") {
+            Path::new("kelson")
+        } else if self.top.join("kelson").is_dir() {
+            &self.out
+        } else {
+            Path::new("")
+        }
     }
 
     pub(crate) fn recipients(&self, namespace: &str) -> Result<Vec<String>> {
@@ -101,6 +114,28 @@ fn write_file(path: &Path, file: &OutputFile) -> Result<()> {
 }
 
 impl Changes {
+    pub(super) fn touches(&self, file: &str) -> bool {
+        self.writes
+            .iter()
+            .map(|it| &it.path)
+            .chain(&self.removals)
+            .any(|it| it == file)
+    }
+
+    /// The new manifests in `directory` that are not pending, with their files.
+    pub(super) fn manifests(&self, directory: &Path) -> impl Iterator<Item = (&str, Value)> {
+        let files = self.writes.iter().filter(move |it| {
+            let name = Path::new(&it.path).strip_prefix(directory);
+            it.path.ends_with(".yaml") && name.is_ok_and(|it| !it.starts_with("files"))
+        });
+        files.flat_map(|file| {
+            documents(&file.bytes)
+                .into_iter()
+                .flatten()
+                .map(|it| (file.path.as_str(), it))
+        })
+    }
+
     pub(super) fn refuse_conflicts(
         &self,
         top: &Path,

@@ -44,6 +44,10 @@ pub(crate) struct MissingSecret {
 }
 
 impl Report {
+    pub(super) fn has_failed(&self) -> bool {
+        self.findings.iter().any(|it| it.level == Level::Error)
+    }
+
     pub(crate) fn add(&mut self, level: Level, file: &str, message: String) {
         self.findings.push(Finding {
             level,

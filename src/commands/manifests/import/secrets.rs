@@ -102,8 +102,13 @@ impl Secrets<'_> {
                 } else {
                     "may differ"
                 };
+                let first = if keys.is_empty() {
+                    "add a key to secrets/recipients and "
+                } else {
+                    ""
+                };
                 let message = format!(
-                    "kept, although the value at {origin} {differs}; to replace it, pass --replace-secret {name} with a list of recipients"
+                    "kept, although the value at {origin} {differs}; to replace it, {first}pass --replace-secret {name}"
                 );
                 report.add(Level::Action, file, message);
             }

@@ -109,7 +109,7 @@ impl Lock {
             let name = Path::new(&file.path).strip_prefix(&base).ok();
             written.extend(name.map(|it| (it.to_owned(), Digest::of(&file.bytes))));
         }
-        // A deployed manifest stays, with its files, while its new version is pending.
+        // A deployed manifest stays, with its files and Volumes, while its new version is pending.
         let is_held = |name: &&PathBuf| {
             written.contains_key(Path::new(&format!("{}{PENDING}", name.display())))
         };
@@ -130,9 +130,10 @@ impl Lock {
                     )
                 );
             }
+            let is_support = name.starts_with("files") || path.ends_with(".volume.yaml");
             if written.contains_key(name) {
                 changes.replaceable.push(path);
-            } else if held.contains(&name) || (!held.is_empty() && name.starts_with("files")) {
+            } else if held.contains(&name) || (!held.is_empty() && is_support) {
                 written.insert(name.clone(), digest.clone());
             } else if !changes.removals.contains(&path) {
                 changes.removals.push(path);

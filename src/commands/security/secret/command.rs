@@ -511,7 +511,7 @@ fn print_written(paths: &[PathBuf], context: &Context) -> Result<Exit> {
     print(context.format(), &json!({"written": paths}), lines)?;
     eprint_line(match paths {
         [] => "nothing has changed",
-        [..] => "commit the change to start a rolling restart of the workloads that use it",
+        [..] => "commit the change; tasks that read the value restart, but not for a pull secret",
     });
     Ok(Exit::Success)
 }
