@@ -43,6 +43,7 @@ mod sync;
 #[cfg(test)]
 mod tests;
 
+pub use apply::size_limits::may_omit_kept;
 pub use config::{HasApplied, OnHeartbeat, ReconcilerConfig, ReconcilerHooks};
 pub use dry_run::checker::ManifestChecker;
 pub use dry_run::error::PlanError;

@@ -112,6 +112,12 @@ pub(crate) fn kept(plan: &Plan) -> (Vec<Kept>, u32) {
     (kept, u32::try_from(more).unwrap_or(u32::MAX))
 }
 
+/// Whether a report's list of skipped objects is so full that it may have been truncated.
+pub fn may_omit_kept(kept: &[Kept]) -> bool {
+    // The margin is one entry with the longest message.
+    fitting_in(kept, MAX_KEPT_BYTES - 2 * MAX_MESSAGE_CHARS) < kept.len()
+}
+
 /// Retains the claims that a source had before it was pinned, because its branch may still declare
 /// those objects.
 pub(crate) fn add_claims_before_pin(
@@ -303,6 +309,22 @@ mod tests {
         assert_eq!(kept(&of(false)).0, []);
         let listed = kept(&of(true)).0.into_iter().map(|it| it.reason);
         assert_eq!(listed.collect::<Vec<_>>(), [KeptReason::RevisionHeld]);
+    }
+
+    #[test]
+    fn a_client_can_detect_a_truncated_list() {
+        for (count, length) in [(5, 5000), (50, 5000), (50, 50), (500, 50), (500, 0)] {
+            let line = |n| ReportLine {
+                object: ObjectKey::new("Job", Namespace::default_namespace(), &format!("j{n}")),
+                why: kelson_reconciler_core::plan::SkipReason::BadFile,
+                message: "x".repeat(length),
+            };
+            let (listed, _) = kept(&Plan {
+                report: (0..count).map(line).collect(),
+                ..Plan::default()
+            });
+            assert_eq!(may_omit_kept(&listed), listed.len() < count);
+        }
     }
 
     #[test]

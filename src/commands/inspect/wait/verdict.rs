@@ -9,6 +9,7 @@ use kelson_model::overrides::Order;
 use kelson_model::reason::{HoldReason, KeptReason};
 use kelson_model::report::{ObjectStatus, SourceStatus, Standing, StatusReport};
 use kelson_model::source::{Fault, Held, Kept};
+use kelson_reconciler::may_omit_kept;
 use kelson_reconciler_core::manifest::FRAMEWORK;
 
 use crate::commands::inspect::status::short_revision;
@@ -406,10 +407,42 @@ fn errors_affect(
     condition.target.is_none()
         || objects.is_empty()
         || source.errors.iter().any(is_global)
+        || is_skipped_for_errors(source, objects, condition)
         || objects
             .iter()
             .filter_map(|object| object.origin.as_ref())
             .any(|origin| is_in(&origin.file))
+}
+
+/// Whether an error kept an awaited object from being applied. It can be in any file that the
+/// object depends on, such as another file of its overlay or package.
+fn is_skipped_for_errors(
+    source: &SourceStatus,
+    objects: &[&ObjectStatus],
+    condition: &WaitCondition<'_>,
+) -> bool {
+    let is_rejected =
+        |it: &Kept| matches!(it.reason, KeptReason::BadFile | KeptReason::FaultsElsewhere);
+    // These are sorted by key, so a truncated list says nothing about later objects.
+    let last = source
+        .kept
+        .last()
+        .filter(|it| !it.reason.is_waiting() && may_omit_kept(&source.kept));
+    let may_be_omitted = |it: &&ObjectStatus| {
+        let key = it
+            .namespace
+            .parse()
+            .map(|namespace| ObjectKey::new(&it.kind, namespace, &it.name));
+        it.revision != source.observed
+            && last
+                .zip(key.ok())
+                .is_some_and(|(last, key)| last.object < key)
+    };
+    source
+        .kept
+        .iter()
+        .any(|it| is_rejected(it) && condition.covers(&it.object))
+        || objects.iter().any(may_be_omitted)
 }
 
 fn object_verdict(object: &ObjectStatus, what: Wanted, is_framework_loading: bool) -> Verdict {

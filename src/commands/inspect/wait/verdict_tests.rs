@@ -67,6 +67,32 @@ fn a_healthy_object_at_the_wanted_revision_satisfies_the_wait() {
 }
 
 #[test]
+fn an_error_in_another_file_fails_the_wait_if_the_object_was_skipped() {
+    for (name, reason, count, revision, fails) in [
+        ("web", "FaultsElsewhere", 1, OLD, true),
+        ("web", "BadFile", 1, OLD, true),
+        ("web", "DriftReported", 1, OLD, false),
+        ("api", "FaultsElsewhere", 1, OLD, false),
+        ("api", "FaultsElsewhere", 160, OLD, true),
+        ("api", "FaultsElsewhere", 160, NEW, false),
+        ("worker", "FaultsElsewhere", 160, OLD, false),
+    ] {
+        let object = json!({"kind": "Service", "namespace": "shop", "name": name});
+        let kept = vec![json!({"object": object, "reason": reason, "message": ""}); count];
+        let web = json!({"revision": revision, "origin": {"file": "valid.yaml", "line": 1}});
+        let report = report(json!({"errors": fault(), "kept": kept}), web);
+        for what in [Wanted::Healthy, Wanted::Synced] {
+            let verdict = verdict_for(&report, Some("web"), what);
+            assert_eq!(
+                matches!(verdict, Verdict::Failed(_)),
+                fails,
+                "{name} {reason} {count}: {verdict:?}"
+            );
+        }
+    }
+}
+
+#[test]
 fn a_failure_ends_the_wait_unless_its_fix_is_pending() {
     let api = json!({"kind": "Service", "namespace": "shop", "name": "api"});
     let source = json!({"kept": [{"object": api, "reason": "WaitsForOthers", "message": ""}]});
