@@ -169,7 +169,10 @@ fn a_full_disk_stops_nothing_that_runs_and_is_got_over() {
                 &fs::read_to_string(cluster.dev.data_dir().join("logs/kernel.log"))
                     .unwrap_or_default(),
             );
-            let is_said = said.contains("full") || said.contains("No space left");
+            // If the agent notices first, nothing is placed there, and no write has to fail.
+            let is_said = ["full", "No space left", "low on disk space"]
+                .iter()
+                .any(|it| said.contains(it));
             Ok(if is_said {
                 Look::Found(())
             } else {
