@@ -37,13 +37,10 @@ pub struct Image {
     pub layer_dir: PathBuf,
     /// Whether the mount needs the option `userxattr`.
     pub user_xattr: bool,
-    /// Whether its files belong to subordinate IDs. Otherwise root owns all of a rootless image.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub has_mapped_owners: bool,
 }
 
 impl Image {
-    pub(super) fn new(record: Record, layer_dir: PathBuf, has_mapped_owners: bool) -> Self {
+    pub(super) fn new(record: Record, layer_dir: PathBuf) -> Self {
         let user_xattr = is_rootless();
         let mut layers: Vec<PathBuf> = record
             .layers
@@ -60,7 +57,6 @@ impl Image {
             layers,
             layer_dir,
             user_xattr,
-            has_mapped_owners,
         }
     }
 

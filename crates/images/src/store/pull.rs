@@ -80,16 +80,9 @@ impl Store {
             }
             (None, None) => self.by_tag(&reference, pull, progress).await,
         };
-        let (record, has_mapped_owners) = match pulled {
-            Ok(record) => (record, self.subordinate_ids().is_some()),
-            Err(error) => {
-                let digest = written.as_ref().or(pull.digest);
-                (
-                    self.cached_without_owners(&reference, digest, pull, error)?,
-                    false,
-                )
-            }
-        };
+        let digest = written.as_ref().or(pull.digest);
+        let record =
+            pulled.or_else(|error| self.cached_without_owners(&reference, digest, pull, error))?;
         if let Some(holder) = pull.holder {
             let holder = std::path::absolute(holder)?.into_os_string();
             let name = name_of(&[&holder.to_string_lossy(), &record.layers.join(" ")]);
@@ -100,7 +93,7 @@ impl Store {
             self.write_record(&self.path("leases").join(name), &lease)?;
         }
         self.collect_if_due().await;
-        Ok(Image::new(record, self.path("content"), has_mapped_owners))
+        Ok(Image::new(record, self.path("content")))
     }
 
     /// After a failed pull, the copy that was unpacked before the store had subordinate IDs. An

@@ -176,7 +176,8 @@ fn an_image_without_owners_serves_its_namespace_only_while_it_cannot_be_pulled_a
     for is_online in [false, true] {
         let (server, mut node) = (Content::of(&[&archive(&["a=1"])]).serve(), Node::new());
         let (image, secret) = (tag(&server), format!("{} u:p", server.address()));
-        let digest = node.pull_as(&image, "shop", &secret).unwrap().digest;
+        let kelson_images::Image { digest, layers, .. } =
+            node.pull_as(&image, "shop", &secret).unwrap();
         let _server = is_online.then_some(server);
         node.store = kelson_images::Store::with_owners(
             node.directory.path().into(),
@@ -185,7 +186,7 @@ fn an_image_without_owners_serves_its_namespace_only_while_it_cannot_be_pulled_a
         );
         for image in [format!("{image}@{digest}"), image] {
             let pulled = node.pull_as(&image, "shop", &secret).unwrap();
-            assert_eq!(pulled.has_mapped_owners, is_online);
+            assert_eq!(pulled.layers != layers, is_online);
             assert_eq!(pulled.read_file("a").unwrap().unwrap(), b"1");
             assert_eq!(node.pull_as(&image, "bank", &secret).is_ok(), is_online);
         }
