@@ -116,6 +116,44 @@ fn slow_import_keeps_compose_networks_without_root() -> Result<()> {
     await_log(&dev, "default", "db-0\ndenied")
 }
 
+const SET_UP: &str = r#"x-box: &box {image: IMAGE, stop_signal: SIGKILL, volumes: ['./app.ini:/app.ini']}
+services:
+  client:
+    <<: *box
+    pids_limit: 40
+    command: sleep 999
+  setup: {<<: *box, command: sh -c 'echo ran >>/app.ini', network_mode: 'service:client'}
+"#;
+
+#[test]
+#[ignore = "slow: cargo xtask test --suite import"]
+fn slow_import_lets_a_one_shot_sidecar_edit_a_secret_file() -> Result<()> {
+    if !containers::enter() {
+        return Ok(());
+    }
+    let (registry, repo) = (Registry::start()?, TestRepo::init()?);
+    let image = ImageBuilder::busybox()?.push(&registry, "busybox:1")?;
+    repo.commit_file("kelson/README.md", "", "begin")?;
+    let dev = Dev::builder().repo(repo.path()).start()?;
+    repo.write(
+        "secrets/recipients",
+        dev.ok(&["secret", "keys", "--public"])?,
+    )?;
+    repo.write("compose.yaml", SET_UP.replace("IMAGE", &image.reference))?;
+    repo.write("app.ini", "password=hunter2\n")?;
+    offline(&repo)?.ok(&["import", ".", "--out", "kelson"])?;
+    assert!(repo.read("kelson/client.yaml")?.contains("secretRef"));
+    repo.commit("import")?;
+    dev.ok(&["wait", "--revision", "HEAD"])?;
+    let shell = |script| dev.ok(&["exec", "client.0", "--", "sh", "-c", script]);
+    assert_eq!(shell("cat /app.ini")?, "password=hunter2\nran\n");
+    assert_eq!(
+        shell("cd /sys/fs/cgroup; cat pids.max || cat pids/pids.max")?,
+        "40\n"
+    );
+    Ok(())
+}
+
 #[test]
 fn without_a_key_the_manifests_are_valid_and_edits_are_not_overwritten() -> Result<()> {
     let repo = TestRepo::init()?;

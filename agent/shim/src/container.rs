@@ -4,8 +4,8 @@
 //! agent's `config.json` on that tmpfs, then `create` and `start`. The shim is a subreaper, so the
 //! container's first process becomes its child.
 //!
-//! *Guarantees*: no secret reaches a disk, not even through the runtime's state. That state and all
-//! mounts vanish with the shim, so `delete` is never needed.
+//! *Guarantees*: no secret but a seed reaches a disk, not even through the runtime's state. That
+//! state and all mounts vanish with the shim, so `delete` is never needed.
 
 use std::ffi::CString;
 use std::fs::{self, File, Permissions};

@@ -464,6 +464,7 @@ fn probe_cgroup(parent: &Cgroup, shim: &Path) -> std::io::Result<()> {
         Allowance {
             cpu_share: MilliCpus(100),
             cpu_limit: None,
+            pids: None,
             memory_limit: Some(Bytes(64 << 20)),
         },
     );

@@ -17,6 +17,7 @@ pub(super) struct Allowance {
     pub(super) cpu_share: MilliCpus,
     pub(super) cpu_limit: Option<MilliCpus>,
     pub(super) memory_limit: Option<Bytes>,
+    pub(super) pids: Option<u64>,
 }
 
 impl Allowance {
@@ -30,6 +31,7 @@ impl Allowance {
             cpu_share: template.resources.cpus,
             cpu_limit: template.cpu_limit().filter(is_reachable),
             memory_limit: template.memory_limit(),
+            pids: template.limits.pids,
         }
     }
 }
@@ -93,7 +95,7 @@ pub(super) fn plan_limits(groups: &[Cgroup], allowance: Allowance) -> Vec<Limit>
             }
         }
         if group.has("pids") {
-            add("pids.max", MAX_PIDS);
+            add("pids.max", allowance.pids.unwrap_or(MAX_PIDS).min(MAX_PIDS));
         }
     }
     out
@@ -126,6 +128,7 @@ mod tests {
                     cpu_share: MilliCpus(500),
                     cpu_limit: Some(MilliCpus(1500)),
                     memory_limit: Some(Bytes(64 << 20)),
+                    pids: None,
                 },
             )
             .into_iter()

@@ -61,9 +61,9 @@ fn resources(task: &Task) -> Yaml {
                 .min(most_memory.unwrap_or(u64::MAX)),
         );
         match (most_cpus, most_memory.map(text::size)) {
-            (None, None) => "none".into(),
+            (None, None) if limits.pids.is_none() => "none".into(),
             (cpus, memory) => {
-                map! {"cpus" => cpus, "memory" => memory.as_deref().unwrap_or("none")}
+                map! {"cpus" => cpus, "memory" => memory.as_deref().unwrap_or("none"), "pids" => limits.pids}
             }
         }
     });

@@ -75,6 +75,7 @@ pub(crate) struct Volume {
 
 #[derive(Default, Clone, Copy)]
 pub(crate) struct Limits {
+    pub(crate) pids: Option<u64>,
     pub(crate) cpus: Option<f64>,
     pub(crate) memory: Option<u64>,
 }

@@ -19,6 +19,7 @@ fn keys_become_their_fields() {
     for (fields, expected) in [
         ("restart: no, command: seed", "retries: 0"),
         ("", "limits: none"),
+        ("pids_limit: 100", "limits: {memory: none, pids: 100}"),
         ("", "policy: onFailure"),
         ("", "readiness: {image: true}"),
         ("cpus: 2", "limits: {cpus: 2, memory: none}"),
@@ -123,6 +124,7 @@ services:
         "allowFrom: [{workload: Service/api}]",
         "publish: cluster",
         "name: exporter",
+        "restartPolicy: onFailure",
     ];
     assert_shows(&of("db.yaml"), &expected, &[]);
     assert_shows(
@@ -186,7 +188,7 @@ fn a_new_user_of_a_password_gets_the_stored_secret() {
 }
 
 #[test]
-fn data_and_writable_secrets_wait_for_a_decision() {
+fn data_waits_for_a_decision_and_a_writable_secret_is_a_seed() {
     let top = tempfile::tempdir().unwrap();
     std::fs::create_dir(top.path().join("up")).unwrap();
     for (name, text) in [
@@ -205,7 +207,11 @@ fn data_and_writable_secrets_wait_for_a_decision() {
     };
     assert_shows(
         &convert(&options),
-        &["a.yaml.pending", "b.yaml.pending", "--host-path ./up"],
+        &[
+            "a.yaml.pending",
+            "secretRef: files-b-ini, seed: true",
+            "--host-path ./up",
+        ],
         &["private"],
     );
     options.copied.push("up".to_owned());

@@ -220,10 +220,10 @@ fn check_files(program: &Value, template: &Value, problems: &mut Vec<Problem>) {
         let own = parts(text(file, "/path").unwrap_or_default());
         let around = mounts.iter().filter(|(it, _)| own.starts_with(it));
         let nearest = around.max_by_key(|(it, _)| it.len());
-        if sets(file, "secretRef") || sets(file, "template") {
+        if sets(file, "template") {
             report(
                 "seed",
-                "would write a secret or a template to the disk: remove it, and the file is mounted instead",
+                "would write a template, which can contain secrets, to the disk: remove it, and the file is mounted instead",
             );
         } else if !nearest
             .is_some_and(|(path, it)| is_managed(it) && (*path != own || sets(it, "subPath")))

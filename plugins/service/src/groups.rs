@@ -37,18 +37,22 @@ impl<'a> Groups<'a> {
             let is_its = |it: &&Task| it.id > main.id && next.is_none_or(|next| it.id < next.id);
             let sidecars = history.at_generation(main.generation);
             members.clear();
-            members.extend((1..=sidecars.count).filter_map(|member| {
+            let mut is_complete = true;
+            for member in 1..=sidecars.count {
                 let tasks = INSTANCES.nth(member).tasks_at(main.slot, lanes.sidecars);
-                tasks.iter().copied().find(is_its)
-            }));
-            claimed.extend(members.iter().map(|task| task.id));
+                let task = tasks.iter().copied().find(is_its);
+                let may_finish = sidecars.one_shots & (1 << (member - 1)) != 0;
+                is_complete &= task.is_some();
+                // A finished one stays claimed, as the record that it has run.
+                claimed.extend(task.map(|it| it.id));
+                members.extend(task.filter(|it| !may_finish || it.state != TaskState::Finished));
+            }
             let mut whole = (*main).clone();
             whole.template_id ^= sidecars.hash;
             let is_reachable = cluster.is_reachable(main.agent);
             if main.state.is_terminal() {
                 groups.merge_terminated(&mut whole, &members, is_reachable);
             } else if main.is_live() {
-                let is_complete = u32::try_from(members.len()) == Ok(sidecars.count);
                 groups.merge_live(&mut whole, &members, is_complete, is_reachable);
             }
             groups.instances.push(whole);

@@ -123,6 +123,10 @@ pub(crate) struct Sidecar {
     /// A unique name.
     #[schemars(extend("format" = "name"))]
     pub(crate) name: String,
+    /// With onFailure, it is complete after an exit with status 0, until the instance is replaced.
+    /// Defaults to always.
+    #[serde(rename = "restartPolicy")]
+    restart_policy: Option<RestartPolicy>,
     #[serde(skip)]
     pub(crate) template: Template,
     #[serde(skip)]
@@ -153,6 +157,9 @@ impl Manifest {
         for (place, sidecar) in read.sidecars.iter_mut().enumerate() {
             let written = field!(sidecars[place]).of(whole);
             (sidecar.template, sidecar.task) = both(written);
+            if sidecar.restart_policy == Some(RestartPolicy::OnFailure) {
+                read.lineup.one_shots |= 1u32.checked_shl(read.lineup.count).unwrap_or(0);
+            }
             read.lineup.add(written.clone());
         }
         for (place, action) in read.actions.iter_mut().enumerate() {

@@ -15,6 +15,13 @@ pub struct Sidecars {
     pub count: u32,
     /// The hash of their templates; 0 if there are none.
     pub hash: u64,
+    /// A bit for each one that is complete after an exit with status 0.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub one_shots: u32,
+}
+
+fn is_zero(bits: &u32) -> bool {
+    *bits == 0
 }
 
 impl Sidecars {

@@ -404,3 +404,15 @@ fn a_lost_node_is_not_reported_as_an_earlier_crash_loop() {
         "Progressing Waiting: 0 of 1 healthy; web.0 is on an agent",
     );
 }
+
+#[test]
+fn a_one_shot_sidecar_finishes_and_leaves_its_instance_running() {
+    let sidecar = json!({"name": "setup", "run": {"command": "a"}, "restartPolicy": "onFailure"});
+    let mut world = upgraded(WEB, &json!({"sidecars": [sidecar]}));
+    let (main, setup) = (world.task(WEB, 0), world.task(WEB, 100_000));
+    assert!(survives(&mut world, setup, crash()));
+    world.cluster.crash(setup, 0);
+    (0..3).for_each(|_| world.wait(86_400));
+    assert_eq!((world.slots(WEB), world.task(WEB, 0)), (vec![0], main));
+    world.says(WEB, "Healthy");
+}

@@ -420,6 +420,15 @@ impl MountPlanner<'_> {
         for (index, path) in fetched.secrets.files.keys().enumerate() {
             let (file, source) = (self.file(path)?, secret_path(self.bundle, index));
             let mode = mode_of(file.mode.as_deref())?;
+            if file.seed {
+                binds
+                    .storage
+                    .modes
+                    .push((source.clone(), mode.unwrap_or(0o644)));
+                let added = binds.add_seed(source, &self.workdir.join(path), self.owner_of(file)?);
+                added.ok_or_else(|| format!("the seed '{path}' is in no volume"))?;
+                continue;
+            }
             binds
                 .mounts
                 .push(bind(&source, &self.workdir.join(path), true));

@@ -18,7 +18,11 @@ fn resources(service: &Node, task: &mut Task, app: &mut Application) {
         .filter(|it| *it > 0.0)
         .unwrap_or(100_000.0);
     let quota = service.get("cpu_quota").number().map(|it| it / period);
+    let pids = service.first(&["deploy.resources.limits.pids", "pids_limit"]);
+    // The agent's own limit is 16,384.
+    let pids = pids.read(|it| it.parse().ok().filter(|it| (1..=16_384).contains(it)));
     task.limits = Some(Limits {
+        pids,
         cpus: service
             .first(&["deploy.resources.limits.cpus", "cpus"])
             .number()

@@ -204,6 +204,10 @@ fn runs_once(name: &str, service: &Node, project: &Project<'_>) -> bool {
         && !service
             .first(&["ports", "expose", "healthcheck", "deploy.mode"])
             .exists()
+        && service
+            .get("network_mode")
+            .peek()
+            .is_none_or(|it| !it.contains(':'))
         && !project.services.iter().any(|it| is_needed(&it.1))
 }
 

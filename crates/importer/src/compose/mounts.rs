@@ -178,6 +178,9 @@ pub(super) fn of(
         let short = node.text().unwrap_or_default();
         let (target, options) = short.split_once(':').unwrap_or((&short, ""));
         let option = |key: &str| options.split(',').find_map(|it| it.strip_prefix(key));
+        if option("noexec").is_some() {
+            app.action(node, &format!("{target} is mounted without noexec"));
+        }
         // A tmpfs has no owner to set, so the default mode must let that user write.
         let mode = option("mode=").filter(|_| option("uid=").or(option("gid=")).is_none());
         all.extend(mount(

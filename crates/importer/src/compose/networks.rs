@@ -161,7 +161,7 @@ fn merge_sidecars(project: &Project<'_>, workloads: &mut Vec<Workload>, app: &mu
         };
         let Some(index) = find(&owner).and(find(&name)) else {
             let reason = format!(
-                "it has its own network instead of that of {}, because only single, long-running services can share one",
+                "it has its own network instead of that of {}, because only Services with one instance can share one",
                 mode_of(service)
             );
             app.hold(
@@ -173,8 +173,14 @@ fn merge_sidecars(project: &Project<'_>, workloads: &mut Vec<Workload>, app: &mu
             continue;
         };
         // Its dependencies could close a cycle through the owner.
-        let mut task = workloads.remove(index).main;
-        app.action(&service.get("network_mode"), &format!("{name} is a sidecar of {owner}: it starts with it whatever it depends on, restarts whenever it exits, and keeps only the volumes that the file lists"));
+        let Workload {
+            main: mut task,
+            fields,
+            ..
+        } = workloads.remove(index);
+        task.fields
+            .set("restartPolicy", fields.field("restart").field("policy"));
+        app.action(&service.get("network_mode"), &format!("{name} is a sidecar of {owner}: it starts with it whatever it depends on, and keeps only the volumes that the file lists"));
         app.holds
             .iter_mut()
             .filter(|it| it.object.1 == name)

@@ -24,6 +24,7 @@ fn resources(node: &Node, task: &mut Task) {
     let amount = |path| node.get(path).read(quantity);
     let bytes = |path| amount(path).map(|it| it as u64);
     let limits = Limits {
+        pids: None,
         cpus: amount("limits.cpu"),
         memory: bytes("limits.memory"),
     };

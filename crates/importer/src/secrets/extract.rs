@@ -351,16 +351,10 @@ impl Extractor<'_> {
                 file.path
             );
             if *is_executable && file.fields.field("mode") == Yaml::Absent {
-                file.fields.set("mode", "0555");
+                file.fields.set("mode", "0755");
             }
             if file.fields.field("seed") != Yaml::Absent {
-                file.fields.remove("seed");
-                task.mounts.retain(|it| !it.mentions("path", &file.path));
-                let message = format!(
-                    "{message}; writing to it or changing its owner fails; mount it with :ro, or pass its mount to --host-path"
-                );
-                self.app
-                    .hold(&self.namespace, &self.owner, &file.at, &message);
+                self.app.action(&file.at, &format!("{message}. It is writable, so its volume holds it unencrypted; mount it with :ro to keep it in memory"));
             } else {
                 self.app.note(&file.at, &message);
             }

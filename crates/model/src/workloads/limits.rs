@@ -20,6 +20,9 @@ pub struct Limits {
     /// By default, a task is not throttled.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cpus: Option<MilliCpus>,
+    /// Processes and threads. It can only lower the agent's own limit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pids: Option<u64>,
 }
 
 /// A memory limit, ordered from the lowest.
@@ -55,7 +58,7 @@ impl Limits {
         if value == NONE {
             return Ok(Self {
                 memory: Some(MemoryLimit::Unlimited),
-                cpus: None,
+                ..Self::default()
             });
         }
         Self::deserialize(value).map_err(serde::de::Error::custom)
@@ -70,6 +73,7 @@ impl Limits {
         Self {
             memory: self.memory.map(|it| it.min(max_memory)),
             cpus: lower(self.cpus, max.cpus),
+            ..self
         }
     }
 }

@@ -74,15 +74,17 @@ fn template_policy(state: &State, task: TaskRef<'_>) -> Option<TemplatePolicy> {
         (has_state || it.unreachable.tasks == LeaseExpiryPolicy::Fence)
             && rule.selects(kind, &spec, index)
     });
+    let declared = match index.checked_sub(1) {
+        None => object.spec.pointer("/restart/policy"),
+        Some(sidecar) => spec
+            .pointer(&format!("/sidecars/{sidecar}/restartPolicy"))
+            .cloned(),
+    };
     let policy = RestartPolicy {
         backoff: RestartBackoff::read(&object.spec.pointer("/restart/backoff").unwrap_or_default()),
         is_replica: is_replicated && !must_wait,
         forbids_root: state.forbids_root(namespace),
-        is_success_final: index == 0
-            && object
-                .spec
-                .pointer("/restart/policy")
-                .is_some_and(|it| it == "onFailure"),
+        is_success_final: declared.is_some_and(|it| it == "onFailure"),
         upstream: match template.volumes.is_empty() {
             true => String::new(),
             false => rule.upstream,
