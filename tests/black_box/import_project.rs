@@ -4,6 +4,7 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
 
 use anyhow::{Result, ensure};
+use kelson_model::code::Code;
 use kelson_testkit::containers::{self, ImageBuilder, Registry};
 use kelson_testkit::debian::Tree;
 use kelson_testkit::{Cli, Dev, Look, TestRepo, programs, wait_for};
@@ -170,7 +171,7 @@ fn a_second_project_keeps_the_objects_and_the_quota_of_the_first() -> Result<()>
     );
 
     repo.edit("b/compose.yaml", "./other:/d'", "./other:/d', './data:/e'")?;
-    ensure!(run(&repo, "init --from b", 1)?.contains("K0120"));
+    ensure!(run(&repo, "init --from b", 1)?.contains(Code::DuplicateObject.id()));
     Ok(())
 }
 

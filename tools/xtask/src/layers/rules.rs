@@ -390,7 +390,7 @@ pub(crate) const CONFINED: &[Confined] = &[
         folders: &[
             "reconciler/core/src/manifest",
             "agent/src/driver/oci/cdi.rs",
-            "src/commands/manifests/import/helm.rs",
+            "src/commands/manifests/import",
             "src/output",
             "tools/bench/src/workloads",
         ],
