@@ -349,3 +349,18 @@ fn an_ingress_with_tls_never_becomes_plain_http() {
         );
     }
 }
+
+#[test]
+fn a_disruption_budget_caps_the_unavailable_tasks() {
+    let spec = "replicas: 10, strategy: {rollingUpdate: {maxUnavailable: 5}}";
+    for (rule, expected) in [
+        ("minAvailable: 75%", "maxUnavailable: 2"),
+        ("maxUnavailable: 7", "maxUnavailable: 5"),
+        ("minAvailable: 10", "disruption budget of 0"),
+    ] {
+        let fields = format!("spec: {{selector: {{matchLabels: {{app: web}}}}, {rule}}}");
+        let input = workload("Deployment", "web", [spec, "", ""])
+            + &object("PodDisruptionBudget", "web", &fields);
+        assert_shows(&from_stdin(input), &[expected], &["Unconverted"]);
+    }
+}

@@ -1,6 +1,7 @@
 //! Kubernetes.
 
 mod annotations;
+mod budgets;
 mod container;
 mod exposure;
 mod ingress;

@@ -130,6 +130,7 @@ impl Objects {
                 "Secret",
                 "PersistentVolumeClaim",
                 "NetworkPolicy",
+                "PodDisruptionBudget",
             ];
             let why = if converted.contains(&kind.as_str()) && !object.is_custom() {
                 "no imported workload uses it"

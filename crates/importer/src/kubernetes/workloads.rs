@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 
 use super::container::Pod;
 use super::objects::{Object, Objects, WORKLOADS, accept_metadata};
-use super::{placement, policy, probes, security, selector, services, storage, unsupported};
+use super::{
+    budgets, placement, policy, probes, security, selector, services, storage, unsupported,
+};
 use crate::text::{self, duration};
 use crate::tree::Node;
 use crate::workload::{Application, Dependency, Workload};
@@ -261,6 +263,7 @@ fn workload(
     }
     if kind == "Service" {
         workload.instances = instances(object, objects, app);
+        budgets::apply(object, objects, &mut workload, app);
     }
     pod.get("restartPolicy").is(if kind.ends_with("Job") {
         &["Never", "OnFailure"]
