@@ -25,7 +25,9 @@ pub(super) fn add(
     let has_checks = template.checks().any(|it| it.image || it.command.is_some());
     match (mode(config.run), BINARY) {
         (Some(_), []) => {
-            return Err("run.init, run.stdin and run.tty need an x86-64 or AArch64 node".to_owned());
+            return Err(
+                "run.init, run.stdin and run.tty need an x86-64 or AArch64 node".to_owned(),
+            );
         }
         (Some(mode), _) => drop(
             config
