@@ -143,7 +143,7 @@ impl Container {
             order.groups.enter()?;
         }
         enter(task, Handle::Mount).map_err(failed)?;
-        let process = self.process_file(order).map_err(failed)?;
+        let process = self.process_file(order, &stdio[0]).map_err(failed)?;
         let mut call = self.call("exec")?;
         call.command.arg("--process").arg(descriptor_path(&process));
         // The runtime reads it after this function returns, and the process is short-lived.
@@ -263,7 +263,7 @@ impl Container {
         Ok(config)
     }
 
-    fn process_file(&self, order: &ExecOrder) -> io::Result<File> {
+    fn process_file(&self, order: &ExecOrder, input: &OwnedFd) -> io::Result<File> {
         let mut config = self.config(&order.environment)?;
         let Some(Value::Object(process)) = config.get_mut("process") else {
             return Err(io::Error::other("the configuration has no process"));
@@ -271,6 +271,12 @@ impl Container {
         let arguments = std::iter::once(&order.program).chain(&order.arguments);
         process.insert("args".to_owned(), arguments.cloned().collect());
         process.insert("terminal".to_owned(), order.is_terminal.into());
+        if order.is_terminal {
+            // The runtime copies the size only after the start, when the command may have read it.
+            let size = rustix::termios::tcgetwinsize(input)?;
+            let size = serde_json::json!({"height": size.ws_row, "width": size.ws_col});
+            process.insert("consoleSize".to_owned(), size);
+        }
         sealed_file("process", &serde_json::to_vec(process)?, Mode::RUSR)
     }
 
