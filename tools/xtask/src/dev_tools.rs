@@ -15,8 +15,10 @@ const VERSIONS: &[(&str, &str)] = &[
     ("docker-compose", "5.5"),
     ("helm", "4.2"),
     ("mdbook", "0.5"),
+    ("restic", "0.18"),
     ("ruff", "0.16"),
     ("shellcheck", "0.11"),
+    ("weed", "4.18"),
 ];
 
 /// Installs a tool if it is missing, and returns a `PATH` on which it is found.
@@ -35,10 +37,10 @@ pub(crate) fn find(root: &Path, tool: &str) -> Result<OsString> {
             .find(|it| shell::has(it));
         let installer = installer
             .with_context(|| format!("{tool} is missing: install it, or install micromamba"))?;
-        let package = if tool == "helm" {
-            "kubernetes-helm"
-        } else {
-            tool
+        let package = match tool {
+            "helm" => "kubernetes-helm",
+            "weed" => "seaweedfs",
+            _ => tool,
         };
         let mut install = Command::new(installer);
         install.args([

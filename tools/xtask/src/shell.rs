@@ -8,8 +8,12 @@ pub(crate) use kelson_testkit::programs::cargo;
 
 /// Is there such a program that answers to `--version`?
 pub(crate) fn has(program: &str) -> bool {
+    let question = match program {
+        "restic" | "weed" => "version",
+        _ => "--version",
+    };
     Command::new(program)
-        .arg("--version")
+        .arg(question)
         .stdout(Stdio::null())
         .stderr(Stdio::null())
         .status()

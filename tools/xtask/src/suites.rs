@@ -74,7 +74,22 @@ pub(crate) const SUITES: &[Suite] = &[
         name: "drill",
         about: "fails tasks, nodes, zones and the control plane under an outside client",
         tests: &["slow_drill_"],
-        prepare: |root, runner| provide(&[LATEST], root, runner),
+        prepare: |root, runner| {
+            add_tools(&["weed"], root, runner)?;
+            provide(&[LATEST], root, runner)
+        },
+    },
+    Suite {
+        name: "data",
+        about: "backs up to S3, restores and moves volumes, and enforces their sizes",
+        tests: &["slow_data_"],
+        prepare: |root, runner| add_tools(&["weed"], root, runner),
+    },
+    Suite {
+        name: "catalog-seaweedfs",
+        about: "checks the authentication of the SeaweedFS package, and replaces its nodes",
+        tests: &["slow_catalog_seaweedfs"],
+        prepare: |_, _| Ok(()),
     },
     Suite {
         name: "network",
@@ -204,7 +219,7 @@ pub(crate) fn named(name: &str) -> Result<&'static Suite> {
 }
 
 /// Puts tools on the runner's `PATH`, and keeps what it has there.
-fn add_tools(tools: &[&str], root: &Path, runner: &mut Command) -> Result<()> {
+pub(crate) fn add_tools(tools: &[&str], root: &Path, runner: &mut Command) -> Result<()> {
     let mut folders = Vec::new();
     let own = runner
         .get_envs()

@@ -109,6 +109,10 @@ fn runner(root: &Path) -> Result<Command> {
             cargo.args(["test", "--tests"])
         }
     };
+    match suites::add_tools(&["restic"], root, &mut cargo) {
+        Err(error) if !kelson_testkit::is_ci() => eprintln!("{error:#}; the backup tests need it"),
+        result => result?,
+    }
     Ok(cargo)
 }
 
