@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use crate::clients::{conda, debian, maven, pip};
+use crate::clients::{debian, environment, maven, pip};
 use crate::{Client, Error};
 
 /// The size limit of a lockfile.
@@ -19,7 +19,7 @@ pub struct Lockfile(pub(crate) Packages);
 pub(crate) enum Packages {
     Maven(Vec<maven::Package>),
     Pip(Vec<pip::Package>),
-    Conda(Vec<conda::Package>),
+    Conda(Vec<environment::Entry>),
     Debian(Vec<debian::Package>),
 }
 
@@ -27,6 +27,11 @@ pub(crate) enum Packages {
 pub(crate) trait Line: fmt::Display + Sized {
     /// Its syntax, for error messages.
     const SYNTAX: &str;
+
+    /// The syntax that an invalid line was meant to have.
+    fn syntax_of(_line: &str) -> &'static str {
+        Self::SYNTAX
+    }
 
     fn parse(line: &str) -> Option<Self>;
 
@@ -84,7 +89,8 @@ fn entries<T: Line>(text: &str) -> Result<Vec<T>, Error> {
     for (line, content) in logical_lines(text) {
         let invalid = |problem| Error::Line { line, problem };
         // The line is not quoted: it may be a URL with a password.
-        let entry = T::parse(&content).ok_or_else(|| invalid(format!("expected {}", T::SYNTAX)))?;
+        let entry = T::parse(&content)
+            .ok_or_else(|| invalid(format!("expected {}", T::syntax_of(&content))))?;
         let (identity, canonical) = (entry.identity(), entry.to_string());
         match seen.get(&identity) {
             Some((_, other)) if *other == canonical => {}

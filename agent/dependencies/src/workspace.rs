@@ -72,6 +72,11 @@ impl<'a> Workspace<'a> {
         self.directory.join(name)
     }
 
+    /// Reports a step whose client prints nothing.
+    pub(crate) fn announce(&self, step: String) {
+        (self.control.progress)(step);
+    }
+
     /// Runs a client to its end, and returns its standard output.
     pub(crate) fn run(&self, command: &mut Command) -> Result<String, Error> {
         let (stdout, stderr) = (self.path("stdout"), self.path("stderr"));

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use super::{conda, debian, maven, pip};
+use super::{debian, environment, maven, pip};
 use crate::lockfile::Packages;
 use crate::workspace::{Control, Workspace};
 use crate::{Client, Error, Host, Lockfile};
@@ -21,7 +21,7 @@ pub(crate) fn install(
     match &lockfile.0 {
         Packages::Maven(all) => maven::install(all, host, workspace, target),
         Packages::Pip(all) => pip::install(all, host, workspace, target),
-        Packages::Conda(all) => conda::install(all, host, workspace, target),
+        Packages::Conda(all) => environment::install(all, host, workspace, target),
         Packages::Debian(all) => debian::install(all, host, workspace, target),
     }
 }
@@ -50,7 +50,7 @@ pub fn lock(client: Client, specs: &[String], progress: &dyn Fn(String)) -> Resu
     let lines = match client {
         Client::Maven => maven::resolve(specs, &host, &workspace),
         Client::Pip => pip::resolve(specs, &host, &workspace),
-        Client::Conda => conda::resolve(specs, &host, &workspace),
+        Client::Conda => environment::resolve(specs, &host, &workspace),
         Client::Debian => debian::resolve(specs, &host, &workspace),
     }?;
     let lockfile = Lockfile::parse(client, &lines.join("\n"))?;
@@ -64,7 +64,7 @@ pub fn lock(client: Client, specs: &[String], progress: &dyn Fn(String)) -> Resu
 fn quoted(word: &str) -> String {
     match word
         .chars()
-        .all(|c| c.is_ascii_alphanumeric() || "_.:=+-".contains(c))
+        .all(|c| c.is_ascii_alphanumeric() || "_.:=+-/@".contains(c))
     {
         true => word.to_owned(),
         false => format!("'{}'", word.replace('\'', r"'\''")),

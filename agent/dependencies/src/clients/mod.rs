@@ -3,6 +3,8 @@
 pub(crate) mod conda;
 pub(crate) mod debian;
 mod dispatch;
+pub(crate) mod environment;
+pub(crate) mod go;
 pub(crate) mod maven;
 pub(crate) mod pip;
 mod verification;

@@ -102,3 +102,23 @@ fn apt_unpacks_what_a_minimal_system_lacks() {
         },
     );
 }
+
+#[test]
+#[ignore = "slow: cargo xtask test --suite data"]
+fn slow_data_a_go_program_is_compiled_from_verified_modules() {
+    let specs = ["go:tomlv=github.com/BurntSushi/toml/cmd/tomlv@v1.5.0".to_owned()];
+    let text = lock(Client::Conda, &specs, &drop).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let cache = cache_in(directory.path(), Host::detect());
+    let install = |text: &str| {
+        let lockfile = Lockfile::parse(Client::Conda, text).unwrap();
+        get(&cache, &lockfile, directory.path())
+    };
+    let mut program = Command::new(install(&text).unwrap().join("bin/tomlv"));
+    assert!(output(program.args(["-types", "Cargo.toml"])).contains("package.name"));
+
+    let sum = text.split(' ').find(|it| it.starts_with("h1:")).unwrap();
+    let forged = text.replace(sum, &format!("h1:{}=", "A".repeat(43)));
+    let error = install(&forged).unwrap_err().to_string();
+    assert!(error.contains("checksum mismatch"), "{error}");
+}
