@@ -83,6 +83,7 @@ impl Agent {
         let (mut supervisor, notices) = Supervisor::new(
             Arc::clone(&prepared.launcher),
             prepared.description.address.clone(),
+            prepared.description.ports.last,
             prepared.identity.incarnation,
             link.subscribe(),
         );

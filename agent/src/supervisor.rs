@@ -16,6 +16,7 @@ mod eviction;
 mod groups;
 mod hooks;
 mod restarts;
+mod roles;
 mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -77,6 +78,8 @@ pub(crate) enum SupervisorEvent {
     SchedulerMessages(Vec<v1::Told>),
     /// The cgroups of a task that is prepared.
     Groups(TaskId, TaskCgroups),
+    /// A role check has a new result.
+    Role(TaskId),
     /// The results of a drift check.
     Drift(Vec<DriftObservation>),
     /// A task's remaining files were deleted.
@@ -123,6 +126,7 @@ pub(crate) struct Supervisor {
     deferred: BTreeMap<TaskId, BootTime>,
     volumes: VolumeTracker,
     messages: TaskMessages,
+    roles: roles::Roles,
     is_comparing: bool,
     /// Tasks whose program had exited at the last check, without a report from the shim.
     unreported: BTreeSet<TaskId>,
@@ -147,6 +151,7 @@ impl Supervisor {
     pub(crate) fn new(
         launcher: Arc<Launcher>,
         host: String,
+        role_port: u16,
         incarnation: u64,
         links: tokio::sync::watch::Receiver<Option<crate::proxy::Link>>,
     ) -> (Self, mpsc::Sender<SupervisorEvent>) {
@@ -169,6 +174,7 @@ impl Supervisor {
             deferred: BTreeMap::new(),
             volumes: VolumeTracker::default(),
             messages,
+            roles: roles::Roles::new(role_port),
             is_comparing: false,
             unreported: BTreeSet::new(),
             prober: Arc::new(prober),
@@ -340,8 +346,10 @@ impl Supervisor {
                 self.drift.resend_open();
                 self.request_volume_report();
                 self.messages.resend();
+                self.roles.resend();
                 self.session = Some(session);
             }
+            SupervisorEvent::Role(task) => self.handle_role_result(task),
             SupervisorEvent::SessionDown => self.session = None,
             SupervisorEvent::Orders(batch) => self.handle_orders(batch),
             SupervisorEvent::Acks(acks) => self.handle_acks(&acks),
@@ -368,6 +376,7 @@ impl Supervisor {
                 self.tasks.remove(&task);
                 self.unknown_tasks.remove(task);
                 self.messages.close(task);
+                self.roles.forget(task);
                 self.kills.remove(&task);
                 self.queue.forget(task);
             }

@@ -208,6 +208,50 @@ impl TaskMessages {
         }
     }
 
+    /// Sends each new value as a message of the task. Values are skipped while the kernel has not
+    /// acknowledged the previous one, so an outage leaves no backlog.
+    pub(crate) fn send_latest(
+        &mut self,
+        task: TaskId,
+        mut values: watch::Receiver<Value>,
+    ) -> impl Future<Output = ()> + use<> {
+        let notices = self.notices.clone();
+        let (channel, listening) = self.channel(task);
+        // The channel must stay open even if the task has no socket.
+        listening.spawn(std::future::pending());
+        let channel = Arc::clone(channel);
+        let mut backoff = kelson_backoff::Backoff::new(ACCEPT_RETRY_DELAY, Duration::from_secs(10));
+        async move {
+            let mut changes = channel.changed.subscribe();
+            while values.changed().await.is_ok() {
+                drop(
+                    changes
+                        .wait_for(|()| lock(&channel.mailbox).is_flushed())
+                        .await,
+                );
+                let (body, channel, notices) = (
+                    values.borrow_and_update().clone(),
+                    Arc::clone(&channel),
+                    notices.clone(),
+                );
+                // Both steps happen even if this future is dropped, or the task's exit would wait.
+                let sent = tokio::task::spawn_blocking(move || {
+                    let queued = channel.enqueue(None, &body);
+                    drop(notices.blocking_send(SupervisorEvent::MailboxChanged(task)));
+                    queued
+                });
+                match sent.await {
+                    Ok(Ok(Some(_))) => backoff.reset(),
+                    failure => {
+                        tracing::warn!(%task, ?failure, "cannot queue a message; will retry");
+                        values.mark_changed();
+                        tokio::time::sleep(backoff.next_delay()).await;
+                    }
+                }
+            }
+        }
+    }
+
     /// Records that a task has sent or consumed a message.
     pub(crate) fn mark_dirty(&mut self, task: TaskId) {
         self.unsent.insert(task);

@@ -2,7 +2,7 @@
 //!
 //! *Guarantees:* readers see a batch of changes whole, and a snapshot only once it is complete.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard, Weak};
 
@@ -16,6 +16,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::contents::Contents;
 use crate::ejections::{Ejection, Ejections};
 use crate::entry::Entry;
+use crate::roles::KnownClaims;
 use crate::subscriptions::Subscriptions;
 use crate::task_network::{TaskNetwork, TunnelState};
 use crate::watch::{Changed, Feed, Watch};
@@ -40,6 +41,7 @@ struct State {
     range: Option<(Ipv4Addr, u8)>,
     subscriptions: Subscriptions,
     ejections: Arc<Ejections>,
+    claims: BTreeMap<ScopedName, KnownClaims>,
     feeds: Vec<Weak<Feed>>,
 }
 
@@ -131,9 +133,25 @@ impl Catalog {
                 staged.contents.share(name, &state.contents);
             }
         }
+        for name in &changed.services {
+            state.contents.elect(name, state.claims.get(name));
+        }
         state.announce(&changed);
         drop(guard);
         self.0.applied.notify_waiters();
+    }
+
+    /// Replaces the claims about a service's tasks, and announces it if a subset moves.
+    pub fn set_claims(&self, service: &ScopedName, claims: KnownClaims) {
+        let (mut state, mut changed) = (self.write(), Changed::default());
+        if state.contents.elect(service, Some(&claims)) {
+            changed.services.insert(service.clone());
+        }
+        match claims.is_empty() {
+            true => state.claims.remove(service),
+            false => state.claims.insert(service.clone(), claims),
+        };
+        state.announce(&changed);
     }
 
     /// Ejects or restores ports, and announces the services of those that change.

@@ -5,13 +5,14 @@ use std::net::IpAddr;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use kelson_model::discovery::{Change, ScopedName};
+use kelson_model::discovery::{Change, ScopedName, Subset};
 use kelson_model::id::TaskId;
 use kelson_model::object::Namespace;
 use kelson_model::route::RouteSpec;
 
 use crate::entry::Entry;
 use crate::policy::PolicyRecords;
+use crate::roles::{KnownClaims, elect};
 use crate::task_network::TaskNetwork;
 use crate::watch::Changed;
 
@@ -156,6 +157,25 @@ impl Contents {
             Change::RemoveNode(agent) => self.network_mut(changed).set_node(agent, None),
             _ => {}
         }
+    }
+
+    /// Brings the elected subsets of a service up to date. Returns whether one has changed.
+    pub(crate) fn elect(&mut self, name: &ScopedName, claims: Option<&KnownClaims>) -> bool {
+        let (Some(entry), none) = (self.get_mut(name), KnownClaims::new()) else {
+            return false;
+        };
+        let updated = Vec::from_iter(entry.subsets.iter().filter_map(|subset| {
+            let slots = elect(entry, subset.election.as_ref()?, claims.unwrap_or(&none));
+            (slots != subset.slots).then(|| Subset {
+                slots,
+                ..subset.clone()
+            })
+        }));
+        let has_changed = !updated.is_empty();
+        for subset in updated {
+            Arc::make_mut(entry).put_subset(subset);
+        }
+        has_changed
     }
 
     /// After a rename, the endpoint already belongs to another service.

@@ -22,7 +22,9 @@ impl Entry {
     /// Returns the endpoints that get a subset's traffic.
     pub fn members<'a>(&'a self, subset: &'a Subset) -> impl Iterator<Item = &'a Endpoint> {
         let all = subset.slots.iter().flat_map(|slot| self.of_slot(slot));
-        all.filter(move |it| it.is_eligible() || subset.includes_unready)
+        // The kernel's view of readiness can be older than an election.
+        let is_elected = |it: &Endpoint| subset.election.is_some() && it.role_port.is_some();
+        all.filter(move |it| it.is_eligible() || subset.includes_unready || is_elected(it))
     }
 
     /// Returns the endpoints of a slot, ready or not.

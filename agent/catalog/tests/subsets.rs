@@ -29,6 +29,7 @@ fn members(slots: &[&str]) -> Vec<String> {
         }],
         is_ready: reachability == Reachability::Reachable,
         reachability,
+        role_port: None,
         probe_port: None,
     });
     let name = ScopedName {
@@ -46,6 +47,7 @@ fn members(slots: &[&str]) -> Vec<String> {
         subsets: Vec::new(),
     };
     let subset = Subset {
+        election: None,
         label: "some".to_owned(),
         virtual_ip: None,
         slots: slots.iter().map(|it| (*it).to_owned()).collect(),

@@ -130,6 +130,8 @@ pub struct LaunchPlan {
     pub health: Option<Probe>,
     /// The readiness check. Without one, readiness follows health.
     pub readiness: Option<Probe>,
+    /// The role check.
+    pub role: Option<Probe>,
 }
 
 impl LaunchPlan {
@@ -276,6 +278,15 @@ impl TaskOrder {
             pre_stop: self.hook("preStop", self.template.stop.pre_stop.as_ref(), environment)?,
             health: self.probe("health", self.template.health.as_ref(), environment)?,
             readiness: self.probe("readiness", self.template.readiness.as_ref(), environment)?,
+            role: self.probe(
+                "roleCheck",
+                self.template
+                    .role_check
+                    .as_deref()
+                    .map(Check::from)
+                    .as_ref(),
+                environment,
+            )?,
             main,
             init,
         })

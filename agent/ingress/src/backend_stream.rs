@@ -10,7 +10,6 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures_util::task::AtomicWaker;
-use kelson_agent_catalog::{Ejection, Ejections};
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
@@ -49,13 +48,9 @@ impl BackendStreams {
         }
     }
 
-    /// Ends the connections to those of these ports that are dead.
-    pub(crate) fn abort_dead(
-        &self,
-        ports: impl Iterator<Item = SocketAddr>,
-        ejections: &Ejections,
-    ) {
-        for port in ports.filter(|it| ejections.get(*it) == Some(Ejection::Dead)) {
+    /// Ends the connections to these ports.
+    pub(crate) fn abort(&self, ports: impl Iterator<Item = SocketAddr>) {
+        for port in ports {
             let open = self
                 .0
                 .lock()

@@ -23,6 +23,7 @@ const GOLDEN_STEP: u32 = 0x9E37_79B9;
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub(crate) struct UpstreamKey {
     pub(crate) port: PortRef,
+    pub(crate) subset: Option<String>,
     pub(crate) tls: Option<BackendTls>,
 }
 
@@ -114,6 +115,7 @@ impl Balancer {
     pub(crate) fn for_backends(
         namespace: &Namespace,
         backends: impl Iterator<Item = route::Backend>,
+        subset: Option<&String>,
         tls: Option<&BackendTls>,
         upstreams: &mut Upstreams<'_>,
     ) -> Self {
@@ -124,6 +126,7 @@ impl Balancer {
             };
             let key = UpstreamKey {
                 port: PortRef::Name(it.port),
+                subset: subset.cloned(),
                 tls: tls.cloned(),
             };
             (u64::from(it.weight), upstreams(service, key))

@@ -58,8 +58,13 @@ impl ForwardAuth {
                 url.target,
             ),
             None => {
-                let balancer =
-                    Balancer::for_backends(namespace, spec.backend().into_iter(), None, upstreams);
+                let balancer = Balancer::for_backends(
+                    namespace,
+                    spec.backend().into_iter(),
+                    None,
+                    None,
+                    upstreams,
+                );
                 let service = ScopedName {
                     namespace: namespace.clone(),
                     name: spec.service.clone().unwrap_or_default(),
@@ -178,6 +183,7 @@ impl Server {
         if let Some(service) = url.service(namespace) {
             let key = UpstreamKey {
                 port: PortRef::Number(url.port),
+                subset: None,
                 tls,
             };
             return Self::Cluster(Balancer::new(vec![(1, upstreams(service, key))]));

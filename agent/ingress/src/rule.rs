@@ -70,6 +70,7 @@ impl Route {
                 balancer: Balancer::for_backends(
                     &name.namespace,
                     rule.targets(),
+                    rule.subset.as_ref(),
                     rule.backend_tls.as_ref(),
                     upstreams,
                 ),
@@ -78,7 +79,13 @@ impl Route {
         let tcp = Vec::from_iter(spec.tcp.iter().map(|rule| {
             Arc::new(TcpRoute {
                 listen: rule.listen,
-                balancer: Balancer::for_backends(&name.namespace, rule.targets(), None, upstreams),
+                balancer: Balancer::for_backends(
+                    &name.namespace,
+                    rule.targets(),
+                    rule.subset.as_ref(),
+                    None,
+                    upstreams,
+                ),
                 guard: shared.clone(),
                 proxy_protocol: rule.proxy_protocol,
             })

@@ -82,7 +82,9 @@ impl Updater {
                 .endpoints
                 .iter()
                 .flat_map(|it| it.ports.iter().map(|port| it.target(port)));
-            self.shared.streams.abort_dead(ports, &ejections);
+            self.shared
+                .streams
+                .abort(ports.filter(|it| ejections.get(*it) == Some(Ejection::Dead)));
         }
     }
 
@@ -129,7 +131,21 @@ impl Updater {
     fn refresh(&self, service: &ScopedName) {
         for (key, upstream) in self.upstreams.get(service).into_iter().flatten() {
             let (entry, network) = (self.catalog.service(service), self.catalog.network());
-            let ready = entry.iter().flat_map(|it| it.ready());
+            let subset = entry
+                .iter()
+                .flat_map(|it| &it.subsets)
+                .find(|it| Some(&it.label) == key.subset.as_ref());
+            let all = entry
+                .iter()
+                .filter(|_| key.subset.is_none())
+                .flat_map(|it| it.ready());
+            let ready = all.chain(
+                entry
+                    .iter()
+                    .zip(subset)
+                    .flat_map(|(it, subset)| it.members(subset)),
+            );
+            let before = upstream.backends();
             upstream.replace(
                 &self.dialer,
                 ready.filter_map(|endpoint| {
@@ -153,6 +169,12 @@ impl Updater {
             );
             let ejections = self.catalog.ejections();
             let backends = upstream.backends();
+            if subset.is_some_and(|it| it.is_elected_primary()) {
+                let deposed = before
+                    .iter()
+                    .filter(|old| backends.iter().all(|it| it.task != old.task));
+                self.shared.streams.abort(deposed.map(|it| it.address));
+            }
             let ignored = is_overloaded(backends.iter().map(|it| ejections.get(it.address)))
                 .then_some(Ejection::Silent);
             for backend in backends.iter() {

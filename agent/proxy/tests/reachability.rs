@@ -47,6 +47,7 @@ fn service(service: &str, at: SocketAddr, reachability: Reachability) -> [Change
         ports: vec![port],
         is_ready: true,
         reachability,
+        role_port: None,
         probe_port: Some(31_999),
     };
     let route =

@@ -47,11 +47,7 @@ pub(super) async fn run(
                 Ok(count @ 1..) = reader.read(&mut chunk) => append(&mut output, &chunk, count),
             }
         };
-        match exit.code {
-            Some(0) => Ok(()),
-            Some(code) => Err(format!("'{program}' exited with status {code}")),
-            None => Err(KILLED.to_owned()),
-        }
+        check_exit(program, exit.code)
     };
     let Err(error) = with_timeout(timeout, attempt).await else {
         if purpose == ExecPurpose::Hook {
@@ -62,19 +58,30 @@ pub(super) async fn run(
     };
     let count = rustix::io::read(&reader, chunk.as_mut_slice()).unwrap_or(0);
     append(&mut output, &chunk, count);
-    if output.trim_ascii().is_empty() {
-        return Err(error);
-    }
-    Err(
-        match tokio::task::spawn_blocking(move || task.redact(&output)).await {
-            Ok(Ok(text)) => format!("{error}: {}", summary(&text)),
-            // Output that cannot be checked for secrets is withheld.
-            _ => error,
-        },
-    )
+    Err(explain(task, error, output).await)
 }
 
-fn streams() -> io::Result<(Receiver, [OwnedFd; 3])> {
+pub(super) fn check_exit(program: &str, code: Option<i32>) -> Result<(), String> {
+    match code {
+        Some(0) => Ok(()),
+        Some(code) => Err(format!("'{program}' exited with status {code}")),
+        None => Err(KILLED.to_owned()),
+    }
+}
+
+/// Adds the end of a command's output to its error.
+pub(super) async fn explain(task: TaskAccess, error: String, output: Vec<u8>) -> String {
+    if output.trim_ascii().is_empty() {
+        return error;
+    }
+    match tokio::task::spawn_blocking(move || task.redact(&output)).await {
+        Ok(Ok(text)) => format!("{error}: {}", summary(&text)),
+        // Output that cannot be checked for secrets is withheld.
+        _ => error,
+    }
+}
+
+pub(super) fn streams() -> io::Result<(Receiver, [OwnedFd; 3])> {
     let (reader, writer) = io::pipe()?;
     // So that any user can open /dev/stdout.
     fchmod(&writer, Mode::from_raw_mode(0o666))?;
@@ -86,7 +93,7 @@ fn streams() -> io::Result<(Receiver, [OwnedFd; 3])> {
     Ok((Receiver::from_owned_fd(reader.into())?, stdio))
 }
 
-fn append(output: &mut Vec<u8>, chunk: &[u8], count: usize) {
+pub(super) fn append(output: &mut Vec<u8>, chunk: &[u8], count: usize) {
     output.extend_from_slice(chunk.get(..count).unwrap_or_default());
     output.drain(..output.len().saturating_sub(KEPT_BYTES));
 }

@@ -1,4 +1,4 @@
-//! Health and readiness probes: HTTP, gRPC, TCP and command.
+//! Health and readiness probes: HTTP, gRPC, TCP and command; and role checks.
 
 mod command;
 mod dialer;
@@ -7,9 +7,13 @@ mod http;
 mod image;
 mod once;
 mod prober;
+mod role;
+mod role_server;
 mod status_line;
 
 pub(crate) use dialer::Dialer;
 pub(crate) use image::image_probe;
 pub use once::probe_once;
 pub(crate) use prober::Prober;
+pub(crate) use role::{RoleResult, check_role};
+pub(crate) use role_server::serve_claims;

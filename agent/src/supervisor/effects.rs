@@ -70,6 +70,7 @@ impl Supervisor {
                 }
             }
         }
+        self.sync_role(task);
         // Last, because a preparation that fails immediately reports a newer status.
         if must_prepare {
             self.admit(task);

@@ -44,13 +44,18 @@ impl fmt::Display for Frontend {
     }
 }
 
-/// Backends whose connections must end, each with the frontends that are exempt.
+/// Backends whose connections must end.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Lost(BTreeMap<SocketAddrV4, Vec<Frontend>>);
+pub(crate) struct Lost {
+    /// Each with the frontends that are exempt.
+    unreachable: BTreeMap<SocketAddrV4, Vec<Frontend>>,
+    /// Former primaries, each with the virtual IP that it has lost.
+    deposed: BTreeSet<(Ipv4Addr, SocketAddrV4)>,
+}
 
 impl Lost {
     pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.unreachable.is_empty() && self.deposed.is_empty()
     }
 
     pub(crate) fn ends(&self, frontend: Frontend, backend: SocketAddrV4) -> bool {
@@ -59,10 +64,13 @@ impl Lost {
             SocketAddrV4::new(*backend.ip(), ANY_PORT),
         );
         let is_exempt = |(frontend, backend): (Frontend, SocketAddrV4)| {
-            Some(self.0.get(&backend)?.contains(&frontend))
+            Some(self.unreachable.get(&backend)?.contains(&frontend))
         };
         let verdicts = [(frontend, backend), any].map(is_exempt);
         verdicts.contains(&Some(false)) && !verdicts.contains(&Some(true))
+            || [backend, any.1]
+                .iter()
+                .any(|it| self.deposed.contains(&(*frontend.address.ip(), *it)))
     }
 }
 
@@ -74,7 +82,7 @@ pub(crate) struct Delta {
     pub(crate) before: Vec<Ipv4Addr>,
     /// Those that they have now.
     pub(crate) after: Vec<Ipv4Addr>,
-    /// Whether a backend has just been found dead.
+    /// Whether a backend has just been found dead or deposed.
     pub(crate) has_died: bool,
 }
 
@@ -85,6 +93,8 @@ pub(crate) struct Frontends {
     pub(crate) range: Option<Ipv4Net>,
     addresses: BTreeMap<ScopedName, Vec<Ipv4Addr>>,
     backends: BTreeMap<Frontend, Vec<SocketAddrV4>>,
+    /// The backends of each virtual IP that names an elected primary, with their slot.
+    primaries: BTreeMap<Ipv4Addr, (Vec<String>, Paths)>,
     with_ipv6: BTreeSet<Ipv4Addr>,
     /// The backends that are dead (`true`), or that the kernel does not know to be reachable.
     doubtful: BTreeMap<ScopedName, BTreeMap<SocketAddrV4, bool>>,
@@ -120,12 +130,14 @@ impl Frontends {
     pub(crate) fn update(&mut self, catalog: &Catalog, names: BTreeSet<ScopedName>) -> Delta {
         let (mut delta, ejections) = (Delta::default(), catalog.ejections());
         let network = catalog.network();
+        let mut primaries = BTreeMap::new();
         // Removals come first, since an address can pass to another service.
         for name in &names {
             for address in self.addresses.remove(name).unwrap_or_default() {
                 delta.frontends.extend(self.at(address));
                 delta.before.push(address);
                 self.with_ipv6.remove(&address);
+                primaries.extend(self.primaries.remove_entry(&address));
             }
         }
         for frontend in &delta.frontends {
@@ -134,7 +146,7 @@ impl Frontends {
         for name in names {
             let doubted = self.doubtful.remove(&name).unwrap_or_default();
             self.lost
-                .0
+                .unreachable
                 .extend(doubted.keys().map(|it| (*it, Vec::new())));
             let Some(entry) = catalog.service(&name) else {
                 continue;
@@ -153,11 +165,23 @@ impl Frontends {
             ));
             for subset in &entry.subsets {
                 let address = self.add(subset.virtual_ip, entry.members(subset), &network, |it| {
-                    subset.includes_unready || is_ready(it)
+                    subset.includes_unready || subset.election.is_some() || is_ready(it)
                 });
                 let is_member = subset.includes_unready && subset.slots.len() == 1;
                 if let Some(address) = address.filter(|_| is_member) {
                     self.add_host_ports(address, &paths);
+                }
+                if let Some(address) = address.filter(|_| subset.is_elected_primary()) {
+                    if let Some((_, old)) =
+                        primaries.remove(&address).filter(|it| it.0 != subset.slots)
+                    {
+                        self.lost
+                            .deposed
+                            .extend(old.keys().map(|it| (address, *it)));
+                        delta.has_died = true;
+                    }
+                    let own = paths_of(&Vec::from_iter(entry.members(subset).cloned()), &ejections);
+                    self.primaries.insert(address, (subset.slots.clone(), own));
                 }
                 addresses.extend(address);
             }
@@ -181,7 +205,7 @@ impl Frontends {
             .filter_map(|it| paths.get(it))
             .filter(|it| !it.is_dead());
         for address in alive.flat_map(|it| it.addresses()) {
-            if let Some(exempt) = self.lost.0.get_mut(&address) {
+            if let Some(exempt) = self.lost.unreachable.get_mut(&address) {
                 exempt.push(frontend);
             }
         }
@@ -191,9 +215,9 @@ impl Frontends {
     fn track_reachability(&mut self, name: &ScopedName, paths: &Paths) {
         for (backend, path) in paths {
             if path.is_reachable && !path.is_dead() {
-                self.lost.0.remove(backend);
+                self.lost.unreachable.remove(backend);
             } else {
-                self.lost.0.insert(*backend, Vec::new());
+                self.lost.unreachable.insert(*backend, Vec::new());
                 self.doubtful
                     .entry(name.clone())
                     .or_default()

@@ -160,6 +160,7 @@ fn endpoint(service: Ipv4Addr, at: impl Into<SocketAddr>, is_ready: bool) -> Cha
         ports: vec![port(Protocol::Tcp), port(Protocol::Udp)],
         is_ready,
         reachability: Default::default(),
+        role_port: None,
         probe_port: None,
         task_address: None,
     };
@@ -280,6 +281,7 @@ fn traffic_reaches_exactly_the_ready_endpoints() {
             open.push(dial(WEB, 80).unwrap().1);
         }
         let member = Subset {
+            election: None,
             label: "first".to_owned(),
             virtual_ip: Some(OTHER),
             slots: vec!["8001".to_owned()],

@@ -23,8 +23,8 @@ pub use api::{
 };
 pub use gitops::{declared, drift, history, overrides, prune_guard, reason, source};
 pub use network::{
-    address_range, discovery, endpoints, host_claims, policy, policy_check, route, route_access,
-    route_filters, route_validation, task_network,
+    address_range, discovery, endpoints, host_claims, policy, policy_check, roles, route,
+    route_access, route_filters, route_validation, task_network,
 };
 pub use nodes::{agent, backup, cluster, doctor, member, node_health, pool, session};
 pub use scheduling::{guarantee_check, moves, namespace, placement, priority};

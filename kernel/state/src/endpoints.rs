@@ -230,7 +230,38 @@ pub fn subsets_of(record: &ServiceRecord) -> impl Iterator<Item = Subset> + '_ {
         virtual_ip: subset.address,
         slots: subset.slots.iter().map(u32::to_string).collect(),
         includes_unready: subset.includes_unready,
+        election: subset.election.clone(),
     })
+}
+
+/// The port for an agent's role checks. It has none while a task, which could lie, holds that port.
+pub fn role_port(agent: &Agent) -> Option<u16> {
+    Some(agent.description.ports.last).filter(|it| !agent.used_ports.contains_key(it))
+}
+
+impl State {
+    /// Whether a task has a role check.
+    pub fn has_role_check(&self, task: TaskRef<'_>) -> bool {
+        let template = self
+            .object_of(task.workload())
+            .and_then(|it| find_template(it, task));
+        template.is_some_and(|it| it.role_check.is_some())
+    }
+
+    /// Whether a task's slot is in the subset `ROLE` or `GROUP-ROLE` of its workload.
+    pub fn has_role(&self, task: TaskRef<'_>, role: &str) -> bool {
+        let record = self.services.get(&ScopedName::from_key(task.object()));
+        let record = record.filter(|it| it.workload == task.workload());
+        record
+            .into_iter()
+            .flat_map(|it| &it.subsets)
+            .any(|(label, subset)| {
+                label
+                    .strip_suffix(role)
+                    .is_some_and(|it| it.is_empty() || it.ends_with('-'))
+                    && subset.slots.contains(&slot_of(task))
+            })
+    }
 }
 
 /// An object as `kelson endpoints` shows it.
@@ -255,7 +286,14 @@ pub fn service_view(state: &State, object: &Object) -> ServiceView {
         host_name: is_owner.then(|| name.host_name()),
         virtual_ip: record.and_then(|it| it.address),
         endpoints: endpoints_of(state, object),
-        subsets: record.into_iter().flat_map(subsets_of).collect(),
+        subsets: record
+            .into_iter()
+            .flat_map(subsets_of)
+            .map(|it| Subset {
+                election: None,
+                ..it
+            })
+            .collect(),
         problems,
     }
 }

@@ -478,6 +478,7 @@ fn the_kernel_reads_all_that_the_published_template_has() {
         "volumes": [{"name": "data", "size": "1Gi", "path": "data"}],
         "priority": 5,
         "limits": {"memory": "none", "cpus": 2},
+        "roleCheck": {"command": "role"},
         "network": {"headless": true},
         "init": [{"name": "first", "run": {"command": "migrate"}}],
     });

@@ -47,6 +47,7 @@ pub(crate) fn endpoint(path: &str, task: u16, slot: u16, address: &str, is_ready
         ports: vec![port],
         is_ready,
         reachability: Default::default(),
+        role_port: None,
         probe_port: None,
     };
     Change::PutEndpoint(name(path), endpoint)
@@ -62,6 +63,7 @@ pub(crate) fn synced(is_complete: bool) -> Change {
 
 pub(crate) fn sample() -> Catalog {
     let primary = Subset {
+        election: None,
         label: "primary".to_owned(),
         virtual_ip: Some([10, 214, 0, 2].into()),
         slots: vec!["0".to_owned()],

@@ -233,6 +233,7 @@ pub(crate) fn endpoint(service: &str, address: SocketAddr, is_ready: bool) -> Ch
         ports: vec![port],
         is_ready,
         reachability: Default::default(),
+        role_port: None,
         probe_port: None,
     };
     Change::PutEndpoint(name(service), endpoint)

@@ -22,7 +22,8 @@ pub(super) fn add(
     template: &TaskTemplate,
     bundle: &Path,
 ) -> Result<(), String> {
-    let has_checks = template.checks().any(|it| it.image || it.command.is_some());
+    let has_checks = template.role_check.is_some()
+        || template.checks().any(|it| it.image || it.command.is_some());
     match (mode(config.run), BINARY) {
         (Some(_), []) => {
             return Err(

@@ -153,6 +153,9 @@ pub struct Endpoint {
     /// A port of its agent's range. The node answers a handshake there even if its tasks cannot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub probe_port: Option<u16>,
+    /// Where its agent streams the results of its role check.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub role_port: Option<u16>,
     /// Its address on the task network.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub task_address: Option<IpAddr>,
@@ -218,6 +221,19 @@ pub struct Subset {
     pub slots: Vec<String>,
     /// Whether endpoints get traffic before they are ready, as cluster members need to bootstrap.
     pub includes_unready: bool,
+    /// Set if a proxy derives the slots from role checks. Only proxies receive it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(skip)]
+    pub election: Option<Box<crate::roles::Election>>,
+}
+
+impl Subset {
+    /// Whether it names an elected primary, whose connections end when it loses that role.
+    pub fn is_elected_primary(&self) -> bool {
+        self.election
+            .as_ref()
+            .is_some_and(|it| !it.prefers_followers)
+    }
 }
 
 /// A change of an agent's catalog.

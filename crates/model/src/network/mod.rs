@@ -6,6 +6,7 @@ pub mod endpoints;
 pub mod host_claims;
 pub mod policy;
 pub mod policy_check;
+pub mod roles;
 pub mod route;
 pub mod route_access;
 pub mod route_filters;

@@ -94,6 +94,9 @@ pub struct Rule {
     /// Encrypts the connections to the tasks.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backend_tls: Option<BackendTls>,
+    /// Limits the backends to one of their subsets, such as `primary`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub subset: Option<String>,
 }
 
 /// How the path of a rule matches.
@@ -120,6 +123,9 @@ pub struct TcpRule {
     pub backends: Vec<Backend>,
     /// The header that tells the task the client's address.
     pub proxy_protocol: Option<ProxyProtocol>,
+    /// Limits the backends to one of their subsets, such as `primary`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub subset: Option<String>,
 }
 
 /// A version of the PROXY protocol.
@@ -301,6 +307,7 @@ impl RouteSpec {
                 ("responseHeaders", it.response_headers.is_some()),
                 ("access", it.access.is_some()),
                 ("sticky", it.sticky.is_some()),
+                ("subset", it.subset.is_some()),
                 ("backendTls", it.backend_tls.is_some()),
             ]
         });

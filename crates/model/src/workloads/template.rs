@@ -74,6 +74,9 @@ pub struct TaskTemplate {
         skip_serializing_if = "Limits::is_default"
     )]
     pub limits: Limits,
+    /// Reports the role that the application has elected the task to.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub role_check: Option<Box<crate::roles::RoleCheck>>,
 }
 
 /// The resources of a task whose manifest specifies none.
@@ -416,7 +419,9 @@ impl TaskTemplate {
             .flat_map(|it| &it.command)
             .flat_map(|it| &it.args);
         let hooks = self.run.post_start.iter().chain(&self.stop.pre_stop);
-        checks.chain(hooks.flat_map(|it| &it.args))
+        checks
+            .chain(hooks.flat_map(|it| &it.args))
+            .chain(self.role_check.iter().flat_map(|it| &it.args))
     }
 
     /// The files of all programs.

@@ -10,7 +10,7 @@ use kelson_model::object::ObjectKey;
 use kelson_model::route::ROUTE;
 use kelson_model::task::TaskState;
 use kelson_state::endpoints::{
-    Readiness, host_of, ip_of, ports_of, sidecars_of, slot_of, subsets_of,
+    Readiness, host_of, ip_of, ports_of, role_port, sidecars_of, slot_of, subsets_of,
 };
 use kelson_state::{RowKey, State, TaskRef};
 
@@ -380,7 +380,7 @@ fn has_agent_changed(old: &State, new: &State, id: AgentId) -> bool {
         state
             .agents
             .get(&id)
-            .map(|it| (it.state, &it.description, it.network_fault()))
+            .map(|it| (it.state, &it.description, it.network_fault(), role_port(it)))
     });
     old != new
 }
@@ -401,6 +401,7 @@ fn candidate(state: &State, hosts: &mut Hosts, id: TaskId) -> Option<Candidate> 
         ports: ports_of(state.object_of(task.workload())?, task),
         is_ready: false,
         task_address: state.task_address(id),
+        role_port: role_port(agent).filter(|_| state.has_role_check(task)),
         probe_port: Some(agent.description.ports.last),
         reachability: if agent.state == AgentState::Ready && !is_filtered {
             Reachability::Reachable

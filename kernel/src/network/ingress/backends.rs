@@ -112,3 +112,29 @@ pub(super) fn check_tls(spec: &RouteSpec) -> Option<Condition> {
         .find_map(|it| BackendConnector::new(it, "backend").err())?;
     Some(Condition(Health::Degraded, "BadCertificate", why))
 }
+
+/// Reports a `subset` that a healthy backend does not have.
+pub(super) fn check_subsets(state: &State, route: &Object, spec: &RouteSpec) -> Option<Condition> {
+    let rules = spec
+        .rules
+        .iter()
+        .flat_map(|rule| rule.targets().map(|it| (it, &rule.subset)));
+    let tcp = spec
+        .tcp
+        .iter()
+        .flat_map(|rule| rule.targets().map(|it| (it, &rule.subset)));
+    rules.chain(tcp).find_map(|(backend, label)| {
+        let label = label.as_ref()?;
+        let name = ScopedName::from_key(&route.key).sibling(&backend.service);
+        let (workload, record) = state.service(&name).zip(state.services.get(&name))?;
+        (workload.status.health == Health::Healthy && !record.subsets.contains_key(label)).then(
+            || {
+                let message = format!(
+                    "{} has no subset {label:?}; `kelson endpoints {}` lists them",
+                    workload.key, name.name
+                );
+                Condition(Health::Degraded, "NoBackend", message)
+            },
+        )
+    })
+}

@@ -87,6 +87,7 @@ fn pass(kernel: &LeaderTerm, state: &State, jobs: &mut Jobs) -> Vec<(ObjectKey, 
                 unready
                     .chain(ingresses.check_tls(&key.namespace, &spec))
                     .chain(backends::check_tls(&spec))
+                    .chain(backends::check_subsets(state, route, &spec))
                     .chain(certificate)
                     .chain(password_file)
                     .chain(ingresses.check_route(&spec))

@@ -5,6 +5,7 @@ use core::net::Ipv4Addr;
 use kelson_model::address_range::AddressRange;
 use kelson_model::discovery::ScopedName;
 use kelson_model::request::SetVirtualIpRange;
+use kelson_model::roles::Election;
 use kelson_model::task_network::{Block, Encryption, NetworkSettings};
 
 use super::error::CodecError;
@@ -23,7 +24,15 @@ form!(ServiceRecord {
 form!(SubsetRecord {
     slots,
     includes_unready,
-    address
+    address,
+    election since 4,
+});
+form!(Election {
+    prefers_followers,
+    candidates,
+    primary,
+    epoch,
+    followers
 });
 form!(AddressPool { range, next });
 form!(SetVirtualIpRange { range });

@@ -169,6 +169,15 @@ pub(super) fn remembered_ports(
     template: &TaskTemplate,
 ) -> RememberedPorts {
     let mut ports = RememberedPorts::default();
+    if state.cluster_version >= kelson_model::roles::ROLES_SINCE {
+        // The agent serves the results of role checks there.
+        ports.all.extend(
+            state
+                .agents
+                .get(&place.agent)
+                .map(|it| it.description.ports.last),
+        );
+    }
     if state.cluster_version < TASK_NETWORK_SINCE
         || template.ports.is_empty()
         || state.volumes.is_empty()

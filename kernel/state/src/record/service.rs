@@ -7,6 +7,7 @@ use imbl::OrdMap;
 use kelson_model::address_range::AddressRange;
 use kelson_model::id::WorkloadId;
 use kelson_model::object::is_valid_name;
+use kelson_model::roles::{Election, ROLES_SINCE};
 use serde::Deserialize;
 
 /// The name under which a scheduler stores the subsets of a workload.
@@ -48,6 +49,14 @@ pub struct SubsetRecord {
     /// Absent while the range is full.
     #[serde(skip)]
     pub address: Option<Ipv4Addr>,
+    /// Set if the selection follows role checks.
+    #[serde(default, deserialize_with = "not_null")]
+    pub election: Option<Box<Election>>,
+}
+
+/// Members of older releases reject the field even if it is null.
+fn not_null<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Option<Box<Election>>, D::Error> {
+    Deserialize::deserialize(from).map(Some)
 }
 
 impl SubsetRecord {
@@ -63,14 +72,20 @@ impl SubsetRecord {
     }
 
     /// Parses the value of such a key.
-    pub(crate) fn parse(value: &[u8]) -> Result<BTreeMap<String, Self>, String> {
+    pub(crate) fn parse(
+        value: &[u8],
+        cluster_version: u32,
+    ) -> Result<BTreeMap<String, Self>, String> {
         let too_large =
             || format!("{SUBSETS} is limited to {MAX_SUBSETS} subsets and {MAX_BYTES} bytes");
         if value.len() > MAX_BYTES {
             return Err(too_large());
         }
+        let is_supported = |all: &BTreeMap<String, Self>| {
+            cluster_version >= ROLES_SINCE || all.values().all(|it| it.election.is_none())
+        };
         // The parser's message may differ between releases, and every member stores this one.
-        let subsets: BTreeMap<String, Self> = serde_json::from_slice(value).map_err(|_| {
+        let subsets: BTreeMap<String, Self> = serde_json::from_slice(value).ok().filter(is_supported).ok_or_else(|| {
             format!(r#"{SUBSETS} must be JSON like {{"LABEL": {{"slots": [0], "includesUnready": false}}}}"#)
         })?;
         if subsets.len() > MAX_SUBSETS {

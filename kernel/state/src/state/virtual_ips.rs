@@ -200,7 +200,11 @@ impl State {
     /// A value can be invalid only if it was written below [`SERVICES_SINCE`].
     fn published_subsets(&self, object: &Object) -> Option<BTreeMap<String, SubsetRecord>> {
         let seat = self.seats.get(&self.seat_of(&object.key)?)?;
-        SubsetRecord::parse(seat.pairs.get(&SubsetRecord::key(object.workload?))?).ok()
+        SubsetRecord::parse(
+            seat.pairs.get(&SubsetRecord::key(object.workload?))?,
+            self.cluster_version,
+        )
+        .ok()
     }
 
     fn assign_addresses(&mut self, name: &ScopedName) {

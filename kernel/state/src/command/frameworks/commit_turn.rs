@@ -367,7 +367,8 @@ fn write_pair(
         && state.cluster_version >= SERVICES_SINCE
     {
         if let Some(value) = &write.value {
-            SubsetRecord::parse(value).map_err(|reason| RefusalCode::Beyond.because(reason))?;
+            SubsetRecord::parse(value, state.cluster_version)
+                .map_err(|reason| RefusalCode::Beyond.because(reason))?;
         }
         if let Ok(object) = state.own_object(seat, workload).cloned() {
             state.touch_service(&object.key);

@@ -20,11 +20,13 @@ pub(crate) fn route_schema() -> Value {
         },
     });
     let backends = json!({"description": "Several weighted services, in place of `service` and `port`.", "type": "array", "minItems": 1, "maxItems": 16, "items": backend});
+    let subset = name("Uses only this subset of each service, such as a Stateful's primary.");
     let listener = json!({
         "listen": number("The port on the ingress nodes.", 65_535),
         "service": service,
         "port": port,
         "backends": backends,
+        "subset": subset,
         "proxyProtocol": {"description": "Send the client's address in a PROXY protocol header.", "type": "string", "enum": ["v1", "v2"]},
     });
     let listener = object("A TCP port and its backends.", &["listen"], listener);
@@ -35,6 +37,7 @@ pub(crate) fn route_schema() -> Value {
             "service": service,
             "port": port,
             "backends": backends,
+            "subset": subset,
             "stripPrefix": flag("Remove `path` before forwarding."),
             "protocol": {"description": "The protocol to the tasks. auto uses HTTP/2 for gRPC, and otherwise HTTP/1.1.", "type": "string", "enum": ["auto", "http1", "http2"], "default": "auto"},
             "timeout": {"description": "The longest wait for response headers, or for the next part of an upload. The default does not apply to gRPC.", "type": "string", "format": "duration", "default": "1m"},

@@ -19,12 +19,13 @@ use crate::manifest::schema::kinds::Kinds;
 use crate::manifest::yaml::tree::Node;
 
 /// The argument lists of a template.
-const ARGUMENTS: [&str; 5] = [
+const ARGUMENTS: [&str; 6] = [
     "/run/args",
     "/health/command/args",
     "/readiness/command/args",
     "/run/postStart/args",
     "/stop/preStop/args",
+    "/roleCheck/args",
 ];
 
 /// The file references for an object's secrets. Each resolves to the nearest secrets directory that
