@@ -33,6 +33,7 @@ pub use security::{
 };
 pub use values::{id, quantity, resources, spec, text, time};
 pub use workloads::{
-    capability, certification, framework, image_pins, interpolation, lifecycle, limits, object,
-    restart, task, template, template_fields, template_reader, volume,
+    backup_schedule, backup_spec, backup_status, capability, certification, framework, image_pins,
+    interpolation, lifecycle, limits, object, restart, task, template, template_fields,
+    template_reader, volume,
 };

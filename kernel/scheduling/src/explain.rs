@@ -179,6 +179,7 @@ pub fn explain_from_snapshot(
         None if key.kind == NAMESPACE
             || is_for_reconciler(&key.kind)
             || state.is_route(key)
+            || state.is_backup_store(key)
             || state.is_shared_volume(key) =>
         {
             let status = object_status(state, object);

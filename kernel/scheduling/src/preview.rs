@@ -505,6 +505,7 @@ impl Fork {
                 }
                 None if object.is_removed || self.state.is_route(key) => return None,
                 None if self.state.is_shared_volume(key) => return None,
+                None if self.state.is_backup_store(key) => return None,
                 None if RESERVED_KINDS.contains(&key.kind.as_str()) => return None,
                 None => {
                     let kind = &key.kind;

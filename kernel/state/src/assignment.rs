@@ -104,7 +104,7 @@ fn run_order(state: &State, task: TaskRef<'_>, object: &Object) -> Option<RunOrd
     let host = may_have_devices.then(|| state.agents.get(&task.agent()));
     let devices = host.flatten().map(|host| devices_of(host, task.id()));
     Some(RunOrder {
-        template: Arc::clone(template),
+        template: template.without_backups(),
         resources: task.resources().reductions_from(&template.resources),
         volumes: volumes_of(state, task, template),
         devices: devices.unwrap_or_default(),

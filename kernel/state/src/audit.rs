@@ -74,6 +74,7 @@ impl Command {
             }
             Self::DeclareSource(declare) => declare.object.key.to_string(),
             Self::RemoveObject(remove) => remove.object.to_string(),
+            Self::CreateBackup(create) => create.object.to_string(),
             Self::RestartWorkload(restart) => restart.object.to_string(),
             Self::RecordTaskAccess(it) => format!("{} of {}: {:?}", it.task, it.object, it.target),
             Self::StopTask(stop) => stop.task.to_string(),
@@ -184,6 +185,8 @@ impl Command {
             | Self::RecordNotified(_)
             | Self::RecordRouteStatuses(_)
             | Self::RecordAcme(_)
+            | Self::RecordBackups(_)
+            | Self::DeclareAllLost(_)
             | Self::SetClusterVersion(_)
             | Self::SetClock(_)
             | Self::RecordMember(_)

@@ -24,7 +24,7 @@ use kelson_model::request::{Refusal, SetField};
 use kelson_model::time::{ClusterTime, WallTime};
 use serde::{Deserialize, Serialize};
 
-use self::edits::{needs_route_grant, touches};
+use self::edits::needs_cluster_admin;
 use crate::command::{ChangeUpgrade, Command, RecordAudit};
 use crate::record::{Grant, GrantKey};
 use crate::reply::refusal;
@@ -528,23 +528,7 @@ impl Command {
                     (Role::Operator, AccessScope::ClusterWide)
                 }
             },
-            // A reservation withholds capacity from the whole cluster.
-            Self::SetField(set)
-                if set.object.kind == NAMESPACE && touches(state, set, "/reservations") =>
-            {
-                (Role::Admin, AccessScope::ClusterWide)
-            }
-            // Hosts are shared by the whole cluster, and policies do not see manual edits.
-            Self::SetField(set)
-                if state.is_route(&set.object)
-                    && (touches(state, set, "/hosts") || needs_route_grant(state, set)) =>
-            {
-                (Role::Admin, AccessScope::ClusterWide)
-            }
-            // Removing the signers would bypass the signature requirement.
-            Self::SetField(set)
-                if set.object.kind == "Framework" && touches(state, set, "/certified") =>
-            {
+            Self::SetField(set) if needs_cluster_admin(state, set) => {
                 (Role::Admin, AccessScope::ClusterWide)
             }
             // A namespace's quota is set by the administrator of its parent.
@@ -569,6 +553,9 @@ impl Command {
                 Role::Operator,
                 AccessScope::In(skip.object.namespace.clone()),
             ),
+            Self::CreateBackup(it) => {
+                (Role::Operator, AccessScope::In(it.object.namespace.clone()))
+            }
             Self::RestartWorkload(it) => {
                 (Role::Operator, AccessScope::In(it.object.namespace.clone()))
             }
@@ -675,6 +662,8 @@ impl Command {
             | Self::RecordNotified(_)
             | Self::RecordRouteStatuses(_)
             | Self::RecordAcme(_)
+            | Self::RecordBackups(_)
+            | Self::DeclareAllLost(_)
             | Self::RecordMember(_)
             | Self::AcknowledgeCaRotation(_)
             | Self::RecordBlobs(_)

@@ -1,6 +1,7 @@
 //! Builds the API's JSON reports from the state.
 
 mod agent_pools;
+mod backups;
 mod conditions;
 mod node_conditions;
 mod promotion;
@@ -31,6 +32,7 @@ use kelson_model::task::{CheckState, TaskState};
 use kelson_model::time::WallTime;
 use kelson_model::view::Explanation;
 
+pub use self::backups::explain_backups;
 use self::conditions::{explain_failing_checks, explain_reservations, explain_undersized_volumes};
 use crate::command::built_in_conflict;
 use crate::lifecycle::{deletion_blocker, task_blocking_removal};
@@ -228,6 +230,8 @@ pub fn object_status(state: &State, object: &Object) -> ObjectStatus {
         declared_health(state, object)
     } else if state.serves_shared_volume(&object.key) {
         shared_volumes::volume_health(state, object)
+    } else if state.serves_backup_store(&object.key) {
+        backups::store_health(state, &object.key)
     } else if state.is_route(&object.key) {
         route_health(state, object)
     } else if object.is_removed {
@@ -314,14 +318,19 @@ pub fn object_status(state: &State, object: &Object) -> ObjectStatus {
             Some(object.status.rollout),
         )
     };
-    // It matters most when a rollout has failed, so no other reason hides it.
-    let (reason, message) = match explain_pending_revocation(state, object) {
-        Some(it) => {
-            let parts = Vec::from_iter(message.into_iter().chain([it.message]));
-            (reason.or(Some(it.reason)), Some(parts.join("; ")))
-        }
-        None => (reason, message),
-    };
+    // They matter most when a rollout has failed, so no other reason hides them.
+    let notes = [
+        explain_pending_revocation(state, object),
+        explain_backups(state, &object.key),
+    ];
+    let (reason, message) =
+        notes
+            .into_iter()
+            .flatten()
+            .fold((reason, message), |(reason, message), it| {
+                let parts = Vec::from_iter(message.into_iter().chain([it.message]));
+                (reason.or(Some(it.reason)), Some(parts.join("; ")))
+            });
     ObjectStatus {
         kind: object.key.kind.clone(),
         namespace: object.key.namespace.to_string(),
@@ -376,6 +385,7 @@ fn is_unhandled(state: &State, object: &Object) -> bool {
     kind != NAMESPACE
         && !is_for_reconciler(kind)
         && !state.serves_shared_volume(&object.key)
+        && !state.serves_backup_store(&object.key)
         && !state.is_route(&object.key)
         && (object.workload.is_none() || state.framework_for(kind, namespace).is_none())
 }

@@ -13,6 +13,7 @@ mod agent_loss;
 mod aliases;
 mod audit_log;
 mod backup_restore;
+mod backups;
 mod blob_references;
 mod blobs;
 mod ca_rotation;
@@ -72,6 +73,7 @@ use kelson_scheduler_api::SeatId;
 use kelson_scheduler_api::refusal::{OpRejection, RefusalCode};
 use serde::Deserialize;
 
+pub use self::backups::BackupTarget;
 use self::journal::Journal;
 use self::lookup_index::LookupIndex;
 use self::namespaces::NamespaceIndex;
@@ -88,9 +90,9 @@ use self::volumes::VolumeIndex;
 use crate::object::Object;
 use crate::record::upgrade::Upgrade;
 use crate::record::{
-    AcmeRecord, AddressPool, Agent, BlobRecord, BlockLease, Client, Framework, Grant, GrantKey,
-    Lockout, MemberRecord, NamespaceRecord, Probation, Provider, Seat, ServiceRecord, Staged,
-    TaskNetwork, TokenRecord, TrustedCas, UnknownTask, Volume,
+    AcmeRecord, AddressPool, Agent, BackupRecord, BlobRecord, BlockLease, Client, Framework, Grant,
+    GrantKey, Lockout, MemberRecord, NamespaceRecord, Probation, Provider, Seat, ServiceRecord,
+    Staged, TaskNetwork, TokenRecord, TrustedCas, UnknownTask, Volume,
 };
 use crate::tasks::{Shape, TaskRef, Tasks};
 
@@ -204,6 +206,9 @@ pub struct Records {
     /// ACME accounts by AgentPool, and certificates by Route.
     #[serde(skip)]
     pub acme: OrdMap<ObjectKey, Arc<AcmeRecord>>,
+    /// The status of backups, by the owner of the data or repository.
+    #[serde(skip)]
+    pub backups: OrdMap<ObjectKey, BackupRecord>,
     /// Persistent volumes.
     #[serde(skip)]
     pub volumes: OrdMap<VolumeId, Arc<Volume>>,

@@ -14,7 +14,7 @@ use kelson_model::spec::Spec;
 use kelson_model::task_security::TaskSecurity;
 use kelson_reconciler_core::manifest::{
     Checker, FileCache, FileOutcome, Kinds, Layout, LiveRoutes, LoadedCommit, ManifestFile,
-    OverlaySelector, Policies, UnreadableFile, check_clusters, check_declarations,
+    OverlaySelector, Policies, UnreadableFile, check_backups, check_clusters, check_declarations,
     check_frameworks, check_namespaces, check_permissions, check_priorities, check_release,
     check_routes, check_security, check_volumes, decode_lossy, diagnostic_at, resolve,
     sort_and_truncate,
@@ -326,6 +326,7 @@ impl Loader {
         self.validation.validate(&mut loaded, kinds);
         let warnings = self.policies.enforce(&mut loaded);
         check_volumes(&mut loaded, kinds);
+        check_backups(&mut loaded, kinds, &self.tenancy);
         check_routes(&mut loaded, kinds, &self.tenancy, &self.routes);
         let global_inputs = GlobalInputs {
             tenancy: self.tenancy.clone(),

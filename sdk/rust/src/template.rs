@@ -89,6 +89,7 @@ fn content(mut spec: Value) -> u64 {
     let volumes = spec.get_mut("volumes").and_then(Value::as_array_mut);
     for volume in volumes.into_iter().flatten() {
         forget(Some(volume), "size");
+        forget(Some(volume), "backup");
     }
     let mix = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
     spec.to_string().bytes().fold(0xcbf2_9ce4_8422_2325, mix)

@@ -349,6 +349,7 @@ async fn restore(arguments: &Restore) -> Result<BackupRestored> {
         before: begun.head,
         skipped: begun.skipped,
         missing: begun.missing,
+        join_token: None,
     })
 }
 

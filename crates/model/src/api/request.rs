@@ -94,6 +94,8 @@ pub enum Request {
     SkipWorkload(SkipWorkload),
     /// Replaces the tasks of a workload without changing its specification.
     RestartWorkload(RestartWorkload),
+    /// Starts a backup.
+    CreateBackup(crate::backup_status::CreateBackup),
     /// Sets or lifts a suspension, pin, promotion or approval.
     SetOverride(SetOverride),
     /// Records the health of a revision.

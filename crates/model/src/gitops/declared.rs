@@ -4,6 +4,7 @@
 //! The `--repo` source has a plain name, `dev`, and full permissions. A declared source is named
 //! after its object: `Source/shop`, `Environment/shop/prod`.
 
+mod backup_grants;
 mod route_grants;
 
 use serde::{Deserialize, Serialize};
@@ -313,6 +314,9 @@ pub struct Scope {
     /// The allowed prefixes of authentication URLs outside a Route's namespace; `*` for any.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub auth_urls: Vec<String>,
+    /// The allowed prefixes of the locations of its BackupStores; `*` for any.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub backup_urls: Vec<String>,
 }
 
 /// A source's permissions, with defaults resolved.
@@ -325,6 +329,7 @@ pub struct SourcePermissions {
     urls: Vec<String>,
     tcp_ports: Vec<u16>,
     auth_urls: Vec<String>,
+    backup_urls: Vec<String>,
 }
 
 const ORDINARY: &str = "*";
@@ -341,6 +346,7 @@ impl SourcePermissions {
                 urls: Vec::new(),
                 tcp_ports: Vec::new(),
                 auth_urls: Vec::new(),
+                backup_urls: Vec::new(),
             };
         };
         let is_top = key.namespace == Namespace::default_namespace();
@@ -359,6 +365,7 @@ impl SourcePermissions {
             urls: may.urls,
             tcp_ports: may.tcp_ports,
             auth_urls: may.auth_urls,
+            backup_urls: may.backup_urls,
         }
     }
 

@@ -116,6 +116,9 @@ pub struct BackupRestored {
     pub skipped: u64,
     /// The old cluster's files and components that are missing.
     pub missing: Vec<Digest>,
+    /// With `--all-lost`: the token with which new agents join.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub join_token: Option<String>,
 }
 
 /// A request for the keys that a backup can include, POST /v1/snapshot/keys.

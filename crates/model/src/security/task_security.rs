@@ -58,6 +58,13 @@ impl TaskSecurity {
         self.allow_root == Some(false)
     }
 
+    /// Whether paths of the node are off limits.
+    pub fn forbids_host_paths(&self) -> bool {
+        !self
+            .allow_host_paths
+            .unwrap_or(self.sandbox != SandboxLevel::Isolated)
+    }
+
     /// Checks a template against these rules, which are those of `namespace`.
     pub fn violations(&self, namespace: &str, template: &TaskTemplate) -> Vec<Violation> {
         const SANDBOX: &str = "requires a sandbox (security.sandbox)";
@@ -78,7 +85,7 @@ impl TaskSecurity {
         let is_process = template.run.image.is_none();
         let is_unconfined = is_process && !template.is_sandboxed_process();
         let needs_sandbox = self.sandbox == SandboxLevel::Isolated;
-        let forbids_paths = !self.allow_host_paths.unwrap_or(!needs_sandbox);
+        let forbids_paths = self.forbids_host_paths();
         let forbids_network = self.allow_host_network == Some(false);
         let is_restricted =
             needs_sandbox || forbids_paths || forbids_network || self.forbids_root();

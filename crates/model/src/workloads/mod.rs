@@ -1,5 +1,8 @@
 //! Objects, frameworks, task templates, tasks and volumes.
 
+pub mod backup_schedule;
+pub mod backup_spec;
+pub mod backup_status;
 pub mod capability;
 pub mod certification;
 pub mod framework;

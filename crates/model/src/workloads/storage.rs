@@ -1,7 +1,10 @@
 //! The volumes and mounts of a task template.
 
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize};
 
+use crate::backup_spec::BackupSpec;
 use crate::quantity::Bytes;
 use crate::template::TaskTemplate;
 
@@ -22,12 +25,17 @@ pub struct VolumeSpec {
     /// Whether it stores each VOLUME of the main image that has no mount.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub image_volumes: bool,
+    /// How it is backed up. Only the kernel reads this.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup: Option<Box<BackupSpec>>,
 }
 
 impl VolumeSpec {
-    pub(super) fn without_size(&self) -> Self {
+    /// Without the fields that change under a running task.
+    pub(super) fn as_started(&self) -> Self {
         Self {
             size: Bytes(0),
+            backup: None,
             ..self.clone()
         }
     }
@@ -87,6 +95,17 @@ pub fn parse_mode(text: &str) -> Option<u32> {
 }
 
 impl TaskTemplate {
+    /// The template that an agent receives. An older one would reject `backup`.
+    pub fn without_backups(self: &Arc<Self>) -> Arc<Self> {
+        let mut template = Arc::clone(self);
+        if self.volumes.iter().any(|it| it.backup.is_some()) {
+            for volume in &mut Arc::make_mut(&mut template).volumes {
+                volume.backup = None;
+            }
+        }
+        template
+    }
+
     /// The names of the Volumes that its programs mount, with repetitions.
     pub fn shared_volumes(&self) -> impl Iterator<Item = &str> {
         let mounts = self.runs().flat_map(|run| &run.mounts);

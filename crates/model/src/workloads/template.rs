@@ -527,7 +527,7 @@ impl TaskTemplate {
     /// Some fields are excluded and can change without replacing the task: the replacement delay
     /// (read when the agent is unreachable), placement preferences (read at placement), volume
     /// sizes (applied by the agent), priority (read at preemption), and aliases, `headless` and
-    /// policy (applied by proxies).
+    /// policy (applied by proxies), and backups (run by the leader).
     pub fn content_id(&self) -> u64 {
         let started = Self {
             unreachable: Unreachable {
@@ -538,7 +538,7 @@ impl TaskTemplate {
                 constraints: self.placement.constraints.clone(),
                 ..Rules::default()
             },
-            volumes: self.volumes.iter().map(VolumeSpec::without_size).collect(),
+            volumes: self.volumes.iter().map(VolumeSpec::as_started).collect(),
             priority: Priority::default(),
             network: NetworkSpec {
                 resolvable_hostname: self.network.resolvable_hostname,

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
+use crate::backup_spec;
 use crate::capability::Capability;
 use crate::framework::KindDescription;
 use crate::placement::Constraint;
@@ -101,7 +102,9 @@ impl<'a> TemplateReader<'a> {
                 )),
             };
             let used = self.used(spec, &place).into_iter();
-            let known = used.filter(|it| it.since <= self.version);
+            // Agents never see `backup`, and a constraint for it would replace the tasks.
+            let known = used
+                .filter(|it| it.since <= self.version && it.path != backup_spec::TEMPLATE_FIELD);
             let driver = template.as_ref().ok().and_then(Capability::for_driver);
             let resolver = template.as_ref().ok().and_then(Capability::for_resolver);
             let network = template.as_ref().ok().and_then(Capability::for_network);

@@ -1,10 +1,27 @@
 //! What a manual edit changes, which decides the role that it needs.
 
+use kelson_model::namespace::NAMESPACE;
 use kelson_model::request::SetField;
 use kelson_model::route::RouteSpec;
 
 use crate::command::set_at;
 use crate::state::State;
+
+/// Whether only an administrator of the whole cluster may make an edit.
+pub(super) fn needs_cluster_admin(state: &State, set: &SetField) -> bool {
+    match set.object.kind.as_str() {
+        // A reservation withholds capacity from the whole cluster.
+        NAMESPACE => touches(state, set, "/reservations"),
+        // Removing the signers would bypass the signature requirement.
+        "Framework" => touches(state, set, "/certified"),
+        // Hosts are shared by the whole cluster, and policies do not see manual edits.
+        _ if state.is_route(&set.object) => {
+            touches(state, set, "/hosts") || needs_route_grant(state, set)
+        }
+        // A store's location needs a grant.
+        _ => state.serves_backup_store(&set.object),
+    }
+}
 
 /// Whether a manual edit affects the part of the specification at the JSON pointer `part`.
 pub(super) fn touches(state: &State, set: &SetField, part: &str) -> bool {
@@ -18,7 +35,7 @@ pub(super) fn touches(state: &State, set: &SetField, part: &str) -> bool {
 
 /// Whether an edit gives a Route a TCP port or an authentication URL for which a tenant's source
 /// would need a grant.
-pub(super) fn needs_route_grant(state: &State, set: &SetField) -> bool {
+fn needs_route_grant(state: &State, set: &SetField) -> bool {
     let gains = || {
         let (object, namespace) = (state.objects.get(&set.object)?, &set.object.namespace);
         let mut edited = object.spec.value();

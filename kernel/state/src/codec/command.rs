@@ -135,6 +135,9 @@ commands! {
     107 RecordAcme "recordAcme" &[3, 4];
     109 ChangeUpgrade "changeUpgrade" SECOND;
     110 AdvanceUpgrade "advanceUpgrade" SECOND;
+    130 CreateBackup "createBackup" &[4];
+    131 RecordBackups "recordBackups" &[4];
+    132 DeclareAllLost "declareAllLost" &[4];
     150 SetVirtualIpRange "setVirtualIpRange" &[3];
     #[cfg(feature = "next")]
     1000 Note "note" &[5];

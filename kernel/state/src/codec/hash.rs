@@ -246,6 +246,7 @@ fn diff_records(before: &Records, after: &Records, visit: &mut Visitor<'_>) {
         unfinished_restore,
         unaccounted,
         acme,
+        backups,
         upgrade,
         volumes,
         services,
@@ -311,6 +312,7 @@ fn diff_records(before: &Records, after: &Records, visit: &mut Visitor<'_>) {
         diff_row(Table::Restore, &"restore", old, new, visit);
     }
     diff_map(Table::Unaccounted, &before.unaccounted, unaccounted, visit);
+    diff_map(Table::Backups, &before.backups, backups, visit);
     diff_map(Table::Acme, &before.acme, acme, visit);
     diff_map(
         Table::CaRotationProgress,

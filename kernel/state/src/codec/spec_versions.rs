@@ -3,6 +3,7 @@
 //! A specification is stored as JSON, so codec versions do not cover it. An older member would
 //! ignore such a field or fail to parse the template, and its state would diverge.
 
+use kelson_model::backup_spec::BACKUPS_SINCE;
 use kelson_model::capability::Capability;
 use kelson_model::cluster::CLUSTER;
 use kelson_model::code::Code;
@@ -72,7 +73,7 @@ fn check(state: &State, key: &ObjectKey, spec: &Value) -> Result<(), Refusal> {
         if (key.kind == CLUSTER || key.kind == NAMESPACE) && spec.get("network").is_some() {
             require(state, TASK_NETWORK_SINCE, &format!("'network' of {key}"))?;
         }
-        for field in ["/may/tcpPorts", "/may/authUrls"] {
+        for field in ["/may/tcpPorts", "/may/authUrls", "/may/backupUrls"] {
             if spec.pointer(field).is_some() {
                 require(state, EXTENDED_SINCE, &format!("'{field}' of {key}"))?;
             }
@@ -80,6 +81,9 @@ fn check(state: &State, key: &ObjectKey, spec: &Value) -> Result<(), Refusal> {
     }
     if state.is_shared_volume(key) && spec.get("size").is_some() {
         require(state, SHARED_VOLUMES_SINCE, &format!("'kind' of {key}"))?;
+    }
+    if state.is_backup_store(key) && spec.pointer("/password/secretRef").is_some() {
+        require(state, BACKUPS_SINCE, &format!("'kind' of {key}"))?;
     }
     if state.is_route(key)
         && let Ok(route) = RouteSpec::from_spec(&spec.clone().into())
@@ -94,6 +98,7 @@ fn check(state: &State, key: &ObjectKey, spec: &Value) -> Result<(), Refusal> {
     }
     for (kind, field, since) in [
         (NAMESPACE, "/security/grants", GRANTS_SINCE),
+        (CLUSTER, "/backup", BACKUPS_SINCE),
         (NAMESPACE, "/maxLimits", LIMITS_SINCE),
         ("Service", "/restart/policy", 4),
         ("Service", "/startOrder", 4),

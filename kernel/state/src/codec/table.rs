@@ -151,6 +151,8 @@ tables! {
     77 BlockLeases "address blocks" &[4];
     /// The addresses of live tasks.
     78 TaskAddresses "task addresses" &[4];
+    /// The status of backups.
+    79 Backups "backups" &[4];
     /// Calls to schedulers.
     80 Calls "calls of seats" &[2];
     /// Task messages not yet delivered to their scheduler.
@@ -287,6 +289,10 @@ impl Table {
                 since.put(to);
             }),
             Self::Volumes => each(state, state.volumes.values(), |row, to| row.put(to)),
+            Self::Backups => each(state, &state.backups, |(owner, row), to| {
+                owner.put(to);
+                row.put(to);
+            }),
             Self::Acme => each(state, &state.acme, |(owner, row), to| {
                 owner.put(to);
                 row.put(to);
@@ -487,6 +493,7 @@ impl Table {
                 let row: Volume = Form::take(from)?;
                 records.volumes.insert(row.id, row.into()).is_none()
             }
+            Self::Backups => take_into(&mut records.backups, from)?,
             Self::Acme => take_into(&mut records.acme, from)?,
             Self::Services => take_into(&mut records.services, from)?,
             Self::AddressPool => records.address_pool.replace(Form::take(from)?).is_none(),

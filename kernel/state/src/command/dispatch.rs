@@ -15,8 +15,8 @@ use crate::command::agents::{
     record_agent_drift, record_proxy, record_unknown_tasks, register_agent, set_loss_limit,
 };
 use crate::command::cluster::{
-    admit_member, advance_upgrade, bootstrap, change_upgrade, finish_restore, record_member,
-    remove_member, set_clock, set_cluster_version, set_virtual_ip_range,
+    admit_member, advance_upgrade, bootstrap, change_upgrade, declare_all_lost, finish_restore,
+    record_member, remove_member, set_clock, set_cluster_version, set_virtual_ip_range,
 };
 use crate::command::frameworks::{
     call_framework, commit_turn, end_probation, install_framework, isolate_workload, skip_workload,
@@ -27,7 +27,7 @@ use crate::command::sources::{
     accept, confirm, declare_source, record_drift, record_notified, record_revision_health,
     remove_object, report_source, request_fetch, set_field, set_namespace, set_override, stage,
 };
-use crate::command::storage::{delete_volume, forget_blobs, record_blobs, record_volumes};
+use crate::command::storage::{backups, delete_volume, forget_blobs, record_blobs, record_volumes};
 use crate::command::tasks::{
     enforce_quota, move_tasks, preempt, record_statuses, record_task_messages, restart_workload,
     stop_task,
@@ -241,6 +241,15 @@ pub enum Command {
     /// Stores or deletes an ACME account or certificate.
     #[serde(skip)]
     RecordAcme(record_acme::RecordAcme),
+    /// Asks for a backup.
+    #[serde(skip)]
+    CreateBackup(kelson_model::backup_status::CreateBackup),
+    /// Updates the status of an object's backups.
+    #[serde(skip)]
+    RecordBackups(backups::RecordBackups),
+    /// Forgets the nodes and volumes of a restored cluster.
+    #[serde(skip)]
+    DeclareAllLost(declare_all_lost::DeclareAllLost),
     /// Records a note, to test upgrades.
     #[cfg(feature = "next")]
     #[serde(skip)]
@@ -270,6 +279,7 @@ impl From<Request> for Command {
             Request::DeleteVolume(delete) => Self::DeleteVolume(delete),
             Request::CallFramework(call) => Self::CallFramework(call.into()),
             Request::RestartWorkload(restart) => Self::RestartWorkload(restart),
+            Request::CreateBackup(create) => Self::CreateBackup(create),
             Request::SkipWorkload(skip) => Self::SkipWorkload(skip),
             Request::SetOverride(set) => Self::SetOverride(set),
             Request::AskFetch(ask) => Self::AskFetch(ask),
@@ -366,6 +376,9 @@ impl Command {
             Self::AskFetch(command) => request_fetch::apply(state, context, command),
             Self::RecordFate(command) => Ok(record_revision_health::apply(state, context, command)),
             Self::RecordRouteStatuses(it) => Ok(record_route_statuses::apply(state, context, it)),
+            Self::CreateBackup(command) => backups::create(state, context, command),
+            Self::RecordBackups(command) => Ok(backups::record(state, context, command)),
+            Self::DeclareAllLost(command) => declare_all_lost::apply(state, context, command),
             Self::RecordAcme(command) => Ok(record_acme::apply(state, context, command)),
             Self::RecordNotified(command) => Ok(record_notified::apply(state, context, command)),
             Self::DeclareSource(command) => declare_source::apply(state, context, command),

@@ -34,6 +34,7 @@ pub use self::agents::register_agent::RegisterAgent;
 pub use self::cluster::admit_member::AdmitMember;
 pub use self::cluster::bootstrap::BootstrapCluster;
 pub use self::cluster::change_upgrade::ChangeUpgrade;
+pub use self::cluster::declare_all_lost::DeclareAllLost;
 #[cfg(feature = "next")]
 pub use self::cluster::note::Note;
 pub use self::cluster::record_member::RecordMember;
@@ -54,6 +55,7 @@ pub use self::routes::record_acme::RecordAcme;
 pub use self::routes::record_route_statuses::RecordRouteStatuses;
 pub use self::sources::record_notified::RecordNotified;
 pub(crate) use self::sources::set_field::set_at;
+pub use self::storage::backups::RecordBackups;
 pub use self::storage::forget_blobs::ForgetBlobs;
 pub use self::storage::record_blobs::RecordBlobs;
 pub use self::storage::record_volumes::RecordVolumes;

@@ -3,6 +3,7 @@
 mod access;
 mod acme;
 mod agent;
+mod backup;
 mod cluster;
 mod framework;
 mod node_health;
@@ -19,6 +20,7 @@ pub use self::access::{
 };
 pub use self::acme::{AcmeRecord, IssuedCertificate, OrderFailure};
 pub use self::agent::{Agent, Claim, Cordon, Drain, HeldDevice};
+pub use self::backup::{BackupRecord, RepositoryStatus, SeriesName};
 pub use self::cluster::{Client, MemberRecord, NamespaceRecord, Staged};
 pub use self::framework::{
     CALL_TIMEOUT, Call, Framework, Isolation, Seat, TaskMailbox, TaskMessageUpdate, WorkloadFailure,

@@ -8,6 +8,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use kelson_model::backup_spec::{self, BACKUP_STORE, BACKUPS_SINCE};
+use kelson_model::cluster::CLUSTER;
 use kelson_model::code::Code;
 use kelson_model::declared::SOURCE;
 use kelson_model::id::Digest;
@@ -42,6 +44,9 @@ impl State {
         }
         if key.kind == SOURCE {
             return source_secrets(spec).filter_map(|it| pinned(&it)).collect();
+        }
+        if self.has_backup_secrets(key) {
+            return backup_secrets(key, spec).map(|it| it.1).collect();
         }
         if self.serves_route(key) {
             return route_secrets(spec).iter().filter_map(pinned).collect();
@@ -87,6 +92,7 @@ impl State {
         }
         used.extend(self.secrets_of_sources());
         used.extend(self.secrets_of_routes());
+        used.extend(self.secrets_of_backups());
         used
     }
 
@@ -96,6 +102,20 @@ impl State {
                 Some(use_of(key, it.get(SECRET_REF)?.as_str()?, &pinned(&it)?))
             })
         })
+    }
+
+    fn has_backup_secrets(&self, key: &ObjectKey) -> bool {
+        self.cluster_version >= BACKUPS_SINCE && (key.kind == CLUSTER || self.is_backup_store(key))
+    }
+
+    fn secrets_of_backups(&self) -> impl Iterator<Item = (SecretName, Digest)> {
+        let all = self
+            .objects_of_kind(BACKUP_STORE)
+            .chain(self.objects_of_kind(CLUSTER));
+        all.filter(|it| self.has_backup_secrets(it.0))
+            .flat_map(|(key, object)| {
+                backup_secrets(key, &object.spec).chain(backup_secrets(key, object.accepted_spec()))
+            })
     }
 
     fn secrets_of_routes(&self) -> impl Iterator<Item = (SecretName, Digest)> {
@@ -125,6 +145,7 @@ impl State {
         let mut referenced: BTreeSet<Digest> = digests.flatten().cloned().collect();
         referenced.extend(self.secrets_of_sources().map(|(_, digest)| digest));
         referenced.extend(self.secrets_of_routes().map(|(_, digest)| digest));
+        referenced.extend(self.secrets_of_backups().map(|(_, digest)| digest));
         let frameworks = self.objects_of_kind("Framework");
         let generations = frameworks.flat_map(|(_, object)| &object.history);
         referenced.extend(generations.flat_map(|generation| framework_blobs(&generation.spec)));
@@ -190,6 +211,20 @@ fn route_secrets(spec: &Spec) -> Vec<Value> {
         .secret_pointers()
         .filter_map(|it| spec.pointer(&it))
         .collect()
+}
+
+/// The secrets of a BackupStore or Cluster.
+fn backup_secrets(key: &ObjectKey, spec: &Spec) -> impl Iterator<Item = (SecretName, Digest)> {
+    backup_spec::secret_pointers(&key.kind)
+        .iter()
+        .filter_map(move |place| {
+            let holder = spec.pointer(place)?;
+            Some(use_of(
+                key,
+                holder.get(SECRET_REF)?.as_str()?,
+                &pinned(&holder)?,
+            ))
+        })
 }
 
 fn use_of(key: &ObjectKey, name: &str, digest: &Digest) -> (SecretName, Digest) {

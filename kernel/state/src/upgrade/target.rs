@@ -30,11 +30,12 @@ pub(super) fn is_older(one: &str, other: &str) -> bool {
 }
 
 pub(super) fn selects_binaries(cluster: &Object) -> bool {
-    cluster.spec.pointer("/kernel").is_some() || cluster.spec.pointer("/network").is_none()
+    let has = |field| cluster.spec.pointer(field).is_some();
+    has("/kernel") || !has("/network") && !has("/backup")
 }
 
 impl State {
-    /// The Cluster objects that select binaries. Others only have `network`.
+    /// The Cluster objects that select binaries. Others only have `network` or `backup`.
     pub(crate) fn versioned_clusters(&self) -> impl Iterator<Item = &Object> {
         let all = self.objects_of_kind(CLUSTER).map(|(_, it)| it.as_ref());
         all.filter(|it| selects_binaries(it))

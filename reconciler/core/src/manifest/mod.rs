@@ -17,6 +17,7 @@ mod scale;
 mod schema;
 mod yaml;
 
+pub use builtin::backup::check_backups;
 pub use builtin::cluster::check_clusters;
 pub use builtin::framework::{FRAMEWORK, check_frameworks, framework_schema};
 pub use builtin::git::{FieldViolation, Selector, check_git, is_credential_name};

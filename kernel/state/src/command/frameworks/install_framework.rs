@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use kelson_model::backup_spec::{BACKUP_STORE, BACKUPS_SINCE};
 use kelson_model::code::Code;
 use kelson_model::framework::{
     Ceiling, Description, FrameworkClaim, FrameworkFailureCause, KindDescription, Limits,
@@ -152,6 +153,12 @@ pub fn activation_error(
                 .objects_of_kind(VOLUME)
                 .any(|(key, _)| state.shared_volume_request(key).is_some());
             displaces_built_in(state, command, VOLUME, SHARED_VOLUMES_SINCE, is_used)
+        })
+        .or_else(|| {
+            let mut stores = state.objects_of_kind(BACKUP_STORE);
+            let is_used =
+                stores.any(|(key, _)| state.backup_store(&key.namespace, &key.name).is_ok());
+            displaces_built_in(state, command, BACKUP_STORE, BACKUPS_SINCE, is_used)
         });
     if let Some(reason) = taken {
         return Some(not_allowed(reason));
@@ -176,8 +183,8 @@ pub fn activation_error(
     held.map(|reason| (FrameworkFailureCause::Held, reason))
 }
 
-/// A framework's kind Route or Volume replaces the built-in one in all namespaces. So that must be
-/// unused, and a tenant cannot make this choice for the others.
+/// A framework's kind Route, Volume or BackupStore replaces the built-in one in all namespaces. So
+/// that must be unused, and a tenant cannot make this choice for the others.
 fn displaces_built_in(
     state: &State,
     command: &InstallFramework,

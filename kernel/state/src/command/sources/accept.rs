@@ -165,6 +165,7 @@ pub(crate) fn apply(
         check_source_count(state)?;
     }
     state.check_routes(staged.objects.iter().map(|it| &it.key), &tenancy)?;
+    state.check_backup_stores(staged.objects.iter().map(|it| &it.key), &tenancy)?;
     state.check_aliases(staged.objects.iter().map(|it| &it.key))?;
     delete_unused_frameworks(state);
     for key in removals() {

@@ -1,5 +1,6 @@
-//! Commands for blobs and volumes.
+//! Commands for blobs, volumes and backups.
 
+pub(super) mod backups;
 pub(super) mod delete_volume;
 pub(super) mod forget_blobs;
 pub(super) mod record_blobs;

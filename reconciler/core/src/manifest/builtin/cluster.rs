@@ -6,6 +6,7 @@ use kelson_model::code::Code;
 use kelson_model::task_network::NetworkSettings;
 use serde_json::{Value, json};
 
+use super::backup::cluster_backup_schema;
 use crate::manifest::loading::commit::{LoadedCommit, diagnostic_at};
 
 /// The JSON Schema of a Cluster.
@@ -27,12 +28,13 @@ pub(crate) fn cluster_schema() -> Value {
     let duration = |description: &str, default: &str| json!({"description": description, "type": "string", "format": "duration", "default": default});
     json!({
         "title": "Cluster",
-        "description": "The Kelson binaries that members and agents run, and the task network. Only one Cluster can set each.",
+        "description": "The Kelson binaries that members and agents run, the task network, and the control plane's backups. Only one Cluster can set the binaries or the network.",
         "type": "object", "additionalProperties": false,
         "properties": {
             "kernel": binary("The members' binary, uploaded with `kelson cluster upload`."),
             "agents": binary("The agents' binary, no newer than the members'. Default: the same."),
             "network": network_schema(),
+            "backup": cluster_backup_schema(),
             "agentsAtOnce": {
                 "description": "Number of agents to upgrade at a time, after the first.",
                 "type": "integer", "minimum": 1, "maximum": ClusterSpec::MAX_AGENTS_AT_ONCE, "default": 1,
@@ -89,12 +91,16 @@ pub fn check_clusters(loaded: &mut LoadedCommit) {
                 why,
                 "see `kelson explain Cluster`",
             ),
-            Ok(network) if !has("/kernel") && (network.is_none() || has("/agents")) => (
-                "/spec",
-                Code::MissingField,
-                "spec.kernel is missing".to_owned(),
-                "add it, or set only spec.network",
-            ),
+            Ok(network)
+                if !has("/kernel") && (network.is_none() && !has("/backup") || has("/agents")) =>
+            {
+                (
+                    "/spec",
+                    Code::MissingField,
+                    "spec.kernel is missing".to_owned(),
+                    "add it, or set only spec.network or spec.backup",
+                )
+            }
             Ok(_) => return None,
         };
         Some(diagnostic_at(object, at, code, why, hint.to_owned()))

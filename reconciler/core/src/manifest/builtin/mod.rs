@@ -1,6 +1,7 @@
 //! Schemas and checks of the kinds and fields that no framework defines.
 
 pub(crate) mod agent_pool;
+pub(crate) mod backup;
 pub(crate) mod cluster;
 pub(crate) mod framework;
 pub(crate) mod git;

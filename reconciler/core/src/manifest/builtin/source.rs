@@ -133,6 +133,11 @@ fn schema(title: &str, description: &str, required: &str, mut own: Value) -> Val
                     "type": "array", "minItems": 1, "maxItems": 256,
                     "items": {"type": "integer", "minimum": 0, "maximum": 65_535},
                 },
+                "backupUrls": {
+                    "description": "Allowed prefixes of its BackupStores, as ENDPOINT/BUCKET/PREFIX or file:///PATH; `*` allows all. Default: none, unless it has every namespace.",
+                    "type": "array", "minItems": 1, "maxItems": 64,
+                    "items": {"type": "string", "minLength": 1, "maxLength": 1024},
+                },
                 "authUrls": {
                     "description": "Allowed prefixes of `forwardAuth.url` outside a Route's namespace; `*` allows all. Default: none.",
                     "type": "array", "minItems": 1, "maxItems": 64,

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use kelson_model::backup_spec::StoreSpec;
 use kelson_model::code::Code;
 use kelson_model::grants::missing_grants;
 use kelson_model::namespace::{NamespaceSpec, declared_namespace};
@@ -75,6 +76,21 @@ pub fn check_security(
             .ancestors()
             .filter_map(|path| Some((path, all.get(path)?)))
             .collect();
+        if kinds.is_backup_store(&key.kind)
+            && StoreSpec::from_spec(&object.desired.spec).is_some_and(|it| it.is_directory())
+            && let Some((path, _)) = rules.iter().find(|it| it.1.forbids_host_paths())
+        {
+            let message = format!(
+                "namespace \"{path}\" forbids access to host paths (security.allowHostPaths)"
+            );
+            faults.push(diagnostic_at(
+                object,
+                "/spec/url",
+                Code::SecurityViolation,
+                message,
+                "use an s3:// URL".to_owned(),
+            ));
+        }
         // Most workloads need no grant, and are not parsed here.
         let fields = ["\"capabilities\"", "\"sysctls\"", "\"devices\""];
         let checks_grants = (of_others.is_some() || rules.iter().any(|it| !it.0.contains('/')))

@@ -8,6 +8,7 @@ use kelson_model::source::Fault;
 use kelson_model::volume::VOLUME;
 use serde_json::{Value, json};
 
+use super::backup::{missing_stores, volume_backup_schema};
 use crate::manifest::loading::commit::{LoadedCommit, diagnostic_at};
 use crate::manifest::schema::kinds::Kinds;
 use crate::observed::Observed;
@@ -18,6 +19,7 @@ pub(crate) fn volume_schema() -> Value {
         "description": "A persistent directory on one node. Workloads of its namespace mount it with `sharedVolume`, and then run on that node.",
         "type": "object", "additionalProperties": false, "required": ["size"],
         "properties": {
+            "backup": volume_backup_schema(),
             "size": {"description": "Reserved disk space, with a binary unit: 10Gi. It can grow but not shrink.", "type": "string", "format": "bytes"},
         },
     })
@@ -55,7 +57,7 @@ pub fn check_volumes(loaded: &mut LoadedCommit, kinds: &Kinds) {
 }
 
 /// Warns of mounts whose Volume is missing once the commit is applied to `observed` and `removed`
-/// is pruned. It is no error, because another source may declare it.
+/// is pruned, and of missing BackupStores. It is no error, because another source may declare it.
 pub fn missing_volumes(
     loaded: &LoadedCommit,
     kinds: &Kinds,
@@ -67,7 +69,7 @@ pub fn missing_volumes(
             || loaded.in_invalid_files.contains_key(key)
             || observed.contains_key(key) && !removed.contains(key)
     };
-    let mut warnings = Vec::new();
+    let mut warnings = missing_stores(loaded, kinds, observed, removed);
     for object in loaded
         .objects
         .iter()

@@ -290,6 +290,7 @@ impl FileContext<'_> {
             if known.framework.is_none()
                 && !self.kinds.is_route(&kind)
                 && !self.kinds.is_volume(&kind)
+                && !self.kinds.is_backup_store(&kind)
             {
                 // No framework of this commit can redefine the other built-in kinds.
                 collected.errors.extend(checked.span_errors);

@@ -1,5 +1,6 @@
 //! Resolves an object's secret references to files, and rejects secrets where they are not allowed.
 
+use kelson_model::backup_spec;
 use kelson_model::code::Code;
 use kelson_model::declared::SOURCE;
 use kelson_model::interpolation::names;
@@ -43,6 +44,13 @@ pub(crate) fn file_refs<'a>(
         .filter(|_| key.kind == SOURCE);
     let mut holders: Vec<String> = of_source.map(str::to_owned).collect();
     holders.extend((key.kind == FRAMEWORK).then(|| "/component/pullSecret".to_owned()));
+    if kinds.framework_of(&key.kind).is_none() {
+        holders.extend(
+            backup_spec::secret_pointers(&key.kind)
+                .iter()
+                .map(|it| (*it).to_owned()),
+        );
+    }
     if kinds.is_route(&key.kind) {
         holders.extend(
             RouteSpec::from_spec(&spec.clone().into())

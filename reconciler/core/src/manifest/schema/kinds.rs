@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use kelson_model::backup_spec::BACKUP_STORE;
 use kelson_model::cluster::CLUSTER;
 use kelson_model::declared::{ENVIRONMENT, POLICY, SOURCE};
 use kelson_model::framework::{Description, KindDescription};
@@ -17,6 +18,7 @@ use serde_json::Value;
 
 use super::validate::{ChangeValidation, Schema, SpecViolation};
 use crate::manifest::builtin::agent_pool::pool_schema;
+use crate::manifest::builtin::backup::store_schema;
 use crate::manifest::builtin::cluster::cluster_schema;
 use crate::manifest::builtin::framework::{FRAMEWORK, framework_schema};
 use crate::manifest::builtin::namespace::namespace_schema;
@@ -159,6 +161,7 @@ impl Kinds {
             (CLUSTER, cluster_schema()),
             (ROUTE, route_schema()),
             (VOLUME, volume_schema()),
+            (BACKUP_STORE, store_schema()),
         ];
         for (name, schema) in own {
             if let Ok(schema) = Schema::built_in(schema) {
@@ -249,6 +252,11 @@ impl Kinds {
     /// Whether a kind is the built-in Volume.
     pub(crate) fn is_volume(&self, kind: &str) -> bool {
         kind == VOLUME && self.framework_of(kind).is_none()
+    }
+
+    /// Whether a kind is the built-in BackupStore.
+    pub(crate) fn is_backup_store(&self, kind: &str) -> bool {
+        kind == BACKUP_STORE && self.framework_of(kind).is_none()
     }
 
     /// Whether a kind is the built-in Route.
@@ -404,10 +412,10 @@ fn compile(
             kind: kind.chars().take(63).collect(),
         });
     }
-    // Released frameworks may define a kind Route or Volume, which replaces the built-in one.
+    // Released frameworks may define one of these kinds, which replaces the built-in one.
     if let Some(owner) = known
         .get(kind)
-        .filter(|it| ![ROUTE, VOLUME].contains(&kind) || it.framework.is_some())
+        .filter(|it| ![ROUTE, VOLUME, BACKUP_STORE].contains(&kind) || it.framework.is_some())
     {
         return Err(KindsError::Taken {
             framework: framework.to_owned(),

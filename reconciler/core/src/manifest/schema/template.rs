@@ -1,6 +1,8 @@
 //! Inlines the task template schema into the schemas of kinds. Kinds reference it instead of
 //! copying it, so they gain new template fields without a new component.
 
+use std::sync::LazyLock;
+
 use kelson_model::template_fields;
 use serde_json::{Map, Value};
 
@@ -46,6 +48,18 @@ pub(crate) fn policy_lists() -> Value {
         "additionalProperties": false,
         "properties": {"allowFrom": list("allowFrom"), "allowTo": list("allowTo")},
     })
+}
+
+/// The schemas of the fields of a volume's `backup`, which Volumes and Clusters share.
+pub(crate) fn backup_fields() -> Map<String, Value> {
+    static FIELDS: LazyLock<Option<Map<String, Value>>> = LazyLock::new(|| {
+        let template: Value = serde_json::from_str(SCHEMA).ok()?;
+        template
+            .pointer("/properties/volumes/items/properties/backup/properties")?
+            .as_object()
+            .cloned()
+    });
+    FIELDS.clone().unwrap_or_default()
 }
 
 fn inline_within(schema: &mut Value, template: &str, count: &mut usize) -> Result<(), String> {

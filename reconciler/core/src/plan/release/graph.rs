@@ -175,9 +175,11 @@ impl<'a> ReleaseGraph<'a> {
             );
         }
         graph.apply_plan(steps, report);
-        // A Volume is in no wave, because even the first hook may mount it.
+        // A Volume and its store are in no wave, because even the first hook may mount it.
         for node in &mut graph.all {
-            if context.kinds.is_some_and(|it| it.is_volume(&node.key.kind)) {
+            if context.kinds.is_some_and(|it| {
+                it.is_volume(&node.key.kind) || it.is_backup_store(&node.key.kind)
+            }) {
                 node.rank = None;
             }
         }

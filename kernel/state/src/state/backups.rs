@@ -1,0 +1,207 @@
+//! Which data is backed up, and to which store.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use kelson_model::backup_spec::{BACKUP_STORE, BACKUPS_SINCE, BackupSpec, StoreSpec};
+use kelson_model::backup_status::BackupStatus;
+use kelson_model::cluster::CLUSTER;
+use kelson_model::code::Code;
+use kelson_model::declared::Tenancy;
+use kelson_model::object::{Health, Namespace, ObjectKey};
+use kelson_model::request::Refusal;
+use kelson_model::volume::VolumeState;
+
+use super::State;
+use crate::record::{BackupRecord, SeriesName, Volume};
+use crate::reply::refusal;
+
+/// The data of one series.
+#[derive(Debug, Clone, Default)]
+pub struct BackupTarget {
+    /// How it is backed up.
+    pub spec: BackupSpec,
+    /// Its volume; those of all members for a group, and none for the control plane.
+    pub volumes: Vec<Arc<Volume>>,
+    /// Why it must not be backed up now.
+    pub paused: Option<&'static str>,
+}
+
+impl State {
+    /// Whether a key is of the built-in kind BackupStore, and not of a framework's.
+    pub fn is_backup_store(&self, key: &ObjectKey) -> bool {
+        key.kind == BACKUP_STORE
+            && self
+                .frameworks
+                .values()
+                .all(|it| it.kind(BACKUP_STORE).is_none())
+            && self.objects.get(key).is_none_or(|it| it.workload.is_none())
+    }
+
+    pub(crate) fn serves_backup_store(&self, key: &ObjectKey) -> bool {
+        self.cluster_version >= BACKUPS_SINCE && self.is_backup_store(key)
+    }
+
+    /// The objects that have a repository, each with the name of its store.
+    pub fn backup_repositories(&self) -> impl Iterator<Item = (&ObjectKey, String)> {
+        let stores = self
+            .objects_of_kind(BACKUP_STORE)
+            .filter(|it| self.serves_backup_store(it.0));
+        let clusters = self.objects_of_kind(CLUSTER);
+        stores
+            .map(|(key, _)| (key, key.name.clone()))
+            .chain(clusters.filter_map(|(key, _)| Some((key, self.backup_spec(key, "")?.store))))
+    }
+
+    /// A store that its namespace may use.
+    ///
+    /// # Errors
+    /// It is missing, invalid or forbidden.
+    pub fn backup_store(&self, namespace: &Namespace, name: &str) -> Result<StoreSpec, String> {
+        let key = ObjectKey::new(BACKUP_STORE, namespace.clone(), name);
+        let object = self
+            .objects
+            .get(&key)
+            .filter(|_| self.serves_backup_store(&key));
+        let spec = object.and_then(|it| StoreSpec::from_spec(&it.spec));
+        let spec = spec.ok_or_else(|| format!("{key} is not declared"))?;
+        spec.location()
+            .map_err(|(field, why)| format!("spec.{field} of {key} {why}"))?;
+        let forbids = |path: &&str| {
+            let rules = self.declared(path).and_then(|it| it.security.as_ref());
+            spec.is_directory() && rules.is_some_and(|it| it.forbids_host_paths())
+        };
+        if let Some(path) = namespace.ancestors().find(forbids) {
+            return Err(format!(
+                "{key} is a directory, but namespace \"{path}\" forbids access to host paths (security.allowHostPaths)"
+            ));
+        }
+        Ok(spec)
+    }
+
+    /// Checks the stores among the objects that a command has just written.
+    ///
+    /// # Errors
+    /// One is invalid, or not granted to its source.
+    pub(crate) fn check_backup_stores<'a>(
+        &self,
+        written: impl Iterator<Item = &'a ObjectKey>,
+        tenancy: &Tenancy,
+    ) -> Result<(), Refusal> {
+        for key in written.filter(|it| self.serves_backup_store(it)) {
+            let Some(spec) = self
+                .objects
+                .get(key)
+                .and_then(|it| StoreSpec::from_spec(&it.spec))
+            else {
+                continue;
+            };
+            let location = spec.location().map_err(|(field, why)| {
+                refusal(
+                    Code::BadValue,
+                    format!("spec.{field} of {key} {why}"),
+                    "see `kelson explain BackupStore`",
+                )
+            })?;
+            if let Some(why) = tenancy.backup_denial(&location) {
+                return Err(refusal(Code::BeyondRights, why, Tenancy::BACKUP_HINT));
+            }
+        }
+        Ok(())
+    }
+
+    /// How an object's volumes of this name are backed up, if they are. A Volume and a Cluster
+    /// have one setting.
+    pub fn backup_spec(&self, key: &ObjectKey, volume: &str) -> Option<BackupSpec> {
+        let object = self
+            .objects
+            .get(key)
+            .filter(|_| self.cluster_version >= BACKUPS_SINCE)?;
+        if key.kind == CLUSTER || self.is_shared_volume(key) {
+            return BackupSpec::of_object(&object.spec).filter(BackupSpec::is_on);
+        }
+        let named = object
+            .newest_templates()
+            .flat_map(|it| &it.volumes)
+            .filter(|it| it.name == volume);
+        named
+            .filter_map(|it| it.backup.as_deref())
+            .find(|it| it.is_on())
+            .cloned()
+    }
+
+    /// The objects that may have backups.
+    pub fn backup_owners(&self) -> BTreeSet<&ObjectKey> {
+        let repositories = self.backup_repositories().map(|it| it.0);
+        let volumes = self.volumes.values().map(|it| &it.object);
+        volumes
+            .chain(repositories)
+            .chain(self.backups.keys())
+            .collect()
+    }
+
+    /// The series of an object.
+    pub fn backup_targets(&self, key: &ObjectKey) -> BTreeMap<SeriesName, BackupTarget> {
+        let mut targets = BTreeMap::<SeriesName, BackupTarget>::new();
+        if key.kind == CLUSTER
+            && let Some(spec) = self.backup_spec(key, "")
+        {
+            targets.entry(SeriesName::default()).or_default().spec = spec;
+        }
+        for volume in self.volumes_of(key).filter(|it| it.orphaned.is_none()) {
+            if let Some(spec) = self.backup_spec(key, &volume.name)
+                && self
+                    .volume_of(key, volume.slot, &volume.name)
+                    .is_some_and(|it| it.id == volume.id)
+            {
+                let slot =
+                    (spec.role.is_none() && !self.is_shared_volume(key)).then_some(volume.slot);
+                let target = targets.entry((volume.name.clone(), slot)).or_default();
+                target.volumes.push(Arc::clone(volume));
+                target.spec = spec;
+            }
+        }
+        for target in targets.values_mut() {
+            target.paused = self.backup_pause(key, target);
+        }
+        targets
+    }
+
+    fn backup_pause(&self, key: &ObjectKey, target: &BackupTarget) -> Option<&'static str> {
+        let all = |test: &dyn Fn(&Volume) -> bool| {
+            !target.volumes.is_empty() && target.volumes.iter().all(|it| test(it))
+        };
+        let object = self.objects.get(key)?;
+        // A workload that cannot run its tasks is not at rest, and its backups fail visibly.
+        let is_at_rest = object.is_removed
+            || matches!(object.status.health, Health::Healthy | Health::Suspended);
+        if self
+            .backup_store(&key.namespace, &target.spec.store)
+            .is_ok_and(|it| it.read_only)
+        {
+            Some("its store is read-only")
+        } else if all(&|it| it.state == VolumeState::Creating) {
+            Some("it has no data yet")
+        } else if target.spec.dump.is_some()
+            && is_at_rest
+            && all(&|it| self.users_of(it).next().is_none())
+        {
+            Some("it has no task to run the dump")
+        } else {
+            None
+        }
+    }
+
+    /// The status of every series.
+    pub fn backup_statuses(&self) -> impl Iterator<Item = &BackupStatus> {
+        self.backups.values().flat_map(|it| it.series.values())
+    }
+
+    /// Writes a record, or deletes an empty one.
+    pub(crate) fn put_backups(&mut self, key: &ObjectKey, record: BackupRecord) {
+        match record == BackupRecord::default() {
+            true => self.records.backups.remove(key),
+            false => self.records.backups.insert(key.clone(), record),
+        };
+    }
+}
