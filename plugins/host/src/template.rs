@@ -49,6 +49,14 @@ pub(crate) fn problems(
         {
             runtime_fields::check_limits(template, &mut found);
         }
+        // A kind may have its own field of this name.
+        if reader
+            .used(spec, &place)
+            .iter()
+            .all(|it| it.path != "roleCheck")
+        {
+            found.retain(|it| !it.pointer.starts_with("/roleCheck/"));
+        }
         if !reader.init_steps(spec, &place).is_empty() {
             check_init(template, &mut is_provided, &mut found);
         }
@@ -87,7 +95,7 @@ fn duration_ms(text: &str) -> Option<u64> {
 fn template_problems(spec: &Value, is_provided: &mut IsProvided<'_>) -> Vec<Problem> {
     let mut problems = Vec::new();
     let names = check_ports(spec, &mut problems);
-    for check in ["health", "readiness"]
+    for check in ["health", "readiness", "roleCheck"]
         .into_iter()
         .chain(runtime_fields::HOOKS)
     {
@@ -346,6 +354,7 @@ fn check_variables(
         "/readiness/command/args",
         "/run/postStart/args",
         "/stop/preStop/args",
+        "/roleCheck/args",
     ] {
         for (place, argument) in list(spec, pointer) {
             let error = argument.as_str().and_then(|text| {

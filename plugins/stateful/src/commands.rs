@@ -9,8 +9,10 @@ use serde::Deserialize;
 
 use crate::launches::PARAMETER_BYTES;
 use crate::ledger::{Hold, LEDGER, Ledger, RunState, StopCause};
+use crate::planned_stops::StopReason;
 use crate::plans::{self, Plan, UPDATE};
-use crate::spec::{Goal, Stateful};
+use crate::spec::{Goal, Group, Stateful};
+use crate::switchover::Switchover;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -175,6 +177,9 @@ impl<'a> Invocation<'a> {
 
     /// Marks the current task of a member's step as having reached its goal.
     fn complete(&mut self) -> Result<String, String> {
+        if let Some(message) = self.complete_hook() {
+            return Ok(message);
+        }
         let (slot, name) = self.member()?;
         let mut passed = || {
             let member = self.ledger.members.get_mut(&slot)?;
@@ -191,10 +196,70 @@ impl<'a> Invocation<'a> {
         passed().ok_or_else(|| format!("{name} has no step in progress"))
     }
 
+    /// Lets a member stop without the hook that it waits for. It may be leaving the group.
+    fn complete_hook(&mut self) -> Option<String> {
+        let name = self.arguments.member.as_ref()?;
+        let slot = *self
+            .ledger
+            .members
+            .keys()
+            .find(|it| self.spec.member(**it) == *name)?;
+        let group = self.spec.group_of(slot)?;
+        let switchover = self
+            .ledger
+            .leads
+            .get(&group.name)
+            .and_then(|it| it.switchover);
+        if switchover.is_some_and(|it| it.to == slot || it.from == Some(slot)) {
+            self.ledger.waive_switchover(group);
+            return Some(format!("{name} continues without the switchover"));
+        }
+        let member = self.ledger.members.get_mut(&slot)?;
+        let task = member.hook.take()?.task;
+        member.hooks_done.insert(task.clone());
+        Some(format!("{name} continues after {task}"))
+    }
+
+    /// Asks the application to promote a member.
+    fn switch_over(&mut self, group: &Group, slot: u32, name: &str) -> Result<String, String> {
+        let both = self
+            .ledger
+            .leads
+            .get_mut(&group.name)
+            .zip(self.ledger.members.get(&slot));
+        let (lead, member) = both.ok_or_else(|| format!("the group of {name} has no primary"))?;
+        if let Some(other) = lead.switchover {
+            return Err(format!(
+                "a switchover to {} is in progress: wait for it, or call complete for that member",
+                self.spec.member(other.to)
+            ));
+        }
+        if lead.claim.and(lead.primary) == Some(slot) {
+            return Ok(format!("{name} stays the primary"));
+        }
+        let task = group.switchover().ok_or("the application elects the primary: set `primary.switchover` to a task that asks it to switch")?;
+        if member.hold.is_some() {
+            return Err(format!("{name} is suspended: resume it first"));
+        }
+        let is_forced = self.arguments.force;
+        if !member.is_in_sync && !is_forced {
+            return Err(lacks_data(name));
+        }
+        lead.switchover = Some(Switchover {
+            to: slot,
+            is_forced,
+            ..Switchover::default()
+        });
+        Ok(format!("{name} will be promoted by the task {task}"))
+    }
+
     fn restart(&mut self) -> Result<String, String> {
         let (slot, name) = self.member()?;
         if let Some(member) = self.ledger.members.get_mut(&slot) {
-            member.stop_all(StopCause::Replaced);
+            match self.spec.group_of(slot).and_then(|it| it.hooks().next()) {
+                Some(_) => member.pending_restart = Some(StopReason::Restart),
+                None => member.stop_all(StopCause::Replaced),
+            }
             member.tasks.values_mut().for_each(|it| it.failed = None);
         }
         Ok(format!("{name} gets new tasks, and keeps its data"))
@@ -233,6 +298,13 @@ impl<'a> Invocation<'a> {
 
     fn promote(&mut self, read: Reads<'_>, workload: u64) -> Result<String, String> {
         let (slot, name) = self.member()?;
+        if let Some(group) = self
+            .spec
+            .group_of(slot)
+            .filter(|it| self.spec.is_self_electing(&it.name))
+        {
+            return self.switch_over(group, slot, &name);
+        }
         let node_accepts_server = self.node_accepts_server(read, workload, slot);
         let group = self.spec.group_of(slot);
         let lead = group.and_then(|group| self.ledger.leads.get_mut(&group.name));
@@ -253,9 +325,7 @@ impl<'a> Invocation<'a> {
             return Err(format!("{name} is suspended: resume it first"));
         }
         if (!member.is_in_sync || member.is_lost) && !self.arguments.force {
-            return Err(format!(
-                r#"{name} is not known to have all data: add "force": true to promote it and lose any data that it lacks"#
-            ));
+            return Err(lacks_data(&name));
         }
         if lead.primary.is_some() && node_accepts_server == Some(false) {
             return Err(format!(
@@ -263,9 +333,15 @@ impl<'a> Invocation<'a> {
                  agents resume` first"
             ));
         }
-        lead.asked = Some(slot);
+        (lead.asked, lead.needs_sync) = (Some(slot), !self.arguments.force);
         Ok(format!(
             "{name} will be promoted once no other member is the primary"
         ))
     }
+}
+
+fn lacks_data(member: &str) -> String {
+    format!(
+        r#"{member} is not known to have all data: add "force": true to promote it and lose any data that it lacks"#
+    )
 }

@@ -2,9 +2,9 @@
 //!
 //! *Guarantees*: a follower is promoted only when no task of the old primary can use its volumes:
 //! they have exited or are fenced, or a user has marked the node gone. Unless a user forces it, the
-//! follower was ready under that primary, which has not run without it for `staleAfter`. *Assumes*:
-//! a follower is ready only if it has every acknowledged write, and no write is acknowledged
-//! without it within that time.
+//! follower was ready under that primary, which cannot have run without it for `staleAfter`.
+//! *Assumes*: a follower is ready only if it has every acknowledged write, and no write is
+//! acknowledged without it within that time.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -51,7 +51,7 @@ impl<'l> ReconcilePass<'l, '_, '_> {
         let Some(recover) = plans.iter().find(|plan| plan.name == RECOVER) else {
             return;
         };
-        for group in spec.groups.iter().filter(|it| it.primary.is_some()) {
+        for group in spec.failover_groups() {
             if !self.ledger.unverified.contains_key(&group.name) {
                 self.update_follower_sync(group);
             }
@@ -60,6 +60,7 @@ impl<'l> ReconcilePass<'l, '_, '_> {
             if self.is_in_doubt(&group.name) {
                 continue;
             }
+            self.leave_draining_node(recover, group);
             let (is_vacant, is_stuck) = (self.is_vacant(group), self.is_stuck(group));
             if !is_vacant && !is_stuck {
                 continue;
@@ -84,8 +85,17 @@ impl<'l> ReconcilePass<'l, '_, '_> {
     /// stay in sync, and `staleAfter` covers the time needed to detect that failure.
     fn update_follower_sync(&mut self, group: &Group) {
         let (spec, now) = (self.spec, self.work.turn.now);
+        let outage = self.recent_outage();
         let primary = self.ledger.primary_server(spec, &group.name);
-        let takes_writes = primary.is_some_and(|it| it.is_serving());
+        let declared = spec
+            .server(&group.name)
+            .and_then(|it| it.listed.fenced_after);
+        // Without a fence, a primary may take writes whenever the kernel cannot see it.
+        let is_unfenced = primary.map_or(declared, |it| it.fenced_after).is_none();
+        let unseen = outage.filter(|_| is_unfenced);
+        let takes_writes = unseen.is_some()
+            || primary.is_some_and(|it| it.is_serving() || is_unfenced && it.seen.is_unreachable);
+        let unseen = unseen.unwrap_or(0);
         let (Some(lead), Some(server), Some(rules)) = (
             self.ledger.leads.get(&group.name),
             spec.server(&group.name),
@@ -99,8 +109,11 @@ impl<'l> ReconcilePass<'l, '_, '_> {
             if is_ready && member.hold.is_none() && lead.primary != Some(*slot) {
                 (member.is_in_sync, member.behind_since) = (true, None);
             } else if member.is_in_sync && takes_writes {
-                let since = *member.behind_since.get_or_insert(now);
-                member.is_in_sync = !self.work.has_passed(rules.stale_after, since);
+                let since = *member
+                    .behind_since
+                    .get_or_insert(now.saturating_sub(unseen));
+                member.is_in_sync =
+                    unseen < rules.stale_after.0 && !self.work.has_passed(rules.stale_after, since);
             }
             member.behind_since.take_if(|_| !member.is_in_sync);
         }
@@ -108,7 +121,7 @@ impl<'l> ReconcilePass<'l, '_, '_> {
 
     /// Marks primary-only tasks that have completed as done on in-sync followers too. They have the
     /// same data, and one may become the primary.
-    fn inherit_completions(&mut self, group: &Group) {
+    pub(crate) fn inherit_completions(&mut self, group: &Group) {
         let lead = self.ledger.leads.get(&group.name);
         let Some(primary) = lead.and_then(|lead| lead.primary) else {
             return;
@@ -153,12 +166,62 @@ impl<'l> ReconcilePass<'l, '_, '_> {
         let Some((lead, rules)) = lead.zip(group.primary.as_ref()) else {
             return;
         };
-        lead.asked = Some(slot);
+        (lead.asked, lead.needs_sync) = (Some(slot), true);
         let (group, span, new) = (&group.name, rules.ready_within, self.spec.member(slot));
         let note = format!(
             "the primary of {group} is not ready after {span}; stopping it to promote {new}"
         );
         self.work.turn.note(self.work.row.id, note);
+    }
+
+    /// Switches over while both members are ready, instead of failing over at the drain's deadline.
+    fn leave_draining_node(&mut self, recover: &Plan, group: &Group) {
+        let primary = self
+            .ledger
+            .primary_server(self.spec, &group.name)
+            .filter(|it| it.is_serving());
+        let is_draining = primary
+            .and_then(|it| it.seen.agent)
+            .is_some_and(|it| self.work.cluster.is_draining(it));
+        let is_manual = promotion(recover, &group.name).is_some_and(|it| it.gate.is_some())
+            || self.ledger.runs.get(RECOVER).is_some_and(|it| it.is_paused);
+        if !is_draining || is_manual || self.recent_outage().is_some() {
+            return;
+        }
+        let mut members = self.ledger.members.range(self.spec.slots(&group.name));
+        let successor = members
+            .find(|(slot, it)| it.is_in_sync && it.is_up() && self.can_start(group, **slot, it));
+        if let Some((slot, _)) = successor
+            && let Some(lead) = self
+                .ledger
+                .leads
+                .get_mut(&group.name)
+                .filter(|it| it.asked.is_none())
+        {
+            (lead.asked, lead.needs_sync) = (Some(*slot), true);
+            let note = format!(
+                "the node of the primary of {} is draining; stopping it to promote {}",
+                group.name,
+                self.spec.member(*slot)
+            );
+            self.work.turn.note(self.work.row.id, note);
+        }
+    }
+
+    /// Whether the primary must stop for a switchover. A working one waits until its successor is
+    /// ready, because that member may be missing the latest writes.
+    pub(crate) fn is_switching_over(&self, group: &Group) -> bool {
+        let is_serving = |slot| {
+            self.ledger
+                .server(self.spec, slot)
+                .is_some_and(|it| it.is_serving())
+        };
+        self.ledger.leads.get(&group.name).is_some_and(|lead| {
+            let waits =
+                |slot| lead.needs_sync && lead.primary.is_some_and(is_serving) && !is_serving(slot);
+            lead.asked
+                .is_some_and(|it| self.spec.wants(it) && !waits(it))
+        })
     }
 
     /// Waits for an eligible follower, or records that there is none.
@@ -183,6 +246,8 @@ impl<'l> ReconcilePass<'l, '_, '_> {
             let (slot, member) = self.ledger.members.get_key_value(&lead.asked?)?;
             let why = if is_unavailable(member) {
                 "it is suspended, being replaced or unreachable"
+            } else if lead.needs_sync && !member.is_in_sync {
+                "it may lack acknowledged writes"
             } else if lead.primary.is_some() && !self.can_start(group, *slot, member) {
                 "its node does not accept its tasks"
             } else {

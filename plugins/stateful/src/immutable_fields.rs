@@ -13,7 +13,14 @@ pub(crate) fn refusal(old: &Stateful, new: &Stateful, ledger: &Ledger) -> Option
         return Some(problem.message);
     }
     new.groups.iter().find_map(|group| {
-        let primary = ledger.leads.get(&group.name)?.primary;
+        let lead = ledger.leads.get(&group.name)?;
+        let is_self_electing = new.is_self_electing(&group.name);
+        if lead.has_elected && !is_self_electing && old.slots(&group.name).len() > 1 {
+            return Some(format!("two elections would compete: scale {} down to one member before you remove its `roleCheck`", group.name));
+        }
+        let is_successor = |(slot, it): (&u32, &crate::ledger::Member)| it.is_in_sync && new.slots(&group.name).contains(slot);
+        let can_switch = group.switchover().is_some() && lead.has_elected && ledger.members.iter().any(is_successor);
+        let primary = lead.primary.filter(|_| !can_switch);
         let member = old.member(primary.filter(|slot| group.count > 0 && !new.wants(*slot))?);
         Some(format!(
             "{member} is the primary, and cannot be removed before another is promoted"

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kelson_sdk::Start;
+use kelson_sdk::serde_json::json;
 
 use crate::ledger::{Launched, Member, Version};
 use crate::plans::{self, Role};
@@ -20,6 +21,9 @@ const ORDINAL: &str = "ORDINAL";
 const ROLE: &str = "ROLE";
 const EPOCH: &str = "PRIMARY_EPOCH";
 const HOST: &str = "PRIMARY_HOST";
+const PRIMARY: &str = "PRIMARY_MEMBER";
+const FORCE: &str = "FORCE";
+const STOP_REASON: &str = "STOP_REASON";
 
 /// A member's task that must start.
 pub(crate) struct DueTask<'l> {
@@ -43,11 +47,26 @@ pub(crate) fn is_reserved(name: &str) -> bool {
         || prefixes.any(|it| name.starts_with(it))
 }
 
+/// Whether a task is told its role. It is not if an election could change that while it runs.
+fn has_fixed_role(spec: &Stateful, task: &TaskType) -> bool {
+    task.goal != Goal::Running || !spec.is_self_electing(&task.group)
+}
+
 /// The variables that a task always receives.
 pub(crate) fn names(spec: &Stateful, task: &TaskType) -> Vec<String> {
     let mut names = [MEMBER, ORDINAL].map(str::to_owned).to_vec();
     names.extend(task.peers.iter().map(|peers| variable("PEERS", peers)));
-    if (spec.group(&task.group)).is_some_and(|group| group.primary.is_some()) {
+    let group = spec.group(&task.group);
+    names.extend(
+        spec.is_self_electing(&task.group)
+            .then(|| PRIMARY.to_owned()),
+    );
+    if group.and_then(|it| it.switchover()) == Some(&task.name) {
+        names.push(FORCE.to_owned());
+    } else if group.is_some_and(|it| it.hooks().any(|it| *it == task.name)) {
+        names.push(STOP_REASON.to_owned());
+    }
+    if group.is_some_and(|group| group.primary.is_some()) && has_fixed_role(spec, task) {
         names.extend([ROLE, EPOCH, HOST].map(str::to_owned));
         let ports = (spec.server(&task.group).into_iter()).flat_map(|it| &it.listed.ports);
         names.extend(ports.map(|port| variable("PRIMARY_PORT", port)));
@@ -106,19 +125,31 @@ impl ReconcilePass<'_, '_, '_> {
             starts.or_default().push(Start { slot, agent });
         }
         let mut started = BTreeSet::new();
-        for ((generation, group, name), starts) in batches {
-            let spec = older.get(&generation).and_then(Option::as_ref);
-            let Some((task, place)) = spec.unwrap_or(self.spec).task_with_index(group, name) else {
+        for ((generation, group, name), mut starts) in batches {
+            let spec = older
+                .get(&generation)
+                .and_then(Option::as_ref)
+                .unwrap_or(self.spec);
+            let Some((task, place)) = spec.task_with_index(group, name) else {
                 continue;
             };
+            let has_primary = self
+                .ledger
+                .primary_server(self.spec, group)
+                .is_some_and(Launched::is_serving);
+            if self.spec.is_self_electing(group) && !spec.is_self_electing(group) && !has_primary {
+                // A follower's version from before the role check still needs its primary.
+                starts.retain(|it| self.ledger.role(self.spec, it.slot) == Some(Role::Primary));
+            }
+            let version = (generation, spec);
             if !needs_own_ports(task) {
-                self.start(generation, task, place, &starts);
+                self.start(version, task, place, &starts);
                 continue;
             }
             // Ports are known only after a launch. With one launch per turn, the later of any two
             // members has the other's address, so a group that restarts as a whole can reconnect.
             for start in starts.chunks(1) {
-                if !started.contains(&(group, name)) && self.start(generation, task, place, start) {
+                if !started.contains(&(group, name)) && self.start(version, task, place, start) {
                     started.insert((group, name));
                 }
             }
@@ -127,8 +158,15 @@ impl ReconcilePass<'_, '_, '_> {
 
     /// Starts one version of a task on several members, as capacity allows. Returns whether any
     /// started.
-    fn start(&mut self, generation: u64, task: &TaskType, place: u32, starts: &[Start]) -> bool {
-        let addresses = self.addresses(task);
+    fn start(
+        &mut self,
+        (generation, own): (u64, &Stateful),
+        task: &TaskType,
+        place: u32,
+        starts: &[Start],
+    ) -> bool {
+        let has_role = has_fixed_role(own, task);
+        let addresses = self.addresses(task, has_role);
         let bytes = addresses.iter().map(|(name, it)| name.len() + it.len());
         if bytes.sum::<usize>() > ADDRESS_BYTES {
             let wait = format!(
@@ -143,10 +181,25 @@ impl ReconcilePass<'_, '_, '_> {
         let variables = |slot: u32| {
             let ordinal = (slot % SLOTS_PER_GROUP).to_string();
             let mut all = vec![(MEMBER, spec.member(slot)), (ORDINAL, ordinal)];
-            all.extend((ledger.role(spec, slot)).map(|role| (ROLE, role.as_str().to_owned())));
+            all.extend(
+                ledger
+                    .role(spec, slot)
+                    .filter(|_| has_role)
+                    .map(|role| (ROLE, role.as_str().to_owned())),
+            );
+            let hook = ledger.members.get(&slot).and_then(|it| it.hook.as_ref());
+            all.extend(hook.filter(|it| it.task == task.name).map(|hook| {
+                let switchover = ledger.leads.get(&task.group).and_then(|it| it.switchover);
+                match json!(hook.reason).as_str() {
+                    Some(reason) => (STOP_REASON, reason.to_owned()),
+                    None => (FORCE, switchover.is_some_and(|it| it.is_forced).to_string()),
+                }
+            }));
             let step = ledger.members.get(&slot).and_then(|it| it.step.as_ref());
             let run = step.and_then(|step| ledger.runs.get(&step.plan));
-            let run = run.filter(|_| task.goal != Goal::Running);
+            let run = run.filter(|_| {
+                task.goal != Goal::Running && hook.is_none_or(|it| it.task != task.name)
+            });
             let others = run.into_iter().flat_map(|run| &run.parameters);
             let others = others.chain(&addresses);
             all.extend(others.map(|(name, value)| (name.as_str(), value.clone())));
@@ -160,14 +213,14 @@ impl ReconcilePass<'_, '_, '_> {
                 let wait = format!("{}{there}", template.shape);
                 self.waits.insert(start.slot, wait);
             } else {
-                self.record_launch(generation, task, place, start.slot);
+                self.record_launch((generation, own), task, place, start.slot);
             }
         }
         starts.iter().any(|it| !unmet.slots.contains(&it.slot))
     }
 
     /// The peer and primary variables that all instances of a task share.
-    fn addresses(&self, task: &TaskType) -> BTreeMap<String, String> {
+    fn addresses(&self, task: &TaskType, has_role: bool) -> BTreeMap<String, String> {
         let mut all = BTreeMap::new();
         for peers in &task.peers {
             let parts = peers.split_once(':');
@@ -177,7 +230,14 @@ impl ReconcilePass<'_, '_, '_> {
                 members.map(|(_, it)| peer_address(it, port)).collect();
             all.insert(variable("PEERS", peers), peer_addresses.join(","));
         }
-        if let Some(lead) = self.ledger.leads.get(&task.group) {
+        let lead = self.ledger.leads.get(&task.group);
+        if self.spec.is_self_electing(&task.group) || !has_role {
+            let primary = lead
+                .and_then(|it| it.primary)
+                .map(|it| self.spec.member(it));
+            all.insert(PRIMARY.to_owned(), primary.unwrap_or_default());
+        }
+        if let Some(lead) = lead.filter(|_| has_role) {
             // Include the workload ID: a re-created Stateful restarts its epochs, but its data
             // keeps the old one.
             let epoch = format!("{}.{}", self.work.row.id, lead.epoch);
@@ -195,12 +255,19 @@ impl ReconcilePass<'_, '_, '_> {
         all
     }
 
-    fn record_launch(&mut self, generation: u64, task: &TaskType, place: u32, slot: u32) {
+    fn record_launch(
+        &mut self,
+        (generation, own): (u64, &Stateful),
+        task: &TaskType,
+        place: u32,
+        slot: u32,
+    ) {
         let version = Version {
             generation,
             content: task.listed.content,
         };
-        let is_follower = self.ledger.role(self.spec, slot) == Some(Role::Follower);
+        let is_follower = self.ledger.role(self.spec, slot) == Some(Role::Follower)
+            && !own.is_self_electing(&task.group);
         let primary = self.ledger.primary_server(self.spec, &task.group);
         let launched = Launched {
             version,
@@ -213,6 +280,20 @@ impl ReconcilePass<'_, '_, '_> {
         let Some(member) = self.ledger.members.get_mut(&slot) else {
             return;
         };
+        if member.hook.as_ref().is_some_and(|it| it.task == task.name) {
+            member.tasks.entry(task.name.clone()).or_default().launched = Some(Launched {
+                is_hook: true,
+                ..launched
+            });
+            return;
+        }
+        if self.spec.wants(slot)
+            && own
+                .server(&task.group)
+                .is_some_and(|it| it.name == task.name)
+        {
+            member.hooks_done.clear();
+        }
         member.is_lost = false;
         // The task may discard its data to copy the primary's.
         member.is_in_sync &= !task.has_volumes();

@@ -7,9 +7,12 @@ use kelson_sdk::{Endpoint, KillReason, Reads, Span, Workload};
 use serde::{Deserialize, Serialize};
 
 use crate::once::Once;
+use crate::outage::Clock;
 use crate::placement::NodeSearch;
+use crate::planned_stops::{Hook, StopReason};
 use crate::plans::{DEPLOY, Phase, Plan, RECOVER, Role, UPDATE};
 use crate::spec::{Goal, SLOTS_PER_GROUP, Stateful, TaskType};
+use crate::switchover::Switchover;
 
 /// The ledger's storage key.
 pub(crate) const LEDGER: &str = "ledger";
@@ -41,6 +44,12 @@ pub(crate) struct Ledger {
     /// The groups whose primary is unverified since then, with each member's server at the time.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) unverified: BTreeMap<String, Vec<Option<u64>>>,
+    /// The last restore of volumes that was seen.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) volumes_restored: Option<u64>,
+    /// Reveals outages of the control plane.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) clock: Option<Clock>,
     /// The ID of the last executed call.
     pub(crate) call: u64,
 }
@@ -74,6 +83,15 @@ pub(crate) struct Member {
     /// Its current step. It has at most one across all plans.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) step: Option<Step>,
+    /// The task that runs for a switchover or a planned stop.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) hook: Option<Hook>,
+    /// The hooks that are done for its next stop.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) hooks_done: BTreeSet<String>,
+    /// Set while the replacement of all its tasks waits for hooks.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) pending_restart: Option<StopReason>,
     pub(crate) tasks: BTreeMap<String, TaskRecord>,
 }
 
@@ -157,6 +175,9 @@ pub(crate) struct Launched {
     pub(crate) fenced_after: Option<Span>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) ending: Option<StopCause>,
+    /// Whether it is a hook, which may run on another node than its member.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_hook: bool,
     #[serde(skip)]
     pub(crate) seen: ObservedTask,
 }
@@ -220,8 +241,21 @@ pub(crate) struct PrimaryState {
     /// The cluster time since which its server has been reachable but not ready.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) unready_since: Option<u64>,
-    /// The target slot of a switchover, which a user or an unready primary causes.
+    /// The target slot of a switchover, which a user, a drain or an unready primary causes.
     pub(crate) asked: Option<u32>,
+    /// Whether that member must stay in sync, because no user has forced the promotion.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) needs_sync: bool,
+    /// With a role check, the application's epoch while `primary` claims the role. Without a claim,
+    /// `primary` is only the last known one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) claim: Option<u64>,
+    /// Whether a role check has ever reported a primary.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_elected: bool,
+    /// The application's switchover in progress.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) switchover: Option<Switchover>,
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -346,6 +380,7 @@ impl Member {
         let has_begun = self.stage == Stage::Deployed || kept.clone().next().is_some();
         has_begun
             && self.hold.is_none()
+            && self.pending_restart.is_none()
             && self.left_out.is_none()
             && kept.all(TaskRecord::is_stable)
     }
@@ -458,6 +493,17 @@ impl Ledger {
     pub(crate) fn lacks_primary(&self, spec: &Stateful, group: &str) -> bool {
         let lead = self.leads.get(group);
         lead.is_some_and(|lead| lead.primary.is_none()) && !spec.slots(group).is_empty()
+    }
+
+    /// The server of a member, where one is launched.
+    pub(crate) fn server(&self, spec: &Stateful, slot: u32) -> Option<&Launched> {
+        let server = spec.server(&spec.group_of(slot)?.name)?;
+        self.members
+            .get(&slot)?
+            .tasks
+            .get(&server.name)?
+            .launched
+            .as_ref()
     }
 
     /// The server of a group's primary, where one is launched.

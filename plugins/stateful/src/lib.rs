@@ -8,6 +8,7 @@
 //! order of everything else).
 
 mod commands;
+mod election;
 mod failover;
 mod immutable_fields;
 mod launches;
@@ -16,17 +17,21 @@ mod members;
 mod node_fit;
 mod observe;
 mod once;
+mod outage;
 mod placement;
+mod planned_stops;
 mod plans;
 mod queries;
 mod reconcile;
 mod removal;
 mod restore;
+mod restored_volumes;
 mod spec;
 mod status;
 mod steps;
 mod subsets;
 mod successor_fit;
+mod switchover;
 mod tasks;
 mod validate;
 mod volume_notes;

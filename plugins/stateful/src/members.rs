@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::ledger::{Hold, Member, PrimaryState, Stage};
 use crate::reconcile::ReconcilePass;
-use crate::spec::Group;
+use crate::spec::{Group, TotalLoss};
 
 impl ReconcilePass<'_, '_, '_> {
     pub(crate) fn reconcile_members(&mut self) {
@@ -21,9 +21,12 @@ impl ReconcilePass<'_, '_, '_> {
                 self.replace(group, slot);
             }
         }
+        self.redeploy_after_total_loss();
         while let Some(slot) = self.leaving() {
             let member = self.ledger.members.get(&slot);
-            if member.is_some_and(|it| it.launched().next().is_some()) {
+            if member.is_some_and(|it| it.launched().next().is_some())
+                || self.pending_decommission(slot).is_some()
+            {
                 break;
             }
             if let Some(member) = self.ledger.members.remove(&slot)
@@ -38,6 +41,27 @@ impl ReconcilePass<'_, '_, '_> {
         let plans: BTreeSet<&str> = waiting.filter_map(|(_, it)| it.stage.plan()).collect();
         for plan in plans {
             self.ledger.run(plan).ensure_in_progress();
+        }
+    }
+
+    /// With `onTotalLoss: deploy`, members that have no peer left to recover from start as new.
+    fn redeploy_after_total_loss(&mut self) {
+        let (spec, ledger) = (self.spec, &mut self.ledger);
+        if spec.on_total_loss != Some(TotalLoss::Deploy) || !self.volume_nodes.is_empty() {
+            return;
+        }
+        for group in spec
+            .groups
+            .iter()
+            .filter(|it| !spec.volumes(&it.name).is_empty())
+        {
+            let members = ledger.members.range_mut(spec.slots(&group.name));
+            for (_, member) in members.filter(|it| it.1.stage == Stage::Recovering) {
+                (member.stage, member.step, member.left_out) = (Stage::New, None, None);
+                if let Some(lead) = ledger.leads.get_mut(&group.name) {
+                    lead.primary = Some(spec.slots(&group.name).start);
+                }
+            }
         }
     }
 

@@ -31,7 +31,13 @@ impl ReconcilePass<'_, '_, '_> {
             // Keep an in-sync follower's last row. A seat sees an agent only while it has a row
             // there, and the follower is awaited until its node is gone.
             let last = work.cluster.tasks_in(work.row.id, *slot).last();
-            let retained_row = last.filter(|row| member.is_in_sync && row.state.is_terminal());
+            let is_hook_row = |row: &Task| {
+                member
+                    .launched()
+                    .any(|it| it.is_hook && it.template == row.template)
+            };
+            let retained_row = last
+                .filter(|row| member.is_in_sync && row.state.is_terminal() && !is_hook_row(row));
             if let Some(row) = retained_row {
                 known.insert(row.id);
                 let agent = work.cluster.agent(row.agent);
@@ -70,7 +76,12 @@ impl ReconcilePass<'_, '_, '_> {
                         .is_some_and(|it| it.late && it.times >= CRASH_LOOP_THRESHOLD)
                         && !work.has_proved(row, Span(Backoff::STEADY));
                     launched.seen.endpoints = endpoints.remove(&row.id).unwrap_or_default();
-                    if let Some(endpoint) = launched.seen.endpoints.first() {
+                    if let Some(endpoint) = launched
+                        .seen
+                        .endpoints
+                        .first()
+                        .filter(|_| !launched.is_hook)
+                    {
                         member.host.clone_from(&endpoint.address);
                     }
                     let content = launched.version.content;
@@ -79,9 +90,17 @@ impl ReconcilePass<'_, '_, '_> {
                         record.reached = Some(content);
                     }
                 } else if retained_row.is_some_and(|it| it.id == row.id) || work.forget(row.id) {
-                    member.is_lost |= row.state == TaskState::Lost;
+                    let is_hook = launched.is_hook;
+                    member.is_lost |= row.state == TaskState::Lost && !is_hook;
                     let has_succeeded =
                         record_exit(record, row, is_long_running, spec.min_healthy_time, work);
+                    if let Some(hook) = member
+                        .hook
+                        .as_mut()
+                        .filter(|it| is_hook && it.task == *name)
+                    {
+                        hook.has_succeeded = Some(has_succeeded);
+                    }
                     let step = member.step.as_mut();
                     if let Some(step) = step.filter(|it| it.awaited.as_ref() == Some(name)) {
                         step.has_succeeded = has_succeeded;
@@ -126,14 +145,14 @@ fn observe_task(
     let is_working = row.is_live() && cluster.is_working(row);
     launched.task = Some(row.id);
     launched.seen = ObservedTask {
-        agent: Some(row.agent),
+        agent: Some(row.agent).filter(|_| !launched.is_hook),
         is_live: row.is_live(),
         is_staging: row.state == TaskState::Staging,
         is_working,
         is_stable: is_working && work.has_proved(row, min_healthy_time),
         is_unreachable: !is_reachable,
         is_fenced: fence_has_elapsed(launched, row, work),
-        has_to_move: cluster.has_to_go(row),
+        has_to_move: cluster.has_to_go(row) && !launched.is_hook,
         may_crash_again: false,
         endpoints: Vec::new(),
     };

@@ -149,11 +149,14 @@ fn declared(spec: &Stateful, name: &str) -> Plan {
     })
 }
 
-/// By default, deploys a group member by member, with all tasks except the run-to-completion tasks
-/// of other plans.
+/// By default, deploys a group member by member, with all tasks except hooks and the
+/// run-to-completion tasks of other plans.
 fn deploy(spec: &Stateful) -> Plan {
     let is_included = |task: &&TaskType| {
-        task.goal == Goal::Running || !spec.plans.iter().any(|plan| plan.includes(task))
+        let is_hook = spec
+            .group(&task.group)
+            .is_some_and(|it| it.hooks().any(|it| *it == task.name));
+        task.goal == Goal::Running || !is_hook && !spec.plans.iter().any(|plan| plan.includes(task))
     };
     let phases = spec.groups.iter().map(|group| {
         let tasks = spec.tasks_of(&group.name).filter(is_included);
@@ -186,7 +189,7 @@ fn update(spec: &Stateful, deploy: &Plan) -> Plan {
 /// By default, fails over immediately and starts members like `deploy`, without gates.
 fn recover(spec: &Stateful, deploy: &Plan) -> Plan {
     let mut plan = declared(spec, RECOVER);
-    for group in spec.groups.iter().filter(|it| it.primary.is_some()) {
+    for group in spec.failover_groups() {
         if promotion(&plan, &group.name).is_none() {
             let server = spec.server(&group.name).map(|task| task.name.clone());
             let phase = Phase {

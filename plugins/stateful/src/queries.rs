@@ -3,15 +3,26 @@
 use kelson_sdk::serde_json::{Map, Value, json};
 use kelson_sdk::{Reads, Workload};
 
+use crate::election::reports;
 use crate::ledger::{Ledger, Member, Run};
 use crate::plans::{self, Phase, Plan, Role};
 use crate::spec::Stateful;
 
 pub(crate) fn query(row: &Workload, read: Reads<'_>, verb: &str) -> Result<Value, String> {
     let (ledger, spec) = Ledger::read(read, row)?;
+    let reports = reports(read, row.id);
     let items: Vec<Value> = match verb {
         "members" => (ledger.members.iter())
-            .map(|(slot, it)| member(&ledger, &spec, read, *slot, it))
+            .map(|(slot, it)| {
+                let mut item = member(&ledger, &spec, read, *slot, it);
+                let report = ledger
+                    .server(&spec, *slot)
+                    .and_then(|it| reports.get(&it.task?));
+                if let Some((item, report)) = item.as_object_mut().zip(report) {
+                    item.insert("epoch".to_owned(), report.epoch.into());
+                }
+                item
+            })
             .collect(),
         "plans" => (plans::all(&spec).iter())
             .map(|it| plan(&ledger, &spec, it))
@@ -41,7 +52,15 @@ fn member(ledger: &Ledger, spec: &Stateful, read: Reads<'_>, slot: u32, it: &Mem
             endpoints.insert(endpoint.name, address.into());
         }
     }
-    let role = ledger.role(spec, slot);
+    let group = spec
+        .group_of(slot)
+        .filter(|it| spec.is_self_electing(&it.name));
+    let is_vacant = group
+        .and_then(|it| ledger.leads.get(&it.name))
+        .is_some_and(|it| it.claim.is_none());
+    let role = ledger
+        .role(spec, slot)
+        .map(|it| if is_vacant { Role::Follower } else { it });
     json!({
         "name": spec.member(slot),
         "slot": slot,

@@ -85,6 +85,7 @@ pub(crate) fn run(newest: &Stateful, work: &mut Work<'_, '_>) -> Result<(), Stri
         pass.accept(generation);
     }
     let confirmed = pass.read_restore()?;
+    pass.detect_outage();
     pass.read_restarts()?;
     pass.read_rows();
     if is_new {
@@ -93,8 +94,10 @@ pub(crate) fn run(newest: &Stateful, work: &mut Work<'_, '_>) -> Result<(), Stri
             pass.carry_once_over(before);
         }
     }
+    pass.read_restored_volumes()?;
     pass.restore_primaries();
     pass.reconcile_members();
+    pass.follow_elections();
     pass.verify_primaries(&confirmed);
     pass.reconcile_primaries();
     pass.reconcile_plans();

@@ -34,7 +34,7 @@ impl ReconcilePass<'_, '_, '_> {
         if ledger.restored.replace(note.index) == Some(note.index) {
             return Ok(note.confirmed);
         }
-        for group in spec.groups.iter().filter(|it| it.primary.is_some()) {
+        for group in spec.failover_groups() {
             let (epoch, server) = (ledger.epoch(&group.name), spec.server(&group.name));
             let members = ledger.members.range_mut(spec.all_slots(&group.name));
             let servers = members.map(|(_, member)| {

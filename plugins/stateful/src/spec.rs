@@ -4,12 +4,15 @@ use std::ops::Range;
 
 use kelson_sdk::serde_json::{Value, json};
 use kelson_sdk::template::Listed;
-use kelson_sdk::{Backoff, Call, Problem, Reads, Span, Spec, Turn, Work, Workload};
+use kelson_sdk::{Backoff, Call, Message, Problem, Reads, Span, Spec, Turn, Work, Workload};
 use schemars::{JsonSchema, Schema};
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
 use crate::plans::Plan;
-use crate::{commands, immutable_fields, launches, ledger, queries, reconcile, removal, validate};
+use crate::{
+    commands, election, immutable_fields, launches, ledger, queries, reconcile, removal, validate,
+};
 
 /// The pattern for names of groups, tasks, plans and phases.
 pub(crate) const NAME: &str = "^[a-z][a-z0-9-]{0,23}$";
@@ -21,7 +24,7 @@ pub(crate) const SLOTS_PER_GROUP: u32 = 100;
 #[derive(Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[schemars(extend("x-kelson-completes" = {"goal": ["finish", "once"]}))]
-// A promotion replaces every task of the group, so the role of a task never changes.
+// A promotion replaces every task of the group, so `ROLE` never changes under a task.
 #[schemars(extend("x-kelson-restart-in-place" = {
     "ifFields": {"goal": "running"},
     "unlessVariables": {"ROLE": "primary"},
@@ -45,6 +48,22 @@ pub(crate) struct Stateful {
     /// Restart backoff for failed tasks.
     #[serde(default)]
     pub(crate) restart: Restart,
+    /// The plan that runs when no member has a volume left. Defaults to recover.
+    pub(crate) on_total_loss: Option<TotalLoss>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum TotalLoss {
+    Recover,
+    Deploy,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum UpdateOrder {
+    PrimaryLast,
+    PrimaryFirst,
 }
 
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
@@ -69,8 +88,28 @@ pub(crate) struct Group {
     #[schemars(range(max = 100))]
     pub(crate) min_count: Option<u32>,
     /// Enables failover, with NAME-0 as the initial primary. The server is the group's first task
-    /// with the goal running.
+    /// with the goal running. If that has a roleCheck, the application elects the primary.
     pub(crate) primary: Option<Primary>,
+    /// When an update restarts the primary. Defaults to primaryLast.
+    pub(crate) update_order: Option<UpdateOrder>,
+    /// A finish task that must succeed before a planned stop of a member's ready server.
+    pub(crate) before_stop: Option<String>,
+    /// A finish task that must succeed before a scale-down removes a member.
+    pub(crate) decommission: Option<String>,
+}
+
+impl Group {
+    pub(crate) fn switchover(&self) -> Option<&String> {
+        self.primary.as_ref()?.switchover.as_ref()
+    }
+
+    /// The tasks that run before planned stops, outside any plan.
+    pub(crate) fn hooks(&self) -> impl Iterator<Item = &String> {
+        self.before_stop
+            .iter()
+            .chain(&self.decommission)
+            .chain(self.switchover())
+    }
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -87,6 +126,9 @@ pub(crate) struct Primary {
     /// Keep this above the time needed to detect an unreachable node.
     #[serde(default = "one_minute")]
     pub(crate) stale_after: Span,
+    /// With a roleCheck, a finish task that makes its member the primary. It runs for promote, and
+    /// before a planned stop of the primary.
+    pub(crate) switchover: Option<String>,
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -109,6 +151,16 @@ pub(crate) struct TaskType {
     #[serde(flatten)]
     #[schemars(skip)]
     pub(crate) listed: Listed,
+    // It must follow `listed`, whose hash would otherwise miss these fields.
+    #[serde(flatten)]
+    #[schemars(skip)]
+    pub(crate) checks: Checks,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Checks {
+    pub(crate) role_check: Option<IgnoredAny>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
@@ -222,6 +274,19 @@ impl Stateful {
         tasks.find(|task| task.group == group && task.goal == Goal::Running)
     }
 
+    /// Whether the application, and not this scheduler, elects a group's primary.
+    pub(crate) fn is_self_electing(&self, group: &str) -> bool {
+        self.server(group)
+            .is_some_and(|it| it.checks.role_check.is_some())
+    }
+
+    /// The groups whose primary this scheduler chooses.
+    pub(crate) fn failover_groups(&self) -> impl Iterator<Item = &Group> {
+        self.groups
+            .iter()
+            .filter(|it| it.primary.is_some() && !self.is_self_electing(&it.name))
+    }
+
     /// The names of the volumes that each member of a group has.
     pub(crate) fn volumes(&self, group: &str) -> &[String] {
         let mut tasks = self.tasks.iter();
@@ -252,6 +317,10 @@ impl Spec for Stateful {
     fn variables_of(&self, template: usize) -> Vec<String> {
         let task = self.tasks.get(template);
         task.map_or_else(Vec::new, |task| launches::names(self, task))
+    }
+
+    fn hear(workload: u64, turn: &mut Turn<'_>, messages: &[Message]) {
+        election::record_report(workload, turn, messages);
     }
 
     fn call(&self, row: &Workload, turn: &mut Turn<'_>, call: &Call) -> Result<Value, String> {

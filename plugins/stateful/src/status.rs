@@ -2,7 +2,7 @@
 
 use kelson_sdk::{Health, Rollout, Status};
 
-use crate::ledger::{CRASH_LOOP_THRESHOLD, Hold, LeftOut, Member};
+use crate::ledger::{CRASH_LOOP_THRESHOLD, Hold, LeftOut, Member, Stage};
 use crate::plans::Plan;
 use crate::reconcile::ReconcilePass;
 
@@ -23,8 +23,14 @@ impl ReconcilePass<'_, '_, '_> {
         let finding = refused
             .or_else(|| self.primary_finding())
             .or_else(|| self.member_finding(Self::member_failure))
+            .or_else(|| {
+                self.election_finding()
+                    .filter(|it| it.0 == Health::Degraded)
+            })
+            .or_else(|| self.member_finding(Self::member_hook))
             .or_else(|| self.plans.iter().find_map(|plan| self.plan_finding(plan)))
-            .or_else(|| self.member_finding(Self::member_unready));
+            .or_else(|| self.member_finding(Self::member_unready))
+            .or_else(|| self.election_finding());
         let wanted = self.ledger.members.iter();
         let wanted = wanted.filter(|(slot, _)| self.spec.wants(**slot));
         let (all, up) = (wanted.clone(), wanted.filter(|(_, it)| it.is_up()));
@@ -70,7 +76,7 @@ impl ReconcilePass<'_, '_, '_> {
             );
             return Some((Health::Degraded, "NoPrimary", what));
         }
-        let what = self.spec.groups.iter().find_map(|group| {
+        let what = self.spec.failover_groups().find_map(|group| {
             let name = group.name.as_str();
             if self.gated_failovers.contains(name) {
                 return Some(format!(
@@ -82,6 +88,43 @@ impl ReconcilePass<'_, '_, '_> {
             })
         })?;
         Some((Health::Degraded, "NoPrimary", what))
+    }
+
+    /// A deployed group in which no role check reports a primary.
+    fn election_finding(&self) -> Option<Finding> {
+        let mut groups = self
+            .spec
+            .groups
+            .iter()
+            .filter(|it| self.spec.is_self_electing(&it.name));
+        groups.find_map(|group| {
+            let (name, limit) = (&group.name, group.primary.as_ref()?.ready_within);
+            let since = self.ledger.leads.get(name)?.down_since?;
+            let mut members = self.ledger.members.range(self.spec.slots(name));
+            members.find(|(_, it)| it.stage == Stage::Deployed && it.hold.is_none())?;
+            Some(match self.work.turn.now < since.saturating_add(limit.0) {
+                true => (Health::Progressing, "Electing", format!("{name} is electing a primary")),
+                false => (Health::Degraded, "NoPrimary", format!("no member of {name} has been the primary for {limit}: see their logs, or promote one")),
+            })
+        })
+    }
+
+    /// A switchover to a member, or the hook that its stop waits for.
+    fn member_hook(&self, slot: u32, member: &Member) -> Option<Finding> {
+        let (wait, mut leads) = (self.wait(slot), self.ledger.leads.values());
+        if leads.any(|it| it.switchover.is_some_and(|it| it.to == slot)) {
+            return Some((
+                Health::Progressing,
+                "Switchover",
+                format!("is taking over as the primary{wait}"),
+            ));
+        }
+        let task = &member.hook.as_ref()?.task;
+        Some((
+            Health::Progressing,
+            "Stopping",
+            format!("runs {task} before it stops{wait}"),
+        ))
     }
 
     fn member_finding(&self, find: fn(&Self, u32, &Member) -> Option<Finding>) -> Option<Finding> {
@@ -119,22 +162,30 @@ impl ReconcilePass<'_, '_, '_> {
             return Some((Health::Degraded, "Unplaceable", what));
         }
         let current = (member.step.as_ref()).and_then(|step| step.task(self.spec, self.plans));
+        let hook = member
+            .hook
+            .as_ref()
+            .and_then(|it| self.spec.task(&self.spec.group_of(slot)?.name, &it.task));
         member.tasks.iter().find_map(|(name, record)| {
             let failed = record
                 .failed
                 .as_ref()
                 .filter(|it| it.times >= CRASH_LOOP_THRESHOLD)?;
-            let awaited = current.filter(|task| task.name == *name);
+            let awaited = current
+                .into_iter()
+                .chain(hook)
+                .find(|task| task.name == *name);
             let content = record.wanted.map(|it| it.content);
             let content = content.or(awaited.map(|task| task.listed.content))?;
             let launched = record.launched.as_ref();
             let is_over = record.wanted.is_some()
                 && launched.is_some_and(|it| it.seen.is_stable && !it.seen.may_crash_again);
-            (failed.content == content && !is_over && member.hold.is_none()).then(|| {
-                let (times, how) = (failed.times, &failed.how);
-                let what = format!("has failed {times} times in a row with {name}: {how}");
-                (Health::Degraded, "CrashLoop", what)
-            })
+            (failed.content == content && !is_over && (member.hold.is_none() || hook.is_some()))
+                .then(|| {
+                    let (times, how) = (failed.times, &failed.how);
+                    let what = format!("has failed {times} times in a row with {name}: {how}");
+                    (Health::Degraded, "CrashLoop", what)
+                })
         })
     }
 

@@ -99,9 +99,11 @@ impl ReconcilePass<'_, '_, '_> {
                 open.push(slot);
             }
         }
-        open.sort_by_cached_key(|slot| self.rank(*slot));
+        open.sort_by_cached_key(|slot| self.rank(plan, *slot));
         let is_undecided = phase.promote && self.gated_failovers.contains(phase.group.as_str());
-        let lacks_primary = !phase.promote && self.ledger.lacks_primary(self.spec, &phase.group);
+        let lacks_primary = !phase.promote
+            && self.ledger.lacks_primary(self.spec, &phase.group)
+            && (phase.role.is_some() || !self.spec.is_self_electing(&phase.group));
         let run = self.ledger.run(&plan.name);
         let may_begin = !run.is_paused && !lacks_primary;
         let progress = run.progress(phase);
@@ -149,10 +151,23 @@ impl ReconcilePass<'_, '_, '_> {
 
     /// Orders steps. Members that are down go first, since that costs no availability, starting
     /// with the primary, which followers need. Among those that are up, the primary goes last.
-    fn rank(&self, slot: u32) -> (bool, bool, u32) {
+    fn rank(&self, plan: &Plan, slot: u32) -> (bool, bool, u32) {
+        if self.goes_first(plan, slot) {
+            return (false, false, slot);
+        }
         let is_up = self.ledger.members.get(&slot).is_some_and(Member::is_up);
         let is_primary = self.ledger.role(self.spec, slot) == Some(Role::Primary);
         (is_up, is_up == is_primary, slot)
+    }
+
+    /// Whether a member is a primary that is updated before its followers.
+    fn goes_first(&self, plan: &Plan, slot: u32) -> bool {
+        plan.name == UPDATE
+            && self.ledger.role(self.spec, slot) == Some(Role::Primary)
+            && self
+                .spec
+                .group_of(slot)
+                .is_some_and(|it| self.updates_primary_first(it))
     }
 
     fn blocker(&self, plan: &Plan, phase: &Phase, slot: u32) -> Option<Blocker> {
@@ -164,6 +179,10 @@ impl ReconcilePass<'_, '_, '_> {
             return Some(Blocker::Start);
         }
         if plan.name != UPDATE || phase.strategy == Strategy::Parallel || !member.is_up() {
+            return None;
+        }
+        // Its followers may be down because they cannot run the new version before it does.
+        if self.goes_first(plan, slot) {
             return None;
         }
         // A serial update requires that no other member of the group is down, for any reason. New

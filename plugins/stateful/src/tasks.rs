@@ -4,6 +4,7 @@ use kelson_sdk::Span;
 
 use crate::launches::{DueTask, address};
 use crate::ledger::{Member, StopCause};
+use crate::planned_stops::StopReason;
 use crate::plans::Role;
 use crate::reconcile::ReconcilePass;
 use crate::spec::{Goal, Group, TaskType};
@@ -18,25 +19,39 @@ impl<'l> ReconcilePass<'l, '_, '_> {
                 continue;
             }
             self.migrate_member(group);
+            let is_self_electing = spec.is_self_electing(&group.name);
+            let is_unconfirmed = self.is_primary_unconfirmed(&group.name);
             let server = self.ledger.primary_server(spec, &group.name);
             let primary = server.filter(|it| it.is_serving()).map(address);
             let members = self.ledger.members.range(spec.all_slots(&group.name));
             for slot in members.map(|(slot, _)| *slot).collect::<Vec<u32>>() {
                 let role = self.ledger.role(spec, slot);
-                let lead = self.ledger.leads.get(&group.name);
-                let is_switching_over = role == Some(Role::Primary)
-                    && lead.is_some_and(|lead| lead.asked.is_some_and(|it| spec.wants(it)));
+                let is_switching_over =
+                    role == Some(Role::Primary) && self.is_switching_over(group);
                 let is_follower = role == Some(Role::Follower);
                 let primary_address = primary.as_deref().filter(|_| is_follower);
-                self.mark_stale_tasks(group, slot, primary_address);
+                let mut held_back = self.held_back(group, slot);
+                let server = spec.server(&group.name).map(|it| &it.name);
+                let may_stop =
+                    self.prepare_stop(group, slot, server.is_some_and(|it| held_back.contains(it)));
+                held_back.extend(server.filter(|_| !may_stop).cloned());
+                self.mark_stale_tasks(group, slot, primary_address, &held_back);
+                due.extend(self.due_hook(group, slot));
                 let Some(member) = self.ledger.members.get_mut(&slot) else {
                     continue;
                 };
-                if leaving == Some(slot) {
+                // A start costs a follower its eligibility, which it needs if the primary is dead.
+                let lacks_primary = primary.is_none() || is_unconfirmed && member.is_in_sync;
+                if may_stop && member.pending_restart.take().is_some() {
+                    member.stop_all(StopCause::Replaced);
+                }
+                if may_stop && leaving == Some(slot) {
                     member.stop_all(StopCause::Unwanted);
                 } else if member.hold.is_some() || is_switching_over {
-                    member.stop_all(StopCause::Replaced);
-                } else if is_follower && primary.is_none() {
+                    if may_stop {
+                        member.stop_all(StopCause::Replaced);
+                    }
+                } else if is_follower && !is_self_electing && lacks_primary {
                     let wait = self.waits.entry(slot);
                     wait.or_insert_with(|| "its primary".to_owned());
                 } else if !self.untracked.contains(&slot) {
@@ -67,17 +82,23 @@ impl<'l> ReconcilePass<'l, '_, '_> {
                 && self.may_move(group, slot)
                 && let Some(member) = self.ledger.members.get_mut(&slot)
             {
-                member.stop_all(StopCause::Replaced);
+                member.pending_restart = Some(StopReason::Drain);
             }
         }
     }
 
     /// Marks a member's tasks that must stop. `primary_address` is set for a follower with a
     /// working primary.
-    fn mark_stale_tasks(&mut self, group: &Group, slot: u32, primary_address: Option<&str>) {
+    fn mark_stale_tasks(
+        &mut self,
+        group: &Group,
+        slot: u32,
+        primary_address: Option<&str>,
+        held_back: &[String],
+    ) {
         let (spec, generation) = (self.spec, self.ledger.generation);
         let epoch = self.ledger.epoch(&group.name);
-        let held_back = self.held_back(group, slot);
+        let is_self_electing = spec.is_self_electing(&group.name);
         let Some(member) = self.ledger.members.get_mut(&slot) else {
             return;
         };
@@ -100,11 +121,16 @@ impl<'l> ReconcilePass<'l, '_, '_> {
             let Some(launched) = &mut record.launched else {
                 return true;
             };
-            let has_stale_primary =
-                primary_address.is_some_and(|primary| primary != launched.follows);
+            let has_stale_primary = primary_address
+                .is_some_and(|primary| primary != launched.follows)
+                && !(is_self_electing && launched.follows.is_empty());
             let is_outdated =
                 launched.version.content != record.wanted.map_or(content, |it| it.content);
-            if launched.epoch != epoch || has_stale_primary {
+            if launched.is_hook {
+                if is_outdated || member.hook.as_ref().is_none_or(|it| it.task != *name) {
+                    launched.request_stop(StopCause::Replaced);
+                }
+            } else if launched.epoch != epoch || has_stale_primary {
                 launched.request_stop(StopCause::Replaced);
             } else if task.goal != Goal::Running {
                 if is_outdated || step.is_none_or(|step| step.awaited.as_ref() != Some(name)) {

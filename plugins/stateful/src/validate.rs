@@ -85,6 +85,25 @@ fn check_group(spec: &Stateful, group: &Group) -> Vec<Problem> {
             "needs a task with the goal running",
         ));
     }
+    if group.update_order.is_some() && group.primary.is_none() {
+        errors.push(Problem::new(field!(updateOrder), "needs `primary`"));
+    }
+    if group.switchover().is_some() && !spec.is_self_electing(&group.name) {
+        errors.push(Problem::new(
+            field!(primary.switchover),
+            "needs a `roleCheck` on the group's server",
+        ));
+    }
+    for (at, name) in [
+        (field!(primary.switchover), group.switchover()),
+        (field!(beforeStop), group.before_stop.as_ref()),
+        (field!(decommission), group.decommission.as_ref()),
+    ] {
+        errors.extend(
+            name.and_then(|it| check_hook(spec, group, it))
+                .map(|why| Problem::new(at, why)),
+        );
+    }
     // A scheduler cannot detect that one of several volumes is empty, and followers would replicate
     // that.
     if group.primary.is_some() && spec.volumes(&group.name).len() > 1 {
@@ -94,6 +113,21 @@ fn check_group(spec: &Stateful, group: &Group) -> Vec<Problem> {
         ));
     }
     errors
+}
+
+fn check_hook(spec: &Stateful, group: &Group, name: &str) -> Option<String> {
+    let Some(task) = spec.task(&group.name, name) else {
+        return Some(format!("{} has no task named '{name}'", group.name));
+    };
+    if task.goal != Goal::Finish || task.has_volumes() {
+        return Some(format!(
+            "{name} runs beside the server: give it the goal finish and no volumes"
+        ));
+    }
+    let is_shared = spec.plans.iter().any(|it| it.includes(task))
+        || group.hooks().filter(|it| *it == name).count() > 1;
+    is_shared
+        .then(|| format!("{name} is also used by a plan or another field: add a separate task"))
 }
 
 /// Finds constraints such as `unique` that would not be enforced. Only those of the task that owns
@@ -207,6 +241,9 @@ fn check_task(spec: &Stateful, task: &TaskType, written: &Value) -> Vec<Problem>
             let why = format!("the server of a primary can have at most {MAX_PORTS} ports");
             errors.push(Problem::new(field!(ports), why));
         }
+    } else if task.checks.role_check.is_some() {
+        let why = "applies only to the first running task of a group with `primary`";
+        errors.push(Problem::new(field!(roleCheck), why));
     }
     errors
 }
