@@ -299,6 +299,7 @@ mod tests {
             slot: 0,
             name: "data".to_owned(),
             size: Bytes(1 << 30),
+            is_enforced: false,
         };
         [PlannedVolume {
             order: VolumeOrder { label, is_new },

@@ -82,6 +82,7 @@ fn site(spec: &mut v1::TaskSpec) {
         slot: 0,
         name: "site".to_owned(),
         size_bytes: 1 << 30,
+        enforced: false,
     });
     spec.volumes.push(v1::TaskVolume { volume, new: true });
 }

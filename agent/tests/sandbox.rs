@@ -84,6 +84,7 @@ impl Node {
             slot: 0,
             name: "data".to_owned(),
             size_bytes: 1 << 20,
+            enforced: false,
         };
         let order = v1::TaskSpec {
             name: format!("test.{task}"),

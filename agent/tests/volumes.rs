@@ -21,6 +21,7 @@ fn volume(size: u64) -> v1::Volume {
         slot: 0,
         name: "data".to_owned(),
         size_bytes: size,
+        enforced: false,
     }
 }
 

@@ -488,6 +488,7 @@ mod tests {
                     slot: 0,
                     name: "data".to_owned(),
                     size: Bytes(1),
+                    is_enforced: false,
                 },
                 is_new: false,
             }],

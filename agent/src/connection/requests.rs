@@ -100,7 +100,11 @@ fn target_of(request: &Request) -> Option<TaskId> {
     match request {
         Request::Exec(exec) => Some(TaskId(exec.task)),
         Request::Forward(forward) => Some(TaskId(forward.task)),
-        Request::Usage(_) | Request::Flows(_) | Request::Prefetch(_) | Request::Evict(_) => None,
+        Request::VolumeTransfer(_)
+        | Request::Usage(_)
+        | Request::Flows(_)
+        | Request::Prefetch(_)
+        | Request::Evict(_) => None,
     }
 }
 
@@ -121,6 +125,7 @@ async fn serve(
             sent.map_err(StreamError::unavailable)?;
             stream.accept().await
         }
+        Request::VolumeTransfer(_) => Err(StreamError::unsupported("no transfers")),
         Request::Exec(request) => exec::serve(layout, request, stream).await,
         Request::Flows(_) => flows::serve(layout, stream).await,
         Request::Forward(request) => port_forward::serve(layout, request, stream).await,

@@ -155,6 +155,7 @@ impl Host {
                 slot: 0,
                 name: name.to_owned(),
                 size_bytes: 1 << 30,
+                enforced: false,
             });
             spec.volumes.push(v1::TaskVolume { volume, new: true });
         }

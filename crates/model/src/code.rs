@@ -217,6 +217,8 @@ codes! {
         NoSuchVolume = "K0360", "Volume not found";
         /// The volume is owned by an object, and the deletion was not forced.
         VolumeOwned = "K0361", "Volume in use";
+        /// A volume cannot be moved or restored as requested.
+        TransferRefused = "K0362", "Volume cannot be moved or restored";
         /// An object has nothing that can be backed up now.
         BackupRefused = "K0363", "Backup rejected";
         /// The source does not exist.

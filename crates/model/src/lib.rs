@@ -35,5 +35,5 @@ pub use values::{id, quantity, resources, spec, text, time};
 pub use workloads::{
     backup_schedule, backup_spec, backup_status, capability, certification, framework, image_pins,
     interpolation, lifecycle, limits, object, restart, task, template, template_fields,
-    template_reader, volume,
+    template_reader, volume, volume_transfer,
 };

@@ -375,6 +375,7 @@ impl From<&VolumeLabel> for v1::Volume {
             slot: from.slot,
             name: from.name.clone(),
             size_bytes: from.size.0,
+            enforced: from.is_enforced,
         }
     }
 }
@@ -390,6 +391,7 @@ impl TryFrom<v1::Volume> for VolumeLabel {
             slot: from.slot,
             name: from.name,
             size: Bytes(from.size_bytes.min(Resources::MAX_AMOUNT)),
+            is_enforced: from.enforced,
         })
     }
 }
@@ -468,6 +470,7 @@ mod tests {
             slot: 2,
             name: "data".to_owned(),
             size: Bytes(5),
+            is_enforced: false,
         };
         let volume = v1::Volume::from(&label);
         assert_eq!(VolumeLabel::try_from(volume.clone()), Ok(label));

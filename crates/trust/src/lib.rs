@@ -31,6 +31,7 @@ mod identity;
 mod key;
 mod listener;
 mod oidc;
+mod peer_tls;
 mod redacted_string;
 mod secrets;
 mod server_certificate;
@@ -65,6 +66,7 @@ pub use oidc::{
     ExpectedClaims, FetchError, Fetcher, OidcIdentity, OidcTokenError, OutboundError,
     OutboundRequest, OutboundResponse, ProviderKeys,
 };
+pub use peer_tls::PeerIdentity;
 pub use redacted_string::Secret;
 pub use secrets::{
     AgeKey, BackupCa, BackupIdentity, BackupKeys, BackupRecipients, Keyring, KeyringFile,

@@ -255,6 +255,9 @@ pub fn explain_from_snapshot(
             lines.extend(violation.filter(|it| !lines.contains(it)));
             lines.extend(starts::explain_unsupported(state, object));
             lines.extend(state.explain_start_hold(object));
+            lines.extend(
+                kelson_state::report::transfers::explain_transfer(state, object).map(|it| it.1),
+            );
             lines.extend(explain_volumes(state, object));
             let workload = object.workload;
             lines.extend(

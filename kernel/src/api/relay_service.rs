@@ -197,6 +197,7 @@ fn is_forwardable(command: &Command) -> bool {
         | Command::DeclareSource(_)
         | Command::RemoveObject(_)
         | Command::DeleteVolume(_)
+        | Command::ChangeVolumes(_)
         | Command::AdmitMember(_)
         | Command::RecordMember(_)
         | Command::RemoveMember(_)
@@ -243,6 +244,7 @@ fn is_forwardable(command: &Command) -> bool {
         | Command::SetNetworkFault(_)
         | Command::ProcessAgentDeadlines(_)
         | Command::HealTasks(_)
+        | Command::AdvanceVolumes(_)
         | Command::Preempt(_)
         | Command::EnforceQuota(_)
         | Command::ForgetBlobs(_) => false,

@@ -208,6 +208,9 @@ pub(crate) fn volume_view(state: &State, volume: &Volume) -> VolumeView {
         agent_name: agent.map(|it| it.description.name.clone()),
         size: volume.size,
         state: volume.state,
+        role: volume.role,
+        held: volume.is_held(),
+        size_enforced: volume.is_enforced,
         made_at: volume.created.to_string(),
         orphaned_at: crate::handle::volume_owner::orphaned_at(state, volume)
             .map(|at| at.to_string()),

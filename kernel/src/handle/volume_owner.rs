@@ -6,7 +6,6 @@
 use kelson_model::code::Code;
 use kelson_model::request::Refusal;
 use kelson_model::time::WallTime;
-use kelson_model::volume::VolumeState;
 use kelson_state::State;
 use kelson_state::command::Command;
 use kelson_state::record::Volume;
@@ -14,7 +13,7 @@ use kelson_state::record::Volume;
 /// When a volume lost its workload; `None` if it has one.
 pub(crate) fn orphaned_at(state: &State, volume: &Volume) -> Option<WallTime> {
     let owner = state.objects.get(&volume.object);
-    let is_restored = owner.is_some_and(|it| !it.is_removed) && volume.state != VolumeState::Going;
+    let is_restored = owner.is_some_and(|it| !it.is_removed) && volume.is_current();
     volume.orphaned.filter(|_| !is_restored)
 }
 

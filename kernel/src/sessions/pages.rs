@@ -154,8 +154,8 @@ impl AssignmentPages {
         };
         let pending = pending_messages(&self.state, task);
         let order = assignment(&self.state, task).order;
-        let is_held =
-            matches!(order, AssignedAction::Run(_)) && self.state.start_hold(task).is_some();
+        let is_held = matches!(order, AssignedAction::Run(_))
+            && (self.state.start_hold(task).is_some() || self.state.volume_hold(task).is_some());
         let order = if pending.is_some() && task.changed() <= self.since {
             // The assignment is unchanged.
             None

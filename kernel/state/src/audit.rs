@@ -9,6 +9,7 @@ use kelson_model::cluster::ClusterChange;
 use kelson_model::declared::source_key;
 use kelson_model::object::Namespace;
 use kelson_model::text;
+use kelson_model::volume_transfer::ChangeVolumes;
 
 use crate::authz::AccessScope;
 use crate::command::{ChangeUpgrade, Command, RecordAudit, RotateCa};
@@ -99,6 +100,12 @@ impl Command {
                 let tasks = moving.tasks.iter().map(ToString::to_string);
                 tasks.collect::<Vec<_>>().join(" ")
             }
+            Self::ChangeVolumes(change) => match change {
+                ChangeVolumes::Move(it) => format!("move {}", it.volume),
+                ChangeVolumes::Restore(it) => format!("restore {} from {}", it.object, it.from),
+                ChangeVolumes::Cancel(volume) => format!("cancel {volume}"),
+                ChangeVolumes::StartEmpty(object) => format!("start {object} empty"),
+            },
             Self::DeleteVolume(delete) => delete.volume.to_string(),
             Self::AdmitMember(admit) => {
                 let description = &admit.description;
@@ -168,6 +175,7 @@ impl Command {
             | Self::AgentBatch(_)
             | Self::ProcessAgentDeadlines(_)
             | Self::HealTasks(_)
+            | Self::AdvanceVolumes(_)
             | Self::Preempt(_)
             | Self::EnforceQuota(_)
             | Self::CommitTurn(_)

@@ -7,6 +7,7 @@
 //! certificates and token secrets.
 
 mod edits;
+mod volumes;
 
 use core::net::IpAddr;
 
@@ -566,11 +567,8 @@ impl Command {
                 Role::Operator,
                 AccessScope::for_task(state, Some(stop.task)),
             ),
-            Self::DeleteVolume(delete) => {
-                let volume = state.volumes.get(&delete.volume);
-                let namespace = volume.map(|volume| &volume.object.namespace);
-                (Role::Operator, AccessScope::for_namespace(namespace))
-            }
+            Self::DeleteVolume(delete) => volumes::operator_of(state, delete.volume),
+            Self::ChangeVolumes(change) => volumes::required_role(state, change),
             Self::Confirm(_)
             | Self::DrainAgent(_)
             | Self::CordonAgent(_)
@@ -649,6 +647,7 @@ impl Command {
             | Self::AgentBatch(_)
             | Self::ProcessAgentDeadlines(_)
             | Self::HealTasks(_)
+            | Self::AdvanceVolumes(_)
             | Self::Preempt(_)
             | Self::EnforceQuota(_)
             | Self::CommitTurn(_)

@@ -6,6 +6,7 @@ mod conditions;
 mod node_conditions;
 mod promotion;
 mod shared_volumes;
+pub mod transfers;
 mod wording;
 
 use std::collections::BTreeSet;
@@ -259,6 +260,15 @@ pub fn object_status(state: &State, object: &Object) -> ObjectStatus {
     } else if is_skipped(state, object) {
         let reported = (Some(SKIPPED.to_owned()), Some(WHY_SKIPPED.to_owned()));
         (Health::Suspended, reported.0, reported.1, None)
+    } else if let Some((health, it)) =
+        transfers::explain_transfer(state, object).filter(|it| it.0 != Health::Healthy)
+    {
+        (
+            health,
+            Some(it.reason),
+            Some(it.message),
+            Some(RolloutState::Progressing),
+        )
     } else if let Some(it) = state
         .explain_violation(object, object.generation)
         .or_else(|| shared_volumes::explain_unmountable(state, object))
@@ -305,6 +315,8 @@ pub fn object_status(state: &State, object: &Object) -> ObjectStatus {
     } else if object.status.health == Health::Healthy
         && object.status.reason.is_empty()
         && let Some(Explanation { reason, message }) = explain_undersized_volumes(state, object)
+            .or_else(|| Some(transfers::explain_transfer(state, object)?.1))
+            .or_else(|| transfers::explain_unconverted(state, object))
             .or_else(|| explain_ineffective_rule(state, object))
     {
         // Its tasks work, so it must not block anything that waits for it to be healthy.

@@ -39,6 +39,7 @@ mod scheduler_notes;
 mod seat_budgets;
 mod shared;
 mod shared_volumes;
+mod slots;
 mod snapshot_builder;
 mod sources;
 mod start_holds;
@@ -47,9 +48,11 @@ mod task_index;
 mod task_messages;
 mod task_security;
 mod tokens;
+mod transfers;
 mod unknown_tasks;
 mod upgrade;
 mod virtual_ips;
+mod volume_holds;
 mod volumes;
 mod workloads;
 mod write;
@@ -212,6 +215,9 @@ pub struct Records {
     /// Persistent volumes.
     #[serde(skip)]
     pub volumes: OrdMap<VolumeId, Arc<Volume>>,
+    /// Moves and restores, by whether they have ended and by ID.
+    #[serde(skip)]
+    pub transfers: OrdMap<(bool, Index), Arc<crate::record::Transfer>>,
     /// Service names and their virtual IPs.
     #[serde(skip)]
     pub services: OrdMap<ScopedName, ServiceRecord>,

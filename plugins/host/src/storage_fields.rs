@@ -40,6 +40,12 @@ pub(crate) fn check_volumes(spec: &Value, problems: &mut Vec<Problem>) {
         if text(volume, "/size") == Some("0") {
             report("/size", "must be greater than zero, such as 1Gi");
         }
+        let size = text(volume, "/size").and_then(|it| it.parse().ok());
+        if volume.get("enforceSize") == Some(&Value::Bool(true))
+            && size.is_some_and(|it| kelson_model::volume::MIN_ENFORCED_SIZE > it)
+        {
+            report("/size", "must be at least 300Mi with `enforceSize`");
+        }
         if sets(volume, "imageVolumes")
             && (std::mem::replace(&mut has_image_volumes, true) || sets(volume, "path"))
         {

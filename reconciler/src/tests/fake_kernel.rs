@@ -103,7 +103,7 @@ fn name_of(request: &Request) -> &'static str {
         | Request::SetVirtualIpRange(_)
         | Request::FinishRestore(_)
         | Request::MoveTasks(_) => "agents",
-        Request::DeleteVolume(_) => "volumes",
+        Request::DeleteVolume(_) | Request::ChangeVolumes(_) => "volumes",
         Request::CallFramework(_) | Request::SkipWorkload(_) => "call",
         Request::SetOverride(_) | Request::DeclareSource(_) | Request::RemoveObject(_) => "hand",
         Request::RecordFate(_) => "fate",

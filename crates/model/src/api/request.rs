@@ -88,6 +88,8 @@ pub enum Request {
     MoveTasks(MoveTasks),
     /// Deletes a volume and its data.
     DeleteVolume(DeleteVolume),
+    /// Moves or restores volumes.
+    ChangeVolumes(crate::volume_transfer::ChangeVolumes),
     /// Sends a command to a framework's scheduler.
     CallFramework(CallFramework),
     /// Hides a workload's specification from its scheduler, or reveals it again.

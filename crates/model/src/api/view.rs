@@ -402,6 +402,15 @@ pub struct VolumeView {
     pub orphaned_at: Option<String>,
     /// The task that uses it now.
     pub task: Option<String>,
+    /// Absent for the authoritative copy.
+    #[serde(default, skip_serializing_if = "crate::volume::VolumeRole::is_current")]
+    pub role: crate::volume::VolumeRole,
+    /// Whether it is empty and waits for a restore.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub held: bool,
+    /// Whether it cannot exceed its size.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub size_enforced: bool,
 }
 
 /// The JSON output of `kelson volumes delete`.

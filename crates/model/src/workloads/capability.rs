@@ -92,6 +92,13 @@ impl Capability {
         fix: "install nftables on a node, and upgrade or restart its agent",
     };
 
+    /// Volumes in loop files.
+    pub const ENFORCED_SIZES: Self = Self {
+        attribute: "capability.template-v4.xfs",
+        feature: "`enforceSize` on a volume",
+        fix: "install xfsprogs on a node with loop devices, and run its agent as root",
+    };
+
     /// Every capability. Simulated agents advertise all of them.
     pub const ALL: &[Self] = &[
         Self::TEMPLATE_V3,
@@ -104,6 +111,7 @@ impl Capability {
         Self::PIP,
         Self::TEMPLATE_V4,
         Self::TASK_NETWORK,
+        Self::ENFORCED_SIZES,
     ];
 
     /// The capability of a package manager.

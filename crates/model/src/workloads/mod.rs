@@ -20,3 +20,4 @@ pub mod template;
 pub mod template_fields;
 pub mod template_reader;
 pub mod volume;
+pub mod volume_transfer;

@@ -28,6 +28,9 @@ pub struct VolumeSpec {
     /// How it is backed up. Only the kernel reads this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<Box<BackupSpec>>,
+    /// Whether a new volume cannot exceed its size.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub enforce_size: bool,
 }
 
 impl VolumeSpec {

@@ -17,6 +17,29 @@ pub const SHARED_VOLUMES_SINCE: u32 = 4;
 /// agents would silently ignore volumes.
 pub const VOLUMES_ATTRIBUTE: &str = "isolation.volumes";
 
+/// The smallest size that can be enforced, which is that of the smallest XFS.
+pub const MIN_ENFORCED_SIZE: Bytes = Bytes(300 << 20);
+
+/// Whether a volume is the authoritative copy of its data.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub enum VolumeRole {
+    /// Tasks can mount it.
+    #[default]
+    Current,
+    /// A move or restore is filling it.
+    Standby,
+    /// A move or restore has put another volume in its place. No object adopts it.
+    Replaced,
+}
+
+impl VolumeRole {
+    /// Whether it is [`Self::Current`].
+    pub fn is_current(&self) -> bool {
+        *self == Self::Current
+    }
+}
+
 /// A volume's lifecycle state.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize, JsonSchema,
@@ -60,6 +83,9 @@ pub struct VolumeLabel {
     pub name: String,
     /// The reserved disk space.
     pub size: Bytes,
+    /// Whether it is a file system of that size.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_enforced: bool,
 }
 
 impl VolumeLabel {

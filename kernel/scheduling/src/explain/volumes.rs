@@ -94,8 +94,12 @@ pub(super) fn explain_pinned(state: &State, demand: &Demand) -> Option<Explanati
     let wait = if demand.count == 1 { "waits" } else { "wait" };
     let there = waited_for(state, demand, id);
     let there = there.map(|volume| {
+        let keep = match agent.state {
+            AgentState::Ready => format!("; `kelson volumes move {}` keeps the data", volume.id),
+            AgentState::Unreachable | AgentState::Gone => String::new(),
+        };
         format!(
-            ": {} is there; {}",
+            ": {} is there; {}{keep}",
             describe_volume(volume),
             delete_hint(volume)
         )
@@ -135,9 +139,7 @@ fn waited_for<'a>(state: &'a State, demand: &Demand, agent: AgentId) -> Option<&
     let key = &state.object_of(demand.workload)?.key;
     let mut there = state.volumes_on(agent).map(AsRef::as_ref);
     there.find(|volume: &&Volume| {
-        volume.object == *key
-            && volume.state != VolumeState::Going
-            && state.users_of(volume).next().is_none()
+        volume.object == *key && volume.is_current() && state.users_of(volume).next().is_none()
     })
 }
 

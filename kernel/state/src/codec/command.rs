@@ -111,7 +111,7 @@ commands! {
     67 RecordAudit "recordDeed" SECOND;
     68 RecordTaskAccess "recordTaskAccess" &[3];
     70 DeleteVolume "deleteVolume" SECOND;
-    71 RecordVolumes "recordVolumes" SECOND;
+    71 RecordVolumes "recordVolumes" &[2, 4];
     80 CallFramework "callFramework" SECOND;
     81 RecordTaskMessages "recordWords" SECOND;
     82 UpgradeFramework "upgradeFramework" SECOND;
@@ -135,6 +135,8 @@ commands! {
     107 RecordAcme "recordAcme" &[3, 4];
     109 ChangeUpgrade "changeUpgrade" SECOND;
     110 AdvanceUpgrade "advanceUpgrade" SECOND;
+    120 ChangeVolumes "changeVolumes" &[4];
+    121 AdvanceVolumes "advanceVolumes" &[4];
     130 CreateBackup "createBackup" &[4];
     131 RecordBackups "recordBackups" &[4];
     132 DeclareAllLost "declareAllLost" &[4];

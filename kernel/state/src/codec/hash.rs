@@ -249,6 +249,7 @@ fn diff_records(before: &Records, after: &Records, visit: &mut Visitor<'_>) {
         backups,
         upgrade,
         volumes,
+        transfers,
         services,
         address_pool,
         task_network,
@@ -271,6 +272,9 @@ fn diff_records(before: &Records, after: &Records, visit: &mut Visitor<'_>) {
         task_addresses,
         visit,
     );
+    for_each_difference(&before.transfers, transfers, &mut |key, old, new| {
+        diff_row(Table::Transfers, &key.1.0, old, new, visit);
+    });
     diff_map(Table::Services, &before.services, services, visit);
     if before.address_pool != *address_pool {
         let (old, new) = (before.address_pool.as_ref(), address_pool.as_ref());

@@ -46,6 +46,7 @@ mod spec_versions;
 mod table;
 mod task;
 mod template_fields;
+mod transfer;
 mod turn;
 mod upgrade;
 mod version;

@@ -139,6 +139,8 @@ tables! {
     66 CaRotationProgress "machines that believe the CAs" FIRST;
     /// Persistent volumes.
     70 Volumes "volumes" &[2, 3, 4];
+    /// Moves and restores of volumes.
+    71 Transfers "volume transfers" &[4];
     /// Service names and their virtual IPs.
     72 Services "services" &[3, 4];
     /// The virtual IP allocator.
@@ -287,6 +289,10 @@ impl Table {
             Self::CaRotationProgress => each(state, &state.followers, |(node, since), to| {
                 node.put(to);
                 since.put(to);
+            }),
+            Self::Transfers => each(state, &state.transfers, |(key, row), to| {
+                key.put(to);
+                row.put(to);
             }),
             Self::Volumes => each(state, state.volumes.values(), |row, to| row.put(to)),
             Self::Backups => each(state, &state.backups, |(owner, row), to| {
@@ -494,6 +500,7 @@ impl Table {
                 records.volumes.insert(row.id, row.into()).is_none()
             }
             Self::Backups => take_into(&mut records.backups, from)?,
+            Self::Transfers => take_into(&mut records.transfers, from)?,
             Self::Acme => take_into(&mut records.acme, from)?,
             Self::Services => take_into(&mut records.services, from)?,
             Self::AddressPool => records.address_pool.replace(Form::take(from)?).is_none(),

@@ -27,7 +27,10 @@ use crate::command::sources::{
     accept, confirm, declare_source, record_drift, record_notified, record_revision_health,
     remove_object, report_source, request_fetch, set_field, set_namespace, set_override, stage,
 };
-use crate::command::storage::{backups, delete_volume, forget_blobs, record_blobs, record_volumes};
+use crate::command::storage::{
+    advance_volumes, backups, change_volumes, delete_volume, forget_blobs, record_blobs,
+    record_volumes,
+};
 use crate::command::tasks::{
     enforce_quota, move_tasks, preempt, record_statuses, record_task_messages, restart_workload,
     stop_task,
@@ -178,6 +181,12 @@ pub enum Command {
     /// Records which volumes an agent has found or is missing.
     #[serde(skip)]
     RecordVolumes(RecordVolumes),
+    /// Starts or cancels a move or restore.
+    #[serde(skip)]
+    ChangeVolumes(kelson_model::volume_transfer::ChangeVolumes),
+    /// Records a step of a move or restore.
+    #[serde(skip)]
+    AdvanceVolumes(advance_volumes::AdvanceVolumes),
     /// Queues a call to a framework's scheduler.
     #[serde(skip)]
     CallFramework(CallFramework),
@@ -276,6 +285,7 @@ impl From<Request> for Command {
             Request::ResetLossLimit(reset) => Self::ResetLossLimit(reset),
             Request::SetLossLimit(set) => Self::SetLossLimit(set),
             Request::MoveTasks(moving) => Self::MoveTasks(moving),
+            Request::ChangeVolumes(change) => Self::ChangeVolumes(change),
             Request::DeleteVolume(delete) => Self::DeleteVolume(delete),
             Request::CallFramework(call) => Self::CallFramework(call.into()),
             Request::RestartWorkload(restart) => Self::RestartWorkload(restart),
@@ -357,6 +367,8 @@ impl Command {
                 acknowledge_ca_rotation::apply(state, context, command)
             }
             Self::DeleteVolume(command) => delete_volume::apply(state, context, command),
+            Self::ChangeVolumes(command) => change_volumes::apply(state, context, command),
+            Self::AdvanceVolumes(command) => Ok(advance_volumes::apply(state, context, command)),
             Self::RecordVolumes(command) => record_volumes::apply(state, context, command),
             Self::CallFramework(command) => call_framework::apply(state, context, command),
             Self::RecordTaskMessages(command) => {

@@ -55,6 +55,7 @@ pub use self::routes::record_acme::RecordAcme;
 pub use self::routes::record_route_statuses::RecordRouteStatuses;
 pub use self::sources::record_notified::RecordNotified;
 pub(crate) use self::sources::set_field::set_at;
+pub use self::storage::advance_volumes::AdvanceVolumes;
 pub use self::storage::backups::RecordBackups;
 pub use self::storage::forget_blobs::ForgetBlobs;
 pub use self::storage::record_blobs::RecordBlobs;

@@ -15,6 +15,7 @@ mod spec_diff;
 mod stop;
 mod task_network;
 mod termination;
+pub mod transfers;
 mod volume_notes;
 mod volumes;
 

@@ -27,12 +27,22 @@ pub(crate) fn order_stop(
         by: context.principal.clone(),
     });
     draft.bump_assignment();
+    let is_transferred = || {
+        let mut all = state.active_transfers();
+        all.any(|it| {
+            state
+                .tasks_of_slots(&it.slots)
+                .iter()
+                .any(|it| it.id() == id)
+        })
+    };
     let why = match reason {
         StopReason::Replaced => "another task replaces it",
         StopReason::ScaledDown => "its workload was scaled down",
         StopReason::Removed => "its workload was removed",
         StopReason::Unhealthy => "it is unhealthy, or has timed out",
         StopReason::ByHand => "a user requested it",
+        StopReason::Drained if is_transferred() => "its volumes are being moved or restored",
         StopReason::Drained => "the drain deadline of its agent has passed",
         StopReason::Preempted if state.claim_on(task).is_some_and(Claim::is_for_quota) => {
             "its namespace or a parent namespace exceeds its quota"

@@ -10,11 +10,11 @@ use kelson_model::quantity::Bytes;
 use kelson_model::resources::Resources;
 use kelson_model::task_network::TASK_NETWORK_SINCE;
 use kelson_model::template::{TaskTemplate, VolumeSpec};
-use kelson_model::volume::{VOLUMES_ATTRIBUTE, VolumeState};
+use kelson_model::volume::{SHARED_VOLUMES_SINCE, VOLUMES_ATTRIBUTE, VolumeLabel, VolumeState};
 
 use super::volume_notes::{ADOPTION_SINCE, clear_notes, return_notes, take_notes};
 use crate::context::Context;
-use crate::placement::attribute;
+use crate::placement::{attribute, can_enforce};
 use crate::port_allocation::RememberedPorts;
 use crate::record::Volume;
 use crate::state::{State, VOLUMES_SINCE, reserved_from};
@@ -37,6 +37,9 @@ pub(super) fn check_volumes(
     place: SlotPlacement<'_>,
     requests: &[VolumeSpec],
 ) -> Result<Resources, String> {
+    if state.is_frozen(place.object, place.slot) {
+        return Err("its volumes are being moved or restored".to_owned());
+    }
     if requests.is_empty() {
         return Ok(Resources::default());
     }
@@ -61,6 +64,9 @@ pub(super) fn check_volumes(
     let mut new = 0_u64;
     for request in requests {
         let Some(volume) = state.volume_of(place.object, place.slot, &request.name) else {
+            if request.enforce_size && !host.is_some_and(|it| can_enforce(it)) {
+                return Err(format!("{} cannot enforce volume sizes", place.agent));
+            }
             new = new.saturating_add(request.size.0);
             continue;
         };
@@ -94,19 +100,19 @@ pub(super) fn attach_volumes(
         let known = state.volume_of(object, slot, &request.name).cloned();
         let Some(volume) = known else {
             let id = state.next_volume();
-            state.put_volume(Volume {
+            let label = VolumeLabel {
                 id,
                 object: object.clone(),
                 slot,
                 name: request.name.clone(),
-                agent,
                 size: request.size,
-                state: VolumeState::Creating,
-                created: context.wall,
-                original_name: None,
-                note: None,
-                ports: Default::default(),
-                orphaned: None,
+                is_enforced: request.enforce_size,
+            };
+            let is_held = state.cluster_version >= SHARED_VOLUMES_SINCE
+                && state.slot_backup(object, slot, &request.name).is_some();
+            state.put_volume(Volume {
+                hold: is_held.then(String::new),
+                ..Volume::new(label, agent, context.wall)
             });
             let size = request.size.humanize();
             let message = format!(
@@ -291,7 +297,10 @@ pub(crate) fn finish_volume_creation(state: &mut State, task: TaskRef<'_>, has_r
     let own = state.volumes_of_slot(task.object(), task.slot());
     let made =
         own.filter(|volume| volume.agent == task.agent() && volume.state == VolumeState::Creating);
-    let made: Vec<Arc<Volume>> = made.cloned().collect();
+    // Another task of the slot says nothing about a volume whose own task is held.
+    let is_settled =
+        |it: &&Arc<Volume>| !it.is_held() || state.users_of(it).any(|it| it.id() == task.id());
+    let made: Vec<Arc<Volume>> = made.filter(is_settled).cloned().collect();
     if made.is_empty() {
         return;
     }

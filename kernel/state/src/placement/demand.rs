@@ -7,6 +7,7 @@ use kelson_scheduler_api::{Demand, SeatId};
 
 use super::shared_volumes::with_shared_volumes;
 use super::volumes::with_volumes;
+use crate::object::Object;
 use crate::state::State;
 
 /// Whether a launch for this demand could be accepted. Only then does it get offers.
@@ -22,6 +23,7 @@ pub fn may_launch(state: &State, seat: &SeatId, demand: &Demand) -> bool {
                 .is_none()
             && object.quarantined_generation() != demand.generation
             && state.is_of_seat(&object.key, seat)
+            && !is_pinned_to_frozen_slot(state, object, demand)
     })
 }
 
@@ -43,4 +45,14 @@ pub fn demanded_template(state: &State, demand: &Demand) -> Option<Arc<TaskTempl
         &owners,
     );
     Some(with_shared_volumes(state, object, demand, template))
+}
+
+/// A scheduler may ask to restart one task of a frozen slot beside another that is still stopping.
+fn is_pinned_to_frozen_slot(state: &State, object: &Object, demand: &Demand) -> bool {
+    demand.agent.is_some()
+        && state.transferred_slots(&object.key).any(|slot| {
+            let mut tasks = state.live_tasks_of(demand.workload);
+            state.is_frozen(&object.key, slot)
+                && tasks.any(|it| it.slot() == slot && Some(it.agent()) == demand.agent)
+        })
 }

@@ -11,6 +11,7 @@ mod matchers;
 mod quota_victims;
 mod shared_volumes;
 mod topology;
+mod transfer_target;
 mod victims;
 mod volume_node;
 mod volumes;
@@ -28,9 +29,11 @@ pub use self::topology::{
     TopologyConstraint, TopologyConstraints, has_topology_constraints, is_still_eligible,
     max_tasks_under,
 };
+pub(crate) use self::transfer_target::{Relocation, companions};
 pub(crate) use self::victims::MAX_PREEMPTED_AGENTS;
 pub use self::victims::{
     DisruptionBudgets, PreemptionOutcome, Preemptor, SpareCapacity, Victims, capacity_without,
     is_preemptible_by, resolve_count_or_percent,
 };
+pub(crate) use self::volume_node::can_enforce;
 pub use self::volumes::{awaited_agent, replacement_agents, requested_volumes};

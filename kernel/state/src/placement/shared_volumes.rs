@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use kelson_model::agent::AgentState;
+use kelson_model::capability::Capability;
 use kelson_model::id::AgentId;
 use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::placement::{Constraint, NODE_ATTRIBUTE};
@@ -19,7 +20,7 @@ use kelson_model::volume::{VOLUME, VolumeState};
 use kelson_scheduler_api::Demand;
 
 use super::matchers::{Matchers, VOLUME_AGENT, attribute};
-use super::volume_node::{can_store, choose_node};
+use super::volume_node::{can_enforce, can_store, choose_node};
 use crate::object::Object;
 use crate::record::Volume;
 use crate::state::State;
@@ -103,8 +104,8 @@ impl<'a> SharedVolumes<'a> {
             }
             if other.agent != agent {
                 let message = format!(
-                    "{} is on {}, and {key} on {agent}: no task can mount both; `kelson volumes delete {id} --yes` (or {}) deletes one and its data",
-                    other.object, other.agent, other.id
+                    "{} is on {}, and {key} on {agent}: no task can mount both; `kelson volumes move {id} --to {}` joins them",
+                    other.object, other.agent, other.agent
                 );
                 return Err(blocked("VolumesApart", message));
             }
@@ -119,6 +120,12 @@ impl<'a> SharedVolumes<'a> {
         template: &TaskTemplate,
         pinned: Option<AgentId>,
     ) -> Result<(AgentId, Resources), Explanation> {
+        if let Some(key) = self.keys().find(|it| state.is_frozen(it, 0)) {
+            return Err(blocked(
+                "VolumeInUse",
+                format!("{key} is being moved or restored"),
+            ));
+        }
         let (existing, disk) = self.locate(state)?;
         let home = existing.map(|it| it.agent);
         if let Some(agent) = state.awaited_for_volumes(home) {
@@ -148,7 +155,16 @@ impl<'a> SharedVolumes<'a> {
         let chosen = home
             .or(pinned)
             .or_else(|| choose_node(state, self, template, &needed));
-        match chosen.and_then(|it| state.agents.get(&it)) {
+        let agent = chosen.and_then(|it| state.agents.get(&it));
+        if self.needs_enforcement(state) && !agent.is_some_and(|it| can_enforce(it)) {
+            let message = format!(
+                "its new Volumes need {} of disk on an agent that supports `enforceSize`; {}",
+                disk.disk.humanize(),
+                Capability::ENFORCED_SIZES.fix
+            );
+            return Err(blocked("VolumeUnplaceable", message));
+        }
+        match agent {
             Some(agent) if can_store(agent, self.namespace, &needed) => Ok((agent.id, disk)),
             _ => {
                 let which =
@@ -160,6 +176,15 @@ impl<'a> SharedVolumes<'a> {
                 Err(blocked("VolumeUnplaceable", message))
             }
         }
+    }
+
+    /// Whether a new one has `enforceSize`.
+    pub(super) fn needs_enforcement(&self, state: &State) -> bool {
+        let new = self
+            .keys()
+            .filter(|it| state.volume_of(it, 0, &it.name).is_none());
+        new.filter_map(|it| state.shared_volume_request(&it))
+            .any(|it| it.enforce_size)
     }
 
     /// A workload that replaces a deleted one must not open the data before that one has exited.

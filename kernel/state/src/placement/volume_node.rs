@@ -1,11 +1,12 @@
 //! Chooses the node of new Volumes.
 //!
-//! The choice is permanent and binds every user, so it considers all workloads that Volumes
+//! The choice binds every user until a move, so it considers all workloads that Volumes
 //! connect, and not only the one that starts first. Ties are broken by a hash, so that first users
 //! agree and unrelated applications spread.
 
 use std::collections::BTreeSet;
 
+use kelson_model::capability::Capability;
 use kelson_model::id::{AgentId, Digest};
 use kelson_model::object::{Namespace, ObjectKey};
 use kelson_model::resources::Resources;
@@ -22,6 +23,11 @@ use crate::state::{State, desired_count};
 /// Whether an agent supports volumes and has this much disk.
 pub(super) fn can_store(agent: &Agent, namespace: &Namespace, disk: &Resources) -> bool {
     attribute(agent, VOLUMES_ATTRIBUTE).is_some() && agent.free_for(namespace).fits(disk)
+}
+
+/// Whether an agent can create volumes with `enforceSize`.
+pub(crate) fn can_enforce(agent: &Agent) -> bool {
+    Capability::is_advertised(attribute(agent, Capability::ENFORCED_SIZES.attribute))
 }
 
 /// The best agent for a task whose Volumes are all new.
@@ -54,7 +60,15 @@ pub(super) fn choose_node(
         .map(|it| (it, Matchers::new(state, Some(namespace), &it.placement)))
         .collect();
     let (of_users, of_all) = (unmet(state, &users), unmet(state, &all));
-    let agents = state.agents.values();
+    let needs_enforcement = SharedVolumes {
+        namespace,
+        names: names.clone(),
+    }
+    .needs_enforcement(state);
+    let agents = state
+        .agents
+        .values()
+        .filter(|it| !needs_enforcement || can_enforce(it));
     let eligible = agents
         .filter(|it| it.is_schedulable() && own.matches(it) && can_store(it, namespace, disk));
     let best = eligible.max_by_key(|agent| {
@@ -89,7 +103,7 @@ pub(super) fn choose_node(
 }
 
 /// The workloads of a namespace that mount any Volume.
-fn users_in<'a>(state: &'a State, namespace: &Namespace) -> Vec<&'a Object> {
+pub(super) fn users_in<'a>(state: &'a State, namespace: &Namespace) -> Vec<&'a Object> {
     let described = state
         .frameworks
         .values()

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use kelson_model::capability::Capability;
 use kelson_model::id::{AgentId, WorkloadId};
 use kelson_model::object::ObjectKey;
 use kelson_model::placement::{Constraint, Rule};
@@ -19,8 +20,8 @@ use crate::record::Volume;
 use crate::state::State;
 
 /// The slots that have volumes, each with the agent for its next task. The agent is `None` if the
-/// slot cannot be placed now: a volume is missing, its volumes are on several agents, or a task of
-/// an earlier object of that name still uses one.
+/// slot cannot be placed now: a volume is missing or being switched, its volumes are on several
+/// agents, or a task of an earlier object of that name still uses one.
 ///
 /// A slot that has only other volumes is placed with them, so that a later version can mount all.
 /// If it does not fit there, it may go anywhere and is omitted.
@@ -34,7 +35,7 @@ pub(crate) fn bound_agents(
     }
     let next = SlotPlacer::new(state, object, template);
     let slots = state.volumes_of(&object.key).map(|volume| volume.slot);
-    let slots: BTreeSet<u32> = slots.collect();
+    let slots: BTreeSet<u32> = slots.chain(state.transferred_slots(&object.key)).collect();
     let homes = slots.into_iter().filter_map(|slot| next.bound_agent(slot));
     homes.collect()
 }
@@ -78,6 +79,9 @@ impl<'a> SlotPlacer<'a> {
     /// The agent for a slot's next task; `None` if the slot is not bound.
     fn bound_agent(&self, slot: u32) -> Option<(u32, Option<AgentId>)> {
         let key = &self.object.key;
+        if self.state.is_frozen(key, slot) {
+            return Some((slot, None));
+        }
         let wanted = requested_volumes(self.state, key, slot, &self.template.volumes);
         let Some(first) = wanted.first() else {
             let others = self.state.volumes_of_slot(key, slot);
@@ -177,13 +181,14 @@ pub(crate) fn with_volumes(
     let there = demand.agent.into_iter();
     let there = there.flat_map(|agent| state.volumes_on(agent));
     let known: Vec<&str> = there
-        .filter(|volume| volume.object == object.key && volume.state != VolumeState::Going)
+        .filter(|volume| volume.object == object.key && volume.is_current())
         // A volume that one slot's task uses cannot serve another slot.
         .filter(|volume| state.users_of(volume).next().is_none())
         .map(|volume| volume.name.as_str())
         .collect();
     let requests = template.volumes.iter();
     let new = requests.filter(|request| !known.contains(&request.name.as_str()));
+    let needs_enforcement = new.clone().any(|it| it.enforce_size);
     let size = new.fold(0_u64, |sum, request| sum.saturating_add(request.size.0));
     let mut template = TaskTemplate::clone(template);
     template.resources = template.resources.plus(&Volume::disk(Bytes(size)));
@@ -192,5 +197,9 @@ pub(crate) fn with_volumes(
         like: Some("*".to_owned()),
         ..Constraint::default()
     });
+    template
+        .placement
+        .constraints
+        .extend(needs_enforcement.then(|| Capability::ENFORCED_SIZES.constraint()));
     Arc::new(template)
 }

@@ -12,6 +12,7 @@ mod service;
 mod storage;
 mod task;
 mod task_network;
+mod transfer;
 pub mod upgrade;
 
 pub use self::access::{
@@ -34,3 +35,4 @@ pub use self::task::{
     StopOrder, Task, UnknownTask,
 };
 pub use self::task_network::{BlockLease, TaskNetwork};
+pub use self::transfer::{SlotKey, Transfer, TransferPart, TransferSource};

@@ -8,7 +8,7 @@ use kelson_model::object::ObjectKey;
 use kelson_model::quantity::{Bytes, MilliCpus};
 use kelson_model::resources::Resources;
 use kelson_model::time::{ClusterTime, WallTime};
-use kelson_model::volume::{VolumeLabel, VolumeState};
+use kelson_model::volume::{VolumeLabel, VolumeRole, VolumeState};
 
 /// Maximum number of stored blobs.
 pub const MAX_BLOBS: usize = 100_000;
@@ -49,9 +49,46 @@ pub struct Volume {
     pub note: Option<Arc<[u8]>>,
     /// The host ports of the last task that used it, which the next one gets again.
     pub ports: BTreeMap<String, u16>,
+    /// Whether it is the authoritative copy.
+    pub role: VolumeRole,
+    /// Why its first task must not start on it yet.
+    pub hold: Option<String>,
+    /// Whether it is a file system of its size. This never changes.
+    pub is_enforced: bool,
 }
 
 impl Volume {
+    /// A volume that its agent has yet to create.
+    pub(crate) fn new(label: VolumeLabel, agent: AgentId, created: WallTime) -> Self {
+        Self {
+            id: label.id,
+            object: label.object,
+            slot: label.slot,
+            name: label.name,
+            agent,
+            size: label.size,
+            state: VolumeState::Creating,
+            created,
+            orphaned: None,
+            original_name: None,
+            note: None,
+            ports: BTreeMap::new(),
+            role: VolumeRole::Current,
+            hold: None,
+            is_enforced: label.is_enforced,
+        }
+    }
+
+    /// Whether it is empty and may be restored before a task starts on it.
+    pub fn is_held(&self) -> bool {
+        self.hold.is_some() && self.state == VolumeState::Creating
+    }
+
+    /// Whether it is authoritative and not being deleted.
+    pub fn is_current(&self) -> bool {
+        self.role.is_current() && self.state != VolumeState::Going
+    }
+
     /// Resources that consist only of disk.
     pub(crate) fn disk(size: Bytes) -> Resources {
         Resources::new(MilliCpus(0), Bytes(0), size)
@@ -66,6 +103,7 @@ impl Volume {
             slot: self.slot,
             name: self.name.clone(),
             size: self.size,
+            is_enforced: self.is_enforced,
         }
     }
 

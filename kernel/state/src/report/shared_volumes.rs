@@ -6,6 +6,7 @@ use kelson_model::view::Explanation;
 use kelson_model::volume::VolumeState;
 
 use super::conditions::explain_undersized_volumes;
+use super::transfers::{explain_transfer, explain_unconverted};
 use crate::object::Object;
 use crate::placement::SharedVolumes;
 use crate::state::State;
@@ -18,6 +19,9 @@ pub(super) fn volume_health(
     let status = |health, reason: Option<&str>, message: String| {
         (health, reason.map(str::to_owned), Some(message), None)
     };
+    if let Some((health, it)) = explain_transfer(state, object) {
+        return status(health, Some(&it.reason), it.message);
+    }
     let Some(volume) = state.shared_volume(&object.key.namespace, &object.key.name) else {
         return status(
             Health::Healthy,
@@ -32,11 +36,11 @@ pub(super) fn volume_health(
         .is_none_or(|it| it.state == AgentState::Gone);
     if is_gone || volume.state == VolumeState::Missing {
         let message = format!(
-            "{id} on {agent} is lost; `kelson volumes delete {id} --yes` lets its users start with an empty one"
+            "{id} on {agent} is lost; restore it with `kelson backup restore`, or `kelson volumes delete {id} --yes` lets its users start with an empty one"
         );
         return status(Health::Degraded, Some("VolumeMissing"), message);
     }
-    match explain_undersized_volumes(state, object) {
+    match explain_undersized_volumes(state, object).or_else(|| explain_unconverted(state, object)) {
         Some(it) => status(Health::Healthy, Some(&it.reason), it.message),
         None => status(Health::Healthy, None, format!("{id} on {agent}")),
     }

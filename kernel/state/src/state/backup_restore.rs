@@ -114,6 +114,7 @@ impl State {
             records.tasks.put(task);
         }
         let mut state = Self::from(records);
+        state.abandon_transfers();
         state.skip_lost_addresses();
         state.track_unaccounted(&Self::default());
         state

@@ -26,7 +26,9 @@ impl State {
             let framework = self.framework_for(&key.kind, &key.namespace);
             let kind = framework.and_then(|it| it.kind(&key.kind));
             kind.is_some_and(|(_, it)| it.is_per_agent())
-                || self.volumes_on(agent.id).any(|it| it.object == *key)
+                || self
+                    .volumes_on(agent.id)
+                    .any(|it| it.object == *key && it.role.is_current())
                 || self.has_shared_volume_on(workload, agent)
         })
     }

@@ -33,6 +33,10 @@ impl State {
         Some(VolumeSpec {
             name: key.name.clone(),
             size: object.spec.pointer("/size")?.as_str()?.parse().ok()?,
+            enforce_size: object
+                .spec
+                .pointer("/enforceSize")
+                .is_some_and(|it| it == true),
             ..VolumeSpec::default()
         })
     }

@@ -28,9 +28,10 @@ type SlotKey = (u32, VolumeId);
 /// Volumes by owner and by agent.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct VolumeIndex {
-    /// Excludes volumes that are being deleted.
+    /// Only current volumes.
     owned: OrdMap<ObjectKey, OrdSet<SlotKey>>,
     on_agents: OrdMap<AgentId, OrdSet<VolumeId>>,
+    pub(super) held: OrdSet<VolumeId>,
 }
 
 impl VolumeIndex {
@@ -43,7 +44,10 @@ impl VolumeIndex {
     }
 
     fn add(&mut self, volume: &Volume) {
-        if volume.state != VolumeState::Going {
+        if volume.is_held() {
+            self.held.insert(volume.id);
+        }
+        if volume.is_current() {
             let own = self.owned.entry(volume.object.clone()).or_default();
             own.insert((volume.slot, volume.id));
         }
@@ -52,6 +56,7 @@ impl VolumeIndex {
     }
 
     fn remove(&mut self, volume: &Volume) {
+        self.held.remove(&volume.id);
         if let Some(own) = self.owned.get_mut(&volume.object) {
             own.remove(&(volume.slot, volume.id));
             if own.is_empty() {
@@ -68,7 +73,7 @@ impl VolumeIndex {
 }
 
 impl State {
-    /// An object's volumes that are not being deleted, by slot and then by age.
+    /// An object's current volumes, by slot and then by age.
     pub fn volumes_of(&self, object: &ObjectKey) -> impl Iterator<Item = &Arc<Volume>> {
         self.volumes_in(object, (0, VolumeId(0))..=(u32::MAX, VolumeId(u64::MAX)))
     }
@@ -83,7 +88,7 @@ impl State {
         places.filter_map(|(_, id)| self.volumes.get(id))
     }
 
-    /// A slot's volumes that are not being deleted, by age.
+    /// A slot's current volumes, by age.
     pub fn volumes_of_slot<'a>(
         &'a self,
         object: &ObjectKey,
@@ -126,6 +131,7 @@ impl State {
                 false => task.slot() == volume.slot && *task.object() == volume.object,
             };
             has_access
+                && volume.role.is_current()
                 && !task.state().is_terminal()
                 && template_of(self, *task).is_none_or(is_named)
         };
@@ -202,6 +208,9 @@ impl State {
 
     /// Writes a volume and accounts for its disk.
     pub(crate) fn put_volume(&mut self, volume: Volume) {
+        if !volume.is_held() {
+            self.reassign_held_tasks(volume.id);
+        }
         self.remove_volume(volume.id);
         self.touch_shared_volume(&volume.object);
         self.volume_index.add(&volume);
@@ -213,6 +222,7 @@ impl State {
 
     /// Drops a volume that its agent no longer has, which frees capacity there.
     pub(crate) fn drop_volume(&mut self, id: VolumeId) {
+        self.reassign_held_tasks(id);
         let agent = self
             .remove_volume(id)
             .and_then(|agent| self.agents.get(&agent));

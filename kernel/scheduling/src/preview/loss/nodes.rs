@@ -185,7 +185,10 @@ pub(super) fn volumes(state: &State, lost: &BTreeSet<AgentId>) -> Vec<VolumeLoss
                 .get(&id)
                 .is_some_and(|it| it.state == AgentState::Ready)
     };
-    let all = lost.iter().flat_map(|id| state.volumes_on(*id));
+    let all = lost
+        .iter()
+        .flat_map(|id| state.volumes_on(*id))
+        .filter(|it| it.role.is_current());
     let all = all.filter(|it| has_data(it.state)).map(|volume| {
         let peers = state.volumes_of(&volume.object).filter(|it| {
             it.name == volume.name

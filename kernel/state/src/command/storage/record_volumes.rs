@@ -82,7 +82,7 @@ fn record_found(state: &mut State, context: &Context, agent: AgentId, label: &Vo
         object,
         slot,
         name,
-        size,
+        ..
     } = label;
     let (volume, message) = match state.volumes.get(id) {
         Some(known)
@@ -102,18 +102,10 @@ fn record_found(state: &mut State, context: &Context, agent: AgentId, label: &Vo
         Some(_) => return,
         None => {
             let volume = Volume {
-                id: *id,
-                object: object.clone(),
-                slot: *slot,
                 name: text::truncate(name, 63),
-                agent,
-                size: *size,
                 state: VolumeState::Ready,
-                created: context.wall,
                 orphaned: Some(context.wall),
-                original_name: None,
-                note: None,
-                ports: Default::default(),
+                ..Volume::new(label.clone(), agent, context.wall)
             };
             let message = format!(
                 "{agent} reported the unknown volume {id} ({}, slot {slot}); it is retained",

@@ -248,6 +248,7 @@ pub(crate) fn label(id: u64, slot: u32) -> VolumeLabel {
         slot,
         name: "data".to_owned(),
         size: Bytes(1 << 20),
+        is_enforced: false,
     }
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use kelson_model::code::Code;
 use kelson_model::object::ObjectKey;
 use kelson_model::source::Fault;
-use kelson_model::volume::VOLUME;
+use kelson_model::volume::{MIN_ENFORCED_SIZE, VOLUME};
 use serde_json::{Value, json};
 
 use super::backup::{missing_stores, volume_backup_schema};
@@ -20,6 +20,7 @@ pub(crate) fn volume_schema() -> Value {
         "type": "object", "additionalProperties": false, "required": ["size"],
         "properties": {
             "backup": volume_backup_schema(),
+            "enforceSize": {"description": "Makes writes beyond size fail. It needs a root agent and at least 300Mi. An existing volume is converted by `kelson volumes move`.", "type": "boolean"},
             "size": {"description": "Reserved disk space, with a binary unit: 10Gi. It can grow but not shrink.", "type": "string", "format": "bytes"},
         },
     })
@@ -41,6 +42,14 @@ pub fn check_volumes(loaded: &mut LoadedCommit, kinds: &Kinds) {
             )
         } else if desired.spec.pointer("/size")? == "0" {
             ("/spec/size", "has the size 0", "write a size such as 1Gi")
+        } else if desired.spec.pointer("/enforceSize")? == true
+            && MIN_ENFORCED_SIZE > desired.spec.pointer("/size")?.as_str()?.parse().ok()?
+        {
+            (
+                "/spec/size",
+                "is too small for `enforceSize`",
+                "write at least 300Mi",
+            )
         } else {
             return None;
         };

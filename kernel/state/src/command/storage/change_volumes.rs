@@ -1,0 +1,421 @@
+//! Starts and cancels moves and restores. `lifecycle/transfers.rs` completes them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use kelson_model::backup_spec::BACKUP_STORE;
+use kelson_model::capability::Capability;
+use kelson_model::code::Code;
+use kelson_model::id::{AgentId, VolumeId};
+use kelson_model::object::ObjectKey;
+use kelson_model::quantity::Bytes;
+use kelson_model::request::Refusal;
+use kelson_model::task::{Exit, StopReason, TaskState};
+use kelson_model::volume::{VolumeLabel, VolumeRole, VolumeState};
+use kelson_model::volume_transfer::{
+    ChangeVolumes, MoveVolume, RestoreVolumes, RestoredVolume, TransferPhase,
+};
+use kelson_scheduler_api::MAX_SLOT;
+
+use crate::context::Context;
+use crate::lifecycle::transfers::{fail, moving_with};
+use crate::lifecycle::{finish_volume_creation, order_stop, terminate_task};
+use crate::placement::{Relocation, attribute, companions};
+use crate::record::{SlotKey, Transfer, TransferPart, TransferSource, Volume};
+use crate::reply::{Reply, refusal};
+use crate::state::State;
+use crate::tasks::TaskRef;
+
+/// Each moving volume takes a request stream on both agents, which limit those.
+const MAX_MOVED: usize = 24;
+const MAX_RESTORED: usize = 1000;
+const SEE_VOLUMES: &str = "see `kelson volumes -A`";
+
+fn refuse(message: String, hint: &str) -> Refusal {
+    refusal(Code::TransferRefused, message, hint)
+}
+
+pub(crate) fn apply(
+    state: &mut State,
+    context: &Context,
+    command: &ChangeVolumes,
+) -> Result<Reply, Refusal> {
+    match command {
+        ChangeVolumes::Move(request) => start_move(state, context, request)?,
+        ChangeVolumes::Restore(request) => start_restore(state, context, request)?,
+        ChangeVolumes::Cancel(id) => {
+            let volume = find(state, *id)?;
+            let transfer = state.transfer_of(&volume.object, volume.slot).cloned();
+            let transfer = transfer.ok_or_else(|| {
+                refuse(
+                    format!("{id} is not being moved or restored"),
+                    "see `kelson volumes transfers`",
+                )
+            })?;
+            fail(
+                state,
+                context,
+                &transfer,
+                &format!("{} cancelled it", context.principal),
+            );
+        }
+        ChangeVolumes::StartEmpty(key) => {
+            let held = Vec::from_iter(state.volumes_of(key).filter(|it| it.is_held()).cloned());
+            if held.is_empty() {
+                return Err(refuse(
+                    format!("no volume of {key} waits for a restore"),
+                    SEE_VOLUMES,
+                ));
+            }
+            for volume in held {
+                let message = format!("{} starts empty, without a restore", volume.id);
+                state.push_event(context.event("VolumeStartsEmpty", Some(key), message));
+                state.put_volume(Volume {
+                    hold: None,
+                    ..Volume::clone(&volume)
+                });
+            }
+        }
+    }
+    Ok(context.done(None))
+}
+
+fn find(state: &State, id: VolumeId) -> Result<Arc<Volume>, Refusal> {
+    let volume = state.volumes.get(&id).cloned();
+    volume.ok_or_else(|| {
+        refusal(
+            Code::NoSuchVolume,
+            format!("there is no volume {id}"),
+            SEE_VOLUMES,
+        )
+    })
+}
+
+/// A transfer without volumes, unless another one has any of the slots.
+fn begin(
+    state: &State,
+    context: &Context,
+    object: &ObjectKey,
+    slots: BTreeSet<SlotKey>,
+) -> Result<Transfer, Refusal> {
+    if let Some(other) = slots.iter().find_map(|it| state.transfer_of(&it.0, it.1)) {
+        let message = format!("a {} of {} is in progress", other.operation(), other.object);
+        return Err(refuse(
+            message,
+            "see `kelson volumes transfers`; `kelson volumes cancel VOLUME` ends it",
+        ));
+    }
+    Ok(Transfer {
+        id: context.index,
+        object: object.clone(),
+        slots: Vec::from_iter(slots),
+        emptied: Vec::new(),
+        parts: Vec::new(),
+        needs: Vec::new(),
+        phase: TransferPhase::Copying,
+        progress: (Bytes(0), Bytes(0)),
+        message: String::new(),
+        started: context.wall,
+        stopped: None,
+        ended: None,
+    })
+}
+
+/// Checks the chosen agent and the quota, and records what the tasks will need there.
+fn admit(
+    state: &State,
+    transfer: &mut Transfer,
+    relocation: &Relocation<'_>,
+    chosen: Result<AgentId, String>,
+) -> Result<AgentId, Refusal> {
+    let what = format!("cannot place the new volumes of {}", transfer.object);
+    let agent = chosen.and_then(|it| relocation.check(it).map(|()| it));
+    let agent = agent.map_err(|why| {
+        refuse(
+            format!("{what}: {why}"),
+            "choose another agent, or add capacity; see `kelson agents`",
+        )
+    })?;
+    if let Some(quota) = state.exceeded_quota(&transfer.object.namespace, &relocation.disk()) {
+        return Err(refuse(
+            format!("{what}: {quota}"),
+            "both copies count against the quota: raise it, or delete orphaned and lost volumes",
+        ));
+    }
+    transfer.needs.push((agent, relocation.needs_on(agent)));
+    Ok(agent)
+}
+
+fn add_standby(
+    state: &mut State,
+    context: &Context,
+    agent: AgentId,
+    (label, source): (VolumeLabel, TransferSource),
+) -> TransferPart {
+    let volume = state.next_volume();
+    let origin = match &source {
+        TransferSource::Volume(id) => id.to_string(),
+        TransferSource::Backup(_, id) => format!("backup {id:.8}"),
+    };
+    let message = format!(
+        "{origin} is being copied to {volume} ({}, slot {}) on {agent}",
+        label.name, label.slot
+    );
+    state.push_event(context.event("VolumeTransferStarted", Some(&label.object), message));
+    state.put_volume(Volume {
+        id: volume,
+        role: VolumeRole::Standby,
+        ..Volume::new(label, agent, context.wall)
+    });
+    TransferPart {
+        source,
+        volume,
+        agent,
+    }
+}
+
+fn start_move(state: &mut State, context: &Context, request: &MoveVolume) -> Result<(), Refusal> {
+    let named = find(state, request.volume)?;
+    let (id, from) = (named.id, named.agent);
+    let volumes = moving_with(state, &(named.object.clone(), named.slot), from);
+    if !volumes.contains(&named) {
+        return Err(refuse(
+            format!("{id} is not the current volume of its slot"),
+            SEE_VOLUMES,
+        ));
+    }
+    if let Some(it) = volumes.iter().find(|it| it.state != VolumeState::Ready) {
+        return Err(refuse(
+            format!("{} has no data to move: it is {}", it.id, it.state.as_str()),
+            SEE_VOLUMES,
+        ));
+    }
+    if volumes.len() > MAX_MOVED {
+        return Err(refuse(
+            format!("mounts tie more than {MAX_MOVED} volumes to {id}"),
+            "remove some of the mounts, and move the volumes separately",
+        ));
+    }
+    if !state.is_agent_ready(from) {
+        return Err(refuse(
+            format!("{id} is on {from}, which cannot be reached"),
+            "wait for the node, or use `kelson backup restore`",
+        ));
+    }
+    if state
+        .agents
+        .get(&from)
+        .is_none_or(|it| attribute(it, Capability::TEMPLATE_V4.attribute).is_none())
+    {
+        return Err(refuse(
+            format!("{from} cannot send volumes"),
+            "upgrade the agent",
+        ));
+    }
+    let labels = Vec::from_iter(volumes.iter().map(|volume| {
+        let mut requests = state.slot_requests(&volume.object, volume.slot).into_iter();
+        let request = requests.find(|it| it.name == volume.name);
+        let (size, is_enforced) = request.map_or((volume.size, volume.is_enforced), |it| {
+            (it.size, it.enforce_size)
+        });
+        VolumeLabel {
+            object: volume.object.clone(),
+            size: size.max(volume.size),
+            is_enforced,
+            ..volume.label()
+        }
+    }));
+    let converts = labels
+        .iter()
+        .zip(&volumes)
+        .any(|it| it.0.is_enforced != it.1.is_enforced);
+    if request.to == Some(from) && !converts {
+        return Err(refuse(
+            format!("{id} is already on {from}"),
+            "choose another agent",
+        ));
+    }
+    let slots = volumes
+        .iter()
+        .map(|it| (it.object.clone(), it.slot))
+        .collect();
+    let mut transfer = begin(state, context, &named.object, slots)?;
+    let slots = transfer.slots.clone();
+    let relocation = Relocation::new(state, &slots, &labels, Some(from));
+    let chosen = request.to.map_or_else(
+        || relocation.choose(Some(from), (!converts).then_some(from)),
+        Ok,
+    );
+    let agent = admit(state, &mut transfer, &relocation, chosen)?;
+    for new in labels
+        .into_iter()
+        .zip(volumes.iter().map(|it| TransferSource::Volume(it.id)))
+    {
+        transfer.parts.push(add_standby(state, context, agent, new));
+    }
+    state.put_transfer(transfer);
+    Ok(())
+}
+
+/// Validates one volume of a restore, and describes its replacement.
+fn restored_label(
+    state: &State,
+    request: &RestoreVolumes,
+    volume: &RestoredVolume,
+) -> Result<VolumeLabel, Refusal> {
+    let (
+        key,
+        RestoredVolume {
+            slot,
+            name,
+            store,
+            backup,
+        },
+    ) = (&request.object, volume);
+    let spec = state
+        .slot_requests(key, *slot)
+        .into_iter()
+        .find(|it| it.name == *name && *slot <= MAX_SLOT);
+    let spec = spec.ok_or_else(|| {
+        refuse(
+            format!("{key} declares no volume '{name}' for slot {slot}"),
+            "commit its manifest first",
+        )
+    })?;
+    state
+        .backup_store(&request.from, store)
+        .map_err(|why| refuse(why, "see `kelson get BackupStore`"))?;
+    if backup.len() != 64 || !backup.bytes().all(|it| it.is_ascii_hexdigit()) {
+        return Err(refuse(
+            "a backup ID has 64 hexadecimal digits".to_owned(),
+            "see `kelson backup list -o json`",
+        ));
+    }
+    if request.only_missing && state.has_data(key, *slot, name) {
+        return Err(refuse(
+            format!("volume '{name}' of slot {slot} of {key} has data"),
+            "restore it by name to replace that data",
+        ));
+    }
+    let old = state.volume_of(key, *slot, name);
+    if let Some(agent) = state.awaited_for_volumes(old.map(|it| it.agent)) {
+        return Err(refuse(
+            format!("{agent} may have newer data of {key}"),
+            &format!("rejoin it, or run `kelson agents gone {agent}`"),
+        ));
+    }
+    let size = old.map_or(spec.size, |it| it.size.max(spec.size));
+    Ok(VolumeLabel {
+        id: VolumeId(0),
+        object: key.clone(),
+        slot: *slot,
+        name: spec.name,
+        size,
+        is_enforced: spec.enforce_size,
+    })
+}
+
+fn start_restore(
+    state: &mut State,
+    context: &Context,
+    request: &RestoreVolumes,
+) -> Result<(), Refusal> {
+    let (key, count) = (&request.object, request.volumes.len());
+    let distinct = BTreeSet::from_iter(request.volumes.iter().map(|it| (it.slot, &it.name)));
+    if count == 0 || count.max(request.emptied.len()) > MAX_RESTORED || distinct.len() != count {
+        return Err(refuse(
+            format!("a restore needs 1 to {MAX_RESTORED} different volumes"),
+            "restore single slots with --slot",
+        ));
+    }
+    let mut by_slot = BTreeMap::<u32, (Vec<_>, Vec<_>)>::new();
+    for volume in &request.volumes {
+        let (labels, sources) = by_slot.entry(volume.slot).or_default();
+        labels.push(restored_label(state, request, volume)?);
+        let store = ObjectKey::new(BACKUP_STORE, request.from.clone(), &volume.store);
+        sources.push(TransferSource::Backup(store, volume.backup.clone()));
+    }
+    let slots = by_slot
+        .keys()
+        .chain(&request.emptied)
+        .map(|it| (key.clone(), *it));
+    let mut transfer = Transfer {
+        emptied: request.emptied.clone(),
+        ..begin(state, context, key, slots.collect())?
+    };
+    let before: BTreeMap<_, _> = state
+        .volumes_of(key)
+        .map(|it| (it.slot, it.agent))
+        .collect();
+    state.put_transfer(transfer.clone());
+    discard_held(state, context, &transfer.slots);
+    for (slot, (labels, sources)) in by_slot {
+        let slots = [(key.clone(), slot)];
+        let home = state.volumes_of_slot(key, slot).next().map(|it| it.agent);
+        let relocation = Relocation::new(state, &slots, &labels, home);
+        let chosen = match (anchor(state, request, slot), request.to) {
+            (Some(it), Some(to)) if it.agent != to => Err(format!(
+                "its tasks also need {} on {}; move that first",
+                it.id, it.agent
+            )),
+            (Some(it), _) => Ok(it.agent),
+            (None, Some(to)) => Ok(to),
+            (None, None) => relocation.choose(before.get(&slot).copied(), None),
+        };
+        let agent = admit(state, &mut transfer, &relocation, chosen)?;
+        for new in labels.into_iter().zip(sources) {
+            transfer.parts.push(add_standby(state, context, agent, new));
+        }
+        state.put_transfer(transfer.clone());
+    }
+    Ok(())
+}
+
+/// A volume that the tasks of a restored slot will also mount, which decides their agent.
+fn anchor<'a>(state: &'a State, request: &RestoreVolumes, slot: u32) -> Option<&'a Arc<Volume>> {
+    let tied = companions(state, &(request.object.clone(), slot));
+    let parts = state.active_transfers().flat_map(|it| &it.parts);
+    let mut standby = parts.filter_map(|it| state.volumes.get(&it.volume));
+    let is_kept = |volume: &&Arc<Volume>| {
+        let is_replaced = volume.object == request.object
+            && (request.emptied.contains(&volume.slot)
+                || request
+                    .volumes
+                    .iter()
+                    .any(|it| it.slot == volume.slot && it.name == volume.name));
+        !is_replaced && volume.state != VolumeState::Missing && state.is_agent_ready(volume.agent)
+    };
+    let kept = tied
+        .iter()
+        .flat_map(|it| state.volumes_of_slot(&it.0, it.1))
+        .find(is_kept);
+    standby
+        .find(|it| tied.contains(&(it.object.clone(), it.slot)))
+        .or(kept)
+}
+
+/// Frees the capacity of held volumes and their tasks, which no agent has seen.
+fn discard_held(state: &mut State, context: &Context, slots: &[SlotKey]) {
+    let volumes = slots
+        .iter()
+        .flat_map(|it| state.volumes_of_slot(&it.0, it.1));
+    let volumes = Vec::from_iter(volumes.filter(|it| it.is_held()).map(|it| it.id));
+    let held = state
+        .tasks_of_slots(slots)
+        .into_iter()
+        .filter(|it| state.volume_hold(*it).is_some());
+    let held = Vec::from_iter(held.map(TaskRef::id));
+    volumes.into_iter().for_each(|it| state.drop_volume(it));
+    for id in held {
+        order_stop(state, context, id, StopReason::Drained);
+        if let Some(task) = state.tasks.get(id).map(TaskRef::draft) {
+            finish_volume_creation(state, task.as_ref(), false);
+            let exit = Exit {
+                reason: "it starts again after the restore".to_owned(),
+                by_agent: true,
+                ..Exit::default()
+            };
+            terminate_task(state, context, task, TaskState::Killed, exit);
+        }
+    }
+}
