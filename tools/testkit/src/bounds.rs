@@ -34,6 +34,14 @@ pub const ELECTION: Bound = Bound("The control plane accepts writes");
 pub const RECONNECTION: Bound = Bound("Agents reconnect");
 /// How long status may disagree with a client.
 pub const STATUS: Bound = Bound("Status reflects");
+/// From the failure of a PostgreSQL server until writes succeed.
+pub const POSTGRESQL_FAILOVER: Bound = Bound("A PostgreSQL server fails");
+/// The same for Valkey.
+pub const VALKEY_FAILOVER: Bound = Bound("A Valkey server fails");
+/// How far from a failure Valkey can lose an acknowledged write.
+pub const VALKEY_LOSS: Bound = Bound("Valkey loses");
+/// The write pause of a planned change of the primary.
+pub const SWITCHOVER: Bound = Bound("A primary's node is drained");
 
 impl Bound {
     /// Its value.
