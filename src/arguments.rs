@@ -146,6 +146,8 @@ pub(crate) enum CliCommand {
     Namespaces(commands::cluster::namespaces::Namespaces),
     /// List or delete volumes
     Volumes(commands::workloads::volumes::Volumes),
+    /// Take, list and restore backups
+    Backup(commands::workloads::backup::Backup),
     /// Show and resolve drift from git
     Drift(commands::gitops::drift::Drift),
     /// Explain why an object is pending, unhealthy or out of sync
@@ -291,6 +293,7 @@ mod tests {
                 "jobs",
                 "namespaces",
                 "volumes",
+                "backup",
                 "drift",
                 "why",
                 "events",

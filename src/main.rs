@@ -157,6 +157,9 @@ fn run(verb: CliCommand, context: &Context) -> Result<ExitCode> {
         CliCommand::Volumes(volumes) => {
             runtime::run_command(commands::workloads::volumes::run(&volumes, context))
         }
+        CliCommand::Backup(backup) => {
+            runtime::run_command(commands::workloads::backup::run(&backup, context))
+        }
         CliCommand::Drift(drift) => {
             runtime::run_command(commands::gitops::drift::run(&drift, context))
         }

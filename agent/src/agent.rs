@@ -88,6 +88,7 @@ impl Agent {
             link.subscribe(),
         );
         supervisor.adopt(recovered);
+        crate::backup::resume_interrupted(&prepared.launcher.layout);
         let launcher = Arc::clone(&prepared.launcher);
         let pressure = Monitor::new(launcher, notices.clone(), conditions.clone(), minimum_free);
         let (registered, registered_receiver) = watch::channel(None);

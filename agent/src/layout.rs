@@ -61,6 +61,11 @@ impl Layout {
         self.root.join("network")
     }
 
+    /// Holds restic's caches, and the commands that resume quiesced tasks.
+    pub(crate) fn backups(&self) -> PathBuf {
+        self.root.join("backups")
+    }
+
     pub(crate) fn volumes(&self) -> PathBuf {
         self.root.join("volumes")
     }

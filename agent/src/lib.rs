@@ -25,6 +25,7 @@
 //! `isolation/mod.rs` (cgroups). The entry points are [`Agent`] and [`run_agent`].
 
 mod agent;
+mod backup;
 mod blob_cache;
 mod capacity;
 mod cgroup_migration;

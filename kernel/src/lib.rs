@@ -12,6 +12,7 @@
 extern crate self as kelson_kernel;
 
 pub mod api;
+mod backups;
 mod handle;
 mod images;
 pub mod leader;
@@ -31,6 +32,7 @@ mod storage;
 mod support;
 mod version;
 
+pub use backups::{BackupJob, BackupPlanner, BackupWork};
 pub use handle::config::{BuiltIn, KernelConfig, MemberIdentity};
 pub use handle::kernel::{Kernel, KernelError};
 pub use handle::proposals::SubmitError;

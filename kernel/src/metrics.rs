@@ -3,6 +3,7 @@
 //! *Guarantees:* recording never blocks a loop for long. Untrusted clients cannot choose label
 //! values, so cardinality is bounded. *Caveats:* counters reset when the process restarts.
 
+mod backups;
 mod sources;
 mod tasks;
 
@@ -332,6 +333,7 @@ impl Metrics {
         // Writing to a string cannot fail.
         let written = text::encode_registry(&mut page, &self.inner.registry)
             .and_then(|()| text::encode_registry(&mut page, &tasks::read(usage)))
+            .and_then(|()| text::encode_registry(&mut page, &backups::read(&scrape.state)))
             .and_then(|()| text::encode(&mut page, &sources::read(scrape, self.fetches())));
         if let Err(error) = written {
             tracing::error!(%error, "cannot encode the metrics");

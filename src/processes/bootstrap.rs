@@ -52,7 +52,7 @@ pub(crate) struct Init {
 pub(crate) async fn init(arguments: Init) -> Result<Exit> {
     log::start()?;
     let bootstrap = Bootstrap::begin(&arguments.data_dir, &arguments.endpoint_flags, INIT)?;
-    bootstrap.finish(arguments.signer, None).await?;
+    bootstrap.finish(arguments.signer, None, false).await?;
     Ok(Exit::Success)
 }
 
@@ -116,6 +116,7 @@ impl<'a> Bootstrap<'a> {
     }
 
     /// Creates the log if needed, the CA and the credentials, and prints the next steps.
+    /// If all nodes of a restored cluster are lost, returns a join token for new ones.
     ///
     /// # Errors
     /// The directory cannot be written.
@@ -123,7 +124,8 @@ impl<'a> Bootstrap<'a> {
         self,
         signer: Option<PinnedSigner>,
         seal: Option<PathBuf>,
-    ) -> Result<()> {
+        is_all_lost: bool,
+    ) -> Result<Option<String>> {
         let (data_dir, endpoint) = (self.data_dir, &self.endpoint);
         let place = MemberIdentity {
             name: endpoint.name.clone(),
@@ -141,15 +143,22 @@ impl<'a> Bootstrap<'a> {
         )
         .await?;
         let (cluster, id) = (member.state().cluster.clone(), member.member().id());
-        member.member().shutdown().await;
         let authority = CertificateAuthority::generate(&cluster, now())?;
+        let token = match is_all_lost {
+            true => super::total_loss::replace_nodes(&member, authority.fingerprint())
+                .await
+                .map(Some),
+            false => Ok(None),
+        };
+        member.member().shutdown().await;
+        let token = token?;
         let ca = BackupCa {
             bundle: authority.bundle()?,
             authority,
             epoch: 0,
             signer,
         };
-        self.certify(MemberId(id), ca, FIRST_ADMIN)
+        self.certify(MemberId(id), ca, FIRST_ADMIN).map(|()| token)
     }
 
     /// Like [`Self::finish`], for the log of an existing cluster, in a new epoch of its CA.

@@ -29,4 +29,5 @@ mod resource_flags;
 pub(crate) mod shutdown;
 pub(crate) mod simulate;
 mod supervisor_message;
+mod total_loss;
 mod web_ui;

@@ -25,6 +25,12 @@ pub fn run_mode(arguments: &[OsString]) -> Option<ExitCode> {
             Path::new(tree),
             Path::new(list),
         )),
+        ("ns-confine", [namespace, access, program, arguments @ ..]) => report(
+            crate::storage::confine(namespace, access == "ro", program, arguments),
+        ),
+        ("ns-unstage", [namespace, holes]) => {
+            report(crate::storage::unstage(namespace, holes == "punch"))
+        }
         ("ns-remove", [tree]) => report(namespaces::remove(Path::new(tree))),
         ("sandbox-probe", []) => report(crate::sandbox::probe()),
         _ => return None,

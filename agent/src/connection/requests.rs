@@ -101,6 +101,7 @@ fn target_of(request: &Request) -> Option<TaskId> {
         Request::Exec(exec) => Some(TaskId(exec.task)),
         Request::Forward(forward) => Some(TaskId(forward.task)),
         Request::VolumeTransfer(_)
+        | Request::Backup(_)
         | Request::Usage(_)
         | Request::Flows(_)
         | Request::Prefetch(_)
@@ -126,6 +127,7 @@ async fn serve(
             stream.accept().await
         }
         Request::VolumeTransfer(_) => Err(StreamError::unsupported("no transfers")),
+        Request::Backup(request) => crate::backup::serve(layout, request, stream).await,
         Request::Exec(request) => exec::serve(layout, request, stream).await,
         Request::Flows(_) => flows::serve(layout, stream).await,
         Request::Forward(request) => port_forward::serve(layout, request, stream).await,

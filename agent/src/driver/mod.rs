@@ -14,4 +14,4 @@ pub(crate) use access::{Exec, TaskAccess};
 pub(crate) use cluster_dns::has_network_namespace;
 pub(crate) use interface::{Driver, Drivers, Preparation, Prepared, Repair};
 pub use oci::{ContainerSettings, remove_tree};
-pub(crate) use oci::{NetworkRecord, remove_firewall, subordinate_ids};
+pub(crate) use oci::{NetworkRecord, UserNamespace, remove_firewall, subordinate_ids};

@@ -30,8 +30,23 @@ pub(super) async fn run(
     purpose: ExecPurpose,
     timeout: Millis,
 ) -> Result<(), String> {
-    let (mut reader, stdio) =
+    run_with_output(task, program, arguments, purpose, timeout, None).await
+}
+
+/// The same, optionally with another standard output.
+pub(crate) async fn run_with_output(
+    task: TaskAccess,
+    program: &str,
+    arguments: &[String],
+    purpose: ExecPurpose,
+    timeout: Millis,
+    stdout: Option<OwnedFd>,
+) -> Result<(), String> {
+    let (mut reader, mut stdio) =
         streams().map_err(|error| format!("'{program}' could not be started: {error}"))?;
+    if let Some(stdout) = stdout {
+        stdio[1] = stdout;
+    }
     let exec = Exec {
         command: [&[program.to_owned()], arguments].concat(),
         stdio: Some(stdio),

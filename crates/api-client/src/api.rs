@@ -138,7 +138,12 @@ impl Client {
     }
 
     async fn get_once(&self, target: &str) -> Result<JsonResponse, ClientError> {
-        let sent = transport::send(&self.address, Method::GET, target, None, READ_TIMEOUT);
+        // That list comes from the stores, and not from the member's memory.
+        let limit = match target.split('?').next() {
+            Some("/v1/backups") => RESPONSE_TIMEOUT,
+            _ => READ_TIMEOUT,
+        };
+        let sent = transport::send(&self.address, Method::GET, target, None, limit);
         transport::read(&self.address, sent.await?).await
     }
 

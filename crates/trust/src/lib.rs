@@ -70,7 +70,8 @@ pub use peer_tls::PeerIdentity;
 pub use redacted_string::Secret;
 pub use secrets::{
     AgeKey, BackupCa, BackupIdentity, BackupKeys, BackupRecipients, Keyring, KeyringFile,
-    Plaintext, SecretError, encrypt, in_memory, on_members, path_of_open, storage_of,
+    Plaintext, SecretError, encrypt, in_memory, on_members, path_of_open, read_passphrase,
+    storage_of,
 };
 pub use server_certificate::{CertificateError, ServerCertificate, SniAcceptor};
 pub use tls::{ClientTls, Protocol, ServerTls, explain, install_tls_provider, is_rejection};

@@ -288,6 +288,8 @@ pub fn explain_from_snapshot(
     lines.extend(kelson_state::report::explain_node_conditions(state, object));
     lines.extend(kelson_state::policy::explain_unprotected(state, object));
     lines.extend(kelson_state::policy::explain_denied_client(state, object));
+    let backups = kelson_state::report::explain_backups(state, &object.key);
+    lines.extend(backups.filter(|_| object.workload.is_some()));
     lines.extend(kelson_state::policy::explain_pending_revocation(
         state, object,
     ));

@@ -137,6 +137,7 @@ pub(crate) struct QueryParams {
     pub(super) group: Option<String>,
     pub(super) workloads: Option<bool>,
     pub(super) to: Option<String>,
+    pub(super) store: Option<String>,
 }
 
 impl QueryParams {

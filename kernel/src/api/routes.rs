@@ -5,9 +5,9 @@
 use kelson_model::summary::Paged;
 use kelson_model::view::List;
 use kelson_model::{
-    audit, backup, ca, cluster, dependencies, endpoints, enrol, framework, grant, history, id,
-    image_pins, loss, member, moves, preview, report, repository, request, secret, spec, summary,
-    token, usage, view,
+    audit, backup, backup_status, ca, cluster, dependencies, endpoints, enrol, framework, grant,
+    history, id, image_pins, loss, member, moves, preview, report, repository, request, secret,
+    spec, summary, token, usage, view,
 };
 
 use crate::api::openapi::operation::{Content, Method, Operation, get, json, post};
@@ -111,6 +111,12 @@ fn workloads() -> Vec<Route> {
             .read("namespace kind name agent state")
             .paged()
             .to(lists::volumes::list),
+        get::<backup_status::BackupList>("/v1/backups", "List the backups in the stores")
+            .read("namespace store")
+            .to(handlers::store_backups::backups),
+        get::<List<backup_status::BackupStatus>>("/v1/backups/status", "Get the status of backups")
+            .read("namespace")
+            .to(handlers::store_backups::status),
         get::<List<endpoints::ServiceView>>("/v1/endpoints", "List endpoints")
             .read(OPTIONAL_OBJECT)
             .to(handlers::endpoints::services),

@@ -23,6 +23,7 @@ use super::memory_quotas::run_memory_quotas;
 use super::{
     TransferAttempts, run_clock, run_evictions, run_frameworks, run_leases, run_rounds, run_upgrade,
 };
+use crate::backups::run_backups;
 use crate::handle::kernel::{Inner, Kernel};
 use crate::handle::leader_term::{LeaderLoopResult, LeaderTerm};
 use crate::membership::member_changes::run_membership;
@@ -61,7 +62,7 @@ impl LeaderLoop {
     }
 
     /// The loops that every leader runs: frameworks, rounds, isolation, leases, evictions, Routes,
-    /// memory quotas, membership, clocks, blobs and upgrades.
+    /// memory quotas, backups, membership, clocks, blobs and upgrades.
     pub fn defaults() -> Vec<Self> {
         let transfer = TransferAttempts::default();
         vec![
@@ -99,6 +100,7 @@ impl LeaderLoop {
                 Ok(())
             }),
             Self::new("memory quotas", run_memory_quotas),
+            Self::new("backups", run_backups),
             Self::new("members", run_membership),
             Self::new("clock", run_clock),
             Self::new("blob records", run_blob_records),

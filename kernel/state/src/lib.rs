@@ -64,7 +64,7 @@ pub use self::entry::{Entry, RequestOrigin};
 pub use self::invariant::broken_invariants;
 pub use self::reply::Reply;
 pub use self::state::{
-    AuditLog, BudgetUsage, Counts, EVICTION_NOTICE, LEASE, Losses, QuotaExceeded, Records,
-    RestartPolicies, RowKey, SeatTombstone, StartHold, State, desired_count,
+    AuditLog, BackupTarget, BudgetUsage, Counts, EVICTION_NOTICE, LEASE, Losses, QuotaExceeded,
+    Records, RestartPolicies, RowKey, SeatTombstone, StartHold, State, desired_count,
 };
 pub use self::tasks::{TaskRef, Tasks};

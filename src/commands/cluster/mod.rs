@@ -6,5 +6,6 @@ pub(crate) mod members;
 pub(crate) mod namespaces;
 pub(crate) mod snapshot;
 mod snapshot_keys;
+mod snapshot_store;
 pub(crate) mod upgrade;
 pub(crate) mod virtual_ips;

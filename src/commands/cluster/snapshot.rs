@@ -13,6 +13,7 @@ use kelson_kernel::backup::{
 };
 use kelson_kernel::raft::RaftError;
 use kelson_model::backup::{BackupReport, BackupRestored, BackupSaved};
+use kelson_model::backup_spec::BACKUPS_SINCE;
 use kelson_model::report::API_VERSION;
 use kelson_model::request::{FinishRestore, Request};
 use kelson_model::text::pluralize;
@@ -22,6 +23,7 @@ use kelson_trust::{BackupCa, PinnedSigner};
 use super::snapshot_keys::{
     DecryptFlags, EncryptFlags, SealFlag, fetch_keys, warn_of_lost_secrets,
 };
+use super::snapshot_store::StoreFlags;
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
 use crate::output::{Progress, eprint_line, print};
@@ -64,7 +66,7 @@ enum SnapshotAction {
     },
     /// Create a new cluster from a snapshot and exit; move agents with `kelson agent join
     /// --take-over`
-    Restore(Restore),
+    Restore(Box<Restore>),
     /// Start the tasks that a restore or recovery holds, once every agent has returned or is down
     Finish,
 }
@@ -73,7 +75,13 @@ enum SnapshotAction {
 #[derive(Debug, Args)]
 struct Restore {
     /// Snapshot file
-    file: PathBuf,
+    #[arg(required_unless_present = "from")]
+    file: Option<PathBuf>,
+    #[command(flatten)]
+    store: StoreFlags,
+    /// Declare every old node and volume lost, and print a join token for new agents
+    #[arg(long, conflicts_with_all = ["strict", "same_cluster"])]
+    all_lost: bool,
     /// Data directory of the first member, created if missing
     #[arg(long, value_name = "FOLDER")]
     data_dir: PathBuf,
@@ -190,14 +198,17 @@ pub(crate) async fn run(arguments: &Snapshot, context: &Context) -> Result<Exit>
                      revocations made after the snapshot; to back out, delete its data directory",
                 );
             }
-            if !arguments.strict && !arguments.same_cluster {
+            if !arguments.strict && !arguments.same_cluster && !arguments.all_lost {
                 eprint_line(
                     "warning: without --strict, a Job or a new singleton can start while it also \
                      runs on an agent that joined after the backup; to prevent that, restore again \
                      with --strict into an empty directory",
                 );
             }
-            eprint_line("once every agent has rejoined or is down, run `kelson snapshot finish`");
+            eprint_line(match arguments.all_lost {
+                true => "join the new agents, then run `kelson backup restore --all --yes --wait`",
+                false => "once every agent has rejoined or is down, run `kelson snapshot finish`",
+            });
             for digest in &restored.missing {
                 eprint_line(&format!(
                     "{digest} is not in the snapshot; git may still have it"
@@ -207,9 +218,15 @@ pub(crate) async fn run(arguments: &Snapshot, context: &Context) -> Result<Exit>
                 let BackupRestored {
                     cluster, before, ..
                 } = &restored;
+                let token = restored
+                    .join_token
+                    .as_ref()
+                    .map(|it| format!("join token for agents, valid for a day:\n{it}\n"));
                 format!(
-                    "cluster {cluster}: restored from cluster {} as of {}\n",
-                    before.cluster, before.taken_at
+                    "cluster {cluster}: restored from cluster {} as of {}\n{}",
+                    before.cluster,
+                    before.taken_at,
+                    token.unwrap_or_default()
                 )
             })?;
         }
@@ -275,13 +292,27 @@ fn save_offline(data_dir: &Path, part: &Path) -> Result<BackupSaved> {
 }
 
 async fn restore(arguments: &Restore) -> Result<BackupRestored> {
-    let Restore {
-        file,
-        data_dir,
-        seal,
-        ..
-    } = arguments;
+    let Restore { data_dir, seal, .. } = arguments;
     log::start()?;
+    let downloaded;
+    let file = match &arguments.file {
+        Some(file) => file,
+        None => {
+            downloaded = arguments
+                .store
+                .download(arguments.decrypt.passphrase_file.as_deref())
+                .await?;
+            &downloaded.0
+        }
+    };
+    if arguments.all_lost
+        && verify_backup(file).map_err(to_failure)?.0.cluster_version < BACKUPS_SINCE
+    {
+        let failure = Failure::usage("this snapshot is too old for --all-lost");
+        return Err(failure
+            .with_hint("omit it, and run `kelson agents gone` for each node")
+            .into());
+    }
     let mut found = secrets_of_backup(file).map_err(to_failure)?;
     found.keys.take_if(|_| arguments.without_keys);
     let (keyring, ca) = arguments
@@ -308,6 +339,7 @@ async fn restore(arguments: &Restore) -> Result<BackupRestored> {
     if let Some(keyring) = keyring {
         seal.keyring_in(data_dir)?.save(&keyring)?;
     }
+    let mut join_token = None;
     let begun = if let Some(ca) = ca.filter(|_| arguments.same_cluster) {
         let point = RecoveryPoint::of_backup(file, data_dir).map_err(to_failure)?;
         ensure_members_down(&point, &ca.bundle).await?;
@@ -335,7 +367,9 @@ async fn restore(arguments: &Restore) -> Result<BackupRestored> {
             arguments.strict,
         )
         .map_err(to_failure)?;
-        bootstrap.finish(signer, seal_file).await?;
+        join_token = bootstrap
+            .finish(signer, seal_file, arguments.all_lost)
+            .await?;
         begun
     };
     warn_of_lost_secrets(
@@ -349,7 +383,7 @@ async fn restore(arguments: &Restore) -> Result<BackupRestored> {
         before: begun.head,
         skipped: begun.skipped,
         missing: begun.missing,
-        join_token: None,
+        join_token,
     })
 }
 

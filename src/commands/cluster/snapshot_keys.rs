@@ -66,7 +66,7 @@ impl EncryptFlags {
 pub(super) struct DecryptFlags {
     /// Decrypt the snapshot's keys with the passphrase in this file
     #[arg(long, value_name = "FILE")]
-    passphrase_file: Option<PathBuf>,
+    pub(super) passphrase_file: Option<PathBuf>,
     /// Decrypt the snapshot's keys with this age identity file
     #[arg(long, value_name = "FILE")]
     identity: Option<PathBuf>,

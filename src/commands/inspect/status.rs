@@ -247,8 +247,12 @@ pub(crate) fn table(report: &StatusReport, is_wide: bool, palette: Palette) -> S
 
 fn tasks_cell(object: &ObjectStatus) -> Cell {
     // A framework's kind of that name has a rollout.
-    let is_built_in = [kelson_model::route::ROUTE, kelson_model::volume::VOLUME]
-        .contains(&&*object.kind)
+    let is_built_in = [
+        kelson_model::route::ROUTE,
+        kelson_model::volume::VOLUME,
+        kelson_model::backup_spec::BACKUP_STORE,
+    ]
+    .contains(&&*object.kind)
         && object.rollout.is_none();
     if is_built_in || RESERVED_KINDS.contains(&object.kind.as_str()) {
         return Cell::plain("");

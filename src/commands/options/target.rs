@@ -5,6 +5,7 @@ use std::str::FromStr;
 
 use anyhow::Result;
 use kelson_api_client::Client;
+use kelson_model::backup_spec::BACKUP_STORE;
 use kelson_model::code::Code;
 use kelson_model::declared::RESERVED_KINDS;
 use kelson_model::id::TaskId;
@@ -157,7 +158,8 @@ impl Target {
         let report = status(client, limit.as_ref()).await?;
         let keys = keys(&report)?;
         let workloads = keys.iter().filter(|it| {
-            !RESERVED_KINDS.contains(&&*it.kind) && it.kind != ROUTE && it.kind != VOLUME
+            !RESERVED_KINDS.contains(&&*it.kind)
+                && ![ROUTE, VOLUME, BACKUP_STORE].contains(&&*it.kind)
         });
         if prefers_workload && let Some(key) = self.select(workloads.cloned())? {
             return Ok(key);

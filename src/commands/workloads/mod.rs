@@ -1,5 +1,6 @@
 //! Commands that operate on running workloads and their volumes.
 
+pub(crate) mod backup;
 pub(crate) mod jobs;
 pub(crate) mod rebalance;
 pub(crate) mod restart;

@@ -3,6 +3,7 @@
 //! This runs in the shim, because only its user namespace can give files to the users of a rootless
 //! container. Other containers may change a volume meanwhile, so all access goes through `node.rs`.
 
+mod backup;
 mod image_copy;
 mod layer_owners;
 mod mount;
@@ -10,6 +11,8 @@ mod node;
 mod seed;
 mod volume;
 
+pub use backup::BACKUP_ENTRIES;
+pub(crate) use backup::{confine, unstage};
 pub(crate) use layer_owners::set_layer_owners;
 pub use mount::{Mount, Source, Storage};
 pub use seed::Seed;

@@ -22,7 +22,7 @@ use super::node::{Node, ignoring};
 use super::seed::{Seed, checksum, find_file, overwrite, remove};
 
 /// The names beside the data.
-const RECORD: &str = "contents.json";
+pub(super) const RECORD: &str = "contents.json";
 const STAGED_COPY: &str = "copy";
 const STAGED_SEED: &str = "seed";
 

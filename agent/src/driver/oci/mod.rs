@@ -22,5 +22,5 @@ pub(super) use driver::Oci;
 pub(super) use network::Networks;
 pub(crate) use network::{NetworkRecord, remove_firewall};
 pub use rootless::remove_tree;
-pub(crate) use rootless::subordinate_ids;
+pub(crate) use rootless::{UserNamespace, subordinate_ids};
 pub use runtime::ContainerSettings;

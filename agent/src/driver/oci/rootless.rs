@@ -6,8 +6,9 @@
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::os::fd::OwnedFd;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use kelson_images::SubordinateIds;
 use rustix::process::{getegid, geteuid};
@@ -15,6 +16,9 @@ use rustix::process::{getegid, geteuid};
 use super::runtime::find_program;
 use crate::driver::user::entries;
 use crate::shim_binary;
+
+/// Whether this process has ever set up a user namespace.
+static HAS_WORKED: AtomicBool = AtomicBool::new(false);
 
 /// The IDs that the agent's user may map.
 #[derive(Debug)]
@@ -75,6 +79,7 @@ impl IdMap {
             fs::write(format!("/proc/{pid}/setgroups"), "deny")?;
             fs::write(format!("/proc/{pid}/uid_map"), map(user))?;
             fs::write(format!("/proc/{pid}/gid_map"), map(group))?;
+            HAS_WORKED.store(true, Ordering::Relaxed);
             return Ok(holder);
         };
         for (tool, own, [first, count]) in
@@ -84,6 +89,7 @@ impl IdMap {
             let arguments = [pid, 0, own, 1, 1, first, count].map(|it| it.to_string());
             run(Command::new(find_program(tool).ok_or_else(missing)?).args(arguments))?;
         }
+        HAS_WORKED.store(true, Ordering::Relaxed);
         Ok(holder)
     }
 }
@@ -109,6 +115,35 @@ impl SubordinateIds for IdMap {
 pub(crate) fn subordinate_ids() -> Option<Box<dyn SubordinateIds>> {
     range("/etc/subuid").filter(|_| !geteuid().is_root())?;
     Some(Box::new(IdMap::detect().ok().filter(|it| !it.is_single())?))
+}
+
+/// A user namespace in which files have the owners that containers see.
+#[derive(Debug)]
+pub(crate) struct UserNamespace(Holder, IdMap);
+
+impl UserNamespace {
+    /// `None` for a root agent, and where user namespaces are disabled. Blocks.
+    pub(crate) fn create() -> io::Result<Option<Self>> {
+        if geteuid().is_root() {
+            return Ok(None);
+        }
+        match IdMap::detect() {
+            Ok(map) => Ok(Some(Self(map.create()?, map))),
+            // A passing failure must not lift the confinement from the volumes of sandboxed tasks.
+            Err(error) if HAS_WORKED.load(Ordering::Relaxed) => Err(error),
+            Err(_) => Ok(None),
+        }
+    }
+
+    /// The file through which a helper enters it.
+    pub(crate) fn path(&self) -> PathBuf {
+        format!("/proc/{}/ns/user", self.0.pid()).into()
+    }
+
+    /// Whether root is its only user.
+    pub(crate) fn is_single(&self) -> bool {
+        self.1.is_single()
+    }
 }
 
 impl Holder {

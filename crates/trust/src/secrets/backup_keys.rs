@@ -22,6 +22,9 @@ use crate::redacted_string::Secret;
 const MIN_PASSPHRASE: usize = 12;
 /// age's default limit depends on the host's speed, so a slow one could not restore a backup.
 const MAX_WORK_FACTOR: u8 = 22;
+/// For keys that exist only inside a repository, which stretches the same password. age's default
+/// would take a second and up to a gigabyte of the leader for each backup.
+const NESTED_WORK_FACTOR: u8 = 10;
 
 /// The key material that a cluster keeps outside its replicated state.
 #[derive(Debug)]
@@ -122,6 +125,27 @@ impl BackupKeys {
 pub struct BackupRecipients(Vec<Box<dyn age::Recipient + Send + Sync>>);
 
 impl BackupRecipients {
+    /// Takes the password of the encrypted repository that will hold the backup.
+    ///
+    /// # Errors
+    /// It is not one long enough line.
+    pub fn for_repository(password: &str) -> Result<Self, TrustError> {
+        let password = password.trim_start_matches('\u{feff}').trim();
+        if password.len() < MIN_PASSPHRASE
+            || !password.is_ascii()
+            || password.contains(['\n', '\r'])
+        {
+            let why = format!("it must be one line of at least {MIN_PASSPHRASE} ASCII characters");
+            return Err(TrustError::unusable(
+                "the control plane's password",
+                why.as_str(),
+            ));
+        }
+        let mut recipient = scrypt::Recipient::new(password.into());
+        recipient.set_work_factor(NESTED_WORK_FACTOR);
+        Ok(Self(vec![Box::new(recipient)]))
+    }
+
     /// Parses age public keys.
     ///
     /// # Errors
@@ -213,7 +237,11 @@ fn read_text(path: &Path) -> Result<Secret, TrustError> {
     }
 }
 
-fn read_passphrase(path: &Path) -> Result<Secret, TrustError> {
+/// Reads a passphrase.
+///
+/// # Errors
+/// The file is unreadable or does not hold one line.
+pub fn read_passphrase(path: &Path) -> Result<Secret, TrustError> {
     let text = read_text(path)?;
     if text.expose().is_empty() || text.expose().contains(['\n', '\r']) {
         return Err(bad_file(

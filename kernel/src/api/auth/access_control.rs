@@ -95,6 +95,8 @@ const ROUTES: &[Route] = &[
     route("/v1/endpoints", READER, Scope::MaybeObject),
     route("/v1/endpoints/prometheus", READER, Scope::MaybeObject),
     route("/v1/virtual-ips", READER, Scope::Namespace),
+    route("/v1/backups", READER, Scope::Namespace),
+    route("/v1/backups/status", READER, Scope::Namespace),
     route("/v1/volumes", READER, Scope::Namespace),
     Route {
         path: "/v1/members",

@@ -21,6 +21,7 @@ pub(crate) mod previews;
 pub(crate) mod queries;
 pub(crate) mod secrets;
 pub(crate) mod sources;
+pub(crate) mod store_backups;
 pub(crate) mod streaming;
 pub(crate) mod task_access;
 pub(crate) mod tokens;

@@ -22,6 +22,7 @@ const KERNEL: &[&str] = &[
     "leader",
     "network",
     "images",
+    "backups",
     "membership",
     "replication",
     "handle",

@@ -58,6 +58,7 @@ pub(crate) const CRATES: &[CrateRule] = &[
         "kelson-kernel",
         &[
             "kelson-format-v1",
+            "kelson-restic",
             "kelson-images",
             "kelson-kernel-raft",
             "kelson-kernel-runtime",
@@ -89,6 +90,7 @@ pub(crate) const CRATES: &[CrateRule] = &[
         "kelson-agent",
         &[
             "kelson-dependencies",
+            "kelson-restic",
             "kelson-images",
             "kelson-model",
             "kelson-proto",
@@ -101,6 +103,7 @@ pub(crate) const CRATES: &[CrateRule] = &[
         ],
     ),
     rule("kelson-shim", &[]),
+    rule("kelson-restic", &["kelson-model"]),
     rule("kelson-dependencies", &["kelson-model"]),
     rule("kelson-api-client", &["kelson-model", "kelson-trust"]),
     rule(

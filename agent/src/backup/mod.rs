@@ -1,0 +1,10 @@
+//! Backs volumes up and restores them, at the leader's request. The agent stores no credentials.
+
+mod commands;
+mod confinement;
+mod jobs;
+mod restore;
+
+pub(crate) use commands::resume_interrupted;
+pub(crate) use jobs::serve;
+pub(crate) use restore::restore;

@@ -1,0 +1,115 @@
+//! The address and the secrets of one repository.
+
+use std::fmt;
+use std::path::PathBuf;
+
+use kelson_model::object::Namespace;
+use serde::{Deserialize, Serialize};
+
+use crate::error::{Error, ErrorKind};
+
+/// The only file in a backup of the control plane.
+pub const CONTROL_PLANE_FILE: &str = "cluster.kelson";
+
+/// Everything that opens a repository.
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Access {
+    /// The namespace of the BackupStore.
+    pub namespace: Namespace,
+    /// Its name.
+    pub store: String,
+    /// Its location: `file:///path` or `https://server/bucket/prefix`.
+    pub location: String,
+    /// Whether this is the control plane's repository, and not the namespace's.
+    pub is_control_plane: bool,
+    /// Whether the repository has had a backup. A missing directory is then a missing mount.
+    pub is_used: bool,
+    /// The S3 region.
+    pub region: Option<String>,
+    /// PEM certificates that verify the server.
+    pub ca: Option<String>,
+    /// The repository's password. Whitespace around a secret is ignored.
+    pub password: String,
+    /// The S3 access key ID.
+    pub access_key: String,
+    /// The S3 secret key.
+    pub secret_key: String,
+}
+
+impl fmt::Debug for Access {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.repository())
+    }
+}
+
+impl Access {
+    /// Access to the repository of a namespace, without S3 keys.
+    pub fn new(namespace: Namespace, location: String, password: String) -> Self {
+        Self {
+            namespace,
+            store: String::new(),
+            location,
+            is_control_plane: false,
+            is_used: false,
+            region: None,
+            ca: None,
+            password,
+            access_key: String::new(),
+            secret_key: String::new(),
+        }
+    }
+
+    /// The value of restic's `--repo`. No namespace has an underscore, so the folders are distinct,
+    /// and none lies inside another repository.
+    pub fn repository(&self) -> String {
+        let folder = match self.is_control_plane {
+            true => "_control-plane".to_owned(),
+            false => self.namespace.as_str().replace('/', "_"),
+        };
+        match self.location.strip_prefix("file://") {
+            Some(path) => format!("{path}/{folder}"),
+            None => format!("s3:{}/{folder}", self.location),
+        }
+    }
+
+    pub(crate) fn directory(&self) -> Option<PathBuf> {
+        self.location
+            .starts_with("file://")
+            .then(|| self.repository().into())
+    }
+
+    /// `HOST:PORT` of an S3 server.
+    pub(crate) fn server(&self) -> Option<String> {
+        let (scheme, rest) = self
+            .location
+            .split_once("://")
+            .filter(|it| it.0 != "file")?;
+        let host = rest.split('/').next()?;
+        Some(match scheme {
+            _ if host.contains(':') && !host.ends_with(']') => host.to_owned(),
+            "http" => format!("{host}:80"),
+            _ => format!("{host}:443"),
+        })
+    }
+
+    /// The variables with the secrets. With an empty key, restic would look for one elsewhere.
+    pub(crate) fn secrets(&self) -> Result<Vec<(&'static str, &str)>, Error> {
+        let mut all = vec![("RESTIC_PASSWORD", "password", &self.password)];
+        if self.directory().is_none() {
+            all.push(("AWS_ACCESS_KEY_ID", "access key", &self.access_key));
+            all.push(("AWS_SECRET_ACCESS_KEY", "secret key", &self.secret_key));
+        }
+        let checked = all.into_iter().map(|(variable, name, value)| {
+            let value = value.trim_start_matches('\u{feff}').trim();
+            match value.is_empty() || value.contains('\0') {
+                true => Err(Error::new(
+                    ErrorKind::Failed,
+                    format!("the store's {name} is empty or not text"),
+                )),
+                false => Ok((variable, value)),
+            }
+        });
+        checked.collect()
+    }
+}

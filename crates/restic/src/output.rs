@@ -1,0 +1,124 @@
+//! Reads restic's output. Before version 0.17.1 its JSON omits the text of errors, so those
+//! versions, whose wording no longer changes, are read as plain text.
+
+use kelson_model::backup_status::BackupProgress;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+/// A new snapshot.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Summary {
+    /// Its ID, or a prefix of it.
+    pub id: String,
+    /// The bytes of its content.
+    pub size: u64,
+    /// The bytes that were new to the repository.
+    pub added: u64,
+}
+
+impl Summary {
+    /// Takes a line of standard output, and returns the progress that it reports.
+    pub(crate) fn read(&mut self, line: &str) -> Option<BackupProgress> {
+        if let Ok(json) = serde_json::from_str::<Value>(line) {
+            let number = |name: &str| json.get(name).and_then(Value::as_u64).unwrap_or(0);
+            if let Some(id) = json.get("snapshot_id").and_then(Value::as_str) {
+                (self.id, self.size, self.added) = (
+                    id.to_owned(),
+                    number("total_bytes_processed"),
+                    number("data_added"),
+                );
+            }
+            let done = number("bytes_done").max(number("bytes_restored"));
+            return (done > 0).then(|| BackupProgress {
+                done,
+                total: number("total_bytes"),
+            });
+        }
+        let words: Vec<&str> = line.split([' ', ',']).filter(|it| !it.is_empty()).collect();
+        let mut sizes = words.windows(2).filter_map(size);
+        match *words.as_slice() {
+            ["snapshot", id, "saved"] if id.bytes().all(|it| it.is_ascii_hexdigit()) => {
+                id.clone_into(&mut self.id)
+            }
+            ["processed", ..] => self.size = sizes.next()?,
+            ["Added", ..] => self.added = sizes.next()?,
+            _ if line.starts_with('[') => {
+                return Some(BackupProgress {
+                    done: sizes.next()?,
+                    total: sizes.next().unwrap_or(0),
+                });
+            }
+            _ => {}
+        }
+        None
+    }
+}
+
+/// Parses a number and a unit, such as `3.000 MiB`.
+fn size(words: &[&str]) -> Option<u64> {
+    let [number, unit] = words else { return None };
+    let power = ["B", "KiB", "MiB", "GiB", "TiB"]
+        .iter()
+        .position(|it| it == unit)?;
+    Some((number.parse::<f64>().ok()? * (1_u64 << (10 * power)) as f64) as u64)
+}
+
+/// A line of standard error.
+pub(crate) enum Complaint {
+    /// One file could not be read or restored.
+    File(String),
+    /// A request to the store has failed and is repeated.
+    Retry {
+        request: String,
+        error: String,
+    },
+    Other(String),
+}
+
+impl Complaint {
+    pub(crate) fn read(line: &str) -> Option<Self> {
+        if let Ok(json @ Value::Object(_)) = serde_json::from_str(line) {
+            let text = |at: &str| Some(json.pointer(at)?.as_str()?.trim().to_owned());
+            return match text("/during").as_deref() {
+                // The scan only estimates the total.
+                Some("scan") => None,
+                Some(_) => Some(Self::File(
+                    text("/error/message").unwrap_or(line.to_owned()),
+                )),
+                None => text("/message").map(Self::Other),
+            };
+        }
+        if let Some(error) = line
+            .strip_prefix("error: ")
+            .or(line.strip_prefix("ignoring error for "))
+        {
+            return Some(Self::File(error.to_owned()));
+        }
+        if let Some((request, rest)) = line.split_once(" returned error, retrying after ") {
+            let error = rest.split_once(": ").map_or(rest, |it| it.1).to_owned();
+            return Some(Self::Retry {
+                request: request.to_owned(),
+                error,
+            });
+        }
+        (!line.is_empty() && !line.starts_with("scan: ")).then(|| Self::Other(line.to_owned()))
+    }
+}
+
+/// Whether a file was deleted or replaced during a backup, which is normal in a volume in use.
+pub(crate) fn has_vanished(error: &str) -> bool {
+    [
+        "no such file or directory",
+        "not a directory",
+        "too many levels of symbolic links",
+        "refusing to archive",
+    ]
+    .iter()
+    .any(|it| error.ends_with(it))
+        || error.contains("readlink ") && error.ends_with("invalid argument")
+}
+
+/// Whether a restored file's owner does not exist in this user namespace.
+pub(crate) fn is_unmapped_owner(error: &str) -> bool {
+    error.contains("lchown ") && error.ends_with("invalid argument")
+}

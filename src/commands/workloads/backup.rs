@@ -1,0 +1,281 @@
+//! `kelson backup`: takes and lists backups, and shows their status.
+
+use std::time::Duration;
+
+use anyhow::Result;
+use clap::{Args, Subcommand};
+use kelson_api_client::Client;
+use kelson_model::backup_status::{BackupList, BackupStatus, CreateBackup};
+use kelson_model::id::Index;
+use kelson_model::object::{Namespace, ObjectKey};
+use kelson_model::quantity::Millis;
+use kelson_model::request::Request;
+use kelson_model::view::List;
+use kelson_node_lifecycle::renewal::now as wall;
+use serde_json::json;
+use tokio::time::{Instant, sleep};
+
+use crate::commands::options::target::{Target, scope};
+use crate::context::Context;
+use crate::exit::{Exit, Failure};
+use crate::output::{Cell, Palette, Progress, Table, Tint, age, eprint_line, now, print, sanitize};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How long `--wait` outlasts an election, or waits for the leader's first status.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// The arguments of `backup`.
+#[derive(Debug, Args)]
+pub(crate) struct Backup {
+    #[command(subcommand)]
+    verb: BackupAction,
+}
+
+/// What to do with backups.
+#[derive(Debug, Subcommand)]
+enum BackupAction {
+    /// Back up an object's volumes, or the control plane, now
+    Create {
+        /// A workload, Volume or Cluster with `backup`: NAME or KIND/NAME
+        object: Target,
+        /// Wait until the backup is verified in the store; exit 1 if it fails
+        #[arg(long)]
+        wait: bool,
+    },
+    /// List the backups in the stores, including those of other clusters
+    List {
+        /// Only those of NAME or KIND/NAME, which need not exist any more
+        object: Option<Target>,
+        /// Only those in this BackupStore
+        #[arg(long, value_name = "NAME")]
+        store: Option<String>,
+    },
+    /// Show the last and next backup of each volume; exit 1 if one has failed or is late
+    Status {
+        /// Only those of NAME or KIND/NAME
+        object: Option<Target>,
+    },
+}
+
+pub(crate) async fn run(arguments: &Backup, context: &Context) -> Result<Exit> {
+    let client = context.client().await?;
+    let limit = context.namespace_filter()?;
+    let selects = |object: &Option<Target>, key: &ObjectKey| {
+        object
+            .as_ref()
+            .is_none_or(|it| it.matches(&key.kind, &key.name))
+    };
+    match &arguments.verb {
+        BackupAction::Create { object, wait } => create(&client, context, object, *wait).await,
+        BackupAction::List { object, store } => {
+            let mut query = scope(limit.as_ref());
+            query.extend(store.as_deref().map(|it| ("store", it)));
+            let progress = Progress::start("Reading the stores");
+            let mut list: BackupList = client.get_as("/v1/backups", &query).await?;
+            drop(progress);
+            list.items.retain(|it| selects(object, &it.object));
+            print(context.format(), &list, |_| {
+                backups_table(&list, context.palette())
+            })?;
+            if list.items.is_empty() && list.errors.is_empty() {
+                eprint_line("no backups; see `kelson backup status -A`");
+            }
+            Ok(report(&list.errors))
+        }
+        BackupAction::Status { object } => {
+            let mut rows = statuses(&client, limit.as_ref()).await?;
+            rows.retain(|it| selects(object, &it.object));
+            if rows.is_empty() {
+                eprint_line(
+                    "nothing is backed up here; set `backup` on a volume, or pass -A for all namespaces",
+                );
+            }
+            show(context, rows, false)
+        }
+    }
+}
+
+/// The status of each series.
+pub(crate) async fn statuses(
+    client: &Client,
+    limit: Option<&Namespace>,
+) -> Result<Vec<BackupStatus>> {
+    let list: List<BackupStatus> = client.get_as("/v1/backups/status", &scope(limit)).await?;
+    Ok(list.items)
+}
+
+async fn create(client: &Client, context: &Context, object: &Target, wait: bool) -> Result<Exit> {
+    // A Volume often has the name of its workload, so the one with backups takes precedence.
+    let known = statuses(client, context.namespace_filter()?.as_ref()).await?;
+    let owners = std::collections::BTreeSet::from_iter(known.into_iter().map(|it| it.object));
+    let key = match object.select(owners)? {
+        Some(key) => key,
+        None => object.find_workload(client, context).await?,
+    };
+    let request = Request::CreateBackup(CreateBackup {
+        object: key.clone(),
+    });
+    let index = client.submit(request).await?.index;
+    if wait {
+        return show(context, answered(client, &key, index).await?, true);
+    }
+    print(
+        context.format(),
+        &json!({"object": key, "index": index}),
+        |_| format!("requested a backup of {key}; see `kelson backup status`\n"),
+    )?;
+    Ok(Exit::Success)
+}
+
+/// Waits until each series of an object has answered a request.
+async fn answered(client: &Client, key: &ObjectKey, request: Index) -> Result<Vec<BackupStatus>> {
+    let (progress, begun) = (
+        Progress::start("Waiting for the backup to start"),
+        Instant::now(),
+    );
+    let mut seen = begun;
+    loop {
+        let found = statuses(client, Some(&key.namespace))
+            .await
+            .and_then(|mut rows| {
+                rows.retain(|it| it.object == *key);
+                match rows.is_empty() {
+                    true => Err(Failure::new(
+                        Exit::Refused,
+                        format!("{key} is no longer backed up"),
+                    )
+                    .into()),
+                    false => Ok(rows),
+                }
+            });
+        match found {
+            Ok(rows) if rows.iter().all(|it| it.served >= request) => return Ok(rows),
+            Ok(rows) => {
+                seen = Instant::now();
+                if let Some((row, done)) = rows.iter().find_map(|it| Some((it, it.running?))) {
+                    progress.set(sanitize(&format!("Backing up {}: {done}", row.subject())));
+                }
+            }
+            Err(error) if seen.elapsed() > PATIENCE => return Err(error),
+            Err(_) => progress.set("Waiting for the leader".to_owned()),
+        }
+        sleep((begun.elapsed() / 100).clamp(POLL_INTERVAL, POLL_INTERVAL * 20)).await;
+    }
+}
+
+fn show(context: &Context, rows: Vec<BackupStatus>, is_result: bool) -> Result<Exit> {
+    let is_all_skipped = is_result && rows.iter().all(|it| it.paused.is_some());
+    let problems = Vec::from_iter(rows.iter().filter_map(|row| {
+        let what = match (&row.paused, &row.error) {
+            (Some(why), _) if is_all_skipped => format!("was skipped: {why}"),
+            (_, Some(error)) => format!("failed: {error}"),
+            _ if row.late => "is late".to_owned(),
+            _ => return None,
+        };
+        Some(format!(
+            "{}: the backup of {} {what}",
+            row.object,
+            row.subject()
+        ))
+    }));
+    let list = List::new("BackupStatusList", rows);
+    print(context.format(), &list, |_| {
+        status_table(&list.items, context.palette())
+    })?;
+    Ok(report(&problems))
+}
+
+fn report(problems: &[String]) -> Exit {
+    for problem in problems {
+        eprint_line(&sanitize(problem));
+    }
+    if problems.is_empty() {
+        Exit::Success
+    } else {
+        Exit::CheckFailed
+    }
+}
+
+fn volume_cell(name: &str) -> Cell {
+    Cell::optional(Some(name).filter(|it| !it.is_empty()))
+}
+
+fn status_table(rows: &[BackupStatus], palette: Palette) -> String {
+    let mut table = Table::new([
+        "NAMESPACE",
+        "OBJECT",
+        "VOLUME",
+        "SLOT",
+        "STORE",
+        "LAST",
+        "AGE",
+        "METHOD",
+        "SIZE",
+        "NEXT",
+        "STATE",
+    ]);
+    for row in rows {
+        let last = row.last.as_ref();
+        let state = match (row.running, &row.paused) {
+            (Some(done), _) => Cell::plain(format!("running: {done}")),
+            _ if row.error.is_some() => Cell::new("failed", Tint::Bad),
+            _ if row.late => Cell::new("late", Tint::Bad),
+            (_, Some(why)) => Cell::new(format!("paused: {why}"), Tint::Warn),
+            _ if last.is_none() => Cell::plain("no backup yet"),
+            _ => Cell::new("complete", Tint::Good),
+        };
+        let next = row.due.map(|due| match due.0.saturating_sub(wall().0) {
+            0..1000 => "now".to_owned(),
+            left => format!("in {}", Millis(left).rounded()),
+        });
+        table.push([
+            row.object.namespace.as_str().into(),
+            format!("{}/{}", row.object.kind, row.object.name).into(),
+            volume_cell(&row.volume),
+            Cell::optional(row.slot.map(|it| it.to_string())),
+            row.store.as_str().into(),
+            Cell::optional(last.map(|it| &it.id)),
+            Cell::optional(last.map(|it| age(&it.time.to_string(), now()))),
+            Cell::optional(last.map(|it| it.method.as_str())),
+            Cell::optional(last.map(|it| it.size.humanize())),
+            Cell::optional(next),
+            state,
+        ]);
+    }
+    table.render(palette)
+}
+
+fn backups_table(list: &BackupList, palette: Palette) -> String {
+    let mut table = Table::new([
+        "ID",
+        "TIME",
+        "NAMESPACE",
+        "OBJECT",
+        "VOLUME",
+        "SLOT",
+        "METHOD",
+        "SIZE",
+        "STORE",
+        "CLUSTER",
+    ]);
+    for backup in &list.items {
+        let second = kelson_model::time::WallTime(backup.time.0 / 1000 * 1000);
+        table.push([
+            backup.short_id().into(),
+            second.to_string().into(),
+            backup.object.namespace.as_str().into(),
+            format!("{}/{}", backup.object.kind, backup.object.name).into(),
+            volume_cell(&backup.volume),
+            backup
+                .role
+                .clone()
+                .unwrap_or(backup.slot.to_string())
+                .into(),
+            backup.method.as_str().into(),
+            Cell::optional(backup.size.map(|it| it.humanize())),
+            backup.store.as_str().into(),
+            backup.cluster.get(..8).unwrap_or(&backup.cluster).into(),
+        ]);
+    }
+    table.render(palette)
+}
