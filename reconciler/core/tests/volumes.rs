@@ -40,7 +40,16 @@ fn warnings(before: &str, after: &str) -> Vec<Fault> {
     let (observed, loaded) = (accepted_all(&load(before)), load(after));
     let plan = plan_in(&loaded, &observed, &[], false);
     assert!(plan.has_changes());
-    orphaned_volumes(&plan, &loaded, &observed, &kinds)
+    let status = json!({
+        "object": {"kind": "Store", "namespace": "shop", "name": "db"}, "volume": "data", "slot": 0,
+        "store": "offsite", "schedule": "", "late": false, "served": 0,
+        "last": {"id": "1", "time": "1970-01-01T01:00:00Z", "duration": "1s", "method": "live", "size": "1Mi", "added": "1Mi"},
+    });
+    let (backups, now) = (
+        [serde_json::from_value(status).unwrap()],
+        kelson_model::time::WallTime(3 * 3_600_000),
+    );
+    orphaned_volumes(&plan, &loaded, &observed, &kinds, Some((&backups, now)))
 }
 
 /// A manifest with these parts, each with its name and that of its volume, if it has one.
@@ -54,6 +63,16 @@ fn store(parts: &[(&str, Option<&str>)]) -> String {
     format!(
         "apiVersion: kelson/v1\nkind: Store\nmetadata: {{name: db, namespace: shop}}\nspec: {spec}\n"
     )
+}
+
+#[test]
+fn a_warning_gives_the_age_of_the_last_backup_of_each_volume() {
+    let before = store(&[("a", Some("data")), ("b", Some("cache"))]);
+    let message = &warnings(&before, &store(&[]))[0].message;
+    assert!(
+        message.ends_with("('cache': no backup; 'data': last backup 2h ago)"),
+        "{message}"
+    );
 }
 
 #[test]

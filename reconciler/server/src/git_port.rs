@@ -105,7 +105,8 @@ impl GitPort for MemberRepositories {
                 .await
                 .map_err(failure)?;
             let run = self.dry_run(&call, repository.location(&commit)).await;
-            let draft = run.draft(&call, None).await?;
+            let mut draft = run.draft(&call, None).await?;
+            draft.backups = Some(call.kernel.state().backup_statuses().cloned().collect());
             let preview = run.preview(&call, &draft).await?;
             let namespaces = call.namespaces();
             let plan = call.compute(move || {

@@ -69,6 +69,8 @@ pub struct Draft {
     pub unresolved: BTreeSet<Lookup>,
     /// Why the check for a force-push failed. The plan then assumes that there was none.
     pub history_error: Option<SourceError>,
+    /// The status of backups, which the caller can add for warnings about volumes.
+    pub backups: Option<Vec<kelson_model::backup_status::BackupStatus>>,
     pub(super) declared: Option<PlannedDeclaration>,
     pub(super) kinds: Kinds,
     pub(super) files: Arc<dyn ManifestSource>,
@@ -179,6 +181,7 @@ impl Planner<'_> {
             plan,
             unresolved,
             history_error: rewritten.err(),
+            backups: None,
             declared,
             kinds,
             files,

@@ -118,7 +118,14 @@ impl Planner<'_> {
             mirror.objects(),
             &removed,
         ));
-        let orphaned = orphaned_volumes(&plan, &desired.loaded, mirror.objects(), &draft.kinds);
+        let backups = draft.backups.as_deref().map(|it| (it, self.now));
+        let orphaned = orphaned_volumes(
+            &plan,
+            &desired.loaded,
+            mirror.objects(),
+            &draft.kinds,
+            backups,
+        );
         checked.warnings.extend(orphaned);
         let side_effects = self.warnings(&record, draft.declared.as_ref(), &desired, &plan);
         checked.warnings.extend(side_effects);

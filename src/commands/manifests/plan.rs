@@ -152,7 +152,7 @@ pub(crate) async fn draft(
 /// Adds the kernel's preview to a draft. Also returns the contents of the files that change.
 pub(crate) async fn complete(
     planner: &Planner<'_>,
-    draft: Draft,
+    mut draft: Draft,
     client: &Client,
     context: &Context,
 ) -> Result<(PlanReport, FileContents)> {
@@ -169,6 +169,12 @@ pub(crate) async fn complete(
         let query = namespace.map(|it| ("namespace", it.as_str()));
         let now: List<NamespaceView> = client.get_as("/v1/namespaces", query.as_slice()).await?;
         namespaces = now.items;
+    }
+    if draft.plan.has_changes() {
+        // An older cluster lacks the route, and the warnings then say nothing of backups.
+        draft.backups = crate::commands::workloads::backup::statuses(client, namespace)
+            .await
+            .ok();
     }
     let texts = planner.texts(&draft);
     let mut report = planner.report(draft, preview, &namespaces)?;

@@ -6,7 +6,7 @@ use kelson_model::text::pluralize;
 
 use crate::context::Context;
 use crate::exit::{Exit, Failure};
-use crate::output::{Palette, Progress, Table, print, sanitize};
+use crate::output::{Palette, Progress, Table, age, now, print, sanitize};
 
 /// Maximum number of nodes that the summary names.
 const MAX_NAMES: usize = 10;
@@ -50,9 +50,7 @@ fn render(preview: &LossPreview, palette: Palette) -> String {
     }
     if !preview.volumes.is_empty() {
         let table = volumes(preview).render(palette);
-        sections.push(format!(
-            "Kelson has no other copy of these volumes:\n{table}"
-        ));
+        sections.push(format!("These volumes would be lost:\n{table}"));
     }
     sections.push(format!("{}\n", findings(preview).join("\n")));
     sections.join("\n")
@@ -79,7 +77,14 @@ fn workloads(preview: &LossPreview) -> Table {
 }
 
 fn volumes(preview: &LossPreview) -> Table {
-    let mut table = Table::new(["NAMESPACE", "SLOT", "VOLUME", "NODE", "SURVIVING PEERS"]);
+    let mut table = Table::new([
+        "NAMESPACE",
+        "SLOT",
+        "VOLUME",
+        "NODE",
+        "SURVIVING PEERS",
+        "LAST BACKUP",
+    ]);
     for it in &preview.volumes {
         let agent = preview.agents.iter().find(|agent| agent.id == it.agent);
         table.push([
@@ -88,6 +93,10 @@ fn volumes(preview: &LossPreview) -> Table {
             it.name.as_str().into(),
             agent.map_or(&it.agent, |agent| &agent.name).as_str().into(),
             it.surviving_peers.to_string().into(),
+            it.last_backup
+                .as_ref()
+                .map_or("none".to_owned(), |at| format!("{} ago", age(at, now())))
+                .into(),
         ]);
     }
     table

@@ -33,7 +33,7 @@ pub struct LossPreview {
     pub agents: Vec<LostAgent>,
     /// The workloads that lose tasks.
     pub workloads: Vec<WorkloadLoss>,
-    /// The volumes on the lost agents. Kelson keeps no other copy of them.
+    /// The volumes on the lost agents.
     pub volumes: Vec<VolumeLoss>,
     /// The replacements.
     pub launches: Vec<Launch>,
@@ -104,6 +104,9 @@ pub struct VolumeLoss {
     pub agent: String,
     /// The workload's surviving volumes of this name, to which the application may replicate.
     pub surviving_peers: usize,
+    /// When its last backup, or that of its group, started; RFC 3339.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_backup: Option<String>,
 }
 
 /// The effect on the voting members, which are matched to nodes by name or address.

@@ -3,11 +3,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use kelson_model::backup_status::{BackupStatus, describe_age};
 use kelson_model::code::Code;
 use kelson_model::object::ObjectKey;
 use kelson_model::source::Fault;
 use kelson_model::template::template_pointers;
 use kelson_model::text::truncate;
+use kelson_model::time::WallTime;
 use serde_json::Value;
 
 use super::model::{Plan, Step, StepKind};
@@ -21,16 +23,22 @@ const HINT: &str = "nothing is copied or deleted: the data stays on its agents a
     until `kelson volumes delete`, and restoring the old name reattaches it; to move a volume, \
     change its `path` and keep its `name`";
 
+/// The status of the cluster's backups, if it is known, and the time.
+type Backups<'a> = Option<(&'a [BackupStatus], WallTime)>;
+
 /// Warns of each object whose tasks have a volume now, and not after the plan.
 pub fn orphaned_volumes(
     plan: &Plan,
     loaded: &LoadedCommit,
     observed: &Observed,
     kinds: &Kinds,
+    backups: Backups<'_>,
 ) -> Vec<Fault> {
     let warnings = plan.all_steps().filter_map(|step| match step.kind {
-        StepKind::Update => warning(step, loaded, observed, kinds),
-        StepKind::Delete => all_orphaned_warning(&step.object, "is deleted", observed, kinds),
+        StepKind::Update => warning(step, loaded, observed, kinds, backups),
+        StepKind::Delete => {
+            all_orphaned_warning(&step.object, "is deleted", observed, kinds, backups)
+        }
         StepKind::Create => {
             let lifecycle = &loaded.object(&step.object)?.desired.lifecycle;
             let what = format!("becomes {}, which starts empty,", step.object);
@@ -39,6 +47,7 @@ pub fn orphaned_volumes(
                 &what,
                 observed,
                 kinds,
+                backups,
             )
         }
         StepKind::Move | StepKind::Transfer => None,
@@ -52,16 +61,19 @@ fn all_orphaned_warning(
     what: &str,
     observed: &Observed,
     kinds: &Kinds,
+    backups: Backups<'_>,
 ) -> Option<Fault> {
     if kinds.is_volume(&key.kind) {
-        let message = format!("{key} {what} and leaves its data behind");
+        let age = backup_note(backups, key, &[&key.name]);
+        let message = format!("{key} {what} and leaves its data behind{age}");
         let hint = "the data stays on its agent until `kelson volumes delete`; declaring the Volume again reattaches it";
         return Some(Fault::for_file(Code::VolumeLeft, "", message, hint));
     }
     let pointers = &kinds.get(&key.kind)?.templates;
     let had = volumes(pointers, &observed.get(key)?.spec.value());
     let orphaned = listed(had.values().flatten())?;
-    let message = format!("{key} {what} and leaves volume {orphaned} behind");
+    let age = backup_note(backups, key, &Vec::from_iter(had.values().flatten()));
+    let message = format!("{key} {what} and leaves volume {orphaned} behind{age}");
     let hint = "the data stays on its agents until `kelson volumes delete`; only a rename with \
         `movedFrom` within one namespace keeps it attached";
     Some(Fault::for_file(Code::VolumeLeft, "", message, hint))
@@ -72,6 +84,7 @@ fn warning(
     loaded: &LoadedCommit,
     observed: &Observed,
     kinds: &Kinds,
+    backups: Backups<'_>,
 ) -> Option<Fault> {
     let (object, live) = (
         loaded.object(&step.object)?,
@@ -86,12 +99,14 @@ fn warning(
     let orphaned = before
         .iter()
         .flat_map(|(template, names)| names.difference(after.get(template).unwrap_or(&has)));
+    let age = backup_note(backups, &live.key, &Vec::from_iter(orphaned.clone()));
     let orphaned = listed(orphaned)?;
     let instead = listed(has.difference(&had)).map_or_else(String::new, |new| {
         format!("; {new} starts empty, unless a slot has used that name before")
     });
     let key = &step.object;
-    let message = format!("tasks of {key} start without the data of volume {orphaned}{instead}");
+    let message =
+        format!("tasks of {key} start without the data of volume {orphaned}{age}{instead}");
     let mut written = step.fields.iter().filter(|it| it.after.is_some());
     let field = written.find(|it| it.path.split('/').any(|part| part == "volumes"));
     let pointer = field.map_or("/spec", |it| it.path.as_str());
@@ -103,6 +118,29 @@ fn warning(
         message,
         hint,
     ))
+}
+
+/// The age of the last backup of an object's volumes, in parentheses.
+fn backup_note(backups: Backups<'_>, key: &ObjectKey, names: &[&String]) -> String {
+    let Some((all, now)) = backups else {
+        return String::new();
+    };
+    let age_of = |name: &String| {
+        describe_age(
+            all.iter()
+                .filter(|it| it.object == *key && it.volume == *name),
+            now,
+        )
+    };
+    let names = BTreeSet::from_iter(names);
+    let ages = names.iter().map(|name| match names.len() {
+        1 => age_of(name),
+        _ => format!("'{name}': {}", age_of(name)),
+    });
+    format!(
+        " ({})",
+        truncate(&Vec::from_iter(ages).join("; "), MAX_NAMES_LENGTH)
+    )
 }
 
 /// The object's key before the step. A renamed object keeps its volumes.

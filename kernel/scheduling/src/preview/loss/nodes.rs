@@ -196,6 +196,13 @@ pub(super) fn volumes(state: &State, lost: &BTreeSet<AgentId>) -> Vec<VolumeLoss
                 && it.orphaned.is_none()
                 && survives(it.agent)
         });
+        let mut series = state
+            .backups
+            .get(&volume.object)
+            .into_iter()
+            .flat_map(|it| it.series.values());
+        let series = series
+            .find(|it| it.volume == volume.name && it.slot.is_none_or(|slot| slot == volume.slot));
         VolumeLoss {
             id: volume.id.to_string(),
             kind: volume.object.kind.clone(),
@@ -205,6 +212,7 @@ pub(super) fn volumes(state: &State, lost: &BTreeSet<AgentId>) -> Vec<VolumeLoss
             name: volume.name.clone(),
             agent: volume.agent.to_string(),
             surviving_peers: peers.count(),
+            last_backup: series.and_then(|it| Some(it.last.as_ref()?.time.to_string())),
         }
     });
     all.collect()

@@ -52,7 +52,7 @@ pub(crate) fn create(
         return Err(refusal(
             Code::BackupRefused,
             format!("cannot back up {key}: {why}"),
-            &hint,
+            hint,
         ));
     }
     let mut record = state.backups.get(key).cloned().unwrap_or_default();
