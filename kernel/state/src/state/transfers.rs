@@ -1,6 +1,6 @@
 //! Stores moves and restores, and answers which slots and tasks they affect.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use kelson_model::agent::AgentState;
@@ -183,18 +183,15 @@ impl State {
         let Some(workload) = object.and_then(|it| it.workload) else {
             return;
         };
-        let slots = transfer.slots.iter().map(|(key, slot)| {
-            (
-                *slot,
-                (index.0, self.volumes_of_slot(key, *slot).next().is_some()),
-            )
-        });
-        let slots = Vec::from_iter(slots);
-        self.update_scheduler_note(workload, "kelson.volumes-restored", |note| {
-            let mut note: BTreeMap<u32, (u64, bool)> = note.unwrap_or_default();
-            note.extend(slots);
-            Some(note)
-        });
+        let has_data = |slot: &u32| {
+            self.volumes_of_slot(&transfer.object, *slot)
+                .next()
+                .is_some()
+        };
+        let (slots, emptied): (Vec<_>, Vec<_>) =
+            transfer.slots.iter().map(|it| it.1).partition(has_data);
+        let note = serde_json::json!({"emptied": emptied, "index": index.0, "slots": slots});
+        self.update_scheduler_note(workload, "kelson.volumes-restored", |_| Some(note));
     }
 
     /// Ends the transfers of a restored snapshot without deleting data: the old cluster may have

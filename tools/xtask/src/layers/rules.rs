@@ -89,6 +89,7 @@ pub(crate) const CRATES: &[CrateRule] = &[
     rule(
         "kelson-agent",
         &[
+            "kelson-volume-copy",
             "kelson-dependencies",
             "kelson-restic",
             "kelson-images",
@@ -103,6 +104,7 @@ pub(crate) const CRATES: &[CrateRule] = &[
         ],
     ),
     rule("kelson-shim", &[]),
+    rule("kelson-volume-copy", &[]),
     rule("kelson-restic", &["kelson-model"]),
     rule("kelson-dependencies", &["kelson-model"]),
     rule("kelson-api-client", &["kelson-model", "kelson-trust"]),
