@@ -80,6 +80,98 @@ fn kill(mut agent: Child) {
     agent.wait().unwrap();
 }
 
+/// Two members that tell their names over HTTP. Their roles are in the files `ROLES/ORDINAL`.
+const ELECTED: &str = r#"apiVersion: kelson/v1
+kind: Stateful
+metadata: {name: db, namespace: shop}
+spec:
+  groups: [{name: db, count: 2, primary: {}}]
+  minHealthyTime: 100ms
+  tasks:
+    - name: server
+      group: db
+      run:
+        command: busybox
+        args: [httpd, -f, -p, "${HOST}:${PORT}"]
+        files: [{path: index.html, content: "${MEMBER}", template: true}]
+      ports: [{name: http}]
+      volumes: [{name: data, size: 1Mi, path: data}]
+      readiness: {tcp: {port: http}}
+      roleCheck: {command: sh, args: ["ROLES/${ORDINAL}"], interval: 100ms, failures: 1}
+---
+apiVersion: kelson/v1
+kind: Route
+metadata: {name: db, namespace: shop}
+spec: {tcp: [{listen: 5432, service: db, port: http, subset: primary}]}
+"#;
+
+#[test]
+fn a_route_follows_an_election_while_the_kernel_is_down() {
+    if !containers::enter() {
+        return;
+    }
+    let ((mut cluster, _), roles) = (
+        Cluster::with(&[("web", service("web"))]),
+        tempfile::tempdir().unwrap(),
+    );
+    let check = |member: &str, script: &str| {
+        std::fs::write(roles.path().join("next"), script).unwrap();
+        std::fs::rename(roles.path().join("next"), roles.path().join(member)).unwrap();
+    };
+    let primary = || {
+        http::get("http://127.0.0.1:5432/", DEADLINE)
+            .ok()
+            .map(|it| it.body)
+    };
+    check("0", "echo leader");
+    check("1", "printf 'primary 2'");
+    let manifest = ELECTED.replace("ROLES", roles.path().to_str().unwrap());
+    cluster
+        .repo
+        .commit_file("kelson/db.yaml", &manifest, "db")
+        .unwrap();
+    for (command, text) in [
+        ("status", "db-1 is the primary"),
+        ("tasks", "or `none`: leader"),
+    ] {
+        until(text, || {
+            let output = cluster
+                .dev
+                .command(&[command, "-A", "-o", "json"])
+                .output()
+                .unwrap();
+            String::from_utf8_lossy(&output.stdout).contains(text)
+        });
+    }
+    until("db-1 serves", || primary().is_some_and(|it| it == "db-1"));
+    let mut idle = std::net::TcpStream::connect("127.0.0.1:5432").unwrap();
+    idle.set_read_timeout(Some(DEADLINE)).unwrap();
+    cluster.dev.stop(Signal::KILL, DEADLINE).unwrap();
+    until("the kernel and the agent are down", || {
+        !cluster
+            .dev
+            .processes()
+            .iter()
+            .any(|it| it.is_kelson("kernel") || it.is_kelson("agent"))
+    });
+    assert_eq!(primary().unwrap(), "db-1");
+
+    let agent = start_agent(&cluster.dev, &[]);
+    check(
+        "0",
+        "while test -f $0; do echo primary 3; sleep 0.1; done; sleep 600",
+    );
+    until("the higher epoch wins", || {
+        primary().is_some_and(|it| it == "db-0")
+    });
+    let ended = std::io::Read::read(&mut idle, &mut [0]).unwrap_err();
+    assert_eq!(ended.kind(), std::io::ErrorKind::ConnectionReset);
+    check("1", "echo follower");
+    std::fs::remove_file(roles.path().join("0")).unwrap();
+    until("a check that hangs loses the role", || primary().is_none());
+    kill(agent);
+}
+
 #[test]
 fn names_and_routes_survive_the_kernel_the_agent_a_handover_and_a_crash() {
     let Some(dig) = Package::find("dig").unwrap() else {

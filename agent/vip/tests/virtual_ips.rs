@@ -259,6 +259,39 @@ fn with_both_planes(test: impl Fn(bool)) {
 }
 
 #[test]
+fn only_the_connections_through_the_name_of_a_deposed_primary_end() {
+    with_both_planes(|_| {
+        let elect = |slot| {
+            let election = kelson_model::roles::Election {
+                candidates: vec![8001, 8002],
+                primary: Some(slot),
+                ..Default::default()
+            };
+            Change::PutSubset(
+                name(WEB),
+                Subset {
+                    label: "primary".to_owned(),
+                    virtual_ip: Some(OTHER),
+                    slots: Vec::new(),
+                    includes_unready: false,
+                    election: Some(election.into()),
+                },
+            )
+        };
+        let proxy = Proxy::new(LOCAL, WEB);
+        proxy.apply([endpoint(WEB, (LOCAL, 8001), true), elect(8001)]);
+        let [reader, early, mut writer] = [WEB, OTHER, OTHER].map(|it| dial(it, 80).unwrap().1);
+        proxy.apply([endpoint(WEB, (LOCAL, 8002), true)]);
+        assert_echoes(early);
+        proxy.apply([elect(8002)]);
+        assert_eq!(tags(OTHER), [2]);
+        eventually("the connection ends", || writer.write_all(b"x").is_err());
+        assert_echoes(reader);
+        proxy.runtime.block_on(proxy.ips.remove());
+    });
+}
+
+#[test]
 fn traffic_reaches_exactly_the_ready_endpoints() {
     with_both_planes(|_| {
         let proxy = Proxy::new(LOCAL, WEB);

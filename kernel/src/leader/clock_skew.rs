@@ -103,6 +103,20 @@ pub(crate) async fn sync_epoch(leader: &LeaderTerm) -> Result<(), SubmitError> {
     }
 }
 
+/// Waits briefly until the log's wall time includes the time without a leader. Schedulers learn
+/// of an outage from it, and setting the clock gives them no turn.
+pub(super) async fn await_epoch(leader: &LeaderTerm) {
+    let mut view = leader.watch();
+    let is_behind = || epoch_update(&leader.state(), leader.now(), leader.wall()).is_some();
+    let is_set = async { while is_behind() && view.changed().await.is_ok() {} };
+    if tokio::time::timeout(CHECK_INTERVAL * 2, is_set)
+        .await
+        .is_err()
+    {
+        info!("scheduling begins before the members have agreed on the time");
+    }
+}
+
 /// The command that aligns the log with `wall`, if one is needed.
 fn epoch_update(state: &State, now: ClusterTime, wall: WallTime) -> Option<SetClock> {
     let epoch = WallTime(wall.0.saturating_sub(now.0));

@@ -132,6 +132,7 @@ impl RoundContext for LeaderTerm {
 
 /// Runs rounds while this member leads; returns when the log has stopped.
 pub async fn run_rounds(kernel: LeaderTerm) {
+    super::clock_skew::await_epoch(&kernel).await;
     let watchdog = kernel.watchdog().register("rounds");
     let permits = std::thread::available_parallelism().map_or(2, usize::from);
     run_rounds_on(kernel, watchdog, permits).await;

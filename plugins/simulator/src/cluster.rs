@@ -516,7 +516,7 @@ impl Cluster {
     }
 
     /// Has the agent of a task send this as its next status update.
-    pub(crate) fn report(&mut self, status: TaskStatus) {
+    pub fn report(&mut self, status: TaskStatus) {
         let Some(known) = self.state.tasks.get(status.task) else {
             return;
         };
@@ -651,7 +651,8 @@ fn fits(command: &Command) -> bool {
     bytes.is_ok_and(|bytes| bytes.len() <= MAX_ENTRY_BYTES)
 }
 
-pub(crate) fn status(task: TaskId, sequence: u64, end: Option<(TaskState, Exit)>) -> TaskStatus {
+/// The status of a task that is ready, or that has this end.
+pub fn status(task: TaskId, sequence: u64, end: Option<(TaskState, Exit)>) -> TaskStatus {
     let is_running = end.is_none();
     TaskStatus {
         task,

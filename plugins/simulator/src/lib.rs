@@ -8,4 +8,5 @@
 mod cluster;
 mod restarts;
 
+pub use cluster::status;
 pub use cluster::{Cluster, Fault, framework_key, object, service};

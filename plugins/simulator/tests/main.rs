@@ -23,6 +23,8 @@ mod priorities;
 mod restarts;
 mod scheduler_api;
 mod shared_volumes;
+mod stateful_failover;
+mod stateful_roles;
 mod statefuls;
 mod traffic_hold;
 mod turns;

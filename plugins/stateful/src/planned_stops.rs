@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::launches::DueTask;
 use crate::ledger::{Hold, StopCause};
+use crate::plans::Role;
 use crate::reconcile::ReconcilePass;
 use crate::spec::{Group, TaskType};
 
@@ -20,6 +21,8 @@ pub(crate) enum StopReason {
     Restart,
     Update,
     Drain,
+    /// This scheduler promotes another member.
+    Promote,
 }
 
 /// A `finish` task that a member runs outside any plan.
@@ -54,6 +57,11 @@ impl<'l> ReconcilePass<'l, '_, '_> {
             Some(Hold::Suspended) => return Some(StopReason::Suspend),
             Some(Hold::Replaced) => return Some(StopReason::Replace),
             None if member.pending_restart.is_some() => return member.pending_restart,
+            None if self.ledger.role(self.spec, slot) == Some(Role::Primary)
+                && self.is_switching_over(group) =>
+            {
+                return Some(StopReason::Promote);
+            }
             None => {}
         }
         let server = self.spec.server(&group.name)?;
