@@ -209,6 +209,9 @@ impl Prepared {
             Capability::TEMPLATE_V3.advertised(),
             Capability::TEMPLATE_V4.advertised(),
         ]);
+        attributes.extend(
+            crate::volumes::can_enforce_sizes().then(|| Capability::ENFORCED_SIZES.advertised()),
+        );
         let devices = crate::capacity::devices(&config);
         let description = AgentDescription {
             name: config.name.clone(),

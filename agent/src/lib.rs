@@ -62,6 +62,7 @@ mod shim_binary;
 mod supervisor;
 mod task_messages;
 mod task_usage;
+mod transfer;
 mod unknown_tasks;
 mod volumes;
 
@@ -80,3 +81,4 @@ pub use record::LogLimit;
 pub use recovery::address_of_tasks;
 pub use reset::kill_all_tasks;
 pub use shim_binary::run_shim_mode;
+pub use transfer::run_copy_mode;

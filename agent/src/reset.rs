@@ -41,6 +41,9 @@ pub fn kill_all_tasks(data_dir: &Path) -> Result<(), AgentError> {
     remove_firewall(&layout);
     isolation.sweep(|_| false);
     isolation.remove();
+    crate::volumes::Volumes::new(layout.volumes())
+        .unmount_all()
+        .map_err(io)?;
     if left.is_empty() {
         return Ok(());
     }

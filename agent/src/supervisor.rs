@@ -92,6 +92,8 @@ pub(crate) enum SupervisorEvent {
     VolumesScanned(VolumeScan),
     /// The volumes of a task were measured.
     VolumesMeasured(TaskId, Vec<u64>),
+    /// Asks for access to the volumes.
+    Launcher(oneshot::Sender<Arc<Launcher>>),
     /// Asks for the tasks that have not terminated.
     ListTasks(oneshot::Sender<Vec<LiveTask>>),
     /// Stops a task quickly, deletes its scratch space, and reports it as failed.
@@ -384,6 +386,7 @@ impl Supervisor {
             SupervisorEvent::DeleteVolumes(volumes) => self.delete_volumes(volumes),
             SupervisorEvent::VolumesScanned(scan) => self.handle_volume_scan(scan),
             SupervisorEvent::VolumesMeasured(task, bytes) => self.handle_volume_usage(task, &bytes),
+            SupervisorEvent::Launcher(reply) => drop(reply.send(Arc::clone(&self.launcher))),
             SupervisorEvent::ListTasks(reply) => drop(reply.send(self.live_tasks())),
             SupervisorEvent::Evict { task, message } => {
                 self.handle_input(task, Input::Evict { message })

@@ -4,7 +4,10 @@
 //! by a private bind mount if the agent may mount, otherwise by a symbolic link. *Guarantees*: only
 //! an order from the kernel deletes a volume's data; deleting a task's directory never does. A
 //! volume is attached only to the slot in its label, and a missing one is never replaced by an
-//! empty one. *Caveats*: a volume's size is enforced only under disk pressure.
+//! empty one. *Caveats*: without `enforceSize`, a size is enforced only under disk pressure.
+
+mod incoming;
+mod loop_disk;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -22,6 +25,9 @@ use kelson_model::volume::VolumeLabel;
 use kelson_shim::disk_usage::measure;
 use serde::{Deserialize, Serialize};
 
+use self::incoming::{INCOMING_PREFIX, is_abandoned};
+use self::loop_disk::LoopDisk;
+pub(crate) use self::loop_disk::can_enforce_sizes;
 use crate::isolation::BindMount;
 use crate::record::{RECORD_VERSION, RecordError, read_record, sync, write_record};
 
@@ -121,7 +127,6 @@ impl Volumes {
         }
         let describe = |error: &dyn Display| format!("cannot be used: {error}");
         let volume_path = self.volume_path(label.id);
-        let directory = volume_path.join(DATA);
         let known = read_label(&volume_path).map_err(|error| describe(&error))?;
         match &known {
             None if !is_new => return Err("no longer exists on this agent".to_owned()),
@@ -129,25 +134,70 @@ impl Volumes {
                 let VolumeLabel { object, slot, .. } = known;
                 return Err(format!("belongs to slot {slot} of {object} here"));
             }
-            Some(known) if known == label => return Ok(directory),
-            Some(_) | None => {}
+            Some(known) => {
+                self.mount(known).map_err(|error| describe(&error))?;
+                // The supervisor grows a loop file, so that a failure does not block the start.
+                if known != label && !known.is_enforced {
+                    self.commit(&VolumeLabel {
+                        size: label.size,
+                        ..known.clone()
+                    })
+                    .map_err(|error| describe(&error))?;
+                }
+            }
+            None => self.commit(label).map_err(|error| describe(&error))?,
         }
+        Ok(self.data_path(label.id))
+    }
+
+    /// Creates or grows a volume, and then writes its label.
+    fn commit(&self, label: &VolumeLabel) -> std::io::Result<()> {
         let _turn = self
             .labelling
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
-        make_directory(&directory).map_err(|error| describe(&error))?;
+        let volume_path = self.volume_path(label.id);
+        if label.is_enforced {
+            LoopDisk::of(&volume_path).ensure(label.size)?;
+        }
+        make_directory(&self.data_path(label.id))?;
+        if label.is_enforced {
+            sync(&content_path(&volume_path)).map_err(std::io::Error::other)?;
+        }
         let record = LabelRecord {
             version: RECORD_VERSION,
             label: label.clone(),
         };
-        // Writing the label commits the volume.
         let written = write_record(&volume_path, LABEL, &record);
         let mut above = self.root.ancestors().take(2);
-        let made = written.and_then(|()| above.try_for_each(sync));
-        made.map_err(|error| describe(&error))?;
+        written
+            .and_then(|()| above.try_for_each(sync))
+            .map_err(std::io::Error::other)?;
         self.changes.fetch_add(1, Ordering::SeqCst);
-        Ok(directory)
+        Ok(())
+    }
+
+    /// Grows a loop file to the size in a label, while it is in use.
+    pub(crate) fn grow(&self, label: &VolumeLabel) -> std::io::Result<()> {
+        let known = self.label(label.id)?;
+        match known.is_some_and(|it| it.is_same(label) && it.is_enforced && it.size < label.size) {
+            true => self.commit(label),
+            false => Ok(()),
+        }
+    }
+
+    fn mount(&self, label: &VolumeLabel) -> std::io::Result<()> {
+        match label.is_enforced {
+            true => LoopDisk::of(&self.volume_path(label.id)).mount(),
+            false => Ok(()),
+        }
+    }
+
+    /// Unmounts all loop files, so that the directory can be deleted.
+    pub(crate) fn unmount_all(&self) -> std::io::Result<()> {
+        self.names()?
+            .iter()
+            .try_for_each(|it| LoopDisk::of(&self.root.join(it)).unmount())
     }
 
     /// Lists all volumes. Fails if any of them cannot be read now.
@@ -157,6 +207,12 @@ impl Volumes {
         for name in self.names()? {
             if let Ok(id) = name.parse() {
                 labels.extend(self.label(id)?);
+            }
+        }
+        // After a reboot, a backup needs the data of a volume that no task has mounted.
+        for label in &labels {
+            if let Err(error) = self.mount(label) {
+                tracing::error!(id = %label.id, %error, "cannot mount a volume");
             }
         }
         Ok(VolumeInventory { labels, changes })
@@ -203,6 +259,14 @@ impl Volumes {
     /// volume with the same ID is kept, since it may come from another cluster.
     pub(crate) fn mark_deleted(&self, label: &VolumeLabel) -> std::io::Result<bool> {
         let id = label.id;
+        match fs::rename(
+            self.incoming_path(id),
+            self.root.join(format!("{DELETED_PREFIX}incoming-{id}")),
+        ) {
+            Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
+            Ok(()) if !self.volume_path(id).exists() => return Ok(true),
+            Ok(()) | Err(_) => {}
+        }
         let known = self.label(id)?;
         if !known.is_some_and(|known| known.is_same(label)) {
             return Ok(false);
@@ -215,11 +279,26 @@ impl Volumes {
         Ok(true)
     }
 
-    /// Removes the data of deleted volumes, including those from a previous run.
+    /// Removes the data of deleted volumes and of abandoned copies, also from a previous run.
     pub(crate) fn purge_deleted(&self) {
         let names = self.names().unwrap_or_default();
-        for name in names.iter().filter(|name| name.starts_with(DELETED_PREFIX)) {
-            if let Err(error) = crate::driver::remove_tree(&self.root.join(name)) {
+        for name in &names {
+            let mut path = self.root.join(name);
+            if name.starts_with(INCOMING_PREFIX) && is_abandoned(&path).unwrap_or(false) {
+                // A transfer that resumes now must not write into what is being deleted.
+                let partial =
+                    std::mem::replace(&mut path, self.root.join(format!("{DELETED_PREFIX}{name}")));
+                if let Err(error) = fs::rename(partial, &path) {
+                    tracing::warn!(name, %error, "cannot delete an abandoned copy");
+                }
+            } else if !name.starts_with(DELETED_PREFIX) {
+                continue;
+            }
+            if let Err(error) = LoopDisk::of(&path)
+                .unmount()
+                .and_then(|()| crate::driver::remove_tree(&path))
+                && error.kind() != ErrorKind::NotFound
+            {
                 tracing::warn!(name, %error, "a deleted volume is still on disk");
             }
         }
@@ -242,7 +321,7 @@ impl Volumes {
 
     /// The directory that a task sees.
     pub(crate) fn data_path(&self, id: VolumeId) -> PathBuf {
-        self.volume_path(id).join(DATA)
+        content_path(&self.volume_path(id)).join(DATA)
     }
 
     fn volume_path(&self, id: VolumeId) -> PathBuf {
@@ -263,11 +342,22 @@ impl Volumes {
     }
 }
 
+/// The directory with a volume's `data` and the shim's records about it.
+fn content_path(volume_path: &Path) -> PathBuf {
+    let disk = LoopDisk::of(volume_path);
+    if disk.exists() {
+        disk.mount_point
+    } else {
+        volume_path.to_owned()
+    }
+}
+
 /// Reads the label of the volume in a directory, if there is one.
 fn read_label(volume_path: &Path) -> Result<Option<VolumeLabel>, RecordError> {
     let path = volume_path.join(DATA);
     match fs::metadata(&path) {
         Ok(data) if data.is_dir() => {}
+        Err(_) if LoopDisk::of(volume_path).exists() => {}
         Ok(_) => return Ok(None),
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
             return Ok(None);
@@ -322,6 +412,32 @@ mod tests {
         }
         let labels = volumes.inventory().unwrap().labels;
         assert_eq!(labels, planned(4, "db", true).map(|one| one.order.label));
+    }
+
+    #[test]
+    fn a_copy_is_a_volume_only_once_it_is_finished_and_an_abandoned_one_is_purged() {
+        let root = tempfile::tempdir().unwrap();
+        let volumes = Volumes::new(root.path().to_owned());
+        let [kept, left] = [4, 5]
+            .map(|id| planned(id, "db", false).map(|it| it.order.label))
+            .map(|[it]| it);
+        let begin = |label: &VolumeLabel| volumes.begin_incoming(label.clone());
+        let incoming = begin(&kept).unwrap().unwrap();
+        fs::create_dir(incoming.content.join(DATA)).unwrap();
+        assert_eq!(begin(&kept).unwrap_err().kind(), ErrorKind::WouldBlock);
+        make_directory(&volumes.incoming_path(left.id)).unwrap();
+        for id in [kept.id, left.id] {
+            fs::File::open(volumes.incoming_path(id))
+                .unwrap()
+                .set_modified(std::time::UNIX_EPOCH)
+                .unwrap();
+        }
+        volumes.purge_deleted();
+        assert_eq!(volumes.inventory().unwrap().labels, []);
+        volumes.finish_incoming(incoming).unwrap();
+        assert!(begin(&kept).unwrap().is_none());
+        assert_eq!(volumes.inventory().unwrap().labels, [kept]);
+        assert_eq!(volumes.names().unwrap().len(), 1);
     }
 
     #[test]

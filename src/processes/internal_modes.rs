@@ -1,5 +1,5 @@
 //! Dispatches the binary's internal modes: `shim`, `gate` and `check`, which supervise a task, and
-//! `watch-trial` and `network-proxy`.
+//! `volume-copy`, `watch-trial` and `network-proxy`.
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -22,6 +22,7 @@ pub(crate) fn run() -> Option<ExitCode> {
             drop(super::log::start());
             Some(kelson_agent_proxy::run(Path::new(data_dir)))
         }
-        _ => kelson_agent::run_shim_mode(&arguments),
+        _ => kelson_agent::run_copy_mode(&arguments)
+            .or_else(|| kelson_agent::run_shim_mode(&arguments)),
     }
 }

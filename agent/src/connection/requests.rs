@@ -126,7 +126,7 @@ async fn serve(
             sent.map_err(StreamError::unavailable)?;
             stream.accept().await
         }
-        Request::VolumeTransfer(_) => Err(StreamError::unsupported("no transfers")),
+        Request::VolumeTransfer(_) => crate::transfer::serve(supervisor, stream).await,
         Request::Backup(request) => crate::backup::serve(layout, request, stream).await,
         Request::Exec(request) => exec::serve(layout, request, stream).await,
         Request::Flows(_) => flows::serve(layout, stream).await,

@@ -13,5 +13,6 @@ mod user;
 pub(crate) use access::{Exec, TaskAccess};
 pub(crate) use cluster_dns::has_network_namespace;
 pub(crate) use interface::{Driver, Drivers, Preparation, Prepared, Repair};
+pub(crate) use oci::find_program;
 pub use oci::{ContainerSettings, remove_tree};
 pub(crate) use oci::{NetworkRecord, UserNamespace, remove_firewall, subordinate_ids};

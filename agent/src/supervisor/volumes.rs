@@ -1,7 +1,8 @@
-//! Reports the agent's volumes, deletes them on the kernel's order, and reports overuse.
+//! Reports the agent's volumes, grows and deletes them on the kernel's order, and reports overuse.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use kelson_agent_core::{Input, TaskOrder};
 use kelson_model::id::{TaskId, VolumeId};
@@ -11,6 +12,9 @@ use kelson_proto::v1;
 
 use super::{Supervisor, SupervisorEvent};
 use crate::volumes::{VolumeInventory, Volumes};
+
+/// How often failed growth and deletion are retried, and abandoned copies looked for.
+const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The supervisor's state for volumes.
 #[derive(Debug, Default)]
@@ -25,6 +29,11 @@ pub(super) struct VolumeTracker {
     unreported: Option<VolumeInventory>,
     /// The volumes that the kernel has ordered to be deleted.
     pending_deletion: BTreeMap<VolumeId, VolumeLabel>,
+    /// The enforced volumes of running tasks, as of the last scan.
+    enforced: BTreeMap<VolumeId, VolumeLabel>,
+    /// Why those could not grow.
+    growth_errors: BTreeMap<VolumeId, String>,
+    retried: Option<Instant>,
 }
 
 /// The result of a scan of the volumes.
@@ -32,6 +41,7 @@ pub(super) struct VolumeTracker {
 pub(crate) struct VolumeScan {
     /// The volumes whose deletion is complete.
     deleted: Vec<VolumeId>,
+    growth_errors: BTreeMap<VolumeId, String>,
     inventory: std::io::Result<VolumeInventory>,
 }
 
@@ -61,11 +71,25 @@ impl Supervisor {
         let pending_deletion = self.volumes.pending_deletion.values();
         let free = pending_deletion.filter(|label| self.task_using(label.id).is_none());
         let free: Vec<VolumeLabel> = free.cloned().collect();
-        let is_due = self.volumes.needs_scan || !free.is_empty();
+        let running = self
+            .tasks
+            .values()
+            .filter(|it| it.machine.state() == TaskState::Running);
+        let labels = running
+            .flat_map(|it| &it.order)
+            .flat_map(|it| &it.volumes)
+            .map(|it| &it.label);
+        let enforced: BTreeMap<_, _> = labels
+            .filter(|it| it.is_enforced)
+            .map(|it| (it.id, it.clone()))
+            .collect();
+        let is_due =
+            self.volumes.needs_scan || enforced != self.volumes.enforced || !free.is_empty();
         if !is_due || self.volumes.is_scanning {
             return;
         }
         self.volumes.is_scanning = true;
+        self.volumes.enforced.clone_from(&enforced);
         self.volumes.needs_scan = false;
         let (launcher, notices) = (Arc::clone(&self.launcher), self.notices.clone());
         let scan = move || VolumeScan {
@@ -73,12 +97,17 @@ impl Supervisor {
                 .iter()
                 .filter_map(|label| delete(&launcher.volumes, label))
                 .collect(),
+            growth_errors: enforced
+                .values()
+                .filter_map(|it| grow(&launcher.volumes, it))
+                .collect(),
             inventory: launcher.volumes.inventory(),
         };
         self.work.spawn(async move {
             let result = tokio::task::spawn_blocking(scan).await;
             let result = result.unwrap_or_else(|error| VolumeScan {
                 deleted: Vec::new(),
+                growth_errors: BTreeMap::new(),
                 inventory: Err(std::io::Error::other(error)),
             });
             let _ = notices.send(SupervisorEvent::VolumesScanned(result)).await;
@@ -88,6 +117,7 @@ impl Supervisor {
     /// Applies the result of a scan.
     pub(super) fn handle_volume_scan(&mut self, result: VolumeScan) {
         self.volumes.is_scanning = false;
+        self.volumes.growth_errors = result.growth_errors;
         for id in &result.deleted {
             self.volumes.pending_deletion.remove(id);
         }
@@ -146,6 +176,17 @@ impl Supervisor {
 
     /// Retries pending scans and deletions.
     pub(super) fn maintain_volumes(&mut self) {
+        if self
+            .volumes
+            .retried
+            .get_or_insert_with(Instant::now)
+            .elapsed()
+            >= RETRY_INTERVAL
+        {
+            self.volumes.retried = None;
+            self.volumes.needs_scan |= !self.volumes.growth_errors.is_empty();
+            self.purge_volumes();
+        }
         self.volumes.needs_scan |= std::mem::take(&mut self.volumes.scan_failed);
         self.scan_volumes();
     }
@@ -157,6 +198,9 @@ impl Supervisor {
             return;
         };
         let volumes = entry.order.iter().flat_map(|order| &order.volumes);
+        let stuck = volumes
+            .clone()
+            .find_map(|it| self.volumes.growth_errors.get(&it.label.id));
         let full = volumes.zip(bytes).filter_map(|(volume, bytes)| {
             let label = &volume.label;
             let size = label.size.humanize();
@@ -164,7 +208,7 @@ impl Supervisor {
         });
         let full: Vec<String> = full.collect();
         let message = if full.is_empty() {
-            String::new()
+            stuck.cloned().unwrap_or_default()
         } else {
             format!("volumes exceed their declared size: {}", full.join(", "))
         };
@@ -184,4 +228,14 @@ fn delete(volumes: &Volumes, label: &VolumeLabel) -> Option<VolumeId> {
         }
     }
     Some(id)
+}
+
+/// Grows a volume, and returns its ID with a message if that fails.
+fn grow(volumes: &Volumes, label: &VolumeLabel) -> Option<(VolumeId, String)> {
+    let error = volumes.grow(label).err()?;
+    tracing::warn!(id = %label.id, %error, "a volume cannot grow yet");
+    Some((
+        label.id,
+        format!("volume {} cannot grow: {error}", label.name),
+    ))
 }

@@ -24,3 +24,4 @@ pub(crate) use network::{NetworkRecord, remove_firewall};
 pub use rootless::remove_tree;
 pub(crate) use rootless::{UserNamespace, subordinate_ids};
 pub use runtime::ContainerSettings;
+pub(crate) use runtime::find_program;

@@ -84,7 +84,7 @@ impl Runtime {
 }
 
 /// Finds a program by path, on `PATH`, or where distributions install it for root.
-pub(super) fn find_program(name: &str) -> Option<PathBuf> {
+pub(crate) fn find_program(name: &str) -> Option<PathBuf> {
     let is_program = |it: &PathBuf| it.is_file() && access(it, Access::EXEC_OK).is_ok();
     let path = std::env::var_os("PATH").unwrap_or_default();
     let directories = std::env::split_paths(&path).chain(["/usr/sbin".into(), "/sbin".into()]);
