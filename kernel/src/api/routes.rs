@@ -4,6 +4,7 @@
 
 use kelson_model::summary::Paged;
 use kelson_model::view::List;
+use kelson_model::volume_transfer::{RestorePreview, RestoreQuery, TransferView};
 use kelson_model::{
     audit, backup, backup_status, ca, cluster, dependencies, endpoints, enrol, framework, grant,
     history, id, image_pins, loss, member, moves, preview, report, repository, request, secret,
@@ -111,6 +112,18 @@ fn workloads() -> Vec<Route> {
             .read("namespace kind name agent state")
             .paged()
             .to(lists::volumes::list),
+        get::<List<TransferView>>("/v1/volumes/transfers", "List moves and restores")
+            .read("namespace")
+            .to(handlers::transfers::list),
+        get::<List<kelson_model::object::ObjectKey>>(
+            "/v1/volumes/restorable",
+            "List objects whose backed-up volumes lack data",
+        )
+        .read("namespace")
+        .to(handlers::transfers::restorable),
+        post::<RestoreQuery, RestorePreview>("/v1/plan/restore", "Preview a restore of volumes")
+            .query(OBJECT)
+            .to(handlers::transfers::preview),
         get::<backup_status::BackupList>("/v1/backups", "List the backups in the stores")
             .read("namespace store")
             .to(handlers::store_backups::backups),

@@ -101,6 +101,8 @@ impl LeaderLoop {
             }),
             Self::new("memory quotas", run_memory_quotas),
             Self::new("backups", run_backups),
+            Self::new("volume transfers", super::transfers::run_transfers),
+            Self::new("volume holds", super::transfers::run_holds),
             Self::new("members", run_membership),
             Self::new("clock", run_clock),
             Self::new("blob records", run_blob_records),

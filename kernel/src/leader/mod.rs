@@ -10,6 +10,7 @@ mod leases;
 mod memory_quotas;
 mod rounds;
 mod self_upgrade;
+mod transfers;
 
 pub use crate::handle::leader_term::{LeaderLoopResult, LeaderTerm};
 pub(crate) use clock_skew::{run_clock, sync_epoch};

@@ -98,6 +98,9 @@ const ROUTES: &[Route] = &[
     route("/v1/backups", READER, Scope::Namespace),
     route("/v1/backups/status", READER, Scope::Namespace),
     route("/v1/volumes", READER, Scope::Namespace),
+    route("/v1/volumes/transfers", READER, Scope::Namespace),
+    route("/v1/volumes/restorable", READER, Scope::Namespace),
+    route("/v1/plan/restore", OPERATOR, Scope::Namespace),
     Route {
         path: "/v1/members",
         roles: READER,
