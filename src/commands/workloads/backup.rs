@@ -50,6 +50,8 @@ enum BackupAction {
         #[arg(long, value_name = "NAME")]
         store: Option<String>,
     },
+    /// Preview, or with --yes start, a restore into new volumes
+    Restore(super::backup_restore::Restore),
     /// Show the last and next backup of each volume; exit 1 if one has failed or is late
     Status {
         /// Only those of NAME or KIND/NAME
@@ -82,6 +84,7 @@ pub(crate) async fn run(arguments: &Backup, context: &Context) -> Result<Exit> {
             }
             Ok(report(&list.errors))
         }
+        BackupAction::Restore(restore) => restore.run(&client, context).await,
         BackupAction::Status { object } => {
             let mut rows = statuses(&client, limit.as_ref()).await?;
             rows.retain(|it| selects(object, &it.object));

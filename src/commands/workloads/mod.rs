@@ -1,6 +1,7 @@
 //! Commands that operate on running workloads and their volumes.
 
 pub(crate) mod backup;
+mod backup_restore;
 pub(crate) mod jobs;
 pub(crate) mod rebalance;
 pub(crate) mod restart;
@@ -10,4 +11,5 @@ pub(crate) mod run;
 pub(crate) mod set;
 mod set_images;
 pub(crate) mod stop;
+pub(crate) mod transfers;
 pub(crate) mod volumes;

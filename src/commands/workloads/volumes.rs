@@ -1,4 +1,4 @@
-//! `kelson volumes`: lists and deletes persistent volumes.
+//! `kelson volumes`: lists, moves and deletes persistent volumes.
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
@@ -7,8 +7,9 @@ use kelson_model::id::VolumeId;
 use kelson_model::report::ObjectStatus;
 use kelson_model::request::{DeleteVolume, Request};
 use kelson_model::view::{List, VolumeResult, VolumeView};
-use kelson_model::volume::VolumeState;
+use kelson_model::volume::{VolumeRole, VolumeState};
 
+use super::transfers;
 use crate::commands::options::stale::Freshness;
 use crate::commands::options::target::{scope, status};
 use crate::context::Context;
@@ -28,6 +29,15 @@ pub(crate) struct Volumes {
 /// What to do with volumes; otherwise they are listed.
 #[derive(Debug, Subcommand)]
 enum VolumeAction {
+    /// Copy a volume to another node while its tasks run, then restart them there
+    Move(transfers::Move),
+    /// List moves and restores with their progress
+    Transfers,
+    /// Cancel a move or restore, and keep the data as it was
+    Cancel {
+        /// The ID of the old or the new volume
+        volume: VolumeId,
+    },
     /// Delete a volume and its data
     Delete {
         /// The volume's id (vol_3)
@@ -40,8 +50,13 @@ enum VolumeAction {
 
 pub(crate) async fn run(arguments: &Volumes, context: &Context) -> Result<Exit> {
     let client = context.client().await?;
-    if let Some(VolumeAction::Delete { volume, yes }) = &arguments.verb {
-        return delete(&client, context, *volume, *yes).await;
+    if let Some(verb) = &arguments.verb {
+        return match verb {
+            VolumeAction::Delete { volume, yes } => delete(&client, context, *volume, *yes).await,
+            VolumeAction::Move(request) => request.run(&client, context).await,
+            VolumeAction::Transfers => transfers::list(&client, context).await,
+            VolumeAction::Cancel { volume } => transfers::cancel(&client, context, *volume).await,
+        };
     }
     let client = arguments.freshness.apply(client);
     let limit = context.namespace_filter()?;
@@ -122,6 +137,9 @@ async fn delete(client: &Client, context: &Context, id: VolumeId, yes: bool) -> 
 fn data_loss_warning(volume: &VolumeView) -> String {
     let (id, slot) = (&volume.id, volume.slot);
     let size = volume.size.humanize();
+    if volume.role == VolumeRole::Standby {
+        return format!("{id} is being filled. Deleting it cancels its move or restore.");
+    }
     if volume.object.kind == kelson_model::volume::VOLUME {
         return sanitize(&format!(
             "{id} ({size}) is the data of {}. All of it will be lost, and every task that mounts it will be stopped.",
@@ -166,6 +184,12 @@ pub(crate) fn table(list: &List<VolumeView>, palette: Palette) -> String {
             VolumeState::Missing => Tint::Bad,
             VolumeState::Creating | VolumeState::Ready | VolumeState::Going => Tint::Plain,
         };
+        let state = match (volume.state, volume.role) {
+            (VolumeState::Creating, VolumeRole::Standby) => "standby",
+            (VolumeState::Ready, VolumeRole::Replaced) => "replaced",
+            (VolumeState::Creating, _) if volume.held => "held",
+            (state, _) => state.as_str(),
+        };
         table.push([
             volume.id.as_str().into(),
             volume.name.as_str().into(),
@@ -173,7 +197,7 @@ pub(crate) fn table(list: &List<VolumeView>, palette: Palette) -> String {
             volume.object.namespace.as_str().into(),
             volume.size.humanize().into(),
             volume.agent.as_str().into(),
-            Cell::new(volume.state.as_str(), tint),
+            Cell::new(state, tint),
             age(&volume.made_at, now).into(),
             Cell::optional(volume.orphaned_at.as_deref().map(|at| age(at, now))),
             Cell::optional(volume.agent_name.as_deref()),

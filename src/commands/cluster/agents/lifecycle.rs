@@ -37,6 +37,9 @@ pub(super) struct Drain {
         value_name = "TEXT"
     )]
     reason: String,
+    /// Also move its volumes to other agents, with their tasks
+    #[arg(long)]
+    move_volumes: bool,
     /// Wait until the agent has no running tasks
     #[arg(long)]
     wait: bool,
@@ -117,6 +120,9 @@ impl<'a> AgentAdmin<'a> {
             deadline: drain.deadline,
         };
         self.client.submit(Request::DrainAgent(request)).await?;
+        if drain.move_volumes {
+            crate::commands::workloads::transfers::evacuate(&self.client, id, drain.wait).await?;
+        }
         if drain.wait {
             self.wait_until_empty(id).await?;
         }
