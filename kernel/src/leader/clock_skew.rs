@@ -103,8 +103,8 @@ pub(crate) async fn sync_epoch(leader: &LeaderTerm) -> Result<(), SubmitError> {
     }
 }
 
-/// Waits briefly until the log's wall time includes the time without a leader. Schedulers learn
-/// of an outage from it, and setting the clock gives them no turn.
+/// Waits briefly until the log's wall time includes the time without a leader. That entry tells
+/// schedulers of the outage, which they must know before they act on stale rows.
 pub(super) async fn await_epoch(leader: &LeaderTerm) {
     let mut view = leader.watch();
     let is_behind = || epoch_update(&leader.state(), leader.now(), leader.wall()).is_some();

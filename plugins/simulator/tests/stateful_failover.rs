@@ -55,6 +55,9 @@ impl Database {
     fn new(count: u32, is_fenced: bool) -> Self {
         let (mut world, mut server) = (World::new(Way::Warm, 1), server());
         with_disks(&mut world, count);
+        world
+            .cluster
+            .apply(Command::SetClock(SetClock { epoch: WallTime(1) }));
         server["unreachable"] = json!({"tasks": if is_fenced { "fence" } else { "keep" }});
         let group = json!({"name": "db", "count": count, "primary": {"staleAfter": "25s"}});
         world.commit(&[(
@@ -201,12 +204,8 @@ impl Database {
             node.process = None;
             cluster.run_agents_for(|_, it| it.id() == id);
         } else if node.process.is_none() {
-            let is_primary = task.variable("ROLE") == Some("primary");
-            node.process = Some((
-                id,
-                is_primary,
-                task.variable("PRIMARY_EPOCH").unwrap().to_owned(),
-            ));
+            let is_primary = task.environment()["ROLE"] == "primary";
+            node.process = Some((id, is_primary, task.environment()["PRIMARY_EPOCH"].clone()));
             node.data *= u64::from(is_primary);
         } else if task.state() != TaskState::Running || task.is_ready() != node.is_ready {
             cluster.report(TaskStatus {

@@ -98,7 +98,8 @@ fn finish(world: &mut World, (slot, template): (u32, u32), code: i32, variable: 
         .tasks
         .get(id)
         .unwrap()
-        .variable(variable)
+        .environment()
+        .get(variable)
         .unwrap()
         .to_owned();
     world.cluster.exit(id, code);

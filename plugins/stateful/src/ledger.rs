@@ -7,7 +7,7 @@ use kelson_sdk::{Endpoint, KillReason, Reads, Span, Workload};
 use serde::{Deserialize, Serialize};
 
 use crate::once::Once;
-use crate::outage::Clock;
+use crate::outage::Outage;
 use crate::placement::NodeSearch;
 use crate::planned_stops::{Hook, StopReason};
 use crate::plans::{DEPLOY, Phase, Plan, RECOVER, Role, UPDATE};
@@ -47,9 +47,9 @@ pub(crate) struct Ledger {
     /// The last restore of volumes that was seen.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) volumes_restored: Option<u64>,
-    /// Reveals outages of the control plane.
+    /// The last outage of the control plane.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) clock: Option<Clock>,
+    pub(crate) outage: Option<Outage>,
     /// The ID of the last executed call.
     pub(crate) call: u64,
 }

@@ -1,4 +1,4 @@
-//! Detects outages of the control plane, during which cluster time stands still.
+//! Accounts for outages of the control plane, during which cluster time stands still.
 //!
 //! After one, task rows are stale until each agent has reported or its lease has expired: a dead
 //! primary looks ready, and so does a follower that has long been left behind.
@@ -7,42 +7,47 @@ use serde::{Deserialize, Serialize};
 
 use crate::reconcile::ReconcilePass;
 
-/// The shortest outage that counts, in ms. Elections and clock corrections are shorter.
-const MIN_OUTAGE: u64 = 5_000;
+/// The key under which the kernel reports outages.
+const NOTE: &str = "kelson.outages";
 /// How long a new leader needs to find that a node is unreachable, in ms.
 const DETECTION: u64 = 15_000;
 
+#[derive(Deserialize)]
+struct Note {
+    at: u64,
+    last: u64,
+    total: u64,
+}
+
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Clock {
-    /// Wall time less cluster time.
-    offset: u64,
-    /// The cluster time until which rows may be stale, and the length of that outage.
+pub(crate) struct Outage {
+    /// The length of all outages so far.
+    total: u64,
+    /// The cluster time until which rows may be stale, and by how much.
     until: u64,
-    outage: u64,
+    length: u64,
 }
 
 impl ReconcilePass<'_, '_, '_> {
-    pub(crate) fn detect_outage(&mut self) {
-        let (spec, now) = (self.spec, self.work.turn.now);
-        if spec.failover_groups().all(|it| it.count < 2) {
-            self.ledger.clock = None;
+    pub(crate) fn read_outages(&mut self) {
+        let Ok(Some(note)) = self.work.kept::<Note>(NOTE) else {
             return;
-        }
-        let offset = self.work.turn.wall().saturating_sub(now);
-        let clock = self.ledger.clock.get_or_insert(Clock {
-            offset,
-            ..Clock::default()
-        });
-        if offset.abs_diff(clock.offset) < MIN_OUTAGE {
-            return;
-        }
-        let length = offset.saturating_sub(std::mem::replace(&mut clock.offset, offset));
+        };
+        let (spec, known) = (self.spec, self.ledger.outage.get_or_insert_default());
+        let length = note.total.saturating_sub(known.total);
         if length == 0 {
             return;
         }
-        let earlier = if now < clock.until { clock.outage } else { 0 };
-        (clock.until, clock.outage) = (now + DETECTION, earlier + length);
+        *known = Outage {
+            total: note.total,
+            until: note.at + DETECTION,
+            length: if note.at < known.until {
+                known.length + length
+            } else {
+                note.last
+            },
+        };
         for group in spec.failover_groups() {
             if self
                 .ledger
@@ -58,13 +63,13 @@ impl ReconcilePass<'_, '_, '_> {
 
     /// The length of the last outage, while rows may still be stale.
     pub(crate) fn recent_outage(&mut self) -> Option<u64> {
-        let clock = self
+        let outage = self
             .ledger
-            .clock
+            .outage
             .as_ref()
             .filter(|it| self.work.turn.now < it.until)?;
-        self.work.wake_at(clock.until);
-        Some(clock.outage)
+        self.work.wake_at(outage.until);
+        Some(outage.length)
     }
 
     /// Whether a group's primary looks ready only by a report from before an outage.
@@ -72,7 +77,7 @@ impl ReconcilePass<'_, '_, '_> {
         let server = self.ledger.primary_server(self.spec, group);
         let row = server.and_then(|it| self.work.cluster.task(it.task?));
         let is_old = row
-            .zip(self.ledger.clock.as_ref())
+            .zip(self.ledger.outage.as_ref())
             .is_some_and(|(row, it)| row.state_since + DETECTION < it.until);
         is_old && self.recent_outage().is_some()
     }

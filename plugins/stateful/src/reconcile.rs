@@ -85,7 +85,7 @@ pub(crate) fn run(newest: &Stateful, work: &mut Work<'_, '_>) -> Result<(), Stri
         pass.accept(generation);
     }
     let confirmed = pass.read_restore()?;
-    pass.detect_outage();
+    pass.read_outages();
     pass.read_restarts()?;
     pass.read_rows();
     if is_new {

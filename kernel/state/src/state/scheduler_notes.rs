@@ -1,16 +1,55 @@
 //! Facts about a workload that the kernel writes into its scheduler's storage.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use kelson_model::id::WorkloadId;
-use serde::Serialize;
+use kelson_model::roles::ROLES_SINCE;
+use kelson_model::time::ClusterTime;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 
 use super::{State, find_template};
 use crate::record::Seat;
 use crate::tasks::TaskRef;
 
+/// The shortest time without a leader that schedulers are told about, in ms.
+const MIN_OUTAGE: u64 = 5_000;
+
+#[derive(Default, Serialize, Deserialize)]
+struct Outages {
+    /// The cluster time at which the last one ended.
+    at: u64,
+    last: u64,
+    total: u64,
+}
+
 impl State {
+    /// Tells the schedulers of replicas with their own data how long cluster time has stood still.
+    pub(crate) fn note_outage(&mut self, now: ClusterTime, length: u64) {
+        if self.cluster_version < ROLES_SINCE || length < MIN_OUTAGE {
+            return;
+        }
+        let owners = self
+            .volumes
+            .values()
+            .filter(|it| it.slot > 0)
+            .filter_map(|it| self.objects.get(&it.object));
+        for workload in BTreeSet::from_iter(
+            owners
+                .filter(|it| self.has_roles(it))
+                .filter_map(|it| it.workload),
+        ) {
+            self.update_scheduler_note(workload, "kelson.outages", |note: Option<Outages>| {
+                let total = note.unwrap_or_default().total.saturating_add(length);
+                Some(Outages {
+                    at: now.0,
+                    last: length,
+                    total,
+                })
+            });
+        }
+    }
+
     pub(super) fn update_scheduler_note<T: Serialize + DeserializeOwned>(
         &mut self,
         workload: WorkloadId,

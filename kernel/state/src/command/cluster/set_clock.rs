@@ -21,6 +21,7 @@ pub(crate) fn apply(state: &mut State, context: &Context, command: &SetClock) ->
     // Setting it for the first time is not a change worth an event.
     if was_set {
         let wall = state.wall_at(context.now);
+        state.note_outage(context.now, wall.0.saturating_sub(before.0));
         let message = format!("the schedulers' clock was set to {wall} (was {before})");
         state.push_event(context.event("ClockSet", None, message));
     }
