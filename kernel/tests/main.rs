@@ -7,6 +7,7 @@ mod access;
 mod assignments;
 mod audit;
 mod backup;
+mod backup_planner;
 mod blobs;
 mod connection_limit;
 mod discovery;

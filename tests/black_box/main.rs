@@ -8,6 +8,7 @@
 
 mod access;
 mod archives;
+mod backups;
 mod catalog;
 mod cluster;
 mod command_line;

@@ -6,7 +6,9 @@ use crate::support::{accepted_all, load_with};
 use kelson_model::code::Code;
 use kelson_model::framework::{Description, KindDescription};
 use kelson_model::source::Fault;
-use kelson_reconciler_core::manifest::{Kinds, ParseCache, check_volumes, commit_warnings};
+use kelson_reconciler_core::manifest::{
+    Kinds, ParseCache, check_backups, check_volumes, commit_warnings,
+};
 use kelson_reconciler_core::plan::orphaned_volumes;
 use serde_json::json;
 
@@ -140,7 +142,7 @@ fn mistakes_with_a_shared_volume_are_reported() {
     assert!(
         deleted[0]
             .message
-            .ends_with("is deleted and leaves its data behind")
+            .ends_with("is deleted and leaves its data behind (no backup)")
     );
     let kinds = kinds();
     let user = manifest(
@@ -173,5 +175,70 @@ fn mistakes_with_a_shared_volume_are_reported() {
                 .all(|(it, text)| it.message.contains(text)),
             "{found:?}"
         );
+    }
+}
+
+#[test]
+fn invalid_backup_settings_are_rejected_and_a_missing_store_is_warned_of() {
+    let kinds = kinds();
+    let check = |kind: &str, spec: &str| {
+        let text = format!(
+            "apiVersion: kelson/v1\nkind: {kind}\nmetadata: {{name: a}}\nspec: {{{spec}}}\n"
+        );
+        let mut loaded = load_with(
+            &[("a.yaml", text.as_bytes())],
+            &kinds,
+            &mut ParseCache::default(),
+        );
+        check_backups(&mut loaded, &kinds, &Default::default());
+        let all = loaded
+            .faults
+            .iter()
+            .cloned()
+            .chain(commit_warnings(&loaded, &kinds));
+        all.map(|it| it.message).collect::<String>()
+    };
+    for (fields, message) in [
+        (
+            "schedule: '@every 90s'",
+            "BackupStore default/b, which is not declared",
+        ),
+        ("schedule: hourly", "is not a cron expression"),
+        ("schedule: '0 0 30 2 *'", "matches no date"),
+        ("schedule: '@every 0s'", "at least 1s"),
+        ("dump: {command: a, file: ../b}", "file"),
+        (
+            "dump: {command: a, file: b}, exclude: [c]",
+            "does not apply to a dump",
+        ),
+    ] {
+        let found = check(
+            "Volume",
+            &format!("size: 1Gi, backup: {{store: b, {fields}}}"),
+        );
+        assert!(found.contains(message), "{fields}: {found}");
+    }
+    assert_eq!(
+        check("Volume", "size: 1Gi, backup: {store: '', schedule: ''}"),
+        ""
+    );
+    for (fields, message) in [
+        ("url: /mnt", "spec.url must be s3://"),
+        ("url: 'rclone:a'", "spec.url must be s3://"),
+        ("url: 's3://a'", "spec.endpoint is required"),
+        (
+            "url: 's3://a', endpoint: 'https://a.test@b.test'",
+            "spec.endpoint must be",
+        ),
+        (
+            "url: 's3://a', endpoint: 'https://a.test'",
+            "spec.credentials is required",
+        ),
+    ] {
+        let found = check(
+            "BackupStore",
+            &format!("{fields}, password: {{secretRef: key}}"),
+        );
+        assert!(found.contains(message), "{fields}: {found}");
     }
 }

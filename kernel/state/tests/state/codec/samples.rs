@@ -482,6 +482,7 @@ pub(crate) fn commands() -> Vec<Command> {
     .chain(crate::cluster::upgrades::commands())
     .chain(crate::sources::routes::commands())
     .chain(super::agents::commands())
+    .chain(crate::storage::backups::commands())
     .collect()
 }
 
@@ -693,5 +694,6 @@ pub(crate) fn state() -> State {
     crate::support::framework_upgrades::begin_probation(&mut world, 0);
     world.done(raise(4));
     crate::task_network::put_rows(&mut world);
+    world.done(crate::storage::backups::commands()[0].clone());
     crate::cluster::upgrades::put_row(world).state
 }

@@ -1,4 +1,5 @@
 //! Blobs and volumes.
 
 mod adoption;
+pub(crate) mod backups;
 mod blobs;

@@ -1,0 +1,186 @@
+//! When backups, retention and scrubs run, on virtual time.
+#![expect(
+    clippy::unwrap_used,
+    clippy::indexing_slicing,
+    clippy::panic,
+    reason = "tests"
+)]
+
+use kelson_kernel::{BackupJob, BackupPlanner, BackupWork};
+use kelson_model::backup_status::{BackupStatus, CreateBackup};
+use kelson_model::capability::Capability;
+use kelson_model::object::ObjectKey;
+use kelson_model::task::TaskState;
+use kelson_model::time::WallTime;
+use kelson_restic::Operation;
+use kelson_state::command::{Command, SetClusterVersion};
+use serde_json::json;
+
+use self::world::{World, desired, keeper, ns, service, spec, with_volume};
+
+#[path = "../state/tests/state/support/world.rs"]
+#[expect(dead_code, reason = "shared with the tests of the state")]
+mod world;
+
+const DAY: u64 = 24 * 60;
+
+struct Leader {
+    world: World,
+    planner: BackupPlanner,
+    now: WallTime,
+    key: &'static str,
+}
+
+impl Leader {
+    /// A Service whose two slots are backed up hourly.
+    fn new() -> Self {
+        let (mut world, mut node) = (World::new(), keeper(4, 1024));
+        world.done(Command::SetClusterVersion(SetClusterVersion { version: 4 }));
+        node.attributes
+            .extend([Capability::TEMPLATE_V4.advertised()]);
+        let (agent, mut db) = (world.attach(node), with_volume(spec("a", 2), 1));
+        world.serve(&service("db"), db.clone());
+        for slot in 0..2 {
+            let task = world.launch(&service("db"), slot, agent);
+            world.say(task, TaskState::Running);
+        }
+        db["volumes"][0]["backup"] = json!({"store": "offsite", "schedule": "@hourly"});
+        world.serve(&service("db"), db);
+        let mut leader = Self {
+            world,
+            planner: BackupPlanner::default(),
+            now: WallTime(0),
+            key: "first",
+        };
+        leader.declare_store(false);
+        assert_eq!(leader.run_at(0, &[]), "probe");
+        leader
+    }
+
+    fn declare_store(&mut self, is_read_only: bool) {
+        let spec = json!({"url": "file:///mnt", "password": {"secretRef": "key"}, "readOnly": is_read_only});
+        self.world.commit(
+            vec![desired(
+                &ObjectKey::new("BackupStore", ns("default"), "offsite"),
+                spec,
+            )],
+            Vec::new(),
+        );
+    }
+
+    fn pass(&mut self) -> Option<BackupJob> {
+        let mut jobs = self.planner.plan(&self.world.state, self.now, self.key);
+        for change in self.planner.changes(&self.world.state) {
+            self.world.done(Command::RecordBackups(change));
+        }
+        assert!(
+            jobs.len() <= 1,
+            "a repository has one job at a time: {jobs:?}"
+        );
+        jobs.pop()
+    }
+
+    /// Runs the jobs that are due at a minute, and names them. A backup is named by its slot.
+    fn run_at(&mut self, minute: u64, failing: &[&str]) -> String {
+        self.now = WallTime(minute * 60_000);
+        let mut names = Vec::new();
+        while let Some(job) = self.pass() {
+            let name = match &job.work {
+                BackupWork::Backup { name, .. } => {
+                    name.1.map_or("cluster".to_owned(), |it| it.to_string())
+                }
+                BackupWork::Maintain(Operation::Expire(..)) => "expire".to_owned(),
+                BackupWork::Maintain(other) => format!("{other:?}").to_lowercase(),
+            };
+            let backup = json!({"id": "1", "time": self.now.to_string(), "duration": "1s", "method": "live", "size": "1Mi", "added": "1Mi"});
+            let result = match failing.contains(&&*name) {
+                true => Err("it failed".to_owned()),
+                false => Ok(serde_json::from_value(backup).unwrap()),
+            };
+            self.planner.finish(&job, result, self.now);
+            names.push(name);
+            assert!(names.len() < 20, "{names:?}");
+        }
+        names.join(" ")
+    }
+
+    fn first(&self) -> &BackupStatus {
+        self.world.state.backup_statuses().next().unwrap()
+    }
+}
+
+#[test]
+fn missed_backups_collapse_into_one_and_retention_follows_each() {
+    let mut leader = Leader::new();
+    assert_eq!(leader.run_at(59, &[]), "");
+    assert_eq!(leader.run_at(60, &[]), "0 expire 1 expire");
+    assert_eq!(leader.run_at(610, &[]), "0 expire 1 expire");
+    let index = leader.world.state.index;
+    assert_eq!(leader.run_at(659, &[]), "");
+    assert_eq!(
+        leader.world.state.index, index,
+        "an idle pass writes nothing"
+    );
+}
+
+#[test]
+fn a_failing_backup_is_retried_becomes_late_and_expires_nothing() {
+    let mut leader = Leader::new();
+    assert_eq!(leader.run_at(60, &["0"]), "0 1 expire");
+    assert_eq!(leader.run_at(61, &["0"]), "0");
+    assert!(leader.first().error.is_some() && !leader.first().late);
+    assert_eq!(leader.run_at(121, &["0"]), "0 1 expire");
+    assert!(leader.first().late);
+    assert_eq!(leader.run_at(140, &[]), "0 expire");
+    assert!(leader.first().error.is_none() && !leader.first().late);
+}
+
+#[test]
+fn a_request_outlives_its_leader_and_is_not_answered_by_an_earlier_backup() {
+    let mut leader = Leader::new();
+    leader.now = WallTime(3_600_000);
+    let earlier = leader.pass().unwrap();
+    leader.world.done(Command::CreateBackup(CreateBackup {
+        object: service("db"),
+    }));
+    let request = leader.world.state.index;
+    leader
+        .planner
+        .finish(&earlier, Err("it failed".to_owned()), leader.now);
+    assert!(leader.pass().is_some() && leader.first().served < request);
+    leader.planner = BackupPlanner::new(&leader.world.state);
+    assert_eq!(leader.run_at(60, &[]), "0 1 expire expire");
+    assert_eq!(
+        (leader.first().served, leader.first().running),
+        (request, None)
+    );
+}
+
+#[test]
+fn nothing_is_deleted_from_a_damaged_or_read_only_repository() {
+    let mut leader = Leader::new();
+    leader.run_at(60, &[]);
+    assert!(leader.run_at(DAY + 60, &["scrub(0)"]).ends_with("scrub(0)"));
+    assert_eq!(leader.run_at(DAY + 120, &["scrub(0)"]), "scrub(0) 0 1");
+    leader.declare_store(true);
+    assert_eq!(leader.run_at(2 * DAY, &[]), "probe");
+    assert!(leader.first().paused.is_some() && !leader.first().late);
+    leader.declare_store(false);
+    assert_eq!(leader.run_at(2 * DAY, &[]), "scrub(0) expire expire");
+}
+
+#[test]
+fn the_control_plane_is_backed_up_at_once_and_after_a_key_rotation() {
+    let (mut leader, key) = (
+        Leader::new(),
+        ObjectKey::new("Cluster", ns("default"), "backup"),
+    );
+    let spec = json!({"backup": {"store": "offsite", "schedule": "@daily", "password": {"secretRef": "own"}}});
+    leader.world.commit(vec![desired(&key, spec)], Vec::new());
+    assert_eq!(leader.run_at(1, &[]), "probe cluster expire");
+    leader.key = "second";
+    assert_eq!(leader.run_at(2, &[]), "cluster expire");
+    leader.world.commit(Vec::new(), vec![key.clone()]);
+    assert_eq!(leader.run_at(3, &[]), "");
+    assert!(!leader.world.state.backups.contains_key(&key));
+}

@@ -1,0 +1,273 @@
+//! Backups of volumes and of the control plane, with the real restic.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Result, ensure};
+use kelson_testkit::{Cli, Dev, Look, TestRepo, command, containers, http, processes, programs};
+use rustix::process::Signal;
+use tempfile::TempDir;
+
+use crate::cluster::DEADLINE;
+
+const DB: &str = "apiVersion: kelson/v1
+kind: Service
+metadata: {name: db}
+spec:
+  run: {command: sleep, args: ['86400'], env: {KEY: {secretRef: store-key}}}
+  resources: {cpus: 0.1, memory: 64Mi}
+  update: {minHealthyTime: 100ms}
+  volumes: [{name: data, size: 1Gi, path: data, backup: {BACKUP}}]
+";
+const CONTROL_PLANE: &str = "{apiVersion: kelson/v1, kind: Cluster, metadata: {name: backup},
+  spec: {backup: {store: offsite, schedule: '@yearly', password: {secretRef: cluster-key}}}}";
+
+struct Site {
+    dev: Dev,
+    repo: TestRepo,
+    outside: TempDir,
+}
+
+fn shell(directory: &Path, script: &str) -> Result<String> {
+    let output = command("sh")
+        .current_dir(directory)
+        .args(["-ec", script])
+        .output()?;
+    ensure!(
+        output.status.success(),
+        "{script}: {}",
+        String::from_utf8_lossy(&output.stderr)
+    );
+    Ok(String::from_utf8(output.stdout)?)
+}
+
+impl Site {
+    /// A cluster with a store, and a Service whose backups are off.
+    fn start(program: PathBuf) -> Result<Self> {
+        let (repo, outside) = (TestRepo::init()?, TempDir::new()?);
+        repo.commit_file("kelson/README.md", "", "first")?;
+        let dev = Dev::builder().program(program).repo(repo.path()).start()?;
+        for name in ["store-key", "cluster-key"] {
+            shell(
+                outside.path(),
+                &format!("chmod 777 .; echo value-of-{name} >{name}"),
+            )?;
+            let value = fs::File::open(outside.path().join(name))?;
+            ensure!(
+                dev.command(&["secret", "encrypt", name])
+                    .stdin(value)
+                    .status()?
+                    .success()
+            );
+        }
+        let site = Self { dev, repo, outside };
+        let spec = format!(
+            "{{url: '{}', password: {{secretRef: store-key}}}}",
+            site.url()
+        );
+        let store = format!(
+            "{{apiVersion: kelson/v1, kind: BackupStore, metadata: {{name: offsite}}, spec: {spec}}}"
+        );
+        site.repo.write("kelson/store.yaml", store)?;
+        site.set_backup("store: ''")?;
+        Ok(site)
+    }
+
+    fn url(&self) -> String {
+        format!("file://{}/store", self.outside.path().display())
+    }
+
+    fn set_backup(&self, fields: &str) -> Result<()> {
+        self.repo
+            .commit_file("kelson/db.yaml", DB.replace("BACKUP", fields), "backup")?;
+        self.dev.ok(&["wait", "db", "--revision", "HEAD"]).map(drop)
+    }
+
+    /// The data of the volume in use.
+    fn data(&self) -> Result<PathBuf> {
+        let volumes = self.dev.json(&["volumes"])?;
+        let used = volumes["items"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .find(|it| it["task"].is_string());
+        Ok(self.dev.data_dir().join(format!(
+            "agent/volumes/{}/data",
+            used.unwrap()["id"].as_str().unwrap()
+        )))
+    }
+
+    fn until(&self, what: &str, holds: impl Fn() -> Result<bool>) -> Result<()> {
+        self.dev.wait_for(what, DEADLINE, |cli| match holds()? {
+            true => Ok(Look::Found(())),
+            false => Ok(Look::NotYet(cli.run(&["backup", "status"])?.to_string())),
+        })
+    }
+
+    fn restic(&self, arguments: &str) -> Result<String> {
+        shell(
+            self.outside.path(),
+            &format!("restic --no-cache --no-lock -r store/default -p store-key {arguments}"),
+        )
+    }
+}
+
+#[test]
+fn plain_restic_restores_a_quiesced_backup_and_a_failed_dump_is_reported() -> Result<()> {
+    let site = Site::start(programs::kelson()?)?;
+    let (dev, data) = (&site.dev, site.data()?);
+    let task = dev.tasks()?[0]["pid"].clone();
+    shell(
+        &data,
+        "echo one >file; mkdir -p tmp sub/cache cache; ln -s /etc link",
+    )?;
+    let hooks = "store: offsite, before: {command: touch, args: [data/quiet]}, after: {command: rm, args: [data/quiet]}";
+    site.set_backup(&format!("{hooks}, exclude: [tmp, /cache]"))?;
+    let created = dev.json(&["backup", "create", "db", "--wait"])?;
+    assert_eq!(created["items"][0]["last"]["method"], "quiesced");
+    let restored = site
+        .restic("restore latest -t out >&2; cd out/data; cat file; readlink link; find * | sort")?;
+    assert_eq!(restored, "one\n/etc\nfile\nlink\nquiet\nsub\nsub/cache\n");
+
+    site.set_backup(&format!("{hooks}, dump: {{command: sh, args: [-c, 'echo half; echo broken $KEY >&2; exit 3'], file: sql}}"))?;
+    let failed = dev.run(&["backup", "create", "db", "--wait"])?;
+    assert!(
+        failed.code == Some(1) && failed.stderr.contains("status 3: broken"),
+        "{failed}"
+    );
+    assert!(
+        !failed.stderr.contains("value-of") && !data.join("quiet").exists(),
+        "{failed}"
+    );
+    assert!(dev.run(&["why", "db"])?.stdout.contains("status 3: broken"));
+    let metrics = http::get(&format!("http://{}/metrics", dev.address()), DEADLINE)?.body;
+    assert!(metrics.contains(
+        r#"backup_failed{namespace="default",kind="Service",name="db",volume="data",slot="0"} 1"#
+    ));
+    assert_eq!(
+        dev.json(&["backup", "list"])?["items"]
+            .as_array()
+            .unwrap()
+            .len(),
+        1
+    );
+    assert_eq!(dev.tasks()?[0]["pid"], task);
+
+    site.repo
+        .edit("kelson/db.yaml", "name: data", "name: renamed")?;
+    assert!(dev.ok(&["plan"])?.contains("volume 'data' (last backup "));
+    Ok(())
+}
+
+#[test]
+fn a_confined_program_sees_links_but_cannot_follow_them() -> Result<()> {
+    if !containers::enter() {
+        return Ok(());
+    }
+    let volume = TempDir::new()?;
+    let confined = "readlink link; ! cat link/passwd && ! cat $PWD/link/passwd && ! touch new";
+    let script = format!(
+        "ln -s /etc link; {:?} ns-confine '' ro sh -c '{confined}'",
+        programs::kelson()?
+    );
+    assert_eq!(shell(volume.path(), &script)?, "/etc\n");
+    Ok(())
+}
+
+#[test]
+#[ignore = "slow: cargo xtask test --suite data"]
+fn slow_data_a_rootless_backup_keeps_owners_links_and_holes() -> Result<()> {
+    if !containers::enter() {
+        return Ok(());
+    }
+    let site = Site::start(containers::unprivileged_dev(true)?)?;
+    let create = "mkdir -m 700 db; echo one >db/file; ln db/file db/twin; truncate -s 64M db/sparse
+        ln -s /etc db/link; chown -hR 200998:200998 db; chmod 2750 db/file; touch -hd 2020-01-01 db/* db";
+    let describe =
+        "stat -c '%N %u:%g %a %h %Y' db db/*; cat db/twin; test $(stat -c %b db/sparse) -lt 9999";
+    let original = site.data()?;
+    let before = shell(&original, &format!("{create}; {describe}"))?;
+    site.set_backup("store: offsite")?;
+    site.dev.ok(&["backup", "create", "db", "--wait"])?;
+    assert!(
+        site.restic("ls --json latest /data/db/file")?
+            .contains(r#""uid":999,"gid":999"#)
+    );
+    site.dev
+        .ok(&["backup", "restore", "db", "--yes", "--wait"])?;
+    site.dev.ok(&["wait", "db"])?;
+    assert_ne!(site.data()?, original);
+    assert_eq!(shell(&site.data()?, describe)?, before);
+    Ok(())
+}
+
+#[test]
+#[ignore = "slow: cargo xtask test --suite data"]
+fn slow_data_an_interrupted_dump_resumes_its_task_and_is_no_backup() -> Result<()> {
+    let site = Site::start(programs::kelson()?)?;
+    let busy = site.data()?.join("busy");
+    // It is busy once restic has read more than the pipes hold.
+    let fields = "store: offsite, after: {command: rm, args: [-f, data/busy]},
+    dump: {command: sh, args: [-c, 'head -c 9M /dev/zero; touch data/busy; sleep 86400'], file: sql}";
+    site.set_backup(fields)?;
+    site.dev.ok(&["backup", "create", "db"])?;
+    site.until("the dump", || Ok(busy.exists()))?;
+    processes::signal(site.dev.agent().unwrap().pid, Signal::KILL);
+    site.until("the command `after`", || Ok(!busy.exists()))?;
+
+    site.set_backup(&format!("{fields}, timeout: 5s"))?;
+    site.until("a timeout", || {
+        Ok(site
+            .dev
+            .run(&["backup", "create", "db", "--wait"])?
+            .stderr
+            .contains("within 5s"))
+    })?;
+    site.until("the command `after`", || Ok(!busy.exists()))?;
+    assert_eq!(
+        site.dev.json(&["backup", "list"])?["items"],
+        serde_json::json!([])
+    );
+
+    site.set_backup(
+        "store: offsite, schedule: '@every 2s', dump: {command: echo, args: [whole], file: sql}",
+    )?;
+    site.until("a scheduled backup", || {
+        Ok(site.dev.run(&["backup", "status"])?.code == Some(0))
+    })?;
+    site.dev
+        .ok(&["backup", "restore", "db", "--yes", "--wait"])?;
+    site.dev.ok(&["wait", "db"])?;
+    assert_eq!(fs::read_to_string(site.data()?.join("sql"))?, "whole\n");
+    Ok(())
+}
+
+#[test]
+#[ignore = "slow: cargo xtask test --suite data"]
+fn slow_data_only_its_own_key_restores_the_control_plane() -> Result<()> {
+    let site = Site::start(programs::kelson()?)?;
+    site.dev.settle(&site.repo.commit_file(
+        "kelson/cluster.yaml",
+        CONTROL_PLANE,
+        "control plane",
+    )?)?;
+    site.dev
+        .ok(&["backup", "create", "Cluster/backup", "--wait"])?;
+    let restore = |key: &str| {
+        let line = format!(
+            "snapshot restore --from {} --passphrase-file {key} --all-lost --data-dir new --listen 127.0.0.1:0 -o json",
+            site.url()
+        );
+        Cli::new(programs::kelson()?, None, site.outside.path())
+            .run(&Vec::from_iter(line.split(' ')))
+    };
+    let refused = restore("store-key")?;
+    assert!(
+        refused.code == Some(5) && refused.stderr.contains("password does not open"),
+        "{refused}"
+    );
+    assert!(!site.outside.path().join("new").exists());
+    let restored = restore("cluster-key")?;
+    assert!(restored.json()?["joinToken"].is_string(), "{restored}");
+    Ok(())
+}
