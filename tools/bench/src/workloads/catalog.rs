@@ -41,6 +41,7 @@ const ALL: &[(&str, Benchmark)] = &[
     ("storm", super::storm::main),
     ("task-network", super::task_network::main),
     ("ui", super::ui::main),
+    ("volume-move", super::volume_move::main),
     ("wasm-tax", super::wasm_tax::main),
 ];
 

@@ -37,6 +37,7 @@ mod snapshot;
 mod storm;
 mod task_network;
 mod ui;
+mod volume_move;
 mod wasm_tax;
 
 pub use catalog::run;

@@ -482,7 +482,7 @@ pub(crate) fn commands() -> Vec<Command> {
     .chain(crate::cluster::upgrades::commands())
     .chain(crate::sources::routes::commands())
     .chain(super::agents::commands())
-    .chain(crate::storage::backups::commands())
+    .chain(crate::storage::samples::commands())
     .collect()
 }
 
@@ -694,6 +694,6 @@ pub(crate) fn state() -> State {
     crate::support::framework_upgrades::begin_probation(&mut world, 0);
     world.done(raise(4));
     crate::task_network::put_rows(&mut world);
-    world.done(crate::storage::backups::commands()[0].clone());
+    crate::storage::samples::put_rows(&mut world);
     crate::cluster::upgrades::put_row(world).state
 }

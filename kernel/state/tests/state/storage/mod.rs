@@ -3,3 +3,4 @@
 mod adoption;
 pub(crate) mod backups;
 mod blobs;
+pub(crate) mod samples;

@@ -1,0 +1,49 @@
+//! Samples of backups, moves and restores for the codec's tests.
+
+use kelson_model::capability::Capability;
+use kelson_model::id::{Index, VolumeId};
+use kelson_model::quantity::Bytes;
+use kelson_model::volume::VolumeLabel;
+use kelson_state::command::{AdvanceVolumes, Command, RecordVolumes};
+use serde_json::{Value, json};
+
+use super::backups;
+use crate::support::world::{World, label, machine, service};
+
+fn change(request: Value) -> Command {
+    Command::ChangeVolumes(serde_json::from_value(request).unwrap())
+}
+
+pub(crate) fn commands() -> impl Iterator<Item = Command> {
+    let volume = json!({"slot": 0, "name": "data", "store": "offsite", "backup": "ab"});
+    let restore = json!({"object": service("db"), "from": "shop", "to": 2, "volumes": [volume], "emptied": [1], "onlyMissing": true});
+    let report = AdvanceVolumes::Report(Index(7), (Bytes(1), Bytes(2)), "retrying".to_owned());
+    backups::commands().into_iter().chain([
+        change(json!({"restore": restore})),
+        Command::AdvanceVolumes(report),
+    ])
+}
+
+pub(crate) fn put_rows(world: &mut World) {
+    world.done(backups::commands()[0].clone());
+    let [agent, to] = ["source", "target"].map(|name| {
+        let mut description = machine(4, 1024);
+        description.name = name.to_owned();
+        description.attributes.extend([
+            Capability::TEMPLATE_V4.advertised(),
+            Capability::ENFORCED_SIZES.advertised(),
+        ]);
+        world.attach(description)
+    });
+    let found = vec![VolumeLabel {
+        is_enforced: true,
+        ..label(90, 9)
+    }];
+    world.done(Command::RecordVolumes(RecordVolumes {
+        agent,
+        incarnation: 1,
+        found,
+        missing: Vec::new(),
+    }));
+    world.done(change(json!({"move": {"volume": VolumeId(90), "to": to}})));
+}
