@@ -28,4 +28,5 @@ mod stateful_roles;
 mod statefuls;
 mod traffic_hold;
 mod turns;
+mod volume_transfers;
 mod zone_loss;
