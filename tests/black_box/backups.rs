@@ -212,7 +212,10 @@ fn slow_data_an_interrupted_dump_resumes_its_task_and_is_no_backup() -> Result<(
     site.set_backup(fields)?;
     site.dev.ok(&["backup", "create", "db"])?;
     site.until("the dump", || Ok(busy.exists()))?;
-    processes::signal(site.dev.agent().unwrap().pid, Signal::KILL);
+    assert!(processes::signal(
+        site.dev.agent().unwrap().pid,
+        Signal::KILL
+    ));
     site.until("the command `after`", || Ok(!busy.exists()))?;
 
     site.set_backup(&format!("{fields}, timeout: 5s"))?;
