@@ -8,7 +8,7 @@ use serde::Serialize;
 use crate::error::Error;
 use crate::format::Connection;
 use crate::instance::Instance;
-use crate::options::{Values, fill};
+use crate::options::{Values, fill, holds};
 
 /// One line of the instructions.
 #[derive(Debug, Serialize)]
@@ -43,6 +43,9 @@ impl Instance {
         let filled = |text: &Option<String>| text.as_ref().map(|it| fill(it, &values));
         let mut views = Vec::new();
         for line in &self.package.spec.connect {
+            if !holds(line.when.as_deref(), &values) {
+                continue;
+            }
             let mut view = ConnectionView {
                 label: fill(&line.label, &values),
                 value: filled(&line.text).unwrap_or_default(),

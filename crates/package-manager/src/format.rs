@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::document::Document;
 use crate::error::suggestion;
-use crate::options::{NAME, OptionSpec, OptionType};
+use crate::options::{NAME, OptionSpec, OptionType, Values, variables_in};
 
 /// The longest name of a package or an instance, which leaves room for suffixes.
 const MAX_NAME: usize = 40;
@@ -51,6 +51,29 @@ pub struct PackageSpec {
     /// How to connect to an instance.
     #[serde(default)]
     pub connect: Vec<Connection>,
+    /// What instances of earlier versions keep when they are upgraded, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub upgrades: Vec<UpgradeRule>,
+}
+
+/// Keeps an upgrade from changing the behaviour of an existing instance.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct UpgradeRule {
+    /// The rule applies to instances of a lower version.
+    pub before: String,
+    /// Options that keep their value although their default changes.
+    #[serde(default)]
+    pub keep: Vec<String>,
+    /// Values that replace the defaults of new options.
+    #[serde(default)]
+    pub set: Values,
+    /// The profile that replaces each old one.
+    #[serde(default)]
+    pub profiles: BTreeMap<String, String>,
+    /// What the upgrade prints.
+    #[serde(default)]
+    pub note: Option<String>,
 }
 
 /// A secret that is generated once.
@@ -62,6 +85,18 @@ pub struct SecretSpec {
     /// What it is for.
     #[serde(default)]
     pub description: String,
+    /// The text of a [`Generator::Template`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub template: Option<String>,
+}
+
+impl SecretSpec {
+    /// The keys in the template's `$(secrets.KEY)`.
+    pub(crate) fn inputs(&self) -> impl Iterator<Item = &str> {
+        let template = self.template.as_deref().unwrap_or_default();
+        let starts = template.split("$(secrets.").skip(1);
+        starts.map(|rest| rest.split_once(')').map_or("", |it| it.0))
+    }
 }
 
 /// The kinds of generated secrets.
@@ -72,6 +107,8 @@ pub enum Generator {
     Password,
     /// A self-signed CA certificate and its key, in PEM.
     CertificateAuthority,
+    /// A string that is composed of options and other secrets.
+    Template,
 }
 
 /// Another package that an instance needs.
@@ -86,6 +123,12 @@ pub struct Dependency {
     /// Whether one instance serves all namespaces.
     #[serde(default)]
     pub shared: bool,
+    /// Gives each instance a dependency of its own, `INSTANCE-SUFFIX`, unless `option` is set.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub suffix: Option<String>,
+    /// Options for the dependency, if it is installed with this package.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub set: Values,
 }
 
 /// An agent attribute that must match a pattern.
@@ -137,6 +180,9 @@ pub struct Connection {
     /// Free text.
     #[serde(default)]
     pub text: Option<String>,
+    /// An option. The line is omitted while its value is absent, 0, false or empty.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub when: Option<String>,
 }
 
 /// Whether a package or an instance may have this name.
@@ -205,16 +251,10 @@ impl PackageSpec {
                 wrong(&format!("{at}/option"), message, hint);
             }
         }
-        for (index, requirement) in self.requires.iter().enumerate() {
-            if let Some(key) = &requirement.when
-                && !self.options.contains_key(key)
-            {
+        for (at, key) in self.option_references() {
+            if !self.options.contains_key(key) {
                 let hint = suggestion(key, self.options.keys().map(String::as_str));
-                wrong(
-                    &format!("/spec/requires/{index}/when"),
-                    format!("unknown option \"{key}\""),
-                    &hint,
-                );
+                wrong(&at, format!("unknown option \"{key}\""), &hint);
             }
         }
         for (index, line) in self.connect.iter().enumerate() {
@@ -234,6 +274,78 @@ impl PackageSpec {
                     format!("unknown secret \"{key}\""),
                     &hint,
                 );
+            }
+        }
+        faults.extend(self.template_faults(document));
+        faults.extend(self.upgrade_faults(document));
+        faults
+    }
+
+    /// Each place that names an option, and that name.
+    fn option_references(&self) -> Vec<(String, &str)> {
+        let mut all = Vec::new();
+        for (index, it) in self.requires.iter().enumerate() {
+            all.extend(
+                it.when
+                    .as_deref()
+                    .map(|key| (format!("/spec/requires/{index}/when"), key)),
+            );
+        }
+        for (index, it) in self.connect.iter().enumerate() {
+            all.extend(
+                it.when
+                    .as_deref()
+                    .map(|key| (format!("/spec/connect/{index}/when"), key)),
+            );
+        }
+        for (index, it) in self.upgrades.iter().enumerate() {
+            let keys = it.keep.iter().chain(it.set.keys());
+            all.extend(keys.map(|key| (format!("/spec/upgrades/{index}"), key.as_str())));
+        }
+        for (name, it) in &self.secrets {
+            let keys = variables_in(it.template.as_deref().unwrap_or_default());
+            let keys = keys.filter(|key| *key != NAME);
+            all.extend(keys.map(|key| (pointer_join("/spec/secrets", name), key)));
+        }
+        all
+    }
+
+    fn template_faults(&self, document: &Document) -> Vec<Fault> {
+        let mut faults = Vec::new();
+        let is_random = |key: &str| {
+            self.secrets
+                .get(key)
+                .is_some_and(|it| it.template.is_none())
+        };
+        for (key, secret) in &self.secrets {
+            let at = pointer_join("/spec/secrets", key);
+            if (secret.generate == Generator::Template) != secret.template.is_some() {
+                let message = "`generate: template` and `template` go together";
+                faults.push(document.fault(&at, message, ""));
+            } else if let Some(input) = secret.inputs().find(|it| !is_random(it)) {
+                let message = format!("the template cannot use the secret \"{input}\"");
+                let hint = "write $(secrets.KEY) with a password or a CA of this package";
+                faults.push(document.fault(&at, message, hint));
+            }
+        }
+        faults
+    }
+
+    fn upgrade_faults(&self, document: &Document) -> Vec<Fault> {
+        let mut faults = Vec::new();
+        let own = semver::Version::parse(&self.version).ok();
+        for (index, rule) in self.upgrades.iter().enumerate() {
+            let at = format!("/spec/upgrades/{index}");
+            // A higher one would apply again at every change of an option.
+            if !semver::Version::parse(&rule.before).is_ok_and(|it| Some(it) <= own) {
+                let message = "`before` must be a semantic version, and at most the package's";
+                faults.push(document.fault(&format!("{at}/before"), message, ""));
+            }
+            for (key, value) in &rule.set {
+                if let Some(Err(why)) = self.options.get(key).map(|it| it.check(value)) {
+                    let message = format!("invalid value of \"{key}\": {why}");
+                    faults.push(document.fault(&format!("{at}/set"), message, ""));
+                }
             }
         }
         faults

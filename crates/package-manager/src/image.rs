@@ -19,6 +19,8 @@ pub(crate) const DESCRIPTION: &str = "Container image to run instead of the pinn
 pub(crate) const RUNTIME: &str = "runtime.";
 /// The `path` of the dependency that an image replaces.
 const DISTRIBUTION: &str = "dist";
+/// That of the version which an upgrade converts data from.
+const PREVIOUS_DISTRIBUTION: &str = "dist-previous";
 const WORKDIR: &str = "/kelson";
 
 /// Whether a base has a dependency at [`DISTRIBUTION`]. It searches the text, so that listing a
@@ -103,11 +105,14 @@ fn operations(object: &LoadedObject, task: &str, programs: &[String]) -> Vec<Val
     let mut operations = Vec::new();
     for program in programs {
         let list = format!("/spec{program}/run/dependencies");
-        let found = items(&list).find(|(_, it)| text(it, "path").as_deref() == Some(DISTRIBUTION));
-        operations.extend(found.map(|(index, _)| match items(&list).count() {
-            1 => remove(list.clone()),
-            _ => remove(format!("{list}/{index}")),
-        }));
+        let is_replaced = |path: String| path == DISTRIBUTION || path == PREVIOUS_DISTRIBUTION;
+        let found = items(&list).filter(|(_, it)| text(it, "path").is_some_and(is_replaced));
+        let found = Vec::from_iter(found.map(|(index, _)| format!("{list}/{index}")));
+        if !found.is_empty() && found.len() == items(&list).count() {
+            operations.push(remove(list.clone()));
+        } else {
+            operations.extend(found.into_iter().rev().map(remove));
+        }
     }
     if operations.is_empty() {
         return operations;

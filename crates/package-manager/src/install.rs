@@ -1,6 +1,7 @@
 //! Computes the files of a new instance and of its dependencies.
 
 use kelson_model::object::Namespace;
+use kelson_model::secret::SecretName;
 use kelson_reconciler::ManifestChecker;
 use kelson_reconciler::source::Edits;
 
@@ -11,7 +12,7 @@ use crate::error::{Cause, Error, Field, suggestion};
 use crate::format::{Dependency, NAME_RULE, is_name};
 use crate::image::{self, IMAGE};
 use crate::instance::Instance;
-use crate::options::Values;
+use crate::options::{Values, text_of};
 use crate::package::{DEV, PRODUCTION, Package};
 use crate::render::render;
 use crate::repository::Repository;
@@ -97,6 +98,8 @@ pub(crate) struct Builder<'a> {
     /// The packages and names of the instances whose dependencies are being resolved.
     path: Vec<(String, String)>,
     pub(crate) notes: Vec<String>,
+    /// The secrets to replace.
+    pub(crate) rotated: Vec<SecretName>,
 }
 
 impl<'a> Builder<'a> {
@@ -108,6 +111,7 @@ impl<'a> Builder<'a> {
             reused: Vec::new(),
             path: Vec::new(),
             notes: Vec::new(),
+            rotated: Vec::new(),
         }
     }
 
@@ -147,6 +151,12 @@ impl<'a> Builder<'a> {
         catalog: &Catalog,
         settings: &[Setting],
     ) -> Result<(), Error> {
+        if let (Some(option), Some(suffix)) = (&dependency.option, &dependency.suffix)
+            && user.dependency_name(dependency)?.is_some()
+        {
+            let own = format!("{}-{suffix}", user.name);
+            user.set.entry(option.clone()).or_insert(own.into());
+        }
         let Some(name) = user.dependency_name(dependency)? else {
             return match settings.first() {
                 None => Ok(()),
@@ -185,7 +195,10 @@ impl<'a> Builder<'a> {
             };
             let (place, origin) = ((name.as_str(), &user.namespace), catalog.origin());
             let mut instance = Instance::new(self.repository, place, (package, origin), profile);
-            self.configure(&mut instance, catalog, settings)?;
+            let presets = dependency.set.iter();
+            let presets = presets.map(|(key, value)| (key.clone(), text_of(value)));
+            let settings = Vec::from_iter(presets.chain(settings.iter().cloned()));
+            self.configure(&mut instance, catalog, &settings)?;
             self.added.push(instance);
             return Ok(());
         };
@@ -237,13 +250,7 @@ impl<'a> Builder<'a> {
             let image = self.image_overlay(one, &everything)?;
             files.extend(one.vendor(image));
             files.insert(one.overlay(), Some(overlay.into()));
-            for (key, spec) in &one.package.spec.secrets {
-                let (name, generator) = (one.secret(key), spec.generate);
-                match secrets::file_of(self.repository, &name)? {
-                    Some(path) => drop(files.insert(path.clone(), self.repository.read(&path)?)),
-                    None => missing.push(MissingSecret { name, generator }),
-                }
-            }
+            missing.extend(self.secrets_to_generate(one, &mut files)?);
         }
         Ok(Change {
             message,
@@ -254,6 +261,39 @@ impl<'a> Builder<'a> {
             notes: self.notes,
             missing,
         })
+    }
+
+    /// Adds the files of existing secrets, and returns the secrets to generate, templates last.
+    /// Existing secrets cannot be decrypted here, so a template needs all its inputs to be new.
+    fn secrets_to_generate(
+        &mut self,
+        instance: &Instance,
+        files: &mut Edits,
+    ) -> Result<Vec<MissingSecret>, Error> {
+        let mut all = Vec::from_iter(&instance.package.spec.secrets);
+        all.sort_by_key(|(_, it)| it.template.is_some());
+        let mut missing = Vec::<MissingSecret>::new();
+        for (key, spec) in all {
+            let name = instance.secret(key);
+            let file = secrets::file_of(self.repository, &name)?;
+            if let Some(path) = &file {
+                files.insert(path.clone(), self.repository.read(path)?);
+            }
+            let inputs = spec.inputs().map(|it| instance.secret(it));
+            let (new, old): (Vec<_>, Vec<_>) =
+                inputs.partition(|input| missing.iter().any(|it| it.name == *input));
+            if file.is_some() && new.is_empty() && !self.rotated.contains(&name) {
+                continue;
+            }
+            match old.first() {
+                Some(input) => self.notes.push(format!(
+                    "the secret {name} is not generated, because it needs the value of {input}; \
+                     write it with `kelson secret encrypt`"
+                )),
+                None => missing.push(MissingSecret::new(instance, key, spec, file)?),
+            }
+        }
+        Ok(missing)
     }
 
     /// Renders the package without the user's patches, which apply after the image.
@@ -292,6 +332,12 @@ fn set_option(
     defaults: &Values,
 ) -> Result<(), Error> {
     let value = instance.package.parse_option(key, text, defaults)?;
+    let option = instance.package.option(key);
+    if let Some(Err(why)) = option.map(|it| it.check_profile(&instance.record.profile)) {
+        let message = format!("cannot set the option \"{key}\": {why}");
+        let error = Error::new(Cause::Request, message, "select it with --profile");
+        return Err(error.at(Field::Option(key.to_owned())));
+    }
     if key == IMAGE && text.is_empty() && instance.package.has_image_option() {
         instance.set.remove(key);
     } else {

@@ -16,7 +16,7 @@ use crate::document::{Document, yaml};
 use crate::error::{Cause, Error};
 use crate::format::{Dependency, Requirement};
 use crate::image::{IMAGE, RUNTIME};
-use crate::options::{NAME, Values, text_of};
+use crate::options::{NAME, Values, holds, text_of};
 use crate::package::{Files, Package, bases_of, profile_path, variables_of};
 use crate::repository::Repository;
 
@@ -149,15 +149,9 @@ impl Instance {
     /// What an agent needs to run it. An image brings its own runtimes.
     pub fn requirements(&self) -> impl Iterator<Item = &Requirement> {
         let values = self.values().unwrap_or_default();
-        let is_off = |value: &Value| matches!(text_of(value).as_str(), "" | "0" | "false");
         self.package.spec.requires.iter().filter(move |it| {
             let is_in_image = self.image().is_some() && it.attribute.starts_with(RUNTIME);
-            !is_in_image
-                && !it
-                    .when
-                    .as_ref()
-                    .and_then(|key| values.get(key))
-                    .is_some_and(is_off)
+            !is_in_image && holds(it.when.as_deref(), &values)
         })
     }
 
@@ -170,8 +164,21 @@ impl Instance {
         }
     }
 
+    /// Whether its package has this option in its profile.
+    pub(crate) fn has_option(&self, key: &str) -> bool {
+        let option = self.package.option(key);
+        option.is_some_and(|it| it.check_profile(&self.record.profile).is_ok())
+    }
+
     /// The name of the instance that a dependency refers to; `None` if it is disabled.
     pub(crate) fn dependency_name(&self, dependency: &Dependency) -> Result<Option<String>, Error> {
+        if dependency
+            .option
+            .as_ref()
+            .is_some_and(|it| !self.has_option(it))
+        {
+            return Ok(None);
+        }
         let values = self.values()?;
         let named = dependency.option.as_ref().and_then(|it| values.get(it));
         let name = named.map_or(dependency.package.clone(), text_of);

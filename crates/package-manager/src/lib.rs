@@ -43,7 +43,9 @@ pub use checkout::{Checkout, write_files};
 pub use checks::{Checks, Validated, check_names};
 pub use connect::ConnectionView;
 pub use error::{Cause, Error, Field};
-pub use format::{Connection, Dependency, Generator, PackageSpec, Requirement, SecretSpec};
+pub use format::{
+    Connection, Dependency, Generator, PackageSpec, Requirement, SecretSpec, UpgradeRule,
+};
 pub use immutable::immutable_option_warnings;
 pub use install::{InstallRequest, install};
 pub use instance::{Instance, Record};

@@ -17,7 +17,7 @@ use crate::document::Document;
 use crate::error::Error;
 use crate::image::IMAGE;
 use crate::install::{InstallRequest, Setting, install};
-use crate::options::{NAME, Values, fill, text_of, variables_in};
+use crate::options::{NAME, Values, fill, holds, text_of, variables_in};
 use crate::package::{DEV, PRODUCTION, Package, SPEC_FILE, profile_path};
 use crate::render::render;
 use crate::repository::Repository;
@@ -119,6 +119,15 @@ impl Linter<'_> {
             let outcome = self.check_profile(profile);
             self.take(outcome, SPEC_FILE);
         }
+        let of_options = package.spec.options.values().flat_map(|it| &it.profiles);
+        let of_rules = package
+            .spec
+            .upgrades
+            .iter()
+            .flat_map(|it| it.profiles.values());
+        for profile in of_options.chain(of_rules) {
+            self.take(package.defaults(profile), SPEC_FILE);
+        }
         let tests = self.take(package.tests(), SPEC_FILE);
         if tests.as_ref().is_some_and(Vec::is_empty) {
             let (message, hint) = ("the package has no test", "add a PackageTest in tests/");
@@ -135,7 +144,8 @@ impl Linter<'_> {
         }
         for (key, option) in package.options() {
             for choice in &option.choices {
-                self.check_variant(DEV, vec![(key.to_owned(), text_of(choice))], false);
+                let profile = option.profiles.first().map_or(DEV, String::as_str);
+                self.check_variant(profile, vec![(key.to_owned(), text_of(choice))], false);
             }
         }
         if package.has_image_option() {
@@ -182,6 +192,7 @@ impl Linter<'_> {
             .spec
             .options
             .iter()
+            .filter(|(_, it)| it.check_profile(profile).is_ok())
             .map(|(key, it)| (key.as_str(), Some(it)));
         for (key, option) in options.chain([(NAME, None)]) {
             let at = pointer_join("/spec/vars", key);
@@ -290,6 +301,9 @@ impl Linter<'_> {
 
     fn check_connections(&mut self, rendered: &PredictedSource, values: &Values) {
         for (index, line) in self.package.spec.connect.iter().enumerate() {
+            if !holds(line.when.as_deref(), values) {
+                continue;
+            }
             let texts = [&line.workload, &line.port, &line.subset, &line.text];
             let texts = texts.into_iter().flatten().chain([&line.label]);
             let mut variables = texts.flat_map(|it| variables_in(it));
@@ -352,6 +366,7 @@ impl Linter<'_> {
                         .err()
                         .map(|it| it.message)
                 }),
+                Step::Profile(name) => self.package.defaults(name).err().map(|it| it.message),
                 _ => None,
             };
             let at = format!("/spec/steps/{index}");

@@ -131,6 +131,9 @@ pub struct OptionSpec {
     /// Whether an upgrade refuses to change it.
     #[serde(default)]
     pub immutable: bool,
+    /// The profiles that have it; all if empty.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub profiles: Vec<String>,
 }
 
 impl OptionSpec {
@@ -143,6 +146,18 @@ impl OptionSpec {
             choices: Vec::new(),
             pattern: None,
             immutable: false,
+            profiles: Vec::new(),
+        }
+    }
+
+    /// Checks that a profile has this option.
+    pub(crate) fn check_profile(&self, profile: &str) -> Result<(), String> {
+        match self.profiles.is_empty() || self.profiles.iter().any(|it| it == profile) {
+            true => Ok(()),
+            false => Err(format!(
+                "it needs the profile {}",
+                self.profiles.join(" or ")
+            )),
         }
     }
 
@@ -220,6 +235,12 @@ pub fn text_of(value: &Value) -> String {
     value
         .as_str()
         .map_or_else(|| value.to_string(), str::to_owned)
+}
+
+/// Whether a `when` holds: it names no option, or one whose value is not 0, false or empty.
+pub(crate) fn holds(when: Option<&str>, values: &Values) -> bool {
+    let is_on = |value: &Value| !matches!(text_of(value).as_str(), "" | "0" | "false");
+    when.is_none_or(|key| values.get(key).is_some_and(is_on))
 }
 
 /// The names in `$(vars.NAME)`.

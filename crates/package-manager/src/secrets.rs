@@ -1,22 +1,57 @@
 //! Finds the files of an instance's secrets, and generates the missing ones.
 
+use std::collections::BTreeMap;
+
 use kelson_model::secret::{KeysReport, SECRETS_DIRECTORY, SecretName, SecretStorage, key_id};
 use kelson_model::time::WallTime;
 use kelson_trust::{CertificateAuthority, Plaintext, Secret, encrypt};
 
 use crate::change::Change;
 use crate::error::{Cause, Error};
-use crate::format::Generator;
+use crate::format::{Generator, SecretSpec};
+use crate::instance::Instance;
+use crate::options::fill;
 use crate::repository::{Repository, joined};
 
 const RECIPIENTS: &str = "recipients";
+const CERTIFICATE_END: &str = "-----END CERTIFICATE-----";
 const HEAD: &str = "# The public keys for which secrets are encrypted, here and below.\n";
 
-/// A secret that has no file yet.
+/// A secret that has no file yet, or is rotated.
 #[derive(Debug, Clone)]
 pub(crate) struct MissingSecret {
     pub(crate) name: SecretName,
-    pub(crate) generator: Generator,
+    generator: Generator,
+    /// Its template, in which only `$(secrets.KEY)` is left.
+    template: String,
+    key: String,
+    /// The file with its previous value.
+    replaces: Option<String>,
+}
+
+impl MissingSecret {
+    pub(crate) fn new(
+        instance: &Instance,
+        key: &str,
+        spec: &SecretSpec,
+        replaces: Option<String>,
+    ) -> Result<Self, Error> {
+        let name = instance.secret(key);
+        let encrypted = SecretStorage::Encrypted.extension();
+        if replaces.as_ref().is_some_and(|it| !it.ends_with(encrypted)) {
+            let message = format!("cannot replace the secret {name}: it is stored on the members");
+            return Err(Error::new(Cause::Conflict, message, "change it there"));
+        }
+        let zone = Vec::from_iter(instance.namespace.as_str().rsplit('/')).join(".");
+        let template = spec.template.as_deref().unwrap_or_default();
+        Ok(Self {
+            name,
+            generator: spec.generate,
+            template: fill(&template.replace("$(zone)", &zone), &instance.values()?),
+            key: key.to_owned(),
+            replaces,
+        })
+    }
 }
 
 /// A directory and those above it, down to the root, which is empty.
@@ -72,15 +107,31 @@ fn deleted_recipients(
     Ok(None)
 }
 
-fn generate(secret: &MissingSecret, now: WallTime) -> Result<Plaintext, String> {
+/// `inputs` holds the latest value of each key. An instance's templates follow its other secrets.
+fn generate(
+    secret: &MissingSecret,
+    inputs: &mut BTreeMap<String, Secret>,
+    now: WallTime,
+) -> Result<Plaintext, String> {
     let value = match secret.generator {
         Generator::Password => Secret::random::<16>(),
         Generator::CertificateAuthority => {
             CertificateAuthority::generate(&secret.name.name, now).map(|it| it.to_pem())
         }
+        Generator::Template => {
+            let mut text = secret.template.clone();
+            for (key, value) in &*inputs {
+                // A CA's key follows its certificate.
+                let public = value.expose().split_inclusive(CERTIFICATE_END).next();
+                text = text.replace(&format!("$(secrets.{key})"), public.unwrap_or_default());
+            }
+            Ok(Secret::new(text))
+        }
     };
     let value = value.map_err(|error| error.to_string())?;
-    Plaintext::new(value.expose().as_bytes().to_vec()).map_err(|error| error.to_string())
+    let plaintext = Plaintext::new(value.expose().as_bytes().to_vec());
+    inputs.insert(secret.key.clone(), value);
+    plaintext.map_err(|error| error.to_string())
 }
 
 impl Change {
@@ -100,8 +151,8 @@ impl Change {
     ) -> Result<(), Error> {
         for secret in &self.missing {
             let deleted = match file_of(committed, &secret.name)? {
-                Some(path) => Some(path),
-                None => deleted_recipients(working, committed, &secret.name)?,
+                Some(path) if secret.replaces.is_none() => Some(path),
+                _ => deleted_recipients(working, committed, &secret.name)?,
             };
             if let Some(path) = deleted {
                 let message = format!("{path} is committed, but missing from the working tree");
@@ -125,6 +176,7 @@ impl Change {
         cluster: Option<&KeysReport>,
         now: WallTime,
     ) -> Result<(), Error> {
+        let mut inputs = BTreeMap::new();
         for secret in std::mem::take(&mut self.missing) {
             let (directory, name) = (directory(repository)?, &secret.name);
             let (list, keys) = self.recipients(repository, &directory, name, cluster)?;
@@ -143,14 +195,15 @@ impl Change {
                     "",
                 )
             };
-            let value = generate(&secret, now).map_err(failed)?;
+            let value = generate(&secret, &mut inputs, now).map_err(failed)?;
             let file =
                 encrypt(name, &value, &keys).map_err(|it| failed(format!("{list}: {it}")))?;
             let path = format!(
                 "{directory}/{name}.{}",
                 SecretStorage::Encrypted.extension()
             );
-            self.files.insert(path, Some(file.into()));
+            self.files
+                .insert(secret.replaces.unwrap_or(path), Some(file.into()));
         }
         Ok(())
     }

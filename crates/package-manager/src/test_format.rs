@@ -37,6 +37,9 @@ pub struct PackageTest {
     /// The instance's namespace.
     #[serde(default = "Namespace::default_namespace")]
     pub namespace: Namespace,
+    /// A folder in `tests/` with an earlier version of the package, which is installed instead.
+    #[serde(default)]
+    pub from: Option<String>,
     /// Options for the install.
     #[serde(default)]
     pub set: Values,
@@ -80,6 +83,8 @@ pub enum Step {
     Wait {},
     /// Changes options, and waits for the rollout.
     Upgrade(Values),
+    /// Changes the profile, and waits for the rollout.
+    Profile(String),
     /// Runs a plan of a Stateful to completion.
     Plan {
         /// `Stateful/NAME`.
@@ -263,6 +268,16 @@ impl PackageTest {
         {
             wrong("/spec/client", &format!("there is no tests/{client}"));
         }
+        if let Some(from) = &self.from
+            && !package
+                .files
+                .contains_key(&format!("tests/{from}/package.yaml"))
+        {
+            wrong(
+                "/spec/from",
+                &format!("there is no package in tests/{from}"),
+            );
+        }
         let mut started = None;
         for (index, step) in self.steps.iter().enumerate() {
             let at = format!("/spec/steps/{index}");
@@ -276,7 +291,9 @@ impl PackageTest {
                 Step::Kill(it) | Step::Replace(it) if it.slot.is_some() == it.subset.is_some() => {
                     wrong(&at, "set exactly one of `slot` and `subset`");
                 }
-                Step::Upgrade(set) if set.is_empty() => wrong(&at, "an upgrade must set an option"),
+                Step::Upgrade(set) if set.is_empty() && self.from.is_none() => {
+                    wrong(&at, "an upgrade must set an option");
+                }
                 _ => {}
             }
         }

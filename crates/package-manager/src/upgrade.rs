@@ -9,7 +9,7 @@ use serde_json::Value;
 use crate::catalog::Catalog;
 use crate::change::Change;
 use crate::document::yaml;
-use crate::error::{Cause, Error};
+use crate::error::{Cause, Error, suggestion};
 use crate::install::Builder;
 use crate::instance::{Instance, read_overlay};
 use crate::options::text_of;
@@ -31,6 +31,8 @@ pub struct UpgradeRequest {
     pub set: Vec<(String, String)>,
     /// Options to return to their defaults.
     pub unset: Vec<String>,
+    /// The keys of secrets to generate again.
+    pub rotate: Vec<String>,
     /// Whether to overwrite edits of the vendored copy.
     pub discard_edits: bool,
 }
@@ -59,6 +61,7 @@ pub fn upgrade(
     let place = (name.as_str(), &old.namespace);
     let mut new = Instance::new(repository, place, (package, catalog.origin()), profile);
     new.set.clone_from(&old.set);
+    let notes = apply_rules(&old, &mut new, request)?;
     for key in &request.unset {
         if old
             .package
@@ -74,6 +77,16 @@ pub fn upgrade(
     builder.configure(&mut new, catalog, &request.set)?;
     check_kept_options(&old, &new)?;
     builder.notes = changed_options(&old, &new)?;
+    builder.notes.extend(notes);
+    let secrets = &new.package.spec.secrets;
+    for key in &request.rotate {
+        if !secrets.contains_key(key) {
+            let message = format!("the package {} has no secret \"{key}\"", new.package.name);
+            let hint = suggestion(key, secrets.keys().map(String::as_str));
+            return Err(Error::new(Cause::Request, message, hint));
+        }
+        builder.rotated.push(new.secret(key));
+    }
     let overlay = edit_overlay(repository, &old, &new)?;
     let message = match *from == to {
         true => format!("Update {name}"),
@@ -84,6 +97,32 @@ pub fn upgrade(
         change.files.entry(path).or_insert(None);
     }
     Ok(change)
+}
+
+/// Applies the package's rules for instances of the old version, and returns their notes.
+fn apply_rules(
+    old: &Instance,
+    new: &mut Instance,
+    request: &UpgradeRequest,
+) -> Result<Vec<String>, Error> {
+    let mut rules = new.package.spec.upgrades.clone();
+    rules
+        .retain(|it| semver::Version::parse(&it.before).is_ok_and(|it| old.package.version() < it));
+    for rule in rules.iter().filter(|_| request.profile.is_none()) {
+        if let Some(profile) = rule.profiles.get(&new.record.profile) {
+            new.record.profile.clone_from(profile);
+        }
+    }
+    let (before, defaults) = (old.values()?, new.package.defaults(&new.record.profile)?);
+    for rule in &rules {
+        let kept = rule.keep.iter().filter_map(|it| before.get_key_value(it));
+        for (key, value) in kept.chain(&rule.set) {
+            if defaults.get(key).is_some_and(|it| it != value) {
+                new.set.entry(key.clone()).or_insert_with(|| value.clone());
+            }
+        }
+    }
+    Ok(rules.into_iter().filter_map(|it| it.note).collect())
 }
 
 fn check_intact(instance: &Instance, repository: &Repository, discard: bool) -> Result<(), Error> {
@@ -107,7 +146,16 @@ fn check_intact(instance: &Instance, repository: &Repository, discard: bool) -> 
 fn check_kept_options(old: &Instance, new: &Instance) -> Result<(), Error> {
     let release = format!("{} {}", new.package.name, new.record.version);
     for (key, value) in &new.set {
-        let why = match (new.package.option(key), old.package.option(key)) {
+        let option = new.package.option(key);
+        if let Some(Err(why)) = option.map(|it| it.check_profile(&new.record.profile)) {
+            let message = format!("{} sets \"{key}\", but {why}", new.overlay());
+            return Err(Error::new(
+                Cause::Request,
+                message,
+                format!("pass --unset {key}"),
+            ));
+        }
+        let why = match (option, old.package.option(key)) {
             (Some(option), _) => option.check(value).err(),
             (None, Some(_)) => Some("the option no longer exists".to_owned()),
             (None, None) => None,

@@ -2,7 +2,9 @@
 
 use kelson_model::secret::{KeyView, KeysReport, key_id};
 use kelson_model::time::WallTime;
-use kelson_package_manager::{Catalog, InstallRequest, Repository, manifest_directory, uninstall};
+use kelson_package_manager::{
+    Catalog, InstallRequest, Repository, UpgradeRequest, manifest_directory, uninstall, upgrade,
+};
 use kelson_reconciler::source::EditedSource;
 use kelson_trust::{AgeKey, CertificateAuthority, Secret};
 use serde_json::json;
@@ -181,7 +183,9 @@ fn a_shared_dependency_serves_all_namespaces_and_a_cycle_is_refused() {
 
 #[test]
 fn secrets_are_generated_once_and_only_for_a_cluster_that_can_decrypt_them() {
-    let declared = "  secrets: {password: {generate: password}, ca: {generate: certificateAuthority}}\n  options:\n";
+    let declared = "  secrets: {password: {generate: password}, ca: {generate: certificateAuthority}, \
+        address: {generate: template, template: '$(secrets.password)@$(vars.name).$(zone)'}, \
+        cert: {generate: template, template: $(secrets.ca)}}\n  options:\n";
     let catalog = catalog([package(
         "web",
         &[("package.yaml", "  options:\n", declared)],
@@ -218,6 +222,28 @@ fn secrets_are_generated_once_and_only_for_a_cluster_that_can_decrypt_them() {
     };
     assert_eq!(open("password").expose().len(), 32);
     CertificateAuthority::from_pem(&Secret::new(open("ca").as_text().unwrap())).unwrap();
+    let plain = |name: &str| open(name).as_text().unwrap().to_owned();
+    assert_eq!(plain("address"), plain("password") + "@web.default");
+    assert!(plain("cert").contains("CERTIFICATE") && !plain("cert").contains("PRIVATE KEY"));
+
+    let rotate = |key: &str| {
+        let request = UpgradeRequest {
+            name: "web".to_owned(),
+            rotate: vec![key.to_owned()],
+            ..UpgradeRequest::default()
+        };
+        upgrade(&repository, &catalog, &checker(), &request)
+    };
+    let rotated = rotate("password").unwrap();
+    rotated
+        .check_deleted_secrets(&repository, &repository)
+        .unwrap();
+    let names = rotated.missing_secrets().into_iter().map(|it| it.name);
+    assert_eq!(Vec::from_iter(names), ["web-password", "web-address"]);
+    let without_input = rotate("address").unwrap();
+    assert_eq!(without_input.missing_secrets(), []);
+    assert!(without_input.notes[0].contains("needs the value of default/web-password"));
+    assert!(refusal(rotate("pasword")).contains("has no secret"));
 
     let removed = repository.edited(uninstall(&repository, "web", false).unwrap().files);
     assert_eq!(

@@ -146,3 +146,52 @@ fn a_record_cannot_name_files_outside_its_folder() {
     );
     assert!(refusal(uninstall(&edited, "web", true)).contains("outside its folder"));
 }
+
+#[test]
+fn an_upgrade_rule_applies_once_and_yields_to_the_request() {
+    let repository = installed(&catalog([package("web", &[])]), &request("web", &[]));
+    let rule = "  upgrades: [{before: 0.2.0, keep: [instances], set: {greeting: old}, \
+                profiles: {dev: production}, note: Moved.}]\n  options:\n";
+    let catalog = newer(&[("package.yaml", "  options:\n", rule)]);
+    let change = upgrade(&repository, &catalog, UpgradeRequest::default()).unwrap();
+    assert_eq!(change.instance.record.profile, "production");
+    assert_eq!(change.instance.set["instances"], 1);
+    assert_eq!(change.instance.set["greeting"], "old");
+    assert_eq!(change.notes.last().unwrap(), "Moved.");
+
+    let explicit = UpgradeRequest {
+        profile: Some("dev".to_owned()),
+        unset: vec!["greeting".to_owned()],
+        ..UpgradeRequest::default()
+    };
+    let upgraded = repository.edited(upgrade(&repository, &catalog, explicit).unwrap().files);
+    let again = upgrade(&upgraded, &catalog, UpgradeRequest::default()).unwrap();
+    assert_eq!(again.instance.record.profile, "dev");
+    assert_eq!(Vec::from_iter(again.instance.set.keys()), ["name"]);
+}
+
+#[test]
+fn a_profile_brings_its_own_options_and_dependencies() {
+    let spec = "  dependencies: [{package: db, option: db, suffix: store, set: {instances: 4}}]\n  \
+                options:\n    db: {type: string, profiles: [production], description: A store.}\n";
+    let web = package("web", &[("package.yaml", "  options:\n", spec)]);
+    let catalog = catalog([web, package("db", &[])]);
+    let repository = installed(&catalog, &request("web", &[]));
+    assert_eq!(repository.instances().unwrap().len(), 1);
+    let to = |profile: &str, set: &[&str]| UpgradeRequest {
+        profile: Some(profile.to_owned()),
+        set: settings(set),
+        ..UpgradeRequest::default()
+    };
+    let refused = refusal(upgrade(&repository, &catalog, to("dev", &["db=other"])));
+    assert!(
+        refused.contains("needs the profile production"),
+        "{refused}"
+    );
+
+    let change = upgrade(&repository, &catalog, to("production", &[])).unwrap();
+    assert_eq!(change.added[0].name, "web-store");
+    assert_eq!(change.added[0].set["instances"], 4);
+    let back = upgrade(&repository.edited(change.files), &catalog, to("dev", &[]));
+    assert!(refusal(back).contains("--unset db"));
+}

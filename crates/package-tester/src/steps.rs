@@ -10,7 +10,8 @@ use kelson_model::report::{ObjectStatus, StatusReport, TaskList, TaskRow};
 use kelson_model::task::TaskState;
 use kelson_model::view::{List, VolumeView};
 use kelson_package_manager::{
-    Package, PackageTest, Replica, Repository, Step, TestEnvironment, Values, fill, text_of,
+    Instance, Package, PackageTest, Replica, Repository, Step, TestEnvironment, Values, fill,
+    text_of,
 };
 use kelson_reconciler::source::WorkTree;
 use rustix::process::{Pid, Signal, kill_process_group, test_kill_process_group};
@@ -32,8 +33,9 @@ pub(super) struct Run<'a> {
     test: &'a PackageTest,
     timeout: Duration,
     report: fn(&str),
-    /// The options so far, for a reinstall.
+    /// The options and the profile so far, for a reinstall.
     set: Values,
+    profile: String,
     clients: u32,
     /// The clients in the background.
     started: Vec<String>,
@@ -64,6 +66,7 @@ impl<'a> Run<'a> {
             timeout,
             report,
             set: test.set.clone(),
+            profile: test.profile.clone(),
             clients: 0,
             started: Vec::new(),
             shells: Vec::new(),
@@ -78,7 +81,7 @@ impl<'a> Run<'a> {
             let started = Instant::now();
             (self.report)(&format!("{}: {label}", test.name).replace('\n', " "));
             let outcome = match step {
-                None => timeout(limit, self.install()).await,
+                None => timeout(limit, self.install(test.from.as_deref())).await,
                 Some(step) => timeout(limit, self.step(step)).await,
             };
             let outcome =
@@ -136,17 +139,8 @@ impl<'a> Run<'a> {
                 self.cluster.replace(&agent.unwrap_or_default()).await
             }
             Step::Wait {} => self.await_healthy().await,
-            Step::Upgrade(set) => {
-                let answer = self
-                    .package_command(&["upgrade", &self.package.name, "--wait"], set)
-                    .await?;
-                ensure!(
-                    answer.get("commit").is_some_and(Value::is_string),
-                    "the upgrade changed nothing"
-                );
-                self.set.extend(set.clone());
-                self.await_healthy().await
-            }
+            Step::Upgrade(set) => self.upgrade(&[], set).await,
+            Step::Profile(name) => self.upgrade(&["--profile", name], &Values::new()).await,
             Step::Plan {
                 workload,
                 name,
@@ -166,7 +160,7 @@ impl<'a> Run<'a> {
                 for slot in lose_volumes {
                     self.delete_volumes(*slot).await?;
                 }
-                self.install().await
+                self.install(None).await
             }
             Step::Shell(script) => self.shell(script).await,
         }
@@ -180,10 +174,12 @@ impl<'a> Run<'a> {
     }
 
     fn values(&self) -> Result<Values> {
+        Ok(self.instance()?.values()?)
+    }
+
+    fn instance(&self) -> Result<Instance> {
         let files = Arc::new(WorkTree::open(&self.cluster.path("repo"), None)?);
-        Ok(Repository::new(files, "kelson")
-            .instance(&self.package.name)?
-            .values()?)
+        Ok(Repository::new(files, "kelson").instance(&self.package.name)?)
     }
 
     fn key(&self, workload: &str) -> Result<ObjectKey> {
@@ -235,18 +231,29 @@ impl<'a> Run<'a> {
         Ok(serde_json::from_slice(&output.stdout)?)
     }
 
-    async fn install(&self) -> Result<()> {
-        let (name, profile) = (&self.package.name, &self.test.profile);
-        let arguments = [
-            "install",
-            name,
-            "--catalog",
-            "catalog",
-            "--profile",
-            profile,
-            "--wait",
-        ];
+    async fn install(&self, from: Option<&str>) -> Result<()> {
+        let name = &self.package.name;
+        let path = from.map(|it| format!("./catalog/{name}/tests/{it}"));
+        let mut arguments = vec!["install", "--profile", &self.profile, "--wait"];
+        match &path {
+            Some(path) => arguments.push(path),
+            None => arguments.extend([name.as_str(), "--catalog", "catalog"]),
+        }
         self.package_command(&arguments, &self.set).await.map(drop)
+    }
+
+    async fn upgrade(&mut self, flags: &[&str], set: &Values) -> Result<()> {
+        let name = self.package.name.as_str();
+        let mut arguments = vec!["upgrade", name, "--catalog", "catalog", "--wait"];
+        arguments.extend_from_slice(flags);
+        let answer = self.package_command(&arguments, set).await?;
+        ensure!(
+            answer.get("commit").is_some_and(Value::is_string),
+            "the upgrade changed nothing"
+        );
+        self.set.extend(set.clone());
+        self.profile = self.instance()?.record.profile;
+        self.await_healthy().await
     }
 
     async fn uninstall(&self) -> Result<()> {

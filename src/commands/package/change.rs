@@ -57,6 +57,9 @@ pub(super) struct Upgrade {
     /// Return an option to its default; may be repeated
     #[arg(long, value_name = "OPTION")]
     unset: Vec<String>,
+    /// Generate a new value for the secret INSTANCE-KEY; may be repeated
+    #[arg(long, value_name = "KEY")]
+    rotate: Vec<String>,
     /// Overwrite local edits of the vendored package
     #[arg(long)]
     discard_edits: bool,
@@ -203,6 +206,7 @@ pub(super) async fn upgrade(arguments: &Upgrade, context: &Context) -> Result<Ex
         profile: selection.profile.clone(),
         set: selection.set.clone(),
         unset: arguments.unset.clone(),
+        rotate: arguments.rotate.clone(),
         discard_edits: arguments.discard_edits,
     };
     let change = kelson_package_manager::upgrade(repository, &catalog, &session.checker, &request)?;
