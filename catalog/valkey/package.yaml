@@ -2,8 +2,8 @@ apiVersion: kelson/v1
 kind: Package
 metadata: {name: valkey}
 spec:
-  version: 1.0.0
-  description: A Redis-compatible key-value store with automatic failover, backup and restore.
+  version: 2.0.0
+  description: A Redis-compatible key-value store with Sentinel failover, backup and restore.
   homepage: https://valkey.io
   license: BSD-3-Clause
   keywords: [redis, cache, database, queue]
@@ -19,10 +19,22 @@ spec:
       description: Size of the data at which writes fail. Keep it at about half of `memory`.
     disk: {type: bytes, description: Size of each server's volume.}
     appendFsync: {type: string, enum: [always, everysec], description: When writes are flushed to disk.}
-    failOverAfter: {type: duration, minimum: 1s, description: How long to retry an exited primary before promoting a replica.}
+    failOverAfter: {type: duration, minimum: 1s, description: How long a primary may be down before a replica is promoted.}
     config: {type: string, description: "Further lines of valkey.conf, such as `maxmemory-policy allkeys-lru`."}
+    backupStore: {type: string, description: BackupStore for snapshots of the primary. Empty disables them.}
+    backupSchedule: {type: string, description: "When to take a snapshot, as a cron expression in UTC."}
+    spreadBy:
+      type: string
+      profiles: [production]
+      pattern: ".+"
+      description: "The agent attribute to spread servers and Sentinels over, such as `zone`."
   secrets:
     password: {generate: password, description: Password of the default user.}
+    internal: {generate: password, description: "Password of the user `kelson`, for replication and Sentinel."}
+  upgrades:
+    - before: 2.0.0
+      profiles: {production: production-v1}
+      note: Only `--profile production` migrates this instance to Sentinel; see the package's README.
   connect:
     - {label: Primary, workload: "Stateful/$(vars.name)", port: valkey, subset: primary}
     - {label: Password, secret: password}

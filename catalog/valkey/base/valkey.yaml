@@ -3,6 +3,16 @@ kind: Stateful
 metadata:
   name: $(vars.name)
   lifecycle: {prune: confirm}
+x-run: &run
+  command: sh
+  env: &env
+    PASSWORD: {secretRef: "$(vars.name)-password"}
+    INTERNAL: {secretRef: "$(vars.name)-internal"}
+  files:
+    - &common {path: common.sh, source: ./common.sh}
+    - &script {path: valkey.sh, source: ./valkey.sh}
+    - &lock {path: valkey.lock, source: "./locks/valkey-$(vars.version).lock"}
+  dependencies: [{client: conda, lockfile: valkey.lock, path: dist}]
 spec:
   groups:
     - name: valkey
@@ -13,44 +23,28 @@ spec:
     - name: server
       group: valkey
       run:
-        command: sh
+        <<: *run
         args: [valkey.sh, serve]
-        env:
-          PASSWORD: {secretRef: "$(vars.name)-password"}
-          MAX_MEMORY: "$(vars.maxMemory)"
-          APPEND_FSYNC: "$(vars.appendFsync)"
-        files:
-          - {path: valkey.sh, source: ./valkey.sh}
-          - {path: valkey.lock, source: "./locks/valkey-$(vars.version).lock"}
-          - {path: extra.conf, content: "$(vars.config)\n"}
-        dependencies: [{client: conda, lockfile: valkey.lock, path: dist}]
+        env: {<<: *env, MAX_MEMORY: "$(vars.maxMemory)", APPEND_FSYNC: "$(vars.appendFsync)"}
+        files: [*common, *script, *lock, {path: extra.conf, content: "$(vars.config)\n"}]
       resources: {cpus: $(vars.cpus), memory: $(vars.memory)}
       ports: [{name: valkey, servicePort: 6379}]
-      volumes: [{name: data, size: $(vars.disk), path: data}]
+      volumes:
+        - name: data
+          size: $(vars.disk)
+          path: data
+          backup:
+            store: "$(vars.backupStore)"
+            schedule: "$(vars.backupSchedule)"
+            role: primary
+            dump: {command: sh, args: [valkey.sh, dump], file: kelson-backup.rdb}
       readiness: {command: {command: sh, args: [valkey.sh, ready]}, interval: 2s}
       stop: {grace: 30s}
-    - name: backup
-      group: valkey
-      goal: finish
-      run:
-        command: sh
-        args: [valkey.sh, backup]
-        env: {PASSWORD: {secretRef: "$(vars.name)-password"}}
-        files:
-          - {path: valkey.sh, source: ./valkey.sh}
-          - {path: valkey.lock, source: "./locks/valkey-$(vars.version).lock"}
-        dependencies: [{client: conda, lockfile: valkey.lock, path: dist}]
+    - {name: backup, group: valkey, goal: finish, run: {<<: *run, args: [valkey.sh, backup]}}
     - name: restore
       group: valkey
       goal: finish
-      run:
-        command: sh
-        args: [valkey.sh, restore]
-        env: {PASSWORD: {secretRef: "$(vars.name)-password"}}
-        files:
-          - {path: valkey.sh, source: ./valkey.sh}
-          - {path: valkey.lock, source: "./locks/valkey-$(vars.version).lock"}
-        dependencies: [{client: conda, lockfile: valkey.lock, path: dist}]
+      run: {<<: *run, args: [valkey.sh, restore]}
       resources: {memory: $(vars.memory)}
       ports: [{name: restore}]
   plans:

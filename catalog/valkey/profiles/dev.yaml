@@ -2,7 +2,7 @@ apiVersion: kelson/v1
 kind: Overlay
 metadata: {name: dev}
 spec:
-  bases: [../base]
+  bases: [../base/valkey.yaml]
   vars:
     name: valkey
     version: "9.1.0"
@@ -14,3 +14,5 @@ spec:
     appendFsync: always
     failOverAfter: 10s
     config: ""
+    backupStore: ""
+    backupSchedule: "@hourly"

@@ -2,16 +2,18 @@ apiVersion: kelson/v1
 kind: Overlay
 metadata: {name: production}
 spec:
-  bases: [dev.yaml]
-  vars: {replicas: 2, cpus: 0.5, memory: 1Gi, maxMemory: 512Mi, disk: 4Gi}
-  patches:
-    - target: {kind: Stateful}
-      merge:
-        spec:
-          tasks:
-            - name: server
-              placement:
-                constraints: [{attribute: machine, unique: true}]
-                preferences: [{attribute: zone, without: "Stateful/$(vars.name)"}]
-              # A primary that is cut off stops itself, so that a replica can take over.
-              unreachable: {tasks: fence}
+  bases: [../base/sentinel.yaml]
+  vars:
+    name: valkey
+    version: "9.1.0"
+    replicas: 3
+    cpus: 0.5
+    memory: 1Gi
+    maxMemory: 512Mi
+    disk: 4Gi
+    appendFsync: always
+    failOverAfter: 3s
+    config: ""
+    backupStore: ""
+    backupSchedule: "@hourly"
+    spreadBy: machine

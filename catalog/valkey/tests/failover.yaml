@@ -5,7 +5,7 @@ spec:
   profile: production
   agents: 3
   namespace: shop/eu
-  set: {version: "9.0.3"}
+  set: {version: "9.0.3", spreadBy: zone}
   client: client.yaml
   steps:
     - check: [write, first]
@@ -14,7 +14,14 @@ spec:
     - replace: {workload: "Stateful/$(vars.name)", subset: primary}
     - check: [read, second]
     - wait: {}
+    - start: [count]
+    - shell: >-
+        kelson framework call stateful promote "{\"name\": \"$KELSON_PACKAGE_NAME\", \"member\": \"valkey-0\"}"
+    - wait: {}
+    - check: [primary, valkey-0]
     - upgrade: {version: "9.1.0"}
+    - check: [stop]
+    - finish: {}
     - check: [version, "9.1.0"]
     - check: [read, second]
     - plan: {workload: "Stateful/$(vars.name)", name: restore, parameters: {FILE: "${SCRATCH}/dump.rdb"}}

@@ -1,0 +1,126 @@
+# shellcheck shell=sh disable=SC2153 # The task sets the variables.
+# Functions for valkey.sh and sentinel.sh. Passwords never appear in a program's arguments.
+PATH="$PWD/dist/bin:$PATH"
+
+fail() { echo "$*" >&2 && exit 1; }
+quote() { printf '"%s"' "$(printf %s "$1" | sed 's/[\\"]/\\&/g')"; }
+password=$(quote "$PASSWORD") internal=$(quote "$INTERNAL")
+# While one secret rotates, the other one still authenticates.
+login="auth default $password
+auth kelson $internal"
+rights='on ~* &* +@all'
+
+# Usage: send HOST PORT COMMAND...
+# Prints the replies, which may be errors. Fails if the server does not answer or let it in.
+send() (
+    host=$1 port=$2
+    shift 2
+    replies=$(printf '%s\n' "$login" 'ping replies:' "$@" |
+        timeout "${PATIENCE:-2}" valkey-cli -h "$host" -p "$port" 2>&1) || exit 1
+    case $replies in
+    *replies:*) printf '%s\n' "${replies#*replies:}" | sed '1d; s/\r$//' ;;
+    *NOAUTH*) exit 3 ;;
+    *) exit 1 ;;
+    esac
+)
+own() { send "$HOST" "$PORT" "$@"; }
+primary() { send "$PRIMARY_HOST" "$PRIMARY_PORT_VALKEY" "$@"; }
+
+# Whether a replica hears its primary, has all of its data, and has written them to disk.
+is_in_sync() {
+    wanted='master_link_status:up|master_last_io_seconds_ago:[0-3]|aof_rewrite_(in_progress|scheduled):0'
+    test "$("$1" 'info replication persistence' | grep -cxE "$wanted")" = 4
+}
+
+listener_settings() {
+    printf '%s\n' "bind $HOST" "port $PORT" "requirepass $password"
+    has_acl_file || printf '%s\n' "user kelson $rights $(quote ">$INTERNAL")"
+}
+
+# Valkey accepts no other user beside such a file.
+has_acl_file() { grep -qsi '^ *aclfile ' extra.conf; }
+
+server_settings() {
+    listener_settings
+    if has_acl_file; then
+        printf '%s\n' "primaryauth $password"
+    else
+        printf '%s\n' 'primaryuser kelson' "primaryauth $internal"
+    fi
+    printf '%s\n' 'save ""' 'repl-diskless-sync-delay 0' 'repl-ping-replica-period 1'
+}
+
+# Usage: run_server SETTING...
+run_server() {
+    load_dump
+    size=${MAX_MEMORY%B}
+    exec valkey-server - <<EOF
+$(server_settings)
+$(printf '%s\n' "$@")
+maxmemory ${size%i}b
+appendonly yes
+appendfsync $APPEND_FSYNC
+include extra.conf
+dir data
+EOF
+}
+
+# Makes the file of `kelson backup restore` the base of a new append-only file.
+load_dump() {
+    [ -f data/kelson-backup.rdb ] || return 0
+    valkey-check-rdb data/kelson-backup.rdb
+    mkdir -p data/appendonlydir
+    echo 'file appendonly.aof.1.base.rdb seq 1 type b' >data/appendonlydir/appendonly.aof.manifest
+    sync data/appendonlydir/appendonly.aof.manifest
+    mv data/kelson-backup.rdb data/appendonlydir/appendonly.aof.1.base.rdb
+}
+
+# Usage: snapshot HOST PORT FILE
+snapshot() {
+    umask 077
+    REDISCLI_AUTH=$PASSWORD valkey-cli -e -h "$1" -p "$2" --rdb "$3" >&2
+    valkey-check-rdb "$3" >&2
+}
+
+# Only a file can be verified, so the snapshot is not streamed.
+dump() {
+    trap 'rm -f snapshot.rdb' EXIT
+    snapshot "$HOST" "$PORT" snapshot.rdb
+    cat snapshot.rdb
+}
+
+# The rename keeps an earlier backup intact if this one fails.
+back_up_to_file() {
+    fix='set the option backupStore, or mount a host path; then stop this plan'
+    folder=$(cd "$(dirname "$FILE")" && pwd -P) || fail "the task cannot see the folder of $FILE: $fix"
+    case $folder/ in "$(pwd -P)"/*) is_private=yes ;; *) is_private= ;; esac
+    # In a container or a sandbox, only a mounted host path lasts.
+    if [ "$PWD" = /kelson ] || grep -q '^[^ ]* /proc proc ro' /proc/mounts; then
+        case $(stat -f -c %T "$folder") in tmpfs | ramfs) is_private=yes ;; esac
+        [ "$(stat -c %d "$folder")" != "$(stat -c %d /)" ] || is_private=yes
+    fi
+    [ -z "$is_private" ] || fail "$FILE would be deleted with this task: $fix"
+    snapshot "$PRIMARY_HOST" "$PRIMARY_PORT_VALKEY" "$FILE.partial"
+    sync "$FILE.partial"
+    mv "$FILE.partial" "$FILE"
+    sync "$folder"
+}
+
+# Serves the backup from a temporary server, which the primary replicates once. The primary keeps
+# its address, and passes the data on to its replicas. The argument is a command to run at the end.
+restore_from_file() {
+    ln -s "$FILE" dump.rdb
+    server_settings | valkey-server - &
+    server=$! finally=$1
+    trap 'set +e; PATIENCE=8 primary "replicaof no one"; kill "$server"; "$finally"' EXIT
+    trap 'exit 1' TERM INT
+    until own ping >/dev/null; do
+        kill -0 "$server"
+        sleep 1
+    done
+    primary "replicaof $KELSON_HOST_ADDRESS $KELSON_HOST_PORT_RESTORE"
+    until is_in_sync primary; do
+        kill -0 "$server"
+        sleep 1
+    done
+}

@@ -1,0 +1,144 @@
+# shellcheck shell=bash disable=SC2153,SC2154 # sentinel.sh sets the variables, and sources this file.
+# A server's role check. Sentinel decides every failover; this only joins a server that has just
+# started to the elected primary, and introduces the first primary to new Sentinels.
+#
+#   data/joined   the volume has held the elected primary's data
+#   claim         the epoch in which this run is the primary
+#   promotable    this run has been in sync, so Sentinel may promote it
+export LC_ALL=C
+trap '' PIPE
+
+connect() {
+    exec 3<>"/dev/tcp/$HOST/$PORT"
+    printf '%s\n' "$login" >&3
+    read -rt 2 -u 3 && read -rt 2 -u 3
+}
+
+# It starts no process, because it runs four times a second.
+read_info() {
+    printf 'info replication\n' >&3 && read -rt 2 -u 3 && [[ $REPLY =~ ^\$([0-9]+) ]] &&
+        read -rt 2 -u 3 -N $((BASH_REMATCH[1] + 2)) info
+}
+
+read_state() {
+    # Sentinel closes all connections when it changes a role.
+    read_info 2>/dev/null || { connect && read_info; } || fail "the server does not answer"
+    case $info in
+    *role:master*) state=master ;;
+    *"master_host:$nobody"??master_port:1$'\r'*) state=idle ;;
+    *master_host:valkey-*master_link_status:up*) state=following ;;
+    *master_host:valkey-*) state=detached ;;
+    *) state=restoring ;;
+    esac
+}
+
+report() {
+    [[ $state == master || $state == restoring || ! -f claim ]] || rm claim
+    if [[ -f claim ]] && read -r <claim; then
+        echo "primary $REPLY"
+    elif [[ $state == following ]]; then
+        echo follower
+    else
+        echo none
+    fi
+}
+
+# The first primary of a new, migrated or restored instance. No Sentinel knows its data.
+is_founder() { [[ ! -f data/joined && $PRIMARY_MEMBER == "$MEMBER" ]]; }
+mark_joined() { [[ -f data/joined ]] || { touch data/joined && sync data; }; }
+
+find_master() {
+    local host
+    for host in $(servers); do PATIENCE=1 is_master "$host" && echo "$host" && return; done
+    return 1
+}
+
+# Sentinel would know a server from before a migration by its node's address, and later twice.
+are_all_announced() {
+    local host
+    for host in $(servers); do [[ $(PATIENCE=1 server "$host" 'config get replica-announce-ip') == *"$host" ]] || return 1; done
+}
+
+introduce() {
+    local n
+    for n in "${blank[@]}"; do
+        sentinel "$n" "sentinel monitor $NAME $1 6379 2" "sentinel set $NAME $(monitor_settings | paste -sd ' ')" >/dev/null || true
+    done
+}
+
+# Returns whether nothing is left to do, like `join`.
+lead() {
+    if [[ -f claim ]]; then ask_sentinels 3; else ask_sentinels 2; fi
+    if [[ $elected == "$me" ]]; then
+        if ((views >= 2)); then echo "$epoch" >claim && mark_joined; fi
+        introduce "$me"
+    elif is_founder && ((views >= 2)); then
+        appoint_self
+    elif ((views >= 2)); then
+        rm -f claim
+    elif ((views == 1 && ${#blank[@]} == 2)); then
+        introduce "$elected"
+    elif ((views == 0)) && { is_founder || ((${#blank[@]} == 3)); }; then
+        echo 0 >claim
+        if ((${#blank[@]} == 3)) && { [[ -f data/joined ]] || are_all_announced; }; then introduce "$me"; fi
+    fi
+    [[ $elected == "$me" && -f claim && -f data/joined ]]
+}
+
+# An empty server never leads, even if it is the elected one: Sentinel then promotes another.
+join() {
+    local target=
+    ask_sentinels 2
+    if [[ $state == idle ]] && { is_founder || [[ $elected == "$me" && $views == 2 && -f data/joined ]]; }; then
+        target='no one'
+    elif ((views == 1 && ${#blank[@]} == 2)); then
+        introduce "$elected"
+    elif ((views == 2)); then
+        if PATIENCE=1 is_master "$elected"; then target="$elected 6379"; fi
+    elif ((${#blank[@]} == 3)) || [[ ! -f data/joined ]]; then
+        if target=$(find_master); then
+            target+=' 6379'
+        elif [[ $state == idle && $PRIMARY_MEMBER == "$MEMBER" ]]; then
+            target='no one'
+        fi
+    fi
+    # Sentinel may have given it a role meanwhile.
+    read_state
+    [[ -z $target || $state != "$seen" ]] || own "replicaof $target" >/dev/null
+    return 1
+}
+
+# With three servers, a primary that is cut off from both others stops taking writes.
+limit_lone_writes() {
+    local count=0
+    if grep -qiE '^ *min-(replicas|slaves)-to-write' extra.conf; then return; fi
+    if getent ahostsv4 "valkey-2.$zone." >/dev/null; then
+        [[ $state == following || $info == *state=online*state=online* ]] || return 0
+        count=1
+    fi
+    [[ $count == "${required-}" ]] || { own "config set min-replicas-to-write $count" >/dev/null && required=$count; }
+}
+
+reconcile() {
+    case $state in
+    master) lead || return ;;
+    following) [[ -f promotable ]] || { is_in_sync own && mark_joined; } || return ;;
+    idle | detached) join || return ;;
+    restoring) return 0 ;;
+    esac
+    [[ -f promotable ]] || { own 'config set replica-priority 100' >/dev/null && touch promotable; } || return
+    limit_lone_writes
+}
+
+connect
+seen='' due=0
+while read_state; do
+    report
+    [[ $state == "$seen" ]] || seen=$state due=0 since=$SECONDS
+    if ((SECONDS >= due)); then
+        if reconcile; then due=$((SECONDS + 5)); else due=$((SECONDS + (SECONDS - since > 5 ? 2 : 0))); fi
+        read_state
+        report
+    fi
+    read -rt 0.25 -u 3 || true
+done

@@ -1,0 +1,97 @@
+apiVersion: kelson/v1
+kind: Stateful
+metadata:
+  name: $(vars.name)
+  lifecycle: {prune: confirm}
+x-run: &run
+  command: bash
+  dns: cluster
+  env: &env
+    PASSWORD: {secretRef: "$(vars.name)-password"}
+    INTERNAL: {secretRef: "$(vars.name)-internal"}
+    NAME: "$(vars.name)"
+    FAIL_OVER_AFTER: "$(vars.failOverAfter)"
+  files:
+    - &common {path: common.sh, source: ./common.sh}
+    - &script {path: sentinel.sh, source: ./sentinel.sh}
+    - &lock {path: valkey.lock, source: "./locks/valkey-$(vars.version).lock"}
+  dependencies: [{client: conda, lockfile: valkey.lock, path: dist}]
+spec:
+  groups:
+    - {name: valkey, count: $(vars.replicas), primary: {switchover: switchover}}
+    - {name: sentinel, count: 3}
+  minHealthyTime: 1s
+  tasks:
+    - name: server
+      group: valkey
+      run:
+        <<: *run
+        args: [sentinel.sh, serve]
+        sandbox: isolated
+        env: {<<: *env, MAX_MEMORY: "$(vars.maxMemory)", APPEND_FSYNC: "$(vars.appendFsync)"}
+        files: [*common, *script, *lock, {path: role.sh, source: ./role.sh}, {path: extra.conf, content: "$(vars.config)\n"}]
+      resources: {cpus: $(vars.cpus), memory: $(vars.memory)}
+      ports: [{name: valkey, servicePort: 6379}]
+      volumes:
+        - name: data
+          size: $(vars.disk)
+          path: data
+          backup:
+            store: "$(vars.backupStore)"
+            schedule: "$(vars.backupSchedule)"
+            role: primary
+            dump: {command: bash, args: [sentinel.sh, dump], file: kelson-backup.rdb}
+      readiness: {command: {command: bash, args: [sentinel.sh, ready]}, interval: 2s}
+      health: &alive {command: {command: bash, args: [sentinel.sh, alive]}, timeout: 10s, failures: 6, grace: 5m}
+      roleCheck: {command: bash, args: [sentinel.sh, role], interval: 250ms, timeout: 8s}
+      stop: {grace: 30s, drain: 0s, preStop: {command: bash, args: [sentinel.sh, hand-over]}}
+      placement: &apart
+        constraints: [{attribute: machine, unique: true}, {attribute: "$(vars.spreadBy)", groupBy: 1}]
+    - {name: backup, group: valkey, goal: finish, run: {<<: *run, args: [sentinel.sh, backup]}}
+    - name: restore
+      group: valkey
+      goal: finish
+      run: {<<: *run, args: [sentinel.sh, restore]}
+      resources: {memory: $(vars.memory)}
+      ports: [{name: restore}]
+    - name: switchover
+      group: valkey
+      goal: finish
+      run: {<<: *run, args: [sentinel.sh, switchover], sandbox: isolated}
+      resources: &small {cpus: 0.05, memory: 64Mi}
+    - name: sentinel
+      group: sentinel
+      run: {<<: *run, args: [sentinel.sh, sentinel], sandbox: isolated}
+      resources: *small
+      ports: [{name: sentinel, servicePort: 26379}]
+      volumes: [{name: state, size: 1Mi, path: state}]
+      readiness: {command: {command: bash, args: [sentinel.sh, sentinel-ready]}, interval: 5s}
+      health: *alive
+      stop: {drain: 0s}
+      placement: *apart
+    - name: passwords
+      group: sentinel
+      goal: finish
+      run: {<<: *run, args: [sentinel.sh, passwords], sandbox: isolated}
+      resources: *small
+  plans:
+    # On kept volumes, no member is ready before the primary and two Sentinels run.
+    - name: deploy
+      strategy: parallel
+      phases: &start
+        - {name: servers, group: valkey, tasks: [server], strategy: parallel}
+        - {name: sentinels, group: sentinel, tasks: [sentinel], strategy: parallel}
+    - {name: recover, strategy: parallel, phases: *start}
+    - name: update
+      phases:
+        - {name: passwords, group: sentinel, only: [0], tasks: [passwords]}
+        - {name: servers, group: valkey, tasks: [server]}
+        - {name: sentinels, group: sentinel, tasks: [sentinel]}
+    - name: backup
+      parameters: [{name: FILE}]
+      phases:
+        - {name: backup, group: valkey, role: primary, tasks: [backup]}
+    - name: restore
+      parameters: [{name: FILE}]
+      phases:
+        - {name: restore, group: valkey, role: primary, tasks: [restore]}

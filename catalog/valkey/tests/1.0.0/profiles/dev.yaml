@@ -1,0 +1,16 @@
+apiVersion: kelson/v1
+kind: Overlay
+metadata: {name: dev}
+spec:
+  bases: [../base]
+  vars:
+    name: valkey
+    version: "9.1.0"
+    replicas: 1
+    cpus: 0.1
+    memory: 128Mi
+    maxMemory: 64Mi
+    disk: 256Mi
+    appendFsync: always
+    failOverAfter: 10s
+    config: ""
