@@ -65,14 +65,12 @@ impl LocalNodes {
             folder,
         };
         compiled::share(&this.path("kernel"))?;
-        let [repo, seal] =
-            [this.repo.path().to_owned(), this.path("seal")].map(|it| it.display().to_string());
+        let repo = this.repo.path().display().to_string();
         this.add(
             "kernel",
             &[],
             &[
-                "kernel", "--listen", &address, "--branch", "main", "--repo", &repo, "--seal",
-                &seal,
+                "kernel", "--listen", &address, "--branch", "main", "--repo", &repo,
             ],
             ports,
         )?;
@@ -150,6 +148,7 @@ impl LocalNodes {
         let process = Cli::new(program, None, self.folder.path())
             .command(&[])
             .args(arguments)
+            .env("XDG_CONFIG_HOME", self.path("config"))
             .env("KELSON_TESTKIT", self.folder.path())
             .stdin(Stdio::null())
             .stdout(Stdio::null())
