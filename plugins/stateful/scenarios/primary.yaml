@@ -55,7 +55,7 @@ steps:
   - expect: {workload: db, says: task server of db-1 is in progress}
   - wait: 20s
   - expect: {workload: db, health: Healthy, says: db-0 is the primary}
-  # The primary ends with its drain, and is waited for ten seconds.
+  # A drain switches over when it begins.
   - drain: m1
   - wait: 11m
   - expect: {workload: db, slots: [1]}
