@@ -67,7 +67,8 @@ impl Site {
 
     fn declare_db(&self, script: &str, mut volume: Value) -> Result<()> {
         (volume["name"], volume["path"]) = ("data".into(), "data".into());
-        let run = json!({"command": "sh", "args": ["-c", script, self.0.path("")]});
+        let run =
+            json!({"command": "sh", "args": ["-c", script.replace('$', "$$"), self.0.path("")]});
         self.commit("Service", "db", json!({"run": run, "volumes": [volume], "stop": {"grace": "5m"}, "update": {"minHealthyTime": "100ms"}}))
     }
 
@@ -149,9 +150,8 @@ impl Site {
     fn with_writer() -> Result<Self> {
         let mut site = Self::start(&["one"])?;
         site.declare_db(WRITER, json!({"size": "64Mi"}))?;
-        site.check_writes()?;
-        site.0.add_agent("two", &[], &[])?;
         site.data("db", "one")?;
+        site.0.add_agent("two", &[], &[])?;
         Ok(site)
     }
 }

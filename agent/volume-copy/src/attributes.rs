@@ -37,7 +37,7 @@ pub(crate) struct Attributes {
 
 fn extended_names(node: &Node) -> Result<Vec<Vec<u8>>> {
     if matches!(
-        listxattr(node.path(), &mut [0_u8; 0]),
+        listxattr(node.path(), &mut [0_u8; 1]),
         Ok(0) | Err(Errno::NOTSUP)
     ) {
         return Ok(Vec::new());

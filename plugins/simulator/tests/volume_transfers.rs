@@ -201,7 +201,7 @@ impl Disks {
         };
         match part.source {
             TransferSource::Volume(source) => {
-                drop(self.content.insert(part.volume, self.content[&source]))
+                self.content.insert(part.volume, self.content[&source]);
             }
             TransferSource::Backup(..) => drop(self.restored.insert(part.volume)),
         }
