@@ -140,7 +140,7 @@ fn plain_restic_restores_a_quiesced_backup_and_a_failed_dump_is_reported() -> Re
         "{failed}"
     );
     assert!(dev.run(&["why", "db"])?.stdout.contains("status 3: broken"));
-    let metrics = http::get(&format!("http://{}/metrics", dev.address()), DEADLINE)?.body;
+    let metrics = http::get(&format!("{}/metrics", dev.address()), DEADLINE)?.body;
     assert!(metrics.contains(
         r#"backup_failed{namespace="default",kind="Service",name="db",volume="data",slot="0"} 1"#
     ));

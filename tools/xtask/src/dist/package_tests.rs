@@ -11,7 +11,7 @@ use super::output::write_checksums;
 use crate::shell;
 
 const PACKAGES: &str = "busybox-static ca-certificates docker-registry git iproute2 kexec-tools \
-    nftables runc skopeo slirp4netns umoci";
+    nftables restic runc skopeo slirp4netns umoci";
 
 #[test]
 #[ignore = "slow: cargo xtask test --suite vm"]
