@@ -1,5 +1,5 @@
 #!/bin/sh
-# Usage: etcd.sh serve | ctl ARGUMENT...
+# Usage: etcd.sh serve | check-version | snapshot | ctl ARGUMENT...
 set -eu
 umask 077
 PATH="$PWD/dist/bin:$PATH"
@@ -41,20 +41,49 @@ join() {
     return 1
 }
 
+own_minor() { etcd --version | sed -n 's/^etcd Version: 3\.\([0-9]*\).*/\1/p'; }
+
+refuse_skipped_version() { # CURRENT_MINOR
+    [ "$(own_minor)" -gt $(($1 + 1)) ] || return 0
+    echo "etcd 3.$1 cannot be upgraded to 3.$(own_minor): set version to a release of 3.$(($1 + 1)) first" >&2
+    exit 1
+}
+
+# If no member answers, the server checks its own data.
+check_version() {
+    issue_certificate
+    all=$(seq -s , -f "https://member-%g.$domain:2379" 0 $((MEMBERS - 1)))
+    oldest=$(ctl --endpoints "$all" endpoint status | cut -d , -f 3 | cut -d . -f 2 | sort -n | head -1)
+    [ -n "$oldest" ] || return 0
+    refuse_skipped_version "$oldest"
+    [ "$(own_minor)" -ge "$oldest" ] ||
+        { echo "etcd 3.$oldest cannot be downgraded: revert the change of version" >&2 && exit 1; }
+}
+
 serve() {
     issue_certificate
+    minor=$(own_minor)
     # etcd ignores both once it has a write-ahead log.
     cluster=$MEMBER=$peer state=new
     if [ -d data/etcd/member/wal ]; then
         rm -f data/creates-cluster
+        refuse_skipped_version "$(readlink data/minor-version || echo 4)"
     elif [ "$MEMBERS" -gt 1 ] && [ ! -f data/creates-cluster ]; then
         state=existing
         until join; do sleep 1; done
     fi
+    ln -sfn "$minor" data/minor-version
+    sync data/
+    # Patroni uses the JSON gateway.
+    case $minor in
+    4) set -- --experimental-peer-skip-client-san-verification --enable-grpc-gateway=false ;;
+    5) set -- --experimental-peer-skip-client-san-verification ;;
+    *) set -- --peer-skip-client-san-verification ;;
+    esac
     address=$(getent ahostsv4 "$HOST" | sed 's/ .*//;q')
     # A peer's source address is its node's, which its certificate does not name.
     # shellcheck disable=SC2086 # FLAGS is a list.
-    exec etcd --name "$MEMBER" --data-dir data/etcd --logger zap --enable-grpc-gateway=false \
+    exec etcd --name "$MEMBER" --data-dir data/etcd --logger zap \
         --initial-cluster "$cluster" --initial-cluster-state "$state" --initial-cluster-token "$domain" \
         --listen-peer-urls "https://$address:$PORT_PEER" --initial-advertise-peer-urls "$peer" \
         --listen-client-urls "https://$address:$PORT_CLIENT" \
@@ -62,12 +91,17 @@ serve() {
         --listen-metrics-urls "http://$address:$PORT_METRICS" \
         --client-cert-auth --trusted-ca-file ca.crt --cert-file member.crt --key-file member.key \
         --peer-client-cert-auth --peer-trusted-ca-file ca.crt \
-        --peer-cert-file member.crt --peer-key-file member.key \
-        --experimental-peer-skip-client-san-verification $FLAGS
+        --peer-cert-file member.crt --peer-key-file member.key "$@" $FLAGS
 }
 
 case $1 in
 serve) serve ;;
+check-version) check_version ;;
+snapshot)
+    trap 'rm -f "snapshot.$$"' EXIT
+    ctl --endpoints "https://$MEMBER.$domain:2379" snapshot save "snapshot.$$" >&2
+    cat "snapshot.$$"
+    ;;
 ctl) shift && ctl --endpoints "https://$MEMBER.$domain:2379" "$@" ;;
 *) echo "unknown command: $1" >&2 && exit 2 ;;
 esac

@@ -5,6 +5,7 @@ metadata:
   lifecycle: {prune: confirm}
 spec:
   groups: [{name: member, count: $(vars.members), fixedCount: true}]
+  onTotalLoss: deploy
   minHealthyTime: 100ms
   tasks:
     # Only deploy runs this, so a member-0 that lost its volume joins the existing cluster.
@@ -15,7 +16,7 @@ spec:
       volumes: &volumes [{name: data, size: $(vars.disk), path: data}]
     - name: server
       group: member
-      run:
+      run: &run
         command: sh
         args: [etcd.sh, serve]
         dns: cluster
@@ -36,6 +37,11 @@ spec:
       volumes: *volumes
       readiness: {http: {port: metrics, path: /health}, interval: 2s}
       stop: {grace: 30s}
+    # Also installs a new version on the member's node while the old one still serves.
+    - name: check-version
+      group: member
+      goal: finish
+      run: {<<: *run, args: [etcd.sh, check-version]}
   plans:
     # In parallel, because a member on a kept volume is not ready without a quorum.
     - name: deploy
@@ -43,6 +49,6 @@ spec:
         - {name: create, group: member, only: [0], tasks: [create]}
         - {name: start, group: member, tasks: [server], strategy: parallel}
     - name: update
-      phases: [{name: roll, group: member, tasks: [server]}]
+      phases: [{name: roll, group: member, tasks: [check-version, server]}]
     - name: recover
       phases: [{name: rejoin, group: member, tasks: [server]}]

@@ -5,7 +5,7 @@ spec:
   bases: [../base]
   vars:
     name: etcd
-    version: "3.4.16"
+    version: "3.6.18"
     members: 1
     cpus: 0.1
     memory: 256Mi
