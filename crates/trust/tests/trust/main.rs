@@ -12,5 +12,6 @@ mod certificates;
 mod handshakes;
 mod interruptions;
 mod oidc;
+mod peers;
 mod recovery;
 mod stage;

@@ -1,9 +1,11 @@
 //! Samples of backups, moves and restores for the codec's tests.
 
+use kelson_model::access::Role;
 use kelson_model::capability::Capability;
 use kelson_model::id::{Index, VolumeId};
 use kelson_model::quantity::Bytes;
 use kelson_model::volume::VolumeLabel;
+use kelson_state::authz::AccessScope;
 use kelson_state::command::{AdvanceVolumes, Command, RecordVolumes};
 use serde_json::{Value, json};
 
@@ -46,4 +48,17 @@ pub(crate) fn put_rows(world: &mut World) {
         missing: Vec::new(),
     }));
     world.done(change(json!({"move": {"volume": VolumeId(90), "to": to}})));
+}
+
+#[test]
+fn only_a_cluster_admin_restores_the_backups_of_another_namespace() {
+    let needs = |from: &str| {
+        let restore = json!({"object": service("db"), "from": from, "volumes": [], "emptied": [], "onlyMissing": false});
+        change(json!({"restore": restore})).required_role(&World::new().state)
+    };
+    assert_eq!(needs("shop"), Some((Role::Admin, AccessScope::ClusterWide)));
+    assert_eq!(
+        needs("default"),
+        Some((Role::Operator, AccessScope::In(service("db").namespace)))
+    );
 }
