@@ -486,6 +486,7 @@ fn commands(state: &State, step: &Step, number: u32) -> Vec<Command> {
             let agent = an_agent(state, first);
             let known = state.agents.get(&agent);
             let label = VolumeLabel {
+                is_enforced: false,
                 id: VolumeId(a_volume(state, second).0 + u64::from(third % 2)),
                 object: key(second),
                 slot: u32::from(third % 3),
