@@ -76,6 +76,8 @@ lead() {
         appoint_self
     elif ((views >= 2)); then
         rm -f claim
+        # Sentinel demotes a former primary within this time, unless it has been replaced itself.
+        if ((SECONDS - since > 20)) && PATIENCE=1 is_master "$elected"; then own "replicaof $elected 6379" >/dev/null; fi
     elif ((views == 1 && ${#blank[@]} == 2)); then
         introduce "$elected"
     elif ((views == 0)) && { is_founder || ((${#blank[@]} == 3)); }; then
@@ -112,8 +114,8 @@ join() {
 limit_lone_writes() {
     local count=0
     if grep -qiE '^ *min-(replicas|slaves)-to-write' extra.conf; then return; fi
-    if getent ahostsv4 "valkey-2.$zone." >/dev/null; then
-        [[ $state == following || $info == *state=online*state=online* ]] || return 0
+    if exists "valkey-1.$zone" && exists "valkey-2.$zone"; then
+        [[ $state == following || $info == *state=online* ]] || return 1
         count=1
     fi
     [[ $count == "${required-}" ]] || { own "config set min-replicas-to-write $count" >/dev/null && required=$count; }
@@ -135,6 +137,8 @@ seen='' due=0
 while read_state; do
     report
     [[ $state == "$seen" ]] || seen=$state due=0 since=$SECONDS
+    # After a scale-down, the primary must stop requiring a replica at once.
+    [[ $info =~ connected_slaves:[0-9]+ && ${BASH_REMATCH[0]} == "${replicas-}" ]] || replicas=${BASH_REMATCH[0]-} due=0 since=$SECONDS
     if ((SECONDS >= due)); then
         if reconcile; then due=$((SECONDS + 5)); else due=$((SECONDS + (SECONDS - since > 5 ? 2 : 0))); fi
         read_state

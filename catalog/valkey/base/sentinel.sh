@@ -13,9 +13,10 @@ nobody=127.0.0.1
 
 server() { send "$1" 6379 "${@:2}"; }
 sentinel() { send "sentinel-$1.$zone" 26379 "${@:2}"; }
+exists() { getent ahostsv4 "$1." >/dev/null; }
 servers() {
-    local n=0
-    while getent ahostsv4 "valkey-$n.$zone." >/dev/null; do echo "valkey-$((n++)).$zone"; done
+    local host
+    for host in valkey-{0..4}."$zone"; do ! exists "$host" || echo "$host"; done
 }
 is_master() { [[ $(server "$1" role) == master* ]]; }
 field() { server "$1" 'info replication' | sed -n "s/^$2://p"; }
@@ -87,12 +88,13 @@ appoint_self() {
 run_sentinel() {
     local key value host
     umask 077
-    within 30 getent ahostsv4 "$me." >/dev/null || fail "cannot resolve $me"
+    within 30 exists "$me" || fail "cannot resolve $me"
     {
         listener_settings
         printf 'sentinel %s\n' 'resolve-hostnames yes' 'announce-hostnames yes' "announce-ip $me" 'announce-port 26379' \
             "myid $(sentinel_id "$ORDINAL")" 'sentinel-user kelson' "sentinel-pass $internal"
-        if grep -s '^sentinel monitor ' state/sentinel.conf; then
+        if read -r _ _ _ host _ < <(grep -s '^sentinel monitor ' state/sentinel.conf) && exists "$host"; then
+            echo "sentinel monitor $NAME $host 6379 2"
             grep -E '^sentinel ((config|leader|current)-epoch|known-sentinel) ' state/sentinel.conf || true
             for host in $(servers); do grep "^sentinel known-replica $NAME $host " state/sentinel.conf || true; done
             monitor_settings | while read -r key value; do printf '%s\n' "sentinel $key $NAME $value"; done
@@ -101,6 +103,15 @@ run_sentinel() {
     sync state/next.conf
     mv state/next.conf state/sentinel.conf
     exec valkey-server "$PWD/state/sentinel.conf" --sentinel
+}
+
+# Sentinel never drops a replica by itself. It finds the others again through a working primary.
+forget_removed_replicas() {
+    local host
+    own "sentinel master $NAME" | grep -A1 -x flags | grep -qx master || return 0
+    for host in $(own "sentinel replicas $NAME" | grep -x "valkey-.*$zone" | sort -u); do
+        if ! exists "$host" && exists "$me"; then own "sentinel reset $NAME" && return; fi
+    done
 }
 
 is_elected() { ask_sentinels 2 && [[ $elected == "$me" ]] && is_master "$me"; }
@@ -175,8 +186,9 @@ hand-over) if [[ $(own 'info replication') == *role:master*state=online* ]] && s
 sentinel) run_sentinel ;;
 sentinel-ready)
     # By default, Sentinel's knowledge of a replica is up to 10 s old. Only a command changes that.
-    reply=$(own 'sentinel debug info-period 1000' "sentinel ckquorum $NAME")
-    [[ $reply == *'OK '[23]' usable'* ]] || fail "${reply#OK}"
+    reply=$(own 'sentinel debug info-period 1000' "sentinel replicas $NAME" "sentinel ckquorum $NAME")
+    [[ $reply == *'OK '[23]' usable'* ]] || fail "${reply##*$'\n'}"
+    [[ $reply != *s_down* ]] || forget_removed_replicas
     ;;
 switchover) switch_over ;;
 passwords) apply_passwords ;;
