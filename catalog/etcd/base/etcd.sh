@@ -23,7 +23,9 @@ join() {
     others=--endpoints=$(seq 0 $((MEMBERS - 1)) | grep -vx "$ORDINAL" |
         sed "s|.*|https://member-&.$domain:2379|" | paste -sd ,)
     # Each line is: ID, started or unstarted, name, peer URL, client URL, whether it is a learner.
-    list=$(ctl "$others" member list) || return
+    # A cluster of one has no quorum between adding this member and its start.
+    [ "$minor" -lt 6 ] || set -- --consistency=s
+    list=$(ctl "$others" member list "$@") || return
     own=$(echo "$list" | grep -F "$peer") || true
     case $own in
     *unstarted*)
@@ -34,7 +36,9 @@ join() {
     *)
         # New members join one at a time, or the cluster would lose its quorum.
         if [ "$(echo "$list" | grep -c ', started,')" -ge "$ORDINAL" ]; then
-            ctl "$others" member add "$MEMBER" --peer-urls "$peer"
+            cluster=$(ctl "$others" member add "$MEMBER" --peer-urls "$peer" |
+                sed -n 's/^ETCD_INITIAL_CLUSTER="\(.*\)"/\1/p')
+            [ -z "$cluster" ] || return 0
         fi
         ;;
     esac
