@@ -401,3 +401,26 @@ fn slow_data_owners_survive_moves_between_root_and_rootless_agents() -> Result<(
         .iter()
         .try_for_each(|it| site.until_no_volumes(it))
 }
+
+#[test]
+#[ignore = "slow: cargo xtask test --suite data"]
+fn slow_data_a_drain_moves_a_member_only_after_its_before_stop_task() -> Result<()> {
+    let mut site = Site::start(&["one"])?;
+    let (done, volume) = (
+        site.0.path("done"),
+        json!({"name": "data", "size": "1Mi", "path": "data"}),
+    );
+    let server = json!({"name": "server", "group": "g", "run": {"command": "sleep", "args": ["86400"]}, "volumes": [volume]});
+    let leave = json!({"name": "leave", "group": "g", "goal": "finish", "run": {"command": "sh", "args": ["-c", "sleep 4; touch $$0", done]}});
+    site.commit(
+        "Stateful",
+        "db",
+        json!({"groups": [{"name": "g", "beforeStop": "leave"}], "tasks": [server, leave]}),
+    )?;
+    site.data("db", "one")?;
+    site.0.add_agent("two", &[], &[])?;
+    assert!(!done.exists());
+    site.ok("agents drain one --move-volumes --wait")?;
+    assert!(done.exists());
+    site.data("db", "two").map(drop)
+}

@@ -32,6 +32,8 @@ const COPIES_PER_AGENT: usize = 2;
 /// How long failures without progress are retried while the tasks run, and while they are stopped.
 const COPY_PATIENCE: Duration = Duration::from_secs(120);
 const SWITCH_PATIENCE: Duration = Duration::from_secs(10);
+/// How long a move gives a Stateful to prepare a member for a drain.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(30);
 /// The most passes that shrink the difference before the tasks stop.
 const MAX_PASSES: usize = 5;
 const REPORT_INTERVAL: Duration = Duration::from_secs(2);
@@ -172,6 +174,10 @@ impl Driver {
             ))
         };
         while !self.is_switching() {
+            let handover = self.wait_for(|state, it| (!is_handing_over(state, it)).then_some(()));
+            timeout(HANDOVER_TIMEOUT, handover)
+                .await
+                .unwrap_or(Ok(()))?;
             self.wait_for(|state, it| {
                 let wait = disruption(state, it);
                 self.status.send_modify(|it| {
@@ -267,6 +273,28 @@ impl Driver {
             }
         }
     }
+}
+
+/// Whether a moving member of a draining node is still the primary of others, or runs a step such
+/// as `beforeStop`. A small volume is copied sooner than those end.
+fn is_handing_over(state: &State, transfer: &Transfer) -> bool {
+    let mut sources = transfer
+        .moved()
+        .filter_map(|it| state.agents.get(&state.volumes.get(&it)?.agent));
+    sources.any(|it| it.drain.is_some())
+        && state
+            .tasks_of_slots(&transfer.slots)
+            .into_iter()
+            .any(|task| {
+                let mut groups = state.slot_groups(task.object()).into_iter().flatten();
+                let goal = state
+                    .objects
+                    .get(task.object())
+                    .and_then(|it| it.spec.pointer(&format!("/tasks/{}/goal", task.template())));
+                goal.is_some_and(|it| it == "finish")
+                    || state.has_role(task, "primary")
+                        && groups.any(|it| it.contains(&task.slot()) && it.len() > 1)
+            })
 }
 
 pub(super) fn ended() -> StreamError {

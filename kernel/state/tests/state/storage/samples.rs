@@ -10,7 +10,7 @@ use kelson_state::command::{AdvanceVolumes, Command, RecordVolumes};
 use serde_json::{Value, json};
 
 use super::backups;
-use crate::support::world::{World, label, machine, service};
+use crate::support::world::{World, keeper, label, service};
 
 fn change(request: Value) -> Command {
     Command::ChangeVolumes(serde_json::from_value(request).unwrap())
@@ -29,7 +29,7 @@ pub(crate) fn commands() -> impl Iterator<Item = Command> {
 pub(crate) fn put_rows(world: &mut World) {
     world.done(backups::commands()[0].clone());
     let [agent, to] = ["source", "target"].map(|name| {
-        let mut description = machine(4, 1024);
+        let mut description = keeper(4, 1024);
         description.name = name.to_owned();
         description.attributes.extend([
             Capability::TEMPLATE_V4.advertised(),
