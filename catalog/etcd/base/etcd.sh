@@ -14,7 +14,7 @@ issue_certificate() {
     openssl x509 -in ca.pem -out ca.crt
     openssl req -config /dev/null -x509 -CA ca.pem -CAkey ca.pem -days 3650 -subj "/CN=$MEMBER" \
         -newkey ec -pkeyopt ec_paramgen_curve:P-256 -noenc -keyout member.key -out member.crt \
-        -addext extendedKeyUsage=serverAuth,clientAuth \
+        -addext extendedKeyUsage=serverAuth,clientAuth -addext authorityKeyIdentifier=keyid \
         -addext "subjectAltName=DNS:$NAME,DNS:$NAME.$zone.kelson.internal,DNS:*.$domain"
 }
 
