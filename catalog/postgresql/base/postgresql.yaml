@@ -7,45 +7,67 @@ x-run: &run
   command: bash
   env:
     PGPASSWORD: &internal {secretRef: "$(vars.name)-internal"}
+    NAME: "$(vars.name)"
+    REQUIRE_TLS: "$(vars.requireTls)"
+    AWAITED_MEMBERS: "$(vars.replicas)"
     MEMORY: "$(vars.memory)"
   files:
     - {path: postgresql.sh, source: ./postgresql.sh}
+    - {path: standalone.sh, source: ./standalone.sh}
     - {path: postgresql.conf, source: ./postgresql.conf}
     - {path: pg_hba.conf, source: ./pg_hba.conf}
     - {path: extra.conf, content: "$(vars.config)\n"}
     - {path: postgresql.lock, source: "./locks/postgresql-$(vars.version).lock"}
-  dependencies: [{client: conda, lockfile: postgresql.lock, path: dist}]
+    - {path: previous.lock, source: "./locks/postgresql-$(vars.upgradeFrom).lock"}
+    - {path: ca.pem, secretRef: "$(vars.name)-ca"}
+  dependencies:
+    - {client: conda, lockfile: postgresql.lock, path: dist}
+    - {client: conda, lockfile: previous.lock, path: dist-previous}
 spec:
   groups:
     - name: postgresql
       count: $(vars.replicas)
-      # staleAfter must stay well below DROP_AFTER in postgresql.sh.
+      # staleAfter must stay well below DROP_AFTER in standalone.sh.
       primary: {failOverAfter: $(vars.failOverAfter), staleAfter: 25s}
   minHealthyTime: 100ms
   tasks:
     - name: init
       group: postgresql
       goal: once
-      run: {<<: *run, args: [postgresql.sh, init]}
+      run: {<<: *run, args: [standalone.sh, init]}
       resources: {memory: $(vars.memory)}
-      volumes: &volumes [{name: data, size: $(vars.disk), path: data}]
+      volumes: &volumes
+        - name: data
+          size: $(vars.disk)
+          path: data
+          backup:
+            store: $(vars.backupStore)
+            schedule: $(vars.backupSchedule)
+            role: primary
+            dump: {command: bash, args: [postgresql.sh, dump], file: dump.sql}
     - name: server
       group: postgresql
-      run: {<<: *run, args: [postgresql.sh, serve]}
+      run: {<<: *run, args: [standalone.sh, serve]}
       resources: {cpus: $(vars.cpus), memory: $(vars.memory)}
       ports: [{name: sql, servicePort: 5432}]
       volumes: *volumes
-      readiness: {command: {command: bash, args: [postgresql.sh, ready]}, interval: 2s, timeout: 4s, failures: 2}
-      health: {command: {command: bash, args: [postgresql.sh, healthy]}, timeout: 30s}
+      readiness: {command: {command: bash, args: [standalone.sh, ready]}, interval: 2s, timeout: 4s, failures: 2}
+      health: {command: {command: bash, args: [standalone.sh, healthy]}, timeout: 30s}
       stop: {signal: SIGINT, grace: 20s}
-    # Runs again when the secret changes.
+    # Runs again when a secret changes.
     - name: password
       group: postgresql
       goal: finish
       run:
         <<: *run
         args: [postgresql.sh, password]
-        env: {PGPASSWORD: *internal, PASSWORD: {secretRef: "$(vars.name)-password"}}
+        env:
+          PGPASSWORD: *internal
+          PASSWORD: {secretRef: "$(vars.name)-password"}
+          APPLICATION: "$(vars.application)"
+          APP_USER: "$(vars.user)"
+          APP_DATABASE: "$(vars.database)"
+          APP_PASSWORD: {secretRef: "$(vars.name)-app-password"}
     - {name: backup, group: postgresql, goal: finish, run: {<<: *run, args: [postgresql.sh, backup]}}
     - {name: restore, group: postgresql, goal: finish, run: {<<: *run, args: [postgresql.sh, restore]}}
   plans:

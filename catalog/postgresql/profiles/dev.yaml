@@ -2,7 +2,7 @@ apiVersion: kelson/v1
 kind: Overlay
 metadata: {name: dev}
 spec:
-  bases: [../base]
+  bases: [../base/postgresql.yaml]
   vars:
     name: postgresql
     version: "18.6"
@@ -12,3 +12,10 @@ spec:
     disk: 2Gi
     failOverAfter: 10s
     config: ""
+    upgradeFrom: none
+    application: true
+    user: app
+    database: app
+    requireTls: false
+    backupStore: ""
+    backupSchedule: "@daily"

@@ -2,20 +2,29 @@ apiVersion: kelson/v1
 kind: Overlay
 metadata: {name: production}
 spec:
-  bases: [dev.yaml]
-  vars: {replicas: 2, cpus: 1, memory: 2Gi, disk: 20Gi}
-  patches:
-    - target: {kind: Stateful}
-      merge:
-        spec:
-          minHealthyTime: 2s
-          tasks:
-            - name: init
-              run: {sandbox: isolated}
-            - name: server
-              run: {sandbox: isolated}
-              placement:
-                constraints: [{attribute: machine, unique: true}]
-                preferences: [{attribute: zone, without: "Stateful/$(vars.name)"}]
-              # A primary that is cut off stops itself, so that a standby can take over.
-              unreachable: {tasks: fence}
+  bases: [../base/patroni.yaml]
+  vars:
+    name: postgresql
+    version: "18.6"
+    replicas: 3
+    cpus: 1
+    memory: 2Gi
+    disk: 20Gi
+    failOverAfter: 10s
+    config: ""
+    upgradeFrom: none
+    application: true
+    user: app
+    database: app
+    requireTls: false
+    backupStore: ""
+    backupSchedule: "@daily"
+    etcd: postgresql-etcd
+    archiveUrl: ""
+    archiveEndpoint: ""
+    archiveRegion: us-east-1
+    archiveAccessKey: ""
+    archiveInterval: 24h
+    archiveDays: 14
+    recoverFrom: ""
+    recoverTo: latest

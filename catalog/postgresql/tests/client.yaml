@@ -11,7 +11,9 @@ spec:
       NAME: "$(vars.name)"
       VERSION: "$(vars.version)"
       PGPASSWORD: {secretRef: "$(vars.name)-password"}
+      URL: {secretRef: "$(vars.name)-app-url"}
     files:
+      - {path: ca.crt, secretRef: "$(vars.name)-ca-cert"}
       - {path: client.sh, source: ./client.sh}
       - {path: postgresql.lock, source: "../base/locks/postgresql-$(vars.version).lock"}
     dependencies: [{client: conda, lockfile: postgresql.lock, path: dist}]

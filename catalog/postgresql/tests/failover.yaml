@@ -4,36 +4,39 @@ metadata: {name: failover}
 spec:
   profile: production
   agents: 3
-  set: {version: "18.4", memory: 256Mi, disk: 2Gi}
+  timeout: 10m
+  namespace: shop/eu
+  set: {version: "18.4", memory: 384Mi, disk: 2Gi, requireTls: true, config: max_connections = 200}
   client: client.yaml
   steps:
     - check: [create]
+    - check: [application, "1"]
+    - check: [plaintext]
+    - check: [read-only]
+    - check: [metric, '^pg_stat_database_xact_commit.datname="app"']
     - start: [keep-writing]
     - check: [write]
     - replace: {workload: "Stateful/$(vars.name)", subset: primary}
     - check: [write]
-    - check: [timeline, "2"]
     - wait: {}
-    - check: [standbys, "1"]
+    - check: [standbys, quorum, "2"]
     - kill: {workload: "Stateful/$(vars.name)", subset: primary}
     - wait: {}
-    # The former primary rewinds instead of taking a full copy.
-    - shell: >-
-        kelson framework call stateful promote "{\"name\": \"$KELSON_PACKAGE_NAME\", \"member\": \"postgresql-0\"}"
+    - shell: sh operate.sh promote postgresql-0
     - wait: {}
-    - check: [timeline, "3"]
-    - shell: kelson logs "$KELSON_PACKAGE_NAME.1" 2>&1 | grep -E 'pg_rewind.*(Done|no rewind required)'
-    - upgrade: {version: "18.6"}
+    # A minor version and a lower limit, and then new secrets.
+    - upgrade: {version: "18.6", config: ""}
+    - check: [is, show max_connections, "100"]
+    - shell: kelson package upgrade postgresql --rotate internal --rotate ca --rotate app-password --wait
+    - check: [application, "2"]
     - shell: touch "$SCRATCH/stop"
     - finish: {}
     - check: [verify]
-    - plan: {workload: "Stateful/$(vars.name)", name: backup, parameters: {FILE: "${SCRATCH}/dump"}}
+    - plan: {workload: "Stateful/$(vars.name)", name: backup, parameters: {FILE: orders.dump}}
     - check: [erase]
-    - plan: {workload: "Stateful/$(vars.name)", name: restore, parameters: {FILE: "${SCRATCH}/dump"}}
-    - check: [verify]
+    - plan: {workload: "Stateful/$(vars.name)", name: restore, parameters: {FILE: orders.dump}}
     - reinstall: {}
-    - check: [standbys, "1"]
-    # Commits resume once the primary stops waiting for the removed standby.
+    - check: [standbys, quorum, "2"]
     - upgrade: {replicas: 1}
     - check: [write]
     - check: [verify]

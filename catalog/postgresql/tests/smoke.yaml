@@ -3,10 +3,18 @@ kind: PackageTest
 metadata: {name: smoke}
 spec:
   profile: dev
+  set: {version: "17.10"}
   client: client.yaml
   steps:
     - check: [create]
     - check: [write]
-    - upgrade: {replicas: 2}
-    - check: [standbys, "1"]
+    - check: [application, "1"]
+    - upgrade: {replicas: 2, config: max_connections = 200}
+    - check: [standbys, sync, "1"]
+    - upgrade: {version: "18.6", upgradeFrom: "17.10", config: ""}
+    - check: [standbys, sync, "1"]
+    - check: [verify]
+    - plan: {workload: "Stateful/$(vars.name)", name: backup, parameters: {FILE: "${SCRATCH}/dump"}}
+    - check: [erase]
+    - plan: {workload: "Stateful/$(vars.name)", name: restore, parameters: {FILE: "${SCRATCH}/dump"}}
     - check: [verify]

@@ -282,7 +282,14 @@ impl<'a> Builder<'a> {
             let inputs = spec.inputs().map(|it| instance.secret(it));
             let (new, old): (Vec<_>, Vec<_>) =
                 inputs.partition(|input| missing.iter().any(|it| it.name == *input));
-            if file.is_some() && new.is_empty() && !self.rotated.contains(&name) {
+            if file.is_some()
+                && !new
+                    .iter()
+                    .chain([&name])
+                    .any(|it| self.rotated.contains(it))
+            {
+                let stale = |input| format!("the secret {name} is kept, and lacks the new {input}");
+                self.notes.extend(new.iter().map(stale));
                 continue;
             }
             match old.first() {
@@ -290,7 +297,13 @@ impl<'a> Builder<'a> {
                     "the secret {name} is not generated, because it needs the value of {input}; \
                      write it with `kelson secret encrypt`"
                 )),
-                None => missing.push(MissingSecret::new(instance, key, spec, file)?),
+                None => {
+                    let replaced = file
+                        .as_ref()
+                        .map(|_| format!("the secret {name} is replaced"));
+                    self.notes.extend(replaced);
+                    missing.push(MissingSecret::new(instance, key, spec, file)?);
+                }
             }
         }
         Ok(missing)

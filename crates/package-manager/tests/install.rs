@@ -240,6 +240,14 @@ fn secrets_are_generated_once_and_only_for_a_cluster_that_can_decrypt_them() {
         .unwrap();
     let names = rotated.missing_secrets().into_iter().map(|it| it.name);
     assert_eq!(Vec::from_iter(names), ["web-password", "web-address"]);
+    let lost = repository.edited([("secrets/default/web-password.age".to_owned(), None)].into());
+    let unasked = UpgradeRequest {
+        name: "web".to_owned(),
+        ..UpgradeRequest::default()
+    };
+    let unasked = upgrade(&lost, &catalog, &checker(), &unasked).unwrap();
+    assert_eq!(unasked.missing_secrets().len(), 1);
+    assert!(unasked.notes[0].contains("web-address is kept"));
     let without_input = rotate("address").unwrap();
     assert_eq!(without_input.missing_secrets(), []);
     assert!(without_input.notes[0].contains("needs the value of default/web-password"));

@@ -1,0 +1,14 @@
+apiVersion: kelson/v1
+kind: Overlay
+metadata: {name: dev}
+spec:
+  bases: [../base]
+  vars:
+    name: postgresql
+    version: "18.6"
+    replicas: 1
+    cpus: 0.25
+    memory: 256Mi
+    disk: 2Gi
+    failOverAfter: 10s
+    config: ""

@@ -1,0 +1,27 @@
+apiVersion: kelson/v1
+kind: PackageTest
+metadata: {name: major-upgrade}
+spec:
+  profile: production
+  agents: 3
+  timeout: 10m
+  set: {version: "17.10", memory: 384Mi, disk: 2Gi}
+  client: client.yaml
+  steps:
+    - check: [create]
+    - start: [keep-writing]
+    # pg_upgrade rejects this type, and the old version must go on serving.
+    - check: [sql, create table obstacle (it regproc)]
+    - shell: kelson package upgrade postgresql --set version=18.6 --set upgradeFrom=17.10
+    - shell: sh operate.sh logged "public.obstacle.it"
+    - check: [write]
+    - check: [is, show server_version, "17.10"]
+    - check: [sql, drop table obstacle]
+    - shell: sh operate.sh restart-primary
+    - wait: {}
+    - check: [standbys, quorum, "2"]
+    - upgrade: {upgradeFrom: none}
+    - shell: touch "$SCRATCH/stop"
+    - finish: {}
+    - check: [verify]
+    - check: [application, "1"]

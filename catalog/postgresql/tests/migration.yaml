@@ -1,0 +1,28 @@
+apiVersion: kelson/v1
+kind: PackageTest
+metadata: {name: migration}
+spec:
+  profile: production
+  agents: 3
+  timeout: 10m
+  from: 1.0.0
+  set: {memory: 384Mi, disk: 2Gi}
+  client: client-v1.yaml
+  steps:
+    - check: [create]
+    - check: [sql, "create role app login password 'ours'"]
+    - start: [keep-writing]
+    - shell: sh operate.sh promote postgresql-1
+    - wait: {}
+    # An upgrade alone does not migrate.
+    - upgrade: {}
+    - check: [standbys, sync, "1"]
+    - check: [is, show cluster_name, ""]
+    - profile: production
+    - check: [standbys, quorum, "2"]
+    - check: [login, app, ours]
+    - shell: sh operate.sh promote postgresql-2
+    - check: [write]
+    - shell: touch "$SCRATCH/stop"
+    - finish: {}
+    - check: [verify]
