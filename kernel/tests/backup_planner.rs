@@ -157,6 +157,22 @@ fn a_request_outlives_its_leader_and_is_not_answered_by_an_earlier_backup() {
 }
 
 #[test]
+fn a_failed_request_is_repeated_only_after_a_change() {
+    let mut leader = Leader::new();
+    leader.world.done(Command::CreateBackup(CreateBackup {
+        object: service("db"),
+    }));
+    assert_eq!(leader.run_at(1, &["0"]), "0 1 expire");
+    assert_eq!(leader.run_at(30, &[]), "");
+    leader.world.set_by_hand(
+        &service("db"),
+        "/spec/volumes/0/backup/timeout",
+        json!("9h"),
+    );
+    assert_eq!(leader.run_at(31, &[]), "0 expire");
+}
+
+#[test]
 fn nothing_is_deleted_from_a_damaged_or_read_only_repository() {
     let mut leader = Leader::new();
     leader.run_at(60, &[]);

@@ -207,3 +207,20 @@ spec: {component: {path: broken.wasm}}
   await expect(page.getByText("broken is failing")).toBeVisible();
   await checkAccessibility(page);
 });
+
+test("failed backups are listed first, with their error @slow", async ({ page }) => {
+  const object = { kind: "Stateful", namespace: "data", name: "store" };
+  const status = { object, volume: "data", store: "offsite", schedule: "", late: false, served: 0 };
+  const last = { time: "2020-01-01T00:00:00Z", method: "dump", size: "2Gi" };
+  const items = [
+    { ...status, slot: 0, last },
+    { ...status, slot: 1, error: "the store is full" },
+  ];
+  await page.route("**/v1/backups/status*", (route) => route.fulfill({ json: { items } }));
+  await page.goto("/ui/volumes");
+  await expect(rows(page, "Backups")).toHaveText([
+    /slot 1.*Failed.*store is full/,
+    /slot 0.*Complete.*ago.*dump.*2 GiB/,
+  ]);
+  await checkAccessibility(page);
+});

@@ -118,6 +118,11 @@ pub(crate) fn has_vanished(error: &str) -> bool {
         || error.contains("readlink ") && error.ends_with("invalid argument")
 }
 
+/// Whether the store lacks a file.
+pub(crate) fn is_absent(error: &str) -> bool {
+    error.contains("no such file") || error.contains("does not exist")
+}
+
 /// Whether a restored file's owner does not exist in this user namespace.
 pub(crate) fn is_unmapped_owner(error: &str) -> bool {
     error.contains("lchown ") && error.ends_with("invalid argument")

@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, interval, timeout};
 
 use crate::error::{Error, ErrorKind};
-use crate::output::{Complaint, Summary};
+use crate::output::{Complaint, Summary, is_absent};
 
 /// How long one request may fail. restic itself would retry it for 15 minutes.
 const RETRY_LIMIT: Duration = Duration::from_secs(30);
@@ -71,6 +71,8 @@ pub(crate) struct Process {
     has_input: bool,
     pub(crate) output: Vec<u8>,
     pub(crate) summary: Summary,
+    /// What it wrote to standard error, if it succeeded.
+    pub(crate) warnings: Vec<String>,
     /// Whether it was stopped for the error of one file.
     pub(crate) has_file_error: bool,
 }
@@ -94,6 +96,7 @@ impl Process {
             has_input: input.is_some(),
             output: Vec::new(),
             summary: Summary::default(),
+            warnings: Vec::new(),
             has_file_error: false,
         };
         Ok((process, input))
@@ -158,6 +161,7 @@ impl Process {
         }
         let status = child.wait().await?;
         if status.success() || status.code().is_some() && log.has_only_tolerated() {
+            self.warnings = log.messages;
             return Ok(());
         }
         log.messages.extend(log.last_retry);
@@ -233,12 +237,14 @@ impl ErrorLog {
                 tracing::debug!(request, error, "restic repeats a request");
                 self.failing_since
                     .retain(|_, since| since.elapsed() < STALL_LIMIT);
+                let is_pack = request.starts_with("Load(<data/");
                 let since = self
                     .failing_since
                     .entry(request)
                     .or_insert_with(Instant::now);
                 let found = Error::classify(std::slice::from_ref(self.last_retry.insert(error)));
-                let is_permanent = matches!(found.kind, ErrorKind::Full | ErrorKind::Denied);
+                let is_permanent = matches!(found.kind, ErrorKind::Full | ErrorKind::Denied)
+                    || is_pack && is_absent(&found.message);
                 return (is_permanent || since.elapsed() > RETRY_LIMIT).then_some(found);
             }
         }

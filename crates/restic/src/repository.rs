@@ -18,7 +18,7 @@ use tokio::time::timeout;
 use crate::access::Access;
 use crate::error::{Error, ErrorKind};
 use crate::job::Operation;
-use crate::output::{Summary, has_vanished, is_unmapped_owner};
+use crate::output::{Summary, has_vanished, is_absent, is_unmapped_owner};
 use crate::process::{Launcher, Process, STALL_LIMIT, Watch, stalled};
 use crate::tags::{OURS, Series, backup_of};
 
@@ -146,13 +146,13 @@ impl Repository {
         Ok(command)
     }
 
-    async fn run(&self, arguments: &[&str]) -> Result<Vec<u8>, Error> {
+    async fn run(&self, arguments: &[&str]) -> Result<Process, Error> {
         let (mut process, _) = Process::spawn(self.command(None)?.args(arguments), Stdio::null())?;
         process
             .finish(Watch::default())
             .await
             .map_err(|it| self.locate(it))?;
-        Ok(std::mem::take(&mut process.output))
+        Ok(process)
     }
 
     /// Runs a command that needs a lock, if necessary after removing the stale ones.
@@ -209,12 +209,28 @@ impl Repository {
     /// # Errors
     /// The repository cannot be read.
     pub async fn list(&self) -> Result<Vec<Backup>, Error> {
-        let output = self
+        let listed = self
             .run(&["snapshots", "--json", "--no-lock", "--tag", OURS])
             .await?;
-        let snapshots: Option<Vec<Value>> = serde_json::from_slice(&output).map_err(|error| {
-            Error::failed(format!("cannot read restic's list of snapshots: {error}"))
-        })?;
+        // restic skips a snapshot that it cannot read, which may be the newest or the only one.
+        let is_skipped =
+            |it: &&String| it.starts_with("Ignoring ") || it.contains("could not load snapshot");
+        if let Some(warning) = listed
+            .warnings
+            .iter()
+            .filter(is_skipped)
+            .find(|it| !is_absent(it))
+        {
+            let mut error = Error::classify(std::slice::from_ref(warning));
+            if error.kind == ErrorKind::Damaged {
+                error.message += "; to use the others, move its file out of the folder `snapshots`";
+            }
+            return Err(error);
+        }
+        let snapshots: Option<Vec<Value>> =
+            serde_json::from_slice(&listed.output).map_err(|error| {
+                Error::failed(format!("cannot read restic's list of snapshots: {error}"))
+            })?;
         let mut backups = Vec::from_iter(
             snapshots
                 .iter()
@@ -401,7 +417,7 @@ impl Repository {
             match error.kind {
                 ErrorKind::Full => error.kind = ErrorKind::TargetFull,
                 ErrorKind::Failed if has(&["lchown "]) => error.message += "; the node lacks that owner: use a root agent, or one with more subordinate IDs",
-                ErrorKind::Failed if has(&["no such file", "does not exist", "unexpected EOF", "circuit breaker"]) => error.kind = ErrorKind::Damaged,
+                ErrorKind::Failed if is_absent(&error.message) || has(&[ "unexpected EOF", "circuit breaker"]) => error.kind = ErrorKind::Damaged,
                 _ => {}
             }
             error

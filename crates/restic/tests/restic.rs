@@ -200,6 +200,13 @@ async fn a_wrong_key_a_missing_mount_and_damage_are_told_apart_and_add_no_backup
         site.execute(Operation::Scrub(part)).await,
         ErrorKind::Damaged,
     );
+
+    // On a new node, an unreadable backup must not look like none.
+    let snapshot = repository.join("snapshots").join(&backup.id);
+    fs::remove_file(&snapshot).unwrap();
+    fs::write(snapshot, noise(1)).unwrap();
+    fs::remove_dir_all(site.path("work")).unwrap();
+    assert_fails(site.execute(Operation::List).await, ErrorKind::Damaged);
 }
 
 #[tokio::test]

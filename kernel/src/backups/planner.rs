@@ -92,6 +92,10 @@ impl BackupJob {
         }
     }
 
+    fn tenant(&self) -> Option<&str> {
+        self.repository.namespace.as_str().split('/').next()
+    }
+
     /// Two stores of a namespace can name the same repository.
     fn conflicts_with(&self, other: &Self) -> bool {
         let (one, two) = (&self.repository, &other.repository);
@@ -204,11 +208,18 @@ impl BackupPlanner {
                 status.due = status.due.map(|it| it.min(now));
             }
             let is_requested = record.requested > status.served;
+            // A commit may have fixed the cause, and without a schedule nothing else would tell.
+            let retry = self
+                .retries
+                .get(&(owner.clone(), Subject::Series(name.clone())));
+            let is_amended = status.error.is_some()
+                && retry.is_some_and(|it| it.settings != settings(state, owner, &status.store));
+            let due = is_amended.then_some(now).or(status.due);
             if status.paused.is_some() {
                 status.served = status.served.max(record.requested);
             } else if let Some(since) = is_requested
                 .then_some(WallTime(0))
-                .or(status.due)
+                .or(due)
                 .filter(|it| *it <= now)
             {
                 let series = Series {
@@ -228,7 +239,7 @@ impl BackupPlanner {
                 let job = job_for(state, (owner, &status.store), work);
                 if is_requested || !self.is_backing_off(&job, now) {
                     // A series that keeps failing must not stay ahead of the others.
-                    let retry = self.retries.get(&job.subject()).filter(|_| !is_requested);
+                    let retry = retry.filter(|_| !is_requested);
                     queue.push((retry.map_or(since, |it| it.at), job));
                 }
             }
@@ -301,14 +312,13 @@ impl BackupPlanner {
             job.agent = choose_source(state, series, target).ok().map(|it| it.0);
         }
         let limit = job.agent.map_or(MAX_UNPLACED, |_| MAX_PER_AGENT);
-        if job.repository.kind != CLUSTER
-            && self
-                .running
-                .iter()
-                .filter(|it| it.agent == job.agent)
-                .count()
-                >= limit
-        {
+        let peers = self
+            .running
+            .iter()
+            .filter(|it| it.agent == job.agent && it.repository.kind != CLUSTER);
+        // One tenant's hung commands must not hold up the backups of the others.
+        let own = peers.clone().filter(|it| it.tenant() == job.tenant());
+        if job.repository.kind != CLUSTER && (peers.count() >= limit || own.count() >= limit - 1) {
             return None;
         }
         self.set_progress(&job, BackupProgress::default());
@@ -457,18 +467,21 @@ impl BackupPlanner {
 
 fn job_for(state: &State, (owner, store): (&ObjectKey, &str), work: BackupWork) -> BackupJob {
     let spec = state.backup_store(&owner.namespace, store).ok();
-    let store = store_key(&owner.namespace, store);
     BackupJob {
-        settings: [owner, &store].map(|it| Some(state.objects.get(it)?.generation)),
+        settings: settings(state, owner, store),
         repository: if owner.kind == CLUSTER {
             owner.clone()
         } else {
-            store
+            store_key(&owner.namespace, store)
         },
         location: spec.and_then(|it| it.location().ok()).unwrap_or_default(),
         work,
         agent: None,
     }
+}
+
+fn settings(state: &State, owner: &ObjectKey, store: &str) -> Settings {
+    [owner, &store_key(&owner.namespace, store)].map(|it| Some(state.objects.get(it)?.generation))
 }
 
 fn next_after(schedule: &str, time: WallTime) -> Option<WallTime> {

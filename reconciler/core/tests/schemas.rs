@@ -96,6 +96,7 @@ fn a_kind_that_cannot_be_used_is_told_and_leaves_the_others() {
         kinds.names().collect::<Vec<_>>(),
         [
             "AgentPool",
+            "BackupStore",
             "Cluster",
             "Environment",
             "Framework",

@@ -40,7 +40,9 @@ export function WorkloadActions({ object: { kind, namespace, name }, status }: P
       steerRollout("resume", object, status),
     isJob && runJob(object),
     isJob && status.tasks.running > 0 && cancelRuns(object),
-    !isJob && !["Route", "Volume", ...CLUSTER_KINDS].includes(kind) && restart(object),
+    !isJob &&
+      !["Route", "Volume", "BackupStore", ...CLUSTER_KINDS].includes(kind) &&
+      restart(object),
     owner && toggleSync(owner.status, object),
   ];
   return actions.map((action) => action && <ActionButton key={action.label} action={action} />);

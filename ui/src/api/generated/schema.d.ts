@@ -192,6 +192,40 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/backups": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** List the backups in the stores */
+        get: operations["get_backups"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/backups/status": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** Get the status of backups */
+        get: operations["get_backups_status"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/blobs": {
         parameters: {
             query?: never;
@@ -978,6 +1012,23 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/plan/restore": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /** Preview a restore of volumes */
+        post: operations["post_plan_restore"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/port-forward": {
         parameters: {
             query?: never;
@@ -1320,6 +1371,40 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/volumes/restorable": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** List objects whose backed-up volumes lack data */
+        get: operations["get_volumes_restorable"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/volumes/transfers": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /** List moves and restores */
+        get: operations["get_volumes_transfers"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/watch": {
         parameters: {
             query?: never;
@@ -1503,12 +1588,57 @@ export interface components {
             certifies: components["schemas"]["Digest"];
             since: components["schemas"]["Index"];
         };
+        Backup: {
+            cluster: string;
+            id: string;
+            method: components["schemas"]["BackupMethod"];
+            object: components["schemas"]["ObjectKey"];
+            role?: string | null;
+            size?: components["schemas"]["Bytes"] | null;
+            /** Format: uint32 */
+            slot: number;
+            store: string;
+            time: string;
+            volume: string;
+        };
         BackupKeysAnswer: {
             file: string;
         };
         BackupKeysRequest: {
             principal: components["schemas"]["PrincipalInput"];
             recipient: string;
+        };
+        BackupList: {
+            errors: string[];
+            items: components["schemas"]["Backup"][];
+        };
+        /** @enum {string} */
+        BackupMethod: "live" | "quiesced" | "dump" | "snapshot";
+        BackupProgress: {
+            /** Format: uint64 */
+            done: number;
+            /** Format: uint64 */
+            total: number;
+        };
+        BackupStatus: {
+            due: components["schemas"]["WallTime"] | null;
+            error: string | null;
+            last: components["schemas"]["CompletedBackup"] | null;
+            late: boolean;
+            object: components["schemas"]["ObjectKey"];
+            paused: string | null;
+            running: components["schemas"]["BackupProgress"] | null;
+            schedule: string;
+            served: components["schemas"]["Index"];
+            /** Format: uint32 */
+            slot: number | null;
+            store: string;
+            volume: string;
+        };
+        BackupStatusList: {
+            apiVersion: string;
+            items: components["schemas"]["BackupStatus"][];
+            kind: string;
         };
         Beginning: {
             cluster: string;
@@ -1573,6 +1703,15 @@ export interface components {
             /** Format: uint64 */
             pauseMs: number;
         };
+        ChangeVolumes: {
+            move: components["schemas"]["MoveVolume"];
+        } | {
+            restore: components["schemas"]["RestoreVolumesInput"];
+        } | {
+            cancel: components["schemas"]["VolumeId"];
+        } | {
+            startEmpty: components["schemas"]["ObjectKeyInput"];
+        };
         /** @enum {string} */
         CheckState: "unknown" | "healthy" | "unhealthy";
         ClusterChange: {
@@ -1604,6 +1743,14 @@ export interface components {
             items: components["schemas"]["Commit"][];
             kind: string;
         };
+        CompletedBackup: {
+            added: components["schemas"]["Bytes"];
+            duration: components["schemas"]["Millis"];
+            id: string;
+            method: components["schemas"]["BackupMethod"];
+            size: components["schemas"]["Bytes"];
+            time: string;
+        };
         /** @enum {string} */
         Condition: "healthy" | "accepted";
         /** @enum {string} */
@@ -1621,6 +1768,9 @@ export interface components {
             at: string;
             by: components["schemas"]["Principal"];
             reason: string | null;
+        };
+        CreateBackup: {
+            object: components["schemas"]["ObjectKeyInput"];
         };
         CutConnection: {
             /** Format: uint64 */
@@ -2280,6 +2430,10 @@ export interface components {
         MoveTasks: {
             tasks: components["schemas"]["TaskId"][];
         };
+        MoveVolume: {
+            to?: components["schemas"]["AgentId"] | null;
+            volume: components["schemas"]["VolumeId"];
+        };
         MovedFrom: {
             name?: string | null;
             namespace?: components["schemas"]["Namespace"] | null;
@@ -2324,6 +2478,11 @@ export interface components {
             kind: string;
             name: string;
             namespace: components["schemas"]["Namespace"];
+        };
+        ObjectKeyList: {
+            apiVersion: string;
+            items: components["schemas"]["ObjectKey"][];
+            kind: string;
         };
         ObjectStatus: {
             /** Format: uint64 */
@@ -2812,11 +2971,15 @@ export interface components {
         } | {
             deleteVolume: components["schemas"]["DeleteVolume"];
         } | {
+            changeVolumes: components["schemas"]["ChangeVolumes"];
+        } | {
             callFramework: components["schemas"]["CallFramework"];
         } | {
             skipWorkload: components["schemas"]["SkipWorkload"];
         } | {
             restartWorkload: components["schemas"]["RestartWorkload"];
+        } | {
+            createBackup: components["schemas"]["CreateBackup"];
         } | {
             setOverride: components["schemas"]["SetOverride"];
         } | {
@@ -2862,6 +3025,55 @@ export interface components {
         };
         RestartWorkload: {
             object: components["schemas"]["ObjectKeyInput"];
+        };
+        RestorePreview: {
+            agents: string[];
+            backups: components["schemas"]["Backup"][];
+            replaced: string[];
+            request: components["schemas"]["RestoreVolumes"];
+            stopped: string[];
+        };
+        RestoreQuery: {
+            backup?: string | null;
+            fromKind?: string | null;
+            fromName?: string | null;
+            fromNamespace?: components["schemas"]["Namespace"] | null;
+            onlyMissing?: boolean;
+            /** Format: uint32 */
+            slot?: number | null;
+            store?: string | null;
+            to?: components["schemas"]["AgentId"] | null;
+            volume?: string | null;
+        };
+        RestoreVolumes: {
+            emptied: number[];
+            from: components["schemas"]["Namespace"];
+            object: components["schemas"]["ObjectKey"];
+            onlyMissing: boolean;
+            to: components["schemas"]["AgentId"] | null;
+            volumes: components["schemas"]["RestoredVolume"][];
+        };
+        RestoreVolumesInput: {
+            emptied: number[];
+            from: components["schemas"]["Namespace"];
+            object: components["schemas"]["ObjectKeyInput"];
+            onlyMissing: boolean;
+            to?: components["schemas"]["AgentId"] | null;
+            volumes: components["schemas"]["RestoredVolumeInput"][];
+        };
+        RestoredVolume: {
+            backup: string;
+            name: string;
+            /** Format: uint32 */
+            slot: number;
+            store: string;
+        };
+        RestoredVolumeInput: {
+            backup: string;
+            name: string;
+            /** Format: uint32 */
+            slot: number;
+            store: string;
         };
         ResumeAgent: {
             agent: components["schemas"]["AgentId"];
@@ -3273,6 +3485,36 @@ export interface components {
             kind: string;
         };
         ToldCode: string;
+        /** @enum {string} */
+        TransferPhase: "copying" | "switching" | "complete" | "failed";
+        TransferView: {
+            /** Format: uint64 */
+            copyMillis: number | null;
+            /** Format: uint64 */
+            doneBytes: number;
+            /** Format: uint64 */
+            id: number;
+            message: string;
+            object: components["schemas"]["ObjectKey"];
+            operation: string;
+            phase: components["schemas"]["TransferPhase"];
+            startedAt: string;
+            /** Format: uint64 */
+            switchMillis: number | null;
+            /** Format: uint64 */
+            totalBytes: number;
+            volumes: components["schemas"]["TransferredVolume"][];
+        };
+        TransferViewList: {
+            apiVersion: string;
+            items: components["schemas"]["TransferView"][];
+            kind: string;
+        };
+        TransferredVolume: {
+            agent: string;
+            source: string;
+            volume: string;
+        };
         UncheckedAgent: {
             agent: string;
             message: string;
@@ -3331,6 +3573,7 @@ export interface components {
             agent: string;
             id: string;
             kind: string;
+            lastBackup?: string | null;
             name: string;
             namespace: components["schemas"]["Namespace"];
             /** Format: uint32 */
@@ -3340,16 +3583,21 @@ export interface components {
             workload: string;
         };
         /** @enum {string} */
+        VolumeRole: "current" | "standby" | "replaced";
+        /** @enum {string} */
         VolumeState: "creating" | "ready" | "missing" | "going";
         VolumeView: {
             agent: string;
             agentName?: string | null;
+            held?: boolean;
             id: string;
             madeAt: string;
             name: string;
             object: components["schemas"]["ObjectKey"];
             orphanedAt: string | null;
+            role?: components["schemas"]["VolumeRole"];
             size: components["schemas"]["Bytes"];
+            sizeEnforced?: boolean;
             /** Format: uint32 */
             slot: number;
             state: components["schemas"]["VolumeState"];
@@ -3775,6 +4023,75 @@ export interface operations {
                 };
                 content: {
                     "application/json": string;
+                };
+            };
+            /** @description Error */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["ErrorReport"];
+                };
+            };
+        };
+    };
+    get_backups: {
+        parameters: {
+            query?: {
+                namespace?: string;
+                store?: string;
+                stale?: boolean;
+                lease?: boolean;
+                min_index?: number;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description Success */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["BackupList"];
+                };
+            };
+            /** @description Error */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["ErrorReport"];
+                };
+            };
+        };
+    };
+    get_backups_status: {
+        parameters: {
+            query?: {
+                namespace?: string;
+                stale?: boolean;
+                lease?: boolean;
+                min_index?: number;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description Success */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["BackupStatusList"];
                 };
             };
             /** @description Error */
@@ -5462,6 +5779,43 @@ export interface operations {
             };
         };
     };
+    post_plan_restore: {
+        parameters: {
+            query: {
+                kind: string;
+                namespace?: string;
+                name: string;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["RestoreQuery"];
+            };
+        };
+        responses: {
+            /** @description Success */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["RestorePreview"];
+                };
+            };
+            /** @description Error */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["ErrorReport"];
+                };
+            };
+        };
+    };
     get_port_forward: {
         parameters: {
             query: {
@@ -6214,6 +6568,74 @@ export interface operations {
                 };
                 content: {
                     "application/json": components["schemas"]["PagedVolumeViewList"];
+                };
+            };
+            /** @description Error */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["ErrorReport"];
+                };
+            };
+        };
+    };
+    get_volumes_restorable: {
+        parameters: {
+            query?: {
+                namespace?: string;
+                stale?: boolean;
+                lease?: boolean;
+                min_index?: number;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description Success */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["ObjectKeyList"];
+                };
+            };
+            /** @description Error */
+            default: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["ErrorReport"];
+                };
+            };
+        };
+    };
+    get_volumes_transfers: {
+        parameters: {
+            query?: {
+                namespace?: string;
+                stale?: boolean;
+                lease?: boolean;
+                min_index?: number;
+            };
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description Success */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["TransferViewList"];
                 };
             };
             /** @description Error */

@@ -7,6 +7,7 @@ import { AgentLink, ObjectLink } from "@/components/links";
 import { Message } from "@/components/Message";
 import { Notice } from "@/components/Notice";
 import { Table } from "@/components/Table";
+import { Time } from "@/components/Time";
 import { count } from "@/format";
 import { MapView } from "./MapView";
 import type { Changes } from "./mapTypes";
@@ -83,7 +84,7 @@ function Workloads({ loss }: { loss: Loss }) {
 function Volumes({ loss }: { loss: Loss }) {
   const names = new Map(loss.agents.map(({ id, name }) => [id, name]));
   return (
-    <Card title="Volumes of which Kelson has no other copy" flush>
+    <Card title="Volumes that would be lost" flush>
       <Table
         label="Lost volumes"
         rows={loss.volumes}
@@ -99,6 +100,10 @@ function Volumes({ loss }: { loss: Loss }) {
             cell: (row) => <AgentLink id={row.agent} name={names.get(row.agent)} />,
           },
           { header: "Surviving peers", cell: (row) => row.survivingPeers },
+          {
+            header: "Last backup",
+            cell: (row) => (row.lastBackup ? <Time at={row.lastBackup} /> : "None"),
+          },
         ]}
       />
     </Card>

@@ -28,6 +28,7 @@ const Manifest = deferred(async () => (await import("./Manifest")).Manifest);
 /** The kinds that Kelson handles without a scheduler. */
 const TASKLESS = [
   "AgentPool",
+  "BackupStore",
   "Cluster",
   "Environment",
   "Framework",
