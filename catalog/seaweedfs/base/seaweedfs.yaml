@@ -1,0 +1,81 @@
+apiVersion: kelson/v1
+kind: Stateful
+metadata:
+  name: $(vars.name)
+  lifecycle: {prune: confirm}
+spec:
+  groups:
+    - {name: volume, count: $(vars.servers), minCount: $(vars.copies), decommission: evacuate}
+    # Masters learn their state from the volume servers, so they need no volume.
+    - {name: master, count: 1, fixedCount: true}
+    - {name: gateway, count: 1}
+    - {name: repair, count: 1}
+  minHealthyTime: 100ms
+  tasks:
+    - name: volume
+      group: volume
+      run: &run
+        command: bash
+        args: [seaweedfs.sh, volume]
+        dns: cluster
+        # The servers have Unix sockets without authentication in /tmp.
+        sandbox: isolated
+        env: &env
+          NAME: "$(vars.name)"
+          COPIES: "$(vars.copies)"
+          MASTERS: "1"
+        files:
+          - {path: seaweedfs.sh, source: ./seaweedfs.sh}
+          - {path: master.toml, source: ./master.toml}
+          - {path: security.toml, source: ./security.toml}
+          - {path: ca.pem, secretRef: "$(vars.name)-ca"}
+          - {path: seaweedfs.lock, source: "./locks/seaweedfs-$(vars.version).lock"}
+        dependencies: [{client: conda, lockfile: seaweedfs.lock, path: env}]
+      resources: &resources {cpus: $(vars.cpus), memory: $(vars.memory)}
+      ports: [{name: volume, servicePort: 8080}, {name: volume-rpc, servicePort: 18080}]
+      volumes: [{name: data, size: $(vars.disk), path: data}]
+      readiness: {tcp: {port: volume-rpc}, interval: 2s}
+      stop: {grace: 30s}
+    - name: master
+      group: master
+      run: {<<: *run, args: [seaweedfs.sh, master]}
+      resources: {cpus: 0.1, memory: 512Mi}
+      ports: [{name: master-rpc, servicePort: 19333}]
+      readiness: {command: {command: bash, args: [seaweedfs.sh, has-leader]}, interval: 5s, timeout: 5s}
+    - name: gateway
+      group: gateway
+      run:
+        <<: *run
+        args: [seaweedfs.sh, gateway]
+        env:
+          <<: *env
+          ETCD: "$(vars.etcd)"
+          AWS_ACCESS_KEY_ID: "$(vars.accessKey)"
+          AWS_SECRET_ACCESS_KEY: {secretRef: "$(vars.name)-secret-key"}
+      resources: *resources
+      ports:
+        - {name: s3, servicePort: 8333}
+        - {name: s3-rpc, servicePort: 18333}
+        - {name: filer, servicePort: 8888}
+        - {name: filer-rpc, servicePort: 18888}
+      volumes: [{name: metadata, size: 1Gi, path: data}]
+      readiness: {http: {port: s3, path: /healthz}, interval: 2s}
+    - name: repair
+      group: repair
+      run: {<<: *run, args: [seaweedfs.sh, repair]}
+      resources: {cpus: 0.05, memory: 256Mi}
+      readiness:
+        command: {command: sh, args: [-c, "test -f replicated || ! echo some objects have too few copies"]}
+        interval: 2s
+    - name: evacuate
+      group: volume
+      goal: finish
+      run: {<<: *run, args: [seaweedfs.sh, evacuate]}
+      resources: {cpus: 0.05, memory: 256Mi}
+  plans:
+    - name: deploy
+      phases:
+        - {name: masters, group: master, tasks: [master], strategy: parallel}
+        - {name: volumes, group: volume, tasks: [volume], strategy: parallel}
+        - {name: gateways, group: gateway, tasks: [gateway], strategy: parallel}
+        - {name: repair, group: repair, tasks: [repair]}

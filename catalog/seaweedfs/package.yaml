@@ -1,0 +1,27 @@
+apiVersion: kelson/v1
+kind: Package
+metadata: {name: seaweedfs}
+spec:
+  version: 1.0.0
+  description: An S3 object store, replicated and authenticated.
+  homepage: https://github.com/seaweedfs/seaweedfs
+  license: Apache-2.0
+  keywords: [storage, s3, objects, backup]
+  options:
+    version: {type: string, enum: ["4.18"], description: SeaweedFS version.}
+    servers: {type: integer, minimum: 1, maximum: 100, description: Number of volume servers. Writes survive a node failure if it exceeds copies.}
+    copies: {type: integer, minimum: 1, maximum: 3, immutable: true, description: Copies of each object.}
+    etcd: {type: string, immutable: true, description: The etcd instance for metadata. Without one there is a single gateway.}
+    accessKey: {type: string, pattern: "[A-Za-z0-9_-]{3,64}", description: ID of the S3 key.}
+    cpus: {type: cpus, description: CPU share of each volume server and gateway.}
+    memory: {type: bytes, minimum: 512Mi, description: Memory limit of each volume server and gateway.}
+    disk: {type: bytes, description: Size of each volume server's volume.}
+  secrets:
+    secret-key: {generate: password, description: Secret of the S3 key.}
+    ca: {generate: certificateAuthority, description: Signs the certificates of the servers. It grants full access.}
+  dependencies:
+    - {package: etcd, option: etcd, suffix: etcd}
+  connect:
+    - {label: S3 endpoint, workload: "Stateful/$(vars.name)", port: s3}
+    - {label: Access key, text: "$(vars.accessKey)"}
+    - {label: Secret key, secret: secret-key}

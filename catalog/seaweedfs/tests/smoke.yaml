@@ -1,0 +1,15 @@
+apiVersion: kelson/v1
+kind: PackageTest
+metadata: {name: smoke}
+spec:
+  client: client.yaml
+  steps:
+    - check: [init]
+    - check: [anonymous]
+    - check: [write, first]
+    - kill: {workload: "Stateful/$(vars.name)", slot: 0}
+    - kill: {workload: "Stateful/$(vars.name)", slot: 100}
+    - kill: {workload: "Stateful/$(vars.name)", slot: 200}
+    - wait: {}
+    - check: [write, second]
+    - check: [read, first, second]
