@@ -220,6 +220,12 @@ fn slow_catalog_yarn() {
 }
 
 #[test]
+fn slow_catalog_seaweedfs() {
+    assert_level("seaweedfs", &[], &[CONDA], "production");
+}
+
+#[test]
+#[ignore = "slow: cargo xtask test --suite catalog-etcd"]
 fn slow_catalog_etcd() {
     assert_level("etcd", &[], &[CONDA], "production");
 }

@@ -5,6 +5,7 @@ spec:
   namespace: shop/eu
   set: {replicas: 1, nodes: 0, nodeMemory: 1Gi}
   client: client.yaml
+  timeout: 20m
   steps:
     - shell: bash host.sh kubeconfig && bash host.sh record
     - check: [write, kept]

@@ -4,6 +4,7 @@ metadata: {name: smoke}
 spec:
   set: {nodes: 0}
   client: client.yaml
+  timeout: 20m
   steps:
     - shell: bash host.sh kubeconfig
     - check: [host]
