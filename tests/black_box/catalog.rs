@@ -225,7 +225,6 @@ fn slow_catalog_seaweedfs() {
 }
 
 #[test]
-#[ignore = "slow: cargo xtask test --suite catalog-etcd"]
 fn slow_catalog_etcd() {
     assert_level("etcd", &[], &[CONDA], "production");
 }
