@@ -107,17 +107,18 @@ back_up_to_file() {
 }
 
 # Serves the backup from a temporary server, which the primary replicates once. The primary keeps
-# its address, and passes the data on to its replicas. The argument is a command to run at the end.
+# its address, and passes the data on to its replicas. The argument is a command to run just before.
 restore_from_file() {
     ln -s "$FILE" dump.rdb
     server_settings | valkey-server - &
-    server=$! finally=$1
-    trap 'set +e; PATIENCE=8 primary "replicaof no one"; kill "$server"; "$finally"' EXIT
+    server=$!
+    trap 'set +e; PATIENCE=8 primary "replicaof no one"; kill "$server"' EXIT
     trap 'exit 1' TERM INT
     until own ping >/dev/null; do
         kill -0 "$server"
         sleep 1
     done
+    "$1"
     primary "replicaof $KELSON_HOST_ADDRESS $KELSON_HOST_PORT_RESTORE"
     until is_in_sync primary; do
         kill -0 "$server"

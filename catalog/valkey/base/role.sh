@@ -62,7 +62,7 @@ are_all_announced() {
 introduce() {
     local n
     for n in "${blank[@]}"; do
-        sentinel "$n" "sentinel monitor $NAME $1 6379 2" "sentinel set $NAME $(monitor_settings | paste -sd ' ')" >/dev/null || true
+        sentinel "$n" "sentinel monitor $NAME $1 6379 2" "$(set_command)" >/dev/null || true
     done
 }
 

@@ -10,6 +10,8 @@ zone=$NAME.$zone
 me=$MEMBER.$zone
 # A server starts as the replica of this unused address, until role.sh has asked the Sentinels.
 nobody=127.0.0.1
+# The failover delay during an import, in ms.
+suspended=999999999
 
 server() { send "$1" 6379 "${@:2}"; }
 sentinel() { send "sentinel-$1.$zone" 26379 "${@:2}"; }
@@ -45,6 +47,7 @@ monitor_settings() {
     printf '%s\n' 'auth-user kelson' "auth-pass $internal" "down-after-milliseconds $(down_after)" \
         'failover-timeout 3000' 'parallel-syncs 5'
 }
+set_command() { echo "sentinel set $NAME $(monitor_settings | paste -sd ' ')"; }
 
 # Prints `N EPOCH PRIMARY` for a Sentinel, or only `N` if it monitors nothing yet.
 view_of() {
@@ -107,9 +110,11 @@ run_sentinel() {
 
 # Sentinel never drops a replica by itself. It finds the others again through a working primary.
 forget_removed_replicas() {
-    local host
-    own "sentinel master $NAME" | grep -A1 -x flags | grep -qx master || return 0
-    for host in $(own "sentinel replicas $NAME" | grep -x "valkey-.*$zone" | sort -u); do
+    local host replicas
+    replicas=$(own "sentinel replicas $NAME")
+    [[ $replicas == *s_down* ]] || return 0
+    for host in $replicas; do
+        [[ $host == valkey-*"$zone" ]] || continue
         if ! exists "$host" && exists "$me"; then own "sentinel reset $NAME" && return; fi
     done
 }
@@ -168,11 +173,29 @@ apply_passwords() {
     done
 }
 
-set_down_after() {
+# Sentinel would replace a primary that replicates another server. `check_sentinel` undoes this.
+suspend_failover() {
     local n
-    for n in 0 1 2; do sentinel $n "sentinel set $NAME down-after-milliseconds $1" >/dev/null || true; done
+    for n in 0 1 2; do sentinel $n "sentinel set $NAME down-after-milliseconds $suspended" >/dev/null || true; done
 }
-resume_failover() { sleep 2 && set_down_after "$(down_after)"; }
+
+# The readiness check. It also completes an interrupted introduction, and resumes failover once an
+# import is over, so that neither depends on a task that may have died.
+check_sentinel() {
+    local reply
+    # By default, Sentinel's knowledge of a replica is up to 10 s old. Only a command changes that.
+    reply=$(own 'sentinel debug info-period 1000' "sentinel master $NAME" "sentinel ckquorum $NAME")
+    if [[ $reply == *"$suspended"* && $reply =~ role-reported.master|disconnected ]]; then
+        # At the first sight, the import may be about to begin.
+        if [[ -f import-ended ]]; then own "$(set_command)"; else touch import-ended; fi
+    elif [[ -f import-ended ]]; then
+        rm import-ended
+    elif [[ $reply == *failover-timeout?180000* ]]; then
+        own "$(set_command)"
+    fi
+    [[ $reply == *'OK '[23]' usable'* ]] || fail "${reply##*$'\n'}"
+    [[ $reply != *flags?master$'\n'* ]] || forget_removed_replicas
+}
 
 case $1 in
 serve) run_server "replicaof $nobody 1" 'replica-priority 0' "replica-announce-ip $me" 'replica-announce-port 6379' 'min-replicas-max-lag 3' ;;
@@ -184,21 +207,14 @@ ready) [[ -f claim ]] && own ping >/dev/null || { [[ -f promotable ]] && is_in_s
 alive) valkey-cli -h "$HOST" -p "$PORT" ping >/dev/null ;;
 hand-over) if [[ $(own 'info replication') == *role:master*state=online* ]] && start_failover true; then within 10 is_deposed; fi ;;
 sentinel) run_sentinel ;;
-sentinel-ready)
-    # By default, Sentinel's knowledge of a replica is up to 10 s old. Only a command changes that.
-    reply=$(own 'sentinel debug info-period 1000' "sentinel replicas $NAME" "sentinel ckquorum $NAME")
-    [[ $reply == *'OK '[23]' usable'* ]] || fail "${reply##*$'\n'}"
-    [[ $reply != *s_down* ]] || forget_removed_replicas
-    ;;
+sentinel-ready) check_sentinel ;;
 switchover) switch_over ;;
-passwords) apply_passwords ;;
+passwords) PATIENCE=10 apply_passwords ;;
 dump) dump ;;
 backup) back_up_to_file ;;
 restore)
     valkey-check-rdb "$FILE"
-    # Sentinel would replace a primary that replicates another server.
-    set_down_after 3600000
-    restore_from_file resume_failover
+    restore_from_file suspend_failover
     ;;
 *) fail "unknown command: $1" ;;
 esac

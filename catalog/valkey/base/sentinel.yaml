@@ -65,7 +65,7 @@ spec:
       resources: *small
       ports: [{name: sentinel, servicePort: 26379}]
       volumes: [{name: state, size: 1Mi, path: state}]
-      readiness: {command: {command: bash, args: [sentinel.sh, sentinel-ready]}, interval: 5s}
+      readiness: {command: {command: bash, args: [sentinel.sh, sentinel-ready]}, interval: 5s, timeout: 5s}
       health: *alive
       stop: {drain: 0s}
       placement: *apart
