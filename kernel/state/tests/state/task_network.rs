@@ -329,7 +329,8 @@ fn a_slot_with_a_volume_keeps_its_host_port_while_others_come_and_go() {
         world.say(task, TaskState::Finished);
         world.task(task).ports["a"] - 20_000
     });
-    assert_eq!(ports, [0, 1, 2, 3, 1, 0]);
+    // The last port is left to the agent while another is free.
+    assert_eq!(ports, [0, 1, 2, 1, 2, 0]);
 }
 
 #[test]
