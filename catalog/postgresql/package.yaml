@@ -68,7 +68,7 @@ spec:
       option: etcd
       suffix: etcd
       # An election in etcd extends the lease of a lost primary, so it must be quick.
-      set: {cpus: 0.1, memory: 256Mi, disk: 1Gi, flags: --auto-compaction-retention=1h --election-timeout=500}
+      set: {memory: 256Mi, disk: 1Gi, flags: --auto-compaction-retention=1h --election-timeout=500}
   upgrades:
     - before: 2.0.0
       # The instance may have a role named `app`, whose password must stay.

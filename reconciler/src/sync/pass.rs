@@ -618,7 +618,10 @@ impl Reconciler {
                 waiting_more,
                 is_stopped: false,
             };
-            if should_report {
+            // An object of an applied revision must stay listed as waiting until it has changed.
+            let is_later_step =
+                previous == Some(revision) && record.kept.iter().any(|it| it.reason.is_waiting());
+            if should_report && !is_later_step {
                 self.report_status(status, record, now).await?;
             }
             let (submitter, tip_watcher) = (&self.submitter, &mut self.tip_watcher);

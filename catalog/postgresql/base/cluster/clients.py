@@ -9,7 +9,15 @@ from http.client import HTTPException, HTTPSConnection
 from typing import Any
 
 import psycopg2  # type: ignore[import-untyped]
-from settings import ENV, ETCD_HOSTS, PREFIX, OperationError, host_of, scope, socket_directory
+from settings import (
+    ENV,
+    ETCD_HOSTS,
+    PREFIX,
+    OperationError,
+    host_of,
+    scope,
+    socket_directory,
+)
 
 ERRORS: tuple[type[Exception], ...] = (OSError, HTTPException, OperationError, psycopg2.Error)
 

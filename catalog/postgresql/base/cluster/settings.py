@@ -102,7 +102,7 @@ def shared_configuration() -> dict[str, Any]:
         # Patroni's minimum. A primary demotes itself within loop_wait + 2 * retry_timeout.
         "ttl": 20,
         "loop_wait": 2,
-        "retry_timeout": 6,
+        "retry_timeout": 9,
         "primary_start_timeout": seconds(ENV["FAIL_OVER_AFTER"]),
         "synchronous_mode": "quorum",
         "synchronous_mode_strict": REPLICAS > 1,

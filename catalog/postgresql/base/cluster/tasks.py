@@ -68,7 +68,7 @@ def restart_pending(etcd: Etcd, major: int) -> None:
     leader = etcd.get(f"{scope(major)}/leader")
     pending = [name for name, it in etcd.members(major).items() if it.get("pending_restart")]
     if leader in pending:
-        print(leader, patroni(leader, "/restart", {}, timeout=600))
+        print(leader, patroni(leader, "/restart", {"timeout": 300}, timeout=600))
     for name in pending:
         if name != leader:
             restart_standby(name)
