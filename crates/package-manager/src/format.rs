@@ -88,9 +88,19 @@ pub struct SecretSpec {
     /// The text of a [`Generator::Template`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub template: Option<String>,
+    /// The profiles that survive its rotation. Default: all for a password, and none for a CA.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rotate: Option<Vec<String>>,
 }
 
 impl SecretSpec {
+    pub(crate) fn can_rotate(&self, profile: &str) -> bool {
+        match &self.rotate {
+            Some(profiles) => self.template.is_none() && profiles.iter().any(|it| it == profile),
+            None => self.generate == Generator::Password,
+        }
+    }
+
     /// The keys in the template's `$(secrets.KEY)`.
     pub(crate) fn inputs(&self) -> impl Iterator<Item = &str> {
         let template = self.template.as_deref().unwrap_or_default();

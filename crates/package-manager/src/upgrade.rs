@@ -12,7 +12,7 @@ use crate::document::yaml;
 use crate::error::{Cause, Error, suggestion};
 use crate::install::Builder;
 use crate::instance::{Instance, read_overlay};
-use crate::options::text_of;
+use crate::options::{text_of, variables_in};
 use crate::overlay_edit::edited;
 use crate::package::bases_of;
 use crate::repository::{Repository, joined};
@@ -78,15 +78,13 @@ pub fn upgrade(
     check_kept_options(&old, &new)?;
     builder.notes = changed_options(&old, &new)?;
     builder.notes.extend(notes);
-    let secrets = &new.package.spec.secrets;
     for key in &request.rotate {
-        if !secrets.contains_key(key) {
-            let message = format!("the package {} has no secret \"{key}\"", new.package.name);
-            let hint = suggestion(key, secrets.keys().map(String::as_str));
-            return Err(Error::new(Cause::Request, message, hint));
-        }
+        check_rotation(&new, key)?;
         builder.rotated.push(new.secret(key));
     }
+    builder
+        .notes
+        .extend(outdated_secrets(&old, &new, &request.rotate)?);
     let overlay = edit_overlay(repository, &old, &new)?;
     let message = match *from == to {
         true => format!("Update {name}"),
@@ -123,6 +121,48 @@ fn apply_rules(
         }
     }
     Ok(rules.into_iter().filter_map(|it| it.note).collect())
+}
+
+fn check_rotation(instance: &Instance, key: &str) -> Result<(), Error> {
+    let (package, profile) = (&instance.package, &instance.record.profile);
+    let Some(secret) = package.spec.secrets.get(key) else {
+        let message = format!("the package {} has no secret \"{key}\"", package.name);
+        let hint = suggestion(key, package.spec.secrets.keys().map(String::as_str));
+        return Err(Error::new(Cause::Request, message, hint));
+    };
+    if secret.can_rotate(profile) {
+        return Ok(());
+    }
+    let message = format!("the secret \"{key}\" cannot be rotated in the profile {profile}");
+    let hint = match secret.inputs().next() {
+        Some(input) => format!("it is generated with --rotate {input}"),
+        None => format!("see `kelson package show {} --readme`", package.name),
+    };
+    Err(Error::new(Cause::Request, message, hint))
+}
+
+/// A note for each composed secret that keeps the old value of an option.
+fn outdated_secrets(
+    old: &Instance,
+    new: &Instance,
+    rotated: &[String],
+) -> Result<Vec<String>, Error> {
+    let (before, after) = (old.values()?, new.values()?);
+    let mut notes = Vec::new();
+    for (key, secret) in &new.package.spec.secrets {
+        let changed = variables_in(secret.template.as_deref().unwrap_or_default())
+            .find(|it| before.contains_key(*it) && before.get(*it) != after.get(*it));
+        let kept = secret
+            .inputs()
+            .find(|input| !rotated.iter().any(|it| it.as_str() == *input));
+        if let Some((option, input)) = changed.zip(kept) {
+            let name = new.secret(key);
+            notes.push(format!(
+                "the secret {name} keeps the old {option} until you --rotate {input}"
+            ));
+        }
+    }
+    Ok(notes)
 }
 
 fn check_intact(instance: &Instance, repository: &Repository, discard: bool) -> Result<(), Error> {

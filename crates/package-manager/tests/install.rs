@@ -248,7 +248,14 @@ fn secrets_are_generated_once_and_only_for_a_cluster_that_can_decrypt_them() {
     let unasked = upgrade(&lost, &catalog, &checker(), &unasked).unwrap();
     assert_eq!(unasked.missing_secrets().len(), 1);
     assert!(unasked.notes[0].contains("web-address is kept"));
-    let without_input = rotate("address").unwrap();
+    assert!(refusal(rotate("address")).contains("--rotate password"));
+    assert!(refusal(rotate("ca")).contains("cannot be rotated"));
+    let lost = repository.edited([("secrets/default/web-address.age".to_owned(), None)].into());
+    let plain_request = UpgradeRequest {
+        name: "web".to_owned(),
+        ..UpgradeRequest::default()
+    };
+    let without_input = upgrade(&lost, &catalog, &checker(), &plain_request).unwrap();
     assert_eq!(without_input.missing_secrets(), []);
     assert!(without_input.notes[0].contains("needs the value of default/web-password"));
     assert!(refusal(rotate("pasword")).contains("has no secret"));
