@@ -54,15 +54,15 @@ spec:
       description: "`latest`, or a time with its zone, such as `2027-01-31T09:30:00Z`."
   secrets:
     password: {generate: password, description: Password of the superuser `postgres`.}
-    internal: {generate: password, description: "Password of the superuser `kelson`, for replication, checks and plans."}
+    internal: {generate: password, rotate: [production], description: "Password of the superuser `kelson`, for replication, checks and plans."}
     app-password: {generate: password, description: Password of the application's role.}
     app-url:
       generate: template
       template: "postgresql://$(vars.user):$(secrets.app-password)@primary.$(vars.name).$(zone).kelson-task.internal:5432/$(vars.database)?sslmode=require"
       description: The application's read-write connection URL.
-    ca: {generate: certificateAuthority, description: Signs the servers' certificates.}
+    ca: {generate: certificateAuthority, rotate: [dev, production, production-v1], description: Signs the servers' certificates.}
     ca-cert: {generate: template, template: "$(secrets.ca)", description: "The CA's certificate without its key, for clients."}
-    archive-key: {generate: password, description: The archive's secret access key. Replace it with yours.}
+    archive-key: {generate: password, rotate: [], description: The archive's secret access key. Replace it with yours.}
   dependencies:
     - package: etcd
       option: etcd

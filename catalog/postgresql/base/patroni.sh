@@ -32,11 +32,14 @@ serve)
     ;;
 role)
     while :; do
+        started=$SECONDS
         [[ ! -s socket-directory ]] || on_primary -h "$(<socket-directory)" -p "$PORT_SQL" 2>/dev/null <<'END' || true
 set log_statement = none; set log_min_duration_statement = -1;
 select case when pg_is_in_recovery() then 'follower'
     else 'primary ' || ('x' || left(pg_walfile_name(pg_current_wal_lsn()), 8))::bit(32)::int end \watch 0.25
 END
+        # A terminated session does not end the role, so reconnect first.
+        ((SECONDS == started)) || ! pg_isready -q -t 1 -h "$(cat socket-directory)" -p "$PORT_SQL" || continue
         echo none
         sleep 0.5
     done

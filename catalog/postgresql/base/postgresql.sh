@@ -237,7 +237,14 @@ in_volume() {
     "$function"
 }
 
+# libpq takes a name with = or :// for a connection string, and COPY escapes backslashes.
+check_parameters() {
+    [[ $DATABASE != *=* && $DATABASE != *://* && $FILE$DATABASE != *[\\[:cntrl:]]* ]] ||
+        fail "DATABASE cannot contain = or ://, and no parameter a backslash or a control character"
+}
+
 backup() {
+    check_parameters
     if [[ $FILE != */* ]]; then
         through_server write_dump
     elif is_persistent "$(dirname "$FILE")"; then
@@ -248,6 +255,9 @@ backup() {
     fi
 }
 
-restore() { if [[ $FILE == */* ]]; then read_dump; else through_server read_dump; fi; }
+restore() {
+    check_parameters
+    if [[ $FILE == */* ]]; then read_dump; else through_server read_dump; fi
+}
 
 [[ ${BASH_SOURCE[0]} != "$0" ]] || "$@"

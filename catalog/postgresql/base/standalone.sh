@@ -87,7 +87,7 @@ serve.primary)
     serve
     ;;
 serve.follower)
-    rm -f "$PGDATA/postmaster.pid"
+    rm -rf "$PGDATA/postmaster.pid" data/upgraded
     major=$(primary_major)
     use_major "$major"
     if [[ ! -f data/epoch || $(<"$PGDATA/PG_VERSION") != "$major" ]] ||

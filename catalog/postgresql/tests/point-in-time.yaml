@@ -5,7 +5,7 @@ spec:
   profile: production
   agents: 3
   timeout: 10m
-  set: {memory: 512Mi, disk: 2Gi}
+  set: {memory: 512Mi, disk: 2Gi, etcd.members: 1}
   client: client.yaml
   steps:
     - shell: sh operate.sh enable-archive

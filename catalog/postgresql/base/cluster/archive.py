@@ -61,10 +61,14 @@ def call(*arguments: str) -> str:
     return result.stdout
 
 
-def backups_of(instance: str) -> list[dict[str, Any]]:
+def backups_of(instance: str, *, is_strict: bool = True) -> list[dict[str, Any]]:
     """The complete base backups of all histories, oldest first."""
     found = [json.loads(it) for it in call("list", instance).splitlines()]
-    return sorted(found, key=end_of)
+    readable = [it for it in found if "end" in it]
+    hidden = {it["history"] for it in found} - {it["history"] for it in readable}
+    if hidden and is_strict:
+        raise ScriptError(f"cannot read any backup.info in {url_of(instance)}/{min(hidden)}/base")
+    return sorted(readable, key=end_of)
 
 
 def end_of(backup: dict[str, Any]) -> float:
@@ -81,12 +85,15 @@ def recover(major: int) -> bool:
         )
     if not source:
         return False
-    backups, options = backups_of(source), []
+    backups, options, suffix = backups_of(source), [], ""
     if ENV["RECOVER_TO"] != "latest":
         try:
             target = datetime.fromisoformat(ENV["RECOVER_TO"]).astimezone(UTC)
         except ValueError as error:
             raise ScriptError(f"invalid option recoverTo: {error}") from error
+        suffix = f"-to-{target:%Y%m%dT%H%M%S%f}"
+        if any(it["history"].endswith(suffix) for it in backups):
+            raise ScriptError(f"{source} was already recovered to this time: change recoverTo")
         backups = [it for it in backups if end_of(it) <= target.timestamp()]
         options = [f"--recovery_target_time={target}"]
     if not backups:
@@ -98,7 +105,7 @@ def recover(major: int) -> bool:
     ENV["RECOVER_HISTORY"] = backup["history"]
     shutil.rmtree(VOLUME / "new", ignore_errors=True)
     call("restore", backup["id"])
-    history = f"{system_id(VOLUME / 'new')}-{datetime.now(UTC):%Y%m%dT%H%M%S}"
+    history = f"{system_id(VOLUME / 'new')}-{datetime.now(UTC):%Y%m%dT%H%M%S}{suffix}"
     (VOLUME / "new" / HISTORY_FILE).write_text(history)
     require("replay", *options, name="patroni.sh")
     return True
@@ -129,7 +136,8 @@ class BaseBackups:
             return
         if not self.newest or self.history != own_history():
             self.newest, self.history = 0, own_history()
-            own = (it for it in backups_of(ENV["NAME"]) if it["history"] == self.history)
+            backups = backups_of(ENV["NAME"], is_strict=False)
+            own = (it for it in backups if it["history"] == self.history)
             self.newest = max(map(end_of, own), default=0)
         is_due = time.time() - self.newest >= seconds(ENV["ARCHIVE_INTERVAL"])
         if is_due and sql(None, "select 1 where not pg_is_in_recovery()"):
@@ -160,6 +168,8 @@ def print_backups(instance: str) -> None:
             if it.status == "DONE":
                 end, major = it.end_time.isoformat(), it.version // 10000
                 print(json.dumps({"history": history, "id": name, "end": end, "major": major}))
+        for name in catalog.unreadable_backups:
+            print(json.dumps({"history": history, "id": name, "unreadable": True}))
 
 
 def main(command: str, *arguments: str) -> None:
@@ -176,8 +186,8 @@ def main(command: str, *arguments: str) -> None:
     elif command == "push":
         barman("walarchive", *own, *arguments, "--gzip")
     elif command == "backup":
-        # The sandbox's /tmp counts as memory.
-        ENV["TMPDIR"] = ENV["TASK_DIRECTORY"]
+        # The sandbox's /tmp counts as memory, and the task's path is too long for Barman's socket.
+        ENV["TMPDIR"] = "/proc/self/cwd"
         server = ["--host", socket_directory(), "--port", ENV["PORT_SQL"]]
         barman("backup", *own, *server, "--gzip", "--immediate-checkpoint", "--jobs=1")
     elif command == "prune":

@@ -3,7 +3,9 @@
 import json
 import ssl
 import threading
+import time
 from base64 import b64decode, b64encode
+from collections.abc import Callable
 from contextlib import closing
 from http.client import HTTPException, HTTPSConnection
 from typing import Any
@@ -20,6 +22,19 @@ from settings import (
 )
 
 ERRORS: tuple[type[Exception], ...] = (OSError, HTTPException, OperationError, psycopg2.Error)
+
+
+def wait_for(what: str, condition: Callable[[], object], limit: float = 30) -> None:
+    print(f"waiting for {what}")
+    deadline, reason = time.monotonic() + limit, ""
+    while time.monotonic() < deadline:
+        try:
+            if condition():
+                return
+        except ERRORS as error:
+            reason = f": {error}"
+        time.sleep(0.5)
+    raise OperationError(f"timed out waiting for {what}{reason}")
 
 
 def tls(*, check_hostname: bool) -> ssl.SSLContext:

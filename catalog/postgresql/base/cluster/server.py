@@ -13,7 +13,7 @@ from pathlib import Path
 import archive
 import formation
 import settings
-from clients import ERRORS, Etcd, sql
+from clients import ERRORS, Etcd, sql, wait_for
 from monitor import Monitor
 from settings import ENV, MEMBER, PGDATA, TASK, OperationError, require, scope, script
 
@@ -116,8 +116,10 @@ class Server:
         try:
             # The standbys keep serving reads, and none is promoted.
             paused = self.etcd.configure(self.major, {"pause": True})
-            while not all(it.get("pause") for it in self.etcd.members(self.major).values()):
-                time.sleep(0.5)
+            wait_for(
+                "all members to pause",
+                lambda: all(it.get("pause") for it in self.etcd.members(self.major).values()),
+            )
             is_leader = self.etcd.get(f"{scope(self.major)}/leader") == MEMBER
         finally:
             self.stop()

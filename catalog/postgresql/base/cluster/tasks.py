@@ -2,26 +2,11 @@
 
 import json
 import sys
-import time
-from collections.abc import Callable
 
 import archive
-from clients import ERRORS, Etcd, patroni, sql
+from clients import ERRORS, Etcd, patroni, sql, wait_for
 from monitor import has_caught_up
 from settings import ENV, MEMBER, OperationError, installations, scope
-
-
-def wait_for(what: str, condition: Callable[[], object], limit: float = 30) -> None:
-    print(f"waiting for {what}")
-    deadline, reason = time.monotonic() + limit, ""
-    while time.monotonic() < deadline:
-        try:
-            if condition():
-                return
-        except ERRORS as error:
-            reason = f": {error}"
-        time.sleep(0.5)
-    raise OperationError(f"timed out waiting for {what}{reason}")
 
 
 def switchover(etcd: Etcd) -> None:
